@@ -442,6 +442,11 @@ pub trait PeerMonitor: Component {
     /// The latest metric of this name of each peer, if it is valid and has not expired.
     fn latest(&self, name: &str) -> BTreeMap<PeerId, Metric>;
 
+    /// The peers of [`latest`](Self::latest), without their metrics.
+    fn senders(&self, name: &str) -> BTreeSet<PeerId> {
+        self.latest(name).into_keys().collect()
+    }
+
     /// The latest metric of this name of one peer, valid or not.
     fn latest_for(&self, name: &str, peer: &PeerId) -> Option<Metric>;
 

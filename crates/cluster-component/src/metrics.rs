@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A peer that receives nothing for this long does not count as catching up any more.
 const RECEIVES_NO_MORE: Duration = Duration::from_secs(60);
@@ -309,9 +309,9 @@ pub struct Metrics {
     /// How long it took from hearing of a new head to having all that is below it.
     pub convergence: Observed,
     /// Since when this peer has been fetching what the others have; `None`: it has everything.
-    following_since: Mutex<Option<Instant>>,
+    following_since: Mutex<Option<Duration>>,
     /// When a part of what the others have last arrived; `None`: this peer is not catching up after its start.
-    received_at: Mutex<Option<Instant>>,
+    received_at: Mutex<Option<Duration>>,
     requests: Mutex<BTreeMap<RequestKind, Distribution>>,
     /// By status, of which there are less than a thousand.
     daemon: Mutex<BTreeMap<u16, DaemonCalls>>,
@@ -394,29 +394,29 @@ impl Metrics {
 
     /// Notes since when this peer has been fetching what the others have; `None`: it has everything that it has heard
     /// of.
-    pub fn follows_since(&self, since: Option<Instant>) {
+    pub fn follows_since(&self, since: Option<Duration>) {
         *self.following_since.lock().unwrap_or_else(PoisonError::into_inner) = since;
     }
 
-    /// For how long this peer has been behind the others; zero: it is not.
+    /// For how long this peer has been behind the others; zero: it is not. `now` is the monotonic time of its clock.
     #[must_use]
-    pub fn lag(&self) -> Duration {
+    pub fn lag(&self, now: Duration) -> Duration {
         let since = *self.following_since.lock().unwrap_or_else(PoisonError::into_inner);
-        since.map(|since| since.elapsed()).unwrap_or_default()
+        since.map(|since| now.saturating_sub(since).max(Duration::from_nanos(1))).unwrap_or_default()
     }
 
     /// Notes when a part of what the others have last arrived; `None`: for the first time since the start, everything is
     /// here.
-    pub fn note_catching_up(&self, received_at: Option<Instant>) {
+    pub fn note_catching_up(&self, received_at: Option<Duration>) {
         *self.received_at.lock().unwrap_or_else(PoisonError::into_inner) = received_at;
     }
 
     /// Whether this peer is still receiving, for the first time since its start, what the others have. If nothing has come
     /// for a minute, the rest may be lost, and nobody should wait for it.
     #[must_use]
-    pub fn is_catching_up(&self) -> bool {
+    pub fn is_catching_up(&self, now: Duration) -> bool {
         let received_at = *self.received_at.lock().unwrap_or_else(PoisonError::into_inner);
-        received_at.is_some_and(|at| at.elapsed() < RECEIVES_NO_MORE)
+        received_at.is_some_and(|at| now < at + RECEIVES_NO_MORE)
     }
 
     /// Bytes of answered calls so far, by method.

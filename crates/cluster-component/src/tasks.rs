@@ -9,13 +9,31 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
 /// Runs tasks: the runtime of the process, or a simulation.
 pub trait Spawn: Send + Sync + 'static {
     /// Runs the future to its end, concurrently with the caller.
     fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>);
+
+    /// Runs work that waits for the disk, on a thread that runs no async tasks.
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        drop(tokio::task::spawn_blocking(work));
+    }
+
+    /// Runs a task that waits for the disk between its `.await`s, on a thread of its own.
+    ///
+    /// # Errors
+    /// When the operating system refuses to create the thread.
+    fn spawn_thread(&self, name: &'static str, task: BoxFuture<'static, ()>) -> std::io::Result<()> {
+        let runtime = Handle::current();
+        let run = move || {
+            let _for_timers = runtime.enter();
+            futures::executor::block_on(task);
+        };
+        std::thread::Builder::new().name(name.into()).spawn(run).map(drop)
+    }
 }
 
 /// Does work that waits for the disk. Other tasks of the runtime go on meanwhile, if it has several threads.
@@ -77,8 +95,32 @@ impl TaskScope {
     /// Starts a task. It should end soon after [`stopping`](Self::stopping) is cancelled. Tasks that only wait for
     /// something outside can use [`spawn_until_stopped`](Self::spawn_until_stopped) instead.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn.spawn(name, Box::pin(Counted { task, _out: self.count_in() }));
+    }
+
+    /// As [`spawn`](Self::spawn), for a task that waits for the disk: it gets a thread of its own.
+    ///
+    /// # Errors
+    /// When the operating system refuses to create the thread.
+    pub fn spawn_thread(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> std::io::Result<()> {
+        self.spawn.spawn_thread(name, Box::pin(Counted { task, _out: self.count_in() }))
+    }
+
+    /// Runs work that waits for the disk on another thread, and returns its result; `None` if it panicked. *Cancel
+    /// safety:* work that has begun runs to its end.
+    pub async fn run_blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        let (result, done) = oneshot::channel();
+        self.spawn.spawn_blocking(Box::new(move || drop(result.send(work()))));
+        done.await.ok()
+    }
+
+    fn count_in(&self) -> CountOut {
         self.running.tasks.fetch_add(1, Ordering::SeqCst);
-        self.spawn.spawn(name, Box::pin(Counted { task, _out: CountOut(Arc::clone(&self.running)) }));
+        CountOut(Arc::clone(&self.running))
     }
 
     /// Starts a task that is dropped at its next `.await` when the scope is stopped.

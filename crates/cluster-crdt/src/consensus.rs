@@ -23,18 +23,16 @@ use futures::stream::BoxStream;
 use md5::{Digest, Md5};
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::thread::JoinHandle;
 use std::time::Duration;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 
 /// How many changes a subscriber may be behind. A slower one gets a `Resync` instead of the changes that it missed. The
 /// memory for all of them is allocated at once, about 150 bytes each.
 const CHANGES_BEHIND_MAX: usize = 4_096;
 
-/// The most orders that may wait for the writer, whatever the configuration says. The queue has a place for each from the
-/// beginning.
+/// The most orders that may wait for the writer, whatever the configuration says.
 const QUEUE_MAX: usize = 1_000_000;
 
 /// How long a peer that stops goes on to serve its last changes.
@@ -63,20 +61,8 @@ pub struct Parts {
     pub exchange: Arc<dyn BlockExchange>,
     /// The other members.
     pub members: Members,
-    /// What the writer of the pinset runs on.
-    pub writer: WriterOn,
     /// Measures how many orders wait, and how far behind this peer is.
     pub metrics: Arc<Metrics>,
-}
-
-/// What the writer of the pinset runs on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum WriterOn {
-    /// A thread of its own, so that async tasks do not wait for the disk.
-    #[default]
-    Thread,
-    /// An async task. This is for simulations, which schedule everything that runs.
-    Task,
 }
 
 /// Consensus by Merkle-CRDT.
@@ -93,14 +79,9 @@ pub struct CrdtConsensus {
 
 struct Running {
     orders: Orders,
-    end: End,
+    /// Receives a message when the writer has ended in order.
+    end: oneshot::Receiver<()>,
     announcements: Arc<Announcements>,
-}
-
-/// What to wait for until the writer has ended.
-enum End {
-    Thread(JoinHandle<()>),
-    Task(oneshot::Receiver<()>),
 }
 
 impl fmt::Debug for CrdtConsensus {
@@ -116,11 +97,7 @@ impl CrdtConsensus {
     /// When `trusted_peers` lists something that is not a peer ID.
     pub fn new(config: CrdtConfig, parts: Parts) -> Result<Self, StartError> {
         let trust = config.trust().map_err(|e| StartError { component: "crdt", reason: e.message })?;
-        let behind = match parts.writer {
-            WriterOn::Thread => CHANGES_BEHIND_MAX,
-            WriterOn::Task => CHANGES_BEHIND_MAX / 4, // A simulation starts many peers.
-        };
-        let (changes, _) = broadcast::channel(behind);
+        let (changes, _) = broadcast::channel(CHANGES_BEHIND_MAX);
         let notes = Arc::new(Notes::new(Arc::clone(&parts.store)));
         let (trust, greeted) = (Arc::new(RwLock::new(trust)), Arc::default());
         Ok(Self { config, parts, trust, notes, greeted, changes, running: Mutex::new(None) })
@@ -140,7 +117,7 @@ impl CrdtConsensus {
                  Try increasing the max_queue_size or adjusting the batching options"
                     .into(),
             ),
-            TrySendError::Disconnected(_) => ConsensusError::NotRunning,
+            TrySendError::Closed(_) => ConsensusError::NotRunning,
         })?;
         answered.await.unwrap_or(Err(ConsensusError::NotRunning))
     }
@@ -153,27 +130,6 @@ impl CrdtConsensus {
 
     fn topic(&self) -> Topic {
         topic_of(&self.config.cluster_name)
-    }
-
-    fn start_writer(
-        &self,
-        writer: Writer,
-        queue: SyncSender<Box<Order>>,
-        tasks: &TaskScope,
-    ) -> Result<(Orders, End), String> {
-        let metrics = Arc::clone(&self.parts.metrics);
-        if self.parts.writer == WriterOn::Task {
-            let (wake, (ended, end)) = (Arc::new(Notify::new()), oneshot::channel());
-            let woken = Arc::clone(&wake);
-            tasks.spawn("crdt-writer", async move {
-                writer.run_as_task(woken).await;
-                let _nobody_waits = ended.send(());
-            });
-            return Ok((Orders { queue, wake: Some(wake), metrics }, End::Task(end)));
-        }
-        let thread = std::thread::Builder::new().name("crdt-writer".into()).spawn(move || writer.run());
-        let thread = thread.map_err(|e| format!("its thread cannot be started: {e}"))?;
-        Ok((Orders { queue, wake: None, metrics }, End::Thread(thread)))
     }
 
     fn notes_topic(&self) -> Topic {
@@ -307,11 +263,12 @@ impl Component for CrdtConsensus {
         let queue = usize::try_from(self.config.batching.max_queue_size).ok().filter(|n| *n > 0).unwrap_or(50_000);
         let queue = queue.min(QUEUE_MAX);
         self.notes.load().map_err(|e| failed(e.to_string()))?;
-        let (queue, receiver) = sync_channel(queue);
+        let (queue, receiver) = mpsc::channel(queue);
         let announcements = Arc::<Announcements>::default();
         let (fetch, wants) = mpsc::unbounded_channel();
         let writer = Writer::open(WriterParts {
             store: Arc::clone(&self.parts.store),
+            clock: Arc::clone(&self.parts.clock),
             orders: receiver,
             changes: self.changes.clone(),
             outbound: Outbound { announce: Arc::clone(&announcements), fetch },
@@ -326,7 +283,13 @@ impl Component for CrdtConsensus {
         let write = |line: fmt::Arguments<'_>| tracing::info!("{line}");
         let logged = log_changes(Arc::clone(&self.parts.clock), self.changes.subscribe(), words, write);
         tasks.spawn_until_stopped("crdt-log", logged);
-        let (orders, end) = self.start_writer(writer, queue, tasks).map_err(failed)?;
+        let (ended, end) = oneshot::channel();
+        let writing = async move {
+            writer.run().await;
+            let _nobody_waits = ended.send(());
+        };
+        tasks.spawn_thread("crdt-writer", writing).map_err(|e| failed(format!("its thread cannot be started: {e}")))?;
+        let orders = Orders { queue, metrics: Arc::clone(&self.parts.metrics) };
         self.start_upkeep(&orders, tasks);
         self.start_network(&orders, Arc::clone(&announcements), wants, tasks);
         self.start_notes(tasks);
@@ -339,22 +302,8 @@ impl Component for CrdtConsensus {
     async fn shutdown(&self) {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(running) = running else { return };
-        let ended = match running.end {
-            End::Thread(thread) => {
-                let joined = tokio::task::spawn_blocking(move || {
-                    let _ended_already = running.orders.queue.send(Box::new(Order::Stop));
-                    thread.join()
-                });
-                matches!(joined.await, Ok(Ok(())))
-            }
-            End::Task(ended) => {
-                while let Err(TrySendError::Full(_)) = running.orders.try_send(Order::Stop) {
-                    tokio::task::yield_now().await;
-                }
-                ended.await.is_ok()
-            }
-        };
-        if !ended {
+        let _ended_already = running.orders.queue.send(Order::Stop).await;
+        if running.end.await.is_err() {
             tracing::error!("the writer of the pinset did not end in order");
         }
         if running.announcements.are_fresh() && !(self.parts.members)().is_empty() {
@@ -462,11 +411,11 @@ impl Consensus for CrdtConsensus {
     }
 
     fn behind(&self) -> Duration {
-        self.parts.metrics.lag()
+        self.parts.metrics.lag(self.parts.clock.now().mono)
     }
 
     fn is_catching_up(&self) -> bool {
-        self.parts.metrics.is_catching_up()
+        self.parts.metrics.is_catching_up(self.parts.clock.now().mono)
     }
 
     async fn clean(&self) -> Result<(), ConsensusError> {

@@ -11,9 +11,9 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::mpsc::TrySendError;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::mpsc::error::TrySendError;
 
 /// The most blocks that are requested at a time, not counting requests that are older than [`PATIENCE`].
 const AT_ONCE: usize = 50;
@@ -163,7 +163,7 @@ mod tests {
     use cluster_core::crdt::delta::cid_of;
     use cluster_datastore::MemoryStore;
     use cluster_testkit::ManualClock;
-    use std::sync::mpsc::sync_channel;
+    use tokio::sync::mpsc::channel;
 
     /// A peer that has one block.
     struct Only(Bytes);
@@ -200,7 +200,7 @@ mod tests {
         let fetching = Fetching {
             exchange: Arc::new(Silent(note)),
             clock: Arc::new(ManualClock::default()),
-            orders: Orders { queue: sync_channel(16).0, wake: None, metrics: Arc::default() },
+            orders: Orders { queue: channel(16).0, metrics: Arc::default() },
             blocks: ReplicaBlocks(Arc::new(MemoryStore::new())),
         };
         let both = async { [asked.recv().await, asked.recv().await] };
@@ -222,7 +222,7 @@ mod tests {
         let fetching = Fetching {
             exchange: Arc::new(Silent(note)),
             clock: Arc::clone(&clock) as Arc<dyn Clock>,
-            orders: Orders { queue: sync_channel(16).0, wake: None, metrics: Arc::default() },
+            orders: Orders { queue: channel(16).0, metrics: Arc::default() },
             blocks: ReplicaBlocks(Arc::new(MemoryStore::new())),
         };
         let next = async {
@@ -245,7 +245,7 @@ mod tests {
     #[tokio::test]
     async fn blocks_that_nobody_has_keep_back_no_others() {
         let there = Bytes::from_static(b"there");
-        let (queue, orders) = sync_channel(16);
+        let (queue, mut orders) = channel(16);
         let (told, wants) = tokio::sync::mpsc::unbounded_channel();
         let lost = (0..2 * AT_ONCE).map(|number| cid_of(&number.to_be_bytes()));
         for cid in lost.chain([cid_of(&there)]) {
@@ -255,14 +255,14 @@ mod tests {
         let fetching = Fetching {
             exchange: Arc::new(Only(there.clone())),
             clock: Arc::new(ManualClock::default()),
-            orders: Orders { queue, wake: None, metrics: Arc::default() },
+            orders: Orders { queue, metrics: Arc::default() },
             blocks: ReplicaBlocks(Arc::new(MemoryStore::new())),
         };
-        let came = tokio::task::spawn_blocking(move || orders.recv_timeout(Duration::from_secs(60)));
+        let came = tokio::time::timeout(Duration::from_secs(60), orders.recv());
         tokio::select! {
             () = fetching.run(wants) => unreachable!("more may be wanted"),
-            came = came => match came.expect("no panic").map(|order| *order) {
-                Ok(Order::Event(Event::Blocks(blocks))) => assert_eq!(blocks, [(cid_of(&there), there)]),
+            came = came => match came.expect("in time") {
+                Some(Order::Event(Event::Blocks(blocks))) => assert_eq!(blocks, [(cid_of(&there), there)]),
                 _ => panic!("it did not come"),
             },
         }

@@ -2,10 +2,11 @@
 //! it are here, durably.
 
 use cluster_component::metrics::Metrics;
+use cluster_component::ports::Clock;
 use cluster_types::Cid;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The most heads that are measured at a time. Further heads are fetched all the same, but not measured.
 const HEADS_MAX: usize = 1_024;
@@ -15,17 +16,18 @@ const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// The announced heads that are not completely here yet.
 pub(crate) struct Following {
-    heads: BTreeMap<Cid, Instant>,
+    heads: BTreeMap<Cid, Duration>,
     metrics: Arc<Metrics>,
+    clock: Arc<dyn Clock>,
     /// When the progress was last logged, and how many pins this peer had then.
-    told: Option<(Instant, u64)>,
+    told: Option<(Duration, u64)>,
     /// Whether any peer has announced its heads.
     heard: bool,
 }
 
 impl Following {
-    pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
-        Self { heads: BTreeMap::new(), metrics, told: None, heard: false }
+    pub(crate) fn new(metrics: Arc<Metrics>, clock: Arc<dyn Clock>) -> Self {
+        Self { heads: BTreeMap::new(), metrics, clock, told: None, heard: false }
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {
@@ -37,7 +39,7 @@ impl Following {
         if heads.is_empty() {
             return;
         }
-        let now = Instant::now();
+        let now = self.clock.now().mono;
         let is_first = !std::mem::replace(&mut self.heard, true);
         if is_first {
             self.told = Some((now, 0));
@@ -56,7 +58,7 @@ impl Following {
     /// Call this when something arrived that other peers have.
     pub(crate) fn received(&self) {
         if self.told.is_some() {
-            self.metrics.note_catching_up(Some(Instant::now()));
+            self.metrics.note_catching_up(Some(self.clock.now().mono));
         }
     }
 
@@ -67,11 +69,11 @@ impl Following {
             return;
         }
         let under_way = under_way();
-        let metrics = &self.metrics;
+        let (metrics, now) = (&self.metrics, self.clock.now().mono);
         self.heads.retain(|head, since| {
             let missing = under_way.contains(head);
             if !missing {
-                metrics.convergence.took(since.elapsed());
+                metrics.convergence.took(now.saturating_sub(*since));
             }
             missing
         });
@@ -89,8 +91,9 @@ impl Following {
             return;
         };
         let (last, had) = self.told.unwrap_or((*since, 0));
-        if last.elapsed() >= TELL_EVERY && had != pins {
-            self.told = Some((Instant::now(), pins));
+        let now = self.clock.now().mono;
+        if now >= last + TELL_EVERY && had != pins {
+            self.told = Some((now, pins));
             tracing::info!(pins, "taking in what the other peers have");
         }
     }
@@ -113,24 +116,25 @@ mod tests {
     #[test]
     fn a_head_is_followed_until_nothing_below_it_is_missing() {
         let metrics = Arc::<Metrics>::default();
-        let mut following = Following::new(Arc::clone(&metrics));
+        let mut following = Following::new(Arc::clone(&metrics), Arc::new(cluster_testkit::ManualClock::default()));
+        let now = Duration::from_secs(1);
         let head: Cid = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN".parse().expect("a CID");
 
         following.heard(&[], |_| true);
         following.report(0);
-        assert!(!metrics.is_catching_up() && !following.heard, "nobody has said anything");
+        assert!(!metrics.is_catching_up(now) && !following.heard, "nobody has said anything");
         following.heard(&[head], |_| true);
         following.look(|| BTreeSet::from([head]));
         following.report(0);
-        assert!(metrics.lag() > Duration::ZERO && metrics.is_catching_up());
+        assert!(metrics.lag(now) == now && metrics.is_catching_up(now));
         assert_eq!(metrics.convergence.get().count, 0);
         following.look(BTreeSet::new);
         following.report(1);
-        assert!(!metrics.is_catching_up());
+        assert!(!metrics.is_catching_up(now));
 
-        assert_eq!((metrics.lag(), metrics.convergence.get().count), (Duration::ZERO, 1));
+        assert_eq!((metrics.lag(now), metrics.convergence.get().count), (Duration::ZERO, 1));
         following.heard(&[head], |_| true);
         following.received();
-        assert!(!metrics.is_catching_up(), "later news do not count");
+        assert!(!metrics.is_catching_up(now), "later news do not count");
     }
 }

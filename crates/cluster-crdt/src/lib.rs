@@ -21,4 +21,4 @@ mod writer;
 
 pub use blocks::ReplicaBlocks;
 pub use config::CrdtConfig;
-pub use consensus::{CrdtConsensus, Parts, WriterOn};
+pub use consensus::{CrdtConsensus, Parts};

@@ -12,13 +12,14 @@ use cluster_component::burst::Rarely;
 use cluster_component::component::PinsetChange;
 use cluster_component::errors::ConsensusError;
 use cluster_component::metrics::Metrics;
+use cluster_component::ports::{Clock, in_time};
 use cluster_core::crdt::{Change, Effect, Event, LocalChange, Replica, ReplicaError};
 use cluster_types::Pin;
 use cluster_types::store::{Batch, Datastore, StoreError};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, TrySendError};
-use std::time::{Duration, Instant};
-use tokio::sync::{Notify, broadcast, mpsc, oneshot};
+use std::time::Duration;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{broadcast, mpsc, oneshot};
 
 /// The most changes in one group.
 const GROUP_MAX: usize = 10_000;
@@ -53,10 +54,7 @@ pub(crate) enum Order {
 /// Sends orders to the writer. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Orders {
-    /// Boxed, because the queue takes the memory for all its places at once.
-    pub(crate) queue: SyncSender<Box<Order>>,
-    /// Wakes a writer that runs as a task; a thread waits on the queue itself.
-    pub(crate) wake: Option<Arc<Notify>>,
+    pub(crate) queue: mpsc::Sender<Order>,
     /// Counts how many orders wait.
     pub(crate) metrics: Arc<Metrics>,
 }
@@ -66,17 +64,7 @@ impl Orders {
     pub(crate) fn try_send(&self, order: Order) -> Result<(), TrySendError<Order>> {
         // Count the order before the writer can take it, so that the count is never negative.
         self.metrics.writer_queue.add(1);
-        if let Err(refused) = self.queue.try_send(Box::new(order)) {
-            self.metrics.writer_queue.add(-1);
-            return Err(match refused {
-                TrySendError::Full(order) => TrySendError::Full(*order),
-                TrySendError::Disconnected(order) => TrySendError::Disconnected(*order),
-            });
-        }
-        if let Some(wake) = &self.wake {
-            wake.notify_one();
-        }
-        Ok(())
+        self.queue.try_send(order).inspect_err(|_| self.metrics.writer_queue.add(-1))
     }
 }
 
@@ -100,7 +88,9 @@ pub(crate) struct Grouping {
 pub(crate) struct Writer {
     store: Arc<dyn Datastore>,
     replica: Replica,
-    orders: Receiver<Box<Order>>,
+    /// All times here are its monotonic ones.
+    clock: Arc<dyn Clock>,
+    orders: mpsc::Receiver<Order>,
     /// Publishes the changes of the pinset.
     changes: broadcast::Sender<PinsetChange>,
     outbound: Outbound,
@@ -112,13 +102,13 @@ pub(crate) struct Writer {
     /// Callers who want the group to be closed now.
     closers: Vec<Answer>,
     /// Since when the store has something that is written but not synced.
-    unsynced_since: Option<Instant>,
+    unsynced_since: Option<Duration>,
     /// The changes of the pinset that are not synced yet. They are published after the sync: daemons act on them, and a
     /// crash of this peer does not undo what a daemon has done.
     unsynced_changes: Vec<Change>,
     /// When a failed store is tried again, unless a local change tries it earlier; `None` if it works. Until it works
     /// again, events of other peers are ignored, and the replica in memory may be ahead of the store.
-    retry_at: Option<Instant>,
+    retry_at: Option<Duration>,
     /// The wait after the next failure.
     retry_wait: Duration,
     /// Measures how far this peer is behind the others.
@@ -135,7 +125,8 @@ pub(crate) struct Writer {
 /// What a [`Writer`] needs to run.
 pub(crate) struct WriterParts {
     pub(crate) store: Arc<dyn Datastore>,
-    pub(crate) orders: Receiver<Box<Order>>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) orders: mpsc::Receiver<Order>,
     pub(crate) changes: broadcast::Sender<PinsetChange>,
     pub(crate) outbound: Outbound,
     pub(crate) grouping: Option<Grouping>,
@@ -145,7 +136,8 @@ pub(crate) struct WriterParts {
 impl Writer {
     /// Loads the replica from the store. Requests the blocks again that it still wanted when the peer stopped.
     pub(crate) fn open(parts: WriterParts) -> Result<Self, ReplicaError> {
-        let WriterParts { store, orders, changes, outbound, grouping, metrics } = parts;
+        let WriterParts { store, clock, orders, changes, outbound, grouping, metrics } = parts;
+        let since = clock.now().mono;
         let replica = Replica::load(&*store)?;
         for wanted in replica.wanted() {
             let _peer_is_alone = outbound.fetch.send(Want::new(wanted, Vec::new()));
@@ -159,53 +151,61 @@ impl Writer {
             changes,
             outbound,
             grouping,
-            group: acknowledged.into_iter().map(|change| Waiting::new(change, None)).collect(),
+            group: acknowledged.into_iter().map(|change| Waiting { since, change, answer: None }).collect(),
             promised,
             closers: Vec::new(),
             unsynced_since: None,
             unsynced_changes: Vec::new(),
             retry_at: None,
             retry_wait: RETRY_MIN,
-            following: Following::new(metrics),
+            following: Following::new(metrics, Arc::clone(&clock)),
+            clock,
             tells_of_missing: Rarely::default(),
             tells_of_refused: Rarely::default(),
         })
     }
 
     /// Runs until it gets [`Order::Stop`], or until all [`Orders`] are dropped.
-    pub(crate) fn run(mut self) {
+    ///
+    /// It waits for the disk, so it needs a thread of its own.
+    pub(crate) async fn run(mut self) {
         self.repair_if_dirty();
         loop {
-            let first = self.next_order();
+            let first = self.next_order().await;
             if self.turn(first) {
                 return;
             }
-            if is_due(self.settles_at()) {
+            if self.is_due(self.settles_at()) {
                 self.settle();
             }
         }
     }
 
     /// Waits for the next order. Returns `None` if something else is due first.
-    fn next_order(&self) -> Option<Order> {
-        let due = if self.is_repairing() {
-            Some(Instant::now())
-        } else {
-            self.group_closes_at().into_iter().chain(self.settles_at()).min()
-        };
-        let next = match due {
-            Some(due) => self.orders.recv_timeout(due.saturating_duration_since(Instant::now())),
-            None => self.orders.recv().map_err(|_| RecvTimeoutError::Disconnected),
-        };
-        match next {
-            Ok(order) => Some(*order),
-            Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => Some(Order::Stop),
+    async fn next_order(&mut self) -> Option<Order> {
+        let due = self.group_closes_at().into_iter().chain(self.settles_at()).min();
+        // A timer takes up to a millisecond, even if its time has come.
+        if self.is_repairing() || self.is_due(due) {
+            return self.orders.try_recv().ok();
         }
+        let wait = due.map(|due| due.saturating_sub(self.now()));
+        Some(in_time(&*self.clock, wait, self.orders.recv()).await?.unwrap_or(Order::Stop))
+    }
+
+    fn now(&self) -> Duration {
+        self.clock.now().mono
+    }
+
+    fn is_due(&self, at: Option<Duration>) -> bool {
+        at.is_some_and(|at| at <= self.now())
+    }
+
+    fn note_unsynced(&mut self) {
+        self.unsynced_since.get_or_insert_with(|| self.clock.now().mono);
     }
 
     /// When the open group closes; `None` if it is empty.
-    fn group_closes_at(&self) -> Option<Instant> {
+    fn group_closes_at(&self) -> Option<Duration> {
         let first = self.group.first()?;
         let closes = match self.grouping {
             Some(grouping) if !self.is_full() => first.since + grouping.age,
@@ -221,35 +221,13 @@ impl Writer {
     }
 
     /// When to call [`settle`](Self::settle), unless an order leads to it earlier.
-    fn settles_at(&self) -> Option<Instant> {
+    fn settles_at(&self) -> Option<Duration> {
         self.retry_at.or_else(|| self.unsynced_since.map(|since| since + SETTLE_AFTER))
     }
 
     /// Whether a repair is under way. Its steps are made between orders.
     fn is_repairing(&self) -> bool {
         self.retry_at.is_none() && self.replica.is_repairing()
-    }
-
-    /// As [`run`](Self::run), but as an async task. This is for simulations, in which one thread runs all peers.
-    pub(crate) async fn run_as_task(mut self, wake: Arc<Notify>) {
-        self.repair_if_dirty();
-        loop {
-            let first = match self.orders.try_recv() {
-                Ok(first) => Some(*first),
-                Err(TryRecvError::Empty) if self.is_repairing() => None,
-                Err(TryRecvError::Empty) => {
-                    self.commit(); // Close the group at once, since there is no clock here.
-                    self.settle();
-                    wake.notified().await;
-                    continue;
-                }
-                Err(TryRecvError::Disconnected) => return,
-            };
-            if self.turn(first) {
-                return;
-            }
-            tokio::task::yield_now().await;
-        }
     }
 
     /// Looks for missing blocks if the store is marked dirty.
@@ -288,7 +266,7 @@ impl Writer {
     /// Handles an order and those that wait behind it, and does what is due. Returns whether to stop.
     fn turn(&mut self, first: Option<Order>) -> bool {
         let (events, stop) = self.gather(first);
-        if stop || !self.closers.is_empty() || is_due(self.group_closes_at()) {
+        if stop || !self.closers.is_empty() || self.is_due(self.group_closes_at()) {
             self.commit();
         } else {
             self.promise();
@@ -322,13 +300,13 @@ impl Writer {
     /// Takes all orders that wait, up to a limit. Adds the changes to the group. Returns the events, and whether to
     /// stop.
     fn gather(&mut self, first: Option<Order>) -> (Vec<Event>, bool) {
-        let (mut events, mut next) = (Vec::new(), first);
+        let (mut events, mut next, since) = (Vec::new(), first, self.now());
         while let Some(order) = next {
             if !matches!(order, Order::Stop) {
                 self.following.metrics().writer_queue.add(-1); // `Stop` is not counted.
             }
             match order {
-                Order::Change(change, answer) => self.group.push(Waiting::new(change, Some(answer))),
+                Order::Change(change, answer) => self.group.push(Waiting { since, change, answer: Some(answer) }),
                 Order::Event(event) => events.push(event),
                 Order::Close(closer) => self.closers.push(closer),
                 Order::Stop => return (events, true),
@@ -336,7 +314,7 @@ impl Writer {
             if self.is_full() || events.len() >= GROUP_MAX {
                 break;
             }
-            next = self.orders.try_recv().ok().map(|order| *order);
+            next = self.orders.try_recv().ok();
         }
         (events, false)
     }
@@ -351,7 +329,8 @@ impl Writer {
         let done = if changes.is_empty() { Ok(Vec::new()) } else { self.step(Event::Local(changes)) };
         if let Err(error) = &done {
             tracing::error!(%error, pins = answers.len(), "changes could not be made durable");
-            self.group = promised.into_iter().map(|change| Waiting::new(change, None)).collect();
+            let since = self.now();
+            self.group = promised.into_iter().map(|change| Waiting { since, change, answer: None }).collect();
         } else if self.grouping.is_some() && count > 0 {
             tracing::info!("batch commit ({cause}): {count} items");
         }
@@ -364,7 +343,7 @@ impl Writer {
     fn cause(&self) -> &'static str {
         match self.group_closes_at() {
             _ if self.is_full() => "size",
-            closes if is_due(closes) => "max age",
+            closes if self.is_due(closes) => "max age",
             _ if self.closers.is_empty() => "shutdown",
             _ => "sync",
         }
@@ -380,7 +359,7 @@ impl Writer {
         let mut batch = Batch::new();
         self.group[new..].iter().for_each(|waiting| self.promised.add(&waiting.change, &mut batch));
         let written = self.reload_after_failure().and_then(|()| {
-            self.unsynced_since.get_or_insert_with(Instant::now);
+            self.note_unsynced();
             self.store.write(batch)?;
             self.sync()
         });
@@ -396,7 +375,7 @@ impl Writer {
     /// Passes an event from another peer or from the clock to the replica.
     fn apply(&mut self, event: Event) {
         // The other peers will still have their blocks later, so a failed store is not tried again for each of them.
-        if self.retry_at.is_some_and(|retry_at| retry_at > Instant::now()) {
+        if self.retry_at.is_some_and(|retry_at| retry_at > self.now()) {
             return;
         }
         let (heard, missing) = match &event {
@@ -436,7 +415,7 @@ impl Writer {
 
     /// Notes that the store failed, and when to try it again.
     fn note_failure(&mut self) {
-        self.retry_at = Some(Instant::now() + self.retry_wait);
+        self.retry_at = Some(self.now() + self.retry_wait);
         self.retry_wait = (self.retry_wait * 2).min(RETRY_MAX);
     }
 
@@ -446,7 +425,7 @@ impl Writer {
         if self.retry_at.is_none() {
             return Ok(());
         }
-        self.unsynced_since.get_or_insert_with(Instant::now); // Forces a sync, which reopens a closed store.
+        self.note_unsynced(); // Forces a sync, which reopens a closed store.
         self.sync()?;
         self.replica = Replica::load(&*self.store).map_err(store_error)?;
         self.retry_at = None;
@@ -463,7 +442,7 @@ impl Writer {
         for effect in effects.iter_mut() {
             match effect {
                 Effect::Write(batch) => {
-                    self.unsynced_since.get_or_insert_with(Instant::now);
+                    self.note_unsynced();
                     self.store.write(std::mem::take(batch))?;
                 }
                 Effect::Changed(changes) => self.unsynced_changes.append(changes),
@@ -516,26 +495,16 @@ impl Writer {
 
 /// A change in the open group.
 struct Waiting {
-    since: Instant,
+    since: Duration,
     change: LocalChange,
     /// Where to send the result; `None`: the change is acknowledged already.
     answer: Option<Answer>,
-}
-
-impl Waiting {
-    fn new(change: LocalChange, answer: Option<Answer>) -> Self {
-        Self { since: Instant::now(), change, answer }
-    }
 }
 
 fn answer_all(answers: impl IntoIterator<Item = Answer>, result: &Result<(), ConsensusError>) {
     for answer in answers {
         let _gave_up = answer.send(result.clone()); // The caller may be gone.
     }
-}
-
-fn is_due(at: Option<Instant>) -> bool {
-    at.is_some_and(|at| at <= Instant::now())
 }
 
 fn store_error(error: ReplicaError) -> StoreError {
@@ -559,187 +528,4 @@ fn pinset_change(change: Change) -> Option<PinsetChange> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use cluster_core::crdt::{Delta, Node, delta};
-    use cluster_datastore::MemoryStore;
-    use cluster_types::Cid;
-    use cluster_types::store::{DatastoreReadExt, Table};
-    use std::sync::mpsc::sync_channel;
-
-    fn writer(store: &Arc<dyn Datastore>) -> (Writer, SyncSender<Box<Order>>, mpsc::UnboundedReceiver<Want>) {
-        let (queue, orders) = sync_channel(16);
-        let (fetch, fetched) = mpsc::unbounded_channel();
-        let writer = Writer::open(WriterParts {
-            store: Arc::clone(store),
-            orders,
-            changes: broadcast::channel(16).0,
-            outbound: Outbound { announce: Arc::default(), fetch },
-            grouping: None,
-            metrics: Arc::default(),
-        });
-        (writer.expect("opened"), queue, fetched)
-    }
-
-    /// A block that arrived while the disk was full was not requested again, so everything below it was missing until a
-    /// restart.
-    #[test]
-    fn what_came_while_the_store_failed_is_asked_for_again_once_it_works() {
-        let memory = Arc::new(MemoryStore::new());
-        let (mut writer, _queue, mut fetched) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
-        let block = Node { delta: Delta { priority: 1, ..Delta::default() }, links: Vec::new() }.encode();
-        let head = delta::cid_of(&block);
-        writer.apply(Event::Heads(vec![head]));
-        assert_eq!(fetched.try_recv().expect("asked for").cid(), head);
-
-        memory.break_writes(Some(StoreError::Full("test".into())));
-        writer.apply(Event::Blocks(vec![(head, block.into())]));
-        assert!(writer.step(Event::Local(vec![LocalChange::Put(head, Vec::new())])).is_err());
-        memory.break_writes(None);
-        writer.settle();
-
-        assert_eq!(fetched.try_recv().expect("asked for again").cid(), head);
-        assert!(writer.replica.wants(&head) && writer.replica.heads().is_empty());
-    }
-
-    /// The thread used a whole processor for as long as the disk was full.
-    #[test]
-    fn a_store_that_fails_is_left_alone_for_longer_each_time() {
-        let memory = Arc::new(MemoryStore::new());
-        let (mut writer, _queue, _fetched) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
-        writer.apply(Event::Heads(vec![delta::cid_of(b"a head")]));
-
-        memory.break_syncs(Some(StoreError::Full("test".into())));
-        for wait in [RETRY_MIN, RETRY_MIN * 2, RETRY_MIN * 4] {
-            let before = Instant::now();
-            writer.settle();
-            assert!(writer.settles_at() >= Some(before + wait));
-        }
-        memory.break_syncs(None);
-        writer.settle();
-
-        assert_eq!(writer.settles_at(), None);
-    }
-
-    #[test]
-    fn changes_that_wait_together_share_one_block_and_one_sync() {
-        let memory = Arc::new(MemoryStore::new());
-        let (mut writer, queue, _fetched) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
-        let (first, answered) = order(LocalChange::Put(delta::cid_of(b"first"), Vec::new()));
-        let mut answers = vec![answered];
-        for number in 1..10_u8 {
-            let (order, answered) = order(LocalChange::Put(delta::cid_of(&[number]), Vec::new()));
-            queue.send(Box::new(order)).expect("taken");
-            answers.push(answered);
-        }
-
-        let syncs = memory.syncs();
-        writer.turn(Some(first));
-
-        assert!(answers.iter_mut().all(|answered| matches!(answered.try_recv(), Ok(Ok(())))));
-        let blocks = memory.page(Table::CrdtBlocks, std::ops::Bound::Unbounded, 99).expect("read");
-        assert_eq!((memory.syncs() - syncs, blocks.len()), (1, 1));
-    }
-
-    const LONG: Grouping = Grouping { size: 3, age: Duration::from_secs(3_600) };
-
-    fn order(change: LocalChange) -> (Order, oneshot::Receiver<Result<(), ConsensusError>>) {
-        let (answer, answered) = oneshot::channel();
-        (Order::Change(change, answer), answered)
-    }
-
-    /// Changes of other peers were merged only when the group closed. From peers that send one block at a time, that
-    /// was one block a minute.
-    #[test]
-    fn an_open_group_keeps_back_nothing_but_its_changes() {
-        let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
-        let (mut writer, queue, mut fetched) = writer(&store);
-        writer.grouping = Some(LONG);
-        let head = delta::cid_of(b"a head");
-
-        queue.send(Box::new(Order::Event(Event::Heads(vec![head])))).expect("taken");
-        writer.turn(Some(order(LocalChange::Put(head, Vec::new())).0));
-
-        assert_eq!(fetched.try_recv().expect("asked for").cid(), head);
-        assert!(writer.replica.heads().is_empty(), "the group is open");
-    }
-
-    /// Each change was answered only when its group closed. A client that makes one pin after the other could make one
-    /// a minute.
-    #[test]
-    fn changes_are_acknowledged_while_their_group_is_open_and_survive_a_crash() {
-        let memory = Arc::new(MemoryStore::new());
-        let (mut first, ..) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
-        first.grouping = Some(LONG);
-        let (one, two) = (delta::cid_of(b"one"), delta::cid_of(b"two"));
-        for change in [LocalChange::Put(one, vec![1]), LocalChange::Put(two, vec![2])] {
-            let (order, mut answered) = order(change);
-            first.turn(Some(order));
-            assert!(matches!(answered.try_recv(), Ok(Ok(()))));
-        }
-        assert!(first.replica.heads().is_empty(), "the group is open");
-        let store: Arc<dyn Datastore> = Arc::new(memory.crash());
-
-        let (mut again, ..) = writer(&store);
-        again.grouping = Some(LONG);
-        let (last, _) = order(LocalChange::Remove(one));
-        again.turn(Some(last));
-
-        assert_eq!(again.replica.heads().len(), 1, "it was the third");
-        let left = store.page(Table::CrdtElements, std::ops::Bound::Unbounded, 9).expect("read");
-        assert_eq!(left.into_iter().map(|(key, _)| key.to_vec()).collect::<Vec<_>>(), [two.sort_key()]);
-        assert!(Promised::load(&*store).expect("read").1.is_empty(), "nothing is left to be done");
-    }
-
-    #[test]
-    fn what_is_acknowledged_outlives_a_store_that_fails_when_the_group_closes() {
-        let memory = Arc::new(MemoryStore::new());
-        let (mut writer, ..) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
-        writer.grouping = Some(LONG);
-        writer.turn(Some(order(LocalChange::Put(delta::cid_of(b"one"), vec![1])).0));
-
-        memory.break_writes(Some(StoreError::Full("test".into())));
-        let (closer, mut closed) = oneshot::channel();
-        writer.turn(Some(Order::Close(closer)));
-        assert!(matches!(closed.try_recv(), Ok(Err(_))));
-        let (refused, mut answered) = order(LocalChange::Put(delta::cid_of(b"two"), vec![2]));
-        writer.turn(Some(refused));
-        assert!(matches!(answered.try_recv(), Ok(Err(_))));
-        memory.break_writes(None);
-
-        let (closer, mut closed) = oneshot::channel();
-        writer.turn(Some(Order::Close(closer)));
-        assert!(matches!(closed.try_recv(), Ok(Ok(()))));
-        let left = writer.store.page(Table::CrdtElements, std::ops::Bound::Unbounded, 9).expect("read");
-        assert_eq!(left.len(), 1, "the one that was acknowledged");
-    }
-
-    /// The mark was written, but never read.
-    #[test]
-    fn a_store_that_is_marked_dirty_is_looked_through_at_the_start_and_marked_clean_when_nothing_is_missing() {
-        let whole: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
-        let cid: Cid = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN".parse().expect("a CID");
-        let (mut first, _queue, _fetched) = writer(&whole);
-        first.step(Event::Local(vec![LocalChange::Put(cid, Vec::new())])).expect("pinned");
-        graph::mark(&*whole, true).expect("marked");
-
-        let (mut again, _queue, mut fetched) = writer(&whole);
-        again.repair_if_dirty();
-
-        assert!(!graph::is_dirty(&*whole).expect("read"), "nothing is missing");
-        assert!(fetched.try_recv().is_err(), "and nothing is asked for");
-
-        // A row of the index is lost: the block of the head is missing.
-        let head = *again.replica.heads().keys().next().expect("a head");
-        let mut batch = Batch::new();
-        batch.delete(Table::CrdtIndex, head.hash().to_bytes());
-        whole.write(batch).expect("lost");
-        graph::mark(&*whole, true).expect("marked");
-        let (mut damaged, _queue, mut fetched) = writer(&whole);
-        damaged.repair_if_dirty();
-
-        assert!(graph::is_dirty(&*whole).expect("read"), "it stays marked while a block is missing");
-        let asked = fetched.try_recv().expect("asked for");
-        assert_eq!(asked.cid(), head);
-    }
-}
+mod tests;

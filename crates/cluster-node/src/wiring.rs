@@ -224,6 +224,7 @@ fn consensus(
             state,
             courier: Arc::new(RpcCourier(base.rpc.clone())),
             clock: Arc::clone(&base.clock),
+            entropy: Arc::new(SystemEntropy::new()),
             join: configuration.bootstrap.iter().filter_map(peer_id_of).collect(),
             backups: Some(folder.path().to_owned()),
         };
@@ -237,8 +238,7 @@ fn consensus(
         clock: Arc::clone(&base.clock),
         pubsub: Arc::clone(&base.host) as Arc<dyn PubSub>,
         exchange: Arc::clone(&base.exchange) as Arc<dyn BlockExchange>,
-        members: Arc::new(move || monitor.latest(&metric).into_keys().filter(|peer| *peer != me).collect()),
-        writer: cluster_crdt::WriterOn::Thread,
+        members: Arc::new(move || monitor.senders(&metric).into_iter().filter(|peer| *peer != me).collect()),
         metrics: Arc::clone(&base.metrics),
     };
     Ok(Arc::new(CrdtConsensus::new(configuration.crdt.clone(), parts)?))

@@ -128,12 +128,11 @@ impl RaftConfig {
             heartbeat_interval: (heartbeat / 4).max(1),
             election_timeout_min: (heartbeat / 2).max(2),
             election_timeout_max: election.max(heartbeat / 2 + 2),
-            install_snapshot_timeout: millis(self.network_timeout.get()),
             max_payload_entries: u64::try_from(self.max_append_entries).unwrap_or(1).max(1),
             replication_lag_threshold: self.trailing_logs.max(1),
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(self.snapshot_threshold.max(1)),
             max_in_snapshot_log_to_keep: self.trailing_logs,
-            purge_batch_size: 64,
+            purge_batch_size: self.snapshot_threshold.clamp(1, 64),
             ..openraft::Config::default()
         }
     }

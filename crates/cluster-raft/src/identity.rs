@@ -9,6 +9,7 @@
 //! Members send the identity with their messages. A member refuses what comes from another cluster. If one of the two
 //! has no identity yet, the message is accepted, unless something else tells the clusters apart.
 
+use crate::runtime::random;
 use crate::types::{Group, Member};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -33,7 +34,7 @@ impl ClusterId {
 
 /// The group that gives a cluster its identity.
 pub(crate) fn naming_group() -> Group {
-    Group { from: Member::default(), number: rand::random_range(1..=u64::MAX), changes: Bytes::new() }
+    Group { from: Member::default(), number: random().max(1), changes: Bytes::new() }
 }
 
 /// The most peers of other clusters that the log names.

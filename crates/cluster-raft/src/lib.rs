@@ -2,15 +2,18 @@
 //! is acknowledged once a majority of the members has it in its log, on disk.
 //!
 //! Reading order: [`config`] (section `consensus.raft`), `types` (members, proposals and their encoding), `log` and
-//! `snapshot` (rows of the datastore), `machine` (applies log entries to the pinset), [`wire`] (messages between
+//! `snapshot` (rows of the datastore), `disk` (waits while it fails),
+//! `machine` (applies log entries to the pinset), [`wire`] (messages between
 //! members, and the interface that carries them), `identity` (tells clusters apart), `proposer` (combines many changes
 //! into one log entry, at the leader), `members` (adds and removes members), `founding` (decides whether a peer may
-//! found a cluster), [`consensus`] (the component), [`offline`] (works on a peer that is not running).
+//! found a cluster), [`consensus`] (the component), [`offline`] (works on a peer that is not running). `runtime` gives all of them, and
+//! openraft, the clock, tasks and random numbers of the peer.
 //!
 //! The log format differs from the reference's. To move a pinset from one to the other, export and import it.
 
 pub mod config;
 pub mod consensus;
+mod disk;
 mod founding;
 mod identity;
 mod log;
@@ -19,6 +22,7 @@ mod members;
 mod network;
 pub mod offline;
 mod proposer;
+mod runtime;
 mod snapshot;
 #[cfg(test)]
 mod suite;

@@ -7,6 +7,7 @@
 //!            "anew" → empty; it exists while everything else is being removed, or a pinset imported
 //! ```
 
+use crate::disk::{Disk, FromStore};
 use crate::types::{FormError, LogId, Member, StorageError, TypeConfig, check_form, decode, encode};
 use bytes::Bytes;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, StoreError, Table};
@@ -14,12 +15,13 @@ use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, Entry, OptionalSend, RaftLogId, RaftLogReader, StorageIOError, Vote};
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
+use std::future::ready;
 use std::ops::{Bound, ControlFlow, RangeBounds};
 use std::sync::Arc;
 
 /// About how many bytes of entries one message to another peer may have. The limit begins with the least, is doubled
-/// each time a message arrives, and halved when one does not arrive in time. The reason: the engine waits for a quarter
-/// of the heartbeat timeout only, and a slow link carries little in that time.
+/// each time a message arrives, and halved when one does not arrive in time. The reason: a slow link carries little
+/// within `network_timeout`.
 const MESSAGE_BYTES: usize = 1 << 20;
 const MESSAGE_BYTES_LEAST: usize = 4 << 10;
 
@@ -30,6 +32,7 @@ const STEP: usize = 10_000;
 #[derive(Clone, Debug)]
 pub(crate) struct LogStore {
     store: Arc<dyn Datastore>,
+    pub(crate) disk: Arc<Disk>,
     /// The first index of the last message that was read with this clone, and its limit in bytes. The engine has a
     /// clone for each member that it sends entries to.
     last_message: Option<(u64, usize)>,
@@ -52,13 +55,19 @@ impl LogError {
     }
 }
 
+impl FromStore for LogError {
+    fn store_error(&self) -> Option<&StoreError> {
+        if let Self::Store(error) = self { Some(error) } else { None }
+    }
+}
+
 pub(crate) fn key(index: u64) -> [u8; 8] {
     index.to_be_bytes()
 }
 
 impl LogStore {
     pub(crate) fn new(store: Arc<dyn Datastore>) -> Self {
-        Self { store, last_message: None }
+        Self { store, disk: Arc::default(), last_message: None }
     }
 
     fn meta<T: for<'de> Deserialize<'de>>(&self, name: &str) -> Result<Option<T>, LogError> {
@@ -189,12 +198,12 @@ impl LogStore {
         Ok(LogState { last_purged_log_id: purged, last_log_id: last.max(purged) })
     }
 
-    fn write_entries(&self, entries: impl IntoIterator<Item = Entry<TypeConfig>>) -> Result<(), LogError> {
+    fn write_entries(&self, entries: &[Entry<TypeConfig>]) -> Result<(), LogError> {
         let mut batch = Batch::new();
         for entry in entries {
             let index = entry.get_log_id().index;
             let what = || format!("entry {index}");
-            let row = encode(&entry).map_err(|error| LogError::Damaged { what: what(), error })?;
+            let row = encode(entry).map_err(|error| LogError::Damaged { what: what(), error })?;
             batch.put(Table::RaftLog, key(index).to_vec(), row);
         }
         Ok(self.store.write(batch)?)
@@ -232,11 +241,18 @@ impl LogStore {
         Ok(())
     }
 
-    /// Syncs the datastore, on a thread for blocking work.
-    async fn sync(&self) -> Result<(), StoreError> {
-        let store = Arc::clone(&self.store);
-        let synced = tokio::task::spawn_blocking(move || store.sync()).await;
-        synced.unwrap_or_else(|e| Err(StoreError::Closed(e.to_string())))
+    /// Writes, and waits for a disk that fails.
+    async fn write(&self, write: impl Fn() -> Result<(), LogError>) -> Result<(), LogError> {
+        self.disk.retry(|| ready(write())).await
+    }
+
+    /// Writes and syncs on a thread for blocking work, and waits for a disk that fails.
+    async fn write_durably(
+        &self,
+        write: impl Fn(&Self) -> Result<(), LogError> + Send + Sync + 'static,
+    ) -> Result<(), LogError> {
+        let log = self.clone();
+        self.disk.retry_blocking(move || write(&log).and_then(|()| Ok(log.store.sync()?))).await
     }
 }
 
@@ -269,8 +285,8 @@ fn reading(error: LogError) -> StorageError {
     StorageIOError::read_logs(error.any()).into()
 }
 
-fn writing(error: impl Into<LogError>) -> StorageError {
-    StorageIOError::write_logs(error.into().any()).into()
+fn writing(error: LogError) -> StorageError {
+    StorageIOError::write_logs(error.any()).into()
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
@@ -305,9 +321,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote<Member>) -> Result<(), StorageError> {
-        let failed = |error: LogError| StorageIOError::write_vote(error.any());
-        self.write_meta("vote", vote).map_err(failed)?;
-        Ok(self.sync().await.map_err(|error| failed(error.into()))?)
+        let vote = *vote;
+        let saved = self.write_durably(move |log| log.write_meta("vote", &vote)).await;
+        Ok(saved.map_err(|error| StorageIOError::write_vote(error.any()))?)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<Member>>, StorageError> {
@@ -315,7 +331,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        self.write_meta("committed", &committed).map_err(writing)
+        self.write(|| self.write_meta("committed", &committed)).await.map_err(writing)
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
@@ -327,23 +343,22 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry<TypeConfig>> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        self.write_entries(entries).map_err(writing)?;
-        let synced = self.sync().await;
+        let entries: Vec<_> = entries.into_iter().collect();
+        let synced = self.write_durably(move |log| log.write_entries(&entries)).await;
         callback
             .log_io_completed(synced.as_ref().map(|_| ()).map_err(|error| std::io::Error::other(error.to_string())));
         synced.map_err(writing)
     }
 
     async fn truncate(&mut self, since: LogId) -> Result<(), StorageError> {
-        self.remove_from(since.index).map_err(writing)?;
-        self.sync().await.map_err(writing)
+        self.write_durably(move |log| log.remove_from(since.index)).await.map_err(writing)
     }
 
     /// Not synced: if a crash brings the entries back, they are purged again, and all their changes are durable in a
     /// snapshot.
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
-        self.write_meta("purged", &Some(upto)).map_err(writing)?;
-        self.remove_up_to(upto.index).map_err(writing)
+        self.write(|| self.write_meta("purged", &Some(upto))).await.map_err(writing)?;
+        self.write(|| self.remove_up_to(upto.index)).await.map_err(writing)
     }
 }
 
@@ -365,7 +380,7 @@ mod tests {
             let log_id = LogId::new(CommittedLeaderId::new(1, me), index);
             Entry { log_id, payload: EntryPayload::Normal(proposal) }
         };
-        log.write_entries((0..64).map(entry)).expect("written");
+        log.write_entries(&(0..64).map(entry).collect::<Vec<_>>()).expect("written");
 
         let mut counts = Vec::new();
         for start in [0, 1, 2, 3, 4, 5, 6, 7, 8, 8, 8, 9] {
@@ -383,7 +398,7 @@ mod tests {
         let memory = Arc::new(MemoryStore::new());
         let log = LogStore::new(Arc::clone(&memory) as Arc<dyn Datastore>);
         let entries = (0..end).map(|index| Entry { log_id: id(index), payload: EntryPayload::Blank });
-        log.write_entries(entries).expect("written");
+        log.write_entries(&entries.collect::<Vec<_>>()).expect("written");
         memory.sync().expect("synced");
         log.remove_from(50).expect("removed");
 

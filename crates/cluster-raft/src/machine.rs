@@ -1,6 +1,7 @@
 //! Applies committed log entries to the pinset. With the pins, the pinset stores a [`Mark`] of how much of the log it
 //! has applied.
 
+use crate::disk::{Disk, FromStore};
 use crate::identity::ClusterId;
 use crate::log::{LogError, LogStore};
 use crate::snapshot::{SnapshotError, SnapshotFile, Snapshots};
@@ -8,7 +9,7 @@ use crate::types::{FormError, LogId, Member, Membership, StorageError, TypeConfi
 use bytes::Bytes;
 use cluster_component::component::{PinsetChange, State};
 use cluster_component::errors::StateError;
-use cluster_types::store::Datastore;
+use cluster_types::store::{Datastore, StoreError};
 use openraft::storage::RaftStateMachine;
 use openraft::{
     AnyError, Entry, EntryPayload, OptionalSend, RaftLogId, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError,
@@ -16,6 +17,7 @@ use openraft::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::future::ready;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::broadcast;
 
@@ -66,6 +68,18 @@ pub(crate) enum MachineError {
     Log(#[from] LogError),
     #[error("the mark of the pinset: {0}")]
     Mark(#[from] FormError),
+}
+
+impl FromStore for MachineError {
+    fn store_error(&self) -> Option<&StoreError> {
+        match self {
+            Self::State(StateError::Store(error))
+            | Self::Snapshot(SnapshotError::Store(error) | SnapshotError::State(StateError::Store(error))) => {
+                Some(error)
+            }
+            _ => None,
+        }
+    }
 }
 
 /// The pinset and its mark. Shared with the component.
@@ -212,20 +226,10 @@ fn restore(state: &dyn State, meta: &SnapshotMeta<Member, ()>, file: &SnapshotFi
 
 /// The machine, as it is given to the engine.
 #[derive(Clone, Debug)]
-pub(crate) struct SharedMachine(pub(crate) Arc<Machine>);
+pub(crate) struct SharedMachine(pub(crate) Arc<Machine>, pub(crate) Arc<Disk>);
 
-fn failed(error: &MachineError) -> StorageError {
-    StorageIOError::write_state_machine(AnyError::new(error)).into()
-}
-
-/// Runs work that waits for the disk on a thread for blocking work, so that it does not hold up async tasks.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, MachineError> + Send + 'static,
-) -> Result<T, StorageError> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done.map_err(|error| failed(&error)),
-        Err(error) => Err(StorageIOError::write_state_machine(AnyError::new(&error)).into()),
-    }
+fn failed(error: MachineError) -> StorageError {
+    StorageIOError::write_state_machine(AnyError::new(&error)).into()
 }
 
 impl RaftStateMachine<TypeConfig> for SharedMachine {
@@ -241,7 +245,8 @@ impl RaftStateMachine<TypeConfig> for SharedMachine {
         I: IntoIterator<Item = Entry<TypeConfig>> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let count = self.0.apply(entries).map_err(|error| failed(&error))?;
+        let entries: Vec<_> = entries.into_iter().collect();
+        let count = self.1.retry(|| ready(self.0.apply(entries.iter().cloned()))).await.map_err(failed)?;
         Ok(vec![(); count])
     }
 
@@ -259,19 +264,19 @@ impl RaftStateMachine<TypeConfig> for SharedMachine {
         snapshot: Box<SnapshotFile>,
     ) -> Result<(), StorageError> {
         let (machine, meta) = (Arc::clone(&self.0), meta.clone());
-        blocking(move || machine.install(&meta, *snapshot)).await
+        self.1.retry_blocking(move || machine.install(&meta, (*snapshot).clone())).await.map_err(failed)
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
         let machine = Arc::clone(&self.0);
-        blocking(move || machine.current_snapshot()).await
+        self.1.retry_blocking(move || machine.current_snapshot()).await.map_err(failed)
     }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SharedMachine {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
         let machine = Arc::clone(&self.0);
-        blocking(move || machine.snapshot()).await
+        self.1.retry_blocking(move || machine.snapshot()).await.map_err(failed)
     }
 }
 
@@ -285,7 +290,7 @@ mod tests {
     use cluster_peer::state::dsstate::DsState;
     use cluster_peer::state::mapstate::MapState;
     use cluster_testkit::contract::{cid, pin};
-    use cluster_types::store::{Batch, DatastoreRead, DatastoreReadExt, Row, StoreError, Table, Visit};
+    use cluster_types::store::{Batch, DatastoreRead, DatastoreReadExt, Row, Table, Visit};
     use openraft::CommittedLeaderId;
     use std::ops::Bound;
     use std::sync::atomic::{AtomicU64, Ordering};

@@ -7,6 +7,7 @@
 use crate::identity::ClusterId;
 use crate::machine::Machine;
 use crate::proposer::Patience;
+use crate::runtime::{Instant, in_time, sleep};
 use crate::types::{Engine, Member};
 use crate::wire::{Answer, AskError, Courier, Hello, Message, ask};
 use openraft::ChangeMembers;
@@ -14,7 +15,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
 
 /// A learner that is at most this many entries behind has caught up.
 const IN_STEP: u64 = 128;
@@ -169,10 +169,10 @@ impl Members {
             if (matched, progress) != last {
                 last = (matched, progress);
                 moved = Instant::now();
-            } else if moved.elapsed() > self.patience.network {
+            } else if Instant::now() - moved > self.patience.network {
                 return Err(MemberError::Stuck(member));
             }
-            tokio::time::sleep(LOOK).await;
+            sleep(LOOK).await;
         }
     }
 
@@ -228,10 +228,10 @@ impl Members {
     }
 
     async fn change(&self, change: ChangeMembers<Member, ()>, retain: bool) -> Result<(), MemberError> {
-        match tokio::time::timeout(self.patience.network, self.engine.change_membership(change, retain)).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(MemberError::Engine(error.to_string())),
-            Err(_) => Err(MemberError::NoMajority),
+        match in_time(self.patience.network, self.engine.change_membership(change, retain)).await {
+            Some(Ok(_)) => Ok(()),
+            Some(Err(error)) => Err(MemberError::Engine(error.to_string())),
+            None => Err(MemberError::NoMajority),
         }
     }
 }

@@ -1,10 +1,16 @@
 //! Sends the engine's messages and snapshots to other members.
+//!
+//! Deadlines and heartbeats are separate: each message has `network_timeout`, and while the leader waits for an answer, it
+//! goes on sending heartbeats. So a long or slow link delays changes, but causes neither failures nor elections.
 
 use crate::identity::{ClusterId, Told};
 use crate::machine::Machine;
+use crate::runtime::{Instant, sleep, spawn_for};
 use crate::snapshot::{SnapshotError, SnapshotFile};
 use crate::types::{Member, StorageError, TypeConfig};
 use crate::wire::{Answer, AskError, Courier, Message, ask};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use openraft::error::{
     Fatal, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError, Unreachable,
 };
@@ -12,9 +18,9 @@ use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{AnyError, OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot, StorageIOError, Vote};
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The longest time that a member may take to install a large snapshot.
 const INSTALL_MAX: Duration = Duration::from_secs(600);
@@ -26,6 +32,9 @@ const PIECE_AGAIN: Duration = Duration::from_millis(200);
 /// by then.
 const PIECE_MAX: Duration = Duration::from_secs(60);
 
+/// The most unanswered heartbeats next to one message. Each needs a stream.
+const HEARTBEATS_MAX: usize = 16;
+
 /// Creates a [`Link`] to each member.
 #[derive(Clone)]
 pub(crate) struct Network {
@@ -33,12 +42,20 @@ pub(crate) struct Network {
     pub(crate) machine: Arc<Machine>,
     /// The members that turned out to be in another cluster.
     pub(crate) told: Arc<Told>,
+    /// The deadline of each message.
+    pub(crate) timeout: Duration,
+    /// How often a member gets a heartbeat while its answer to a message is outstanding.
+    pub(crate) heartbeat: Duration,
 }
 
 /// Sends messages to one member.
+#[derive(Clone)]
 pub(crate) struct Link {
     network: Network,
     target: Member,
+    /// Whether it has sent a message. openraft has one link for replicating to a member, and creates another one for each
+    /// read, with a single message without entries. Those need no heartbeats.
+    is_used: bool,
 }
 
 type RpcError = RPCError<Member, (), RaftError<Member>>;
@@ -48,7 +65,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: Member, _node: &()) -> Link {
-        Link { network: self.clone(), target }
+        Link { network: self.clone(), target, is_used: false }
     }
 }
 
@@ -66,6 +83,36 @@ impl Link {
             tracing::error!("{error}");
         }
         answer
+    }
+
+    /// Sends a message, and heartbeats until it is answered. `is_heartbeat`: the message is one itself, so the answer to
+    /// any of them will do.
+    async fn ask_with_heartbeats(
+        &self,
+        message: Message,
+        is_heartbeat: bool,
+        heartbeat: impl Fn() -> Message,
+    ) -> Result<Answer, AskError> {
+        let Network { timeout, heartbeat: interval, .. } = self.network;
+        let (mut asked, mut heartbeats, mut due) =
+            (pin!(self.ask(message, timeout)), FuturesUnordered::new(), sleep(interval));
+        loop {
+            // Order: answers first, since they make a further heartbeat needless.
+            tokio::select! {
+                biased;
+                answer = &mut asked => return answer,
+                Some(answer) = heartbeats.next() => match answer {
+                    Ok(Ok(answer)) if is_heartbeat => return Ok(answer),
+                    _ => continue,
+                },
+                () = &mut due => due = sleep(interval),
+            }
+            if heartbeats.len() < HEARTBEATS_MAX {
+                // A task of its own reads the answer even if nobody waits for it, so that its stream returns to the pool.
+                let (link, heartbeat) = (self.clone(), heartbeat());
+                heartbeats.push(spawn_for("raft-heartbeat", async move { link.ask(heartbeat, timeout).await }));
+            }
+        }
     }
 
     fn cluster(&self) -> Option<ClusterId> {
@@ -120,7 +167,7 @@ impl Link {
                 Err(error) if Instant::now() >= until => return Err(unreachable(error)),
                 Err(error) => {
                     tracing::debug!(%error, snapshot = number, piece, "a piece of a snapshot is sent again");
-                    tokio::time::sleep(PIECE_AGAIN).await;
+                    sleep(PIECE_AGAIN).await;
                 }
             }
         }
@@ -150,21 +197,27 @@ impl RaftNetwork<TypeConfig> for Link {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendEntriesResponse<Member>, RpcError> {
         let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = rpc;
-        let append = Message::Append { vote, prev_log_id, entries, leader_commit, cluster: self.cluster() };
-        match self.ask(append, option.hard_ttl()).await {
+        let (cluster, is_heartbeat) = (self.cluster(), entries.is_empty());
+        let append = |entries| Message::Append { vote, prev_log_id, entries, leader_commit, cluster };
+        let answer = if std::mem::replace(&mut self.is_used, true) || !is_heartbeat {
+            self.ask_with_heartbeats(append(entries), is_heartbeat, || append(Vec::new())).await
+        } else {
+            self.ask(append(entries), self.network.timeout).await
+        };
+        match answer {
             Ok(Answer::Append(result)) => result.map_err(|e| RPCError::RemoteError(RemoteError::new(self.target, e))),
             Ok(other) => Err(self.odd(&other).into()),
             Err(error) => Err(Unreachable::new(&error).into()),
         }
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<Member>, option: RPCOption) -> Result<VoteResponse<Member>, RpcError> {
+    async fn vote(&mut self, rpc: VoteRequest<Member>, _: RPCOption) -> Result<VoteResponse<Member>, RpcError> {
         let VoteRequest { vote, last_log_id } = rpc;
         let request = Message::Vote { vote, last_log_id, cluster: self.cluster() };
-        match self.ask(request, option.hard_ttl()).await {
+        match self.ask(request, self.network.timeout).await {
             Ok(Answer::Vote(result)) => result.map_err(|e| RPCError::RemoteError(RemoteError::new(self.target, e))),
             Ok(other) => Err(self.odd(&other).into()),
             Err(error) => Err(Unreachable::new(&error).into()),
@@ -176,13 +229,13 @@ impl RaftNetwork<TypeConfig> for Link {
         vote: Vote<Member>,
         snapshot: Snapshot<TypeConfig>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<SnapshotResponse<Member>, SendError> {
         // Order: if the replication has ended, stop, rather than do more work for it.
         tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
-            sent = self.send_snapshot(vote, snapshot, option.hard_ttl()) => sent,
+            sent = self.send_snapshot(vote, snapshot, self.network.timeout) => sent,
         }
     }
 

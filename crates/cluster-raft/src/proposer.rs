@@ -8,6 +8,7 @@
 //! would then be taken for a duplicate, and ignored.
 
 use crate::machine::Machine;
+use crate::runtime::{Instant, in_time, sleep, spawn};
 use crate::types::{Change, Engine, Group, LogId, Member, Proposal};
 use crate::wire::{Answer, Courier, Message, ask};
 use bytes::BytesMut;
@@ -15,15 +16,13 @@ use cluster_component::errors::ConsensusError;
 use openraft::error::{ClientWriteError, RaftError};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 /// The most orders that are committed together.
 const GROUP_MAX: usize = 2_000;
 
 /// About how many bytes of changes one log entry may have: a few hundred pins. An entry is sent as a whole, and must
-/// arrive within a quarter of the heartbeat timeout, over slow links too.
+/// arrive within `network_timeout`, over slow links too.
 const GROUP_BYTES: usize = 64 << 10;
 
 /// The most orders that may wait in the queue.
@@ -96,7 +95,7 @@ impl Gathered {
 impl Proposer {
     /// Runs until all senders of orders are dropped.
     pub(crate) async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
-        let mut unseen = JoinSet::new();
+        let unseen = Arc::new(Semaphore::new(UNSEEN_MAX));
         while let Some(first) = orders.recv().await {
             let mut gathered = Gathered::default();
             gathered.take(first);
@@ -105,11 +104,11 @@ impl Proposer {
             {
                 gathered.take(order);
             }
-            self.commit(gathered, &mut unseen).await;
+            self.commit(gathered, &unseen).await;
         }
     }
 
-    async fn commit(&mut self, gathered: Gathered, unseen: &mut JoinSet<()>) {
+    async fn commit(&mut self, gathered: Gathered, unseen: &Arc<Semaphore>) {
         let own = (!gathered.answers.is_empty()).then(|| {
             self.number = self.number.max(self.machine.last_group(self.me)) + 1;
             Group { from: self.me, number: self.number, changes: gathered.changes.freeze() }
@@ -145,15 +144,13 @@ impl Proposer {
 
     /// Answers the callers once their changes are applied here too. That happens in a task of its own, so that the next
     /// group can be sent meanwhile.
-    async fn answer_once_seen(&self, index: Option<LogId>, answers: Waiting, unseen: &mut JoinSet<()>) {
-        while unseen.try_join_next().is_some() {}
-        if unseen.len() >= UNSEEN_MAX {
-            unseen.join_next().await;
-        }
+    async fn answer_once_seen(&self, index: Option<LogId>, answers: Waiting, unseen: &Arc<Semaphore>) {
+        let place = Arc::clone(unseen).acquire_owned().await;
         let (engine, within) = (self.engine.clone(), self.patience.network);
-        unseen.spawn(async move {
+        spawn("raft-unseen", async move {
             see(&engine, index, within).await;
             answer(answers, &Ok(()));
+            drop(place);
         });
     }
 
@@ -183,7 +180,7 @@ impl Proposer {
                 return Err(ConsensusError::Busy(failed.to_string()));
             }
             tracing::debug!(error = %failed, %leader, "a change was not confirmed; trying again");
-            tokio::time::sleep(self.patience.retry_delay).await;
+            sleep(self.patience.retry_delay).await;
         }
     }
 
@@ -199,7 +196,7 @@ impl Proposer {
                 Err(other) => Err(Failed::Other(other.to_string())),
             },
             () = until_led_by_other(&self.engine, self.me) => Err(Failed::NotLeader),
-            () = tokio::time::sleep(self.patience.network) => Err(Failed::NoMajority),
+            () = sleep(self.patience.network) => Err(Failed::NoMajority),
         }
     }
 
@@ -274,9 +271,9 @@ pub(crate) async fn until_led_by_other(engine: &Engine, than: Member) {
 /// Waits for a leader. Returns `None` if there is none in time.
 pub(crate) async fn wait_for_leader(engine: &Engine, within: Duration) -> Result<Option<Member>, ConsensusError> {
     let mut metrics = engine.metrics();
-    match tokio::time::timeout(within, metrics.wait_for(|now| now.current_leader.is_some())).await {
-        Ok(Ok(metrics)) => Ok(metrics.current_leader),
-        Ok(Err(_)) => Err(ConsensusError::NotRunning),
-        Err(_) => Ok(None),
+    match in_time(within, metrics.wait_for(|now| now.current_leader.is_some())).await {
+        Some(Ok(metrics)) => Ok(metrics.current_leader),
+        Some(Err(_)) => Err(ConsensusError::NotRunning),
+        None => Ok(None),
     }
 }

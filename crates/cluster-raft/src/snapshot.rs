@@ -14,7 +14,7 @@ use cluster_types::Pin;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use openraft::SnapshotMeta;
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -83,6 +83,24 @@ impl SnapshotFile {
         self.pieces += 1;
         self.handled.fetch_add(1, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Adds all pins of a state, and returns its mark.
+    fn fill(&mut self, state: &dyn State) -> Result<Option<Bytes>, SnapshotError> {
+        let mut piece = BytesMut::with_capacity(PIECE_BYTES + 4_096);
+        let mark = state.freeze(&mut |_, stored| {
+            piece.put_u32(u32::try_from(stored.len()).unwrap_or(u32::MAX));
+            piece.put_slice(stored);
+            if piece.len() >= PIECE_BYTES {
+                self.append(&piece)?;
+                piece.clear();
+            }
+            Ok(())
+        })?;
+        if !piece.is_empty() {
+            self.append(&piece)?;
+        }
+        Ok(mark)
     }
 
     /// Reads a piece.
@@ -164,8 +182,8 @@ fn pins_of(data: &[u8], number: u64, piece: u32) -> Vec<Result<Pin, StateError>>
 pub(crate) struct Snapshots {
     store: Arc<dyn Datastore>,
     current: Mutex<Option<(Pointer, SnapshotFile)>>,
-    /// Earlier snapshots that were still being sent when a newer one replaced them.
-    lent: Mutex<Vec<SnapshotFile>>,
+    /// Earlier snapshots that were still being sent when a newer one replaced them, and those that failed; by number.
+    lent: Mutex<BTreeMap<u64, SnapshotFile>>,
     next: AtomicU64,
     /// Pieces written and read so far.
     handled: Arc<AtomicU64>,
@@ -225,23 +243,17 @@ impl Snapshots {
         state: &dyn State,
         describe: impl FnOnce(u64, Option<Bytes>) -> Result<SnapshotMeta<Member, ()>, SnapshotError>,
     ) -> Result<openraft::Snapshot<TypeConfig>, SnapshotError> {
+        // On a full disk, the pieces of earlier attempts must not take the space of this one.
+        self.remove_unused()?;
         let mut file = self.begin();
-        let mut piece = BytesMut::with_capacity(PIECE_BYTES + 4_096);
-        let mark = state.freeze(&mut |_, stored| {
-            piece.put_u32(u32::try_from(stored.len()).unwrap_or(u32::MAX));
-            piece.put_slice(stored);
-            if piece.len() >= PIECE_BYTES {
-                file.append(&piece)?;
-                piece.clear();
+        let meta = file.fill(state).and_then(|mark| describe(file.number, mark));
+        match meta.and_then(|meta| self.take_up(meta.clone(), &file).map(|()| meta)) {
+            Ok(meta) => Ok(openraft::Snapshot { meta, snapshot: Box::new(file) }),
+            Err(error) => {
+                self.retire(file);
+                Err(error)
             }
-            Ok(())
-        })?;
-        if !piece.is_empty() {
-            file.append(&piece)?;
         }
-        let meta = describe(file.number, mark)?;
-        self.take_up(meta.clone(), &file)?;
-        Ok(openraft::Snapshot { meta, snapshot: Box::new(file) })
     }
 
     /// Makes this the current snapshot, durably. If there is a later one already, this one is removed instead.
@@ -257,14 +269,25 @@ impl Snapshots {
         let mut batch = Batch::new();
         batch.put(Table::RaftMeta, POINTER, row);
         self.store.write(batch)?;
+        if let Some((_, old)) = current.replace((pointer, file.clone())) {
+            self.retire(old);
+        }
         self.store.sync()?;
-        let old = current.replace((pointer, file.clone()));
-        let mut lent = self.lent.lock().unwrap_or_else(PoisonError::into_inner);
-        lent.extend(old.map(|(_, file)| file));
+        Ok(self.remove_unused()?)
+    }
+
+    /// Marks a snapshot to be removed once nobody uses it.
+    fn retire(&self, file: SnapshotFile) {
+        self.lent.lock().unwrap_or_else(PoisonError::into_inner).insert(file.number, file);
+    }
+
+    fn remove_unused(&self) -> Result<(), StoreError> {
+        let mut removed = Ok(());
         // A member on a slow link would never get a snapshot if each new one removed the one that is being sent.
-        let (used, unused): (Vec<_>, Vec<_>) = lent.drain(..).partition(|file| Arc::strong_count(&file.users) > 1);
-        *lent = used;
-        Ok(unused.iter().try_for_each(SnapshotFile::remove)?)
+        self.lent.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, file| {
+            Arc::strong_count(&file.users) > 1 || file.remove().map_err(|error| removed = Err(error)).is_err()
+        });
+        removed
     }
 
     /// Returns a received snapshot as one of this datastore. If it is in another datastore, it is copied.

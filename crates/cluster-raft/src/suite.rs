@@ -2,6 +2,7 @@
 
 use crate::log::LogStore;
 use crate::machine::{Machine, SharedMachine};
+use crate::runtime::Runtime;
 use crate::types::{StorageError, TypeConfig};
 use cluster_component::component::State;
 use cluster_datastore::{FjallOptions, FjallStore, MemoryStore};
@@ -25,7 +26,7 @@ fn in_memory(_: &Arc<dyn Datastore>) -> Arc<dyn State> {
 fn build(store: Arc<dyn Datastore>, state: MakeState) -> (LogStore, SharedMachine) {
     let (changes, _) = broadcast::channel(8);
     let machine = Machine::open(&store, state(&store), changes).expect("a machine");
-    (LogStore::new(store), SharedMachine(Arc::new(machine)))
+    (LogStore::new(store), SharedMachine(Arc::new(machine), Arc::default()))
 }
 
 struct Memory(MakeState);
@@ -50,11 +51,11 @@ impl StoreBuilder<TypeConfig, LogStore, SharedMachine, tempfile::TempDir> for Di
 
 #[test]
 fn the_store_in_memory_passes_the_engines_suite() {
-    Suite::test_all(Memory(on_disk)).expect("the state on disk");
-    Suite::test_all(Memory(in_memory)).expect("the state in memory");
+    Runtime::for_test(|| Suite::test_all(Memory(on_disk)).expect("the state on disk"));
+    Runtime::for_test(|| Suite::test_all(Memory(in_memory)).expect("the state in memory"));
 }
 
 #[test]
 fn the_store_on_disk_passes_the_engines_suite() {
-    Suite::test_all(Disk(on_disk)).expect("the state on disk");
+    Runtime::for_test(|| Suite::test_all(Disk(on_disk)).expect("the state on disk"));
 }

@@ -16,7 +16,7 @@ openraft::declare_raft_types!(
         Node = (),
         Entry = openraft::Entry<TypeConfig>,
         SnapshotData = crate::snapshot::SnapshotFile,
-        AsyncRuntime = openraft::TokioRuntime,
+        AsyncRuntime = crate::runtime::EngineRuntime,
         Responder = openraft::impls::OneshotResponder<TypeConfig>,
 );
 

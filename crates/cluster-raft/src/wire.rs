@@ -2,6 +2,7 @@
 //! travel in a single row of the RPC table.
 
 use crate::identity::ClusterId;
+use crate::runtime::in_time;
 use crate::types::{FormError, LogId, Member, TypeConfig, decode, encode};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -201,7 +202,7 @@ pub(crate) async fn ask(
 ) -> Result<Answer, AskError> {
     let peer = member.peer().ok_or(AskError::Nobody(member))?;
     let bytes = encode(message).map_err(|error| AskError::Form(member, error))?;
-    let answer = tokio::time::timeout(within, courier.ask(&peer, bytes)).await.map_err(|_| AskError::Late(member))?;
+    let answer = in_time(within, courier.ask(&peer, bytes)).await.ok_or(AskError::Late(member))?;
     let answer = answer.map_err(|error| AskError::of(member, error))?;
     match decode(&answer).map_err(|error| AskError::Form(member, error))? {
         Answer::OtherCluster => Err(AskError::OtherCluster(member)),

@@ -1,4 +1,4 @@
-//! A clock that stands still until a test moves it.
+//! Clocks for tests: one that stands still until a test moves it, and one that follows tokio.
 
 use async_trait::async_trait;
 use cluster_component::ports::Clock;
@@ -44,6 +44,28 @@ impl Clock for ManualClock {
         let mut now = self.now.subscribe();
         // The sender lives as long as `self`, which is borrowed.
         let _never_closed = now.wait_for(|now| now.mono >= at).await;
+    }
+}
+
+/// The clock of the tokio runtime. If that is paused, it jumps ahead whenever all tasks wait.
+#[derive(Debug)]
+pub struct TokioClock(tokio::time::Instant);
+
+impl Default for TokioClock {
+    fn default() -> Self {
+        Self(tokio::time::Instant::now())
+    }
+}
+
+#[async_trait]
+impl Clock for TokioClock {
+    fn now(&self) -> Time {
+        let mono = self.0.elapsed();
+        Time { mono, wall: begin().saturating_add(mono) }
+    }
+
+    async fn sleep_until(&self, at: Duration) {
+        tokio::time::sleep_until(self.0 + at).await;
     }
 }
 

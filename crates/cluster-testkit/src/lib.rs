@@ -20,7 +20,7 @@ pub mod tasks;
 pub mod tls;
 
 pub use chance::Chance;
-pub use clock::ManualClock;
+pub use clock::{ManualClock, TokioClock};
 pub use consensus::FakeConsensus;
 pub use ipfs::FakeConnector;
 pub use net::Net;

@@ -10,6 +10,7 @@ use cluster_types::Time;
 use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
@@ -34,6 +35,11 @@ struct Inner {
 struct State {
     now: Duration,
     next_id: u64,
+    /// Timers have numbers of their own, which are no part of the mark: a `select!` of a library may poll its branches in
+    /// random order, and so set a timer in one run and not in the next.
+    next_timer: u64,
+    /// How long the disk of a group takes at most, if it is slow.
+    disk_delays: BTreeMap<Group, Duration>,
     tasks: BTreeMap<u64, Task>,
     due: BTreeMap<(Duration, u64), Waker>,
     mark: Mark,
@@ -43,7 +49,7 @@ struct Task {
     group: Group,
     name: &'static str,
     /// `None` while it runs.
-    future: Option<BoxFuture<'static, ()>>,
+    future: Option<(BoxFuture<'static, ()>, Waker)>,
 }
 
 /// Identifies a history: a hash of everything that happened, and on request the lines that were noted.
@@ -61,9 +67,8 @@ impl Default for Mark {
 
 impl Mark {
     fn note(&mut self, parts: &[u64], words: &str) {
-        let bytes = parts.iter().flat_map(|part| part.to_le_bytes()).chain(words.bytes());
-        for byte in bytes {
-            self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        for part in parts.iter().copied().chain(words.bytes().map(u64::from)) {
+            self.hash = (self.hash ^ part).wrapping_mul(0x0100_0000_01b3).rotate_left(29);
         }
     }
 
@@ -149,6 +154,17 @@ impl Scheduler {
         Arc::new(GroupSpawn { scheduler: self.clone(), group })
     }
 
+    /// From now on, the work of a group that waits for the disk takes a random time up to this.
+    pub fn set_disk_delay(&self, group: Group, longest: Duration) {
+        self.state().disk_delays.insert(group, longest);
+    }
+
+    async fn wait_for_disk(&self, group: Group) {
+        let Some(longest) = self.state().disk_delays.get(&group).copied() else { return };
+        let at = self.now() + Duration::from_nanos(self.0.chance.below(nanos(longest)));
+        SleepUntil { scheduler: self, at, timer: None }.await;
+    }
+
     /// Ends all tasks of a group where they stand, as a crash does.
     pub fn crash(&self, group: Group) {
         let ended: Vec<Task> = {
@@ -172,22 +188,21 @@ impl Scheduler {
     /// Returns a clock whose wall time is this many seconds ahead of the simulated one.
     #[must_use]
     pub fn clock(&self, ahead_secs: i64) -> Arc<SimClock> {
-        Arc::new(SimClock { scheduler: self.clone(), ahead_secs: Mutex::new(ahead_secs) })
+        Arc::new(SimClock { scheduler: self.clone(), ahead_secs: AtomicI64::new(ahead_secs) })
     }
 
     /// Runs tasks until the simulated time is `end`.
     pub fn run_until(&self, end: Duration) {
         loop {
             self.run_ready();
-            let woken = {
-                let mut state = self.state();
-                let next = state.due.first_key_value().map(|((at, _), _)| *at).filter(|at| *at <= end);
-                state.now = state.now.max(next.unwrap_or(end));
-                let Some(at) = next else { return };
-                let later = state.due.split_off(&(at, u64::MAX));
-                std::mem::replace(&mut state.due, later)
-            };
-            woken.into_values().for_each(Waker::wake);
+            let mut state = self.state();
+            let next = state.due.first_key_value().map(|((at, _), _)| *at).filter(|at| *at <= end);
+            state.now = state.now.max(next.unwrap_or(end));
+            let Some(at) = next else { return };
+            // Waking only marks a task as ready, so it does not need this lock.
+            while let Some(timer) = state.due.first_entry().filter(|timer| timer.key().0 == at) {
+                timer.remove().wake();
+            }
         }
     }
 
@@ -252,12 +267,11 @@ impl Scheduler {
             state.mark.note(&[nanos(now), id], "");
             future
         };
-        let Some(mut future) = future else { return };
-        let waker = Waker::from(Arc::new(TaskWaker { id, ready: Arc::clone(&self.0.ready) }));
+        let Some((mut future, waker)) = future else { return };
         let done = future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
         let mut state = self.state();
         match state.tasks.get_mut(&id) {
-            Some(task) if !done => task.future = Some(future),
+            Some(task) if !done => task.future = Some((future, waker)),
             Some(_) => drop(state.tasks.remove(&id)),
             None => {}
         }
@@ -276,9 +290,32 @@ struct GroupSpawn {
 impl Spawn for GroupSpawn {
     fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) {
         let id = self.scheduler.next_id();
-        let task = Task { group: self.group, name, future: Some(task) };
+        let waker = Waker::from(Arc::new(TaskWaker { id, ready: Arc::clone(&self.scheduler.0.ready) }));
+        let task = Task { group: self.group, name, future: Some((task, waker)) };
         self.scheduler.state().tasks.insert(id, task);
         self.scheduler.0.ready.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
+    }
+
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        let (scheduler, group) = (self.scheduler.clone(), self.group);
+        let delayed = async move {
+            scheduler.wait_for_disk(group).await;
+            work();
+        };
+        self.spawn("blocking", Box::pin(delayed));
+    }
+
+    /// The task waits for the disk each time it is woken.
+    fn spawn_thread(&self, name: &'static str, mut task: BoxFuture<'static, ()>) -> std::io::Result<()> {
+        let (scheduler, group) = (self.scheduler.clone(), self.group);
+        let delayed = async move {
+            while futures::poll!(&mut task).is_pending() {
+                futures::pending!();
+                scheduler.wait_for_disk(group).await;
+            }
+        };
+        self.spawn(name, Box::pin(delayed));
+        Ok(())
     }
 }
 
@@ -286,13 +323,13 @@ impl Spawn for GroupSpawn {
 #[derive(Debug)]
 pub struct SimClock {
     scheduler: Scheduler,
-    ahead_secs: Mutex<i64>,
+    ahead_secs: AtomicI64,
 }
 
 impl SimClock {
     /// Sets by how many seconds its wall time is ahead.
     pub fn set_ahead(&self, secs: i64) {
-        *self.ahead_secs.lock().unwrap_or_else(PoisonError::into_inner) = secs;
+        self.ahead_secs.store(secs, Ordering::Relaxed);
     }
 }
 
@@ -300,43 +337,44 @@ impl SimClock {
 impl Clock for SimClock {
     fn now(&self) -> Time {
         let mono = self.scheduler.now();
-        let ahead = *self.ahead_secs.lock().unwrap_or_else(PoisonError::into_inner);
+        let ahead = self.ahead_secs.load(Ordering::Relaxed);
         let right = begin().saturating_add(mono);
         let wall = cluster_types::Timestamp::from_unix(right.unix_secs() + ahead, right.subsec_nanos());
         Time { mono, wall }
     }
 
     async fn sleep_until(&self, at: Duration) {
-        SleepUntil { scheduler: self.scheduler.clone(), at, key: None }.await;
+        SleepUntil { scheduler: &self.scheduler, at, timer: None }.await;
     }
 }
 
-struct SleepUntil {
-    scheduler: Scheduler,
+struct SleepUntil<'a> {
+    scheduler: &'a Scheduler,
     at: Duration,
-    key: Option<(Duration, u64)>,
+    /// The number of its timer, while that is set.
+    timer: Option<u64>,
 }
 
-impl Future for SleepUntil {
+impl Future for SleepUntil<'_> {
     type Output = ();
 
     fn poll(mut self: std::pin::Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let scheduler = self.scheduler.clone();
-        if scheduler.now() >= self.at {
+        let mut state = self.scheduler.state();
+        if state.now >= self.at {
+            self.timer = None;
             return Poll::Ready(());
         }
-        let key = *self.key.get_or_insert_with(|| (Duration::ZERO, scheduler.next_id()));
-        let key = (self.at, key.1);
-        self.key = Some(key);
-        scheduler.state().due.insert(key, context.waker().clone());
+        state.next_timer += 1;
+        let timer = *self.timer.get_or_insert(state.next_timer);
+        state.due.insert((self.at, timer), context.waker().clone());
         Poll::Pending
     }
 }
 
-impl Drop for SleepUntil {
+impl Drop for SleepUntil<'_> {
     fn drop(&mut self) {
-        if let Some(key) = self.key {
-            self.scheduler.state().due.remove(&key);
+        if let Some(timer) = self.timer {
+            self.scheduler.state().due.remove(&(self.at, timer));
         }
     }
 }

@@ -154,6 +154,13 @@ impl Metrics {
         windows.filter(|(_, latest)| latest.counts(now)).map(|(peer, latest)| (*peer, latest.metric.clone())).collect()
     }
 
+    /// The peers whose latest metric is valid.
+    #[must_use]
+    pub fn senders(&self, name: &str, now: Time) -> BTreeSet<PeerId> {
+        let windows = self.windows.get(name).into_iter().flatten();
+        windows.filter(|(_, latest)| latest.counts(now)).map(|(peer, _)| *peer).collect()
+    }
+
     /// The latest metric of one peer, whether it is valid or not.
     #[must_use]
     pub fn latest_for(&self, name: &str, peer: &PeerId) -> Option<&Metric> {

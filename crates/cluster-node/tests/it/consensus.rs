@@ -4,7 +4,7 @@ use cluster_component::component::{Consensus, State};
 use cluster_component::errors::NetError;
 use cluster_component::ports::{Clock, PubSub};
 use cluster_component::tasks::TaskScope;
-use cluster_crdt::{CrdtConfig, CrdtConsensus, WriterOn};
+use cluster_crdt::{CrdtConfig, CrdtConsensus};
 use cluster_datastore::{FjallOptions, FjallStore};
 use cluster_node::ports::SystemClock;
 use cluster_peer::state::dsstate::DsState;
@@ -12,7 +12,7 @@ use cluster_peer::state::mapstate::MapState;
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_raft::{Courier, RaftConfig, RaftConsensus};
 use cluster_testkit::contract::consensus::{Subject, run};
-use cluster_testkit::{Net, TokioSpawn};
+use cluster_testkit::{Chance, Net, TokioSpawn};
 use cluster_types::PeerId;
 use cluster_types::store::Datastore;
 use std::collections::BTreeSet;
@@ -59,7 +59,6 @@ async fn the_crdt_keeps_the_contract() {
         pubsub: Arc::clone(&port) as Arc<dyn PubSub>,
         exchange: port,
         members: Arc::new(BTreeSet::new),
-        writer: WriterOn::Thread,
         metrics: Arc::default(),
     };
     let config = CrdtConfig { trusted_peers: Vec::new(), ..CrdtConfig::default() };
@@ -80,6 +79,7 @@ async fn raft_keeps_the_contract_with_either_state() {
             store,
             courier: Arc::new(Nobody),
             clock: clock(),
+            entropy: Arc::new(Chance::new(1)),
             join: Vec::new(),
             backups: Some(folder.path().to_owned()),
         };

@@ -49,9 +49,9 @@ impl MainCluster {
     /// The members that are present, this peer always included. (With Raft a peer stays a member while it does not
     /// run.)
     pub(super) async fn members_present(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
-        let (me, there) = (self.parts.rpc.me(), self.parts.monitor.latest("ping"));
+        let (me, there) = (self.parts.rpc.me(), self.parts.monitor.senders("ping"));
         let mut members = self.parts.consensus.peers().await?;
-        members.retain(|peer| *peer == me || there.contains_key(peer));
+        members.retain(|peer| *peer == me || there.contains(peer));
         Ok(members)
     }
 

@@ -197,6 +197,11 @@ impl PeerMonitor for PubsubMonitor {
         if name == CLOCK_SKEW { self.skews(now) } else { self.metrics().latest(name, now) }
     }
 
+    fn senders(&self, name: &str) -> BTreeSet<PeerId> {
+        let now = self.clock.now();
+        if name == CLOCK_SKEW { self.skews(now).into_keys().collect() } else { self.metrics().senders(name, now) }
+    }
+
     fn latest_for(&self, name: &str, peer: &PeerId) -> Option<Metric> {
         self.metrics().latest_for(name, peer).cloned()
     }

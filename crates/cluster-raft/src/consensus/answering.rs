@@ -6,6 +6,7 @@ use crate::founding;
 use crate::identity::ClusterId;
 use crate::members::MemberChange;
 use crate::proposer::{Order, leader};
+use crate::runtime::Instant;
 use crate::snapshot::SnapshotFile;
 use crate::types::{Group, LogId, Member};
 use crate::wire::{Answer, Hello, Message};
@@ -16,7 +17,6 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 /// A snapshot that is being received. A new one replaces it, because only the leader sends snapshots, one at a time.
 pub(super) struct Receiving {
@@ -247,7 +247,7 @@ mod tests {
     use cluster_datastore::MemoryStore;
     use cluster_peer::state::mapstate::MapState;
     use cluster_testkit::contract::{cid, pin};
-    use cluster_testkit::{ManualClock, TokioSpawn};
+    use cluster_testkit::{Chance, TokioClock, TokioSpawn};
     use cluster_types::PeerId;
     use cluster_types::store::{DatastoreReadExt, Table};
     use openraft::{CommittedLeaderId, SnapshotMeta, Vote};
@@ -287,7 +287,8 @@ mod tests {
             store: Arc::new(MemoryStore::new()),
             state: Arc::new(MapState::new()),
             courier: Arc::new(Other),
-            clock: Arc::new(ManualClock::default()),
+            clock: Arc::new(TokioClock::default()),
+            entropy: Arc::new(Chance::new(1)),
             join: Vec::new(),
             backups: None,
         };

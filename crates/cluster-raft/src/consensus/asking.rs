@@ -3,13 +3,13 @@
 use super::{RaftConsensus, Running};
 use crate::members::MemberChange;
 use crate::proposer::{leader, until_led_by_other, wait_for_leader};
+use crate::runtime::{Instant, in_time, sleep};
 use crate::types::{LogId, Member};
 use crate::wire::{Answer, AskError, Message, ask};
 use cluster_component::errors::ConsensusError;
 use cluster_types::PeerId;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 /// The longest time that adding a member may take.
 const MEMBERS_MAX: Duration = Duration::from_secs(3_600);
@@ -53,7 +53,7 @@ impl RaftConsensus {
                         others += usize::from(matches!(error, AskError::Other { .. }));
                         // The known leader may be gone, and the others about to elect a new one.
                         said = error.to_string();
-                        tokio::time::sleep(patience.retry_delay).await;
+                        sleep(patience.retry_delay).await;
                         continue;
                     }
                 }
@@ -67,7 +67,7 @@ impl RaftConsensus {
                 Answer::Refused(reason) => return Err(ConsensusError::Busy(reason)),
                 _ => said = format!("{asked} answered something else than it was asked"),
             }
-            tokio::time::sleep(patience.retry_delay).await;
+            sleep(patience.retry_delay).await;
         }
         Err(ConsensusError::NoLeader(said))
     }
@@ -78,7 +78,7 @@ impl RaftConsensus {
         let (patience, question) = (self.patience(), Message::ReadIndex(self.me()));
         let until = Instant::now() + patience.leader;
         loop {
-            let left = until.saturating_duration_since(Instant::now());
+            let left = until - Instant::now();
             let Some(leader) = wait_for_leader(&running.engine, left).await? else {
                 return Err(ConsensusError::NoLeader("context deadline exceeded".into()));
             };
@@ -103,7 +103,7 @@ impl RaftConsensus {
             if Instant::now() >= until {
                 return Err(ConsensusError::NoLeader(said));
             }
-            tokio::time::sleep(patience.retry_delay).await;
+            sleep(patience.retry_delay).await;
         }
     }
 }
@@ -125,9 +125,9 @@ pub(super) async fn change_members(running: &Running, change: MemberChange) -> A
 /// last. Entries that were acknowledged after that lie behind this index, but not behind the end that the log had at
 /// the start; so the later of the two is returned.
 pub(super) async fn read_index_here(running: &Running, within: Duration) -> Answer {
-    match tokio::time::timeout(within, running.engine.get_read_log_id()).await {
-        Ok(Ok((index, _))) => Answer::Index(index.max(running.restored)),
-        Ok(Err(error)) => Answer::Refused(error.to_string()),
-        Err(_) => Answer::Refused("no majority of the members answered the leader in time".into()),
+    match in_time(within, running.engine.get_read_log_id()).await {
+        Some(Ok((index, _))) => Answer::Index(index.max(running.restored)),
+        Some(Err(error)) => Answer::Refused(error.to_string()),
+        None => Answer::Refused("no majority of the members answered the leader in time".into()),
     }
 }

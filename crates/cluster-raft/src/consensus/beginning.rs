@@ -6,6 +6,7 @@ use crate::founding::{self, Plan, Said, plan};
 use crate::identity::naming_group;
 use crate::members::MemberChange;
 use crate::proposer::Order;
+use crate::runtime::sleep;
 use crate::types::{Engine, Member};
 use crate::wire::{Answer, Message, ask};
 use cluster_component::component::Consensus;
@@ -59,7 +60,7 @@ impl RaftConsensus {
                 }
             };
             if self.waits.load(Ordering::SeqCst) {
-                tokio::time::sleep(again).await;
+                sleep(again).await;
             }
         }
         self.not_founded.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -72,7 +73,7 @@ impl RaftConsensus {
             if plan(&self.ask_all(&others).await) == Plan::Listen {
                 self.listen();
             } else {
-                tokio::time::sleep(UPKEEP).await;
+                sleep(UPKEEP).await;
             }
         }
     }
@@ -120,7 +121,7 @@ impl RaftConsensus {
                 }
             }
             if running.machine.cluster().is_none() {
-                tokio::time::sleep(UPKEEP).await;
+                sleep(UPKEEP).await;
             }
         }
     }

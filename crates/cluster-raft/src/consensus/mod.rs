@@ -4,26 +4,25 @@
 mod answering;
 mod asking;
 mod beginning;
+mod starting;
 
 use self::answering::{Foreign, Receiving};
-use self::beginning::found;
 use crate::config::RaftConfig;
 use crate::founding::{self, Said};
 use crate::identity::Told;
 use crate::log::LogStore;
-use crate::machine::{Machine, SharedMachine};
-use crate::members::{CHANGES_OF_MEMBERS_MAX, ChangeOfMembers, MemberChange, Members, make_changes};
-use crate::network::Network;
+use crate::machine::Machine;
+use crate::members::{ChangeOfMembers, MemberChange};
 use crate::offline;
-use crate::proposer::{Order, Patience, Proposer, QUEUE_MAX, wait_for_leader};
+use crate::proposer::{Order, Patience, QUEUE_MAX, wait_for_leader};
+use crate::runtime::{Runtime, in_time, sleep};
 use crate::types::{Change, Engine, LogId, Member, decode, encode};
 use crate::wire::Courier;
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_component::burst::log_changes;
 use cluster_component::component::{Component, Consensus, Leadership, PinsetChange, State, StateRead};
 use cluster_component::errors::{ConsensusError, StartError};
-use cluster_component::ports::Clock;
+use cluster_component::ports::{Clock, Entropy};
 use cluster_component::tasks::TaskScope;
 use cluster_types::store::Datastore;
 use cluster_types::{Cid, PeerId, Pin};
@@ -60,6 +59,8 @@ pub struct Parts {
     pub courier: Arc<dyn Courier>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// Random numbers, for election timeouts and for the identity of a new cluster.
+    pub entropy: Arc<dyn Entropy>,
     /// The members that are asked to add this peer to their cluster. If empty, this peer founds a cluster, unless it is
     /// in one already.
     pub join: Vec<PeerId>,
@@ -90,6 +91,7 @@ pub struct RaftConsensus {
 
 #[derive(Clone)]
 struct Running {
+    runtime: Arc<Runtime>,
     engine: Engine,
     log: LogStore,
     machine: Arc<Machine>,
@@ -112,7 +114,7 @@ impl Running {
         tokio::pin!(awaited);
         loop {
             let before = self.progress();
-            if let Ok(done) = tokio::time::timeout(silence_max, &mut awaited).await {
+            if let Some(done) = in_time(silence_max, &mut awaited).await {
                 return Some(done);
             }
             if self.progress() == before {
@@ -167,13 +169,15 @@ impl RaftConsensus {
 
     async fn change(&self, change: Change) -> Result<(), ConsensusError> {
         let (answer, answered) = oneshot::channel();
-        self.running()?.orders.try_send(Order::Own(change, answer)).map_err(|error| match error {
+        let Running { orders, log, .. } = self.running()?;
+        log.disk.check()?;
+        orders.try_send(Order::Own(change, answer)).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
                 ConsensusError::Busy(format!("{QUEUE_MAX} changes wait to be confirmed already: try again"))
             }
             mpsc::error::TrySendError::Closed(_) => ConsensusError::NotRunning,
         })?;
-        answered.await.unwrap_or(Err(ConsensusError::NotRunning))
+        log.disk.unless_failing(answered).await?.unwrap_or(Err(ConsensusError::NotRunning))
     }
 
     /// Asks the other members whether they are in a cluster without this peer. If so, returns a text that tells the user
@@ -195,7 +199,7 @@ impl RaftConsensus {
             return std::future::pending().await;
         }
         loop {
-            tokio::time::sleep(ASK_MEMBERS_EVERY).await;
+            sleep(ASK_MEMBERS_EVERY).await;
             if let Some(why) = self.put_out(running).await {
                 return why;
             }
@@ -208,7 +212,7 @@ impl RaftConsensus {
         let Ok(running) = self.running() else { return };
         let is_led = || running.engine.metrics().borrow().current_leader.is_some();
         loop {
-            tokio::time::sleep(ASK_MEMBERS_EVERY).await;
+            sleep(ASK_MEMBERS_EVERY).await;
             if !is_led()
                 && members(&running).contains(&self.me())
                 && let Some(why) = self.put_out(&running).await
@@ -234,12 +238,25 @@ impl RaftConsensus {
             return Err(ConsensusError::NoLeader(format!("{text} for {within:?}")));
         }
         // The leader that is known may date from before the start. By now it may be gone, with no new one elected.
-        match self.wait_for_sync().await {
+        match self.catch_up(running).await {
             Err(ConsensusError::NoLeader(said)) => {
                 Err(ConsensusError::NoLeader(format!("{}. {said}", self.no_leader(running).await)))
             }
             synced => synced,
         }
+    }
+
+    /// Waits until this peer has applied everything that was acknowledged before.
+    async fn catch_up(&self, running: &Running) -> Result<(), ConsensusError> {
+        let index = self.read_index(running).await?.index();
+        let wait = running.engine.wait(Some(SYNC_MAX));
+        let applied = wait.applied_index_at_least(index, "everything acknowledged");
+        let within = self.config.wait_for_leader_timeout.get().max(SNAPSHOT_SILENCE);
+        let Some(applied) = running.while_it_moves(within, applied).await else {
+            let text = format!("error waiting for consensus updates: the leader sent nothing for {within:?}");
+            return Err(ConsensusError::NoLeader(text));
+        };
+        applied.map(drop).map_err(|error| ConsensusError::Busy(format!("error waiting for consensus updates: {error}")))
     }
 
     /// Tells the user why there is no leader, and what to do.
@@ -276,27 +293,6 @@ fn members(running: &Running) -> Vec<Member> {
     running.engine.metrics().borrow().membership_config.voter_ids().collect()
 }
 
-/// Logs who leads, whenever that changes.
-async fn tell_of_leaders(engine: Engine) {
-    let (mut metrics, mut last) = (engine.metrics(), None);
-    loop {
-        let (leader, term) = {
-            let now = metrics.borrow_and_update();
-            (now.current_leader, now.current_term)
-        };
-        if leader != last {
-            match leader {
-                Some(leader) => tracing::info!(%leader, term, "raft has a leader"),
-                None => tracing::warn!(term, "raft has no leader: nothing can be changed until one is elected"),
-            }
-            last = leader;
-        }
-        if metrics.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
 /// Why the engine ended; `None` if it is running, or was stopped on purpose.
 fn why_ended(state: &Result<(), Fatal<Member>>) -> Option<String> {
     match state {
@@ -309,85 +305,17 @@ fn why_ended(state: &Result<(), Fatal<Member>>) -> Option<String> {
 #[async_trait]
 impl Component for RaftConsensus {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
-        let failed = |reason: String| StartError { component: "raft", reason };
-        let damaged = |reason: &dyn fmt::Display| failed(format!("{reason}. Nothing was changed. {}", offline::ADVICE));
-        let log = LogStore::new(Arc::clone(&self.parts.store));
-        let state = Arc::clone(&self.parts.state);
-        let machine = Machine::open(&self.parts.store, state, self.changes.clone()).map_err(|e| damaged(&e))?;
-        let machine = Arc::new(machine);
-        log.check(machine.mark().applied).map_err(|e| damaged(&e))?;
-        let courier = Arc::clone(&self.parts.courier);
-        let now = u64::try_from(self.parts.clock.now().wall.unix_nanos() / 1_000).unwrap_or(0);
-        let number = log.first_number(now).map_err(|e| damaged(&e))?;
-        let restored = log.state().map_err(|e| damaged(&e))?.last_log_id;
-        let engine = Engine::new(
-            self.me(),
-            Arc::new(self.config.engine()),
-            Network { courier: Arc::clone(&courier), machine: Arc::clone(&machine), told: Arc::default() },
-            log.clone(),
-            SharedMachine(Arc::clone(&machine)),
-        );
-        let engine = engine.await.map_err(|e| damaged(&e))?;
-        let mut founded = engine.is_initialized().await.map_err(|e| failed(e.to_string()))?;
-        let (me, founds) = (self.me(), self.parts.join.is_empty());
-        let others = self.config.init_peers().into_iter().map(Member::new).filter(|other| *other != me);
-        let others: BTreeSet<Member> = others.collect();
-        if !founded && founds && others.is_empty() {
-            found(&engine, [me].into_iter()).await.map_err(failed)?;
-            founded = true;
-        }
-        self.waits.store(!founded, Ordering::SeqCst);
-        let (orders, waiting) = mpsc::channel(QUEUE_MAX);
-        let patience = self.patience();
-        let proposer = Proposer {
-            me,
-            engine: engine.clone(),
-            courier: Arc::clone(&courier),
-            patience,
-            machine: Arc::clone(&machine),
-            number,
-        };
-        tasks.spawn_until_stopped("raft-proposer", proposer.run(waiting));
-        let members = Members {
-            me,
-            engine: engine.clone(),
-            courier,
-            patience,
-            machine: Arc::clone(&machine),
-            one_at_a_time: tokio::sync::Mutex::default(),
-        };
-        let members = Arc::new(members);
-        let upkeep = Arc::clone(&members);
-        tasks.spawn_until_stopped("raft-upkeep", async move {
-            loop {
-                tokio::time::sleep(UPKEEP).await;
-                upkeep.finish_joint().await;
-            }
-        });
-        let (changes_of_members, waiting) = mpsc::channel(CHANGES_OF_MEMBERS_MAX);
-        tasks.spawn_until_stopped("raft-members", make_changes(members, waiting));
-        tasks.spawn_until_stopped("raft-leader", tell_of_leaders(engine.clone()));
-        let words = ["pin committed to global state", "unpin committed to global state"];
-        let write = |line: fmt::Arguments<'_>| tracing::info!("{line}");
-        let logged = log_changes(Arc::clone(&self.parts.clock), self.changes.subscribe(), words, write);
-        tasks.spawn_until_stopped("raft-log", logged);
-        let running = Running { engine, log, machine, orders, changes_of_members, restored };
-        *self.running.lock().unwrap_or_else(PoisonError::into_inner) = Some(running);
-        tasks.spawn_until_stopped("raft-put-out", Arc::clone(&self).tell_if_put_out());
-        tasks.spawn_until_stopped("raft-identity", Arc::clone(&self).give_identity());
-        if !founded && founds {
-            tasks.spawn_until_stopped("raft-founding", self.found_with(others.into_iter().collect()));
-        } else if !founded {
-            let members = self.parts.join.iter().copied().map(Member::new).collect();
-            tasks.spawn_until_stopped("raft-founding", self.listen_to_partner(members));
-        }
-        Ok(())
+        let (clock, entropy) = (Arc::clone(&self.parts.clock), Arc::clone(&self.parts.entropy));
+        let network_timeout = self.config.network_timeout.get();
+        let runtime = Arc::new(Runtime { clock, entropy, tasks: tasks.clone(), network_timeout });
+        runtime.enter(self.start_engine(Arc::clone(&runtime))).await
     }
 
     async fn shutdown(&self) {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(running) = running else { return };
-        if let Err(error) = running.engine.shutdown().await {
+        running.log.disk.stop_retrying();
+        if let Err(error) = running.runtime.enter(running.engine.shutdown()).await {
             tracing::error!(%error, "raft did not end in order");
         }
     }
@@ -401,9 +329,11 @@ impl Consensus for RaftConsensus {
 
     async fn ready(&self) -> Result<(), ConsensusError> {
         let running = self.running()?;
+        // Order: a peer that has caught up is a member.
         tokio::select! {
-            in_step = self.until_in_step(&running) => in_step,
-            why = self.until_put_out(&running) => Err(ConsensusError::NoLeader(why)),
+            biased;
+            in_step = running.runtime.enter(self.until_in_step(&running)) => in_step,
+            why = running.runtime.enter(self.until_put_out(&running)) => Err(ConsensusError::NoLeader(why)),
         }
     }
 
@@ -425,8 +355,8 @@ impl Consensus for RaftConsensus {
 
     async fn peers(&self) -> Result<BTreeSet<PeerId>, ConsensusError> {
         let running = self.running()?;
-        let metrics = running.engine.metrics().borrow().clone();
-        let mut peers: BTreeSet<PeerId> = metrics.membership_config.nodes().filter_map(|(m, ())| m.peer()).collect();
+        let membership = Arc::clone(&running.engine.metrics().borrow().membership_config);
+        let mut peers: BTreeSet<PeerId> = membership.nodes().filter_map(|(m, ())| m.peer()).collect();
         if peers.is_empty() {
             peers.insert(self.parts.me); // Not in a cluster yet.
         } else if self.removed.load(Ordering::SeqCst) {
@@ -436,11 +366,11 @@ impl Consensus for RaftConsensus {
     }
 
     async fn add_peer(&self, peer: PeerId) -> Result<(), ConsensusError> {
-        self.at_leader(MemberChange::Add(Member::new(peer)), &self.parts.join).await
+        self.running()?.runtime.enter(self.at_leader(MemberChange::Add(Member::new(peer)), &self.parts.join)).await
     }
 
     async fn remove_peer(&self, peer: &PeerId) -> Result<(), ConsensusError> {
-        self.at_leader(MemberChange::Remove(Member::new(*peer)), &self.parts.join).await
+        self.running()?.runtime.enter(self.at_leader(MemberChange::Remove(Member::new(*peer)), &self.parts.join)).await
     }
 
     fn leadership(&self) -> Leadership {
@@ -450,7 +380,9 @@ impl Consensus for RaftConsensus {
         let silent = u128::from(metrics.millis_since_quorum_ack.unwrap_or(0));
         let alone = silent > 2 * self.config.election_timeout.get().as_millis();
         match metrics.current_leader.and_then(|leader| leader.peer()) {
-            Some(leader) if leader == self.parts.me && alone => Leadership::Electing,
+            Some(leader) if leader == self.parts.me && (alone || running.log.disk.check().is_err()) => {
+                Leadership::Electing
+            }
             Some(leader) => Leadership::Peer(leader),
             None => Leadership::Electing,
         }
@@ -463,15 +395,7 @@ impl Consensus for RaftConsensus {
 
     async fn wait_for_sync(&self) -> Result<(), ConsensusError> {
         let running = self.running()?;
-        let index = self.read_index(&running).await?.index();
-        let wait = running.engine.wait(Some(SYNC_MAX));
-        let applied = wait.applied_index_at_least(index, "everything acknowledged");
-        let within = self.config.wait_for_leader_timeout.get().max(SNAPSHOT_SILENCE);
-        let Some(applied) = running.while_it_moves(within, applied).await else {
-            let text = format!("error waiting for consensus updates: the leader sent nothing for {within:?}");
-            return Err(ConsensusError::NoLeader(text));
-        };
-        applied.map(drop).map_err(|error| ConsensusError::Busy(format!("error waiting for consensus updates: {error}")))
+        running.log.disk.unless_failing(running.runtime.enter(self.catch_up(&running))).await?
     }
 
     async fn clean(&self) -> Result<(), ConsensusError> {
@@ -487,7 +411,7 @@ impl Consensus for RaftConsensus {
         offline::clean(&*self.parts.store, &*self.parts.state).map_err(failed)
     }
 
-    /// Returns when the engine has ended for good: the disk failed or returned other data than was written, or this
+    /// Returns when the engine has ended for good: the disk returned other data than was written, or this
     /// program has a fault.
     async fn broken(&self) -> String {
         let Ok(running) = self.running() else { return std::future::pending().await };
@@ -502,7 +426,10 @@ impl Consensus for RaftConsensus {
     async fn message(&self, message: Bytes) -> Result<Bytes, ConsensusError> {
         let unreadable =
             |error: crate::types::FormError| ConsensusError::Unsupported(format!("a raft message: {error}"));
-        let answer = self.answer(decode(&message).map_err(unreadable)?).await?;
+        let message = decode(&message).map_err(unreadable)?;
+        let Running { runtime, log, .. } = self.running()?;
+        // While the engine waits for the disk, messages would pile up in its queue, which has no limit.
+        let answer = log.disk.unless_failing(runtime.enter(self.answer(message))).await??;
         encode(&answer).map_err(unreadable)
     }
 }

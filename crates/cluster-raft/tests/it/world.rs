@@ -10,7 +10,7 @@ use cluster_datastore::MemoryStore;
 use cluster_peer::state::dsstate::DsState;
 use cluster_peer::state::mapstate::MapState;
 use cluster_raft::{Courier, Parts, RaftConfig, RaftConsensus};
-use cluster_testkit::{Chance, ManualClock, TokioSpawn};
+use cluster_testkit::{Chance, TokioClock, TokioSpawn};
 use cluster_types::PeerId;
 use cluster_types::store::Datastore;
 use std::collections::{BTreeMap, BTreeSet};
@@ -282,7 +282,8 @@ impl World {
             store: Arc::clone(&peer.store) as Arc<dyn Datastore>,
             state: self.state(&peer.store),
             courier: Arc::new(Post { from: peer.id, lan: Arc::clone(&self.lan) }),
-            clock: Arc::new(ManualClock::default()) as Arc<dyn Clock>,
+            clock: Arc::new(TokioClock::default()) as Arc<dyn Clock>,
+            entropy: Arc::new(Chance::new(self.lan.chance.next())),
             join,
             backups: None,
         };

@@ -11,11 +11,14 @@ fn check(view: &PeerView, cid: &Cid, expected: Expected) -> Result<(), &'static 
     }
 }
 
-/// At any time, this holds at the peer that acknowledged the change.
+/// At any time, this holds at the peer that acknowledged the change, unless changes show late.
 ///
 /// # Errors
 /// What was lost.
 pub fn at_its_peer(world: &WorldView) -> Result<(), String> {
+    if world.shows_late {
+        return Ok(());
+    }
     for (cid, (peer, expected)) in &world.expected {
         let Some(view) = world.peers.get(peer) else { continue };
         check(view, cid, *expected).map_err(|what| format!("{cid} {what}, at {peer}"))?;

@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The present state of one peer.
 #[derive(Debug, Clone, Default)]
 pub struct PeerView {
-    /// The heads of its replica.
-    pub heads: BTreeSet<Cid>,
+    /// The heads of its replica; `None` with raft.
+    pub heads: Option<BTreeSet<Cid>>,
     /// Whether its replica still wants blocks.
     pub is_behind: bool,
     /// Its pinset.
@@ -60,6 +60,9 @@ pub struct WorldView {
     pub repins: bool,
     /// Whether a peer is lost for good. Then nobody can get the blocks that only this peer had.
     pub one_is_lost: bool,
+    /// Whether an acknowledged change can take a while to show at its own peer: with `batching`, and with raft after a
+    /// restart.
+    pub shows_late: bool,
 }
 
 impl WorldView {
@@ -111,7 +114,7 @@ mod tests {
         let (one, other) = (PeerId::random(), PeerId::random());
         let pin = pin(1, 2, 2, &[one, other]);
         let view = PeerView {
-            heads: [cid(9)].into(),
+            heads: Some([cid(9)].into()),
             pins: [(pin.cid, pin.clone())].into(),
             held: [(pin.cid, IpfsPinStatus::Recursive)].into(),
             ..PeerView::default()
@@ -121,6 +124,7 @@ mod tests {
             expected: [(pin.cid, (one, Expected::Pinned))].into(),
             repins: true,
             one_is_lost: false,
+            shows_late: false,
         };
         (world, one, other)
     }

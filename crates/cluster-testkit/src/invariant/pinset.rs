@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub fn same_heads_same_pins(world: &WorldView) -> Result<(), String> {
     let mut by_heads: BTreeMap<&BTreeSet<Cid>, (_, &BTreeMap<Cid, Pin>)> = BTreeMap::new();
     for (peer, view) in world.peers.iter().filter(|(_, view)| !view.is_behind) {
-        let (first, pins) = *by_heads.entry(&view.heads).or_insert((peer, &view.pins));
+        let Some(heads) = &view.heads else { continue };
+        let (first, pins) = *by_heads.entry(heads).or_insert((peer, &view.pins));
         if *pins != view.pins {
             return Err(format!("{first} and {peer} have the same heads and other pins"));
         }
@@ -91,7 +92,7 @@ mod tests {
     fn peers_that_stay_apart_are_noticed() {
         let (mut world, _, other) = healthy();
         let view = world.peers.entry(other).or_default();
-        view.heads = [cid(8)].into();
+        view.heads = Some([cid(8)].into());
         view.pins.clear();
         assert_eq!(same_heads_same_pins(&world), Ok(()));
         assert!(same_everywhere(&world).is_err());

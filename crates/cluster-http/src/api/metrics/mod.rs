@@ -249,7 +249,7 @@ impl Sources {
             page.histogram(&name, "", &seen.get(), SECONDS);
         }
         let help = "For how long the oldest head has been followed that is not here as a whole";
-        page.single("ipfscluster_crdt_lag_seconds", "gauge", help, m.lag().as_secs_f64());
+        page.single("ipfscluster_crdt_lag_seconds", "gauge", help, m.lag(self.clock.now().mono).as_secs_f64());
         let help = "Changes and events that wait for the writer of the pinset";
         page.single("ipfscluster_crdt_queue_length", "gauge", help, m.writer_queue.get());
         if let Some(dropped) = &self.spans_dropped {

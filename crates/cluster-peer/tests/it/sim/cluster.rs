@@ -43,13 +43,16 @@ impl Cluster {
         let net = Net::new(seed + 2, scheduler.clock(0), scheduler.spawner(0));
         let directory = Directory::new(&net);
         let mut cluster = Self { scheduler, net, chance, directory, peers: Vec::new() };
-        for (number, setup) in setups.into_iter().enumerate() {
-            let peer = Peer::new(number, setup, &cluster.ground());
-            cluster.peers.push(peer);
-            cluster.change(number, Peer::start);
-        }
+        setups.into_iter().for_each(|setup| cluster.add_peer(setup));
         cluster.run(20);
         cluster
+    }
+
+    /// Starts a further peer.
+    pub(super) fn add_peer(&mut self, setup: Setup) {
+        let number = self.peers.len();
+        self.peers.push(Peer::new(number, setup, &self.ground()));
+        self.change(number, Peer::start);
     }
 
     pub(super) fn ground(&self) -> Ground<'_> {

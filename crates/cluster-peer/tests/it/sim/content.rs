@@ -1,12 +1,14 @@
 //! Simulates what happens to content, and not only to pins: daemons fetch items from each other, and lose them as soon as
-//! they are unpinned. Peers drain, are removed, crash, come back and join, in random order. No step may leave an item with
+//! they are unpinned. Peers drain, are removed, crash, come back and join, in random order, while links are slow and
+//! disks fail. No step may leave an item with
 //! fewer complete copies than its minimum, if it had that many before.
 
 use super::cluster::Cluster;
-use super::peer::{Peer, Setup, setup};
-use super::{SEEDS, number};
+use super::peer::{DiskFault, Peer, Setup, setup};
+use super::{Kind, check_seeds, raft, run_seeds};
 use bytes::Bytes;
 use cluster_component::component::Cluster as _;
+use cluster_testkit::net::Faults;
 use cluster_testkit::{Chance, FakeConnector};
 use cluster_types::{Cid, DrainOrder, PeerId, Pin, PinOptions};
 use std::collections::BTreeMap;
@@ -15,6 +17,9 @@ use std::time::Duration;
 
 /// How long a cluster may take until everything is as it should be.
 const HEALING_MAX: Duration = Duration::from_secs(40 * 60);
+
+/// The most peers that ever join a cluster.
+const PEERS_MAX: usize = 6;
 
 /// A daemon, and whether it can be reached.
 type Shelf = (Arc<FakeConnector>, bool);
@@ -76,11 +81,14 @@ struct World {
 
 impl World {
     /// `heedless`: a planted fault, see [`Setup`].
-    fn new(seed: u64, heedless: bool) -> Self {
+    fn new(seed: u64, kind: Kind, heedless: bool) -> Self {
         let chance = Chance::new(seed.wrapping_mul(0x9e37_79b9).wrapping_add(7));
         let (min, max) = [(1, 1), (1, 2), (2, 2), (2, 3), (-1, -1)][chance.place(5)];
-        let setup = Setup { repins: chance.below(2) == 0, heedless, ..setup(min, max) };
-        let cluster = Cluster::from_seed(seed, vec![setup.clone(); 4 + chance.place(2)]);
+        let count = 4 + chance.place(2);
+        let raft = (kind == Kind::Raft).then(|| raft::random_config(count, &chance));
+        let rebroadcast_interval = cluster_crdt::CrdtConfig::default().rebroadcast_interval;
+        let setup = Setup { raft, rebroadcast_interval, repins: chance.below(2) == 0, heedless, ..setup(min, max) };
+        let cluster = Cluster::from_seed(seed, vec![setup.clone(); count]);
         let shelves = Shelves::default();
         cluster.peers.iter().for_each(|peer| shelves.add(peer.id, &peer.daemon));
         let (items, left, leaving, history) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
@@ -153,7 +161,7 @@ impl World {
     fn befall(&mut self) {
         let running = self.running();
         let number = running[self.chance.place(running.len())];
-        match self.chance.below(100) {
+        match self.chance.below(110) {
             0..30 => self.add(),
             30..42 => self.order(DrainOrder::Drain),
             42..50 => self.order(DrainOrder::Cancel),
@@ -175,8 +183,27 @@ impl World {
                 self.note(format!("the daemon of {number} is down: {down}"));
                 self.cluster.peers[number].daemon.set_down(down);
             }
+            94..100 if self.cluster.peers.len() < PEERS_MAX => self.join(),
+            100..106 => {
+                let fault = DiskFault::random(&self.chance);
+                self.note(format!("the disk of {number}: {fault:?}"));
+                self.cluster.change(number, |peer, ground| peer.set_disk(fault, ground));
+            }
+            106.. => {
+                let delay_max_ms = 1 + self.chance.below(400);
+                self.note(format!("messages take up to {delay_max_ms} ms"));
+                self.cluster.net.set_faults(Faults { delay_max_ms, ..Faults::NONE });
+            }
             _ => {}
         }
+    }
+
+    fn join(&mut self) {
+        let number = self.cluster.peers.len();
+        self.note(format!("{number} joins"));
+        let members = self.cluster.peers.iter().filter(|peer| peer.setup.raft.is_some()).map(|peer| peer.id);
+        self.cluster.add_peer(Setup { join: members.collect(), ..self.setup.clone() });
+        self.shelves.add(self.cluster.id(number), &self.cluster.peers[number].daemon);
     }
 
     fn restart_one(&mut self) {
@@ -188,21 +215,31 @@ impl World {
         }
     }
 
-    /// Wipes the disks of the peers that have left.
-    fn wipe_those_who_left(&mut self) {
+    /// Wipes the disks of the peers that have left. Restarts those that found no leader, as a service manager does.
+    fn handle_exits(&mut self) -> Result<(), String> {
         for number in self.running() {
-            if self.cluster.is_removed(number) {
+            let failure = self.cluster.peers[number].failure();
+            let is_no_member = failure.as_ref().is_some_and(|reason| reason.contains("is no member of its cluster"));
+            if self.cluster.is_removed(number) || is_no_member && self.leaving.contains(&number) {
                 self.note(format!("{number} has left: its disk is wiped"));
                 self.cluster.change(number, Peer::stop);
                 let peer = self.cluster.id(number);
                 self.shelves.lock().remove(&peer);
                 self.left.push(number);
+            } else if let Some(reason) = failure {
+                self.note(format!("{number} ends: {reason}"));
+                if !reason.starts_with(raft::NO_LEADER) {
+                    return Err(self.told(&format!("{number} has ended")));
+                }
+                self.cluster.change(number, Peer::stop);
+                self.cluster.change(number, Peer::start);
             }
         }
+        Ok(())
     }
 
     fn check(&mut self) -> Result<(), String> {
-        self.wipe_those_who_left();
+        self.handle_exits()?;
         for at in 0..self.items.len() {
             let copies = self.shelves.copies(&self.items[at].cid);
             let item = &mut self.items[at];
@@ -231,8 +268,9 @@ impl World {
         for _ in 0..4 {
             self.add();
         }
+        let pause_max_ms = [2_000, 6_000, 12_000, 25_000][self.chance.place(4)];
         for _ in 0..12 + self.chance.below(12) {
-            let span = Duration::from_millis(500 + self.chance.below(25_000));
+            let span = Duration::from_millis(500 + self.chance.below(pause_max_ms));
             self.run_checked(span)?;
             self.befall();
         }
@@ -242,10 +280,12 @@ impl World {
     /// Ends all faults. Then those who were told to leave must leave, and every item must have its copies.
     fn heal(&mut self) -> Result<(), String> {
         self.note("healing begins".into());
+        self.cluster.net.set_faults(Faults::NONE);
         for number in 0..self.cluster.peers.len() {
             let clock = Arc::clone(&self.cluster.peers[number].clock);
             self.cluster.peers[number].daemon.set_pace(clock, Duration::from_millis(100));
             self.cluster.peers[number].daemon.set_down(false);
+            self.cluster.change(number, |peer, ground| peer.set_disk(None, ground));
             self.restart_one();
         }
         for number in self.running().into_iter().filter(|number| !self.leaving.contains(number)).collect::<Vec<_>>() {
@@ -274,16 +314,27 @@ impl World {
     }
 }
 
+/// The daemons refer to each other.
+impl Drop for World {
+    fn drop(&mut self) {
+        self.shelves.lock().clear();
+    }
+}
+
 #[test]
-fn sim_content_outlives_every_change_of_the_cluster() {
-    let (first, count) = (number("CLUSTER_SIM_FIRST").unwrap_or(0), number("CLUSTER_SIM_CONTENTS").unwrap_or(SEEDS));
-    let failures = super::run_seeds_with(first, count, |seed| World::new(seed, false).live());
-    assert!(failures.is_empty(), "{} of {count} worlds failed:\n{}", failures.len(), failures.join("\n"));
-    println!("the content of {count} worlds from seed {first} on outlived everything");
+fn sim_content_with_crdt_outlives_every_change_of_the_cluster() {
+    check_seeds("CLUSTER_SIM_CONTENTS", |seed| World::new(seed, Kind::Crdt, false).live());
+}
+
+#[test]
+fn sim_content_with_raft_outlives_every_change_of_the_cluster() {
+    check_seeds("CLUSTER_SIM_CONTENTS", |seed| World::new(seed, Kind::Raft, false).live());
 }
 
 #[test]
 fn sim_content_that_is_given_up_without_proof_is_noticed() {
-    let failures = super::run_seeds_with(0, 10, |seed| World::new(seed, true).live());
-    assert!(failures.iter().any(|failure| failure.contains("copies")), "no world has noticed it");
+    for kind in [Kind::Crdt, Kind::Raft] {
+        let failures = run_seeds(0, 10, |seed| World::new(seed, kind, true).live());
+        assert!(failures.iter().any(|failure| failure.contains("copies")), "no world with {kind:?} has noticed it");
+    }
 }

@@ -1,5 +1,6 @@
 //! A peer of a simulated cluster. All its components are real, except for the network, the disk and the daemon.
 
+use super::raft::SimCourier;
 use cluster_component::component::{
     Cluster, Component, Consensus, Informer, IpfsConnector, PeerMonitor, PinTracker, StateRead,
 };
@@ -10,7 +11,7 @@ use cluster_component::trace::Tracer;
 use cluster_core::crdt::Replica;
 use cluster_core::pinset::leaving::Report;
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
-use cluster_crdt::{CrdtConfig, CrdtConsensus, ReplicaBlocks, WriterOn};
+use cluster_crdt::{CrdtConfig, CrdtConsensus, ReplicaBlocks};
 use cluster_datastore::MemoryStore;
 use cluster_peer::allocator::balanced::{BalancedAllocator, BalancedConfig};
 use cluster_peer::cluster::{ClusterConfig, MainCluster};
@@ -18,8 +19,11 @@ use cluster_peer::informer::disk::{DiskConfig, DiskInformer};
 use cluster_peer::informer::tags::{TagsConfig, TagsInformer};
 use cluster_peer::monitor::pubsubmon::{self, PubsubMonitor, PubsubmonConfig};
 use cluster_peer::pintracker::{self, StatelessConfig, TrackerComponent, ask_by_rpc, stateless};
+use cluster_peer::state::dsstate::DsState;
 use cluster_peer::state::replicastate::ReplicaState;
+use cluster_raft::{RaftConfig, RaftConsensus, RpcCourier};
 use cluster_testkit::invariant::PeerView;
+use cluster_testkit::net::Port;
 use cluster_testkit::scheduler::{Group, SimClock};
 use cluster_testkit::{Chance, FakeConnector, Net, Scheduler};
 use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, Table};
@@ -31,11 +35,17 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// More than a start or a stop may take, in simulated time.
-const START_MAX: Duration = Duration::from_secs(30);
+const START_MAX: Duration = Duration::from_secs(120);
 
 /// The configuration of the peers of a world.
 #[derive(Debug, Clone)]
 pub(super) struct Setup {
+    /// `None`: the consensus is crdt.
+    pub(super) raft: Option<RaftConfig>,
+    /// The members that a raft peer asks to add it.
+    pub(super) join: Vec<PeerId>,
+    /// Whether crdt collects changes for a while.
+    pub(super) batches: bool,
     pub(super) factor_min: i32,
     pub(super) factor_max: i32,
     pub(super) repins: bool,
@@ -56,6 +66,9 @@ pub(super) struct Setup {
 /// The configuration of peers with these replication factors, which trust everybody.
 pub(super) fn setup(factor_min: i32, factor_max: i32) -> Setup {
     Setup {
+        raft: None,
+        join: Vec::new(),
+        batches: false,
         factor_min,
         factor_max,
         repins: false,
@@ -67,6 +80,25 @@ pub(super) fn setup(factor_min: i32, factor_max: i32) -> Setup {
         region: "default",
         ping_interval: GoDuration::from_secs(15),
         rebroadcast_interval: GoDuration::from_secs(10),
+    }
+}
+
+/// How a disk misbehaves.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum DiskFault {
+    /// Syncs fail. What they should have stored is lost if the power fails before one succeeds.
+    FailingSyncs,
+    /// Writes fail.
+    Full,
+    /// Work on the disk takes up to this long.
+    Slow(Duration),
+}
+
+impl DiskFault {
+    /// A random fault, or `None` for a disk that works.
+    pub(super) fn random(chance: &Chance) -> Option<Self> {
+        let slow = Self::Slow(Duration::from_millis(chance.below(2_000)));
+        [Some(Self::FailingSyncs), Some(Self::Full), Some(slow), None][chance.place(4)]
     }
 }
 
@@ -86,7 +118,7 @@ struct Running {
     tasks: TaskScope,
     rpc: Rpc,
     cluster: Arc<MainCluster>,
-    consensus: Arc<CrdtConsensus>,
+    consensus: Arc<dyn Consensus>,
     tracker: Arc<TrackerComponent>,
     /// The components, in the order in which they were started.
     components: Vec<Arc<dyn Component>>,
@@ -169,6 +201,15 @@ impl Peer {
         self.running.as_ref().map(|running| Arc::clone(&running.cluster))
     }
 
+    pub(super) fn consensus(&self) -> Arc<dyn Consensus> {
+        Arc::clone(&self.running.as_ref().expect("it runs").consensus)
+    }
+
+    /// Why the process of this peer would end with an error.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.running.as_ref()?.cluster.failure().borrow().clone()
+    }
+
     /// For calls to other peers; `None` if the peer is not running.
     pub(super) fn rpc(&self) -> Option<Rpc> {
         self.running.as_ref().map(|running| running.rpc.clone())
@@ -176,7 +217,7 @@ impl Peer {
 
     pub(super) fn start(&mut self, ground: &Ground<'_>) {
         let group = ground.scheduler.new_group();
-        let tasks = TaskScope::new(ground.scheduler.spawner(group));
+        let tasks = TaskScope::new(super::log::named(ground.scheduler.spawner(group), self.id, ground.scheduler));
         let port = ground.net.join(self.id);
         port.serve(Arc::new(ReplicaBlocks(Arc::clone(&self.store) as Arc<dyn Datastore>)));
         let clock = Arc::clone(&self.clock) as Arc<dyn Clock>;
@@ -184,21 +225,12 @@ impl Peer {
         let rpc = Rpc::among(self.id, Arc::new(ground.directory.clone()));
         ground.directory.listed().rpcs.insert(self.id, rpc.clone());
         let pubsub = Arc::clone(&port) as Arc<dyn PubSub>;
-        let parts = pubsubmon::Parts { me: self.id, clock: Arc::clone(&clock), pubsub: Arc::clone(&pubsub) };
+        let parts = pubsubmon::Parts { me: self.id, clock: Arc::clone(&clock), pubsub };
         let monitor = Arc::new(PubsubMonitor::new(PubsubmonConfig::default(), parts));
-        let members = Arc::clone(&monitor);
-        let parts = cluster_crdt::Parts {
-            me: self.id,
-            store: Arc::clone(&self.store) as Arc<dyn Datastore>,
-            state: Arc::new(ReplicaState::new(Arc::clone(&self.store) as Arc<dyn Datastore>)) as Arc<dyn StateRead>,
-            clock: Arc::clone(&clock),
-            pubsub,
-            exchange: Arc::clone(&port) as Arc<dyn BlockExchange>,
-            members: Arc::new(move || members.latest("ping").into_keys().collect()),
-            writer: WriterOn::Task,
-            metrics: Arc::default(),
+        let consensus = match &self.setup.raft {
+            Some(config) => self.raft(config, &rpc, ground),
+            None => self.crdt(&port, Arc::clone(&monitor)),
         };
-        let consensus = Arc::new(CrdtConsensus::new(self.crdt_config(), parts).expect("names of peers"));
         let whoami = {
             let (monitor, me) = (Arc::clone(&monitor), self.id);
             Arc::new(move || {
@@ -210,7 +242,7 @@ impl Peer {
             me: self.id,
             whoami,
             store: Arc::clone(&self.store) as Arc<dyn Datastore>,
-            consensus: Arc::clone(&consensus) as Arc<dyn Consensus>,
+            consensus: Arc::clone(&consensus),
             connector: Arc::clone(&connector),
             others: match self.setup.heedless {
                 true => Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
@@ -230,7 +262,7 @@ impl Peer {
         ];
         let parts = cluster_peer::cluster::Parts {
             rpc: rpc.clone(),
-            consensus: Arc::clone(&consensus) as Arc<dyn Consensus>,
+            consensus: Arc::clone(&consensus),
             connector: Arc::clone(&connector),
             monitor: Arc::clone(&monitor) as Arc<dyn PeerMonitor>,
             allocator: Arc::new(BalancedAllocator::new(BalancedConfig::default())),
@@ -243,7 +275,7 @@ impl Peer {
         let cluster = Arc::new(MainCluster::new(self.cluster_config(), parts));
         rpc.bind(Components {
             cluster: Arc::clone(&cluster) as Arc<dyn Cluster>,
-            consensus: Arc::clone(&consensus) as Arc<dyn Consensus>,
+            consensus: Arc::clone(&consensus),
             tracker: Arc::clone(&tracker) as Arc<dyn PinTracker>,
             connector,
             monitor: Arc::clone(&monitor) as Arc<dyn PeerMonitor>,
@@ -254,6 +286,10 @@ impl Peer {
             let (component, tasks) = (Arc::clone(component), tasks.clone());
             let started = ground.scheduler.complete(START_MAX, async move { component.start(&tasks).await });
             started.expect("a component starts").expect("it can");
+        }
+        if !self.setup.join.is_empty() {
+            let (consensus, me) = (Arc::clone(&consensus), self.id);
+            tasks.spawn_until_stopped("join", async move { drop(consensus.add_peer(me).await) });
         }
         self.running = Some(Running { group, tasks, rpc, cluster, consensus, tracker, components });
     }
@@ -277,13 +313,43 @@ impl Peer {
         }
     }
 
-    fn crdt_config(&self) -> CrdtConfig {
-        CrdtConfig {
+    fn crdt(&self, port: &Arc<Port>, monitor: Arc<PubsubMonitor>) -> Arc<dyn Consensus> {
+        let mut config = CrdtConfig {
             trusted_peers: self.setup.trusted.clone(),
             rebroadcast_interval: self.setup.rebroadcast_interval,
             repair_interval: GoDuration::from_secs(60),
             ..CrdtConfig::default()
+        };
+        if self.setup.batches {
+            (config.batching.max_batch_size, config.batching.max_batch_age) = (3, GoDuration::from_secs(4));
         }
+        let store = Arc::clone(&self.store) as Arc<dyn Datastore>;
+        let parts = cluster_crdt::Parts {
+            me: self.id,
+            state: Arc::new(ReplicaState::new(Arc::clone(&store))) as Arc<dyn StateRead>,
+            store,
+            clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
+            pubsub: Arc::clone(port) as Arc<dyn PubSub>,
+            exchange: Arc::clone(port) as Arc<dyn BlockExchange>,
+            members: Arc::new(move || monitor.senders("ping")),
+            metrics: Arc::default(),
+        };
+        Arc::new(CrdtConsensus::new(config, parts).expect("names of peers"))
+    }
+
+    fn raft(&self, config: &RaftConfig, rpc: &Rpc, ground: &Ground<'_>) -> Arc<dyn Consensus> {
+        let store = Arc::clone(&self.store) as Arc<dyn Datastore>;
+        let parts = cluster_raft::Parts {
+            me: self.id,
+            state: Arc::new(DsState::open(Arc::clone(&store)).expect("a pinset")),
+            store,
+            courier: Arc::new(SimCourier { calls: RpcCourier(rpc.clone()), net: ground.net.clone() }),
+            clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
+            entropy: Arc::new(Chance::new(ground.chance.next())),
+            join: self.setup.join.clone(),
+            backups: None,
+        };
+        Arc::new(RaftConsensus::new(config.clone(), parts))
     }
 
     /// Crashes the peer. What was not synced is lost, except for as much as the device happened to have stored. With
@@ -301,13 +367,20 @@ impl Peer {
         running.rpc.unbind();
     }
 
-    /// Makes all syncs fail, as if the power failed during one. Changes that wait for a sync are not acknowledged.
-    pub(super) fn break_disk(&mut self) {
-        self.disk_broken = self.is_up();
-        if !self.disk_broken {
-            return;
+    /// Sets how the disk misbehaves, until the peer is restarted.
+    pub(super) fn set_disk(&mut self, fault: Option<DiskFault>, ground: &Ground<'_>) {
+        let Some(running) = &self.running else { return };
+        let (mut writes, mut syncs, mut delay) = (None, None, Duration::ZERO);
+        match fault {
+            Some(DiskFault::Full) => writes = Some(StoreError::Full("no space left".into())),
+            Some(DiskFault::FailingSyncs) => syncs = Some(StoreError::Io("input/output error".into())),
+            Some(DiskFault::Slow(longest)) => delay = longest,
+            None => {}
         }
-        self.store.break_syncs(Some(StoreError::Io("the disk does not answer".into())));
+        self.disk_broken = writes.is_some() || syncs.is_some();
+        self.store.break_writes(writes);
+        self.store.break_syncs(syncs);
+        ground.scheduler.set_disk_delay(running.group, delay);
     }
 
     /// Makes all reads of the datastore fail with this error; `None` makes them work again.
@@ -318,7 +391,7 @@ impl Peer {
     /// Stops the peer in the regular way.
     pub(super) fn stop(&mut self, ground: &Ground<'_>) {
         let Some(running) = self.running.take() else { return };
-        let Running { tasks, rpc, components, .. } = running;
+        let Running { group, tasks, rpc, components, .. } = running;
         let stopped = async move {
             for component in components.iter().rev() {
                 component.shutdown().await;
@@ -329,7 +402,9 @@ impl Peer {
         ground.scheduler.complete(START_MAX, stopped).expect("a peer stops");
         ground.directory.listed().rpcs.remove(&self.id);
         ground.net.leave(&self.id);
-        self.store = Arc::new(self.store.reopen());
+        ground.scheduler.crash(group);
+        self.store =
+            Arc::new(if std::mem::take(&mut self.disk_broken) { self.store.crash() } else { self.store.reopen() });
     }
 
     /// The peers that this one trusts; `None` if it trusts all.
@@ -360,7 +435,7 @@ impl Peer {
         });
         read.and(listed).ok()?;
         Some(PeerView {
-            heads: replica.heads().keys().copied().collect(),
+            heads: self.setup.raft.is_none().then(|| replica.heads().keys().copied().collect()),
             is_behind: !replica.wanted().is_empty(),
             pins: pins.into_iter().map(|pin| (pin.cid, pin)).collect(),
             digest: running.consensus.state().digest().ok()?,

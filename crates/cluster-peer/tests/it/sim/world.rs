@@ -1,7 +1,8 @@
 //! A simulated world: peers, their network, and the faults that happen to them. Everything follows from one seed.
 
 use super::ledger::Ledger;
-use super::peer::{Directory, Ground, Peer, Setup, name_of, setup};
+use super::peer::{Directory, DiskFault, Ground, Peer, Setup, name_of, setup};
+use super::{Kind, raft};
 use cluster_component::component::Cluster;
 use cluster_component::rpc::{Cluster as ClusterRpc, Target};
 use cluster_testkit::invariant::{Expected, WorldView};
@@ -45,16 +46,19 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, planted: Planted) -> Self {
+    pub(super) fn new(seed: u64, kind: Kind, planted: Planted) -> Self {
         let scheduler = Scheduler::new(seed);
+        scheduler.keep_lines();
         let chance = Chance::new(seed.wrapping_mul(0x9e37_79b9).wrapping_add(1));
         let net = Net::new(chance.next(), scheduler.clock(0), scheduler.spawner(0));
         let count = 3 + chance.place(2);
         let (factor_min, factor_max) = [(-1, -1), (1, 2), (2, 2), (2, 3)][chance.place(4)];
         let repins = factor_min > 0 && chance.below(2) == 0;
-        let mut setups = vec![Setup { repins, ..setup(factor_min, factor_max) }; count];
+        let raft = (kind == Kind::Raft).then(|| raft::random_config(count, &chance));
+        let mut setups =
+            vec![Setup { raft, repins, batches: chance.one_in(5), ..setup(factor_min, factor_max) }; count];
         // Not by chance, so that the histories without a stranger do not depend on this.
-        let stranger = (seed % 4 == 3).then_some(count);
+        let stranger = (kind == Kind::Crdt && seed % 4 == 3).then_some(count);
         if stranger.is_some() {
             let trusted: Vec<String> = (0..count).map(|number| name_of(number).to_string()).collect();
             setups.iter_mut().for_each(|setup| setup.trusted.clone_from(&trusted));
@@ -73,20 +77,38 @@ impl World {
         world
     }
 
-    pub(super) fn keep_lines(&self) {
-        self.scheduler.keep_lines();
-    }
-
     pub(super) fn mark(&self) -> Mark {
         self.scheduler.mark()
+    }
+
+    fn change(&mut self, number: usize, change: impl FnOnce(&mut Peer, &Ground<'_>)) {
+        let Self { scheduler, net, chance, directory, peers, .. } = self;
+        change(&mut peers[number], &Ground { scheduler, net, chance, directory });
+    }
+
+    fn set_disk(&mut self, number: usize, fault: Option<DiskFault>) {
+        self.change(number, |peer, ground| peer.set_disk(fault, ground));
+    }
+
+    /// Lets time pass, and restarts peers that found no leader at their start, as a service manager does. No fault may end a
+    /// peer in another way.
+    fn run_for(&mut self, span: Duration) -> Result<(), String> {
+        self.scheduler.run_for(span);
+        for number in 0..self.peers.len() {
+            let Some(reason) = self.peers[number].failure() else { continue };
+            if !reason.starts_with(raft::NO_LEADER) {
+                return Err(self.told(&format!("peer {number} ended: {reason}")));
+            }
+            self.stop(number);
+            self.start(number);
+        }
+        Ok(())
     }
 
     fn start(&mut self, number: usize) {
         let skews = [0, 0, 0, 3, -3, 40, -40, 600, -600];
         self.peers[number].clock.set_ahead(skews[self.chance.place(skews.len())]);
-        let ground =
-            Ground { scheduler: &self.scheduler, net: &self.net, chance: &self.chance, directory: &self.directory };
-        self.peers[number].start(&ground);
+        self.change(number, Peer::start);
         self.scheduler.note(|| format!("peer {number} starts"));
     }
 
@@ -100,14 +122,14 @@ impl World {
         for _ in 0..steps {
             self.befall();
             let span = Duration::from_millis(50 + self.chance.below(6_000));
-            self.scheduler.run_for(span);
+            self.run_for(span)?;
             self.view().check_safety().map_err(|what| self.told(&what))?;
         }
         self.heal()
     }
 
     fn told(&self, what: &str) -> String {
-        format!("seed {}, after {:?}: {what}", self.seed, self.scheduler.now())
+        format!("seed {}, after {:?}: {what}\n{}", self.seed, self.scheduler.now(), self.mark().lines().join("\n"))
     }
 
     fn heal(&mut self) -> Result<(), String> {
@@ -119,16 +141,17 @@ impl World {
         for number in 0..self.peers.len() {
             self.peers[number].daemon.set_down(false);
             self.peers[number].daemon.world().unpinnable.clear();
-            if self.peers[number].is_disk_broken() {
+            if self.peers[number].is_disk_broken() && self.chance.one_in(2) {
                 self.crash(number);
             }
+            self.set_disk(number, None);
             if !self.peers[number].is_up() && self.lost != Some(number) {
                 self.start(number);
             }
         }
         let until = self.scheduler.now() + HEALING_MAX;
         loop {
-            self.scheduler.run_for(HEALING_STEP);
+            self.run_for(HEALING_STEP)?;
             let view = self.view();
             view.check_safety().map_err(|what| self.told(&what))?;
             match view.check_healed() {
@@ -142,7 +165,7 @@ impl World {
     /// One random thing happens.
     fn befall(&mut self) {
         let number = self.chance.place(self.peers.len());
-        match self.chance.below(100) {
+        match self.chance.below(108) {
             0..58 if self.stranger == Some(number) => self.intrude(number),
             0..40 => self.pin(number),
             40..58 => self.unpin(number),
@@ -160,7 +183,11 @@ impl World {
                 self.peers[number].daemon.set_down(down);
                 self.scheduler.note(|| format!("daemon {number} is down: {down}"));
             }
-            94..97 => self.peers[number].break_disk(),
+            94..105 => {
+                let fault = DiskFault::random(&self.chance);
+                self.set_disk(number, fault);
+                self.scheduler.note(|| format!("the disk of {number}: {fault:?}"));
+            }
             _ => {
                 let ahead = self.chance.below(2_000) as i64 - 1_000;
                 self.peers[number].clock.set_ahead(ahead);
@@ -223,26 +250,23 @@ impl World {
     }
 
     fn crash(&mut self, number: usize) {
-        let ground =
-            Ground { scheduler: &self.scheduler, net: &self.net, chance: &self.chance, directory: &self.directory };
-        self.peers[number].crash(&ground, self.planted == Planted::LyingDisk);
+        let forgets = self.planted == Planted::LyingDisk;
+        self.change(number, |peer, ground| peer.crash(ground, forgets));
         self.scheduler.note(|| format!("peer {number} crashes"));
         // If peers move the pins of lost peers, one peer may be lost for good, provided that enough are left to hold
         // everything.
         let may_be_lost = self.repins && self.lost.is_none() && self.peers.len() > 3;
         if may_be_lost && self.chance.below(2) == 0 {
             self.lost = Some(number);
-            self.ledger.forget(&self.peers[number].id);
+            // With raft, a majority has what this peer acknowledged.
+            if self.peers[number].setup.raft.is_none() {
+                self.ledger.forget(&self.peers[number].id);
+            }
         }
     }
 
     fn stop(&mut self, number: usize) {
-        if self.peers[number].is_disk_broken() {
-            return self.crash(number);
-        }
-        let ground =
-            Ground { scheduler: &self.scheduler, net: &self.net, chance: &self.chance, directory: &self.directory };
-        self.peers[number].stop(&ground);
+        self.change(number, Peer::stop);
         self.scheduler.note(|| format!("peer {number} stops"));
     }
 
@@ -280,6 +304,7 @@ impl World {
             expected: self.ledger.expected(self.repins),
             repins: self.repins,
             one_is_lost: self.lost.is_some(),
+            shows_late: self.peers.iter().any(|peer| peer.setup.raft.is_some() || peer.setup.batches),
         }
     }
 }
@@ -287,17 +312,7 @@ impl World {
 /// Peers and their tasks refer to each other, so they must be ended explicitly.
 impl Drop for World {
     fn drop(&mut self) {
-        for peer in &mut self.peers {
-            peer.crash(
-                &Ground {
-                    scheduler: &self.scheduler,
-                    net: &self.net,
-                    chance: &self.chance,
-                    directory: &self.directory,
-                },
-                false,
-            );
-        }
+        (0..self.peers.len()).for_each(|number| self.change(number, |peer, ground| peer.crash(ground, false)));
         self.scheduler.end();
     }
 }

@@ -1,0 +1,184 @@
+//! Tests of the writer, turn by turn.
+
+use super::*;
+use cluster_core::crdt::{Delta, Node, delta};
+use cluster_datastore::MemoryStore;
+use cluster_testkit::ManualClock;
+use cluster_types::Cid;
+use cluster_types::store::{DatastoreReadExt, Table};
+
+fn writer(store: &Arc<dyn Datastore>) -> (Writer, mpsc::Sender<Order>, mpsc::UnboundedReceiver<Want>) {
+    let (queue, orders) = mpsc::channel(16);
+    let (fetch, fetched) = mpsc::unbounded_channel();
+    let writer = Writer::open(WriterParts {
+        store: Arc::clone(store),
+        clock: Arc::new(ManualClock::default()),
+        orders,
+        changes: broadcast::channel(16).0,
+        outbound: Outbound { announce: Arc::default(), fetch },
+        grouping: None,
+        metrics: Arc::default(),
+    });
+    (writer.expect("opened"), queue, fetched)
+}
+
+/// A block that arrived while the disk was full was not requested again, so everything below it was missing until a
+/// restart.
+#[test]
+fn what_came_while_the_store_failed_is_asked_for_again_once_it_works() {
+    let memory = Arc::new(MemoryStore::new());
+    let (mut writer, _queue, mut fetched) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
+    let block = Node { delta: Delta { priority: 1, ..Delta::default() }, links: Vec::new() }.encode();
+    let head = delta::cid_of(&block);
+    writer.apply(Event::Heads(vec![head]));
+    assert_eq!(fetched.try_recv().expect("asked for").cid(), head);
+
+    memory.break_writes(Some(StoreError::Full("test".into())));
+    writer.apply(Event::Blocks(vec![(head, block.into())]));
+    assert!(writer.step(Event::Local(vec![LocalChange::Put(head, Vec::new())])).is_err());
+    memory.break_writes(None);
+    writer.settle();
+
+    assert_eq!(fetched.try_recv().expect("asked for again").cid(), head);
+    assert!(writer.replica.wants(&head) && writer.replica.heads().is_empty());
+}
+
+/// The thread used a whole processor for as long as the disk was full.
+#[test]
+fn a_store_that_fails_is_left_alone_for_longer_each_time() {
+    let memory = Arc::new(MemoryStore::new());
+    let (mut writer, _queue, _fetched) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
+    writer.apply(Event::Heads(vec![delta::cid_of(b"a head")]));
+
+    memory.break_syncs(Some(StoreError::Full("test".into())));
+    for wait in [RETRY_MIN, RETRY_MIN * 2, RETRY_MIN * 4] {
+        writer.settle();
+        assert_eq!(writer.settles_at(), Some(wait));
+    }
+    memory.break_syncs(None);
+    writer.settle();
+
+    assert_eq!(writer.settles_at(), None);
+}
+
+#[test]
+fn changes_that_wait_together_share_one_block_and_one_sync() {
+    let memory = Arc::new(MemoryStore::new());
+    let (mut writer, queue, _fetched) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
+    let (first, answered) = order(LocalChange::Put(delta::cid_of(b"first"), Vec::new()));
+    let mut answers = vec![answered];
+    for number in 1..10_u8 {
+        let (order, answered) = order(LocalChange::Put(delta::cid_of(&[number]), Vec::new()));
+        queue.try_send(order).expect("taken");
+        answers.push(answered);
+    }
+
+    let syncs = memory.syncs();
+    writer.turn(Some(first));
+
+    assert!(answers.iter_mut().all(|answered| matches!(answered.try_recv(), Ok(Ok(())))));
+    let blocks = memory.page(Table::CrdtBlocks, std::ops::Bound::Unbounded, 99).expect("read");
+    assert_eq!((memory.syncs() - syncs, blocks.len()), (1, 1));
+}
+
+const LONG: Grouping = Grouping { size: 3, age: Duration::from_secs(3_600) };
+
+fn order(change: LocalChange) -> (Order, oneshot::Receiver<Result<(), ConsensusError>>) {
+    let (answer, answered) = oneshot::channel();
+    (Order::Change(change, answer), answered)
+}
+
+/// Changes of other peers were merged only when the group closed. From peers that send one block at a time, that
+/// was one block a minute.
+#[test]
+fn an_open_group_keeps_back_nothing_but_its_changes() {
+    let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
+    let (mut writer, queue, mut fetched) = writer(&store);
+    writer.grouping = Some(LONG);
+    let head = delta::cid_of(b"a head");
+
+    queue.try_send(Order::Event(Event::Heads(vec![head]))).expect("taken");
+    writer.turn(Some(order(LocalChange::Put(head, Vec::new())).0));
+
+    assert_eq!(fetched.try_recv().expect("asked for").cid(), head);
+    assert!(writer.replica.heads().is_empty(), "the group is open");
+}
+
+/// Each change was answered only when its group closed. A client that makes one pin after the other could make one
+/// a minute.
+#[test]
+fn changes_are_acknowledged_while_their_group_is_open_and_survive_a_crash() {
+    let memory = Arc::new(MemoryStore::new());
+    let (mut first, ..) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
+    first.grouping = Some(LONG);
+    let (one, two) = (delta::cid_of(b"one"), delta::cid_of(b"two"));
+    for change in [LocalChange::Put(one, vec![1]), LocalChange::Put(two, vec![2])] {
+        let (order, mut answered) = order(change);
+        first.turn(Some(order));
+        assert!(matches!(answered.try_recv(), Ok(Ok(()))));
+    }
+    assert!(first.replica.heads().is_empty(), "the group is open");
+    let store: Arc<dyn Datastore> = Arc::new(memory.crash());
+
+    let (mut again, ..) = writer(&store);
+    again.grouping = Some(LONG);
+    let (last, _) = order(LocalChange::Remove(one));
+    again.turn(Some(last));
+
+    assert_eq!(again.replica.heads().len(), 1, "it was the third");
+    let left = store.page(Table::CrdtElements, std::ops::Bound::Unbounded, 9).expect("read");
+    assert_eq!(left.into_iter().map(|(key, _)| key.to_vec()).collect::<Vec<_>>(), [two.sort_key()]);
+    assert!(Promised::load(&*store).expect("read").1.is_empty(), "nothing is left to be done");
+}
+
+#[test]
+fn what_is_acknowledged_outlives_a_store_that_fails_when_the_group_closes() {
+    let memory = Arc::new(MemoryStore::new());
+    let (mut writer, ..) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
+    writer.grouping = Some(LONG);
+    writer.turn(Some(order(LocalChange::Put(delta::cid_of(b"one"), vec![1])).0));
+
+    memory.break_writes(Some(StoreError::Full("test".into())));
+    let (closer, mut closed) = oneshot::channel();
+    writer.turn(Some(Order::Close(closer)));
+    assert!(matches!(closed.try_recv(), Ok(Err(_))));
+    let (refused, mut answered) = order(LocalChange::Put(delta::cid_of(b"two"), vec![2]));
+    writer.turn(Some(refused));
+    assert!(matches!(answered.try_recv(), Ok(Err(_))));
+    memory.break_writes(None);
+
+    let (closer, mut closed) = oneshot::channel();
+    writer.turn(Some(Order::Close(closer)));
+    assert!(matches!(closed.try_recv(), Ok(Ok(()))));
+    let left = writer.store.page(Table::CrdtElements, std::ops::Bound::Unbounded, 9).expect("read");
+    assert_eq!(left.len(), 1, "the one that was acknowledged");
+}
+
+/// The mark was written, but never read.
+#[test]
+fn a_store_that_is_marked_dirty_is_looked_through_at_the_start_and_marked_clean_when_nothing_is_missing() {
+    let whole: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
+    let cid: Cid = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN".parse().expect("a CID");
+    let (mut first, _queue, _fetched) = writer(&whole);
+    first.step(Event::Local(vec![LocalChange::Put(cid, Vec::new())])).expect("pinned");
+    graph::mark(&*whole, true).expect("marked");
+
+    let (mut again, _queue, mut fetched) = writer(&whole);
+    again.repair_if_dirty();
+
+    assert!(!graph::is_dirty(&*whole).expect("read"), "nothing is missing");
+    assert!(fetched.try_recv().is_err(), "and nothing is asked for");
+
+    // A row of the index is lost: the block of the head is missing.
+    let head = *again.replica.heads().keys().next().expect("a head");
+    let mut batch = Batch::new();
+    batch.delete(Table::CrdtIndex, head.hash().to_bytes());
+    whole.write(batch).expect("lost");
+    graph::mark(&*whole, true).expect("marked");
+    let (mut damaged, _queue, mut fetched) = writer(&whole);
+    damaged.repair_if_dirty();
+
+    assert!(graph::is_dirty(&*whole).expect("read"), "it stays marked while a block is missing");
+    let asked = fetched.try_recv().expect("asked for");
+    assert_eq!(asked.cid(), head);
+}

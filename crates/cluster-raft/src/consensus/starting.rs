@@ -1,0 +1,125 @@
+//! Starts the engine, and the tasks around it.
+
+use super::beginning::found;
+use super::{RaftConsensus, Running, UPKEEP};
+use crate::log::LogStore;
+use crate::machine::{Machine, SharedMachine};
+use crate::members::{CHANGES_OF_MEMBERS_MAX, Members, make_changes};
+use crate::network::Network;
+use crate::offline;
+use crate::proposer::{Proposer, QUEUE_MAX};
+use crate::runtime::{Runtime, sleep, spawn};
+use crate::types::{Engine, Member};
+use cluster_component::burst::log_changes;
+use cluster_component::errors::StartError;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use tokio::sync::mpsc;
+
+impl RaftConsensus {
+    /// Opens the log and the pinset, and starts the engine and the tasks around it.
+    pub(super) async fn start_engine(self: Arc<Self>, runtime: Arc<Runtime>) -> Result<(), StartError> {
+        let failed = |reason: String| StartError { component: "raft", reason };
+        let damaged = |reason: &dyn fmt::Display| failed(format!("{reason}. Nothing was changed. {}", offline::ADVICE));
+        let log = LogStore::new(Arc::clone(&self.parts.store));
+        let state = Arc::clone(&self.parts.state);
+        let machine = Machine::open(&self.parts.store, state, self.changes.clone()).map_err(|e| damaged(&e))?;
+        let machine = Arc::new(machine);
+        log.check(machine.mark().applied).map_err(|e| damaged(&e))?;
+        let courier = Arc::clone(&self.parts.courier);
+        let now = u64::try_from(self.parts.clock.now().wall.unix_nanos() / 1_000).unwrap_or(0);
+        let number = log.first_number(now).map_err(|e| damaged(&e))?;
+        let restored = log.state().map_err(|e| damaged(&e))?.last_log_id;
+        let engine = Engine::new(
+            self.me(),
+            Arc::new(self.config.engine()),
+            Network {
+                courier: Arc::clone(&courier),
+                machine: Arc::clone(&machine),
+                told: Arc::default(),
+                timeout: self.config.network_timeout.get(),
+                heartbeat: self.config.heartbeat_timeout.get() / 2,
+            },
+            log.clone(),
+            SharedMachine(Arc::clone(&machine), Arc::clone(&log.disk)),
+        );
+        let engine = engine.await.map_err(|e| damaged(&e))?;
+        let mut founded = engine.is_initialized().await.map_err(|e| failed(e.to_string()))?;
+        let (me, founds) = (self.me(), self.parts.join.is_empty());
+        let others = self.config.init_peers().into_iter().map(Member::new).filter(|other| *other != me);
+        let others: BTreeSet<Member> = others.collect();
+        if !founded && founds && others.is_empty() {
+            found(&engine, [me].into_iter()).await.map_err(failed)?;
+            founded = true;
+        }
+        self.waits.store(!founded, Ordering::SeqCst);
+        let (orders, waiting) = mpsc::channel(QUEUE_MAX);
+        let patience = self.patience();
+        let proposer = Proposer {
+            me,
+            engine: engine.clone(),
+            courier: Arc::clone(&courier),
+            patience,
+            machine: Arc::clone(&machine),
+            number,
+        };
+        spawn("raft-proposer", proposer.run(waiting));
+        let members = Members {
+            me,
+            engine: engine.clone(),
+            courier,
+            patience,
+            machine: Arc::clone(&machine),
+            one_at_a_time: tokio::sync::Mutex::default(),
+        };
+        let members = Arc::new(members);
+        let upkeep = Arc::clone(&members);
+        spawn("raft-upkeep", async move {
+            loop {
+                sleep(UPKEEP).await;
+                upkeep.finish_joint().await;
+            }
+        });
+        let (changes_of_members, waiting) = mpsc::channel(CHANGES_OF_MEMBERS_MAX);
+        spawn("raft-members", make_changes(members, waiting));
+        spawn("raft-leader", tell_of_leaders(engine.clone()));
+        let words = ["pin committed to global state", "unpin committed to global state"];
+        let write = |line: fmt::Arguments<'_>| tracing::info!("{line}");
+        let logged = log_changes(Arc::clone(&self.parts.clock), self.changes.subscribe(), words, write);
+        spawn("raft-log", logged);
+        let running = Running { runtime, engine, log, machine, orders, changes_of_members, restored };
+        *self.running.lock().unwrap_or_else(PoisonError::into_inner) = Some(running);
+        spawn("raft-put-out", Arc::clone(&self).tell_if_put_out());
+        spawn("raft-identity", Arc::clone(&self).give_identity());
+        if !founded && founds {
+            spawn("raft-founding", self.found_with(others.into_iter().collect()));
+        } else if !founded {
+            let members = self.parts.join.iter().copied().map(Member::new).collect();
+            spawn("raft-founding", self.listen_to_partner(members));
+        }
+        Ok(())
+    }
+}
+
+/// Logs who leads, whenever that changes.
+async fn tell_of_leaders(engine: Engine) {
+    let (mut metrics, mut last) = (engine.metrics(), None);
+    loop {
+        let (leader, term) = {
+            let now = metrics.borrow_and_update();
+            (now.current_leader, now.current_term)
+        };
+        if leader != last {
+            match leader {
+                Some(leader) => tracing::info!(%leader, term, "raft has a leader"),
+                None => tracing::warn!(term, "raft has no leader: nothing can be changed until one is elected"),
+            }
+            last = leader;
+        }
+        if metrics.changed().await.is_err() {
+            return;
+        }
+    }
+}
