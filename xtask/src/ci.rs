@@ -3,23 +3,31 @@
 use crate::clients::{self, Clients};
 use crate::tidy;
 use anyhow::{Context, Result, bail};
+use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Seeds for the simulations. This is enough to find typical faults within seconds.
 const SIM_SEEDS: &str = "1000";
 
-/// Whole clusters to simulate. This takes about a minute on two cores.
-const SIM_CLUSTERS: &str = "2000";
+/// Whole clusters to simulate with each consensus. This takes about two minutes on two cores.
+const SIM_CLUSTERS: &str = "1000";
+
+/// The tests that play recordings of the reference. These contain timeouts and lifetimes, so no other test runs next to them.
+const RECORDINGS: &str = "proc_golden";
 
 /// Formats the workspace for guided fuzzing, which `--all` does not include.
 const FMT_FUZZ: &[&str] = &["fmt", "--manifest-path", "fuzz/Cargo.toml"];
 
-/// Simulates this many clusters, beginning with a seed, and the content of as many others.
+/// Simulates this many clusters, beginning with a seed, and the content of as many others, with each consensus.
 pub(crate) fn sim(count: &str, first: &str) -> Result<()> {
     let variables = [("CLUSTER_SIM_CLUSTERS", count), ("CLUSTER_SIM_CONTENTS", count), ("CLUSTER_SIM_FIRST", first)];
-    let worlds = ["sim_clusters", "sim_content_outlives"];
-    let args = [&["test", "--locked", "-p", "cluster-peer", "--test", "it", "--", "--nocapture"], &worlds[..]].concat();
+    let worlds = ["sim_clusters", "sim_content_with"];
+    let args = [
+        &["test", "--profile", "sim", "--locked", "-p", "cluster-peer", "--test", "it", "--", "--nocapture"],
+        &worlds[..],
+    ]
+    .concat();
     cargo(&args, &variables)
 }
 
@@ -42,11 +50,18 @@ pub(crate) fn ci() -> Result<()> {
         clients = clients::install()?;
         Ok(())
     })?;
+    let skipped = clients.folder.with_file_name("skipped-tests.txt");
+    std::fs::write(&skipped, "")?;
     step(&mut times, "test", || {
-        let folder = clients.folder.display().to_string();
-        let variables =
-            [("CLUSTER_SIM_SEEDS", SIM_SEEDS), ("CLUSTER_SIM_CLUSTERS", SIM_CLUSTERS), (clients::VARIABLE, &folder)];
-        cargo(&["test", "--workspace", "--locked"], &variables)
+        let (folder, skipped) = (clients.folder.display().to_string(), skipped.display().to_string());
+        let variables = [
+            ("CLUSTER_SIM_SEEDS", SIM_SEEDS),
+            ("CLUSTER_SIM_CLUSTERS", SIM_CLUSTERS),
+            (clients::VARIABLE, &folder),
+            ("CLUSTER_TEST_SKIPPED", &skipped),
+        ];
+        cargo(&["test", "--workspace", "--locked", "--", "--skip", RECORDINGS], &variables)?;
+        cargo(&["test", "--workspace", "--locked", "--test", "it", RECORDINGS], &variables)
     })?;
     step(&mut times, "documentation", || {
         cargo(&["doc", "--workspace", "--no-deps", "--locked"], &[("RUSTDOCFLAGS", "-D warnings")])
@@ -56,6 +71,10 @@ pub(crate) fn ci() -> Result<()> {
         println!("  {name:<14} {:>5} s", time.as_secs());
     }
     clients.tell_left_out();
+    let skipped = std::fs::read_to_string(skipped)?;
+    let skipped: BTreeSet<&str> = skipped.lines().collect();
+    println!("\n{} of the tests that are counted as passed above were skipped", skipped.len());
+    skipped.iter().for_each(|test| println!("  {test}"));
     Ok(())
 }
 

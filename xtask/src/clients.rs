@@ -14,10 +14,6 @@ const JAVASCRIPT: [&str; 2] = ["@nftstorage/ipfs-cluster@5.0.1", "@ipfs-shipyard
 /// The variable by which tests find the folder.
 pub(crate) const VARIABLE: &str = "IPFS_CLUSTER_TEST_CLIENTS";
 
-/// Names the document with which the compliance suite of the Pinning Service API compares answers. The suite would read
-/// it from the network.
-const SPECIFICATION: &str = "IPFS_CLUSTER_TEST_PINNING_SPEC";
-
 /// Installs into a folder that does not exist yet.
 type Installer = fn(&Path) -> Result<()>;
 
@@ -72,12 +68,6 @@ pub(crate) fn install() -> Result<Clients> {
                 left_out.push(format!("clients in {name}, which could not be installed ({error:#})"));
             }
         }
-    }
-    if std::env::var_os(SPECIFICATION).is_none() {
-        left_out.push(format!(
-            "the Pinning Service compliance suite: {SPECIFICATION} must name the OpenAPI document of version 1.0.0, \
-             ipfs-pinning-service.yaml of ipfs/pinning-services-api-spec"
-        ));
     }
     Ok(Clients { folder, left_out })
 }

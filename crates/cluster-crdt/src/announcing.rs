@@ -139,9 +139,7 @@ mod tests {
 
         /// Lets the task run until it waits, and then moves the clock on.
         async fn pass(&self, span: Duration) {
-            for _ in 0..10 {
-                tokio::task::yield_now().await;
-            }
+            cluster_testkit::until_idle().await;
             self.clock.advance(span);
         }
     }

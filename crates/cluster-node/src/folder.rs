@@ -247,7 +247,7 @@ mod tests {
         std::fs::write(&file, "old and longer").expect("written");
         let mount = "mount --bind \"$0\" \"$0\"";
         if !unshare().arg(mount).arg(&file).output().is_ok_and(|ended| ended.status.success()) {
-            eprintln!("skipped: nothing can be mounted here");
+            cluster_testkit::skip("nothing can be mounted here");
             return;
         }
 

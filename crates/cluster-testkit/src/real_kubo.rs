@@ -18,17 +18,24 @@ pub struct RealKubo {
 }
 
 impl RealKubo {
+    /// The program. Without one, this reports that the test is skipped.
+    #[must_use]
+    pub fn program() -> Option<PathBuf> {
+        let program = std::env::var_os(PROGRAM).map(PathBuf::from);
+        if program.is_none() {
+            crate::skip(format!("{PROGRAM} does not name an `ipfs` program"));
+        }
+        program
+    }
+
     /// Starts a Kubo with this mode in the DHT. Without the program, this prints that the test is skipped, and returns
     /// `None`.
     ///
     /// # Panics
     /// When it does not start.
     #[must_use]
-    pub fn start(test: &str, routing: &str) -> Option<Self> {
-        let Some(program) = std::env::var_os(PROGRAM).map(PathBuf::from) else {
-            eprintln!("{test} was skipped: {PROGRAM} does not name an `ipfs` program");
-            return None;
-        };
+    pub fn start(routing: &str) -> Option<Self> {
+        let program = Self::program()?;
         let folder = tempfile::tempdir().expect("temp folder");
         let mut kubo = Self { program, folder, daemon: None };
         kubo.run(&["init"]);

@@ -32,3 +32,14 @@ pub fn eventually<'a>(what: &'a str, mut condition: impl FnMut() -> bool + 'a) -
         }
     }
 }
+
+/// Returns when all other tasks wait, to check that something does *not* happen.
+///
+/// # Panics
+/// Unless the runtime has one thread, and its time is running.
+pub async fn until_idle() {
+    // Paused time moves on only when no task can run.
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    tokio::time::resume();
+}

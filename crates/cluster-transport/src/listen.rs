@@ -127,7 +127,9 @@ mod tests {
         let port = four.local_addr().expect("an address").port();
 
         match bind(([0_u16; 8], port).into()).and_then(|socket| socket.listen(1)) {
-            Err(error) if error.kind() != io::ErrorKind::AddrInUse => println!("skipped: no IPv6 here: {error}"),
+            Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
+                cluster_testkit::skip(format!("no IPv6 here: {error}"))
+            }
             six => drop(six.expect("bound")),
         }
 

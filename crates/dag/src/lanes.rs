@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn each_lane_has_its_own_digest() {
         if !std::is_x86_feature_detected!("avx2") {
-            eprintln!("skipped: this processor has no AVX2");
+            cluster_testkit::skip("this processor has no AVX2");
             return;
         }
         let bytes: Vec<u8> = (0..1_000_u32).map(|at| (at % 251) as u8).collect();

@@ -370,9 +370,10 @@ async fn peers_that_read_at_once_do_not_stop_the_exchange() {
 
     // This causes a tick, which looks for the missing block.
     tokio::time::advance(Duration::from_secs(1)).await;
-    for _ in 0..100 {
-        tokio::task::yield_now().await;
-    }
+    // Paused time stands still while a thread reads, so a timer of real time marks the end of that tick.
+    tokio::time::resume();
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    tokio::time::pause();
     drop(let_read);
 
     for other in &mut others {

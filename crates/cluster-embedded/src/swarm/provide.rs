@@ -154,7 +154,7 @@ mod tests {
                         let mut most = at_once.lock().expect("whole");
                         *most = waiting.len().max(*most);
                     }
-                    () = tokio::task::yield_now() => {
+                    () = tokio::task::yield_now(), if !waiting.is_empty() => {
                         waiting.drain(..).for_each(|reply| drop(reply.send(Ok(()))));
                     }
                 }
@@ -169,9 +169,7 @@ mod tests {
         };
 
         let test = async {
-            for _ in 0..100 {
-                tokio::task::yield_now().await;
-            }
+            cluster_testkit::until_idle().await;
             assert!(counts.lock().expect("whole").is_empty(), "nobody could be told");
             is_known.send_replace(true);
             eventually("all were told of", all(1)).await;

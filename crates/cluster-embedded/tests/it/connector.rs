@@ -384,9 +384,7 @@ async fn garbage_is_collected_unasked_when_the_node_is_nearly_full() {
     let held = async || node.repo_stat().await.expect("a size").repo_size;
 
     clock.advance(Duration::from_secs(60));
-    for _ in 0..100 {
-        tokio::task::yield_now().await;
-    }
+    cluster_testkit::until_idle().await;
     assert!(held().await > 800_000, "there is room");
     put(&node, &file(&bytes(22, 80_000)).1).await;
 
@@ -443,9 +441,7 @@ async fn a_collection_that_fails_is_tried_again_more_and_more_rarely() {
 
     let mut pass = async || {
         clock.advance(Duration::from_secs(10));
-        for _ in 0..100 {
-            tokio::task::yield_now().await;
-        }
+        cluster_testkit::until_idle().await;
         std::iter::from_fn(|| tries.try_recv().ok()).count()
     };
 

@@ -28,7 +28,7 @@ async fn read(member: &Member, root: Cid) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn content_of_a_kubo_is_pinned_here() {
-    let Some(kubo) = RealKubo::start("content_of_a_kubo_is_pinned_here", "none") else { return };
+    let Some(kubo) = RealKubo::start("none") else { return };
     let content = bytes(21, 5_000_000);
     let root = kubo.add(&[], &content);
     let folder = kubo.folder().join("shared");
@@ -53,7 +53,7 @@ async fn content_of_a_kubo_is_pinned_here() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kubo_reads_what_is_here() {
-    let Some(kubo) = RealKubo::start("a_kubo_reads_what_is_here", "none") else { return };
+    let Some(kubo) = RealKubo::start("none") else { return };
     let content = bytes(22, 5_000_000);
     let (root, blocks) = large_file(&content);
     let member = Member::start(open_to_others()).await;
@@ -70,7 +70,7 @@ async fn a_kubo_reads_what_is_here() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kubo_is_asked_who_has_it() {
-    let Some(kubo) = RealKubo::start("a_kubo_is_asked_who_has_it", "dhtserver") else { return };
+    let Some(kubo) = RealKubo::start("dhtserver") else { return };
     let bootstrap = vec![kubo.address().to_string()];
     let knowing = || SwarmConfig { bootstrap: bootstrap.clone(), ..open_to_others() };
     let (holder, wanter) = (Member::start(knowing()).await, Member::start(knowing()).await);

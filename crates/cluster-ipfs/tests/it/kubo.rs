@@ -35,8 +35,7 @@ fn lose(kubo: &RealKubo, cid: &str) {
 /// If the Kubo were told to pin the item, it would remove the pin, and then look for the lost block without end.
 #[tokio::test]
 async fn a_pin_and_its_name_survive_a_second_pin_that_cannot_be_completed() {
-    let test = "a_pin_and_its_name_survive_a_second_pin_that_cannot_be_completed";
-    let Some(kubo) = RealKubo::start(test, "none") else { return };
+    let Some(kubo) = RealKubo::start("none") else { return };
     let root = kubo.add(&["--pin=false"], &[5; 600_000]);
     let item = root.to_string();
     kubo.run(&["pin", "add", "--name", "mine", &item]);
@@ -53,8 +52,7 @@ async fn a_pin_and_its_name_survive_a_second_pin_that_cannot_be_completed() {
 /// The first Kubo has the whole file, and the second one gets a shard of it from there.
 #[tokio::test]
 async fn a_kubo_keeps_the_blocks_of_its_shard_and_no_others() {
-    let test = "a_kubo_keeps_the_blocks_of_its_shard_and_no_others";
-    let (Some(source), Some(kubo)) = (RealKubo::start(test, "none"), RealKubo::start(test, "none")) else { return };
+    let (Some(source), Some(kubo)) = (RealKubo::start("none"), RealKubo::start("none")) else { return };
     let (first, second, shard) = (connector_to(&source), connector_to(&kubo), shard());
     store(&*first, &shard.blocks).await;
     store(&*first, std::slice::from_ref(&shard.elsewhere)).await;

@@ -270,13 +270,9 @@ mod tests {
         let tasks = TaskScope::new(Arc::new(TokioSpawn));
         Arc::clone(&monitor).start(&tasks).await.expect("started");
         let mut told_after = async |secs| {
-            for _ in 0..10 {
-                tokio::task::yield_now().await; // The monitor begins to wait.
-            }
+            cluster_testkit::until_idle().await; // The monitor begins to wait.
             manual.advance(Duration::from_secs(secs));
-            for _ in 0..10 {
-                tokio::task::yield_now().await;
-            }
+            cluster_testkit::until_idle().await;
             alerts.next().now_or_never().is_some()
         };
 

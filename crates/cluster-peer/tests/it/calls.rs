@@ -114,9 +114,10 @@ async fn collecting_the_garbage_of_another_peer_may_take_hours() {
     pair.there.daemon.set_halted(true);
     let to = Target::Peer(pair.there.rpc.me());
     let mut asked = pin!(pair.here.rpc.call::<Cluster::RepoGCLocal>(to, ()));
-    for _ in 0..100 {
-        assert!(poll!(&mut asked).is_pending());
-        tokio::task::yield_now().await;
+    tokio::select! {
+        biased;
+        _ = &mut asked => panic!("it has ended early"),
+        () = cluster_testkit::until_idle() => {}
     }
 
     pair.here.clock.advance(Duration::from_secs(5 * 3600));

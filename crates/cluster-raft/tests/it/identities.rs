@@ -25,8 +25,8 @@ pub(crate) fn identities(world: &World, kind: Kind) -> Vec<Option<ClusterId>> {
 #[tokio::test(start_paused = true)]
 async fn all_members_have_the_identity_of_their_cluster_and_no_other_cluster_has_it() {
     let mut seen = Vec::new();
-    for kind in [Kind::Disk, Kind::Memory, Kind::Disk] {
-        let mut world = World::new(100, 3, kind);
+    for (seed, kind) in [(100, Kind::Disk), (101, Kind::Memory), (102, Kind::Disk)] {
+        let mut world = World::new(seed, 3, kind);
         world.config.snapshot_threshold = 10;
         world.config.trailing_logs = 0;
         for at in 0..3 {

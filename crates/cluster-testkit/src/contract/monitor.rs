@@ -11,10 +11,9 @@ use std::time::Duration;
 
 /// Lets other tasks do what is due, and messages arrive.
 async fn settle(clock: &ManualClock) {
-    for _ in 0..50 {
-        tokio::task::yield_now().await;
-        clock.advance(Duration::from_millis(10));
-    }
+    crate::until_idle().await;
+    clock.advance(Duration::from_millis(500));
+    crate::until_idle().await;
 }
 
 /// Runs the suite with the monitors of two peers on the same network, which have not started. The first is that of `me`.

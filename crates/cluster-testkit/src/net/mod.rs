@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::sync::broadcast;
 
 /// How many messages a subscriber of a topic may be behind. A slower one misses the oldest.
-const BEHIND_MAX: usize = 1_024;
+const BEHIND_MAX: usize = 128;
 
 /// How long a call waits for a peer that does not answer.
 const NO_ANSWER: Duration = Duration::from_secs(5);

@@ -34,7 +34,7 @@ fn begin(peer: &Peer, query: &str, body: &[u8], length: usize) -> TcpStream {
     let mut stream = TcpStream::connect(format!("127.0.0.1:{port}")).expect("connected");
     stream.set_read_timeout(Some(DEADLINE)).expect("set");
     let head = format!(
-        "POST /add?{query} HTTP/1.1\r\nHost: peer\r\nTE: trailers\r\n\
+        "POST /add?{query} HTTP/1.1\r\nHost: peer\r\nConnection: close\r\nTE: trailers\r\n\
          Content-Type: multipart/form-data; boundary=b\r\nContent-Length: {length}\r\n\r\n"
     );
     stream.write_all(head.as_bytes()).expect("sent");
@@ -233,7 +233,7 @@ fn proc_a_full_disk_is_told_and_after_a_collection_it_goes_on() {
     let mut tried = Command::new("unshare");
     tried.args(inside.get_args()).arg(&place).arg("true");
     if !tried.output().is_ok_and(|output| output.status.success()) {
-        return eprintln!("skipped: the system gives no namespace with a file system of its own");
+        return cluster_testkit::skip("the system gives no namespace with a file system of its own");
     }
     // The disk must be full before the limit of the node is reached.
     init_where(home.path(), &[("STORAGEMAX", "1TB")]);

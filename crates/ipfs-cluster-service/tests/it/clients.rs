@@ -19,12 +19,12 @@ const SPECIFICATION: &str = "IPFS_CLUSTER_TEST_PINNING_SPEC";
 /// The path of a client's file. `None` if the clients, or this one, are not installed.
 fn installed(path: &str) -> Option<PathBuf> {
     let Some(folder) = std::env::var_os(CLIENTS) else {
-        eprintln!("skipped: {CLIENTS} does not name the folder of `cargo xtask clients`");
+        cluster_testkit::skip(format!("{CLIENTS} does not name the folder of `cargo xtask clients`"));
         return None;
     };
     let path = Path::new(&folder).join(path);
     if !path.exists() {
-        eprintln!("skipped: {} is not installed", path.display());
+        cluster_testkit::skip(format!("{} is not installed", path.display()));
         return None;
     }
     Some(path)
@@ -85,7 +85,9 @@ fn proc_no_request_that_our_openapi_document_allows_or_forbids_breaks_the_server
 fn proc_the_pinning_service_is_compliant() {
     let Some(suite) = installed("js/node_modules/@ipfs-shipyard/pinning-service-compliance") else { return };
     let Some(specification) = std::env::var_os(SPECIFICATION) else {
-        return eprintln!("skipped: {SPECIFICATION} does not name the OpenAPI document of the Pinning Service API");
+        return cluster_testkit::skip(format!(
+            "{SPECIFICATION} does not name the OpenAPI document of the Pinning Service API"
+        ));
     };
     let home = tempfile::tempdir().expect("home");
     embedded::init(home.path());

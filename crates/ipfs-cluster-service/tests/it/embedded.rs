@@ -109,7 +109,7 @@ fn proc_content_is_kept_over_a_kill_and_its_space_comes_back() {
 #[test]
 fn proc_up_makes_and_runs_a_peer_that_takes_content_and_gives_it_back() {
     if TcpStream::connect("127.0.0.1:5001").is_ok() {
-        return eprintln!("skipped: the peer would use the Kubo that answers on port 5001");
+        return cluster_testkit::skip("the peer would use the Kubo that answers on port 5001");
     }
     let (home, source) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("source"));
     let file = source.path().join("file");

@@ -303,11 +303,8 @@ struct Kubo {
 
 impl Kubo {
     /// Returns `None` if the test must be skipped. The output says so then.
-    fn start(test: &str) -> Option<Self> {
-        let Some(program) = std::env::var_os("IPFS_CLUSTER_TEST_KUBO").map(PathBuf::from) else {
-            eprintln!("{test} was skipped: IPFS_CLUSTER_TEST_KUBO does not name an `ipfs` program");
-            return None;
-        };
+    fn start() -> Option<Self> {
+        let program = cluster_testkit::RealKubo::program()?;
         let folder = tempfile::tempdir().expect("temp folder");
         let run = |args: &[&str]| {
             let output = command(&program, folder.path()).args(args).output().expect("ipfs runs");
@@ -353,7 +350,7 @@ impl Drop for Kubo {
 
 #[test]
 fn proc_pins_of_a_real_kubo_are_taken_over() {
-    let Some(kubo) = Kubo::start("proc_pins_of_a_real_kubo_are_taken_over") else { return };
+    let Some(kubo) = Kubo::start() else { return };
     let (home, content) = (tempfile::tempdir().expect("home"), tree::bytes(47, 5_000_000));
     init(home.path());
     let file = kubo.run(&["add", "-Q"], &content);

@@ -85,7 +85,7 @@ impl Machines {
             }
             Err(error) => error.to_string(),
         };
-        eprintln!("skipped: the system gives tests no networks of their own: {}", reason.trim());
+        cluster_testkit::skip(format!("the system gives tests no networks of their own: {}", reason.trim()));
         None
     }
 

@@ -1,7 +1,6 @@
 //! What every cluster must do, whatever its components: peers join, pin content that was added at another peer, and
-//! replace a peer that dies. A peer that joins late, or was away, gets everything that it missed. Each consensus is
-//! tested with each tracker and each connector, and each tracker with each connector. The remaining combinations run
-//! with `CLUSTER_TEST_MATRIX=all`. Each allocator is in one of them.
+//! replace a peer that dies. A peer that joins late, or was away, gets everything that it missed. Every combination
+//! of consensus, tracker and connector is tested. Each allocator is in one of them.
 
 use crate::crdt_cluster::{ALONE, all_see, can_choose, holders, lists, until};
 use crate::peer::Peer;
@@ -144,16 +143,21 @@ fn proc_matrix_raft_maptracker_ipfshttp() {
 }
 
 #[test]
-fn proc_matrix_of_all_that_is_left() {
-    if std::env::var_os("CLUSTER_TEST_MATRIX").is_none() {
-        eprintln!("skipped: CLUSTER_TEST_MATRIX=all is not set");
-        return;
-    }
-    for consensus in ["crdt", "raft"] {
-        for (tracker, embedded) in
-            [("stateless", true), ("stateless", false), ("maptracker", true), ("maptracker", false)]
-        {
-            made(consensus, tracker, embedded).run();
-        }
-    }
+fn proc_matrix_crdt_stateless_embedded() {
+    made("crdt", "stateless", true).run();
+}
+
+#[test]
+fn proc_matrix_crdt_maptracker_ipfshttp() {
+    made("crdt", "maptracker", false).run();
+}
+
+#[test]
+fn proc_matrix_raft_stateless_ipfshttp() {
+    made("raft", "stateless", false).run();
+}
+
+#[test]
+fn proc_matrix_raft_maptracker_embedded() {
+    made("raft", "maptracker", true).run();
 }

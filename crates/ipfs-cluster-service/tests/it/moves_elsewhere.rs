@@ -15,7 +15,7 @@ const ITEM_BYTES: usize = 8 << 20;
 fn proc_peers_with_a_real_kubo_give_their_content_away_before_they_are_removed() {
     let _alone = ALONE.blocking_lock();
     for consensus in ["crdt", "raft"] {
-        let start = || RealKubo::start("the removal of a peer with a real Kubo", "none");
+        let start = || RealKubo::start("none");
         let Some(mut kubos) = (0..3).map(|_| start()).collect::<Option<Vec<_>>>() else { return };
         for (at, kubo) in kubos.iter().enumerate() {
             kubos[..at].iter().for_each(|other| {

@@ -245,9 +245,7 @@ fn proc_data_is_put_and_directories_are_got_by_kubos_commands_from_the_embedded_
 /// The command line of a real Kubo with our peer, if `IPFS_CLUSTER_TEST_KUBO` contains the path of that program.
 #[test]
 fn proc_the_command_line_of_kubo_works_against_the_embedded_node() {
-    let Some(program) = std::env::var_os("IPFS_CLUSTER_TEST_KUBO") else {
-        return eprintln!("skipped: IPFS_CLUSTER_TEST_KUBO does not name an `ipfs` program");
-    };
+    let Some(program) = cluster_testkit::RealKubo::program() else { return };
     let (home, source) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("source"));
     let (_peer, port) = start(home.path());
     let ipfs = |args: &[&str], input: &str| {

@@ -18,7 +18,7 @@ const PINS: u8 = 30;
 pub(crate) fn programs() -> Option<PathBuf> {
     let named = std::env::var_os(PROGRAMS).map(PathBuf::from);
     if named.is_none() {
-        eprintln!("skipped: {PROGRAMS} does not name the folder of the reference's programs");
+        cluster_testkit::skip(format!("{PROGRAMS} does not name the folder of the reference's programs"));
     }
     named
 }

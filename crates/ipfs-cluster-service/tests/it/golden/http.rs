@@ -1,7 +1,7 @@
 //! Sends requests over plain sockets, and returns the answers in the form of the recording.
 
 use super::world::{World, content};
-use super::{Outcome, Tally, finish_one_of_two, items, recordings, text};
+use super::{Outcome, Tally, items, recordings, text};
 use serde_json::{Value, json};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -11,30 +11,26 @@ use std::time::Duration;
 #[test]
 fn proc_golden_rest() {
     let recorded = recordings("rest");
-    finish_one_of_two(|| {
-        let mut world = World::new(&recordings("service")["base"]["crdt"]);
-        let mut tally = Tally::new("rest");
-        for case in items(&recorded, "cases").filter(|case| !super::is_left_out("rest", text(case, "name"))) {
-            world.before(case);
-            tally.add(case, &play(&world, case, ["9094", "9194"]));
-        }
-        tally
-    });
+    let mut world = World::new(&recordings("service")["base"]["crdt"]);
+    let mut tally = Tally::new("rest");
+    for case in items(&recorded, "cases").filter(|case| !super::is_left_out("rest", text(case, "name"))) {
+        world.before(case);
+        tally.add(case, &play(&world, case, ["9094", "9194"]));
+    }
+    tally.finish();
 }
 
 #[test]
 fn proc_golden_ctl() {
     let recorded = recordings("ctl");
-    finish_one_of_two(|| {
-        let mut world = World::new(&recordings("service")["base"]["crdt"]);
-        super::world::lay_out(&world, &recorded);
-        let mut tally = Tally::new("ctl");
-        for case in items(&recorded, "cases").filter(|case| !super::is_left_out("ctl", text(case, "name"))) {
-            world.before(case);
-            tally.add(case, &super::world::run_ctl(&world, case));
-        }
-        tally
-    });
+    let mut world = World::new(&recordings("service")["base"]["crdt"]);
+    super::world::lay_out(&world, &recorded);
+    let mut tally = Tally::new("ctl");
+    for case in items(&recorded, "cases").filter(|case| !super::is_left_out("ctl", text(case, "name"))) {
+        world.before(case);
+        tally.add(case, &super::world::run_ctl(&world, case));
+    }
+    tally.finish();
 }
 
 /// Sends a request to alpha or beta, at these ports of the recording.

@@ -138,10 +138,6 @@ impl Tally {
         }
     }
 
-    fn is_as_expected(&self) -> bool {
-        self.equal >= floor(self.file) && self.unnamed.is_empty()
-    }
-
     /// Prints the counts. Fails if there is a difference that is not listed.
     fn finish(self) {
         let named: usize = self.differing.iter().sum();
@@ -158,17 +154,6 @@ impl Tally {
         assert!(self.equal >= floor, "{} cases of {} are equal, {floor} were", self.equal, self.file);
         assert!(self.unnamed.is_empty(), "cases that differ and are not named:\n{}", self.unnamed);
     }
-}
-
-/// Plays a recording, and once more if the result is not as expected. Some cases ask how an item stands a moment after something
-/// has happened to it, and a busy machine may be slower than the recorded one was.
-fn finish_one_of_two(play: impl Fn() -> Tally) {
-    let first = play();
-    if first.is_as_expected() {
-        return first.finish();
-    }
-    println!("played again, since these cases differ:\n{}", first.unnamed);
-    play().finish();
 }
 
 #[test]

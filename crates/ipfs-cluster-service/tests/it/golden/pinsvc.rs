@@ -2,7 +2,7 @@
 //! form of the specification, so that everything else can still be compared.
 
 use super::world::World;
-use super::{Outcome, Tally, compare, finish_one_of_two, http, items, recordings, text};
+use super::{Outcome, Tally, compare, http, items, recordings, text};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -19,17 +19,15 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(10);
 #[test]
 fn proc_golden_pinsvc() {
     let recorded = recordings("pinsvc");
-    finish_one_of_two(|| {
-        let mut world = World::new(&recordings("service")["base"]["crdt"]);
-        world.nobody_has(NEVER_ADDED);
-        let mut tally = Tally::new("pinsvc");
-        for case in items(&recorded, "cases") {
-            world.before(case);
-            let in_form = in_form(case);
-            tally.add_in_form(case, &settled(&world, case, &in_form), FORM, &in_form);
-        }
-        tally
-    });
+    let mut world = World::new(&recordings("service")["base"]["crdt"]);
+    world.nobody_has(NEVER_ADDED);
+    let mut tally = Tally::new("pinsvc");
+    for case in items(&recorded, "cases") {
+        world.before(case);
+        let in_form = in_form(case);
+        tally.add_in_form(case, &settled(&world, case, &in_form), FORM, &in_form);
+    }
+    tally.finish();
 }
 
 /// Plays a case. On a busy machine, an item may still be in progress that was already pinned in the recording. So a

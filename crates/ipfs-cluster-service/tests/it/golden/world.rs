@@ -182,6 +182,7 @@ impl World {
 
     /// Repeats what happened between the previous case and this one.
     pub(super) fn before(&mut self, case: &Value) {
+        self.wait_until_settled();
         let before = &case["before"];
         if let Some(asked) = before.get("rest") {
             self.ask_rest(text(asked, "method"), text(asked, "target"));
@@ -214,6 +215,22 @@ impl World {
         if let Some(changes) = before["restart"]["alpha"].as_object() {
             self.restart(changes);
         }
+    }
+
+    /// Waits until both peers have the same pinset, and their daemons have done what can be done. The recorded peers had the
+    /// time for that between two cases.
+    fn wait_until_settled(&self) {
+        let digest =
+            |peer| serde_json::from_str::<Value>(&self.get(peer, "/state/digest")?).ok()?.get("digest").cloned();
+        let is_working = |peer: usize| {
+            let listed = self.get(peer, "/pins?local=true&filter=queued,pinning,unpinning").unwrap_or_default();
+            let missing = self.daemon(peer).world().missing.clone();
+            let can_end = |line: &str| line.contains("peer_map") && !missing.iter().any(|cid| line.contains(cid));
+            self.daemons[peer].open.is_some() && listed.lines().any(can_end)
+        };
+        Self::for_a_while(|| {
+            digest(0).zip(digest(1)).is_none_or(|(one, other)| one == other) && !(0..2).any(is_working)
+        });
     }
 
     /// Makes the daemons answer requests about paths as those in the recording did.
