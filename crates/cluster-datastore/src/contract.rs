@@ -15,7 +15,7 @@
 //! ```
 
 use bytes::Bytes;
-use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreReadExt, Row, Table, Visit};
+use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreReadExt, Row, StoreError, Table, Visit};
 use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
@@ -30,6 +30,20 @@ pub trait Subject {
 
     /// Kills the process or cuts the power, and opens the store again.
     fn crash(&mut self);
+
+    /// Sets how the disk fails from now on. Returns false if it cannot be made to: the checks of that are skipped then.
+    fn set_fault(&mut self, _fault: Option<Fault>) -> bool {
+        false
+    }
+}
+
+/// How a disk fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    /// Writes fail, because there is no space.
+    Full,
+    /// Syncs fail, and the pages that they should have stored are lost.
+    FailingSyncs,
 }
 
 type Check = fn(Box<dyn Subject>);
@@ -52,6 +66,8 @@ pub fn run(make: &mut dyn FnMut() -> Box<dyn Subject>) {
         ("an orderly close keeps everything", close_keeps_everything),
         ("a crash keeps what was synced and a prefix of the rest", crash_keeps_a_prefix),
         ("loaded rows do not become durable before earlier changes", loaded_rows_are_no_earlier),
+        ("a full disk refuses writes by name, and serves reads", full_disk_serves_reads),
+        ("a sync that succeeds covers what a failed one did not", failed_sync_loses_nothing),
     ];
     for (name, check) in checks {
         let subject = make();
@@ -411,4 +427,54 @@ impl Random {
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         (z ^ (z >> 31)) % bound
     }
+}
+
+fn write_key(store: &dyn Datastore, key: &'static str) -> Result<(), StoreError> {
+    let mut batch = Batch::new();
+    batch.put(T, key, key);
+    store.write(batch)
+}
+
+fn stored_keys(store: &dyn Datastore) -> Vec<Bytes> {
+    all(store, T).into_iter().map(|(key, _)| key).collect()
+}
+
+fn full_disk_serves_reads(mut subject: Box<dyn Subject>) {
+    let store = subject.store();
+    write_key(&*store, "a").expect("write");
+    if !subject.set_fault(Some(Fault::Full)) {
+        return;
+    }
+    for _ in 0..3 {
+        let refused = write_key(&*store, "b");
+        assert!(matches!(refused, Err(StoreError::Full(_))), "{refused:?}");
+        assert_eq!(stored_keys(&*store), ["a"]);
+    }
+
+    subject.set_fault(None);
+    write_key(&*store, "c").and_then(|()| store.sync()).expect("there is space again");
+
+    drop(store);
+    subject.crash();
+    assert_eq!(stored_keys(&*subject.store()), ["a", "c"]);
+}
+
+fn failed_sync_loses_nothing(mut subject: Box<dyn Subject>) {
+    let store = subject.store();
+    write_key(&*store, "a").and_then(|()| store.sync()).expect("sync");
+    if !subject.set_fault(Some(Fault::FailingSyncs)) {
+        return;
+    }
+    write_key(&*store, "b").expect("write");
+    for _ in 0..3 {
+        assert!(store.sync().is_err());
+        assert_eq!(stored_keys(&*store), ["a", "b"]);
+    }
+
+    subject.set_fault(None);
+    write_key(&*store, "c").and_then(|()| store.sync()).expect("the disk works again");
+
+    drop(store);
+    subject.crash();
+    assert_eq!(stored_keys(&*subject.store()), ["a", "b", "c"]);
 }

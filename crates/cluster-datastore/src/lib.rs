@@ -10,5 +10,5 @@ pub mod contract;
 mod fjall_store;
 mod memory;
 
-pub use self::fjall_store::{FjallOptions, FjallStore};
+pub use self::fjall_store::{FjallOptions, FjallStore, read_any_journal};
 pub use self::memory::MemoryStore;

@@ -43,6 +43,8 @@ pub enum Table {
     Pins,
     /// What this peer remembers about itself over restarts, such as whether it is draining.
     Peer,
+    /// Tracker: the sort keys of the CIDs whose status is an error.
+    Failed,
 }
 
 impl Table {
@@ -63,6 +65,7 @@ impl Table {
         Table::RaftMeta,
         Table::Pins,
         Table::Peer,
+        Table::Failed,
     ];
 
     /// The name on disk. It must never change.
@@ -84,6 +87,7 @@ impl Table {
             Table::RaftMeta => "raft_meta",
             Table::Pins => "pins",
             Table::Peer => "peer",
+            Table::Failed => "failed",
         }
     }
 }
@@ -258,7 +262,8 @@ pub trait Datastore: DatastoreRead {
     /// Makes everything that was written before this call durable: it survives a power failure.
     ///
     /// # Errors
-    /// When the device failed. The caller must treat everything since the last sync as not durable.
+    /// When the device failed. The caller must treat everything since the last sync as not durable. It stays
+    /// visible, and the next sync that succeeds makes it durable.
     fn sync(&self) -> Result<(), StoreError>;
 
     /// Bytes that the store uses on disk. 0 for stores in memory.

@@ -1,12 +1,14 @@
 //! An open database and its tables.
 
+use super::batches::MARK;
+use super::journal::Active;
 use super::options::FjallOptions;
 use cluster_types::store::{Batch, Change, Row, Table};
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode};
+use fjall::{Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode, SeqNo};
 use std::collections::HashSet;
 use std::path::Path;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long `flush` waits until the memtables are written to files. The rest stays in the journal, so nothing is lost.
@@ -20,17 +22,20 @@ const SEALED_MAX: usize = 2;
 /// If the memtables of an idle store are smaller than this in total, they stay in memory.
 const REST_BYTES_MIN: u64 = 1024 * 1024;
 
-/// The name of a table that only this file uses, beside those of [`Table`].
-const OWN_TABLE: &str = "upkeep";
+/// The table of the journal's marks, and the size of its memtable. Nobody reads it.
+const MARKS_TABLE: &str = "marks";
+const MARKS_BYTES: u64 = 512 << 10;
 
 /// If at most this many batches were written since the last check, the store counts as idle.
 const REST_BATCHES_MAX: u64 = 100;
 
-/// The open engine. A table is created when it is first written to, so that a peer pays only for the tables it uses.
+/// The open engine.
 pub(super) struct Engine {
     pub(super) db: Database,
     options: FjallOptions,
     tables: Vec<OnceLock<Keyspace>>,
+    marks: OnceLock<Keyspace>,
+    journal: Mutex<Active>,
     /// How many batches there had been at the last check whether the store is idle.
     looked_at: AtomicU64,
 }
@@ -39,7 +44,15 @@ impl Engine {
     pub(super) fn open(path: &Path, options: &FjallOptions) -> fjall::Result<Self> {
         let db = options.builder(path).open()?;
         let tables = Table::ALL.iter().map(|_| OnceLock::new()).collect();
-        let engine = Self { looked_at: AtomicU64::new(db.visible_seqno()), db, options: options.clone(), tables };
+        let (marks, journal) = (OnceLock::new(), Mutex::new(Active::open(path)?));
+        let engine = Self {
+            marks,
+            journal,
+            looked_at: AtomicU64::new(db.visible_seqno()),
+            db,
+            options: options.clone(),
+            tables,
+        };
         for &table in Table::ALL {
             if engine.db.keyspace_exists(table.name()) {
                 engine.table_or_create(table)?;
@@ -48,30 +61,48 @@ impl Engine {
         Ok(engine)
     }
 
-    /// Returns the table, or `None` if nothing was ever written to it.
+    /// Creates the tables that are missing. That takes several syncs, for which no request should wait.
+    pub(super) fn create_tables(&self) -> fjall::Result<()> {
+        Table::ALL.iter().try_for_each(|table| self.table_or_create(*table).map(drop))
+    }
+
+    /// Returns the table, or `None` if it could not be created yet.
     pub(super) fn table(&self, table: Table) -> Option<&Keyspace> {
         self.tables.get(table as usize)?.get()
     }
 
     fn table_or_create(&self, table: Table) -> fjall::Result<&Keyspace> {
-        let slot = &self.tables[table as usize];
+        self.keyspace(&self.tables[table as usize], table.name(), || self.options.table(table))
+    }
+
+    fn marks(&self) -> fjall::Result<&Keyspace> {
+        self.keyspace(&self.marks, MARKS_TABLE, || KeyspaceCreateOptions::default().max_memtable_size(MARKS_BYTES))
+    }
+
+    fn keyspace<'a>(
+        &self,
+        slot: &'a OnceLock<Keyspace>,
+        name: &str,
+        options: impl FnOnce() -> KeyspaceCreateOptions,
+    ) -> fjall::Result<&'a Keyspace> {
         if let Some(keyspace) = slot.get() {
             return Ok(keyspace);
         }
-        let keyspace = self.db.keyspace(table.name(), || self.create_options(table))?;
-        // If two writers get here at the same time, the engine gives both the same keyspace.
+        let keyspace = self.db.keyspace(name, options)?;
         Ok(slot.get_or_init(|| keyspace))
     }
 
-    fn create_options(&self, table: Table) -> KeyspaceCreateOptions {
-        self.options.table(table)
+    /// Notes in the journal that it is synced up to the first batch with at least this number.
+    pub(super) fn mark(&self, synced: SeqNo) -> fjall::Result<()> {
+        let mut mark = OwnedWriteBatch::with_capacity(self.db.clone(), 1).durability(Some(PersistMode::Buffer));
+        mark.insert(self.marks()?, MARK, synced.to_be_bytes());
+        mark.commit()
     }
 
     /// Applies a batch. When this returns, the batch is visible and survives the end of the process (but not yet a
     /// power cut).
-    pub(super) fn write(&self, batch: Batch) -> fjall::Result<()> {
-        self.wait_for_room(&batch)?;
-        let counted = last_of_each_row(&batch);
+    pub(super) fn write(&self, batch: &Batch) -> fjall::Result<()> {
+        let counted = last_of_each_row(batch);
         let mut out =
             OwnedWriteBatch::with_capacity(self.db.clone(), batch.len()).durability(Some(PersistMode::Buffer));
         for (change, counts) in batch.changes.iter().zip(counted) {
@@ -90,19 +121,28 @@ impl Engine {
         out.commit()
     }
 
-    /// Writes sorted rows straight to files. They need no journal, and no memtable.
-    pub(super) fn load(&self, table: Table, rows: &mut dyn Iterator<Item = Row>) -> fjall::Result<()> {
+    /// Writes sorted rows straight to files. They need no journal, and no memtable. They count only if
+    /// `may_finish` says so.
+    pub(super) fn load(
+        &self,
+        table: Table,
+        rows: &mut dyn Iterator<Item = Row>,
+        may_finish: impl FnOnce() -> bool,
+    ) -> fjall::Result<()> {
         let mut files = self.table_or_create(table)?.start_ingestion()?;
         for (key, value) in rows {
             files.write(key.as_ref(), value.as_ref())?;
         }
-        // The rows become durable now, so what was written before must be, too.
-        self.sync()?;
-        files.finish()
+        if may_finish() { files.finish() } else { Ok(()) }
+    }
+
+    /// Whether a memtable waits to be written to a file. The engine syncs the journal for that, and blocks all writes meanwhile.
+    pub(super) fn is_flushing(&self) -> bool {
+        self.tables.iter().chain([&self.marks]).filter_map(OnceLock::get).any(|table| table.sealed_memtable_count() > 0)
     }
 
     /// Waits until the tables of this batch accept more rows.
-    fn wait_for_room(&self, batch: &Batch) -> fjall::Result<()> {
+    pub(super) fn wait_for_room(&self, batch: &Batch) -> fjall::Result<()> {
         let mut tables: Vec<Table> = batch.changes.iter().map(Change::table).collect();
         tables.dedup();
         for keyspace in tables.into_iter().filter_map(|table| self.table(table)) {
@@ -121,9 +161,9 @@ impl Engine {
 
     /// Makes everything that was written before durable.
     pub(super) fn sync(&self) -> fjall::Result<()> {
-        // It is enough to sync the data and the size. Linux promises that fdatasync also stores where the data of the
-        // file is.
-        self.db.persist(PersistMode::SyncData)
+        // Each batch was handed to the operating system when it was written (`PersistMode::Buffer`).
+        self.journal.lock().unwrap_or_else(PoisonError::into_inner).sync()?;
+        self.healthy()
     }
 
     /// Writes the memtables to files if little was written since the last call.
@@ -136,16 +176,18 @@ impl Engine {
         self.flush()?;
         // The engine keeps a memtable that was written to a file in memory until the next memtable of any table is
         // full. So we fill and write one more.
-        let own = self.db.keyspace(OWN_TABLE, KeyspaceCreateOptions::default)?;
-        own.insert("rested", "")?;
-        own.rotate_memtable().map(drop)
+        self.mark(0)?;
+        self.marks()?.rotate_memtable().map(drop)
     }
 
     /// Writes every memtable to a file, so that the next open has no journal to replay. Returns whether that was done in
     /// time.
     pub(super) fn flush(&self) -> fjall::Result<bool> {
-        self.sync()?;
-        let keyspaces: Vec<&Keyspace> = self.tables.iter().filter_map(OnceLock::get).collect();
+        self.healthy()?;
+        // By name, to include the tables of other versions. The engine syncs the journal before it writes a file.
+        let names = self.db.list_keyspace_names();
+        let keyspaces = names.iter().map(|name| self.db.keyspace(name, KeyspaceCreateOptions::default));
+        let keyspaces = keyspaces.collect::<fjall::Result<Vec<_>>>()?;
         for keyspace in &keyspaces {
             keyspace.rotate_memtable()?;
         }

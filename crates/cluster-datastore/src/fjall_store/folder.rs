@@ -14,20 +14,12 @@ const MARKER: &str = "FORMAT";
 /// the format of rows are the concern of the crates that write them.
 const MARK: &str = "ipfs-cluster datastore 2\n";
 
-/// The result of [`prepare`].
-pub(super) enum Found {
-    /// The folder has a store of this program.
-    Store,
-    /// Nothing was there, and an empty store was created.
-    Nothing,
-}
-
 /// Makes sure that there is a store of this program, in the right format, at `path`.
-pub(super) fn prepare(path: &Path, options: &FjallOptions) -> Result<Found, StoreError> {
+pub(super) fn prepare(path: &Path, options: &FjallOptions) -> Result<(), StoreError> {
     // Nothing can be renamed to a symbolic link that leads to a folder.
     let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     match fs::read_to_string(path.join(MARKER)) {
-        Ok(mark) if mark == MARK => Ok(Found::Store),
+        Ok(mark) if mark == MARK => Ok(()),
         Ok(mark) => Err(StoreError::Closed(format!(
             "{} was written in the format \"{}\", this program reads \"{}\"; use the version that wrote it",
             path.display(),
@@ -36,8 +28,7 @@ pub(super) fn prepare(path: &Path, options: &FjallOptions) -> Result<Found, Stor
         ))),
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
             if is_vacant(path)? {
-                create(path, options)?;
-                Ok(Found::Nothing)
+                create(path, options)
             } else {
                 Err(StoreError::Closed(format!(
                     "{} holds something else than a datastore of this program (it has no file {MARKER}); \
@@ -72,6 +63,7 @@ fn create(path: &Path, options: &FjallOptions) -> Result<(), StoreError> {
     create_private(&fresh).map_err(|e| io(&e))?;
     let database = options.builder(&fresh).open().map_err(|e| from_engine(&e, &fresh))?;
     drop(database);
+    super::journal::empty(&fresh).map_err(|e| io(&e))?;
     write_marker(&fresh).map_err(|e| io(&e))?;
     fs::rename(&fresh, path).map_err(|e| match e.kind() {
         std::io::ErrorKind::ResourceBusy => {
@@ -109,21 +101,21 @@ fn write_marker(folder: &Path) -> std::io::Result<()> {
     sync_folder(folder)
 }
 
-#[cfg(unix)]
-fn sync_folder(folder: &Path) -> std::io::Result<()> {
+pub(super) fn sync_folder(folder: &Path) -> std::io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Other systems cannot open a folder as a file. There the file system keeps renames in order.
-#[cfg(not(unix))]
-fn sync_folder(_folder: &Path) -> std::io::Result<()> {
-    Ok(())
-}
-
-/// Checks whether a mebibyte can be written.
-pub(super) fn has_room(folder: &Path) -> Result<(), StoreError> {
+/// Checks that the device has this much free space and a mebibyte more, and that it stores what is written.
+pub(super) fn probe(folder: &Path, bytes: u64) -> Result<(), StoreError> {
+    let needed = bytes + (1 << 20);
+    // Some file systems report no size at all.
+    let device = rustix::fs::statvfs(folder).ok().filter(|device| device.f_blocks > 0);
+    if device.is_some_and(|device| device.f_bavail.saturating_mul(device.f_frsize) < needed) {
+        let (folder, needed) = (folder.display(), needed.div_ceil(1 << 20));
+        return Err(StoreError::Full(format!("no space left for {folder}: free at least {needed} MiB")));
+    }
     let probe = folder.join("probe");
-    let written = fs::write(&probe, vec![1; 1024 * 1024]);
+    let written = File::create(&probe).and_then(|mut file| file.write_all(&[1; 4096]).and_then(|()| file.sync_data()));
     let _best_effort = fs::remove_file(&probe); // If the file stays, the next check overwrites it.
     written.map_err(|e| from_io(&e, &folder.display().to_string()))
 }

@@ -1,57 +1,196 @@
-//! Repairs the engine's journal after a power cut.
+//! The engine's journals: checks and replaces them before the engine opens, and syncs the active one.
 //!
-//! What was written after the last sync may be on the device only in part, and its pages may have been stored in any
-//! order: a page in the middle may be missing while later ones are there. The engine can recover a journal that ends
-//! too early. But it takes such a hole for damage, or even panics, and would refuse to open a store whose synced part
-//! is intact.
+//! What was written after the last sync may be on the device only in part, and its pages may have been stored in any order.
+//! The engine takes such a hole for damage, and takes real damage for the end of the journal. The marks of `batches` tell
+//! the two apart: an end that was never synced is cut, and damage before it keeps the store from opening.
 //!
-//! So before the engine opens the store, we use the journal's own checksums to find the last batch up to which
-//! everything is complete, and cut the journal there. RocksDB's point-in-time recovery does the same. The synced part
-//! is complete, so it is never cut.
-//!
-//! The format is that of fjall 3 (`journal/entry.rs`). A batch has a start with the number of its items, the items, and
-//! an end with the XXH3 checksum of the items' bytes. No checksum covers the start. This does no harm: the start is
-//! shorter than a sector, which a device always writes as a whole, so a hole over the start also covers an item or the
-//! batch before.
+//! After a failed sync, Linux marks the pages as clean: they can be read for a while, but no later sync stores them. This
+//! process may not know of that failure, so the engine never appends to a journal that it finds: it gets a new copy.
 
+use super::batches::{Contents, Reader};
+use super::error::from_io;
+use super::folder::sync_folder;
+use super::options::FjallOptions;
+use cluster_types::store::StoreError;
+use fjall::{AbstractTree, KeyspaceCreateOptions, SeqNo};
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use xxhash_rust::xxh3::Xxh3;
 
 /// The file that the engine locks to keep other processes out.
 const ENGINE_LOCK: &str = "lock";
 
-const START: u8 = 1;
-const ITEM: u8 = 2;
-const END: u8 = 3;
-const CLEAR: u8 = 4;
-const TRAILER: [u8; 4] = [b'F', b'J', b'L', 3];
+/// The file with the last end of a journal that was cut.
+const CUT: &str = "journal.cut";
 
-/// Cuts the newest journal after its last complete batch, if its end is damaged.
-pub(super) fn mend(store: &Path) -> io::Result<()> {
-    // If another process is using this store, the engine will report that when it opens.
-    let Some(_lock) = lock(store)? else { return Ok(()) };
-    let Some(path) = newest(store)? else { return Ok(()) };
-    let file = File::open(&path)?;
-    let length = file.metadata()?.len();
-    let whole = whole_bytes(&mut BufReader::with_capacity(256 * 1024, file))?;
-    let torn = bytes_after(&path, whole)?;
-    if torn > 0 {
-        tracing::warn!(
-            journal = %path.display(), whole, torn, length,
-            "the last writes before the end of power are incomplete; cutting what was never synced"
-        );
-        cut(&path, whole)?;
-    }
-    Ok(())
+/// Smaller journals are replayed in less time than it takes to find out which of their rows are needed.
+const FILTERED_FROM_BYTES: u64 = 2 << 20;
+
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Journals that were checked, and end with a complete batch.
+#[derive(Default)]
+pub(super) struct Checked {
+    journals: Vec<(PathBuf, Contents)>,
+    _lock: Option<File>,
 }
 
-/// Empties the newest journal. Call this when everything in it was written to files, and the engine is closed.
-/// Otherwise the next open reads all of it.
+/// Checks all journals, and cuts an end that was never synced, and the batches from `refused_from` on. This needs no free
+/// space.
+///
+/// # Errors
+/// [`StoreError::Corrupt`] if synced data is damaged. No journal is changed then.
+pub(super) fn check(store: &Path, options: &FjallOptions, refused_from: Option<SeqNo>) -> Result<Checked, StoreError> {
+    let io = |error: io::Error| from_io(&error, &store.display().to_string());
+    // If another process is using this store, the engine will report that when it opens.
+    let Some(lock) = lock(store).map_err(io)? else { return Ok(Checked::default()) };
+    let (mut paths, mut bytes) = (Vec::new(), 0);
+    for path in list(store).map_err(io)?.into_values() {
+        let length = fs::metadata(&path).map_err(io)?.len();
+        paths.extend((length > 0).then_some(path));
+        bytes += length;
+    }
+    let flushed = if bytes < FILTERED_FROM_BYTES { BTreeMap::new() } else { flushed(store, options) };
+    let (mut reader, mut journals) = (Reader { flushed, refused_from, last: None }, Vec::new());
+    let mut torn: Option<(PathBuf, u64, Vec<u8>)> = None;
+    for path in paths {
+        let (contents, rest) =
+            read(&mut reader, &path).map_err(|error| from_io(&error, &path.display().to_string()))?;
+        // The engine syncs a journal before it begins the next.
+        if let Some((earlier, at, _)) = torn.as_ref().filter(|_| contents.whole > 0 || !rest.is_empty()) {
+            return Err(damaged(store, earlier, *at));
+        }
+        if contents.is_out_of_order || !contents.is_refused && reader.was_synced(&rest) {
+            return Err(damaged(store, &path, contents.whole));
+        }
+        if !rest.is_empty() {
+            torn = Some((path.clone(), contents.whole, rest));
+        }
+        journals.push((path, contents));
+    }
+    if let Some((path, at, rest)) = torn {
+        let copy = store.join(CUT);
+        let copy =
+            write_new(&copy, &rest).map_or_else(|error| format!("none ({error})"), |()| copy.display().to_string());
+        tracing::warn!(journal = %path.display(), at, bytes = rest.len(), copy, "cutting the last, incomplete writes of the datastore");
+        cut(&path, at).map_err(io)?;
+    }
+    Ok(Checked { journals, _lock: Some(lock) })
+}
+
+impl Checked {
+    /// Replaces each journal by a new file with the rows that are still needed. Nothing must be written to the store unless
+    /// this succeeds.
+    pub(super) fn replace(self, store: &Path) -> io::Result<()> {
+        let new = store.join("journal.new");
+        for (path, contents) in &self.journals {
+            write_new(&new, &contents.needed)?;
+            fs::rename(&new, path)?;
+            sync_folder(store)?;
+        }
+        Ok(())
+    }
+}
+
+/// The journal to which the engine writes.
+///
+/// It is synced through a descriptor of its own, for two reasons. The engine would block all writes during the sync. And
+/// Linux reports a failure once to each descriptor, so a sync of the engine in the background could take ours.
+pub(super) struct Active {
+    store: PathBuf,
+    number: u64,
+    file: File,
+}
+
+impl Active {
+    pub(super) fn open(store: &Path) -> io::Result<Self> {
+        let (number, path) = list(store)?.pop_last().ok_or(io::ErrorKind::NotFound)?;
+        Ok(Self { store: store.to_owned(), number, file: OpenOptions::new().write(true).open(path)? })
+    }
+
+    /// Makes everything durable that the engine has handed to the operating system.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        // The engine numbers its journals consecutively, and removes the oldest first (`journal/manager.rs`).
+        let exists = |number: u64| self.store.join(format!("{number}.jnl")).try_exists();
+        if exists(self.number + 1)? || !exists(self.number)? {
+            self.file.sync_data()?;
+            *self = Self::open(&self.store)?;
+        }
+        self.file.sync_data()
+    }
+}
+
+/// Empties the journals. Call this when everything in them was written to files, and the engine is closed.
 pub(super) fn empty(store: &Path) -> io::Result<()> {
     let Some(_lock) = lock(store)? else { return Ok(()) };
-    newest(store)?.map_or(Ok(()), |path| cut(&path, 0))
+    // The oldest first: replayed without a later one, it could bring back rows that were deleted.
+    list(store)?.values().try_for_each(|path| cut(path, 0))
+}
+
+fn damaged(store: &Path, journal: &Path, at: u64) -> StoreError {
+    StoreError::Corrupt(format!(
+        "{} is damaged at byte {at}, among changes that were acknowledged. Nothing was changed. Check the disk. Then restore \
+         a backup, or move {} away and join the cluster again with `daemon --bootstrap`. If there is neither, see \"A damaged \
+         datastore\" in docs/durability.md",
+        journal.display(),
+        store.display()
+    ))
+}
+
+/// Returns the contents of a journal, and what follows them. Zeros at the end are space that the engine has reserved.
+fn read(reader: &mut Reader, path: &Path) -> io::Result<(Contents, Vec<u8>)> {
+    let mut file = File::open(path)?;
+    let contents = reader.read(&mut BufReader::with_capacity(BUFFER_BYTES, &file))?;
+    file.seek(SeekFrom::Start(contents.whole))?;
+    // Usually there are only zeros. Comparing whole buffers finds this ten times as fast as checking each byte.
+    let (zeros, mut buffer) = (vec![0; BUFFER_BYTES], vec![0; BUFFER_BYTES]);
+    let (mut rest, mut at) = (Vec::new(), 0);
+    while let read @ 1.. = file.read(&mut buffer)? {
+        if buffer[..read] != zeros[..read] {
+            rest.resize(at, 0);
+            rest.extend_from_slice(&buffer[..read]);
+        }
+        at += read;
+    }
+    rest.truncate(rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
+    Ok((contents, rest))
+}
+
+/// Returns the last batch that is in the files of each table; nothing if that cannot be found out.
+///
+/// The engine reports this only after it has replayed its journals. So it opens a second folder, without threads, which has
+/// an empty journal and a link to the tables.
+fn flushed(store: &Path, options: &FjallOptions) -> BTreeMap<u64, SeqNo> {
+    let view = store.join("view");
+    let read = || -> fjall::Result<_> {
+        fs::create_dir(&view)?;
+        std::os::unix::fs::symlink("../keyspaces", view.join("keyspaces"))?;
+        fs::copy(store.join("version"), view.join("version"))?;
+        File::create(view.join(ENGINE_LOCK))?;
+        File::create(view.join("0.jnl"))?;
+        let db = options.builder(&view).worker_threads_unchecked(0).open()?;
+        let mut flushed = BTreeMap::new();
+        for name in db.list_keyspace_names() {
+            let table = db.keyspace(&name, KeyspaceCreateOptions::default)?;
+            let number = table.path().file_name().and_then(|name| name.to_str()?.parse::<u64>().ok());
+            if let Some((number, last)) = number.zip(table.tree.get_highest_persisted_seqno()) {
+                sync_folder(table.path())?; // The process may have ended before it did this.
+                flushed.insert(number, last);
+            }
+        }
+        Ok(flushed)
+    };
+    let _not_there = fs::remove_dir_all(&view);
+    let flushed = read().inspect_err(|error| tracing::debug!(%error, "the whole journal is replayed"));
+    let _removed_next_time = fs::remove_dir_all(&view);
+    flushed.unwrap_or_default()
+}
+
+/// Writes a file durably, or not at all.
+fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    file.write_all(bytes).and_then(|()| file.sync_data()).inspect_err(|_| drop(fs::remove_file(path)))
 }
 
 /// Locks the folder as the engine does. `None`: another process uses it.
@@ -66,177 +205,13 @@ fn cut(journal: &Path, length: u64) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Returns the journal with the highest number. Only this one can be damaged, since the engine syncs each journal
-/// before it begins the next.
-fn newest(store: &Path) -> io::Result<Option<PathBuf>> {
-    let mut newest: Option<(u64, PathBuf)> = None;
+/// The journals, by their numbers.
+fn list(store: &Path) -> io::Result<BTreeMap<u64, PathBuf>> {
+    let mut journals = BTreeMap::new();
     for entry in fs::read_dir(store)? {
         let path = entry?.path();
-        let number = path
-            .file_name()
-            .and_then(|name| name.to_str()?.strip_suffix(".jnl")?.parse().ok())
-            .filter(|number| newest.as_ref().is_none_or(|(highest, _)| number > highest));
-        if let Some(number) = number {
-            newest = Some((number, path));
-        }
+        let number = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".jnl")?.parse().ok());
+        journals.extend(number.map(|number: u64| (number, path)));
     }
-    Ok(newest.map(|(_, path)| path))
-}
-
-/// The length of the part that consists of complete batches.
-fn whole_bytes(journal: &mut impl Read) -> io::Result<u64> {
-    let mut whole = 0;
-    let mut body = Vec::new();
-    loop {
-        match batch(journal, &mut body) {
-            Ok(Some(length)) => whole += length,
-            Ok(None) => return Ok(whole),
-            Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => return Ok(whole),
-            Err(e) => return Err(e),
-        }
-    }
-}
-
-/// The length of the batch that begins here; `None` if it is not complete.
-fn batch(journal: &mut impl Read, body: &mut Vec<u8>) -> io::Result<Option<u64>> {
-    let [START] = bytes(journal)? else { return Ok(None) };
-    let items = u32::from_le_bytes(bytes(journal)?);
-    let _sequence_number: [u8; 8] = bytes(journal)?;
-    let mut length = 1 + 4 + 8;
-    let mut checksum = Xxh3::new();
-    for _ in 0..items {
-        if !item(journal, body)? {
-            return Ok(None);
-        }
-        checksum.update(body);
-        length += body.len() as u64;
-    }
-    let [END] = bytes(journal)? else { return Ok(None) };
-    let expected = u64::from_le_bytes(bytes(journal)?);
-    let trailer: [u8; 4] = bytes(journal)?;
-    length += 1 + 8 + 4;
-    Ok((trailer == TRAILER && checksum.digest() == expected).then_some(length))
-}
-
-/// Reads the bytes of an item into `body`. Returns whether there was a complete one.
-fn item(journal: &mut impl Read, body: &mut Vec<u8>) -> io::Result<bool> {
-    body.clear();
-    let [tag] = bytes(journal)?;
-    body.push(tag);
-    match tag {
-        CLEAR => {
-            let keyspace: [u8; 8] = bytes(journal)?;
-            body.extend_from_slice(&keyspace);
-            Ok(true)
-        }
-        ITEM => {
-            // Kind, compression and keyspace; then the lengths of the key, of the value, and of the value as it is
-            // stored.
-            let head: [u8; 10] = bytes(journal)?;
-            let key: [u8; 2] = bytes(journal)?;
-            let value: [u8; 4] = bytes(journal)?;
-            let stored: [u8; 4] = bytes(journal)?;
-            body.extend_from_slice(&head);
-            body.extend_from_slice(&key);
-            body.extend_from_slice(&value);
-            body.extend_from_slice(&stored);
-            // A damaged length can have any value, so no memory is reserved for it.
-            let rest = u64::from(u16::from_le_bytes(key)) + u64::from(u32::from_le_bytes(stored));
-            let read = journal.by_ref().take(rest).read_to_end(body)?;
-            Ok(read as u64 == rest)
-        }
-        _ => Ok(false),
-    }
-}
-
-fn bytes<const N: usize>(journal: &mut impl Read) -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    journal.read_exact(&mut bytes)?;
-    Ok(bytes)
-}
-
-/// The distance from `whole` to the last byte that is not zero. Zeros are space that the engine has reserved.
-fn bytes_after(path: &Path, whole: u64) -> io::Result<u64> {
-    let mut file = File::open(path)?;
-    io::Seek::seek(&mut file, io::SeekFrom::Start(whole))?;
-    // Usually there are only zeros. Comparing whole buffers finds this ten times as fast as checking each byte.
-    let zeros = vec![0u8; 256 * 1024];
-    let mut buffer = zeros.clone();
-    let (mut at, mut torn) = (0u64, 0u64);
-    loop {
-        let read = file.read(&mut buffer)?;
-        if read == 0 {
-            return Ok(torn);
-        }
-        if buffer[..read] != zeros[..read] {
-            let last = buffer[..read].iter().rposition(|byte| *byte != 0).unwrap_or(0);
-            torn = at + last as u64 + 1;
-        }
-        at += read as u64;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A batch with one item, as the engine writes it.
-    fn sample(value: &[u8]) -> Vec<u8> {
-        let mut body = vec![ITEM, 0, 0];
-        body.extend(7u64.to_le_bytes());
-        body.extend(1u16.to_le_bytes());
-        body.extend((value.len() as u32).to_le_bytes());
-        body.extend((value.len() as u32).to_le_bytes());
-        body.push(b'k');
-        body.extend(value);
-        let mut checksum = Xxh3::new();
-        checksum.update(&body);
-        let mut out = vec![START];
-        out.extend(1u32.to_le_bytes());
-        out.extend(9u64.to_le_bytes());
-        out.extend(&body);
-        out.push(END);
-        out.extend(checksum.digest().to_le_bytes());
-        out.extend(TRAILER);
-        out
-    }
-
-    #[test]
-    fn whole_batches_are_counted_and_reserved_room_is_not() {
-        let mut journal = sample(b"one");
-        journal.extend(sample(b"two, longer"));
-        let length = journal.len() as u64;
-        assert_eq!(whole_bytes(&mut &journal[..]).expect("read"), length);
-
-        journal.extend([0; 5000]);
-        assert_eq!(whole_bytes(&mut &journal[..]).expect("read"), length);
-    }
-
-    #[test]
-    fn any_damage_ends_the_whole_part_before_its_batch() {
-        let first = sample(b"one").len();
-        let mut journal = sample(b"one");
-        journal.extend(sample(b"two"));
-        journal.extend(sample(b"three"));
-        let second = first + sample(b"two").len();
-        for at in first..second {
-            // The sequence number is not covered by a checksum. The module documentation explains why this does no
-            // harm.
-            if (first + 5..first + 13).contains(&at) {
-                continue;
-            }
-            let mut damaged = journal.clone();
-            damaged[at] ^= 0x55;
-            assert_eq!(whole_bytes(&mut &damaged[..]).expect("read"), first as u64, "damage at {at}");
-            assert_eq!(whole_bytes(&mut &journal[..at]).expect("read"), first as u64, "cut at {at}");
-        }
-    }
-
-    #[test]
-    fn damaged_length_reserves_no_memory() {
-        let mut journal = sample(b"one");
-        let at = 13 + 3 + 8 + 2 + 4;
-        journal[at..at + 4].fill(0xff);
-        assert_eq!(whole_bytes(&mut &journal[..]).expect("read"), 0);
-    }
+    Ok(journals)
 }

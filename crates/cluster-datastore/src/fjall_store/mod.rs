@@ -1,37 +1,53 @@
 //! The store on disk: a fjall database in a folder, with one keyspace for each [`Table`].
 
+mod batches;
 mod engine;
 mod error;
 mod folder;
 mod journal;
 mod options;
+mod reviving;
+mod unsynced;
 
+pub use self::batches::read_any_journal;
 pub(crate) use self::error::check_keys;
 pub use self::options::FjallOptions;
 
 use self::engine::Engine;
 use self::error::{check_key, from_engine};
-use self::folder::Found;
+use self::unsynced::Unsynced;
 use bytes::Bytes;
 use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, Visit};
 use fjall::Readable;
 use std::fmt;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Instant;
 
 /// A datastore on disk. Dropping it closes it, as [`close`](Self::close) does.
 ///
 /// If the device fails or is full, the write or sync that notices it returns the error. Each later write, sync or
 /// [`rest`](FjallStore::rest) first tries to open the store again. So the store works again without a restart as soon as
-/// there is space. Reads go on if they can.
+/// there is space. Reads go on meanwhile, and no batch that was visible is lost.
 pub struct FjallStore {
     path: PathBuf,
     options: FjallOptions,
     engine: RwLock<Slot>,
-    /// Whether the engine has noticed a failure of the device. After that, it accepts no more writes.
-    failed: AtomicBool,
+    /// Held during a sync, so that the next one knows whether it has failed. It is locked before `writing`.
+    syncing: Mutex<()>,
+    /// Held during a write. It is locked before `engine`.
+    writing: Mutex<Writing>,
+}
+
+#[derive(Default)]
+struct Writing {
+    unsynced: Unsynced,
+    /// Why the engine accepts no more writes.
+    failure: Option<StoreError>,
+    /// Before this time, the engine is not opened again.
+    retry_at: Option<Instant>,
+    is_closed: bool,
 }
 
 /// The state of the engine.
@@ -47,11 +63,21 @@ impl FjallStore {
     ///
     /// # Errors
     /// [`StoreError::Closed`] if another process uses the folder, if it contains something else, or if another version
-    /// has written it; otherwise the error of the device.
+    /// has written it; [`StoreError::Corrupt`] if its journal is damaged; otherwise the error of the device. A store on a
+    /// full device opens, and can be read.
     pub fn open(path: impl AsRef<Path>, options: FjallOptions) -> Result<Self, StoreError> {
         let path = path.as_ref().to_path_buf();
-        let engine = open_engine(&path, &options)?;
-        Ok(Self { path, options, engine: RwLock::new(Slot::Open(Arc::new(engine))), failed: AtomicBool::new(false) })
+        folder::prepare(&path, &options)?;
+        let store = Self {
+            path,
+            options,
+            engine: RwLock::new(Slot::Closed),
+            syncing: Mutex::default(),
+            writing: Mutex::default(),
+        };
+        let engine = store.open_engine(&mut store.writing(), None)?;
+        *store.engine.write().unwrap_or_else(PoisonError::into_inner) = Slot::Open(engine);
+        Ok(store)
     }
 
     /// Syncs the store, writes the memtables to files so that the next open is quick, and releases the folder. Running
@@ -60,8 +86,12 @@ impl FjallStore {
     /// # Errors
     /// If the device fails. Everything that was synced before is kept, but the next open takes longer.
     pub fn close(&self) -> Result<(), StoreError> {
+        let synced = self.sync();
+        let mut writing = self.writing();
+        writing.is_closed = true;
         let mut slot = self.engine.write().unwrap_or_else(PoisonError::into_inner);
         match std::mem::replace(&mut *slot, Slot::Closed) {
+            Slot::Open(_) if synced.is_err() => synced,
             Slot::Open(engine) => match Arc::try_unwrap(engine) {
                 Ok(engine) => {
                     let flushed = engine.flush().map_err(|e| self.explain(&e))?;
@@ -78,19 +108,36 @@ impl FjallStore {
 
     /// Writes the memtables to files if little was written since the last call. This way, an idle store uses less
     /// memory, and a start after a kill has less to replay. After a failure of the device, the store is opened again
-    /// instead. Call it at regular intervals, on a thread that may wait for the device.
+    /// first. Call it at regular intervals, on a thread that may wait for the device.
     ///
     /// # Errors
     /// If the device fails. Nothing is lost by that.
     pub fn rest(&self) -> Result<(), StoreError> {
-        if self.failed.load(Ordering::Acquire) {
-            return self.revive();
+        if self.writing().is_closed {
+            return Ok(());
         }
+        self.writing().retry_at = None;
+        self.sync()?;
         // This lock is held until the end, so that the folder is released when `close` returns.
-        match &*self.engine.read().unwrap_or_else(PoisonError::into_inner) {
-            Slot::Open(engine) => engine.rest().map_err(|e| self.failed(&e)),
+        let rested = match &*self.engine.read().unwrap_or_else(PoisonError::into_inner) {
+            Slot::Open(engine) => engine.rest(),
             Slot::Broken(_) | Slot::Closed => Ok(()),
-        }
+        };
+        rested.map_err(|e| self.failed(&mut self.writing(), &e))
+    }
+
+    /// Whether writing this batch now only copies it to the memory of the operating system, and waits for no sync and no other
+    /// writer. This function does not wait either.
+    #[must_use]
+    pub fn writes_at_once(&self, batch: &Batch) -> bool {
+        let Ok(writing) = self.writing.try_lock() else { return false };
+        writing.failure.is_none()
+            && writing.unsynced.has_room_for(batch)
+            && self.engine().is_ok_and(|engine| !engine.is_flushing())
+    }
+
+    fn writing(&self) -> MutexGuard<'_, Writing> {
+        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn engine(&self) -> Result<Arc<Engine>, StoreError> {
@@ -102,49 +149,11 @@ impl FjallStore {
     }
 
     /// Returns the engine. If the device has failed, the engine is opened again first.
-    fn working_engine(&self) -> Result<Arc<Engine>, StoreError> {
-        if self.failed.load(Ordering::Acquire) {
-            self.revive()?;
+    fn working_engine(&self, writing: &mut Writing) -> Result<Arc<Engine>, StoreError> {
+        if !writing.is_closed {
+            self.revive(writing)?;
         }
         self.engine()
-    }
-
-    /// Opens the engine again after a failure of the device, and writes everything that is in the journal to new files.
-    /// The journal itself cannot be trusted: if writing a page has failed once, the operating system may never try it
-    /// again, even if the file is synced later.
-    fn revive(&self) -> Result<(), StoreError> {
-        let mut slot = self.engine.write().unwrap_or_else(PoisonError::into_inner);
-        if !self.failed.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        match std::mem::replace(&mut *slot, Slot::Closed) {
-            Slot::Closed => return Err(self.closed()),
-            Slot::Broken(_) => {}
-            // The folder is locked until nobody uses the old engine.
-            Slot::Open(engine) => drop(Arc::try_unwrap(engine).map_err(|read| {
-                *slot = Slot::Open(read);
-                let path = self.path.display();
-                StoreError::Closed(format!("{path} is still being read after a failure of the device; try again"))
-            })?),
-        }
-        let opened = open_engine(&self.path, &self.options)
-            .and_then(|engine| engine.flush().map(|_| engine).map_err(|e| self.explain(&e)));
-        let engine = opened.inspect_err(|error| *slot = Slot::Broken(error.clone()))?;
-        *slot = Slot::Open(Arc::new(engine));
-        self.failed.store(false, Ordering::Release);
-        tracing::info!(path = %self.path.display(), "the datastore works again after a failure of the device");
-        Ok(())
-    }
-
-    /// Remembers that the device has failed, and returns the error for the caller.
-    fn failed(&self, error: &fjall::Error) -> StoreError {
-        self.failed.store(true, Ordering::Release);
-        // If writing has failed in the background, the engine does not say why. The usual reason is a full disk, which
-        // can be checked.
-        match (error, folder::has_room(&self.path)) {
-            (fjall::Error::Poisoned, Err(full @ StoreError::Full(_))) => full,
-            _ => self.explain(error),
-        }
     }
 
     fn explain(&self, error: &fjall::Error) -> StoreError {
@@ -158,13 +167,6 @@ impl FjallStore {
     fn closed(&self) -> StoreError {
         StoreError::Closed(format!("{} was closed", self.path.display()))
     }
-}
-
-fn open_engine(path: &Path, options: &FjallOptions) -> Result<Engine, StoreError> {
-    if let Found::Store = folder::prepare(path, options)? {
-        journal::mend(path).map_err(|e| error::from_io(&e, &path.display().to_string()))?;
-    }
-    Engine::open(path, options).map_err(|e| from_engine(&e, path))
 }
 
 impl Drop for FjallStore {
@@ -215,11 +217,41 @@ impl DatastoreRead for FjallStore {
 impl Datastore for FjallStore {
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
         check_keys(&batch)?;
-        self.working_engine()?.write(batch).map_err(|e| self.failed(&e))
+        // Without the lock, so that writes to other tables go on.
+        let _the_write_reports_errors = self.engine().map(|engine| engine.wait_for_room(&batch));
+        let mut writing = self.writing();
+        let engine = self.working_engine(&mut writing)?;
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let before = engine.db.seqno();
+        engine.write(&batch).map_err(|e| self.failed(&mut writing, &e))?;
+        writing.unsynced.push(batch, before, engine.db.seqno());
+        if writing.unsynced.is_full() {
+            drop((writing, engine));
+            let _the_next_call_reports_errors = self.sync();
+        }
+        Ok(())
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.working_engine()?.sync().map_err(|e| self.failed(&e))
+        let _one_at_a_time = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writing = self.writing();
+        // While this function holds the engine, it is not replaced, and nobody else removes batches.
+        let engine = self.working_engine(&mut writing)?;
+        let (count, last) = (writing.unsynced.len(), writing.unsynced.last);
+        drop(writing);
+        if count == 0 {
+            return Ok(());
+        }
+        let synced = engine.sync();
+        let mut writing = self.writing();
+        synced.map_err(|e| self.failed(&mut writing, &e))?;
+        writing.unsynced.synced(count);
+        if let Err(error) = engine.mark(last) {
+            self.failed(&mut writing, &error); // The batches are durable all the same.
+        }
+        Ok(())
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -232,8 +264,11 @@ impl Datastore for FjallStore {
             checked = check_key(table, &row.0);
             checked.is_ok().then_some(row)
         });
-        self.working_engine()?.load(table, &mut valid).map_err(|e| self.failed(&e))?;
-        checked
+        let (engine, mut synced) = (self.working_engine(&mut self.writing())?, Ok(()));
+        // The rows are durable at once, so what was written before must be, too.
+        let loaded = engine.load(table, &mut valid, || self.sync().map_err(|error| synced = Err(error)).is_ok());
+        loaded.map_err(|e| self.failed(&mut self.writing(), &e))?;
+        synced.and(checked)
     }
 }
 

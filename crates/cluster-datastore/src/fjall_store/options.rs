@@ -14,7 +14,7 @@ pub struct FjallOptions {
     pub cache_bytes: u64,
     /// The size in bytes that a large table may reach in memory before it is written to a file; for small tables it is
     /// a quarter. If writing is too slow, up to five such buffers can exist for a moment; then writers wait. The size
-    /// is fixed when a table is first written. Default 8 MiB, at least 1 MiB.
+    /// is fixed when a table is created. Default 8 MiB, at least 1 MiB.
     pub memtable_bytes: u64,
     /// The size in bytes of the journals that are kept. It limits how much must be read when the store is opened after
     /// a kill. For a moment there can be one more file of 64 MiB. Default 64 MiB, which is also the minimum.
@@ -42,7 +42,7 @@ impl FjallOptions {
             .worker_threads(self.threads.max(1))
     }
 
-    /// The layout of a table. It is fixed when the table is first written.
+    /// The layout of a table. It is fixed when the table is created.
     pub(super) fn table(&self, table: Table) -> KeyspaceCreateOptions {
         let large = self.memtable_bytes.max(MIB);
         // The index and the filter of a file are read in parts, except for the small files to which memtables are

@@ -1,8 +1,9 @@
 //! Runs the contract suite on both stores.
 
-use cluster_datastore::contract::{self, Subject};
+use cluster_datastore::contract::{self, Fault, Subject};
 use cluster_datastore::{FjallOptions, FjallStore, MemoryStore};
-use cluster_types::store::Datastore;
+use cluster_testkit::disk::{Disk, DiskFault, LostPages};
+use cluster_types::store::{Datastore, StoreError};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,6 +24,12 @@ impl Subject for Memory {
 
     fn crash(&mut self) {
         self.store = Arc::new(self.store.crash_keeping(self.lucky));
+    }
+
+    fn set_fault(&mut self, fault: Option<Fault>) -> bool {
+        self.store.break_writes((fault == Some(Fault::Full)).then(|| StoreError::Full("test".into())));
+        self.store.break_syncs((fault == Some(Fault::FailingSyncs)).then(|| StoreError::Io("test".into())));
+        true
     }
 }
 
@@ -75,4 +82,57 @@ impl Subject for OnDisk {
 #[test]
 fn fjall_store_passes_the_contract() {
     contract::run(&mut || Box::new(OnDisk::new()));
+}
+
+/// A store whose disk can fail.
+struct OnFailingDisk {
+    inner: OnDisk,
+    disk: Arc<Disk>,
+    /// The length of the journal when syncs began to fail.
+    synced: Option<u64>,
+    /// Whether the pages of a failed sync stay in memory until the power fails.
+    keeps_pages: bool,
+    lost: Option<LostPages>,
+}
+
+impl Subject for OnFailingDisk {
+    fn store(&self) -> Arc<dyn Datastore> {
+        self.inner.store()
+    }
+
+    fn reopen(&mut self) {
+        self.inner.reopen();
+    }
+
+    fn crash(&mut self) {
+        self.lost.take().into_iter().for_each(LostPages::drop_from_memory);
+        self.inner.crash();
+    }
+
+    fn set_fault(&mut self, fault: Option<Fault>) -> bool {
+        let journal = super::fjall::journal(&self.inner.folder.path().join("store"));
+        self.lost = self.synced.map(|synced| LostPages::of(&journal, synced));
+        self.lost.take_if(|_| !self.keeps_pages).into_iter().for_each(LostPages::drop_from_memory);
+        self.synced = (fault == Some(Fault::FailingSyncs)).then(|| journal.metadata().expect("its length").len());
+        self.disk.set(fault.map(|fault| if fault == Fault::Full { DiskFault::Full } else { DiskFault::FailingSyncs }));
+        true
+    }
+}
+
+#[test]
+fn fjall_store_passes_the_contract_on_a_failing_disk() {
+    Disk::of_this_test(|disk| {
+        let disk = Arc::new(disk);
+        for keeps_pages in [true, false] {
+            contract::run(&mut || {
+                Box::new(OnFailingDisk {
+                    inner: OnDisk::new(),
+                    disk: Arc::clone(&disk),
+                    synced: None,
+                    keeps_pages,
+                    lost: None,
+                })
+            });
+        }
+    });
 }

@@ -18,11 +18,11 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     }
 }
 
-fn open(path: &Path) -> Result<FjallStore, StoreError> {
+pub(crate) fn open(path: &Path) -> Result<FjallStore, StoreError> {
     FjallStore::open(path, FjallOptions::default())
 }
 
-fn put(store: &FjallStore, key: u32, value: &[u8]) {
+pub(crate) fn put(store: &FjallStore, key: u32, value: &[u8]) {
     let mut batch = Batch::new();
     batch.put(Table::Pins, key.to_be_bytes().to_vec(), value.to_vec());
     batch.put(Table::Status, key.to_be_bytes().to_vec(), value.to_vec());
@@ -113,7 +113,7 @@ fn store_closed_in_order_says_so_to_late_callers() {
 }
 
 /// Returns the only journal of a small store.
-fn journal(store: &Path) -> PathBuf {
+pub(crate) fn journal(store: &Path) -> PathBuf {
     let mut found: Vec<PathBuf> = fs::read_dir(store)
         .expect("read")
         .map(|e| e.expect("entry").path())
@@ -129,7 +129,7 @@ fn written(journal: &[u8]) -> usize {
 }
 
 /// Bytes that cannot be compressed.
-fn noise(seed: u32, length: usize) -> Vec<u8> {
+pub(crate) fn noise(seed: u32, length: usize) -> Vec<u8> {
     let mut state = u64::from(seed) + 1;
     let next = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -199,12 +199,13 @@ fn torn_journal_keeps_the_synced_and_a_prefix() {
     }
 }
 
-/// The folder with the files of the table that was written first. (The engine uses folder 0 for itself.)
+/// The folder with the files of [`Table::Pins`]. The engine numbers the tables in the order of their creation, and uses
+/// folder 0 for itself.
 fn table_files(store: &Path) -> PathBuf {
     let folders = fs::read_dir(store.join("keyspaces")).expect("read");
     let numbers = folders.filter_map(|e| e.expect("entry").file_name().to_str()?.parse::<u32>().ok());
     let first = numbers.filter(|n| *n > 0).min().expect("a table");
-    store.join(format!("keyspaces/{first}/tables"))
+    store.join(format!("keyspaces/{}/tables", first + Table::Pins as u32))
 }
 
 /// The next start read all of it again.

@@ -2,3 +2,5 @@
 
 mod contract;
 mod fjall;
+mod fuzz;
+mod journal;
