@@ -8,12 +8,13 @@
 
 use bytes::Bytes;
 use cluster_component::ports::{PubSub, Topic};
+use cluster_component::tasks::lock_blocking;
 use cluster_core::crdt::keys::{KEY_LEFT, PREFIX_MEMBER};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{PeerId, Timestamp};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The most notes that are kept. If a cluster removes more peers, the oldest notes are forgotten.
 const NOTES_MAX: usize = 1_000;
@@ -47,7 +48,7 @@ impl Notes {
     }
 
     fn notes(&self) -> MutexGuard<'_, BTreeMap<PeerId, Note>> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+        lock_blocking(&self.notes)
     }
 
     /// Loads the notes from the store.

@@ -33,6 +33,7 @@ pub mod repository;
 pub mod run;
 pub mod source;
 pub mod state;
+mod unblocking;
 mod wiring;
 
 pub use cluster_http::api::restapi::openapi::text as openapi;

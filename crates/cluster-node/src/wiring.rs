@@ -11,6 +11,7 @@ use crate::metered::{Metered, MeteredStore};
 use crate::network;
 use crate::ports::{SystemClock, SystemEntropy};
 use crate::state::keep_only_statuses_of;
+use crate::unblocking::UnblockingStore;
 use cluster_component::component::{Cluster, Component, Consensus, IpfsConnector, PeerMonitor, PinTracker, StateRead};
 use cluster_component::errors::StartError;
 use cluster_component::metrics::Metrics;
@@ -98,7 +99,7 @@ impl Base {
         if let Some(streams) = &streams {
             streams.reached_at(with_peer_id(&host.addresses(), me));
         }
-        let inner = Arc::clone(&engine) as Arc<dyn Datastore>;
+        let inner = Arc::new(UnblockingStore::new(Arc::clone(&engine)));
         let store = Arc::new(MeteredStore { inner, metrics: Arc::clone(&metrics) });
         Ok(Self { me, rpc, clock, store, engine, host, exchange, streams, tracer, traces, metrics })
     }

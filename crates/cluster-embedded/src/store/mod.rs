@@ -25,6 +25,7 @@ pub(crate) use segment::BLOCK_MAX;
 
 use bytes::Bytes;
 use cid::Cid;
+use cluster_component::tasks::lock_blocking as lock;
 use files::Files;
 use group::Group;
 use index::Index;
@@ -39,7 +40,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Mutex, PoisonError, RwLock};
 use tokio::sync::watch;
 
 /// When this many blocks wait for a sync, one is made automatically. They take about 5 MB of memory.
@@ -90,10 +91,6 @@ impl fmt::Debug for Blockstore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Blockstore").field("folder", &self.folder).finish_non_exhaustive()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the content of a block if its CID contains it.

@@ -7,12 +7,12 @@ use super::index::Index;
 use super::lease::Leases;
 use super::log::{Log, sync_folder};
 use super::room::{Limits, Room};
-use super::segment::{Key, Location, MAGIC, Scan, number_of, path};
+use super::segment::{Location, MAGIC, Scan, number_of, path};
 use super::{Blockstore, lock};
 use cluster_types::store::Datastore;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{DirBuilder, File, OpenOptions};
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
@@ -20,6 +20,9 @@ use std::sync::{Arc, Mutex, RwLock};
 
 /// The number of rows that are written at a time.
 const ROWS: usize = 10_000;
+
+/// The name of a segment's copy until it is complete.
+const COPY: &str = "segment.new";
 
 impl Blockstore {
     /// Opens the blocks in this folder, and creates it if it does not exist. Their index is in `store`.
@@ -95,8 +98,6 @@ fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Resu
     for (&number, size) in sizes.range_mut(checkpoint..) {
         let path = path(folder, number);
         let refused = |e| BlockError::io(&path, &e);
-        // What a crash has left may be only in memory, and it counts as stored from now on.
-        File::open(&path).and_then(|file| file.sync_data()).map_err(refused)?;
         let mut scan = match Scan::open(&path) {
             Ok(scan) => scan,
             // The segment was created, but nothing in it was synced before the crash.
@@ -112,16 +113,31 @@ fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Resu
             tracing::warn!(segment = %path.display(), "the beginning of a segment was damaged");
             write_magic(&path).map_err(refused)?;
         }
+        let mut is_renewed = false;
         loop {
             let offset = scan.offset() as u32;
             let Some(record) = scan.next().map_err(refused)? else { break };
             let length = record.data_len() as u32;
-            rows.push((record.key, Location { segment: number, offset, length, flags: record.flags }));
+            let location = Location { segment: number, offset, length, flags: record.flags };
+            // After an interrupted collection, a block can be in two places. The later one counts.
+            let is_current = |row: Location| {
+                row == location || (row.segment, row.offset) > (number, offset) && Some(row.segment) <= last
+            };
+            if index.get(&record.key)?.is_some_and(is_current) {
+                continue;
+            }
+            if !std::mem::replace(&mut is_renewed, true) {
+                renew(folder, &path)?;
+                scan = Scan::open(&path).map_err(refused)?;
+                continue;
+            }
+            rows.push((record.key, location));
             blocks += 1;
             if rows.len() >= ROWS {
-                add_rows(index, &mut rows)?;
+                index.put(&std::mem::take(&mut rows))?;
             }
         }
+        index.put(&std::mem::take(&mut rows))?;
         if scan.offset() < *size {
             let kept = scan.offset();
             let rest = *size - kept;
@@ -139,7 +155,6 @@ fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Resu
             }
         }
     }
-    add_rows(index, &mut rows)?;
     sizes.retain(|number, _| !removed.contains(number));
     if blocks > 0 || !removed.is_empty() {
         sync_folder(folder)?;
@@ -148,16 +163,34 @@ fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Resu
     Ok(end)
 }
 
-/// Writes a row for each block that has none, or that has a row with another position. In the second case the block is
-/// in two segments, because a crash has interrupted a collection or the index was lost. Both copies are equally good.
-fn add_rows(index: &Index, rows: &mut Vec<(Key, Location)>) -> Result<(), BlockError> {
-    let mut missing = Vec::new();
-    for (key, location) in rows.drain(..) {
-        if index.get(&key)? != Some(location) {
-            missing.push((key, location));
+/// Replaces a segment by a durable copy. Blocks without a row may be only in memory, and a sync is not enough for them: if
+/// one has failed before, Linux has marked their pages as clean. Without space for a copy, the segment is overwritten with
+/// its own bytes.
+fn renew(folder: &Path, segment: &Path) -> Result<(), BlockError> {
+    let copy = folder.join(COPY);
+    let copied =
+        File::create(&copy).and_then(|to| write_again(segment, &to)).and_then(|()| std::fs::rename(&copy, segment));
+    let renewed = copied.or_else(|error| {
+        let _not_there = std::fs::remove_file(&copy);
+        match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                write_again(segment, &OpenOptions::new().write(true).open(segment)?)
+            }
+            _ => Err(error),
         }
+    });
+    renewed.map_err(|e| BlockError::io(segment, &e))?;
+    sync_folder(folder)
+}
+
+/// Not `io::copy`: with that, a file system can share the extents instead of writing them.
+fn write_again(segment: &Path, to: &File) -> io::Result<()> {
+    let (mut from, mut buffer, mut at) = (File::open(segment)?, vec![0; 1 << 20], 0);
+    while let read @ 1.. = from.read(&mut buffer)? {
+        to.write_all_at(&buffer[..read], at)?;
+        at += read as u64;
     }
-    Ok(index.put(&missing)?)
+    to.sync_data()
 }
 
 fn write_magic(path: &Path) -> io::Result<()> {

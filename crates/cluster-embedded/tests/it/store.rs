@@ -5,6 +5,7 @@ use bytes::Bytes;
 use cid::Cid;
 use cluster_datastore::MemoryStore;
 use cluster_embedded::store::{BlockError, Blockstore, Limits, Root};
+use cluster_testkit::disk::{Disk, DiskFault, LostPages};
 use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, Visit};
 use futures::FutureExt;
 use std::fs::OpenOptions;
@@ -498,4 +499,26 @@ fn what_is_below_a_root_that_is_brought_stays() {
     assert_eq!(removed, other.len());
     drop(lease);
     assert_eq!(store.collect(|_| Ok(())).expect("collected").removed.len(), all.len());
+}
+
+#[test]
+fn blocks_of_a_failed_sync_are_written_again_before_they_count_after_a_restart() {
+    Disk::of_this_test(|disk| {
+        let (folder, index) = (tempfile::tempdir().expect("temp folder"), Arc::new(MemoryStore::new()));
+        let (store, (_, earlier), (_, added)) = (open(folder.path(), &index), blocks(1, 3_000), blocks(2, 30_000));
+        put(&store, &earlier);
+        let synced = store.bytes();
+        disk.set(Some(DiskFault::FailingSyncs));
+        store.put(&added).expect("put");
+        store.commit(&store.lease()).expect_err("the sync fails");
+        let lost = LostPages::of(&first_segment(folder.path()), synced);
+        disk.set(None);
+        drop(store);
+
+        put(&open(folder.path(), &index), &added);
+        lost.drop_from_memory();
+
+        let store = open(folder.path(), &index);
+        assert!(has_all(&store, &earlier) && has_all(&store, &added));
+    });
 }
