@@ -98,12 +98,12 @@ impl Apis {
 
 fn metric_sources(base: &Base) -> Sources {
     let store = Arc::clone(&base.store);
-    let dropped = |traces: Arc<Traces>| Arc::new(move || traces.dropped()) as Arc<dyn Fn() -> u64 + Send + Sync>;
+    let lost = |traces: Arc<Traces>| Arc::new(move || (traces.dropped(), traces.rejected())) as _;
     Sources {
         metrics: Arc::clone(&base.metrics),
         rpc: base.rpc.clone(),
         clock: Arc::clone(&base.clock),
         store_bytes: Arc::new(move || store.disk_bytes()),
-        spans_dropped: base.traces.clone().map(dropped),
+        spans_lost: base.traces.clone().map(lost),
     }
 }

@@ -10,11 +10,13 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use opentelemetry_http::{HttpClient, HttpError};
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
+use prost::Message;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// The largest answer that is accepted, in bytes. The answer to a successful request is empty.
+/// The largest answer that is accepted, in bytes. It is empty unless spans were rejected.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// How long the collector may take for one request.
@@ -24,8 +26,16 @@ const REQUEST_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) struct Collector {
     http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
-    /// Why the last request failed, since the exporter does not say this.
-    reason: Arc<Mutex<String>>,
+    last: Arc<Mutex<Outcome>>,
+}
+
+/// The outcome of a request. The exporter reports neither the cause of a failure nor a partial success.
+#[derive(Default)]
+pub(crate) struct Outcome {
+    /// Why spans were not accepted.
+    pub(crate) reason: String,
+    /// How many spans the collector has rejected; `u64::MAX`: all.
+    pub(crate) rejected: u64,
 }
 
 impl fmt::Debug for Collector {
@@ -38,12 +48,12 @@ impl Collector {
     pub(crate) fn new() -> Self {
         let https = HttpsConnectorBuilder::new().with_tls_config(cluster_transport::web_tls());
         let connector = https.https_or_http().enable_http1().build();
-        Self { http: Client::builder(TokioExecutor::new()).build(connector), reason: Arc::default() }
+        Self { http: Client::builder(TokioExecutor::new()).build(connector), last: Arc::default() }
     }
 
-    /// Why the last request failed.
-    pub(crate) fn reason(&self) -> String {
-        self.reason.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// The outcome of the last request.
+    pub(crate) fn take_outcome(&self) -> Outcome {
+        std::mem::take(&mut *self.last.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     async fn ask(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
@@ -59,12 +69,15 @@ impl HttpClient for Collector {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let late = |_| Err(format!("no answer within {REQUEST_MAX:?}").into());
         let answer = tokio::time::timeout(REQUEST_MAX, self.ask(request)).await.unwrap_or_else(late);
-        let reason = match &answer {
-            Ok(answer) if answer.status().is_success() => String::new(),
-            Ok(answer) => format!("the collector answered {}", answer.status()),
-            Err(error) => root_cause(&**error),
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = match &answer {
+            Ok(answer) if answer.status().is_success() => {
+                let body = ExportTraceServiceResponse::decode(&answer.body()[..]).unwrap_or_default();
+                let partial = body.partial_success.unwrap_or_default();
+                Outcome { reason: partial.error_message, rejected: u64::try_from(partial.rejected_spans).unwrap_or(0) }
+            }
+            Ok(answer) => Outcome { reason: format!("the collector answered {}", answer.status()), rejected: u64::MAX },
+            Err(error) => Outcome { reason: root_cause(&**error), rejected: 0 },
         };
-        *self.reason.lock().unwrap_or_else(PoisonError::into_inner) = reason;
         answer
     }
 }

@@ -1,6 +1,6 @@
 //! The tracing component: a queue of spans, and the task that sends them.
 
-use crate::collector::Collector;
+use crate::collector::{Collector, Outcome};
 use crate::config::TracingConfig;
 use crate::span;
 use async_trait::async_trait;
@@ -50,7 +50,7 @@ pub struct Traces {
     /// A trace is kept if 63 bits of its ID, taken as a number, are below this bound. At 2^63 all traces are kept.
     bound: u64,
     queue: mpsc::Sender<Span>,
-    dropped: AtomicU64,
+    lost: Arc<Lost>,
     /// The task that sends, until `start` takes it.
     sender: Mutex<Option<Sender>>,
 }
@@ -59,6 +59,13 @@ impl fmt::Debug for Traces {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Traces").field("dropped", &self.dropped()).finish_non_exhaustive()
     }
+}
+
+/// Spans that the collector does not have.
+#[derive(Default)]
+struct Lost {
+    dropped: AtomicU64,
+    rejected: AtomicU64,
 }
 
 /// The state of the task that sends the spans.
@@ -72,6 +79,7 @@ struct Sender {
     scope: InstrumentationScope,
     /// Whether the last batch could not be sent. This was logged then.
     failing: bool,
+    lost: Arc<Lost>,
 }
 
 impl Traces {
@@ -88,16 +96,23 @@ impl Traces {
         exporter.set_resource(&resource(config, origin));
         let scope = InstrumentationScope::builder("ipfs-cluster").with_version(env!("CARGO_PKG_VERSION")).build();
         let (queue, spans) = mpsc::channel(QUEUE_MAX);
-        let (url, waiting) = (config.url(), Vec::new());
-        let sender = Sender { url, spans, waiting, exporter, collector, scope, failing: false };
+        let (url, waiting, lost) = (config.url(), Vec::new(), Arc::default());
+        let sender =
+            Sender { url, spans, waiting, exporter, collector, scope, failing: false, lost: Arc::clone(&lost) };
         let bound = bound(config.sampling_prob);
-        Ok(Self { bound, queue, dropped: AtomicU64::new(0), sender: Mutex::new(Some(sender)) })
+        Ok(Self { bound, queue, lost, sender: Mutex::new(Some(sender)) })
     }
 
-    /// How many spans were dropped, because the queue was full.
+    /// How many spans the collector has rejected: with an error, or as a partial success.
+    #[must_use]
+    pub fn rejected(&self) -> u64 {
+        self.lost.rejected.load(Ordering::Relaxed)
+    }
+
+    /// How many spans were dropped, because the queue was full or the collector could not be reached.
     #[must_use]
     pub fn dropped(&self) -> u64 {
-        self.dropped.load(Ordering::Relaxed)
+        self.lost.dropped.load(Ordering::Relaxed)
     }
 }
 
@@ -134,7 +149,7 @@ impl Recorder for Traces {
 
     fn record(&self, span: Span) {
         if self.wants(&span.trace) && self.queue.try_send(span).is_err() {
-            self.dropped.fetch_add(1, Ordering::Relaxed);
+            self.lost.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
@@ -203,24 +218,23 @@ impl Sender {
     async fn send(&mut self) {
         let waiting = std::mem::take(&mut self.waiting);
         let batch: Vec<_> = waiting.into_iter().map(|span| span::data(span, &self.scope)).collect();
-        let count = batch.len();
-        let result = self.exporter.export(batch).await;
-        match (result, self.failing) {
-            (Ok(()), true) => {
-                self.failing = false;
-                tracing::info!(target: "observations", url = %self.url, "traces are taken again");
-            }
-            (Err(error), false) => {
-                self.failing = true;
-                let reason = match self.collector.reason() {
-                    reason if reason.is_empty() => error.to_string(),
-                    reason => reason,
-                };
-                tracing::warn!(target: "observations", url = %self.url, reason, spans = count,
-                    "traces cannot be sent and are dropped; this is told once. Is the collector there? See \
+        let count = batch.len() as u64;
+        // Its retries wait with tokio's timers: see its features in the root manifest.
+        let error = self.exporter.export(batch).await.err();
+        let Outcome { reason, rejected } = self.collector.take_outcome();
+        let rejected = rejected.min(count);
+        let lost = if error.is_some() { count } else { rejected };
+        self.lost.rejected.fetch_add(rejected, Ordering::Relaxed);
+        self.lost.dropped.fetch_add(lost - rejected, Ordering::Relaxed);
+        match (std::mem::replace(&mut self.failing, lost > 0), self.failing) {
+            (true, false) => tracing::info!(target: "observations", url = %self.url, "traces are taken again"),
+            (false, true) => {
+                let reason = error.filter(|_| reason.is_empty()).map_or(reason, |error| error.to_string());
+                tracing::warn!(target: "observations", url = %self.url, reason, spans = lost,
+                    "traces cannot be sent and are dropped; this is logged once. Check the collector, and \
                      observations.tracing.otlp_endpoint");
             }
-            (Ok(()), false) | (Err(_), true) => {}
+            _ => {}
         }
     }
 }
@@ -229,9 +243,11 @@ impl Sender {
 mod tests {
     use super::*;
     use cluster_component::trace::{SpanId, SpanKind};
-    use cluster_testkit::TokioSpawn;
+    use cluster_testkit::{TokioSpawn, eventually};
     use cluster_types::Timestamp;
-    use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+    use opentelemetry_proto::tonic::collector::trace::v1::{
+        ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
+    };
     use prost::Message;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
@@ -346,5 +362,51 @@ mod tests {
         tasks.stop().await;
 
         assert!(begun.elapsed() <= 2 * GRACE, "{:?}", begun.elapsed());
+    }
+
+    /// Starts to send three spans. Returns the connection, after the collector has read their request.
+    async fn asked() -> (Arc<Traces>, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let traces = traces(&format!("http://{}", listener.local_addr().expect("an address")), 1.0);
+        Arc::clone(&traces).start(&TaskScope::new(Arc::new(TokioSpawn))).await.expect("started");
+        (1..=3).for_each(|number| traces.record(span(number)));
+        let (mut stream, _) = listener.accept().await.expect("asked");
+        body(&mut stream).await;
+        (traces, stream)
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_while_the_exporter_waits_for_a_retry() {
+        let (_traces, mut stream) = asked().await;
+        stream.write_all(b"HTTP/1.1 503 Busy\r\nretry-after: 3\r\ncontent-length: 0\r\n\r\n").await.expect("refused");
+
+        // This runtime has one thread. If the exporter held it, no timeout could end in between.
+        let mut turns = 0;
+        while tokio::time::timeout(Duration::from_millis(50), stream.peek(&mut [0])).await.is_err() {
+            turns += 1;
+        }
+
+        assert!(turns > 5, "{turns}");
+    }
+
+    #[tokio::test]
+    async fn spans_that_a_partial_success_rejects_are_counted() {
+        let (traces, mut stream) = asked().await;
+        let partial_success = Some(ExportTracePartialSuccess { rejected_spans: 2, error_message: "too old".into() });
+        let answer = ExportTraceServiceResponse { partial_success }.encode_to_vec();
+        let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", answer.len());
+
+        stream.write_all(&[head.as_bytes(), &answer].concat()).await.expect("answered");
+
+        eventually("they are counted", || (traces.rejected(), traces.dropped()) == (2, 0)).await;
+    }
+
+    #[tokio::test]
+    async fn spans_for_a_collector_that_is_down_are_counted() {
+        let (traces, stream) = asked().await;
+
+        drop(stream);
+
+        eventually("they are counted", || (traces.rejected(), traces.dropped()) == (0, 3)).await;
     }
 }

@@ -47,8 +47,8 @@ pub struct Sources {
     pub clock: Arc<dyn Clock>,
     /// Returns the size of the datastore on disk, in bytes.
     pub store_bytes: Arc<dyn Fn() -> u64 + Send + Sync>,
-    /// Returns how many spans of traces were dropped. `None` if no traces are sent.
-    pub spans_dropped: Option<Arc<dyn Fn() -> u64 + Send + Sync>>,
+    /// Returns how many spans of traces were dropped, and how many rejected. `None` if no traces are sent.
+    pub spans_lost: Option<Arc<dyn Fn() -> (u64, u64) + Send + Sync>>,
 }
 
 impl fmt::Debug for Sources {
@@ -252,9 +252,16 @@ impl Sources {
         page.single("ipfscluster_crdt_lag_seconds", "gauge", help, m.lag(self.clock.now().mono).as_secs_f64());
         let help = "Changes and events that wait for the writer of the pinset";
         page.single("ipfscluster_crdt_queue_length", "gauge", help, m.writer_queue.get());
-        if let Some(dropped) = &self.spans_dropped {
-            let help = "Spans of traces for which there was no room";
-            page.single("ipfscluster_trace_spans_dropped", "counter", help, dropped());
+        if let Some((dropped, rejected)) = self.spans_lost.as_ref().map(|lost| lost()) {
+            let help =
+                "Spans of traces that were dropped because the queue was full or the collector could not be reached";
+            page.single("ipfscluster_trace_spans_dropped", "counter", help, dropped);
+            page.single(
+                "ipfscluster_trace_spans_rejected",
+                "counter",
+                "Spans of traces that the collector rejected",
+                rejected,
+            );
         }
     }
 
