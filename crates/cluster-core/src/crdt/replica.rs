@@ -18,6 +18,7 @@ use super::keys::{
     VERSION, VERSION_REMOVING, block_key, cid_of_key, cid_of_row_key, key_of_cid,
 };
 use super::set::{Merge, SetChange};
+use crate::pinset::PIN_BYTES_MAX;
 use crate::pinset::totals::{self, Totals};
 use bytes::Bytes;
 use cluster_types::store::{Batch, DatastoreRead, DatastoreReadExt, StoreError, Table};
@@ -364,6 +365,10 @@ impl<'a> Step<'a> {
             match change {
                 LocalChange::Put(cid, value) => {
                     self.replica.unpinned.remove(&cid);
+                    // Pins of other versions can be above the limit, and get new allocations here.
+                    if value.len() > PIN_BYTES_MAX {
+                        self.publish(std::mem::take(&mut pending))?;
+                    }
                     pending.put(key_of_cid(&cid), value);
                 }
                 LocalChange::Remove(cid) => {

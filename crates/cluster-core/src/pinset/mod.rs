@@ -12,6 +12,10 @@ pub mod totals;
 
 use cluster_types::{Cid, Pin, PinMode, PinOptions, PinType, Timestamp};
 
+/// The most bytes of a pin's name, metadata and origins together. With a full delta, this stays below the 2 MiB of the
+/// largest block that a peer of the reference accepts.
+pub const PIN_BYTES_MAX: usize = 512 << 10;
+
 /// Why a pin is not allowed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -54,6 +58,7 @@ pub fn prepare(mut pin: Pin, existing: Option<&Pin>, defaults: DefaultFactors, n
     }
     // The reference checks the type only if the pin exists already. Here, a malformed new pin is refused too.
     check_type(&pin)?;
+    check_size(&pin.options)?;
     pin.timestamp = now;
     Ok(pin)
 }
@@ -73,6 +78,21 @@ pub fn check_factors(min: i32, max: i32) -> Result<(), Refusal> {
         }
         _ => Ok(()),
     }
+}
+
+fn check_size(options: &PinOptions) -> Result<(), Refusal> {
+    /// What protobuf needs around an entry, at most.
+    const ENTRY_BYTES: usize = 12;
+    let metadata = options.metadata.iter().flat_map(|map| map.iter()).map(|(key, value)| key.len() + value.len());
+    let origins = options.origins.iter().flatten().map(|origin| origin.len());
+    let bytes = options.name.len() + metadata.chain(origins).map(|bytes| bytes + ENTRY_BYTES).sum::<usize>();
+    if bytes <= PIN_BYTES_MAX {
+        return Ok(());
+    }
+    refuse(format!(
+        "the pin is too large: its name, metadata and origins have {bytes} bytes, and the limit is {PIN_BYTES_MAX}. Add \
+         large metadata as a file, and put its CID into the pin"
+    ))
 }
 
 fn check_change(pin: &Pin, existing: &Pin) -> Result<(), Refusal> {
@@ -126,6 +146,7 @@ pub fn update(existing: &Pin, to: Cid, request: &PinOptions, now: Timestamp) -> 
         }
         pin.options.expire_at = request.expire_at;
     }
+    check_size(&pin.options)?;
     Ok(pin)
 }
 

@@ -63,3 +63,16 @@ fn an_update_copies_everything_but_name_and_expiry() {
     );
     assert!(check_unpin(&existing).is_err());
 }
+
+#[test]
+fn a_pin_above_the_size_limit_is_refused_also_as_an_update() {
+    let mut large = pin(-1, -1);
+    large.options.metadata = Some([("notes".to_owned(), "x".repeat(PIN_BYTES_MAX - 100))].into_iter().collect());
+    let stored = prepare(large.clone(), None, DEFAULTS, now()).expect("below the limit");
+
+    large.options.name = "n".repeat(100);
+
+    let refusal = update(&stored, stored.cid, &large.options, now()).expect_err("refused").0;
+    assert!(refusal.contains("have 524305 bytes, and the limit is 524288"), "{refusal}");
+    assert_eq!(refused(large, None), refusal);
+}

@@ -4,6 +4,7 @@ use super::{DELTA_BYTES_MAX, Replica, write_difference};
 use crate::crdt::delta::{Delta, Element, Node, cid_of};
 use crate::crdt::keys::{PREFIX_HEAD, Row, key_of_cid};
 use crate::crdt::set::put_number;
+use crate::pinset::PIN_BYTES_MAX;
 use cluster_types::Cid;
 use cluster_types::store::{Batch, Table};
 use std::collections::BTreeMap;
@@ -26,10 +27,12 @@ impl Builder {
     /// Adds a pin in its stored form. Returns the rows of a node when its pins are complete.
     pub fn put(&mut self, cid: Cid, pin: Vec<u8>) -> Option<Batch> {
         let element = Element { key: key_of_cid(&cid), id: String::new(), value: pin };
+        // An import can have pins above the limit. They begin a new node, so that it is not too large to be sent.
+        let before = (element.value.len() > PIN_BYTES_MAX && !self.cids.is_empty()).then(|| self.node());
         self.bytes += element.encoded_len();
         self.elements.push(element);
         self.cids.push(cid);
-        (self.bytes >= DELTA_BYTES_MAX || self.cids.len() == PINS_MAX).then(|| self.node())
+        before.or_else(|| (self.bytes >= DELTA_BYTES_MAX || self.cids.len() == PINS_MAX).then(|| self.node()))
     }
 
     /// Returns the last rows, and the number of pins. These rows say that the replica is complete, so they must be written

@@ -403,3 +403,26 @@ fn placements_are_counted_again_after_an_earlier_version_has_written() {
         step(&mut replica, &store, Event::Local(vec![LocalChange::Remove(delta::cid_of(b"three"))]));
     }
 }
+
+#[test]
+fn no_node_is_larger_than_a_peer_of_the_reference_accepts() {
+    use cluster_types::store::DatastoreReadExt;
+    let sizes = [DELTA_BYTES_MAX - 200, DELTA_BYTES_MAX + 1_000, DELTA_BYTES_MAX - 200, PIN_BYTES_MAX];
+    let mut cids = [0, 1, 2, 3].map(|number| delta::cid_of(&[number]));
+    cids.sort_by_key(Cid::sort_key);
+    let pins = || cids.into_iter().zip(sizes.map(|size| vec![0; size]));
+    let (written, imported, mut builder) = (MemoryStore::new(), MemoryStore::new(), Builder::default());
+
+    step(
+        &mut Replica::default(),
+        &written,
+        Event::Local(pins().map(|(cid, pin)| LocalChange::Put(cid, pin)).collect()),
+    );
+    pins().filter_map(|(cid, pin)| builder.put(cid, pin)).for_each(|node| imported.write(node).expect("written"));
+    imported.write(builder.finish().0).expect("written");
+
+    for store in [written, imported] {
+        let nodes = store.page(Table::CrdtBlocks, std::ops::Bound::Unbounded, 9).expect("read");
+        assert_eq!(nodes.iter().map(|(_, node)| node.len() < 2 << 20).collect::<Vec<_>>(), [true; 3]);
+    }
+}
