@@ -257,6 +257,10 @@ pub trait PinTracker: Component {
         futures::stream::iter(cids.into_iter().map(ask)).buffered(HOLDS_AT_ONCE).collect().await
     }
 
+    /// Handles all changes of the pinset so far, also those whose notification has not arrived. This can read the whole pinset.
+    /// By default it does nothing.
+    async fn catch_up(&self) {}
+
     /// The items that are allocated to others now, but stay pinned here until enough of those hold them. By default there
     /// are none.
     ///

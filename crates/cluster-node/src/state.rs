@@ -295,6 +295,8 @@ impl Offline {
     }
 
     fn remove(&self) -> Result<(), OfflineError> {
+        // An order to drain or to leave was for the cluster of this pinset.
+        self.store.remove_range(Table::Peer, Bound::Unbounded, Bound::Unbounded)?;
         forget_statuses(&*self.store)?;
         match &self.raft {
             None => offline::clean(&*self.store)?,
@@ -349,6 +351,7 @@ pub(crate) fn keep_only_statuses_of(consensus: Table, store: &dyn Datastore) -> 
 /// item that is in its index but not in the pinset, so at the next start the IPFS daemon would lose all of them.
 pub(crate) fn forget_statuses(store: &dyn Datastore) -> Result<(), StoreError> {
     store.remove_range(Table::Status, Bound::Unbounded, Bound::Unbounded)?;
+    store.remove_range(Table::Failed, Bound::Unbounded, Bound::Unbounded)?;
     store.remove_range(Table::Attention, Bound::Unbounded, Bound::Unbounded)
 }
 

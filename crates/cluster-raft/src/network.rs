@@ -16,7 +16,9 @@ use openraft::error::{
 };
 use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
-use openraft::{AnyError, OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot, StorageIOError, Vote};
+use openraft::{
+    AnyError, Entry, EntryPayload, OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot, StorageIOError, Vote,
+};
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
@@ -34,6 +36,10 @@ const PIECE_MAX: Duration = Duration::from_secs(60);
 
 /// The most unanswered heartbeats next to one message. Each needs a stream.
 const HEARTBEATS_MAX: usize = 16;
+
+/// If a later heartbeat overtakes a message of at most this size, the message is stuck, as on a dead connection. It is then
+/// sent again without waiting for its deadline.
+const SMALL_BYTES: usize = 16 << 10;
 
 /// Creates a [`Link`] to each member.
 #[derive(Clone)]
@@ -85,12 +91,12 @@ impl Link {
         answer
     }
 
-    /// Sends a message, and heartbeats until it is answered. `is_heartbeat`: the message is one itself, so the answer to
-    /// any of them will do.
+    /// Sends a message, and heartbeats until it is answered. `bytes`: the size of its changes; `None` if it is a
+    /// heartbeat itself, so that the answer to any of them will do.
     async fn ask_with_heartbeats(
         &self,
         message: Message,
-        is_heartbeat: bool,
+        bytes: Option<usize>,
         heartbeat: impl Fn() -> Message,
     ) -> Result<Answer, AskError> {
         let Network { timeout, heartbeat: interval, .. } = self.network;
@@ -101,8 +107,9 @@ impl Link {
             tokio::select! {
                 biased;
                 answer = &mut asked => return answer,
-                Some(answer) = heartbeats.next() => match answer {
-                    Ok(Ok(answer)) if is_heartbeat => return Ok(answer),
+                Some(answer) = heartbeats.next() => match (answer, bytes) {
+                    (Ok(Ok(answer)), None) => return Ok(answer),
+                    (Ok(Ok(_)), Some(..=SMALL_BYTES)) => return Err(AskError::Late(self.target)),
                     _ => continue,
                 },
                 () = &mut due => due = sleep(interval),
@@ -174,6 +181,13 @@ impl Link {
     }
 }
 
+fn change_bytes(entry: &Entry<TypeConfig>) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.groups.iter().map(|group| group.changes.len()).sum(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
+}
+
 /// The number by which the receiver knows a snapshot. Each peer counts its own, so the leader and its term are mixed in:
 /// otherwise the pieces of two leaders could be taken for those of one snapshot.
 fn number_of(file: &SnapshotFile, vote: &Vote<Member>) -> u64 {
@@ -200,10 +214,10 @@ impl RaftNetwork<TypeConfig> for Link {
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<Member>, RpcError> {
         let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = rpc;
-        let (cluster, is_heartbeat) = (self.cluster(), entries.is_empty());
+        let (cluster, bytes) = (self.cluster(), entries.iter().map(change_bytes).reduce(|sum, bytes| sum + bytes));
         let append = |entries| Message::Append { vote, prev_log_id, entries, leader_commit, cluster };
-        let answer = if std::mem::replace(&mut self.is_used, true) || !is_heartbeat {
-            self.ask_with_heartbeats(append(entries), is_heartbeat, || append(Vec::new())).await
+        let answer = if std::mem::replace(&mut self.is_used, true) || bytes.is_some() {
+            self.ask_with_heartbeats(append(entries), bytes, || append(Vec::new())).await
         } else {
             self.ask(append(entries), self.network.timeout).await
         };
@@ -239,8 +253,9 @@ impl RaftNetwork<TypeConfig> for Link {
         }
     }
 
-    /// A member that cannot be reached is tried again soon: when one of three is away, the cluster needs both others.
+    /// A member that cannot be reached is retried soon, by default after 200 ms:
+    /// when one of three is away, the cluster needs both others.
     fn backoff(&self) -> openraft::network::Backoff {
-        openraft::network::Backoff::new(std::iter::repeat(Duration::from_millis(200)))
+        openraft::network::Backoff::new(std::iter::repeat(self.network.heartbeat * 2 / 5))
     }
 }

@@ -124,7 +124,12 @@ fn report(consensus: &dyn component::Consensus) -> Result<PinsetReport, ClusterE
 
 /// With raft, a peer may have moved to another cluster whose members still know it, and trusts them.
 async fn check_member(consensus: &dyn component::Consensus, peer: &PeerId) -> Result<(), ClusterError> {
-    let is_member = consensus.leadership() == Leadership::EveryPeer || consensus.peers().await?.contains(peer);
+    if consensus.leadership() == Leadership::EveryPeer || consensus.peers().await?.contains(peer) {
+        return Ok(());
+    }
+    // The caller removes a peer of another cluster at once, so this answer must not come from a list that is out of date.
+    consensus.wait_for_sync().await?;
+    let is_member = consensus.peers().await?.contains(peer);
     if is_member { Ok(()) } else { Err(ClusterError::Invalid(OTHER_CLUSTER.into())) }
 }
 

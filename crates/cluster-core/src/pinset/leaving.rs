@@ -60,8 +60,8 @@ impl fmt::Display for StillNeeded {
 /// # Errors
 /// When too few have.
 pub fn may_leave(pin: &Pin, reports: impl IntoIterator<Item = (PeerId, Report)>) -> Result<(), StillNeeded> {
-    let needed =
-        usize::try_from(pin.options.replication_factor_min).unwrap_or(1).clamp(1, pin.allocations.len().max(1));
+    // Also if the pin has fewer allocations than that, as after a removal: this copy is then one of its minimum.
+    let needed = usize::try_from(pin.options.replication_factor_min).unwrap_or(1).max(1);
     let (holding, others): (Vec<_>, Vec<_>) = reports.into_iter().partition(|(_, report)| *report == Report::Holds);
     let holders = holding.len();
     if holders < needed { Err(StillNeeded { holders, needed, others }) } else { Ok(()) }
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(asked(2, [Holds, lacks(""), Silent]), Some((1, 2)));
         assert_eq!(asked(0, [lacks("")]), Some((0, 1)));
         assert_eq!(asked(1, [Refuses, Silent]), Some((0, 1)), "a refusal is no confirmation");
-        assert_eq!(asked(3, [Holds]), None, "never more than the pin has allocations");
+        assert_eq!(asked(3, [Holds]), Some((1, 3)), "also if the pin has too few allocations");
     }
 
     #[test]

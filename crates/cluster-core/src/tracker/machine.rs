@@ -222,6 +222,11 @@ impl Tracker {
         Some((flight.kind, flight.since))
     }
 
+    /// The items for which work is in flight.
+    pub fn all_in_flight(&self) -> impl Iterator<Item = &Cid> {
+        self.by_cid.keys()
+    }
+
     /// Returns how many pins are in flight, and the latest due time of items that wait only for their turn. Items that
     /// are due later have failed.
     pub fn queue(&mut self, now: Timestamp) -> (usize, u64) {

@@ -3,6 +3,8 @@
 //! ```text
 //! status     sort key of a CID                          → row (below)
 //! attention  class │ due, µs, 8 bytes │ sort key        → empty: this item has work to do
+//! failed     sort key of a CID                          → empty: its status is an error
+//!            0                                          → empty: this table is complete
 //!
 //! row:  status, 2 bytes │ class │ since, s, 8 bytes │ since, ns, 4 bytes │ attempts, 4 bytes │ due, µs, 8 bytes │
 //!       size, if it is known │ error text to the end      (numbers big-endian; class 0: no work to do)
@@ -64,6 +66,12 @@ pub struct Row {
 }
 
 impl Row {
+    /// Whether its status is an error.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.status.intersects(TrackerStatus::ERROR | TrackerStatus::UNEXPECTEDLY_UNPINNED)
+    }
+
     /// The row as bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
@@ -148,7 +156,7 @@ pub fn sort_key_of_attention(key: &[u8]) -> Option<&[u8]> {
     key.get(9..)
 }
 
-/// Replaces the row of an item, and its entry in the attention index.
+/// Replaces the row of an item, and its entries in the other two tables.
 pub fn replace(batch: &mut Batch, cid: &Cid, before: Option<&Row>, after: Option<&Row>) {
     let sort_key = cid.sort_key();
     let waiting = |row: Option<&Row>| row.and_then(|row| row.waiting);
@@ -159,6 +167,11 @@ pub fn replace(batch: &mut Batch, cid: &Cid, before: Option<&Row>, after: Option
         if let Some((class, due)) = waiting(after) {
             batch.put(Table::Attention, attention_key(class, due, &sort_key), Vec::new());
         }
+    }
+    match (before.is_some_and(Row::has_failed), after.is_some_and(Row::has_failed)) {
+        (false, true) => batch.put(Table::Failed, sort_key.clone(), Vec::new()),
+        (true, false) => batch.delete(Table::Failed, sort_key.clone()),
+        _ => {}
     }
     match after {
         Some(row) => batch.put(Table::Status, sort_key, row.encode()),

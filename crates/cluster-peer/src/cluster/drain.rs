@@ -53,6 +53,10 @@ pub(super) struct Drain {
     since: Timestamp,
     /// Whether the peer leaves the cluster for good once it is drained.
     removes: bool,
+    /// Whether it has asked the consensus to remove it. Even a request that failed can take effect later, so from now on the
+    /// peer must not get content again.
+    #[serde(default)]
+    has_asked: bool,
 }
 
 /// The draining of this peer.
@@ -159,7 +163,11 @@ impl MainCluster {
     pub(super) fn resume_drain(&self) -> Result<(), StoreError> {
         let stored = self.parts.store.get(Table::Peer, KEY)?;
         let drain = stored.and_then(|stored| serde_json::from_slice::<Drain>(&stored).ok());
-        self.own_drain.drain.send_replace(drain);
+        if drain.is_some() && self.parts.consensus.has_left(&self.parts.rpc.me()) {
+            self.forget_drain();
+        } else {
+            self.own_drain.drain.send_replace(drain);
+        }
         Ok(())
     }
 
@@ -178,15 +186,29 @@ impl MainCluster {
     pub(super) async fn drain_here(&self, order: Option<DrainOrder>) -> Result<DrainProgress, ClusterError> {
         if let Some(order) = order {
             self.refuse_if_follower()?;
+            let is_last = self.parts.consensus.peers().await?.into_iter().eq([self.parts.rpc.me()]);
             let before = *self.own_drain.drain.borrow();
+            // The last member cannot be removed, so its request has no effect.
+            if before.is_some_and(|drain| drain.has_asked)
+                && (!is_last || self.own_drain.has_left.load(Ordering::Relaxed))
+            {
+                let text =
+                    "it is too late: the peer is drained, and is leaving the cluster. Let it join again afterwards";
+                return if order == DrainOrder::Remove {
+                    Ok(self.drain_progress())
+                } else {
+                    Err(ClusterError::Invalid(text.into()))
+                };
+            }
             let since = before.map_or_else(|| self.parts.clock.now().wall, |drain| drain.since);
             let after = match order {
-                DrainOrder::Drain => Some(Drain { since, removes: false }),
-                DrainOrder::Remove => Some(Drain { since, removes: true }),
+                DrainOrder::Drain => Some(Drain { since, removes: false, has_asked: false }),
+                DrainOrder::Remove => Some(Drain { since, removes: true, has_asked: false }),
                 DrainOrder::Cancel => None,
             };
+            // Also if nothing changes: the disk can have another order, whose sync has failed.
+            self.store_drain(after)?;
             if after != before {
-                self.store_drain(after)?;
                 self.own_drain.drain.send_replace(after);
                 tracing::info!(?order, "this peer was told to change its draining");
                 // The others must know at once, and no longer count on its space, or again.
@@ -286,8 +308,11 @@ impl MainCluster {
                 () = self.hand_over(drain, None) => true,
             };
             if is_drained {
-                if drain.removes {
-                    self.leave_for_good(drain).await;
+                if drain.removes
+                    && let Err(error) = self.leave_for_good(drain).await
+                {
+                    tracing::error!(%error, "this peer is drained, but could not leave the cluster yet");
+                    continue;
                 }
                 let _next = orders.changed().await;
             }
@@ -302,11 +327,14 @@ impl MainCluster {
         let (mut pace, mut common, mut settled) = (Pace::default(), CommonPins::new(self), None);
         loop {
             let now = self.parts.clock.now().mono;
-            match self.measure(&mut common).await {
+            let is_last = settled.is_some_and(|since| now >= since + SETTLED_AFTER);
+            let time_left = limit.map(|limit| (begun + limit).saturating_sub(now) + ANSWER_MAX);
+            let measured = in_time(&*self.parts.clock, time_left, self.measure(&mut common, is_last)).await;
+            match measured.unwrap_or_else(|| Err(super::late().into())) {
                 Ok(measured) => {
                     pace.measure(measured.left);
                     settled = if measured.is_nothing_left() { settled.or(Some(now)) } else { None };
-                    let is_drained = settled.is_some_and(|since| now >= since + SETTLED_AFTER);
+                    let is_drained = is_last && settled.is_some();
                     let is_over = limit.is_some_and(|limit| now >= begun + limit || !measured.can_go_on);
                     self.note_progress(drain, &pace, measured, now.saturating_sub(begun), is_drained);
                     if is_drained || is_over && settled.is_none() {
@@ -315,7 +343,7 @@ impl MainCluster {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "it is not known what is left to hand over");
-                    if limit.is_some_and(|limit| now >= begun + limit) {
+                    if limit.is_some_and(|limit| self.parts.clock.now().mono >= begun + limit) {
                         return;
                     }
                 }
@@ -354,14 +382,19 @@ impl MainCluster {
         };
     }
 
-    /// Finds out what other peers do not hold yet.
-    async fn measure(&self, common: &mut CommonPins) -> Result<Measured, ClusterError> {
+    /// Finds out what other peers do not hold yet. `is_last`: if nothing is left, the peer is drained.
+    async fn measure(&self, common: &mut CommonPins, is_last: bool) -> Result<Measured, ClusterError> {
         let me = self.parts.rpc.me();
         self.parts.consensus.wait_for_sync().await?;
         let is_mine = move |placement: &Placement| placement.peers.contains(&me);
         let allocated: u64 =
             self.state.placements()?.iter().filter(|(placement, _)| is_mine(placement)).map(|(_, pins)| pins).sum();
-        let surplus = self.parts.rpc.local()?.tracker.surplus().await?;
+        let tracker = Arc::clone(&self.parts.rpc.local()?.tracker);
+        if is_last {
+            // A pin that has moved counts only once the tracker knows it, and notifications can be late.
+            tracker.catch_up().await;
+        }
+        let surplus = tracker.surplus().await?;
         let shared = common.check(self).await?;
         let (mut waiting, movable) =
             if allocated > 0 { self.examine(Arc::new(is_mine)).await? } else { (Vec::new(), 0) };
@@ -401,31 +434,30 @@ impl MainCluster {
     }
 
     /// Removes this peer from the cluster after it was drained, and signals that it should stop.
-    async fn leave_for_good(&self, drain: Drain) {
-        let me = self.parts.rpc.me();
-        loop {
-            // The order is forgotten first: if the peer joins again one day, it must not leave again.
-            let left = match self.store_drain(None) {
-                Ok(()) => self.parts.consensus.remove_peer(&me).await.map_err(ClusterError::from),
-                Err(error) => Err(error.into()),
-            };
-            match left {
-                Ok(()) => break,
-                Err(error) => {
-                    tracing::error!(%error, "this peer is drained, but could not leave the cluster yet");
-                    if let Err(error) = self.store_drain(Some(drain)) {
-                        tracing::error!(%error, "after a restart, this peer will not know that it should leave");
-                    }
-                    sleep(&*self.parts.clock, MEASURED_EVERY).await;
-                }
-            }
-        }
+    async fn leave_for_good(&self, drain: Drain) -> Result<(), ClusterError> {
+        let asked = Some(Drain { has_asked: true, ..drain });
+        self.store_drain(asked)?;
+        // This is no new order, so nobody is woken.
+        self.own_drain.drain.send_if_modified(|drain| {
+            *drain = asked;
+            false
+        });
+        self.parts.consensus.remove_peer(&self.parts.rpc.me()).await?;
+        self.forget_drain();
         tracing::info!("this peer was removed from its cluster, after others had taken its content. It stops now");
         self.own_drain.has_left.store(true, Ordering::Relaxed);
         self.ping_now().await;
         // Give the message about it time to be sent.
         sleep(&*self.parts.clock, SAID_AFTER).await;
         self.removed.send_replace(true);
+        Ok(())
+    }
+
+    /// To be called when this peer was removed: if it joins again one day, it must not leave again.
+    pub(super) fn forget_drain(&self) {
+        if let Err(error) = self.store_drain(None) {
+            tracing::warn!(%error, "if this peer joins a cluster again, it may still be draining");
+        }
     }
 
     /// Before the peer leaves because it is stopping: gives its content to others, up to the configured time.
@@ -437,7 +469,7 @@ impl MainCluster {
         {
             return;
         }
-        let drain = Drain { since: self.parts.clock.now().wall, removes: false };
+        let drain = Drain { since: self.parts.clock.now().wall, removes: false, has_asked: false };
         self.own_drain.is_leaving.store(true, Ordering::Relaxed);
         self.announce().await;
         tracing::info!(limit = %self.config.leave_timeout, "leaving the cluster: other peers take the content of this one first");

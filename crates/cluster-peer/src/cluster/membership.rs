@@ -128,13 +128,20 @@ impl MainCluster {
     pub(super) async fn remove_member(&self, peer: PeerId) -> Result<(), ClusterError> {
         self.refuse_if_follower()?;
         let _one_at_a_time = self.membership.lock().await;
-        let members = self.parts.consensus.peers().await?;
+        let mut members = self.parts.consensus.peers().await?;
+        if !members.contains(&peer) {
+            // A peer that is no member is removed at once, so the list must be up to date.
+            self.parts.consensus.wait_for_sync().await?;
+            members = self.parts.consensus.peers().await?;
+        }
         if members.iter().all(|member| *member == peer) {
             // The error text of the reference's Raft.
             return Err(ClusterError::Invalid("cannot remove ourselves from a 1-peer cluster".into()));
         }
         let is_gone = !members.contains(&peer) && !self.answers(&peer).await;
-        if members.contains(&peer) && self.drain_and_remove(peer).await? {
+        // With crdt, this peer may not have received a ping of the other one yet.
+        let is_member = members.contains(&peer) || !is_gone && !self.has_left(&peer).await?;
+        if is_member && self.drain_and_remove(peer).await? {
             return Ok(());
         }
         self.remove_at_once(peer, is_gone).await
@@ -207,6 +214,7 @@ impl MainCluster {
                     "this peer was removed from its cluster and stops. To join again, start it with --bootstrap and \
                      the address of a member"
                 );
+                self.forget_drain();
                 self.removed.send_replace(true);
                 return;
             }

@@ -20,13 +20,16 @@ impl TrackerShell {
     pub(super) async fn compare_with_pinset(self: &Arc<Self>) -> bool {
         let mut ranks = self.share.as_ref().map(OwnShare::uncounted);
         let compared = self.for_each_page(|pairs| {
-            let differs = pairs.filter(|(_, pin, row)| {
+            let mut failed = Vec::new();
+            let differs = pairs.filter(|(cid, pin, row)| {
+                failed.extend(row.as_ref().is_some_and(Row::has_failed).then_some(*cid));
                 if let (Some(ranks), Some(pin)) = (&mut ranks, pin) {
                     ranks.count(pin);
                 }
                 !stands_as(row.as_ref(), self.aim_of(pin.as_ref()))
             });
             let differs: Vec<Cid> = differs.map(|(cid, ..)| cid).collect();
+            self.note_failed(&failed)?;
             let mut unread = Ok(());
             // The pinset may have changed since the scan, so each pin that differs is read again. `apply` takes the events
             // while it has the machine to itself: what changes after that is told to the machine after this.
@@ -44,6 +47,9 @@ impl TrackerShell {
         let compared = compared.await.inspect_err(|error| tracing::error!(%error, "the pinset cannot be compared"));
         if let (Some(share), Some(ranks), Ok(())) = (&self.share, ranks, &compared) {
             share.recount(ranks);
+        }
+        if compared.is_ok() {
+            self.note_failed_complete();
         }
         self.compared.fetch_or(compared.is_ok(), Ordering::Release);
         compared.is_ok()
@@ -98,14 +104,13 @@ impl TrackerShell {
     }
 
     fn recover_page(self: &Arc<Self>, both: &mut BothScans, held: Option<&Held>) -> Result<Vec<PinInfo>, TrackerError> {
-        let failed = TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR | TrackerStatus::UNEXPECTEDLY_UNPINNED;
         let (mut events, mut again) = (Vec::new(), Vec::new());
         for (cid, pin, row) in both {
             let Some(row) = row.filter(|_| self.flight(&cid).is_none()) else { continue };
             let mine = pin.filter(|pin| matches!(self.aim(pin), Aim::Pinned(_)));
             let news = held.zip(mine).and_then(|(held, pin)| held.news(&pin, &row, self.now()));
             events.extend(news.map(|is_held| Event::Observed(cid, is_held)));
-            if news == Some(false) || news.is_none() && row.status.intersects(failed) {
+            if news == Some(false) || news.is_none() && row.has_failed() {
                 events.push(Event::Recover(cid));
                 again.push(cid);
             }

@@ -153,14 +153,15 @@ impl TrackerShell {
 
     /// Asks about every item that waits to be unpinned here although others should hold it.
     async fn ask_about_surplus(self: &Arc<Self>) -> Result<Round, TrackerError> {
-        let (mut round, mut after) = (Round::default(), vec![Class::Unpin as u8]);
+        let (mut round, mut after, begun) = (Round::default(), vec![Class::Unpin as u8], self.now());
         loop {
             let rows = self.surplus_after(Class::Unpin, &mut after)?;
             if rows.is_empty() {
                 return Ok(round);
             }
             let mut pins = Vec::new();
-            for (cid, _) in rows {
+            // An item whose unpin fails is queued again. If this round asked about it again, it would never end.
+            for (cid, _) in rows.into_iter().filter(|(_, row)| row.since <= begun || row.since > self.now()) {
                 pins.extend(self.state.get(&cid)?.filter(|pin| self.aim(pin) == Aim::Remote && !pin.is_everywhere()));
             }
             let reports = self.ask_all(&pins).await;
@@ -263,6 +264,8 @@ impl TrackerShell {
     /// Counts the items that wait to be unpinned here although others should hold them, and what they wait for.
     pub(super) fn count_surplus(&self) -> Result<Surplus, TrackerError> {
         let (mut surplus, fetched) = (Surplus::default(), self.confirmations.fetched().clone());
+        // While rows may be behind the pinset, as after a start or on a full disk, there may be more.
+        surplus.pins += u64::from(!self.compared.load(Ordering::Acquire));
         for class in [Class::Unpin, Class::Kept] {
             let mut after = vec![class as u8];
             loop {

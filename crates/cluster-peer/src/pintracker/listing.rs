@@ -144,6 +144,9 @@ impl TrackerShell {
             return Ok(None);
         }
         let mut keys = Vec::new();
+        if self.driven().rows.is_queue_empty()? {
+            return Ok(Some(keys));
+        }
         self.parts.store.scan(Table::Attention, Bound::Unbounded, Bound::Unbounded, &mut |key, _| {
             keys.extend(sort_key_of_attention(key).map(<[u8]>::to_vec));
             if keys.len() <= SORTED_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -217,6 +220,10 @@ impl TrackerShell {
         let base = self.short(TrackerStatus::UNDEFINED, Timestamp::ZERO, "");
         let short = match (&pin, &row) {
             (None, None) => self.short(TrackerStatus::UNPINNED, self.now(), ""),
+            // The row is behind the pinset. Nobody must count on this copy, since it is about to be given up.
+            (Some(pin), Some(row)) if row.status == TrackerStatus::PINNED && self.aim(pin) == Aim::Remote => {
+                self.short(TrackerStatus::REMOTE, self.now(), "")
+            }
             (Some(pin), Some(row)) if row.waiting.is_none() && row.status == TrackerStatus::PINNED => {
                 self.ask_daemon(pin, Some(row)).await
             }
@@ -288,10 +295,15 @@ impl TrackerShell {
     }
 
     /// The status of items that are queued, in flight or failed. The cost depends on their number, not on the size of
-    /// the pinset, with two exceptions: just after the start, when pins may have no row yet, and when there are too
+    /// the pinset. For queued items there are two exceptions:
+    /// just after the start, when pins may have no row yet, and when there are too
     /// many items to sort.
     pub(super) fn list_attention(self: Arc<Self>, filter: TrackerStatus) -> PageStream<PinInfo, TrackerError> {
-        let keys = match self.attention() {
+        let knows_failed = self.knows_failed();
+        if knows_failed == Ok(true) && !filter.intersects(TrackerStatus::QUEUED) {
+            return self.list_failed(filter);
+        }
+        let keys = match knows_failed.and_then(|_| self.attention()) {
             Ok(Some(keys)) => keys,
             Ok(None) => return self.list_all(filter, Gone::Listed),
             Err(error) => return futures::stream::iter([Err(error.into())]).boxed(),

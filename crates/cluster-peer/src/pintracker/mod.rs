@@ -10,6 +10,7 @@ mod answering;
 mod at_hand;
 mod compare;
 pub mod config;
+mod failed;
 mod leaving;
 mod listing;
 pub mod maptracker;

@@ -6,7 +6,7 @@
 use super::recent::Recent;
 use bytes::Bytes;
 use cluster_core::tracker::row::waits;
-use cluster_types::store::{Batch, Change, Datastore, DatastoreRead, Row, StoreError, Table, Visit};
+use cluster_types::store::{Batch, Change, Datastore, DatastoreRead, DatastoreReadExt, Row, StoreError, Table, Visit};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -23,11 +23,13 @@ pub(super) struct Rows {
     recent: Recent<Bytes, Option<Bytes>>,
     /// How many items came into the queue since the start and are still in it. There may be more, from before.
     queued: usize,
+    /// Whether there are no more than those.
+    is_counted: bool,
 }
 
 impl Rows {
     pub(super) fn new(store: Arc<dyn Datastore>) -> Self {
-        Self { store, unwritten: Batch::new(), recent: Recent::new(GENERATION_MAX), queued: 0 }
+        Self { store, unwritten: Batch::new(), recent: Recent::new(GENERATION_MAX), queued: 0, is_counted: false }
     }
 
     /// Records the changes of one step. `get` sees changed statuses at once. Scans, and other readers of the store, see
@@ -52,6 +54,15 @@ impl Rows {
         self.queued
     }
 
+    /// Whether the queue is empty. A scan steps over every row that was recently deleted, so it is done only until it has
+    /// found no row once.
+    pub(super) fn is_queue_empty(&mut self) -> Result<bool, StoreError> {
+        if self.queued == 0 && !self.is_counted {
+            self.is_counted = self.store.page(Table::Attention, Bound::Unbounded, 1)?.is_empty();
+        }
+        Ok(self.queued == 0 && self.is_counted)
+    }
+
     /// Writes what was recorded. If that fails, all of it is forgotten.
     pub(super) fn write(&mut self) -> Result<(), StoreError> {
         let batch = std::mem::take(&mut self.unwritten);
@@ -67,6 +78,7 @@ impl Rows {
         let written = self.store.write(batch);
         if written.is_err() {
             self.recent.clear();
+            (self.queued, self.is_counted) = (0, false);
         }
         for key in at_rest {
             self.recent.remove(&key);

@@ -106,6 +106,11 @@ impl TrackerShell {
                 continue;
             }
             let (Ok(stat), Ok(pins)) = (self.parts.connector.repo_stat().await, self.state.len()) else { continue };
+            // A share that is computed from the first few pins would cover all that follow. They would compete for the space,
+            // and the most important ones could lose.
+            if pins == 0 || self.parts.consensus.is_catching_up() {
+                continue;
+            }
             let room = Room { used: stat.repo_size, max: stat.storage_max };
             let change = own.lock().adapt(room, pins, looks == 0);
             if change.is_ne() {

@@ -32,7 +32,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_util::sync::CancellationToken;
@@ -46,6 +46,10 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(12 * 60);
 /// After missed changes, the pinset is compared with the index as soon as no new changes come, or after this time.
 /// Changes are often missed while many pins come in at once, and each comparison reads the whole pinset.
 const MISSED_MAX: Duration = Duration::from_secs(5);
+
+/// If the machine is locked for longer than this, its holder may be waiting for the disk. Shorter waits are common, and cheaper
+/// than handing the other tasks to a new thread.
+const LOCKED_MAX: Duration = Duration::from_millis(5);
 
 /// The most changes that are handled in one step.
 const CHANGES_AT_ONCE: usize = 256;
@@ -94,7 +98,7 @@ pub(super) struct TrackerShell {
     pub(super) parts: Parts,
     pub(super) state: Arc<dyn StateRead>,
     at_hand: AtHand,
-    driven: Mutex<Driven>,
+    driven: parking_lot::Mutex<Driven>,
     memory: Memory,
     pub(super) confirmations: Confirmations,
     /// Decides which pins this peer takes if its disk space is limited. `None` means all of them.
@@ -117,6 +121,9 @@ pub(super) struct TrackerShell {
 pub(super) struct Driven {
     pub(super) machine: Tracker,
     pub(super) rows: Rows,
+    /// Whether the index has failed since the last tick. No work starts then: its result could not be recorded, so it would
+    /// start again at once.
+    has_failed: bool,
 }
 
 impl fmt::Debug for TrackerShell {
@@ -135,7 +142,7 @@ impl TrackerShell {
             parts,
             at_hand: AtHand::new(Arc::clone(&state)),
             state,
-            driven: Mutex::new(Driven { machine: Tracker::new(rules), rows }),
+            driven: parking_lot::Mutex::new(Driven { machine: Tracker::new(rules), rows, has_failed: false }),
             memory,
             confirmations: Confirmations::default(),
             share,
@@ -149,8 +156,8 @@ impl TrackerShell {
         }
     }
 
-    pub(super) fn driven(&self) -> MutexGuard<'_, Driven> {
-        self.driven.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn driven(&self) -> parking_lot::MutexGuard<'_, Driven> {
+        self.driven.try_lock_for(LOCKED_MAX).unwrap_or_else(|| blocking(|| self.driven.lock()))
     }
 
     pub(super) fn now(&self) -> Timestamp {
@@ -187,8 +194,12 @@ impl TrackerShell {
     }
 
     /// Lets the machine start as much work as its limits allow, if the tracker is running.
-    fn begin(&self, Driven { machine, rows }: &mut Driven, effects: &mut Vec<Effect>) -> Result<(), StoreError> {
-        let begun = if self.is_running() { machine.begin(self.now(), rows, effects) } else { Ok(()) };
+    fn begin(
+        &self,
+        Driven { machine, rows, has_failed }: &mut Driven,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), StoreError> {
+        let begun = if self.is_running() && !*has_failed { machine.begin(self.now(), rows, effects) } else { Ok(()) };
         self.expect_work(effects);
         begun
     }
@@ -197,7 +208,7 @@ impl TrackerShell {
     /// the caller to carry out.
     fn record(
         &self,
-        Driven { machine, rows }: &mut Driven,
+        Driven { machine, rows, has_failed }: &mut Driven,
         events: impl IntoIterator<Item = Event>,
         effects: &mut Vec<Effect>,
     ) -> Result<(), StoreError> {
@@ -216,6 +227,7 @@ impl TrackerShell {
             }
         }
         let recorded = rows.write().and(stepped);
+        *has_failed |= recorded.is_err();
         recorded.inspect_err(|_| machine.not_written())
     }
 
@@ -224,7 +236,7 @@ impl TrackerShell {
         let (mut durable, mut failed) = (Ok(()), Vec::new());
         for effect in effects {
             match (effect, &durable) {
-                (Effect::Sync, _) => durable = blocking(|| self.parts.store.sync()),
+                (Effect::Sync, _) => durable = self.parts.store.sync(),
                 (Effect::Start(op, ..), Err(error)) => {
                     self.aborts.lock().unwrap_or_else(PoisonError::into_inner).remove(&op);
                     let message = format!("not begun: the status index cannot be made durable: {error}");
@@ -441,6 +453,7 @@ impl TrackerShell {
     async fn tick(self: Arc<Self>) {
         loop {
             sleep(&*self.parts.clock, TICK).await;
+            self.driven().has_failed = false;
             self.log_store_error(self.apply([]));
             if self.driven().machine.is_at_rest() {
                 self.at_hand.forget_all(); // This frees its memory.
@@ -451,8 +464,17 @@ impl TrackerShell {
     /// Whether there are pins but no rows at all. This happens after the pinset was imported, or if another
     /// implementation ran here until now. In the second case the daemon already has all the items.
     fn begins_anew(&self) -> bool {
-        let is_empty = self.parts.store.page(Table::Status, Bound::Unbounded, 1).is_ok_and(|rows| rows.is_empty());
-        is_empty && self.state.page(None, 1).is_ok_and(|pins| !pins.is_empty())
+        self.has_no_rows() && self.state.page(None, 1).is_ok_and(|pins| !pins.is_empty())
+    }
+
+    fn has_no_rows(&self) -> bool {
+        self.parts.store.page(Table::Status, Bound::Unbounded, 1).is_ok_and(|rows| rows.is_empty())
+    }
+
+    async fn compare_until_done(self: &Arc<Self>) {
+        while !self.compare_with_pinset().await {
+            sleep(&*self.parts.clock, MISSED_MAX).await;
+        }
     }
 
     async fn keep_comparing(self: Arc<Self>) {
@@ -461,11 +483,13 @@ impl TrackerShell {
         }
         let mut is_compared = false;
         loop {
-            self.compare_with_pinset().await;
+            self.compare_until_done().await;
             // Once this has worked, the daemon lists all its pins only when somebody calls `recover_all`, as the main
             // component does regularly. After a start the daemon may not answer yet.
             is_compared = is_compared || self.compare_with_daemon().await;
-            self.driven().machine.rescan();
+            if self.driven().rows.is_queue_empty() != Ok(true) {
+                self.driven().machine.rescan();
+            }
             // Now every pin has its row, and all changes that came in during the comparison were handled.
             self.driven().machine.set_lacks_rows(false);
             sleep(&*self.parts.clock, COMPARE_INTERVAL).await;
@@ -480,6 +504,9 @@ impl TrackerShell {
         if let Some(share) = &self.share {
             share.resume(&self.parts.connector, &self.state).await;
             tasks.spawn_until_stopped("tracker-share", Arc::clone(&self).adapt_share());
+        }
+        if self.has_no_rows() {
+            self.note_failed_complete();
         }
         // Until the daemon has listed its pins, it may have items without a row, even items that leave the pinset in
         // the meantime.
@@ -560,11 +587,18 @@ impl PinTracker for TrackerComponent {
         Arc::clone(&self.0).recover_everything()
     }
 
+    async fn catch_up(&self) {
+        self.0.compare_until_done().await;
+    }
+
     async fn surplus(&self) -> Result<Surplus, TrackerError> {
         self.0.count_surplus()
     }
 
     fn pin_queue_len(&self) -> u64 {
+        if self.0.driven().rows.is_queue_empty() == Ok(true) {
+            return 0;
+        }
         let (in_flight, latest) = self.0.driven().machine.queue(self.0.now());
         let mut count = 0;
         for class in [Class::Priority, Class::Normal] {

@@ -1,5 +1,7 @@
 //! Runs the contract suite on both trackers, and tests what each of them remembers after a restart.
 
+mod faults;
+
 use bytes::Bytes;
 use cluster_component::component::{Component, Consensus, IpfsConnector, PinTracker, PinsetChange, State};
 use cluster_component::errors::ConnectorError;
@@ -17,7 +19,7 @@ use cluster_peer::state::dsstate::DsState;
 use cluster_peer::state::mapstate::MapState;
 use cluster_testkit::contract::tracker::Subject;
 use cluster_testkit::contract::{self, cid, pin};
-use cluster_testkit::{FakeConnector, FakeConsensus, ManualClock, TokioSpawn, eventually};
+use cluster_testkit::{FakeConnector, FakeConsensus, ManualClock, TokioSpawn, eventually, until_idle};
 use cluster_types::store::{Batch, Datastore, StoreError, Table};
 use cluster_types::{Cid, IpfsId, IpfsPinStatus, PeerId, Pin, TrackerStatus};
 use futures::future::BoxFuture;
@@ -174,7 +176,7 @@ async fn what_is_unpinned_before_the_daemon_answers_is_let_go_of() {
     }
     world.daemon.set_down(true);
     let (tracker, tasks) = world.start(in_memory).await;
-    tokio::task::yield_now().await;
+    until_idle().await;
 
     world.consensus.log_unpin(&cid(1)).await.expect("unpinned");
     world.consensus.log_pin(elsewhere(2)).await.expect("changed");
@@ -247,9 +249,7 @@ async fn what_the_daemon_was_not_asked_for_is_not_called_pinned() {
     let world = World::new();
     let (tracker, tasks) = world.start(on_disk).await;
     // Wait until no comparison runs any more, since it would correct the status.
-    for _ in 0..100 {
-        tokio::task::yield_now().await;
-    }
+    until_idle().await;
 
     tracker.track(pin(1, "p")).await.expect("tracked");
     let row = || read(&*world.store, &cid(1)).expect("read").expect("a row");
@@ -274,9 +274,7 @@ async fn nothing_is_tried_again_before_its_time() {
 
     world.daemon.world().unpinnable.clear();
     world.clock.advance(Duration::from_millis(900));
-    for _ in 0..100 {
-        tokio::task::yield_now().await;
-    }
+    until_idle().await;
     assert_eq!(status(&tracker, 1).await, TrackerStatus::PIN_ERROR);
 
     world.clock.advance(Duration::from_secs(2));
@@ -325,9 +323,7 @@ async fn a_daemon_that_starts_after_its_peer_is_still_compared() {
     world.daemon.set_down(true);
 
     let (_tracker, tasks) = world.start(on_disk).await;
-    for _ in 0..100 {
-        tokio::task::yield_now().await;
-    }
+    until_idle().await;
     world.daemon.set_down(false);
 
     let is_found = || {
@@ -445,9 +441,7 @@ async fn work_that_is_given_up_before_it_begins_does_not_begin() {
     world.consensus.log_pin(pin(1, "p")).await.expect("pinned");
     let asked = |call: String| world.daemon.world().calls.contains(&call);
     eventually("it is let go of", || asked(format!("unpin {}", cid(1)))).await;
-    for _ in 0..100 {
-        tokio::task::yield_now().await;
-    }
+    until_idle().await;
 
     assert!(!asked(format!("pin {}", cid(1))), "{:?}", world.daemon.world().calls);
     assert_eq!(tracker.status(&cid(1)).await.status.status, TrackerStatus::UNPINNED);
@@ -572,12 +566,11 @@ async fn what_ends_or_changes_while_the_index_cannot_be_used_is_not_lost() {
     let full = || Some(StoreError::Full("no space left".into()));
     world.store.break_writes(full());
     world.consensus.log_pin(pin(6, "p")).await.expect("pinned");
-    let settle = || async { futures::stream::iter(0..100).for_each(|_| tokio::task::yield_now()).await };
-    settle().await;
+    until_idle().await;
 
     world.store.break_reads(full());
     (1..=5).for_each(|number| world.daemon.let_go(&cid(number)));
-    settle().await;
+    until_idle().await;
     world.store.break_reads(None);
     world.store.break_writes(None);
 
@@ -627,4 +620,24 @@ async fn a_peer_that_fills_its_space_takes_items_of_others_and_keeps_them() {
     world.consensus.log_unpin(&cid(2)).await.expect("unpinned");
     eventually("it is unpinned here too", || world.daemon.holds(&cid(2)).is_none()).await;
     tasks.stop().await;
+}
+
+#[tokio::test]
+async fn a_peer_with_limited_space_that_starts_with_an_empty_pinset_does_not_take_all_pins_at_once() {
+    let world = World::new();
+    let (_tracker, _tasks) = world.start(for_others).await;
+    until_idle().await;
+    world.clock.advance(Duration::from_secs(1));
+    until_idle().await;
+
+    for number in 0..200 {
+        world.consensus.log_pin(elsewhere(number)).await.expect("pinned");
+    }
+    for _ in 0..2 {
+        until_idle().await;
+        world.clock.advance(Duration::from_secs(1));
+    }
+
+    let taken = world.daemon.world().pins.len();
+    assert!((1..100).contains(&taken), "{taken}");
 }

@@ -76,6 +76,8 @@ pub struct RaftConsensus {
     running: Mutex<Option<Running>>,
     /// Whether the leader has said that this peer is no longer a member.
     removed: AtomicBool,
+    /// Whether this peer has asked for its own removal.
+    leaves: AtomicBool,
     /// Whether this peer has no data yet, and waits to get into a cluster. It may have been a member before and have
     /// lost its disk, and with it the votes and entries that it had confirmed. So it refuses Raft messages until a
     /// leader that no longer counts on those sends it a `Welcome`.
@@ -141,6 +143,7 @@ impl RaftConsensus {
             changes,
             running: Mutex::new(None),
             removed: AtomicBool::new(false),
+            leaves: AtomicBool::new(false),
             waits: AtomicBool::new(false),
             not_founded: Mutex::default(),
             foreign: Mutex::default(),
@@ -195,7 +198,8 @@ impl RaftConsensus {
     /// Returns as soon as a peer that was a member at its start learns that it is none any more. Without this question
     /// it would wait for entries that nobody sends.
     async fn until_put_out(&self, running: &Running) -> String {
-        if !members(running).contains(&self.me()) {
+        // One that is no member by its own log is being added, unless it was stopped between its removal and its end.
+        if !members(running).contains(&self.me()) && (!self.parts.join.is_empty() || running.restored.is_none()) {
             return std::future::pending().await;
         }
         loop {
@@ -218,7 +222,12 @@ impl RaftConsensus {
                 && let Some(why) = self.put_out(&running).await
                 && !is_led()
             {
-                tracing::error!("{why}");
+                // A removal can take effect after its request has timed out, and then nobody notifies the peer.
+                if self.leaves.load(Ordering::SeqCst) {
+                    self.removed.store(true, Ordering::SeqCst);
+                } else {
+                    tracing::error!("{why}");
+                }
                 return;
             }
         }
@@ -370,6 +379,7 @@ impl Consensus for RaftConsensus {
     }
 
     async fn remove_peer(&self, peer: &PeerId) -> Result<(), ConsensusError> {
+        self.leaves.fetch_or(*peer == self.parts.me, Ordering::SeqCst);
         self.running()?.runtime.enter(self.at_leader(MemberChange::Remove(Member::new(*peer)), &self.parts.join)).await
     }
 

@@ -4,7 +4,7 @@
 //! fewer complete copies than its minimum, if it had that many before.
 
 use super::cluster::Cluster;
-use super::peer::{DiskFault, Peer, Setup, setup};
+use super::peer::{Peer, Setup, random_disk_fault, setup};
 use super::{Kind, check_seeds, raft, run_seeds};
 use bytes::Bytes;
 use cluster_component::component::Cluster as _;
@@ -141,7 +141,8 @@ impl World {
         let [by, which] = [(); 2].map(|()| running[self.chance.place(running.len())]);
         let peer = self.cluster.id(which);
         if order == DrainOrder::Remove {
-            if running.len() <= 3 || !self.leaving.is_empty() && self.chance.below(3) > 0 {
+            let is_joining = !self.cluster.peers[which].setup.join.is_empty();
+            if is_joining || running.len() <= 3 || !self.leaving.is_empty() && self.chance.below(3) > 0 {
                 return;
             }
             let told = self.cluster.ask(by, move |c| async move { c.peer_remove(peer).await });
@@ -153,14 +154,15 @@ impl World {
         }
         let told = self.cluster.ask(by, move |c| async move { c.peer_drain(peer, Some(order)).await });
         self.note(format!("{by} tells {which} to {order:?}: {:?}", told.as_ref().map(|p| p.state)));
-        if told.is_ok() {
+        // An order whose sync has failed can count after a restart.
+        if told.is_ok() || self.cluster.peers[which].is_disk_broken() {
             self.leaving.retain(|leaving| *leaving != which);
         }
     }
 
     fn befall(&mut self) {
         let running = self.running();
-        let number = running[self.chance.place(running.len())];
+        let Some(&number) = running.get(self.chance.place(running.len().max(1))) else { return self.restart_one() };
         match self.chance.below(110) {
             0..30 => self.add(),
             30..42 => self.order(DrainOrder::Drain),
@@ -185,7 +187,7 @@ impl World {
             }
             94..100 if self.cluster.peers.len() < PEERS_MAX => self.join(),
             100..106 => {
-                let fault = DiskFault::random(&self.chance);
+                let fault = random_disk_fault(&self.chance);
                 self.note(format!("the disk of {number}: {fault:?}"));
                 self.cluster.change(number, |peer, ground| peer.set_disk(fault, ground));
             }
@@ -218,9 +220,13 @@ impl World {
     /// Wipes the disks of the peers that have left. Restarts those that found no leader, as a service manager does.
     fn handle_exits(&mut self) -> Result<(), String> {
         for number in self.running() {
+            let peer = &mut self.cluster.peers[number];
+            if !peer.setup.join.is_empty() && peer.cluster().is_some_and(|cluster| *cluster.readiness().borrow()) {
+                peer.setup.join.clear(); // Later starts need no `--bootstrap`.
+            }
             let failure = self.cluster.peers[number].failure();
             let is_no_member = failure.as_ref().is_some_and(|reason| reason.contains("is no member of its cluster"));
-            if self.cluster.is_removed(number) || is_no_member && self.leaving.contains(&number) {
+            if self.cluster.is_removed(number) || is_no_member {
                 self.note(format!("{number} has left: its disk is wiped"));
                 self.cluster.change(number, Peer::stop);
                 let peer = self.cluster.id(number);

@@ -22,6 +22,7 @@ use cluster_peer::pintracker::{self, StatelessConfig, TrackerComponent, ask_by_r
 use cluster_peer::state::dsstate::DsState;
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_raft::{RaftConfig, RaftConsensus, RpcCourier};
+use cluster_testkit::disk::DiskFault;
 use cluster_testkit::invariant::PeerView;
 use cluster_testkit::net::Port;
 use cluster_testkit::scheduler::{Group, SimClock};
@@ -83,23 +84,10 @@ pub(super) fn setup(factor_min: i32, factor_max: i32) -> Setup {
     }
 }
 
-/// How a disk misbehaves.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum DiskFault {
-    /// Syncs fail. What they should have stored is lost if the power fails before one succeeds.
-    FailingSyncs,
-    /// Writes fail.
-    Full,
-    /// Work on the disk takes up to this long.
-    Slow(Duration),
-}
-
-impl DiskFault {
-    /// A random fault, or `None` for a disk that works.
-    pub(super) fn random(chance: &Chance) -> Option<Self> {
-        let slow = Self::Slow(Duration::from_millis(chance.below(2_000)));
-        [Some(Self::FailingSyncs), Some(Self::Full), Some(slow), None][chance.place(4)]
-    }
+/// A random fault, or `None` for a disk that works.
+pub(super) fn random_disk_fault(chance: &Chance) -> Option<DiskFault> {
+    let slow = DiskFault::Slow(Duration::from_millis(chance.below(2_000)));
+    [Some(DiskFault::FailingSyncs), Some(DiskFault::Full), Some(slow), None][chance.place(4)]
 }
 
 pub(super) struct Peer {
@@ -450,9 +438,7 @@ impl Peer {
     }
 }
 
-/// A peer ID that is the same in every run.
+/// A peer ID that is the same in every run. It is short, because long ones take a quarter of a simulation's time for base58.
 pub(super) fn name_of(number: usize) -> PeerId {
-    let mut bytes = vec![0x12, 0x20];
-    bytes.extend([u8::try_from(number).unwrap_or(255); 32]);
-    PeerId::from_bytes(&bytes).expect("a name")
+    PeerId::from_bytes(&[0, 1, u8::try_from(number).unwrap_or(255)]).expect("a name")
 }

@@ -1,12 +1,13 @@
 //! Raft for simulated peers, and its behavior on long links and failing disks.
 
 use super::cluster::{Cluster, cid};
-use super::peer::{DiskFault, Setup, name_of, setup};
+use super::peer::{Setup, name_of, setup};
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::component::{Cluster as _, Leadership};
 use cluster_component::errors::NetError;
 use cluster_raft::{Courier, RaftConfig, RpcCourier};
+use cluster_testkit::disk::DiskFault;
 use cluster_testkit::net::Faults;
 use cluster_testkit::{Chance, Net};
 use cluster_types::{GoDuration, PeerId, PinOptions};
@@ -124,4 +125,22 @@ fn sim_a_raft_leader_whose_disk_fails_names_the_fault_serves_reads_and_continues
         assert!(cluster.stored(first, 3).is_some());
         assert_eq!(cluster.peers[first].failure(), None);
     }
+}
+
+#[test]
+fn sim_a_raft_member_that_does_not_know_a_newcomer_yet_is_not_removed_at_once_by_it() {
+    let setup = Setup { raft: Some(founded_by(3)), ..setup(1, 1) };
+    let mut cluster = Cluster::of(3, &setup);
+    let first = leader(&cluster, 0);
+    let (behind, holder) = ((first + 1) % 3, cluster.id((first + 1) % 3));
+    cluster.pin_at(first, 1, holder);
+    cluster.run(5);
+    cluster.change(behind, |peer, ground| peer.set_disk(Some(DiskFault::Full), ground));
+    cluster.pin(first, 2);
+    cluster.add_peer(Setup { join: vec![cluster.id(first)], ..setup });
+    cluster.run(20);
+
+    cluster.ask(3, move |c| async move { c.peer_remove(holder).await }).expect_err("it cannot drain");
+
+    assert!(cluster.members(first).contains(&holder));
 }

@@ -3,6 +3,7 @@
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, setup};
 use cluster_component::component::Cluster as _;
+use cluster_testkit::disk::DiskFault;
 use cluster_types::{DrainOrder, DrainState, PinOptions};
 use std::time::Duration;
 
@@ -72,4 +73,48 @@ fn a_peer_that_crashes_while_it_is_being_removed_has_not_left() {
     assert!(cluster.is_removed(1));
     let progress = cluster.ask(0, move |c| async move { c.peer_drain(leaving, None).await }).expect("known");
     assert_eq!(progress.state, DrainState::Drained);
+}
+
+#[test]
+fn a_peer_that_has_heard_no_ping_yet_removes_nobody_with_the_only_copy() {
+    let mut cluster = Cluster::of(3, &setup(1, 1));
+    let holder = cluster.id(1);
+    cluster.pin_at(0, 1, holder);
+    cluster.run(5);
+    [0, 2].iter().for_each(|number| cluster.peers[*number].daemon.hold(cid(1)));
+    cluster.net.mute(&holder);
+    cluster.crash(0);
+    cluster.change(0, Peer::start);
+    cluster.run(10);
+
+    cluster.ask(0, move |c| async move { c.peer_remove(holder).await }).expect("told");
+
+    cluster.run(60);
+    assert!(!cluster.is_removed(1), "nobody else has the item");
+}
+
+/// Changes of other peers show in the pinset at once, but the tracker is notified only after a sync.
+#[test]
+fn a_peer_is_not_drained_while_its_tracker_does_not_know_that_a_pin_has_moved() {
+    let mut cluster = Cluster::of(3, &setup(1, 1));
+    cluster.pin_at(0, 1, cluster.id(0));
+    cluster.run(5);
+    cluster.peers[1..].iter().for_each(|peer| peer.daemon.hold(cid(1)));
+    cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("told");
+
+    cluster.change(0, |peer, ground| peer.set_disk(Some(DiskFault::FailingSyncs), ground));
+    cluster.run(60);
+
+    assert_ne!(cluster.stored(0, 1).expect("pinned").allocations, [cluster.id(0)]);
+    assert_eq!(cluster.ask(0, |c| async move { c.drain(None).await }).expect("known").state, DrainState::Draining);
+}
+
+#[test]
+fn an_order_to_drain_is_not_acknowledged_while_the_disk_can_have_another_one() {
+    let mut cluster = Cluster::of(3, &setup(1, 1));
+    let order = |cluster: &Cluster, order| cluster.ask(0, move |c| async move { c.drain(Some(order)).await });
+    cluster.change(0, |peer, ground| peer.set_disk(Some(DiskFault::FailingSyncs), ground));
+    order(&cluster, DrainOrder::Remove).expect_err("the sync fails");
+
+    order(&cluster, DrainOrder::Cancel).expect_err("the removal could go on after a restart");
 }

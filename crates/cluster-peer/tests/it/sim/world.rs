@@ -1,10 +1,11 @@
 //! A simulated world: peers, their network, and the faults that happen to them. Everything follows from one seed.
 
 use super::ledger::Ledger;
-use super::peer::{Directory, DiskFault, Ground, Peer, Setup, name_of, setup};
+use super::peer::{Directory, Ground, Peer, Setup, name_of, random_disk_fault, setup};
 use super::{Kind, raft};
 use cluster_component::component::Cluster;
 use cluster_component::rpc::{Cluster as ClusterRpc, Target};
+use cluster_testkit::disk::DiskFault;
 use cluster_testkit::invariant::{Expected, WorldView};
 use cluster_testkit::net::Faults;
 use cluster_testkit::scheduler::Mark;
@@ -184,7 +185,7 @@ impl World {
                 self.scheduler.note(|| format!("daemon {number} is down: {down}"));
             }
             94..105 => {
-                let fault = DiskFault::random(&self.chance);
+                let fault = random_disk_fault(&self.chance);
                 self.set_disk(number, fault);
                 self.scheduler.note(|| format!("the disk of {number}: {fault:?}"));
             }
@@ -254,8 +255,11 @@ impl World {
         self.change(number, |peer, ground| peer.crash(ground, forgets));
         self.scheduler.note(|| format!("peer {number} crashes"));
         // If peers move the pins of lost peers, one peer may be lost for good, provided that enough are left to hold
-        // everything.
-        let may_be_lost = self.repins && self.lost.is_none() && self.peers.len() > 3;
+        // everything. Not next to a follower: it could be the only one with the last changes, and nobody trusts it.
+        let may_be_lost = self.repins
+            && self.lost.is_none()
+            && self.peers.len() > 3
+            && self.stranger.is_none_or(|stranger| stranger == number);
         if may_be_lost && self.chance.below(2) == 0 {
             self.lost = Some(number);
             // With raft, a majority has what this peer acknowledged.
