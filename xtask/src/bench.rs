@@ -164,6 +164,8 @@ fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figu
     note("the same until all are pinned", format!("{:.1} s", begun.elapsed().as_secs_f64()));
     let each_ms = (peer.cpu_seconds()? - cpu) * 1_000.0 / 20_000.0;
     note("CPU of that", format!("{each_ms:.3} ms a pin"));
+    note("start after kill -9", peer.restart(true)?);
+    note("start after a stop", peer.restart(false)?);
     drop((peer, kubo));
 
     let kubo = Process::fake_kubo(tools)?;
@@ -175,7 +177,7 @@ fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figu
     note("start on them", format!("{:.2} s", begun.elapsed().as_secs_f64()));
     peer.wait_until_tracked()?;
     note("tracking all of them", format!("{:.1} s", begun.elapsed().as_secs_f64()));
-    for path in ["/allocations", "/pins?local=true", "/pins"] {
+    for path in ["/pins?filter=error", "/allocations", "/pins?local=true", "/pins"] {
         note(&format!("GET {path}"), tools.load(&[&peer.api, "list", path])?);
     }
     note("memory after that", peer.resident()?);
@@ -354,6 +356,14 @@ impl Peer {
             std::thread::sleep(Duration::from_millis(2));
         }
         Ok(())
+    }
+
+    /// Kills or stops the peer, and returns how long its next start takes.
+    fn restart(&mut self, kills: bool) -> Result<String> {
+        self.process.take().filter(|_| kills).map(|mut process| process.child.kill()).transpose()?;
+        let begun = Instant::now();
+        self.start()?;
+        Ok(format!("{} ms", begun.elapsed().as_millis()))
     }
 
     fn spawn(&mut self, log: Stdio) -> Result<()> {

@@ -45,8 +45,8 @@ pub(crate) fn faults(args: impl Iterator<Item = String>) -> Result<()> {
         ("CLUSTER_FAULTS_SEED", &seed),
     ];
     let test = format!("faults::proc_{}_peers_survive_random_faults", options.consensus);
-    let args =
-        ["test", "--locked", "-p", "ipfs-cluster-service", "--test", "it", "--", "--exact", &test, "--nocapture"];
+    // With one package, its dependencies would get other features than in the checks, and be built again.
+    let args = ["test", "--locked", "--workspace", "--test", "it", "--", "--exact", &test, "--nocapture"];
     cargo(&args, &variables)
 }
 

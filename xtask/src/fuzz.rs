@@ -7,7 +7,8 @@ use crate::ci::cargo;
 use anyhow::{Context, Result, bail};
 
 /// The crates whose tests contain such readers.
-const PACKAGES: [&str; 6] = ["dag", "bitswap", "cluster-http", "cluster-types", "cluster-core", "cluster-component"];
+const PACKAGES: [&str; 7] =
+    ["dag", "bitswap", "cluster-http", "cluster-types", "cluster-core", "cluster-component", "cluster-datastore"];
 
 /// Compiler flags that count how often each part of the code is reached, and report what is compared.
 const COUNTERS: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \

@@ -2,8 +2,14 @@
 //! consistent.
 
 mod deltas;
+mod rows;
 
 #[test]
 fn fuzz_deltas() {
     cluster_testkit::mutate::fuzz("the reader of deltas", &deltas::samples(), deltas::check);
+}
+
+#[test]
+fn fuzz_rows() {
+    cluster_testkit::mutate::fuzz("the readers of rows", &rows::samples(), rows::check);
 }

@@ -1,4 +1,5 @@
-//! Random faults: peers are killed, cut off or slowed down, while clients pin, unpin and read at all of them. `cargo
+//! Random faults: peers are killed, cut off or slowed down, or their disks fail,
+//! while clients pin, unpin and read at all of them. `cargo
 //! xtask faults` does this for an hour, the tests here for three rounds.
 //!
 //! A round is a few seconds of random faults, followed by their end and by a check of everything. Acknowledged pins

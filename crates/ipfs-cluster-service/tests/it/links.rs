@@ -4,7 +4,10 @@ use crate::machines::Machines;
 use crate::place::Place;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The firewall of a machine. It loses all packets from `silent` addresses, and a tenth of those from `lossy` ones.
 const FIREWALL: &str = "
@@ -24,6 +27,15 @@ END";
 pub(crate) struct Links {
     machines: Arc<Machines>,
     count: usize,
+}
+
+/// Delays the packets of a peer until it is dropped.
+pub(crate) struct Delay(Child);
+
+impl Drop for Delay {
+    fn drop(&mut self) {
+        let _it_has_ended = self.0.wait(); // This closes its standard input first.
+    }
 }
 
 fn name(peer: usize) -> String {
@@ -51,7 +63,20 @@ impl Links {
         self.lose("lossy", others.flat_map(|other| [(peer, other), (other, peer)]));
     }
 
-    /// Ends all of this.
+    /// Delays everything that a peer sends. If the system does not allow this, reports that the test is skipped.
+    pub(crate) fn delay(&self, peer: usize, by: Duration) -> Option<Delay> {
+        let mut python = Command::new("python3");
+        python.args(["-c", include_str!("delay.py"), &by.as_millis().to_string()]).envs(std::env::vars_os());
+        let started = self.machines.on(&name(peer), &python).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut delay = Delay(started.expect("nsenter runs"));
+        let is_ready = BufReader::new(delay.0.stdout.take().expect("it is piped")).lines().next().is_some();
+        if !is_ready {
+            cluster_testkit::skip("delays need python3 and /dev/net/tun");
+        }
+        is_ready.then_some(delay)
+    }
+
+    /// Ends all losses.
     pub(crate) fn mend(&self) {
         let mut script = String::new();
         for (peer, set) in (0..self.count).flat_map(|peer| [(peer, "silent"), (peer, "lossy")]) {

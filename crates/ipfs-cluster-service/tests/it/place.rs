@@ -2,6 +2,7 @@
 
 use crate::machines::Machines;
 use crate::peer::{Peer, READY, init_by, service};
+use cluster_testkit::disk::Disk;
 use cluster_testkit::kubo::FakeKubo;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -16,6 +17,8 @@ pub(crate) struct Place {
     pub(crate) id: String,
     pub(crate) address: String,
     pub(crate) kubo: FakeKubo,
+    /// Its disk, if that can fail.
+    pub(crate) disk: Option<Disk>,
     /// The machine on which the peer runs, if it is not this one.
     machine: Option<(Arc<Machines>, String)>,
 }
@@ -44,7 +47,7 @@ impl Place {
         let chosen = read(folder.path().join("service.json"))["cluster"]["listen_multiaddress"].to_string();
         let port = port_of(&chosen);
         let id = read(folder.path().join("identity.json"))["id"].as_str().expect("an id").to_owned();
-        Self { folder, address: format!("/ip4/{ip}/tcp/{port}/p2p/{id}"), id, kubo, machine: None }
+        Self { folder, address: format!("/ip4/{ip}/tcp/{port}/p2p/{id}"), id, kubo, disk: None, machine: None }
     }
 
     /// Lets the peer run on this machine. The test and the daemon reach it through sockets in its folder.
@@ -56,10 +59,12 @@ impl Place {
 
     /// Starts the peer.
     pub(crate) fn start(&self) -> Peer {
+        let mut program = service();
+        program.envs(self.disk.iter().flat_map(Disk::variables));
         let program = match &self.machine {
             // It is alone in its network, unlike those of the tests that run at the same time.
-            Some((machines, name)) => machines.on(name, service().env_remove("CLUSTER_MDNSINTERVAL")),
-            None => service(),
+            Some((machines, name)) => machines.on(name, program.env_remove("CLUSTER_MDNSINTERVAL")),
+            None => program,
         };
         Peer::start_by(program, self.path(), &[], READY)
     }

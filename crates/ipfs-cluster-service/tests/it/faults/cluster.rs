@@ -1,11 +1,12 @@
 //! The processes, the faults that are applied to them, and their state as seen from outside.
 
 use super::plan::{Fault, Plan};
-use crate::links::{Links, linked};
+use crate::links::{Delay, Links, linked};
 use crate::peer::Peer;
 use crate::place::Place;
 use crate::raft_cluster::start_all;
 use cluster_client::{Client, ClientError};
+use cluster_testkit::disk::{Disk, DiskFault};
 use cluster_types::{Cid, Pin};
 use futures::TryStreamExt;
 use serde_json::{Value, json};
@@ -32,6 +33,7 @@ const UNSETTLED: &str = "error,queued,pinning,unpinning,unexpectedly_unpinned";
 pub(super) struct Cluster {
     places: Vec<Place>,
     links: Links,
+    delays: Vec<Delay>,
     peers: Vec<Peer>,
     /// The latest log lines of each peer.
     said: Vec<VecDeque<String>>,
@@ -42,11 +44,14 @@ pub(super) struct Cluster {
 impl Cluster {
     /// `None`: the system does not allow the faults.
     pub(super) fn start(consensus: &str, count: usize) -> Option<Self> {
-        let (places, links) =
+        let (mut places, links) =
             linked(count, &["--consensus", consensus], |file, members| impatient(file, consensus, members))?;
+        for place in &mut places {
+            place.disk = Some(Disk::build()?);
+        }
         let peers = start_all(&places);
         let said = vec![VecDeque::new(); count];
-        Some(Self { places, links, peers, said, leader: None, panicked: None })
+        Some(Self { places, links, delays: Vec::new(), peers, said, leader: None, panicked: None })
     }
 
     /// Returns a client for each peer. Addresses do not change.
@@ -95,13 +100,23 @@ impl Cluster {
                 Fault::CutOff | Fault::Parted => self.links.cut(*at, &plan.cut_from(*at, *fault)),
                 Fault::Muted => self.links.mute(*at, &plan.cut_from(*at, *fault)),
                 Fault::Slowed => self.links.slow(*at),
+                Fault::Delayed => self.delays.extend(self.links.delay(*at, Duration::from_millis(300))),
+                Fault::FailingDisk => self.set_disk(*at, Some(DiskFault::FailingSyncs)),
+                Fault::FullDisk => self.set_disk(*at, Some(DiskFault::Full)),
+                Fault::SlowDisk => self.set_disk(*at, Some(DiskFault::Slow(Duration::from_secs(1)))),
             }
         }
+    }
+
+    fn set_disk(&self, at: usize, fault: Option<DiskFault>) {
+        self.places[at].disk.iter().for_each(|disk| disk.set(fault));
     }
 
     /// Ends all faults, and starts killed peers again.
     pub(super) fn end(&mut self, plan: &Plan) {
         self.links.mend();
+        self.delays.clear();
+        (0..self.places.len()).for_each(|at| self.set_disk(at, None));
         plan.victims(Fault::Halted).for_each(|at| self.peers[at].signal("CONT"));
         self.listen();
         // They are started at the same time: if all peers were killed, none is ready until most of them run.

@@ -17,13 +17,31 @@ pub(super) enum Fault {
     Parted,
     /// Its messages do not arrive, but it receives those of others.
     Muted,
-    /// All messages from and to this peer are delayed.
+    /// A tenth of the packets from and to this peer is lost.
     Slowed,
+    /// Its packets arrive 300 ms late.
+    Delayed,
+    /// Its syncs fail.
+    FailingDisk,
+    /// Its writes fail.
+    FullDisk,
+    /// Its syncs take a second.
+    SlowDisk,
 }
 
 impl Fault {
     /// The faults of single peers.
-    const SINGLE: [Self; 5] = [Self::Killed, Self::Halted, Self::CutOff, Self::Muted, Self::Slowed];
+    const SINGLE: [Self; 9] = [
+        Self::Killed,
+        Self::Halted,
+        Self::CutOff,
+        Self::Muted,
+        Self::Slowed,
+        Self::Delayed,
+        Self::FailingDisk,
+        Self::FullDisk,
+        Self::SlowDisk,
+    ];
 }
 
 /// The faults of a round, and how long they last.

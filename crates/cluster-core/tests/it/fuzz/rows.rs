@@ -1,0 +1,39 @@
+//! Checks that hold for the readers of stored pins, exported pins, statuses and keys. The programs in `fuzz/` use this file too.
+
+use cluster_core::tracker::row::{Class, Row, attention_key, read_attention_key};
+use cluster_types::{Cid, Pin, PinOptions, PinProgress, Timestamp, TrackerStatus};
+
+pub(crate) fn samples() -> Vec<Vec<u8>> {
+    let cid: Cid = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN".parse().expect("a CID");
+    let (since, peer) = (Timestamp::from_unix(1_800_000_000, 5), cid.to_string().parse().expect("a peer"));
+    let options = PinOptions {
+        name: "name".into(),
+        expire_at: since,
+        metadata: Some([("key".to_owned(), "value".to_owned())].into_iter().collect()),
+        origins: Some(vec![format!("/ip4/127.0.0.1/tcp/4001/p2p/{peer}").parse().expect("an address")]),
+        ..PinOptions::default()
+    };
+    let pin = Pin { allocations: vec![peer], timestamp: since, ..Pin::new(cid, options) };
+    let (waiting, size) = (Some((Class::Normal, 7)), Some(PinProgress { blocks: 3, bytes: 700_000 }));
+    let row = Row { status: TrackerStatus::PIN_ERROR, since, attempts: 2, waiting, size, error: "refused".into() };
+    vec![
+        pin.to_proto(),
+        serde_json::to_vec(&pin).expect("JSON"),
+        row.encode(),
+        attention_key(Class::Unpin, 7, &cid.sort_key()),
+    ]
+}
+
+/// Panics if these bytes are accepted, and what they stand for cannot be stored and read again.
+pub(crate) fn check(bytes: &[u8]) {
+    for pin in Pin::from_proto(bytes, None).into_iter().chain(serde_json::from_slice::<Pin>(bytes)) {
+        assert_eq!(Pin::from_proto(&pin.to_proto(), None).expect("a stored pin can be read").cid, pin.cid);
+        serde_json::to_vec(&pin).expect("a stored pin can be listed");
+    }
+    if let Some(row) = Row::decode(bytes) {
+        assert_eq!(Row::decode(&row.encode()).map(|again| again.encode()), Some(row.encode()));
+    }
+    if let Some((class, due, cid)) = read_attention_key(bytes) {
+        assert_eq!(read_attention_key(&attention_key(class, due, &cid.sort_key())), Some((class, due, cid)));
+    }
+}

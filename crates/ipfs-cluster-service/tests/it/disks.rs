@@ -1,0 +1,112 @@
+//! Peers whose disks are full, fail, are slow or flip bits.
+
+use crate::peer::{DEADLINE, Peer, READY, init_with, service};
+use crate::pins::{cid, named};
+use crate::raft_cluster::pin_until;
+use cluster_testkit::disk::{Disk, DiskFault};
+use cluster_testkit::kubo::FakeKubo;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// Starts a peer with a single async thread, so that any wait on it shows.
+fn start(home: &Path, kubo: &FakeKubo, consensus: &str, disk: &Disk) -> Peer {
+    init_with(home, kubo, &["--consensus", consensus]);
+    let mut program = service();
+    program.envs(disk.variables()).env("TOKIO_WORKER_THREADS", "1");
+    Peer::start_by(program, home, &[], READY)
+}
+
+#[tokio::test]
+async fn proc_a_peer_with_a_full_or_failing_disk_serves_reads_names_the_fault_and_recovers() {
+    let Some(disk) = Disk::build() else { return };
+    for consensus in ["crdt", "raft"] {
+        let (home, kubo) = (tempfile::tempdir().expect("home"), FakeKubo::start());
+        let mut peer = start(home.path(), &kubo, consensus, &disk);
+        pin_until(&peer, 0, DEADLINE).await;
+        for (number, fault, cause) in
+            [(1, DiskFault::Full, "is full"), (2, DiskFault::FailingSyncs, "Input/output error")]
+        {
+            disk.set(Some(fault));
+            for _ in 0..3 {
+                let refused = peer.client().pin(&cid(9), &named("p")).await.expect_err("refused").to_string();
+                assert!(refused.contains(cause), "{consensus}: {refused}");
+            }
+            for read in [&["pin", "ls"][..], &["status"]] {
+                let run = peer.ctl(read);
+                assert!(run.code == 0 && run.stdout.contains(&cid(0).to_string()), "{consensus}: {run:?}");
+            }
+            let export = service()
+                .arg("--config")
+                .arg(home.path())
+                .args(["state", "export", "--running"])
+                .output()
+                .expect("it runs");
+            assert!(String::from_utf8_lossy(&export.stdout).contains(&cid(0).to_string()), "{consensus}: {export:?}");
+            disk.set(None);
+            pin_until(&peer, number, DEADLINE).await;
+        }
+
+        peer.kill();
+
+        let listed = peer.again().ctl(&["pin", "ls"]).stdout;
+        assert!((0..3).all(|number| listed.contains(&cid(number).to_string())), "{consensus}: {listed}");
+    }
+}
+
+#[tokio::test]
+async fn proc_a_peer_answers_while_a_sync_hangs() {
+    let Some(disk) = Disk::build() else { return };
+    for consensus in ["crdt", "raft"] {
+        disk.set(None);
+        let (home, kubo) = (tempfile::tempdir().expect("home"), FakeKubo::start());
+        let peer = start(home.path(), &kubo, consensus, &disk);
+        let client = peer.client();
+        assert_eq!(peer.ctl(&["pin", "add", "--wait", &cid(1).to_string()]).code, 0);
+        disk.set(Some(DiskFault::Slow(10 * DEADLINE)));
+
+        let reading = async {
+            let begun = Instant::now();
+            while begun.elapsed() < Duration::from_secs(2) {
+                // The tracker writes that the daemon has lost this pin.
+                kubo.world().recursive.clear();
+                let _waits_for_the_disk =
+                    tokio::time::timeout(Duration::from_millis(200), client.status(&cid(1), true)).await;
+                client.version().await.expect("an answer");
+                client.allocation(&cid(1)).await.expect("an answer");
+            }
+        };
+        // Order: the change must begin first.
+        tokio::select! {
+            biased;
+            _ = pin_until(&peer, 2, DEADLINE) => panic!("{consensus}: acknowledged without a sync"),
+            read = tokio::time::timeout(DEADLINE, reading) => read.expect("reads do not wait for the disk"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn proc_a_flipped_bit_among_acknowledged_changes_keeps_the_peer_from_starting() {
+    let (home, kubo) = (tempfile::tempdir().expect("home"), FakeKubo::start());
+    let mut peer = Peer::with(home.path(), &kubo);
+    for number in 0..40 {
+        pin_until(&peer, number, DEADLINE).await;
+    }
+    peer.kill();
+    let path = home.path().join("fjall/0.jnl");
+    let mut journal = std::fs::read(&path).expect("read");
+    let at = journal.windows(32).position(|bytes| bytes == [20; 32]).expect("the CID of a pin");
+    journal[at] ^= 1;
+    std::fs::write(&path, &journal).expect("written");
+
+    let refused = service().arg("--config").arg(home.path()).arg("daemon").output().expect("it runs");
+
+    let said = String::from_utf8_lossy(&refused.stderr);
+    let (_, rest) = said.split_once("0.jnl is damaged at byte ").unwrap_or_else(|| panic!("{said}"));
+    assert!(!refused.status.success() && rest.contains("restore a backup"), "{said}");
+
+    // The last resort of docs/durability.md.
+    let length: usize = rest.split(',').next().and_then(|number| number.parse().ok()).expect("a number");
+    std::fs::write(&path, &journal[..length]).expect("written");
+    let export = service().arg("--config").arg(home.path()).args(["state", "export"]).output().expect("it runs");
+    assert_eq!(String::from_utf8_lossy(&export.stdout).lines().count(), 20);
+}
