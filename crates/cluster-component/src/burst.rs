@@ -1,5 +1,5 @@
-//! Log lines about single items. People read a few of them per second, but in a burst of thousands they would cost more
-//! than the work on the items. So their number is limited.
+//! Log lines about single pins. People read a few of them per second, but in a burst of thousands they would cost more
+//! than the work on the pins. So their number is limited.
 
 use crate::component::PinsetChange;
 use crate::ports::Clock;
@@ -11,7 +11,7 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 
-/// Most lines per second.
+/// Maximum number of lines per second.
 const LINES_MAX: u64 = 100;
 
 /// Limits the log lines of one kind.
@@ -55,7 +55,7 @@ impl Burst {
 /// The least time between two lines that [`Rarely`] allows.
 const RARELY: Duration = Duration::from_secs(60);
 
-/// Allows a log line once a minute. This is for what others can cause thousands of times.
+/// Allows a log line once a minute. Use it for events that others can trigger thousands of times.
 #[derive(Debug, Default)]
 pub struct Rarely(Option<Instant>);
 
@@ -70,7 +70,7 @@ impl Rarely {
     }
 }
 
-/// Logs the changes of a pinset, because people search the log for an item. `words` are the reference's words for a pin
+/// Logs the changes of a pinset, because people search the log for a CID. `words` are the reference's words for a pin
 /// that was added and for one that was removed. `write` is as in [`Burst::log`].
 pub async fn log_changes(
     clock: Arc<dyn Clock>,
@@ -98,7 +98,7 @@ mod tests {
     use std::cell::RefCell;
 
     #[test]
-    fn a_burst_has_so_many_lines_a_second() {
+    fn a_burst_is_limited_to_a_number_of_lines_per_second() {
         let (burst, lines) = (Burst::default(), RefCell::new(Vec::new()));
         let at = |millis| Time { mono: Duration::from_millis(millis), ..Time::default() };
         let written = |millis| {
@@ -113,9 +113,9 @@ mod tests {
         assert_eq!(next.len(), 101);
     }
 
-    /// Without free file descriptors, there were ten warnings a second.
+    /// Otherwise, running out of file descriptors causes ten warnings a second.
     #[tokio::test(start_paused = true)]
-    async fn what_happens_all_the_time_is_said_once_a_minute() {
+    async fn a_frequent_event_is_logged_once_a_minute() {
         let (mut rarely, mut lines) = (Rarely::default(), 0);
 
         for _ in 0..1_500 {

@@ -104,7 +104,7 @@ pub trait Consensus: Component {
     async fn log_pin(&self, pin: Pin) -> Result<(), ConsensusError>;
 
     /// Removes a pin from the pinset. When this returns, the change is durable. Removing a pin that does not exist is
-    /// no error.
+    /// not an error.
     ///
     /// # Errors
     /// As [`log_pin`](Self::log_pin).
@@ -126,7 +126,7 @@ pub trait Consensus: Component {
     /// announcement.
     fn greet(&self) {}
 
-    /// Whether a peer that is no member was removed, or has left by itself. False if it may only be switched off.
+    /// Whether a peer that is not a member was removed, or has left by itself. False if it may only be switched off.
     fn has_left(&self, _peer: &PeerId) -> bool {
         false
     }
@@ -155,7 +155,7 @@ pub trait Consensus: Component {
     /// the peer must join again.
     ///
     /// # Errors
-    /// When it is no member although it should be.
+    /// When it is not a member although it should be.
     async fn come_back(&self, _me: &PeerId) -> Result<(), ConsensusError> {
         Ok(())
     }
@@ -163,14 +163,14 @@ pub trait Consensus: Component {
     /// Which peers decide about changes at the moment.
     fn leadership(&self) -> Leadership;
 
-    /// Whether this peer trusts another: whether it takes its changes, and answers its calls. Called for every remote
+    /// Whether this peer trusts another: whether it takes its changes, and answers its calls. Called forevery remote
     /// call.
     fn trusts(&self, peer: &PeerId) -> bool;
 
     /// Trusts a peer from now on, until this peer stops. By default it does nothing: all members are trusted.
     fn trust(&self, _peer: PeerId) {}
 
-    /// Trusts a peer no longer, until this peer stops. It has no effect if everybody is trusted.
+    /// Stops trusting a peer, until this peer stops. It has no effect if all peers are trusted.
     fn distrust(&self, _peer: &PeerId) {}
 
     /// Returns once everything that was acknowledged before, here or elsewhere, is in the pinset of this peer, as far
@@ -185,8 +185,7 @@ pub trait Consensus: Component {
         Duration::ZERO
     }
 
-    /// Whether this peer is still receiving, for the first time since its start, what the others have. Until then its pins
-    /// may be out of date.
+    /// Whether this peer's initial sync with the others is still running. Until it ends, its pins may be out of date.
     fn is_catching_up(&self) -> bool {
         false
     }
@@ -205,50 +204,49 @@ pub trait Consensus: Component {
         Err(ConsensusError::Unsupported(format!("the consensus here is {}, which {TAKES_NO_MESSAGES}", self.key())))
     }
 
-    /// Returns, with the reason, if the consensus has failed for good; the peer should stop then. By default it never
-    /// returns.
+    /// Returns, with the reason, if the consensus has failed permanently; the peer should stop then. By default it
+    /// never returns.
     async fn broken(&self) -> String {
         std::future::pending().await
     }
 }
 
-/// Makes the IPFS daemon pin what the pinset allocates to this peer, and knows the status of each item.
+/// Makes the IPFS daemon pin what the pinset allocates to this peer, and knows the status of each CID.
 #[async_trait]
 pub trait PinTracker: Component {
-    /// Takes note that a pin was added or changed.
+    /// Records that a pin was added or changed.
     ///
     /// # Errors
     /// When that failed; the next comparison with the pinset makes up for it.
     async fn track(&self, pin: Pin) -> Result<(), TrackerError>;
 
-    /// Takes note that a pin was removed.
+    /// Records that a pin was removed.
     ///
     /// # Errors
     /// When that failed; the next comparison with the pinset makes up for it.
     async fn untrack(&self, cid: &Cid) -> Result<(), TrackerError>;
 
-    /// The status of one item. The daemon is asked; if that fails, the answer says so.
+    /// The status of one pin. The daemon is asked; if that fails, the answer says so.
     async fn status(&self, cid: &Cid) -> PinInfo;
 
-    /// The status of every item that passes the filter, in the listing order.
+    /// The status of every pin that passes the filter, in the listing order.
     fn status_all(self: Arc<Self>, filter: TrackerStatus) -> PageStream<PinInfo, TrackerError>;
 
-    /// Tries a failed item again. Returns its status afterwards.
+    /// Retries a failed pin. Returns its status afterwards.
     ///
     /// # Errors
-    /// When the item is not pinned, and there is nothing left to unpin either.
+    /// When the CID is not pinned, and there is nothing left to unpin either.
     async fn recover(&self, cid: &Cid) -> Result<PinInfo, TrackerError>;
 
-    /// Tries all failed items again, and those that the daemon turns out to have lost. The stream has them, in the
-    /// listing order.
+    /// Retries all failed pins, and those that the daemon has lost. Returns them in the listing order.
     fn recover_all(self: Arc<Self>) -> PageStream<PinInfo, TrackerError>;
 
     /// How many pins wait for their turn. Those that are being pinned are not counted, and neither are those that have
-    /// failed and are tried again later.
+    /// failed and are retried later.
     fn pin_queue_len(&self) -> u64;
 
-    /// Whether the daemon has pinned these items, as another peer needs to know before it gives up its own copies. An
-    /// item counts as pinned only if it is also allocated to this peer. The answers are in the order of the items.
+    /// Whether the daemon has pinned these CIDs, as another peer needs to know before it drops its own copies. A CID
+    /// counts as pinned only if it is also allocated to this peer. The answers are in the order of the CIDs.
     async fn holds(&self, cids: Vec<Cid>) -> Vec<Holding> {
         let ask = |cid: Cid| async move {
             let short = self.status(&cid).await.status;
@@ -261,8 +259,8 @@ pub trait PinTracker: Component {
     /// By default it does nothing.
     async fn catch_up(&self) {}
 
-    /// The items that are allocated to others now, but stay pinned here until enough of those hold them. By default there
-    /// are none.
+    /// The CIDs that are allocated to others now, but stay pinned here until enough of those hold them. By default
+    /// there are none.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -271,7 +269,7 @@ pub trait PinTracker: Component {
     }
 }
 
-/// How many items the daemon is asked about at the same time.
+/// How many pins the daemon is asked about at the same time.
 const HOLDS_AT_ONCE: usize = 16;
 
 pub use cluster_types::PinProgress;
@@ -300,17 +298,17 @@ pub trait IpfsConnector: Component {
     /// When the daemon cannot be asked.
     async fn id(&self) -> Result<IpfsId, ConnectorError>;
 
-    /// Has the daemon pin an item, fetching the blocks that are missing. Returns at once if it is pinned already as it
-    /// should be. *Cancel safety:* if it is dropped, the daemon stops; what it has fetched is garbage.
+    /// Asks the daemon to pin a CID, fetching the blocks that are missing. Returns at once if it is pinned already as
+    /// it should be. *Cancel safety:* if it is dropped, the daemon stops; what it has fetched is garbage.
     ///
     /// # Errors
-    /// When the item is not pinned afterwards.
+    /// When the CID is not pinned afterwards.
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError>;
 
-    /// Has the daemon unpin an item. If it is not pinned, that is no error.
+    /// Asks the daemon to unpin a CID. If it is not pinned, that is not an error.
     ///
     /// # Errors
-    /// When the item may still be pinned.
+    /// When the CID may still be pinned.
     async fn unpin(&self, cid: &Cid) -> Result<(), ConnectorError>;
 
     /// Whether, and how, the daemon has pinned what this pin asks for.
@@ -322,10 +320,10 @@ pub trait IpfsConnector: Component {
     /// Everything that the daemon has pinned in these ways (direct, recursive, indirect).
     fn pin_ls(self: Arc<Self>, kinds: &[IpfsPinStatus]) -> PageStream<IpfsPin, ConnectorError>;
 
-    /// The CID that a path such as `/ipfs/<cid>/a/b` or `/ipns/<name>` leads to.
+    /// The CID that a path such as `/ipfs/<cid>/a/b` or `/ipns/<name>` resolves to.
     ///
     /// # Errors
-    /// When the path leads nowhere or cannot be resolved.
+    /// When the path does not exist or cannot be resolved.
     async fn resolve(&self, path: &str) -> Result<Cid, ConnectorError>;
 
     /// The size of the daemon's repository, and its limit.
@@ -340,7 +338,7 @@ pub trait IpfsConnector: Component {
     /// When nothing could be collected at all. Blocks that could not be removed are rows of the answer.
     async fn repo_gc(&self) -> Result<Vec<RepoGcKey>, ConnectorError>;
 
-    /// Has the daemon connect to these addresses.
+    /// Asks the daemon to connect to these addresses.
     ///
     /// # Errors
     /// When the daemon cannot be asked. Connections that fail are logged.
@@ -365,7 +363,7 @@ pub trait IpfsConnector: Component {
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError>;
 
     /// Until the lease is dropped, garbage collection spares blocks that are stored from now on. Daemons that collect
-    /// garbage only when they are told to do without.
+    /// garbage only on request need no lease.
     fn lease(&self) -> BlockLease {
         Box::new(())
     }
@@ -409,7 +407,7 @@ impl std::fmt::Debug for PartKind {
     }
 }
 
-/// One of the adds that may run at the same time. Its place is free again when this is dropped.
+/// A slot for one of the concurrent adds. Dropping it frees the slot.
 pub type AddTurn = Box<dyn Send + Sync>;
 
 /// Adds content: makes a DAG of it, stores the blocks at the peers that it is allocated to, and pins it.
@@ -418,11 +416,11 @@ pub trait Adder: Send + Sync + 'static {
     /// Waits until one more add may begin. Call it before reading any of the content.
     ///
     /// # Errors
-    /// When no place became free in time: try again later.
+    /// When no slot became free in time: retry later.
     async fn turn(&self) -> Result<AddTurn, ClusterError>;
 
     /// The stream has an item for each entry that is done, and ends when everything is pinned. A file must be read to
-    /// its end before the next part is taken. If the stream is dropped, the add is given up, and nothing is pinned.
+    /// its end before the next part is taken. If the stream is dropped, the add is cancelled, and nothing is pinned.
     fn add(
         self: Arc<Self>,
         turn: AddTurn,
@@ -454,7 +452,7 @@ pub trait PeerMonitor: Component {
     /// The latest metric of this name of one peer, valid or not.
     fn latest_for(&self, name: &str, peer: &PeerId) -> Option<Metric>;
 
-    /// What the latest ping of a peer tells about it. The fields are empty if there was none.
+    /// The information in the latest ping of a peer. The fields are empty if there was none.
     fn latest_ping(&self, peer: &PeerId) -> PingValue {
         self.latest_for("ping", peer).and_then(|ping| serde_json::from_str(&ping.value).ok()).unwrap_or_default()
     }
@@ -500,7 +498,7 @@ pub trait PinAllocator: Send + Sync + 'static {
     /// All priority peers and candidates, the best first.
     ///
     /// # Errors
-    /// When the request makes no sense.
+    /// When the request is invalid.
     fn allocate(&self, request: &AllocationRequest<'_>) -> Result<Vec<PeerId>, AllocationError>;
 }
 
@@ -510,7 +508,7 @@ pub trait Cluster: Component {
     /// Information about this peer: its ID, addresses, members, daemon.
     async fn id(&self) -> PeerInfo;
 
-    /// The version that clients are told.
+    /// The version that is reported to clients.
     fn version(&self) -> String;
 
     /// Whether this peer can do its work: the pinset can be changed, and the IPFS daemon has answered since the start.
@@ -534,22 +532,22 @@ pub trait Cluster: Component {
     /// As [`pin`](Self::pin).
     async fn pin_object(&self, pin: Pin) -> Result<Pin, ClusterError>;
 
-    /// Resolves a path, and pins the CID that it leads to.
+    /// Resolves a path, and pins the CID that it resolves to.
     ///
     /// # Errors
-    /// As [`pin`](Self::pin), and when the path leads nowhere.
+    /// As [`pin`](Self::pin), and when the path does not exist.
     async fn pin_path(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError>;
 
     /// Removes a pin, and returns it.
     ///
     /// # Errors
-    /// When there is no such pin, or it is part of a sharded item and cannot be removed alone.
+    /// When there is no such pin, or it is part of a sharded pin and cannot be removed alone.
     async fn unpin(&self, cid: &Cid) -> Result<Pin, ClusterError>;
 
-    /// Resolves a path, and removes the pin of the CID that it leads to.
+    /// Resolves a path, and removes the pin of the CID that it resolves to.
     ///
     /// # Errors
-    /// As [`unpin`](Self::unpin), and when the path leads nowhere.
+    /// As [`unpin`](Self::unpin), and when the path does not exist.
     async fn unpin_path(&self, path: &str) -> Result<Pin, ClusterError>;
 
     /// A pin as it is stored.
@@ -567,28 +565,28 @@ pub trait Cluster: Component {
     /// When there are too few.
     async fn block_allocate(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError>;
 
-    /// The status of one item at all peers.
+    /// The status of one pin at all peers.
     ///
     /// # Errors
     /// When the pinset cannot be read.
     async fn status(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError>;
 
-    /// The status of all items at all peers.
+    /// The status of all pins at all peers.
     fn status_all(self: Arc<Self>, filter: TrackerStatus) -> PageStream<GlobalPinInfo, ClusterError>;
 
-    /// Tries one failed item again, at all peers.
+    /// Retries one failed pin, at all peers.
     ///
     /// # Errors
     /// When the pinset cannot be read.
     async fn recover(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError>;
 
-    /// Tries one failed item again, at this peer.
+    /// Retries one failed pin, at this peer.
     ///
     /// # Errors
     /// When there is no such pin.
     async fn recover_local(&self, cid: &Cid) -> Result<PinInfo, ClusterError>;
 
-    /// Tries all failed items again, at all peers. The stream has those that were queued.
+    /// Retries all failed pins, at all peers. The stream has those that were queued.
     fn recover_all(self: Arc<Self>) -> PageStream<GlobalPinInfo, ClusterError>;
 
     /// Collects garbage at all peers.
@@ -609,7 +607,7 @@ pub trait Cluster: Component {
     /// When the peer was not added, or does not answer.
     async fn peer_add(&self, peer: PeerId) -> Result<PeerInfo, ClusterError>;
 
-    /// Removes a peer from the cluster. If the peer answers, it first gives its content to others, and leaves last: this
+    /// Removes a peer from the cluster. If the peer answers, it is drained first and then leaves: this
     /// returns at once, and [`peer_drain`](Self::peer_drain) returns the progress. Otherwise its pins are moved to others
     /// at once.
     ///
@@ -630,15 +628,15 @@ pub trait Cluster: Component {
     /// # Errors
     /// When the pinset or the members are not known, or this implementation does not report it.
     async fn health(self: Arc<Self>) -> Result<ClusterHealth, ClusterError> {
-        Err(ClusterError::Invalid("this peer does not report the health of its cluster".into()))
+        Err(ClusterError::Invalid("this peer does not support cluster health reports".into()))
     }
 
-    /// Moves copies to peers with more free space, or only says which.
+    /// Moves copies to peers with more free space, or only reports the plan.
     ///
     /// # Errors
     /// When the pinset or the members are not known, or this implementation does not move copies.
     async fn rebalance(self: Arc<Self>, _order: RebalanceOrder) -> Result<Rebalance, ClusterError> {
-        Err(ClusterError::Invalid("this peer does not move copies".into()))
+        Err(ClusterError::Invalid("this peer does not support rebalancing".into()))
     }
 
     /// How many pins are allocated to fewer present peers than their minimum. Cheaper than [`health`](Self::health).

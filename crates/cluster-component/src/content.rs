@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_counted_from_either_end_and_cut_to_what_is_there() {
+    fn byte_ranges_count_from_either_end_and_are_clamped_to_the_file() {
         let of = |from, to, size| EntityBytes { from, to }.of(size);
         assert_eq!((of(0, None, 10), of(2, Some(4), 10), of(0, Some(0), 10)), (0..10, 2..5, 0..1));
         assert_eq!((of(-3, None, 10), of(-30, None, 10), of(1, Some(-2), 10)), (7..10, 0..10, 1..9));

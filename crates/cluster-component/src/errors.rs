@@ -50,7 +50,7 @@ pub enum ConsensusError {
     /// The store failed. After a restart, the change may or may not be in the pinset.
     #[error("the change could not be made durable: {0}")]
     Store(#[from] StoreError),
-    /// Too many changes are waiting: try again.
+    /// Too many changes are waiting: retry.
     #[error("{0}")]
     Busy(String),
     /// The consensus is not running: it has not started yet, or it was stopped.
@@ -68,13 +68,13 @@ pub enum ConsensusError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectorError {
-    /// The daemon could not be reached, or the connection broke: try again later.
+    /// The daemon could not be reached, or the connection broke: retry later.
     #[error("{0}")]
     Unavailable(String),
     /// The daemon answered with an error.
     #[error("{0}")]
     Refused(String),
-    /// There was no progress for too long, so the request was aborted: try again later.
+    /// There was no progress for too long, so the request was aborted: retry later.
     #[error("{0}")]
     Stalled(String),
     /// The request is invalid: correct it.
@@ -86,7 +86,7 @@ pub enum ConnectorError {
     /// There is no space left.
     #[error("{0}")]
     Full(String),
-    /// The requested item does not exist.
+    /// The requested object does not exist.
     #[error("{0}")]
     NotFound(String),
 }
@@ -129,7 +129,7 @@ pub enum AllocationError {
     TooFewPeers {
         /// Peers that are missing to reach the minimum.
         needed: i64,
-        /// Most peers that would be added.
+        /// Maximum number of peers that would be added.
         wanted: i64,
         /// Peers that are available.
         available: usize,
@@ -191,7 +191,7 @@ pub enum NetError {
         reason: String,
     },
     /// The peer was reached, but does not support the protocol.
-    #[error("{peer} does not speak {names}")]
+    #[error("{peer} does not support {names}")]
     Unsupported {
         /// The peer.
         peer: PeerId,

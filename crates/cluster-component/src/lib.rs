@@ -26,5 +26,5 @@ use futures::stream::BoxStream;
 /// The stream ends after the first error. A page is never empty.
 pub type PageStream<T, E> = BoxStream<'static, Result<Vec<T>, E>>;
 
-/// Most values in one page of a [`PageStream`].
+/// Maximum number of values in one page of a [`PageStream`].
 pub const PAGE_MAX: usize = 256;

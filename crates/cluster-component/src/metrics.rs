@@ -1,6 +1,6 @@
 //! What the components of a peer count and measure as they work. How it is shown to Prometheus is in `cluster-http`.
 //!
-//! (The metrics that peers tell each other, such as free space, are another thing: `cluster_types::Metric`.)
+//! (The metrics that peers exchange, such as free space, are separate: `cluster_types::Metric`.)
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -106,7 +106,7 @@ pub const TIMES: [u64; 34] = [
     100_000_000,
 ];
 
-/// The same for calls between peers and for the datastore, which can be faster: from 10 µs on, as the reference for
+/// The same for calls between peers and for the datastore, which can be faster: from 10 µs on, as in the reference for
 /// calls.
 pub const SHORT_TIMES: [u64; 40] = short_times();
 
@@ -123,7 +123,7 @@ const fn short_times() -> [u64; 40] {
     ends
 }
 
-/// Upper limits of the histogram buckets for sizes, in bytes: 1 KiB to 4 GiB, as the reference.
+/// Upper limits of the histogram buckets for sizes, in bytes: 1 KiB to 4 GiB, as in the reference.
 pub const SIZES: [u64; 13] = [
     1 << 10,
     1 << 11,
@@ -218,7 +218,7 @@ pub struct CallBytes {
 pub struct DaemonCall {
     /// The status of the answer; 500 if there was none, as the reference has it.
     pub status: u16,
-    /// How long it took to the end of the answer, or until that was given up.
+    /// How long it took to the end of the answer, or until the request was aborted.
     pub took: Duration,
     /// Bytes of the request's body.
     pub sent: u64,
@@ -256,7 +256,7 @@ pub struct CallKind {
     pub method: &'static str,
     /// Who called.
     pub side: CallSide,
-    /// Whether it came to its end; of those that were asked, with an answer that is no error.
+    /// Whether it completed. An outgoing call must also have returned no error.
     pub done: bool,
 }
 
@@ -269,7 +269,7 @@ pub enum CallSide {
     Answered,
 }
 
-/// Most kinds of requests that are counted. There must be a limit, since clients can invent HTTP methods.
+/// Maximum number of kinds of requests that are counted. There must be a limit, since clients can invent HTTP methods.
 const KINDS_MAX: usize = 1_000;
 
 /// Everything that a peer counts. A new metric is a field here, which some component counts up, and a line in
@@ -288,7 +288,7 @@ pub struct Metrics {
     pub blocks_added: Counter,
     /// Bytes of these blocks.
     pub blocks_added_bytes: Counter,
-    /// Number of items that the daemon has pinned, as far as this peer knows.
+    /// Number of CIDs that the daemon has pinned, as far as this peer knows.
     pub ipfs_pins: Gauge,
     /// Bytes of the bodies of requests to APIs, proxy and gateway.
     pub request_bytes: Observed,
@@ -306,11 +306,11 @@ pub struct Metrics {
     pub store_writes: Observed,
     /// How long it took to make writes durable.
     pub store_syncs: Observed,
-    /// How long it took from hearing of a new head to having all that is below it.
+    /// The time from the announcement of a new head until all blocks below it were fetched.
     pub convergence: Observed,
-    /// Since when this peer has been fetching what the others have; `None`: it has everything.
+    /// Since when this peer has been fetching changes from other peers; `None`: it is up to date.
     following_since: Mutex<Option<Duration>>,
-    /// When a part of what the others have last arrived; `None`: this peer is not catching up after its start.
+    /// When changes from other peers last arrived; `None`: this peer is not catching up after its start.
     received_at: Mutex<Option<Duration>>,
     requests: Mutex<BTreeMap<RequestKind, Distribution>>,
     /// By status, of which there are less than a thousand.
@@ -392,8 +392,7 @@ impl Metrics {
         of_method.sent.observe(sent);
     }
 
-    /// Notes since when this peer has been fetching what the others have; `None`: it has everything that it has heard
-    /// of.
+    /// Records since when this peer has been fetching changes from other peers; `None`: it has all announced changes.
     pub fn follows_since(&self, since: Option<Duration>) {
         *self.following_since.lock().unwrap_or_else(PoisonError::into_inner) = since;
     }
@@ -405,14 +404,13 @@ impl Metrics {
         since.map(|since| now.saturating_sub(since).max(Duration::from_nanos(1))).unwrap_or_default()
     }
 
-    /// Notes when a part of what the others have last arrived; `None`: for the first time since the start, everything is
-    /// here.
+    /// Records when changes from other peers last arrived; `None`: the initial sync is complete.
     pub fn note_catching_up(&self, received_at: Option<Duration>) {
         *self.received_at.lock().unwrap_or_else(PoisonError::into_inner) = received_at;
     }
 
-    /// Whether this peer is still receiving, for the first time since its start, what the others have. If nothing has come
-    /// for a minute, the rest may be lost, and nobody should wait for it.
+    /// Whether this peer's initial sync with the others is still running. If nothing has arrived for a minute, the rest
+    /// may be lost, and callers should not wait for it.
     #[must_use]
     pub fn is_catching_up(&self, now: Duration) -> bool {
         let received_at = *self.received_at.lock().unwrap_or_else(PoisonError::into_inner);
@@ -459,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_is_counted_until_it_is_let_go() {
+    fn a_gauge_counts_a_guard_until_it_is_dropped() {
         let gauge = Arc::<Gauge>::default();
         let held = [Held::one(&gauge), Held::one(&gauge)];
         assert_eq!(gauge.get(), 2);

@@ -38,7 +38,7 @@ pub async fn sleep(clock: &dyn Clock, span: Duration) {
 pin_project! {
     /// The future of [`in_time`].
     #[must_use = "futures do nothing unless polled"]
-    #[allow(missing_debug_implementations)] // What it waits for need not show itself.
+    #[allow(missing_debug_implementations)] // The inner future need not implement `Debug`.
     pub struct InTime<'a, F> {
         #[pin]
         work: F,
@@ -95,7 +95,7 @@ pub trait PubSub: Send + Sync + 'static {
     /// Sends a message to everyone who listens to the topic, this peer included.
     ///
     /// # Errors
-    /// When the network is not running. If nobody listens, that is no error.
+    /// When the network is not running. If nobody listens, that is not an error.
     async fn publish(&self, topic: &Topic, data: Bytes) -> Result<(), NetError>;
 
     /// Listens to a topic. Messages of authors that `accepts` refuses are neither in the stream nor passed on to other
@@ -106,8 +106,8 @@ pub trait PubSub: Send + Sync + 'static {
 /// Whether messages of this author are accepted. Called for each message; this peer's own are always accepted.
 pub type Accepts = Arc<dyn Fn(&PeerId) -> bool + Send + Sync>;
 
-/// A two-way stream of bytes between two peers. Closing the writing half tells the other side that nothing more will
-/// come; dropping the stream resets it.
+/// A two-way stream of bytes between two peers. Closing the writing half signals to the other side that nothing more
+/// will come; dropping the stream resets it.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
@@ -138,8 +138,8 @@ pub trait Network: Send + Sync + 'static {
     /// The peers that this one is connected to.
     fn connected(&self) -> BTreeSet<PeerId>;
 
-    /// How often another peer has begun to listen to this one's [messages](PubSub::publish). Each time it grows,
-    /// somebody is new.
+    /// How many times other peers have subscribed to this one's [messages](PubSub::publish). An increase means that
+    /// there is a new peer.
     fn arrivals(&self) -> u64;
 
     /// Connects to a peer at an address that ends with its ID.
@@ -169,7 +169,7 @@ pub trait BlockExchange: Send + Sync + 'static {
     /// Gets one block.
     ///
     /// # Errors
-    /// When no peer sent it in time: try again later.
+    /// When no peer sent it in time: retry later.
     async fn get(&self, cid: &Cid) -> Result<Block, NetError>;
 
     /// Gets a block of the pinset's DAG and, if the other peer can send them together, blocks below it: as many as fit
@@ -186,7 +186,7 @@ pub trait BlockExchange: Send + Sync + 'static {
 /// How many of the blocks below a block are wanted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Below {
-    /// Most blocks of the answer, the first one included.
+    /// Maximum number of blocks of the answer, the first one included.
     pub most: u32,
     /// Blocks that the asking peer has, together with everything below them. They are left out.
     pub known: Vec<Cid>,

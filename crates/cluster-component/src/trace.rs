@@ -16,8 +16,8 @@ use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-/// Most spans of calls that are kept for one request. This is enough for a call to each member of a large cluster.
-/// Further ones are not reported.
+/// Maximum number of spans of calls that are kept for one request. This is enough for a call to each member of a large
+/// cluster. Further ones are not reported.
 const CALLS_MAX: usize = 512;
 
 /// The ID of a trace.
@@ -47,7 +47,7 @@ impl TraceId {
         Self(digest(&[b"pin", &pin.cid.to_bytes(), &pin.timestamp.unix_secs().to_be_bytes()]))
     }
 
-    /// The trace of unpinning an item. All unpins of a CID share one trace, because other peers could not distinguish
+    /// The trace of unpinning a CID. All unpins of a CID share one trace, because other peers could not distinguish
     /// them.
     #[must_use]
     pub fn of_unpin(cid: &Cid) -> Self {
@@ -135,7 +135,7 @@ impl fmt::Debug for Tracer {
 }
 
 /// A span that has begun. If it is dropped without [`end`](Self::end), it is not reported.
-#[must_use = "a span that is not ended is not told"]
+#[must_use = "a span is reported only when it is ended"]
 pub struct Begun {
     tracer: Arc<Inner>,
     span: Span,
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_that_know_a_pin_by_the_second_name_the_same_trace() {
+    fn the_trace_id_of_a_pin_ignores_fractions_of_a_second() {
         assert_eq!(TraceId::of_pin(&pin(7, 0)), TraceId::of_pin(&pin(7, 999)));
         assert_ne!(TraceId::of_pin(&pin(7, 0)), TraceId::of_pin(&pin(8, 0)));
         assert_ne!(TraceId::of_pin(&pin(7, 0)), TraceId::of_unpin(&pin(7, 0).cid));
@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_is_of_the_trace_of_the_pin_that_it_made() {
+    async fn a_request_joins_the_trace_of_the_pin_it_created() {
         let kept = Arc::new(Kept::default());
         let tracer = Tracer::new(Arc::clone(&kept) as _, Arc::new(Fixed), &PeerId::random());
         let (trace, ok) = (TraceId::of_pin(&pin(7, 0)), Ok::<(), String>(()));
@@ -469,7 +469,7 @@ mod tests {
     /// Calls are made before it is known that a request is about a pin, and also after the answer has begun, if that is
     /// a stream.
     #[tokio::test]
-    async fn calls_are_of_the_trace_of_the_request_that_they_were_made_for() {
+    async fn calls_belong_to_the_trace_of_their_request() {
         let kept = Arc::new(Kept::default());
         let tracer = Tracer::new(Arc::clone(&kept) as _, Arc::new(Fixed), &PeerId::random());
         let (trace, ok) = (TraceId::of_pin(&pin(7, 0)), Ok::<(), String>(()));
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_recorder_nothing_begins() {
+    fn no_span_starts_without_a_recorder() {
         let tracer = Tracer::default();
         assert!(tracer.root(|| unreachable!("nobody asks for a trace"), "x").is_none() && tracer.request().is_none());
         assert!(tracer.call(|| unreachable!("nobody asks for a name")).is_none());

@@ -96,13 +96,13 @@ pub fn count_placements<S: StateRead + ?Sized>(state: &S) -> Result<BTreeMap<Pla
 /// Chooses placements.
 pub type WantedPlacement = Arc<dyn Fn(&Placement) -> bool + Send + Sync>;
 
-/// What [`State::freeze`] shows a pin to: its CID and its stored form.
+/// The visitor of [`State::freeze`]. It receives the CID and the stored form of each pin.
 pub type VisitPin<'a> = dyn FnMut(&Cid, &[u8]) -> Result<(), StateError> + 'a;
 
 /// Where a consensus that does not store the pinset itself (Raft) keeps it.
 ///
-/// Besides the pins it holds a *mark*: bytes in which the consensus notes how far the pinset is, such as the last log
-/// entry that was applied. Pins and mark always belong together: they change in one step.
+/// In addition to the pins it holds a *mark*: bytes in which the consensus notes how far the pinset is, such as the
+/// last log entry that was applied. Pins and mark always belong together: they change in one step.
 pub trait State: StateRead {
     /// Applies changes in order and stores the mark: all of it, or nothing. [`PinsetChange::Resync`] changes nothing.
     /// The changes are visible when this returns, and durable once the datastore is synced (a state in memory never

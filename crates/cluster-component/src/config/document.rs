@@ -43,7 +43,7 @@ impl Document {
                 Some(error) => Err(error),
                 None => Ok(Self { root }),
             },
-            Ok(_) => Err(ConfigError::new("", "service.json must hold a JSON object: { … }")),
+            Ok(_) => Err(ConfigError::new("", "service.json must contain a JSON object: { … }")),
             Err(error) => Err(ConfigError::new("", format!("service.json is not valid JSON: {error}"))),
         }
     }
@@ -146,7 +146,7 @@ fn misshapen(root: &Map<String, Value>) -> Option<ConfigError> {
         }
     }
     let source = find(root, "source").filter(|value| !value.is_string() && !value.is_null())?;
-    Some(ConfigError::new("source", format!("error parsing source: it must be the text of a URL, and is {source}")))
+    Some(ConfigError::new("source", format!("error parsing source: expected a URL string, found {source}")))
 }
 
 fn read<C: ComponentConfig>(value: Value) -> Result<C, ConfigError> {

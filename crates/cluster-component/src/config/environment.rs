@@ -4,10 +4,10 @@
 //! without its underscores. Keys of nested objects are joined by `_`. This is as in the reference, which uses
 //! `envconfig` with its structs.
 //!
-//! Lists are separated by commas, and maps are `a:b,c:d`, as in the reference. Beyond it, both may be written in JSON, as
-//! in the file.
+//! Lists are separated by commas, and maps are `a:b,c:d`, as in the reference. As an extension, both can be written in
+//! JSON, as in the file.
 //!
-//! Also beyond the reference, a name can end in `_FILE`. The value is then the path of a file that contains the actual
+//! As another extension, a name can end in `_FILE`. The value is then the path of a file that contains the actual
 //! value, so that secrets need not be where every program of the same user can read them. No key ends like this,
 //! because underscores of keys are left out.
 
@@ -22,7 +22,7 @@ use std::io::Read;
 /// The end of a variable's name if its value is the path of a file.
 const FILE: &str = "_FILE";
 
-/// Most bytes of such a file. This is far more than any value needs.
+/// Maximum number of bytes of such a file. This is far more than any value needs.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The environment variables of a process. They are a value, so that tests can use others.
@@ -153,14 +153,11 @@ pub(super) fn apply(
 fn parse(name: &str, key: &str, text: &str, now: &Value) -> Result<Value, ConfigError> {
     if is_json(key, text, now) {
         // The text is not repeated, because it may contain passwords.
-        let wrong = |error| format!("the variable {name} is not valid JSON, though it begins like it: {error}");
+        let wrong = |error| format!("the variable {name} is not valid JSON, although it starts like JSON: {error}");
         return serde_json::from_str(text).map_err(|error| ConfigError::new(key, wrong(error)));
     }
     let wrong = |kind: &str| {
-        ConfigError::new(
-            key,
-            format!("the variable {name} must be {kind}, and is \"{text}\": set it to one or unset it"),
-        )
+        ConfigError::new(key, format!("the variable {name} must be {kind}, but is \"{text}\": correct or unset it"))
     };
     Ok(match now {
         Value::Bool(_) => match text {

@@ -68,7 +68,7 @@ impl Section {
 
 /// The configuration of a component: its fields, their defaults and checks. Everything else is derived from these.
 ///
-/// As the reference: each missing key gets its default or its zero value, independent of the others.
+/// As in the reference: each missing key gets its default or its zero value, independent of the others.
 pub trait ComponentConfig: Default + Serialize + DeserializeOwned {
     /// The top-level section that contains it.
     const SECTION: Section;

@@ -60,7 +60,7 @@ fn variables(list: &[(&str, &str)]) -> Environment {
 }
 
 #[test]
-fn what_is_written_is_read_back() {
+fn a_written_section_is_read_back() {
     let mut document = Document::new();
     let sample = Sample { retries: 7, ..Sample::default() };
     document.store(&sample);
@@ -87,9 +87,9 @@ fn keys_match_whatever_their_case() {
     assert_eq!((loaded.config.retries, loaded.config.batching.max_batch_size), (5, 2));
 }
 
-/// The tag `Group` once became `group`, because there is a tag with that name by default.
+/// The tag `Group` must not become `group`, although there is a default tag with that name.
 #[test]
-fn names_that_are_free_keep_their_case() {
+fn keys_of_free_maps_keep_their_case() {
     let document = Document::parse(r#"{"api": {"sample": {"Tags": {"Group": "a", "none": null}}}}"#).expect("json");
     let loaded = document.load::<Sample>(&Environment::default()).expect("loads");
     assert_eq!(loaded.config.tags, BTreeMap::from([("Group".into(), "a".into())]));
@@ -119,7 +119,7 @@ fn variables_override_every_kind_of_key_and_hidden_ones_too() {
 }
 
 #[test]
-fn a_variable_may_hold_a_list_or_a_map_as_the_file_does() {
+fn a_variable_can_contain_a_json_list_or_map() {
     let environment = variables(&[
         ("CLUSTER_SAMPLE_LISTENMULTIADDRESS", r#"["/ip4/0.0.0.0/tcp/1", "/ip4/0.0.0.0/tcp/2"]"#),
         ("CLUSTER_SAMPLE_TAGS", r#" {"a": "b,c:d"}"#),
@@ -135,7 +135,7 @@ fn a_variable_may_hold_a_list_or_a_map_as_the_file_does() {
     assert!(error.contains("CLUSTER_SAMPLE_USERS is not valid JSON") && !error.contains("secret"), "{error}");
 }
 
-/// In a file for containers, an unset variable results in an empty text. This once prevented a peer from starting:
+/// In a container file, an unset variable expands to an empty string. That must not stop the peer with
 /// `time: invalid duration ""`.
 #[test]
 fn an_empty_text_counts_as_missing_unless_the_default_is_empty() {
@@ -153,7 +153,7 @@ fn an_empty_text_counts_as_missing_unless_the_default_is_empty() {
 }
 
 #[test]
-fn a_wrong_variable_is_named() {
+fn the_error_names_the_invalid_variable() {
     let error = Document::new().load::<Sample>(&variables(&[("CLUSTER_SAMPLE_RETRIES", "many")])).expect_err("refused");
     assert!(error.message.contains("CLUSTER_SAMPLE_RETRIES") && error.message.contains("many"), "{error}");
 
@@ -177,9 +177,9 @@ fn unknown_sections_are_named_with_the_nearest_known_one() {
     assert_eq!(document.unknown_sections(), [("apis", Some("api")), ("sourc", Some("source")), ("foo", None)]);
 }
 
-/// Two or more users were once mistaken for an object with fixed keys, and each password was shown.
+/// A map of two or more users must not be mistaken for an object with fixed keys: each password would be shown.
 #[test]
-fn a_free_map_is_one_value_and_a_secret_one_as_a_whole() {
+fn a_free_map_is_one_value_and_is_hidden_as_a_whole() {
     let text = r#"{"api": {"sample": {"tags": {"a": "1", "b": "2"}, "users": {"ann": "x", "bob": "y"}}}}"#;
     let document = Document::parse(text).expect("json");
 
@@ -193,7 +193,7 @@ fn a_free_map_is_one_value_and_a_secret_one_as_a_whole() {
 }
 
 #[test]
-fn broken_json_is_refused_with_its_place() {
+fn invalid_json_is_rejected_with_its_position() {
     let error = Document::parse("{\n  \"api\": ,\n}").expect_err("refused");
     assert!(error.message.contains("line 2"), "{error}");
 }
@@ -212,13 +212,13 @@ fn a_variable_may_name_a_file_that_holds_its_value() {
     assert_eq!(both.message, "both variables CLUSTER_A and CLUSTER_A_FILE are set: unset one of them");
 }
 
-/// Any such variable kept a peer from starting, also those of other programs.
+/// Such a variable can belong to another program, and must not prevent the peer from starting.
 #[test]
-fn a_file_that_cannot_be_read_matters_only_to_a_key() {
+fn an_unreadable_file_is_an_error_only_if_a_key_uses_it() {
     let read = |name: &str, path: &str| variables(&[(name, path)]).with_files();
     let load = |name| Document::new().load::<Sample>(&read(name, "/nowhere/at/all")?);
 
-    load("CLUSTER_OTHER_FILE").expect("nobody asks for it");
+    load("CLUSTER_OTHER_FILE").expect("no key uses it");
     let missing = load("CLUSTER_SAMPLE_RETRIES_FILE").expect_err("no file");
     assert!(missing.message.contains("CLUSTER_SAMPLE_RETRIES_FILE names the file /nowhere/at/all"), "{missing}");
     read("CLUSTER_PRIVATEKEY_FILE", "/nowhere/at/all").expect_err("the peer would get another identity");
@@ -229,7 +229,7 @@ proptest! {
     /// Files as people write them. If a file is accepted, it is written in a form that is accepted too and has the same
     /// values.
     #[test]
-    fn any_file_is_read_or_refused_and_read_back(
+    fn any_file_is_rejected_or_round_trips(
         retries in -3..5_i64, wait in ".{0,6}", extra in ".{0,8}", at in any::<usize>(), byte in 0x20..0x7f_u8, spoil in any::<bool>(),
     ) {
         let file = serde_json::json!({ "api": { "sample": { "retries": retries, "interval": wait, extra.clone(): extra } } });

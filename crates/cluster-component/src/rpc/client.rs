@@ -21,7 +21,7 @@ use std::time::Duration;
 const NOT_TRACED: &str = <Consensus::Message as Method>::INFO.name;
 
 /// The components of a running peer that the rows of the table call.
-#[allow(missing_debug_implementations)] // The components are traits that need not show themselves.
+#[allow(missing_debug_implementations)] // The components are traits that need not implement `Debug`.
 pub struct Components {
     /// The main component.
     pub cluster: Arc<dyn component::Cluster>,

@@ -11,10 +11,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use cluster_types::msgpack::{Fields, Known, Malformed, Pack, Reader, Unpack, Writer, measure_one};
 use futures::io::{AsyncRead, AsyncReadExt};
 
-/// Most bytes of one value: a block of 2 MiB with some reserve, or a message of raft.
+/// Maximum number of bytes of one value: a block of 2 MiB with some reserve, or a message of raft.
 pub(super) const VALUE_MAX: usize = 16 << 20;
 
-/// Most bytes of the head of a request or an answer.
+/// Maximum number of bytes of the head of a request or an answer.
 pub(super) const HEAD_MAX: usize = 64 << 10;
 
 /// Bytes to read at first. Most values are smaller.
@@ -132,13 +132,13 @@ impl Unpack for Response {
 /// Why the next value could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadError {
-    #[error("the stream ended within a value")]
+    #[error("the stream ended in the middle of a value")]
     Cut,
     #[error("a value is larger than {0} bytes")]
     TooLarge(usize),
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    #[error("the stream broke: {0}")]
+    #[error("the stream failed: {0}")]
     Broken(#[from] std::io::Error),
 }
 

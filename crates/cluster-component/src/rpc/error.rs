@@ -1,4 +1,4 @@
-//! Errors of calls: a kind that tells what the caller can do, and the text of the callee.
+//! Errors of calls: a kind that indicates what the caller can do, and the text of the callee.
 
 use crate::errors::{
     ClusterError, ConnectorError, ConsensusError, NOT_PINNED, OTHER_CONSENSUS, StateError, TrackerError,
@@ -12,13 +12,13 @@ pub enum RpcErrorKind {
     Unauthorized,
     /// Nothing: the callee does not know the method.
     NoSuchMethod,
-    /// Try again later: the callee is starting or stopping.
+    /// Retry later: the callee is starting or stopping.
     NotReady,
-    /// Try again later: the callee could not be reached.
+    /// Retry later: the callee could not be reached.
     Unreachable,
     /// Correct the request.
     Invalid,
-    /// The requested item does not exist.
+    /// The requested object does not exist.
     NotFound,
     /// The call failed. The message says why.
     Failed,

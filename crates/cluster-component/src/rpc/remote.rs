@@ -20,7 +20,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The timeout for one answer. Callers with less patience have their own timeout, and a dead connection ends earlier.
+/// The timeout for one answer. Callers can set a shorter one, and a dead connection ends earlier.
 const ANSWER_MAX: Duration = Duration::from_secs(600);
 
 /// The timeout for one answer of the shapes that may take hours.
@@ -32,7 +32,7 @@ const SEND_MAX: Duration = Duration::from_secs(60);
 /// How long a kept stream may be idle before it is closed. The other side waits longer.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
-/// Most idle streams for one peer and method. More of them can be in use at the same time.
+/// Maximum number of idle streams for one peer and method. More of them can be in use at the same time.
 const KEPT_MAX: usize = 4;
 
 /// A call to another peer.
@@ -84,7 +84,7 @@ impl Rpc {
         if keep {
             return self.keep(call, M::INFO.name, &answer, form);
         }
-        // The answer is here, so it does not matter whether the stream ends in order.
+        // The answer is here, so it does not matter whether the stream ends cleanly.
         let _already_gone = call.outgoing.stream.close().await;
         (form.read_response)(&answer).map_err(|error| call.incoming.other.unreadable(error))
     }
@@ -166,7 +166,7 @@ impl Rpc {
     }
 }
 
-/// Idle streams for methods that are called again and again.
+/// Idle streams for methods that are called repeatedly.
 #[derive(Default)]
 pub(super) struct Kept(BTreeMap<(PeerId, &'static str), Vec<(Duration, Call)>>);
 
@@ -196,7 +196,7 @@ fn unreachable(error: &NetError) -> RpcError {
 }
 
 fn form_of<M: Method>() -> Result<Form<M::Req, M::Resp>, RpcError> {
-    let text = || format!("{} is not asked of other peers", M::INFO.name);
+    let text = || format!("{} cannot be called on other peers", M::INFO.name);
     M::FORM.ok_or_else(|| RpcError::new(RpcErrorKind::Unauthorized, text()))
 }
 
@@ -210,7 +210,7 @@ impl Other {
     }
 
     fn unreadable(&self, error: Malformed) -> RpcError {
-        RpcError::new(RpcErrorKind::Failed, format!("the answer of {} makes no sense: {error}", self.peer))
+        RpcError::new(RpcErrorKind::Failed, format!("invalid response from {}: {error}", self.peer))
     }
 }
 

@@ -19,7 +19,7 @@ use futures::stream::{self, BoxStream, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Most bytes of a request to an open method. At most, it contains a peer ID.
+/// Maximum number of bytes of a request to an open method. At most, it contains a peer ID.
 const OPEN_MAX: usize = 4 << 10;
 
 /// The timeout for receiving a request, and for sending one answer.
@@ -33,7 +33,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(600);
 const KEPT_FOR: Duration = Duration::from_secs(90);
 
 /// The error for callers that are refused because there are too many calls.
-const BUSY: &str = "the other peer is busy: it answers as many calls as it can. Try again later";
+const BUSY: &str = "the other peer is busy: too many concurrent calls (retry later)";
 
 /// A row of the table, as the server uses it.
 pub(super) struct Served {
@@ -54,7 +54,7 @@ pub(super) enum Run {
 }
 
 /// Closed rows have no encoding. The policy refuses calls to them before this.
-const NO_FORM: Malformed = Malformed::new("the method takes no calls from other peers");
+const NO_FORM: Malformed = Malformed::new("the method does not accept calls from other peers");
 
 pub(super) fn unary<M: UnaryMethod>(
     components: Arc<Components>,
@@ -115,7 +115,7 @@ impl Rpc {
         let Some(Ok(Some(head))) = head else { return };
         let service = match ServiceId::from_msgpack(&head) {
             Ok(service) => service,
-            Err(error) => return tracing::debug!(%peer, %error, "a call without a head"),
+            Err(error) => return tracing::debug!(%peer, %error, "cannot read the header of a call"),
         };
         let mut call = Call { service, out, clock, failed: None };
         let done = match self.admit(&peer, &call.service) {
@@ -132,7 +132,7 @@ impl Rpc {
             Err(error) => call.refuse(&error, &mut values).await,
         };
         if done.is_err() {
-            tracing::trace!(%peer, method = call.service.method, "the caller went away");
+            tracing::trace!(%peer, method = call.service.method, "the caller disconnected");
         }
     }
 
@@ -355,7 +355,7 @@ fn told(method: &str, peer: &PeerId, done: &Result<(), Gone>, failed: Option<&Rp
     if let Some(failed) = failed {
         attributes.push(("error.type", Value::Text(failed.kind.word().to_owned())));
     }
-    let gone = || done.is_err().then(|| "the caller went away".to_owned());
+    let gone = || done.is_err().then(|| "the caller disconnected".to_owned());
     let error = failed.map(ToString::to_string).or_else(gone);
     Answered { name: format!("rpc/{method}"), attributes, link: None, error }
 }
@@ -375,7 +375,9 @@ fn uploaded(values: Values<ReadHalf<Duplex>>, clock: Arc<dyn Clock>) -> BoxStrea
             Some(Ok(Some(value))) => Some((Ok(value), Some((values, clock)))),
             Some(Ok(None)) => None,
             Some(Err(error)) => Some((Err(broken(error)), None)),
-            None => Some((Err(RpcError::new(RpcErrorKind::Failed, "the caller sends nothing more")), None)),
+            None => {
+                Some((Err(RpcError::new(RpcErrorKind::Failed, "timed out waiting for data from the caller")), None))
+            }
         }
     })
     .boxed()

@@ -140,7 +140,7 @@ rpc_table! {
         Open unary ID (()) -> PeerInfo = |c, ()| async move { value(c.cluster.id().await).await };
         /// The same, for callers that read a stream.
         Open stream IDStream (()) -> PeerInfo = |c, ()| stream::once(async move { Ok::<_, RpcError>(vec![c.cluster.id().await]) });
-        /// The version that clients are told.
+        /// The version that is reported to clients.
         Open unary Version (()) -> VersionOf = |c, ()| value(VersionOf { version: c.cluster.version() });
         /// Succeeds if this peer can do its work; the error says what it is waiting for.
         Closed unary Ready (()) -> () = |c, ()| async move { c.cluster.check_ready() };
@@ -155,7 +155,7 @@ rpc_table! {
             check_member(&*c.consensus, &request.by).await?;
             c.cluster.drain(Some(request.order)).await
         };
-        /// How far this peer is with its draining.
+        /// The drain progress of this peer.
         Open unary DrainProgress (()) -> DrainProgress = |c, ()| c.cluster.drain(None);
         /// Changes whether a member is draining, or only returns its progress.
         Closed unary PeerDrain ((PeerId, Option<DrainOrder>)) -> DrainProgress = |c, (peer, order)| c.cluster.peer_drain(peer, order);
@@ -163,7 +163,7 @@ rpc_table! {
         Open unary PinsetReport (()) -> PinsetReport = |c, ()| async move { report(&*c.consensus) };
         /// The state of the whole cluster.
         Closed unary Health (()) -> ClusterHealth = |c, ()| Arc::clone(&c.cluster).health();
-        /// Moves copies to peers with more free space, or only says which.
+        /// Moves copies to peers with more free space, or only reports the plan.
         Closed unary Rebalance (RebalanceOrder) -> Rebalance = |c, order| Arc::clone(&c.cluster).rebalance(order);
         /// How many pins are allocated to fewer present peers than their minimum.
         Closed unary Copies (()) -> BelowMinimum = |c, ()| c.cluster.copies();
@@ -175,11 +175,11 @@ rpc_table! {
         Closed unary BandwidthByProtocol (()) -> Traffic = |c, ()| value(c.cluster.bandwidth());
         /// Pins a CID, with all fields of the pin given.
         Closed unary Pin (PinOf) -> PinOf = |c, pin| c.cluster.pin_object(pin);
-        /// Resolves a path, and pins the CID that it leads to.
+        /// Resolves a path, and pins the CID that it resolves to.
         Closed unary PinPath ((String, PinOptions)) -> PinOf = |c, (path, options)| c.cluster.pin_path(&path, options);
         /// Removes a pin.
         Closed unary Unpin (CidOf) -> PinOf = |c, cid| c.cluster.unpin(&cid);
-        /// Resolves a path, and removes the pin of the CID that it leads to.
+        /// Resolves a path, and removes the pin of the CID that it resolves to.
         Closed unary UnpinPath (String) -> PinOf = |c, path| c.cluster.unpin_path(&path);
         /// A pin as it is stored.
         Closed unary PinGet (CidOf) -> PinOf = |c, cid| c.cluster.pin_get(&cid);
@@ -187,27 +187,27 @@ rpc_table! {
         Closed stream Pins (()) -> PinOf = |c, ()| Arc::clone(&c.cluster).pins();
         /// Chooses the peers that are to store the blocks of an add.
         Closed unary BlockAllocate (PinOf) -> Vec<PeerId> = |c, pin| c.cluster.block_allocate(pin);
-        /// The status of one item at all peers.
+        /// The status of one pin at all peers.
         Closed unary Status (CidOf) -> GlobalPinInfo = |c, cid| c.cluster.status(&cid);
-        /// The status of one item at all peers, the reasons, and what to do.
+        /// The status of one pin at all peers, the reasons, and what to do.
         Closed unary Explain (CidOf) -> Explanation = |c, cid| async move {
             let status = c.cluster.status(&cid).await?;
             let pin = c.consensus.state().get(&cid)?;
             Ok::<_, ClusterError>(explain(cid, pin.as_ref(), &status))
         };
-        /// The status of one item at this peer.
+        /// The status of one pin at this peer.
         Closed unary StatusLocal (CidOf) -> PinInfo = |c, cid| async move { value(c.tracker.status(&cid).await).await };
-        /// The status of all items at all peers.
+        /// The status of all pins at all peers.
         Closed stream StatusAll (TrackerStatus) -> GlobalPinInfo = |c, filter| Arc::clone(&c.cluster).status_all(filter);
-        /// The status of all items at this peer.
+        /// The status of all pins at this peer.
         Closed stream StatusAllLocal (TrackerStatus) -> PinInfo = |c, filter| Arc::clone(&c.tracker).status_all(filter);
-        /// Tries one failed item again, at all peers.
+        /// Retries one failed pin, at all peers.
         Closed unary Recover (CidOf) -> GlobalPinInfo = |c, cid| c.cluster.recover(&cid);
-        /// Tries one failed item again, at this peer.
+        /// Retries one failed pin, at this peer.
         Trusted unary RecoverLocal (CidOf) -> PinInfo = |c, cid| c.cluster.recover_local(&cid);
-        /// Tries all failed items again, at all peers.
+        /// Retries all failed pins, at all peers.
         Closed stream RecoverAll (()) -> GlobalPinInfo = |c, ()| Arc::clone(&c.cluster).recover_all();
-        /// Tries all failed items again, at this peer.
+        /// Retries all failed pins, at this peer.
         Trusted stream RecoverAllLocal (()) -> PinInfo = |c, ()| Arc::clone(&c.tracker).recover_all();
         /// Collects garbage at all peers.
         Closed unary RepoGC (()) -> GlobalRepoGc = |c, ()| c.cluster.repo_gc();
@@ -224,35 +224,35 @@ rpc_table! {
     }
     /// The pin tracker.
     PinTracker {
-        /// Takes note that a pin was added or changed.
+        /// Records that a pin was added or changed.
         Closed unary Track (PinOf) -> () = |c, pin| c.tracker.track(pin);
-        /// Takes note that a pin was removed.
+        /// Records that a pin was removed.
         Closed unary Untrack (CidOf) -> () = |c, cid| c.tracker.untrack(&cid);
-        /// The status of one item.
+        /// The status of one pin.
         Trusted unary Status (CidOf) -> PinInfo = |c, cid| async move { value(c.tracker.status(&cid).await).await };
-        /// The status of all items.
+        /// The status of all pins.
         Trusted stream StatusAll (TrackerStatus) -> PinInfo = |c, filter| Arc::clone(&c.tracker).status_all(filter);
-        // Open, because a peer gives up its own copy only when others confirm that they have one, whomever they trust.
-        /// Whether this peer has pinned items that are allocated to it.
+        // Open, because a peer drops its own copy only when others confirm that they have one, whomever they trust.
+        /// Whether this peer has pinned CIDs that are allocated to it.
         Open unary Holds (Vec<CidOf>) -> Vec<Holding> = |c, cids| async move { value(c.tracker.holds(cids).await).await };
-        /// Tries one failed item again.
+        /// Retries one failed pin.
         Trusted unary Recover (CidOf) -> PinInfo = |c, cid| c.tracker.recover(&cid);
-        /// Tries all failed items again.
+        /// Retries all failed pins.
         Closed stream RecoverAll (()) -> PinInfo = |c, ()| Arc::clone(&c.tracker).recover_all();
-        /// How many pins wait.
+        /// The number of queued pins.
         Closed unary PinQueueSize (()) -> u64 = |c, ()| value(c.tracker.pin_queue_len());
     }
     /// The IPFS daemon.
     IPFSConnector {
-        /// Has the daemon pin.
+        /// Pins a CID at the daemon.
         Closed unary Pin (PinOf) -> () = |c, pin| c.connector.pin(&pin, None);
-        /// Has the daemon unpin.
+        /// Unpins a CID at the daemon.
         Closed unary Unpin (CidOf) -> () = |c, cid| c.connector.unpin(&cid);
-        /// Everything that the daemon has pinned in these ways.
+        /// The daemon's pins of these types.
         Closed stream PinLs (Vec<IpfsPinStatus>) -> IpfsPin = |c, kinds| Arc::clone(&c.connector).pin_ls(&kinds);
-        /// Whether, and how, the daemon has pinned one item.
+        /// Whether, and how, the daemon has pinned one CID.
         Closed unary PinLsCid (PinOf) -> IpfsPinStatus = |c, pin| c.connector.pin_ls_cid(&pin);
-        /// The CID that a path leads to.
+        /// The CID that a path resolves to.
         Closed unary Resolve (String) -> CidOf = |c, path| c.connector.resolve(&path);
         /// The size of the daemon's repository, and its limit.
         Trusted unary RepoStat (()) -> RepoStatOf = |c, ()| c.connector.repo_stat();

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 #[test]
-fn an_unbound_switchboard_is_an_error_and_not_a_hang() {
+fn a_call_before_bind_fails_instead_of_hanging() {
     let rpc = Rpc::new(PeerId::random());
 
     let one = block_on(rpc.call::<Cluster::Version>(Target::Local, ())).expect_err("not bound");
@@ -46,7 +46,7 @@ fn another_peer_is_unreachable_without_a_network() {
 /// The policy of the reference, from its own list of methods. Methods that are not listed are closed. The last ones of both
 /// lists exist only here.
 #[test]
-fn the_table_opens_what_the_reference_opens() {
+fn method_policies_match_the_reference() {
     let open = [
         "Cluster.ID",
         "Cluster.IDStream",
@@ -260,7 +260,7 @@ fn send_blocks(call: &RecordedCall) -> (bool, Vec<u8>) {
 }
 
 #[test]
-fn every_recorded_question_is_asked_in_the_same_bytes() {
+fn every_recorded_request_is_encoded_identically() {
     let mut asked = 0;
     for call in recordings() {
         let (is_answered, sent) = match call.method.as_str() {
@@ -292,7 +292,7 @@ fn every_recorded_question_is_asked_in_the_same_bytes() {
 }
 
 #[test]
-fn what_is_answered_is_what_the_reference_says() {
+fn responses_of_the_reference_are_decoded() {
     let (rpc, _) = among_recordings(recorded("Cluster.ID", "").1);
     let info = block_on(rpc.call::<Cluster::ID>(other(), ())).expect("answered");
     assert_eq!((info.peername.as_str(), info.version.as_str()), ("peer1", "1.1.6"));
@@ -344,7 +344,7 @@ impl Recorder for Kept {
 
 /// There is one span for each call that has ended, in the order of their ends. Aborted calls have none.
 #[test]
-fn calls_to_other_peers_are_told_with_the_peer_and_what_became_of_them() {
+fn outgoing_calls_are_traced_with_peer_and_result() {
     let (kept, me, peer) = (Arc::new(Kept::default()), PeerId::random(), PeerId::random());
     let tracer = Tracer::new(Arc::clone(&kept) as _, Arc::new(Still), &me);
     let ask = |method: &str, note: &str| {
@@ -385,7 +385,7 @@ fn calls_to_other_peers_are_told_with_the_peer_and_what_became_of_them() {
 }
 
 #[test]
-fn errors_of_the_reference_are_told_by_their_kind() {
+fn errors_of_the_reference_are_mapped_to_their_kind() {
     let ask = |method: &str, note: &str| {
         let (rpc, _) = among_recordings(recorded(method, note).1);
         block_on(rpc.call::<Cluster::ID>(other(), ())).expect_err("an error was recorded")
@@ -400,9 +400,9 @@ fn errors_of_the_reference_are_told_by_their_kind() {
     assert!(matches!(pages.last(), Some(Err(error)) if error.message == "recover failed"), "{pages:?}");
 }
 
-/// Values that arrived together with the error were once lost.
+/// This includes values that arrive together with the error.
 #[test]
-fn values_that_come_before_an_error_are_told() {
+fn values_before_an_error_are_returned() {
     let parts = [("PinTracker.StatusAll", "filter=pinned"), ("Cluster.RecoverAllLocal", "handler returns error")];
     let (rpc, _) = among_recordings(parts.map(|(method, note)| recorded(method, note).1).concat());
 
@@ -413,7 +413,7 @@ fn values_that_come_before_an_error_are_told() {
 }
 
 #[test]
-fn an_answer_that_is_cut_or_endless_is_an_error() {
+fn a_truncated_or_oversized_response_is_an_error() {
     let (_, answer) = recorded("Cluster.ID", "");
     for length in 0..answer.len() {
         let (rpc, _) = among_recordings(answer[..length].to_vec());
@@ -427,7 +427,7 @@ fn an_answer_that_is_cut_or_endless_is_an_error() {
 }
 
 #[test]
-fn who_is_not_trusted_asks_no_large_questions() {
+fn untrusted_peers_cannot_send_large_requests() {
     let ask = |length: u16, policy| {
         let bytes = [&[0xc5][..], &length.to_be_bytes(), &vec![0; usize::from(length)]].concat();
         let mut values = Values::new(futures::io::Cursor::new(bytes));
@@ -437,9 +437,9 @@ fn who_is_not_trusted_asks_no_large_questions() {
     assert!(!ask(10_000, Policy::Open));
 }
 
-/// When everything was examined again after each new piece, a value with many small parts took minutes.
+/// Rescanning everything after each new piece would take minutes for a value with many small parts.
 #[test]
-fn no_part_of_a_value_is_looked_at_twice() {
+fn no_part_of_a_value_is_scanned_twice() {
     // A list of 4,096 `nil` values.
     let mut bytes = [&[0xdd, 0, 0, 0x10, 0][..], &[0xc0; 0x1000]].concat();
     let mut extent = Extent::default();
@@ -450,7 +450,7 @@ fn no_part_of_a_value_is_looked_at_twice() {
 }
 
 #[test]
-fn closed_rows_are_not_asked_of_other_peers() {
+fn closed_methods_are_not_sent_to_other_peers() {
     let (rpc, sent) = among_recordings(Vec::new());
     let error = block_on(rpc.call::<Cluster::Alerts>(other(), ())).expect_err("closed");
     assert_eq!(error.kind, RpcErrorKind::Unauthorized);
@@ -484,7 +484,7 @@ proptest! {
     }
 
     #[test]
-    fn frames_of_any_bytes_are_no_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_frames_cause_no_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _either = (ServiceId::from_msgpack(&bytes), Response::from_msgpack(&bytes));
         let mut extent = Extent::default();
         let mut in_pieces = (0..=bytes.len()).map(|length| extent.measure(&bytes[..length]));

@@ -91,7 +91,7 @@ impl Played {
 /// Three answers have different bytes. After an error we always write `nil`; the reference may write an empty value
 /// instead, which is read in the same way. And some errors have our own texts.
 #[test]
-fn recorded_questions_are_answered_as_the_reference_answered_them() {
+fn recorded_requests_get_the_same_responses_as_from_the_reference() {
     let calls = recordings();
     let mut others = Vec::new();
     for call in &calls {

@@ -34,7 +34,7 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
 /// Panics if an answer depends on how it is split, or if a call with these bytes cannot be refused.
 pub(crate) fn check(bytes: &[u8]) {
     let whole = bytes.len().max(1);
-    assert_eq!(answers(bytes, 7), answers(bytes, whole), "in other pieces it is another answer");
+    assert_eq!(answers(bytes, 7), answers(bytes, whole), "the response depends on how it is split");
     let rpc = asking(bytes, whole);
     block_on(rpc.serve(other(), stream(bytes, 7)));
 }
@@ -52,12 +52,12 @@ fn answers(bytes: &[u8], piece: usize) -> (Result<PeerInfo, RpcError>, Vec<Resul
 }
 
 fn other() -> PeerId {
-    OTHER.parse().expect("a peer's name")
+    OTHER.parse().expect("a peer ID")
 }
 
 /// An [`Rpc`] for which all other peers answer with these bytes.
 fn asking(bytes: &[u8], piece: usize) -> Rpc {
-    let rpc = Rpc::new(ME.parse().expect("a peer's name"));
+    let rpc = Rpc::new(ME.parse().expect("a peer ID"));
     rpc.connect(Arc::new(Answering { bytes: bytes.to_vec(), piece }), Arc::new(Still));
     rpc
 }
