@@ -1,7 +1,7 @@
 //! The order of the `balanced` allocator: peers are grouped by one metric after the other, and chosen from the groups
 //! in turn. Groups that have a copy already miss a turn for it.
 //!
-//! As the reference: `allocator/balanced/balanced.go`, which chooses without regard to the copies that there are.
+//! As in the reference: `allocator/balanced/balanced.go`, which ignores existing copies.
 
 use super::request::Metrics;
 use cluster_types::{MetricName, PeerId};
@@ -165,7 +165,7 @@ mod tests {
 
     /// The reference's own worked example.
     #[test]
-    fn the_worked_example_comes_out_the_same() {
+    fn the_worked_example_gives_the_same_order() {
         let mut metrics = Metrics::new();
         let mut add = |name: &str, number: u8, value: &str, weight: i64, partitionable: bool| {
             add(&mut metrics, name, number, value, weight, partitionable);

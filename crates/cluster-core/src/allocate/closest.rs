@@ -1,7 +1,7 @@
 //! Decides which one of many peers acts: the one that is closest to the CID. This needs no messages and no leader. If
 //! two peers see different members, both may act, which does no harm.
 //!
-//! As the reference: `distance` in `cluster.go`.
+//! As in the reference: `distance` in `cluster.go`.
 
 use blake2::Blake2b;
 use blake2::Digest;
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_many_peers_exactly_one_acts_and_all_take_turns() {
+    fn exactly_one_peer_acts_for_each_cid_and_all_get_a_share() {
         let hash = |number: u8| multihash::Multihash::<64>::wrap(0x12, &[number; 32]).expect("32 bytes");
         let peers = [1, 2, 3, 4, 5].map(|number| PeerId::from_bytes(&hash(number).to_bytes()).expect("a name"));
         let mut turns = [0; 5];

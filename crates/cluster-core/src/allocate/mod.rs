@@ -13,8 +13,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 pub use request::{Outcome, Peers, Shortage, Wanted, classify, conclude, wanted};
 
-/// Decides between peers that are equally good for an item: the one with the lower number takes it. The numbers differ for
-/// each item, so that all such peers get their share.
+/// Decides between peers that are equally good for a pin: the one with the lower number takes it. The numbers differ
+/// for each pin, so that all such peers get their share.
 #[must_use]
 pub fn lot(cid: &Cid, peer: &PeerId) -> u64 {
     let mut hasher = DefaultHasher::new();

@@ -45,8 +45,8 @@ impl Balance {
         self.sites.iter().map(|(peer, site)| (*peer, site.free)).collect()
     }
 
-    /// Whether another peer should have one of the copies of an item: from the holder with the least free space to the peer
-    /// with the most. The difference between the two must become smaller by it, and not only change its direction.
+    /// Whether another peer should have one of the copies of a pin: from the holder with the least free space to the
+    /// peer with the most. The difference between the two must become smaller by it, and not only change its direction.
     pub fn consider(&mut self, holders: &[PeerId], bytes: u64) -> Option<Move> {
         let holding = self.sites.iter().filter(|(peer, _)| holders.contains(peer));
         let (from, fullest) = holding.min_by_key(|(_, site)| site.free)?;
@@ -79,7 +79,7 @@ mod tests {
         let ([full, middle, empty, other], mut balance) = sites([10, 50, 100, 900], ["a", "a", "a", "b"]);
         assert_eq!(balance.consider(&[full, middle], 30), Some(Move { from: full, to: empty }));
         assert_eq!(balance.consider(&[full], 30), None, "40 and 70: it would only change the direction");
-        assert_eq!(balance.consider(&[full, middle, empty], 1), None, "the only other one is of another group");
+        assert_eq!(balance.consider(&[full, middle, empty], 1), None, "the only other peer is in another group");
         assert_eq!(balance.consider(&[other], 1), None);
         assert_eq!(balance.free()[&full], 40);
     }

@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 pub struct Loss<'a> {
     /// The allocations of the pin, as they are stored.
     pub stored: &'a [PeerId],
-    /// Fewest peers that must pin it.
+    /// Minimum number of peers that must pin it.
     pub min: i32,
-    /// Most peers that should pin it.
+    /// Maximum number of peers that should pin it.
     pub max: i32,
     /// The peers that leave.
     pub gone: &'a BTreeSet<PeerId>,
@@ -81,13 +81,13 @@ mod tests {
     }
 
     #[test]
-    fn another_peer_takes_the_place_of_the_one_that_goes() {
+    fn another_peer_replaces_the_one_that_leaves() {
         let [a, b, c, d] = four();
         assert_eq!(decide(&[a, b], &[b], &[c, d], 2, 3), Ok(vec![b, c]));
     }
 
     #[test]
-    fn without_another_peer_the_pin_is_left_with_what_it_needs() {
+    fn without_a_replacement_the_pin_keeps_its_remaining_peers() {
         let [a, b, ..] = four();
         assert_eq!(decide(&[a, b], &[b], &[], 1, 2), Ok(vec![b]));
     }
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn silent_peers_keep_their_place_while_there_is_room_and_never_more_than_the_maximum() {
+    fn silent_peers_stay_allocated_up_to_the_maximum() {
         let [a, b, c, d] = four();
         assert_eq!(decide(&[a, b, c], &[b], &[d], 1, 3), Ok(vec![b, d, c]));
         assert_eq!(decide(&[a, b, c], &[b], &[d], 2, 2), Ok(vec![b, d]));

@@ -1,4 +1,4 @@
-//! How many peers an allocation needs, and which result follows from the allocator's order. As the reference:
+//! How many peers an allocation needs, and which result follows from the allocator's order. As in the reference:
 //! `allocate.go`.
 
 use cluster_types::{Metric, MetricName, PeerId};
@@ -64,9 +64,9 @@ pub enum Wanted {
     Trim(usize),
     /// At least `needed` and at most `wanted` more.
     More {
-        /// Fewest peers to add.
+        /// Minimum number of peers to add.
         needed: usize,
-        /// Most peers to add.
+        /// Maximum number of peers to add.
         wanted: usize,
     },
 }
@@ -76,7 +76,7 @@ pub enum Wanted {
 pub struct Shortage {
     /// Peers that are missing to reach the minimum.
     pub needed: i64,
-    /// Most peers that would be added.
+    /// Maximum number of peers that would be added.
     pub wanted: i64,
     /// Peers that are available.
     pub available: usize,

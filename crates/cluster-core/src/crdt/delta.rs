@@ -12,7 +12,7 @@ use unsigned_varint::{decode, encode};
 const DAG_PB: u64 = 0x70;
 const SHA2_256: u64 = 0x12;
 
-/// Most links of a node that is accepted.
+/// Maximum number of links of a node that is accepted.
 const LINKS_MAX: usize = 100_000;
 
 /// An addition to the set, or a removal if `id` is set.
@@ -54,10 +54,10 @@ pub enum DeltaError {
     #[error("the block is malformed")]
     Malformed,
     /// The node has no delta.
-    #[error("the block holds no delta")]
+    #[error("the block contains no delta")]
     NoDelta,
     /// A link is not a CID.
-    #[error("the block links to something that is no CID")]
+    #[error("the block has a link that is not a valid CID")]
     BadLink,
     /// The node has more links than allowed.
     #[error("the block has more than {LINKS_MAX} links")]

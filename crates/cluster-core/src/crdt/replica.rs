@@ -2,8 +2,8 @@
 //! followed down to nodes that are known here (a *walk*), and their deltas are merged. Each step returns one batch to
 //! be written.
 //!
-//! As go-ds-crdt 0.6.8, with one difference on disk: the blocks that a walk still needs are stored with each step, so
-//! that it goes on after a crash. go-ds-crdt forgets them.
+//! As in go-ds-crdt 0.6.8, with one difference on disk: the blocks that a walk still needs are stored with each step,
+//! so that it goes on after a crash. go-ds-crdt forgets them.
 
 mod builder;
 mod stored;
@@ -26,25 +26,26 @@ use cluster_types::{Cid, PinsetDigest, Placement};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-/// A delta gets no more changes once it has this size, which it can exceed by one change. As the reference: the blocks
-/// of the DAG are sent by bitswap, which takes 2 MiB.
+/// A delta gets no more changes once it has this size, which it can exceed by one change. As in the reference: the
+/// blocks of the DAG are sent by bitswap, which takes 2 MiB.
 pub const DELTA_BYTES_MAX: usize = 1 << 20;
 
-/// Most removals of one key in a delta. Each takes about 120 bytes.
+/// Maximum number of removals of one key in a delta. Each takes about 120 bytes.
 const TOMBSTONES_MAX: usize = 4_000;
 
-/// Most blocks that walks may wait for at a time.
+/// Maximum number of blocks that walks may wait for at a time.
 const WANTED_MAX: usize = 100_000;
 
 /// Once so many blocks are wanted, no further heads are followed until they are announced again. They must leave room for what
 /// is below the others.
 const HEADS_MAX: usize = 20_000;
 
-/// Most unknown heads that are taken from one announcement. Any peer can announce thousands that do not exist.
+/// Maximum number of unknown heads that are taken from one announcement. Any peer can announce thousands that do not
+/// exist.
 const HEADS_AT_ONCE: usize = 1_000;
 
-/// Most blocks that are asked for at once. A walk begins with one, since most walks end there, and asks for more as it
-/// goes on.
+/// Maximum number of blocks that are asked for at once. A walk begins with one, since most walks end there, and asks
+/// for more as it goes on.
 const BELOW_MAX: u32 = 2_000;
 
 /// Blocks that are asked for at once when a walk goes on after a restart.
@@ -55,7 +56,7 @@ const BELOW_RESUMED: u32 = 64;
 const REPAIR_STEP: usize = 500;
 const REPAIR_BYTES: usize = 1 << 20;
 
-/// How many finished walks are remembered, besides two for each block that is wanted.
+/// How many finished walks are remembered, in addition to two for each block that is wanted.
 const WALKS_ENDED_MAX: usize = 1_000;
 
 /// The highest height that a node may have: one node each microsecond for eight years. A node at the end of the number
@@ -71,7 +72,7 @@ pub enum LocalChange {
     Remove(Cid),
 }
 
-/// What a replica is told.
+/// An input of the replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// Changes made at this peer, in order. They are put into as few deltas as possible.
@@ -85,7 +86,7 @@ pub enum Event {
     Missing(Cid),
     /// Announce the heads again that no other peer has announced since the last time.
     Rebroadcast,
-    /// A new peer is there, which has heard no announcement yet: announce all heads.
+    /// A new peer has connected and has received no announcement yet: announce all heads.
     Greet,
     /// Look for blocks that are missing below the heads. Each event does one part of that work
     /// ([`is_repairing`](Replica::is_repairing)).
@@ -111,7 +112,7 @@ pub enum Effect {
 /// A block that a walk needs next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wanted {
-    /// Which.
+    /// The CID of the block.
     pub cid: Cid,
     /// How many blocks the answer may have: this one, and those below it.
     pub most: u32,
@@ -135,10 +136,11 @@ pub enum ReplicaError {
     Store(#[from] StoreError),
     /// The store was written by a version that this one does not know.
     #[error(
-        "the pinset was written in version {0} of the layout, and this program knows version {VERSION}: use the program that wrote it, or export the state with it and import it here"
+        "the pinset uses storage layout version {0}, but this program supports version {VERSION}: use the program \
+         that wrote it, or export the state with that program and import it with this one"
     )]
     UnknownVersion(u8),
-    /// Somebody began to remove or to replace everything.
+    /// A cleanup or an import of the pinset was interrupted.
     #[error(
         "the removal or the import of the pinset was interrupted: run `ipfs-cluster-service state cleanup` or `state import` again"
     )]
@@ -476,9 +478,9 @@ impl<'a> Step<'a> {
     }
 
     /// If an announced head does not arrive at all, it is forgotten: a peer may have announced it and lost it in a
-    /// crash. Any peer that has it will announce it again. Blocks below a node that is here are still wanted. But what is
-    /// above them has changed the pinset already, so the others are told of it now: whoever had the rest may never come
-    /// back.
+    /// crash. Any peer that has it will announce it again. Blocks below a node that is here are still wanted. But the
+    /// nodes above them have already changed the pinset, so they are announced now: the peer that has the rest may
+    /// never return.
     fn missing(&mut self, cid: Cid) {
         let Some(Way { root, height, .. }) = self.replica.wanted.get(&cid).copied() else { return };
         if root == cid {
@@ -522,7 +524,7 @@ impl<'a> Step<'a> {
         let node = match Node::decode(block) {
             // The nodes below it are valid, because other peers have built on them.
             Ok(node) if node.delta.priority > PRIORITY_MAX => {
-                self.refused.push((cid, format!("no pinset is {} nodes high", node.delta.priority)));
+                self.refused.push((cid, format!("invalid node height {}: too large", node.delta.priority)));
                 Node { delta: Delta::default(), ..node }
             }
             Ok(node) => node,
@@ -548,7 +550,7 @@ impl<'a> Step<'a> {
         if cid == way.root {
             way.height = node.delta.priority;
         }
-        // As go-ds-crdt: if the store is empty, an announced node becomes a head at once.
+        // As in go-ds-crdt: if the store is empty, an announced node becomes a head at once.
         if node.links.is_empty() || (cid == way.root && self.replica.heads.is_empty()) {
             self.replica.heads.insert(way.root, way.height);
         }
@@ -577,8 +579,8 @@ impl<'a> Step<'a> {
     }
 
     /// If a walk from this node is under way, it goes on as a part of the walk from `root`, which is above the node.
-    /// Otherwise it would end with another head, which stays until something is written here. Peers that only read had
-    /// thousands of them, and each change took longer.
+    /// Otherwise it would end with another head, which stays until something is written here. Peers that only read
+    /// would collect thousands of heads, which slows down each change.
     fn take_over(&mut self, node: Cid, root: Cid, root_height: u64) {
         let Replica { wanted, walks, taken_over, .. } = &mut *self.replica;
         // Searching is worth the effort only if there was such a walk.
@@ -621,7 +623,7 @@ impl<'a> Step<'a> {
                     let block = self.store.get(Table::CrdtBlocks, &number.to_be_bytes())?;
                     bytes += block.as_ref().map_or(0, Bytes::len);
                     let links = block.and_then(|block| Node::decode(&block).ok()).map(|node| node.links);
-                    // What is below another node is no head.
+                    // A node below another node is not a head.
                     for link in links.iter().flatten() {
                         self.replica.heads.remove(link);
                     }
@@ -692,7 +694,8 @@ impl Pending {
         self.delta.elements.push(element);
     }
 
-    /// As go-ds-crdt: a removal drops the pending addition of the same key, and refers to the additions in the store.
+    /// As in go-ds-crdt: a removal drops the pending addition of the same key, and refers to the additions in the
+    /// store.
     fn remove(&mut self, key: String, tombstones: Vec<Element>) {
         if let Some(at) = self.keys.remove(&key) {
             self.delta.elements.remove(at);

@@ -1,9 +1,9 @@
 //! Merges deltas into an observed-remove set, in which additions win over concurrent removals. Each key has one value:
 //! that of the highest node, or the greatest bytes if heights are equal.
 //!
-//! As go-ds-crdt 0.6.8, `set.go`: tombstones are applied before elements. Each element of a delta is compared with the
-//! state before that delta; if a delta contains a key twice, the later element counts. Elements whose key is too long
-//! for the store are left out. The reference stores them but never lists them, because no CID is that long.
+//! As in go-ds-crdt 0.6.8, `set.go`: tombstones are applied before elements. Each element of a delta is compared with
+//! the state before that delta; if a delta contains a key twice, the later element counts. Elements whose key is too
+//! long for the store are left out. The reference stores them but never lists them, because no CID is that long.
 
 use super::delta::{Delta, Element, Node};
 use super::keys::{NodeNumber, ROW_KEY_BYTES_MAX, block_key};
@@ -159,7 +159,7 @@ impl<'a> Merge<'a> {
         let mut by_key: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>> = BTreeMap::new();
         let mut order = Vec::new();
         for tomb in &delta.tombstones {
-            // As go-ds-crdt: a removal without a block key removes nothing.
+            // As in go-ds-crdt: a removal without a block key removes nothing.
             let Some(multihash) = multihash_of_block_key(&tomb.id) else { continue };
             let key = row_key(&tomb.key);
             if key.len() > ROW_KEY_BYTES_MAX {

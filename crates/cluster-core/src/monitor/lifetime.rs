@@ -4,7 +4,7 @@
 //! trusted blindly, a peer whose clock is behind would never be a member, and one whose clock is ahead would remain a
 //! member long after its end.
 //!
-//! So the metrics of this program tell when they were sent, too: the time between both is the lifetime, whatever that
+//! So the metrics of this program also contain their send time: the time between both is the lifetime, whatever that
 //! clock shows. Those of the reference do not. But its peers renew a metric at half of its lifetime, so that the interval
 //! between two expiry times is half of the lifetime.
 
@@ -45,7 +45,7 @@ pub struct Arrival {
     pub wall: Timestamp,
     /// The clock that the expiry time refers to.
     pub clock: ClockOf,
-    /// When it was sent, by the same clock. `None`: the sender does not tell.
+    /// When it was sent, by the same clock. `None`: the sender does not report it.
     pub sent: Option<Timestamp>,
 }
 
@@ -61,7 +61,7 @@ impl Arrival {
     }
 }
 
-/// The lifetime of a metric, and what that tells about its sender's clock.
+/// The lifetime of a metric, and what that implies about its sender's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {
     /// The lifetime, counted from the arrival.
@@ -94,7 +94,7 @@ pub fn of(earlier: &[Arrival], arrival: Arrival) -> Reading {
     let most = sent.map(Arrival::remaining).fold(remaining, i64::max);
     let ahead_nanos = regular.map(|regular| most.saturating_sub(regular.saturating_mul(2)));
     if renewals.iter().any(|renewal| fits(*renewal, remaining)) {
-        // If only another interval fits, the regular one is from metrics that were sent early. It tells nothing about
+        // If only another interval fits, the regular one is from metrics that were sent early. It says nothing about
         // the clock.
         let ahead_nanos = ahead_nanos.filter(|_| regular.is_some_and(|regular| fits(regular, remaining)));
         return Reading { lifetime: said, differs: false, ahead_nanos };

@@ -1,6 +1,6 @@
 //! Keeps the metrics of all peers, and notices which peers have become silent and whose clock is wrong.
 //!
-//! As the reference: `monitor/metrics`. There is a window of the last metrics for each name and peer, and one alert
+//! As in the reference: `monitor/metrics`. There is a window of the last metrics for each name and peer, and one alert
 //! when the latest metric has expired; the next alert is possible only after a renewal. Unlike in the reference, a
 //! metric expires by the clock of the peer that received it: its sender's clock may be wrong (see [`lifetime`]), and
 //! our own wall clock may be changed while we run.
@@ -16,13 +16,14 @@ use std::time::Duration;
 /// Arrivals that are remembered for each name and peer.
 const WINDOW: usize = 25;
 
-/// Most names of metrics. Metrics with further names are ignored, because any peer of the network can send them.
+/// Maximum number of names of metrics. Metrics with further names are ignored, because any peer of the network can send
+/// them.
 const NAMES_MAX: usize = 1_000;
 
-/// Most names for one peer, so that it leaves room for others.
+/// Maximum number of names for one peer, so that it leaves room for others.
 const NAMES_OF_PEER_MAX: usize = 64;
 
-/// Most peers for each name.
+/// Maximum number of peers for each name.
 const PEERS_MAX: usize = 10_000;
 
 /// A peer's metric is forgotten after it has been expired for this long.
@@ -32,7 +33,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// wait for the daemon, and a late renewal looks as if the clock were behind.
 const CLOCK_METRIC: &str = "ping";
 
-/// No message comes later than this after one that was sent behind it. An older time means that a clock was set back.
+/// The longest time by which messages are reordered. A time that is older than this means that a clock was set back.
 const DELAY_MAX: Duration = Duration::from_secs(120);
 
 /// Smaller differences between clocks are not reported (nanoseconds): messages take time, and clocks are never exact.
@@ -59,7 +60,7 @@ impl Latest {
         if arrival.clock == ClockOf::Ours {
             return false;
         }
-        // What was made here has expiry times of another clock.
+        // Metrics that were created locally have expiry times from a different clock.
         let mut sent = self.arrivals.iter().rev().filter(|earlier| earlier.clock == ClockOf::Sender);
         let is_older = |last: &Arrival| {
             arrival.expire < last.expire && last.expire <= arrival.expire.saturating_add(DELAY_MAX) && self.counts(now)

@@ -30,7 +30,7 @@ fn ping(peer: PeerId, sent: f64, ahead: f64) -> Metric {
     metric(peer, wall(1_000.0 + sent + ahead + 30.0))
 }
 
-/// As [`ping`], but it tells when it was sent, as those of this program do.
+/// Like [`ping`], but with the send time, which this program includes.
 fn telling(peer: PeerId, sent: f64, ahead: f64) -> Metric {
     Metric { received_at: wall(1_000.0 + sent + ahead), ..ping(peer, sent, ahead) }
 }
@@ -44,7 +44,7 @@ fn pings(metrics: &mut Metrics, peer: PeerId, count: u32, ahead: f64) {
 }
 
 #[test]
-fn a_silent_peer_is_told_once_and_again_after_it_came_back() {
+fn a_silent_peer_is_reported_once_per_outage() {
     let (peer, mut metrics) = (PeerId::random(), Metrics::default());
     pings(&mut metrics, peer, 4, 0.0);
 
@@ -80,7 +80,7 @@ fn a_wrong_clock_neither_drops_a_peer_nor_keeps_it() {
 }
 
 #[test]
-fn a_wrong_clock_is_news_once_and_is_told_while_it_is_wrong() {
+fn clock_skew_is_reported_once_and_listed_while_it_lasts() {
     let (peer, mut metrics) = (PeerId::random(), Metrics::default());
     let mut news = Vec::new();
     for number in 0..8_u32 {
@@ -102,10 +102,10 @@ fn a_wrong_clock_is_news_once_and_is_told_while_it_is_wrong() {
     assert_eq!(metrics.latest("ping", at(1_256.0)).len(), 1);
 }
 
-/// Peers that start one after the other greet each other, and so renew their pings early. Their clocks seemed to be wrong
-/// then, and peers with a long lifetime were no members for a while.
+/// Peers that start one after the other greet each other, and so renew their pings early. That must not look like clock
+/// skew, or drop peers with a long ping lifetime from the members.
 #[test]
-fn who_tells_when_a_metric_was_sent_need_not_be_understood_from_its_renewals() {
+fn the_lifetime_of_a_metric_with_a_send_time_does_not_depend_on_renewals() {
     for (ahead, lifetime) in [(0.0, 120.0), (-300.0, 120.0), (300.0, 1_800.0)] {
         let (peer, mut metrics) = (PeerId::random(), Metrics::default());
         let mut news = Vec::new();
@@ -124,7 +124,7 @@ fn who_tells_when_a_metric_was_sent_need_not_be_understood_from_its_renewals() {
 
 /// One message that was on its way for long says nothing about its sender's clock.
 #[test]
-fn a_delay_makes_no_clock_wrong() {
+fn a_delay_is_not_mistaken_for_clock_skew() {
     let (peer, mut metrics) = (PeerId::random(), Metrics::default());
     for (sent, delay) in [(0.0, 5.0), (15.0, 5.0), (30.0, 0.1), (45.0, 9.0), (60.0, 9.0)] {
         let news = metrics.add(telling(peer, sent, 0.0), ClockOf::Sender, at(1_000.0 + sent + delay));
@@ -132,10 +132,10 @@ fn a_delay_makes_no_clock_wrong() {
     }
 }
 
-/// A new member is noted before its first ping, by our clock. Its pings seemed to be older than that if its clock was
-/// behind, so that it was put out again after 30 s.
+/// A new member is recorded before its first ping, by our clock. If its clock is behind, its pings look older than that
+/// record. They must still count, or it would be dropped after 30 s.
 #[test]
-fn a_new_member_whose_clock_is_behind_stays_one() {
+fn a_new_member_whose_clock_is_behind_stays_a_member() {
     let (peer, mut metrics) = (PeerId::random(), Metrics::default());
     metrics.add(ping(peer, 0.0, 0.0), ClockOf::Ours, at(1_000.0));
     for number in 1..8_u32 {
@@ -170,7 +170,7 @@ fn clocks_are_read_from_pings_alone() {
 /// A peer that starts, or meets others, sends several pings in a row. That does not mean that they have a short
 /// lifetime.
 #[test]
-fn what_is_sent_early_shortens_no_life() {
+fn early_renewals_do_not_shorten_the_lifetime() {
     for ahead in [0.0, 100.0, -100.0] {
         let (peer, mut metrics) = (PeerId::random(), Metrics::default());
         let sent: Vec<f64> = [0.0, 1.0, 2.0, 3.0, 4.0, 5.0, 20.0, 21.0, 22.0, 37.0, 52.0].into();
@@ -182,10 +182,10 @@ fn what_is_sent_early_shortens_no_life() {
     }
 }
 
-/// A peer that starts also greets others between its pings. The intervals of these greetings were once mistaken for
+/// A peer that starts also greets others between its pings. The intervals of these greetings must not be mistaken for
 /// those of pings.
 #[test]
-fn greetings_make_no_clock_wrong() {
+fn greetings_are_not_mistaken_for_clock_skew() {
     let (peer, mut metrics) = (PeerId::random(), Metrics::default());
     for sent in [0.0, 0.9, 1.8, 3.8, 5.8, 7.8] {
         let ping = metric(peer, wall(1_000.0 + sent + 4.0));
@@ -195,7 +195,7 @@ fn greetings_make_no_clock_wrong() {
 }
 
 #[test]
-fn what_comes_late_or_again_changes_nothing() {
+fn late_and_duplicate_metrics_are_ignored() {
     let (peer, mut metrics) = (PeerId::random(), Metrics::default());
     metrics.add(ping(peer, 0.0, 0.0), ClockOf::Sender, at(1_000.0));
     metrics.add(Metric { value: "new".into(), ..ping(peer, 15.0, 0.0) }, ClockOf::Sender, at(1_015.0));
@@ -208,7 +208,7 @@ fn what_comes_late_or_again_changes_nothing() {
 }
 
 #[test]
-fn our_own_wall_clock_may_be_set_while_peers_are_members() {
+fn changing_the_local_wall_clock_does_not_affect_membership() {
     let (peer, mut metrics) = (PeerId::random(), Metrics::default());
     pings(&mut metrics, peer, 4, 0.0);
     let set = Time { wall: at(90_000.0).wall, ..at(1_050.0) };
@@ -217,7 +217,7 @@ fn our_own_wall_clock_may_be_set_while_peers_are_members() {
 }
 
 #[test]
-fn what_is_made_here_counts_as_long_as_it_says() {
+fn a_local_metric_is_valid_until_its_own_expiry_time() {
     let (peer, mut metrics) = (PeerId::random(), Metrics::default());
     metrics.add(metric(peer, at(1_005.0).wall), ClockOf::Ours, at(1_000.0));
 

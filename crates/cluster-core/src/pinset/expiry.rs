@@ -1,10 +1,10 @@
 //! Knows which pins expire next. Only a window of the earliest is remembered, so that the pinset need not be searched
-//! for expired pins again and again.
+//! for expired pins repeatedly.
 
 use cluster_types::{Cid, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most pins that are remembered: the earliest ones.
+/// Maximum number of pins that are remembered: the earliest ones.
 const WINDOW: usize = 10_000;
 
 /// The pins that expire next.

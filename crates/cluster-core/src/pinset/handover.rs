@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_estimate_follows_from_what_was_handed_over() {
+    fn the_estimate_is_based_on_the_progress_so_far() {
         let (mut pace, left) = (Pace::default(), |pins, bytes| Left { pins, bytes });
         pace.measure(left(4, 1_000));
         assert_eq!(pace.seconds_left(Duration::from_secs(5)), None, "nothing yet");

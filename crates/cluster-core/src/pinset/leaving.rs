@@ -1,6 +1,6 @@
-//! Decides whether a peer may unpin an item that is now allocated to others. When a peer comes back after an absence, or
-//! is draining, its pins have been allocated to others. These may still be fetching the content, and from this very peer
-//! if nobody else has it.
+//! Decides whether a peer can unpin content that is now allocated to others. When a peer restarts after an absence, or
+//! is draining, its pins have been allocated to others. These may still be fetching the content, and from this very
+//! peer if nobody else has it.
 
 use cluster_types::{PeerId, Pin};
 use std::fmt;
@@ -8,9 +8,9 @@ use std::fmt;
 /// The answer of an allocated peer when it is asked about a pin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
-    /// Its daemon has pinned the item.
+    /// Its daemon has pinned the CID.
     Holds,
-    /// Its daemon has not pinned the item, or not yet.
+    /// Its daemon has not pinned the CID, or not yet.
     Lacks {
         /// Why, or empty.
         error: String,
@@ -19,11 +19,11 @@ pub enum Report {
     },
     /// It could not be asked.
     Silent,
-    /// It does not tell this peer what it holds. It may hold nothing.
+    /// It refuses to report its pins to this peer. It may hold nothing.
     Refuses,
 }
 
-/// Too few other peers have confirmed that they hold the item.
+/// Too few other peers have confirmed that they hold the content.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct StillNeeded {
     /// How many have.
@@ -39,14 +39,14 @@ impl fmt::Display for StillNeeded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "kept for now: {} of the {} peers that must hold it first say that they do",
+            "kept for now: {} of the {} peers that must hold it first have confirmed a copy",
             self.holders, self.needed
         )?;
         for (peer, report) in &self.others {
             match report {
                 Report::Lacks { error, .. } if !error.is_empty() => write!(f, "; {peer} could not pin it: {error}")?,
                 Report::Silent => write!(f, "; {peer} does not answer")?,
-                Report::Refuses => write!(f, "; {peer} does not tell this peer what it holds: let it trust this peer")?,
+                Report::Refuses => write!(f, "; {peer} refuses to report its pins: configure it to trust this peer")?,
                 Report::Holds | Report::Lacks { .. } => {}
             }
         }
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_as_the_minimum_must_confirm_it_and_never_none() {
+    fn the_minimum_number_of_peers_and_at_least_one_must_confirm() {
         use Report::{Holds, Refuses, Silent};
         assert_eq!(asked(2, [Holds, lacks(""), Holds]), None);
         assert_eq!(asked(2, [Holds, lacks(""), Silent]), Some((1, 2)));
@@ -106,7 +106,7 @@ mod tests {
         let text = may_leave(&pin, pin.allocations.clone().into_iter().zip(reports)).expect_err("too few").to_string();
 
         let [_, refuses, failed, fetching] = &pin.allocations[..] else { panic!("four peers") };
-        assert!(text.contains(&format!("{refuses} does not tell")), "{text}");
+        assert!(text.contains(&format!("{refuses} refuses to report")), "{text}");
         assert!(text.contains(&format!("{failed} could not pin it: its disk is full")), "{text}");
         assert!(!text.contains(&fetching.to_string()), "{text}");
     }

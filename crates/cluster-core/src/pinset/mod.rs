@@ -1,6 +1,6 @@
 //! The rules of the pinset: which pins are allowed, how they are completed, when they may be removed.
 //!
-//! As the reference: `cluster.go`, setupPin, checkPinType, setupReplicationFactor, PinUpdate, Unpin. Errors have the
+//! As in the reference: `cluster.go`, setupPin, checkPinType, setupReplicationFactor, PinUpdate, Unpin. Errors have the
 //! reference's texts, because clients compare them.
 
 pub mod digest;
@@ -28,9 +28,9 @@ fn refuse<T>(text: impl Into<String>) -> Result<T, Refusal> {
 /// The peer's default replication factors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DefaultFactors {
-    /// Fewest peers.
+    /// Minimum number of peers.
     pub min: i32,
-    /// Most peers.
+    /// Maximum number of peers.
     pub max: i32,
 }
 

@@ -8,10 +8,10 @@ use ring::digest::{SHA256, digest};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most items that are remembered because they did not fit. A share with more of them no longer grows.
+/// Maximum number of pins that are remembered because they did not fit. A share with more of them no longer grows.
 const LEFT_MAX: usize = 10_000;
 
-/// Number of items in the first share, before their sizes are known.
+/// Number of pins in the first share, before their sizes are known.
 const FIRST: u64 = 16;
 
 /// The most by which a share is multiplied at once, because sizes differ.
@@ -20,7 +20,7 @@ const GROWTH_MAX: f64 = 8.0;
 /// Growth by a smaller factor is not worth a change.
 const GROWTH_MIN: f64 = 1.05;
 
-/// The part of the space that the share should fill. Items in flight need some space, and some items are larger than
+/// The part of the space that the share should fill. Pins in flight need some space, and some pins are larger than
 /// others.
 const AIM: f64 = 0.9;
 
@@ -33,7 +33,7 @@ pub struct Room {
     pub max: u64,
 }
 
-/// Which pins a peer with limited storage takes, besides those that name it.
+/// Which pins a peer with limited storage takes, in addition to those that name it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
     /// Those for all peers.
@@ -42,8 +42,8 @@ pub enum Reach {
     ForOthers,
 }
 
-/// Where a pin stands in the order in which a peer takes them: the number of its allocations, and a number that differs
-/// at each peer.
+/// The position of a pin in the order in which a peer takes them: the number of its allocations, and a number that
+/// differs at each peer.
 pub type Place = (usize, u64);
 
 /// The place behind all pins.
@@ -84,7 +84,7 @@ impl Ranks {
         self.counts.values().sum::<u64>() as f64
     }
 
-    /// The part of the pins within reach that is this number of items, in a pinset of `pins`.
+    /// The part of the pins within reach that is this number of CIDs, in a pinset of `pins`.
     fn part(&self, items: u64, pins: u64) -> f64 {
         let within_reach = pins as f64 * self.total() / (self.total() + self.others as f64).max(1.0);
         items as f64 / within_reach.max(items as f64)
@@ -111,14 +111,14 @@ impl Ranks {
     }
 }
 
-/// Whether the items of a share are pinned.
+/// Whether the CIDs of a share are pinned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fill {
     /// Not yet, as far as is known.
     Filling,
     /// All of them were.
     Complete,
-    /// All of them were, and since then an item came that did not fit.
+    /// All of them were, and since then a pin came that did not fit.
     Crowded,
 }
 
@@ -132,7 +132,7 @@ pub struct Share {
     /// The bytes that the share used when all of it was pinned, and the number of pins in the pinset at that time.
     measured: Option<(u64, u64)>,
     fill: Fill,
-    /// Items that did not fit.
+    /// Pins that did not fit.
     left: BTreeSet<Cid>,
 }
 
@@ -177,7 +177,7 @@ impl Share {
     /// `pins` in the pinset, which must have been counted.
     pub fn resume(&mut self, mut held: Vec<Place>, used: u64, pins: u64) {
         held.sort_unstable();
-        // The allocations of an item may have changed since. If its place is far behind the others, so that most of the
+        // The allocations of a CID may have changed since. If its place is far behind the others, so that most of the
         // pins before it are missing, it does not count.
         let total = self.ranks.total();
         let is_near = |(index, place): &(usize, &Place)| (index + 1) as f64 * 2.0 >= self.ranks.before(**place) * total;
@@ -187,7 +187,7 @@ impl Share {
         }
     }
 
-    /// Removes an item that did not fit from the share, unless it is allocated to this peer by name. Returns whether it
+    /// Removes a pin that did not fit from the share, unless it is allocated to this peer by name. Returns whether it
     /// did.
     pub fn leave(&mut self, pin: &Pin) -> bool {
         let is_left = self.left.len() < LEFT_MAX && !pin.allocations.contains(&self.me) && self.left.insert(pin.cid);
@@ -198,15 +198,15 @@ impl Share {
     }
 
     /// Adapts the share. It grows once everything in it is pinned (`settled`). It shrinks if the pinset has grown to
-    /// `pins` so that the share would need more than the available space, and if new items do not fit. Returns how the
+    /// `pins` so that the share would need more than the available space, and if new CIDs do not fit. Returns how the
     /// new size compares with the old one.
     pub fn adapt(&mut self, room: Room, pins: u64, settled: bool) -> Ordering {
         let (before, part) = (self.end, self.ranks.before(self.end));
-        // The size to begin with, before the sizes of items are known.
+        // The size to begin with, before the sizes of pins are known.
         let first = self.ranks.part(FIRST, pins);
         let (max, aim) = (room.max as f64, room.max as f64 * AIM);
         if settled {
-            // If nothing is in the share, it begins anew.
+            // An empty share starts over.
             self.measured = (room.used > 0).then_some((room.used, pins));
         }
         let expected = self.measured.map(|(used, then)| used as f64 * pins as f64 / then.max(1) as f64);
@@ -237,7 +237,7 @@ impl Share {
     }
 }
 
-/// A number for each item, different at each peer.
+/// A number for each pin, different at each peer.
 fn number(me: &PeerId, cid: &Cid) -> u64 {
     let hash = digest(&SHA256, &[me.to_bytes(), cid.to_bytes()].concat());
     hash.as_ref().iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
@@ -272,7 +272,7 @@ mod tests {
         share
     }
 
-    /// Lets a share settle. Returns the items that the peer has pinned in the end, their size, and the number of
+    /// Lets a share settle. Returns the CIDs that the peer has pinned in the end, their size, and the number of
     /// changes.
     fn settled(share: &mut Share, pins: &[(Pin, u64)], max: u64) -> (Vec<Cid>, u64, u32) {
         for rounds in 0..100 {
@@ -290,11 +290,11 @@ mod tests {
                 return (held, used, rounds);
             }
         }
-        panic!("it does not come to rest");
+        panic!("the share does not settle");
     }
 
     #[test]
-    fn as_much_is_held_as_fits_and_by_each_peer_something_else() {
+    fn each_peer_fills_its_space_with_different_pins() {
         let pins: Vec<(Pin, u64)> = (0..10_000).map(|n| (pin(n), 1 + n % 100)).collect();
         let total: u64 = pins.iter().map(|(_, size)| size).sum();
         let new = || share(PeerId::random(), Reach::ForAll, pins.iter().map(|(pin, _)| pin));
@@ -312,7 +312,7 @@ mod tests {
 
     /// A tenth of the pins is for all peers, a tenth for one other peer, and the others are for three.
     #[test]
-    fn those_with_fewer_allocations_come_first() {
+    fn pins_with_fewer_allocations_come_first() {
         let peers = |n: u64| [0, 1, 3, 3, 3, 3, 3, 3, 3, 3][n as usize % 10];
         let made = |n| if peers(n) == 0 { pin(n) } else { among(peers(n), pin(n)) };
         let pins: Vec<(Pin, u64)> = (0..10_000).map(|n| (made(n), 1 + n % 7)).collect();
@@ -336,13 +336,13 @@ mod tests {
 
         let mut everything = new(Reach::ForOthers);
         assert_eq!(settled(&mut everything, &pins, total * 2).0.len(), 10_000);
-        // At first there were too few of these to begin with, if they were a small part of the pinset.
+        // The first share must have enough of these, even if they are a small part of the pinset.
         let mut only_for_all = new(Reach::ForAll);
         assert_eq!(settled(&mut only_for_all, &pins, total * 2).0.len(), 1_000);
     }
 
     #[test]
-    fn what_names_this_peer_always_belongs_to_it_and_what_did_not_fit_no_longer() {
+    fn a_share_keeps_pins_allocated_by_name_and_drops_others_that_did_not_fit() {
         let me = PeerId::random();
         let mut share = share(me, Reach::ForAll, [&pin(1)]);
         let named = Pin { allocations: vec![me], ..Pin::new(pin(1).cid, PinOptions::default()) };
@@ -353,9 +353,9 @@ mod tests {
         assert!(!share.has(&pin(1)) && share.has(&pin(2)) && !share.has(&among(1, pin(2))) && share.has(&named));
     }
 
-    /// A share that had become too small for any item never grew again.
+    /// A share that has become too small for any pin must grow again.
     #[test]
-    fn with_less_space_something_is_kept() {
+    fn a_share_keeps_some_pins_when_space_shrinks() {
         let pins: Vec<(Pin, u64)> = (0..6).map(|n| (pin(n), 10)).collect();
         for _ in 0..100 {
             let mut share = share(PeerId::random(), Reach::ForAll, pins.iter().map(|(pin, _)| pin));
@@ -368,9 +368,9 @@ mod tests {
         }
     }
 
-    /// After a restart with interrupted work, nearly everything was given up.
+    /// A restart with interrupted work must not drop most of the share.
     #[test]
-    fn after_a_start_what_is_held_belongs_to_it_and_too_much_is_let_go() {
+    fn after_a_restart_a_share_keeps_held_pins_and_drops_the_excess() {
         let (me, pins) = (PeerId::random(), (0..1_000).map(pin).collect::<Vec<_>>());
         let mut share = share(me, Reach::ForOthers, &pins);
         let held: Vec<&Pin> = pins.iter().filter(|pin| number(&me, &pin.cid) < u64::MAX / 4).collect();
@@ -386,9 +386,9 @@ mod tests {
         assert!((held.len() / 3..held.len() * 3 / 5).contains(&kept), "{kept} of {}", held.len());
     }
 
-    /// When the pinset grew slowly, the space was used up, and then no new item was taken any more.
+    /// A slowly growing pinset uses up the space. New pins must still be accepted then.
     #[test]
-    fn a_full_share_makes_room_for_what_comes_later() {
+    fn a_full_share_makes_room_for_later_pins() {
         let pins: Vec<Pin> = (0..1_000).map(|n| among(2, pin(n))).collect();
         let mut share = share(PeerId::random(), Reach::ForOthers, &pins);
         let held = |share: &Share| pins.iter().filter(|pin| share.has(pin)).count();
@@ -404,7 +404,7 @@ mod tests {
 
     /// A peer that joins a cluster knows no pins at first, then a few, and then all.
     #[test]
-    fn a_pinset_that_comes_bit_by_bit_is_not_taken_for_a_small_one() {
+    fn a_pinset_that_arrives_gradually_is_not_mistaken_for_a_small_one() {
         let (me, pins) = (PeerId::random(), (0..10_000).map(pin).collect::<Vec<_>>());
         let count = |share: &Share| pins.iter().filter(|pin| share.has(pin)).count();
         let room = |used| Room { used, max: 1_000 };

@@ -1,4 +1,4 @@
-//! What is derived from all pins of a pinset: their number, their digest, and how many have each placement.
+//! Totals derived from all pins of a pinset: their number, their digest, and how many have each placement.
 //!
 //! Everybody who writes pins passes each change to [`Changed::pin`], and stores the result together with the pins. So
 //! nobody has to read the whole pinset to know these.
@@ -7,7 +7,7 @@ use super::digest;
 use cluster_types::{PeerId, PinsetDigest, Placement};
 use std::collections::BTreeMap;
 
-/// What is known about a whole pinset.
+/// The totals of a whole pinset.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Totals {
     /// Number of pins.
@@ -18,7 +18,7 @@ pub struct Totals {
     pub placements: BTreeMap<Placement, u64>,
 }
 
-/// The changes of the totals by some changes of pins.
+/// The effect of some pin changes on the totals.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Changed {
     pins: i64,
@@ -27,8 +27,8 @@ pub struct Changed {
 }
 
 impl Changed {
-    /// Takes note that a pin, given by its sort key and its stored forms, was added (`before` is `None`), changed, or removed
-    /// (`after` is `None`).
+    /// Records that a pin, given by its sort key and its stored forms, was added (`before` is `None`), changed, or
+    /// removed (`after` is `None`).
     pub fn pin(&mut self, sort_key: &[u8], before: Option<&[u8]>, after: Option<&[u8]>) {
         if before == after {
             return;

@@ -1,8 +1,8 @@
-//! The state machine of the tracker. It is told what the pinset wants, what the daemon did and what time it is, and
+//! The state machine of the tracker. It receives pinset changes, the daemon's results and the time, and
 //! returns what to write, to start and to stop.
 //!
-//! An item that has work to do has a row in the attention index (the queue) until that work is done, so that work which
-//! a crash interrupted is started again. What is in flight at the moment is known only here.
+//! A pin that has work to do has a row in the attention index (the queue) until that work is done, so that work which a
+//! crash interrupted is started again. What is in flight at the moment is known only here.
 
 use super::row::{Class, Row, attention_key, place_of_attention, read_attention_key, replace, sort_key_of_attention};
 use super::time::Rising;
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// Rows that are read from the attention index at once.
 const WINDOW: usize = 1_000;
 
-/// The longest wait between two tries.
+/// The longest wait between two attempts.
 const BACKOFF_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The wait after the first failure.
@@ -50,7 +50,7 @@ pub enum Kind {
     Unpin,
 }
 
-/// What the pinset wants this peer to do with an item.
+/// What the pinset wants this peer to do with a pin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Aim {
     /// Pin it. The time is when the cluster took the pin.
@@ -66,29 +66,29 @@ pub enum Aim {
 /// How work failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// What the daemon said.
+    /// The daemon's error message.
     pub message: String,
     /// Whether the content is not here: neither complete, nor can it be fetched. False if the daemon could not be asked.
     pub lacks_content: bool,
 }
 
-/// What the machine is told.
+/// An input of the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// The pinset has changed, and wants this now.
     Track(Cid, Aim),
-    /// The pinset wants this, as a comparison found. Nothing happens if the item is in that state already, or on its
-    /// way there.
+    /// The pinset wants this, as a comparison found. Nothing happens if the pin is in that state already, or on its way
+    /// there.
     Compare(Cid, Aim),
     /// A piece of work has ended. Of a pin: how much the daemon had fetched, if it said so.
     Done(OpId, Result<Option<PinProgress>, Failure>),
-    /// A user wants this item tried again now.
+    /// A user asks to retry this pin now.
     Recover(Cid),
-    /// The daemon was asked whether it has pinned this item as it should.
+    /// The daemon was asked whether it has pinned this CID as it should.
     Observed(Cid, bool),
-    /// The daemon has pinned this item as it should, and there is no row for it yet.
+    /// The daemon has pinned this CID as it should, and there is no row for it yet.
     Held(Cid),
-    /// This item is allocated to others, and stays pinned here for this reason.
+    /// This CID is allocated to others, and stays pinned here for this reason.
     Kept(Cid, String),
 }
 
@@ -98,8 +98,8 @@ pub enum Effect {
     /// Write this batch. It need not be durable at once: what is lost is found again by comparing.
     Record(Batch),
     /// Sync what was written, before the starts that follow: otherwise, after a power cut, the daemon could have pinned
-    /// an item that nobody remembers. If the sync fails, those starts count as failed, and [`Tracker::not_durable`]
-    /// must be called.
+    /// a CID that nobody remembers. If the sync fails, those starts count as failed, and [`Tracker::not_durable`] must
+    /// be called.
     Sync,
     /// Start this work.
     Start(OpId, Kind, Cid),
@@ -133,9 +133,9 @@ pub struct Tracker {
     time: Rising,
     /// Whether `time` has been set beyond the due times that an earlier run has written.
     is_resumed: bool,
-    /// The rows of items to be pinned are synced up to this due time.
+    /// The rows of CIDs to be pinned are synced up to this due time.
     durable_to: u64,
-    /// Whether the daemon may have pinned items that have no row, because the index was lost.
+    /// Whether the daemon may have pinned CIDs that have no row, because the index was lost.
     lacks_rows: bool,
 }
 
@@ -144,7 +144,7 @@ struct Window {
     ahead: VecDeque<(u64, Cid)>,
     behind: Vec<u8>,
     /// Nothing after that key is due before this time, so the index is not read earlier. A store steps over deleted
-    /// rows one by one, so that it would be expensive to look again and again.
+    /// rows one by one, so that it would be expensive to look repeatedly.
     next_due: u64,
 }
 
@@ -184,8 +184,8 @@ impl Tracker {
         }
     }
 
-    /// Sets whether the index was lost and has not been rebuilt yet. Until then, the daemon is asked to unpin every
-    /// item that is allocated to others or was removed. It does no harm to unpin what is not pinned.
+    /// Sets whether the index was lost and has not been rebuilt yet. Until then, the daemon is asked to unpin every CID
+    /// that is allocated to others or was removed. It does no harm to unpin what is not pinned.
     pub fn set_lacks_rows(&mut self, lacks_rows: bool) {
         self.lacks_rows = lacks_rows;
     }
@@ -198,36 +198,36 @@ impl Tracker {
         }
     }
 
-    /// To be called when a sync failed.
+    /// Call this when a sync failed.
     pub fn not_durable(&mut self) {
         self.durable_to = 0;
     }
 
-    /// To be called when a batch could not be written, or an event could not be handled. The attention index is then read
+    /// Call this when a batch could not be written, or an event could not be handled. The attention index is then read
     /// again, because the windows do not match it any more.
     pub fn not_written(&mut self) {
         self.windows.values_mut().for_each(|window| *window = Window::new());
     }
 
-    /// Whether no work is in flight. Failed items may still be waiting for their next try.
+    /// Whether no work is in flight. Failed pins may still be waiting for their next attempt.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         self.flights.is_empty()
     }
 
-    /// The work that is in flight for an item, and when it was started.
+    /// The work that is in flight for a pin, and when it was started.
     #[must_use]
     pub fn in_flight(&self, cid: &Cid) -> Option<(Kind, Timestamp)> {
         let flight = self.flights.get(self.by_cid.get(cid)?)?;
         Some((flight.kind, flight.since))
     }
 
-    /// The items for which work is in flight.
+    /// The pins for which work is in flight.
     pub fn all_in_flight(&self) -> impl Iterator<Item = &Cid> {
         self.by_cid.keys()
     }
 
-    /// Returns how many pins are in flight, and the latest due time of items that wait only for their turn. Items that
+    /// Returns how many pins are in flight, and the latest due time of CIDs that wait only for their turn. CIDs that
     /// are due later have failed.
     pub fn queue(&mut self, now: Timestamp) -> (usize, u64) {
         let in_flight = self.flights.values().filter(|flight| flight.kind == Kind::Pin).count();
@@ -279,7 +279,7 @@ impl Tracker {
     }
 
     /// Starts waiting work as long as there is room for it. To be called after the batches of a step were written, and
-    /// every second or so, because failed items become due again.
+    /// every second or so, because failed pins become due again.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -356,7 +356,7 @@ impl Tracker {
         self.flights.values().filter(|flight| flight.kind == kind && !flight.is_answered).count()
     }
 
-    /// The next item of a class that is due and not in flight.
+    /// The next pin of a class that is due and not in flight.
     fn next_of(&mut self, class: Class, now: u64, store: &dyn DatastoreRead) -> Result<Option<(u64, Cid)>, StoreError> {
         loop {
             let Some(window) = self.windows.get_mut(&class) else { return Ok(None) };
@@ -364,7 +364,7 @@ impl Tracker {
                 if window.next_due > now || refill(window, class, now, store)? == 0 {
                     return Ok(None);
                 }
-                // Items that were postponed, or were waiting before a crash, may be due at exactly this time.
+                // Pins that were postponed, or were waiting before a crash, may be due at exactly this time.
                 self.last_due = window.ahead.back().map_or(0, |(due, _)| *due).max(self.last_due);
                 continue;
             };
@@ -387,7 +387,7 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// The due time of an item that is queued now.
+    /// The due time of a pin that is queued now.
     fn due(&mut self) -> u64 {
         let tracker = &mut *self.tracker;
         tracker.last_due = (tracker.last_due + 1).max(tracker.time.at(self.now));
@@ -414,8 +414,8 @@ impl Step<'_> {
             Aim::Pinned(_) => Kind::Pin,
             _ => Kind::Unpin,
         };
-        // What was to be pinned here may have been uploaded to this peer, and be nowhere else. So it is pinned before it is
-        // given up.
+        // Content that was to be pinned here may have been uploaded to this peer and exist nowhere else. So it is
+        // pinned before it is handed over.
         let may_be_only_here = aim == Aim::Remote && before.as_ref().is_some_and(is_unfinished);
         // An unpin in flight must end first: once the daemon has received it, it is carried out even if nobody waits
         // for it, and could remove a newer pin. A pin is aborted, because it may never end.
@@ -455,7 +455,7 @@ impl Step<'_> {
         if young && attempts <= self.tracker.config.priority_max_retries { Class::Priority } else { Class::Normal }
     }
 
-    /// A row that is queued. If the item waits for the same thing already, it keeps its place.
+    /// A row that is queued. If the pin waits for the same thing already, it keeps its place.
     fn queued(&mut self, status: TrackerStatus, class: Class, attempts: u32, before: &Option<Row>) -> Option<Row> {
         let place = before.as_ref().filter(|row| row.status == status).and_then(|row| row.waiting);
         let waiting = place.filter(|(old, _)| *old == class).or_else(|| Some((class, self.due())));
@@ -478,17 +478,17 @@ impl Step<'_> {
                 Some(at_rest(before.status, self.now))
             }
             (Kind::Pin, Ok(told)) => {
-                // A Kubo before 0.40 reports only blocks, which do not tell the size.
+                // A Kubo before 0.40 reports only blocks, which do not give the size.
                 let size = told.or(before.size).filter(|size| size.bytes > 0);
                 let pinned = Row { size, ..at_rest(TrackerStatus::PINNED, self.now) };
-                // The daemon has pinned the item as it was wanted before, so it is asked again.
+                // The daemon has pinned the CID as it was wanted before, so it is asked again.
                 let class = before.waiting.map_or(Class::Normal, |(class, _)| class);
                 Some(match flight.is_outdated {
                     true => Row { status: TrackerStatus::PIN_QUEUED, waiting: Some((class, self.due())), ..pinned },
                     false => pinned,
                 })
             }
-            // The item was wanted again during the unpin, and has been skipped in its queue.
+            // The CID was wanted again during the unpin, and has been skipped in its queue.
             (Kind::Unpin, _) if is_pin(before.status) => {
                 let waiting = before.waiting.map(|(class, _)| (class, self.due()));
                 Some(Row { waiting, ..before.clone() })
@@ -503,7 +503,7 @@ impl Step<'_> {
     fn failed(&mut self, kind: Kind, before: &Row, failure: Failure) -> Row {
         let attempts = before.attempts.saturating_add(1);
         let status = match (kind, before.status) {
-            // As the reference: an item that belongs to others stays `remote`, with its error.
+            // As in the reference: a pin that belongs to others stays `remote`, with its error.
             (_, status) if settled_elsewhere(status) => status,
             (Kind::Pin, _) => TrackerStatus::PIN_ERROR,
             (Kind::Unpin, _) => TrackerStatus::UNPIN_ERROR,
@@ -563,7 +563,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Notes why an item stays here. Its next try is not affected.
+    /// Notes why a pin stays here. Its next attempt is not affected.
     fn kept(&mut self, cid: Cid, reason: String) -> Result<(), StoreError> {
         let Some(before) = read(self.store, &cid)? else { return Ok(()) };
         let is_surplus = settled_elsewhere(before.status) && before.waiting.is_some();
@@ -599,7 +599,7 @@ fn refill(window: &mut Window, class: Class, now: u64, store: &dyn DatastoreRead
     Ok(window.ahead.len())
 }
 
-/// Returns the row of an item.
+/// Returns the row of a pin.
 ///
 /// # Errors
 /// When the store cannot be read. A damaged row counts as missing, and is written again by the next comparison.
@@ -607,7 +607,7 @@ pub fn read(store: &dyn DatastoreRead, cid: &Cid) -> Result<Option<Row>, StoreEr
     Ok(store.get(Table::Status, &cid.sort_key())?.and_then(|row| Row::decode(&row)))
 }
 
-/// Whether an item is in the wanted state already, or on its way there. A comparison then changes nothing.
+/// Whether a pin is in the wanted state already, or on its way there. A comparison then changes nothing.
 #[must_use]
 pub fn stands_as(row: Option<&Row>, aim: Aim) -> bool {
     match (aim, row) {
@@ -619,7 +619,7 @@ pub fn stands_as(row: Option<&Row>, aim: Aim) -> bool {
     }
 }
 
-/// Whether it is news that the daemon has pinned the item (`held`), or has not.
+/// Whether the daemon's state (`held`: it has pinned the CID) differs from the row.
 #[must_use]
 pub fn is_news(row: &Row, held: bool) -> bool {
     row.status == if held { TrackerStatus::UNEXPECTEDLY_UNPINNED } else { TrackerStatus::PINNED }
@@ -633,7 +633,7 @@ fn settled(aim: Aim) -> TrackerStatus {
     if aim == Aim::Sharded { TrackerStatus::SHARDED } else { TrackerStatus::REMOTE }
 }
 
-/// Whether other peers hold the item, or its shards.
+/// Whether other peers hold the content, or its shards.
 fn settled_elsewhere(status: TrackerStatus) -> bool {
     matches!(status, TrackerStatus::REMOTE | TrackerStatus::SHARDED)
 }
@@ -646,7 +646,7 @@ fn is_pin(status: TrackerStatus) -> bool {
     status.intersects(pin)
 }
 
-/// Whether the item was to be pinned here, and was not yet, or is to be pinned for others.
+/// Whether the CID was to be pinned here, and was not yet, or is to be pinned for others.
 fn is_unfinished(row: &Row) -> bool {
     is_pin(row.status) && row.status != TrackerStatus::PINNED || matches!(row.waiting, Some((Class::Kept, _)))
 }
@@ -655,7 +655,7 @@ fn is_unpin(status: TrackerStatus) -> bool {
     status.intersects(TrackerStatus::UNPIN_QUEUED | TrackerStatus::UNPIN_ERROR)
 }
 
-/// Whether the daemon may have pinned an item with this row. This includes a remote item that is still waiting to be
+/// Whether the daemon may have pinned a CID with this row. This includes a remote CID that is still waiting to be
 /// unpinned here.
 fn may_be_held(row: &Row) -> bool {
     is_pin(row.status) || is_unpin(row.status) || row.waiting.is_some()

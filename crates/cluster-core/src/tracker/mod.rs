@@ -1,7 +1,7 @@
 //! The tracker decides what the IPFS daemon should do next, so that it pins what the pinset allocates to this peer.
 //!
-//! Reading order: [`row`] (the state of an item on disk), [`machine`] (what happens to an item). The rows on disk are
-//! the queue. In memory, the machine has only the work in flight and a window of what comes next, never all pins.
+//! Reading order: [`row`] (the state of a CID on disk), [`machine`] (what happens to a CID). The rows on disk are the
+//! queue. In memory, the machine has only the work in flight and a window of what comes next, never all pins.
 
 pub mod machine;
 pub mod row;

@@ -1,8 +1,8 @@
-//! The state of an item, as it is stored on disk.
+//! The state of a pin, as it is stored on disk.
 //!
 //! ```text
 //! status     sort key of a CID                          → row (below)
-//! attention  class │ due, µs, 8 bytes │ sort key        → empty: this item has work to do
+//! attention  class │ due, µs, 8 bytes │ sort key        → empty: this CID has work to do
 //! failed     sort key of a CID                          → empty: its status is an error
 //!            0                                          → empty: this table is complete
 //!
@@ -15,7 +15,7 @@ use cluster_types::store::{Batch, Table};
 use cluster_types::{Cid, PinProgress, Timestamp, TrackerStatus};
 use unsigned_varint::{decode, encode};
 
-/// Most bytes of an error text that are stored.
+/// Maximum number of bytes of an error text that are stored.
 const ERROR_BYTES_MAX: usize = 512;
 
 const FIXED: usize = 2 + 1 + 8 + 4 + 4 + 8;
@@ -23,7 +23,7 @@ const FIXED: usize = 2 + 1 + 8 + 4 + 4 + 8;
 /// Marks that a size follows. No UTF-8 text begins with this byte.
 const SIZE: u8 = 0xff;
 
-/// The queue in which an item waits. The first queue is served first.
+/// The queue in which a pin waits. The first queue is served first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
     /// To be unpinned.
@@ -46,7 +46,7 @@ impl Class {
     }
 }
 
-/// The state of an item.
+/// The state of a pin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
     /// The status.
@@ -58,8 +58,8 @@ pub struct Row {
     /// The queue in which it waits, and when it is due. This is in microseconds since 1970, and later than that if the
     /// clock was set back: see [`due_at`](super::Tracker::due_at).
     pub waiting: Option<(Class, u64)>,
-    /// The size of the item, if the daemon reported the bytes when it pinned it. It is kept when the item is pinned
-    /// again, because a daemon that already has the item reports nothing.
+    /// The size of the content, if the daemon reported the bytes when it pinned it. It is kept when the CID is pinned
+    /// again, because a daemon that already has the content reports nothing.
     pub size: Option<PinProgress>,
     /// The error, or empty.
     pub error: String,
@@ -113,7 +113,7 @@ impl Row {
     }
 }
 
-/// Whether the item of an encoded row has work to do.
+/// Whether the pin of an encoded row has work to do.
 #[must_use]
 pub fn waits(row: &[u8]) -> bool {
     row.get(2).is_some_and(|class| *class != 0)
@@ -127,7 +127,7 @@ fn read_size(bytes: &[u8]) -> Option<(Option<PinProgress>, &[u8])> {
     Some((Some(PinProgress { blocks, bytes }), rest))
 }
 
-/// The key of an item in the attention index.
+/// The key of a pin in the attention index.
 #[must_use]
 pub fn attention_key(class: Class, due: u64, sort_key: &[u8]) -> Vec<u8> {
     let mut key = Vec::with_capacity(9 + sort_key.len());
@@ -137,7 +137,7 @@ pub fn attention_key(class: Class, due: u64, sort_key: &[u8]) -> Vec<u8> {
     key
 }
 
-/// Reads such a key: the queue, when the item is due, and its CID.
+/// Reads such a key: the queue, when the pin is due, and its CID.
 #[must_use]
 pub fn read_attention_key(key: &[u8]) -> Option<(Class, u64, Cid)> {
     let (class, due) = place_of_attention(key)?;
@@ -156,7 +156,7 @@ pub fn sort_key_of_attention(key: &[u8]) -> Option<&[u8]> {
     key.get(9..)
 }
 
-/// Replaces the row of an item, and its entries in the other two tables.
+/// Replaces the row of a pin, and its entries in the other two tables.
 pub fn replace(batch: &mut Batch, cid: &Cid, before: Option<&Row>, after: Option<&Row>) {
     let sort_key = cid.sort_key();
     let waiting = |row: Option<&Row>| row.and_then(|row| row.waiting);

@@ -1,5 +1,5 @@
 //! The clock for due times. They are stored on disk, so they are based on the wall clock. But the wall clock may be set
-//! back, and items must not wait until it has caught up again.
+//! back, and pins must not wait until it has caught up again.
 
 use cluster_types::Timestamp;
 

@@ -41,7 +41,7 @@ fn row() -> impl Strategy<Value = Row> {
 
 /// CIDs, their keys in the pinset, and the keys of blocks with their hash, as the reference writes them.
 #[test]
-fn keys_are_those_of_the_reference() {
+fn keys_match_the_reference() {
     for (cid, key, block_key) in [
         (
             "QmdfTbBqBPQ7VNxZEYEj14VmRuZBkqFbiwReogJgS1zR1n",
@@ -99,7 +99,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_of_any_kind_are_no_panic(bytes in vec(any::<u8>(), 0..200), text in ".{0,20}") {
+    fn arbitrary_bytes_cause_no_panic(bytes in vec(any::<u8>(), 0..200), text in ".{0,20}") {
         let _either = (Node::decode(&bytes), decode_heads(&bytes), Row::decode(&bytes), keys::Row::decode(&bytes));
         let _either = (keys::element_value(&bytes), keys::key_text(&bytes), read_attention_key(&bytes));
         let _either = (keys::cid_of_row_key(&bytes), keys::cid_of_key(&text), keys::multihash_of_block_key(&text));
@@ -107,7 +107,7 @@ proptest! {
 
     /// One byte of a valid value is changed, or the end is missing.
     #[test]
-    fn what_is_almost_right_is_no_panic(
+    fn almost_valid_bytes_cause_no_panic(
         node in node(), row in row(), element in keys_row(), at in any::<usize>(), byte in any::<u8>(), cut in any::<bool>(),
     ) {
         let spoil = |mut bytes: Vec<u8>| {

@@ -240,7 +240,7 @@ impl World {
         }
         for peer in &self.peers {
             if peer.replica.pin_count() != pinsets[0].len() as u64 {
-                return Err(format!("{} pins are counted, {} are there", peer.replica.pin_count(), pinsets[0].len()));
+                return Err(format!("{} pins are counted, but {} exist", peer.replica.pin_count(), pinsets[0].len()));
             }
             check_digest(&peer.replica, &peer.store)?;
         }
@@ -251,7 +251,7 @@ impl World {
 /// Checks that the digest that is updated with each change matches the rows.
 fn check_digest(replica: &Replica, store: &MemoryStore) -> Result<(), String> {
     let (kept, read) = (replica.pin_digest(), read_digest(store).expect("read"));
-    if kept == read { Ok(()) } else { Err(format!("the digest is kept as {kept} and is {read}")) }
+    if kept == read { Ok(()) } else { Err(format!("the stored digest is {kept}, the actual one {read}")) }
 }
 
 fn block_of(store: &MemoryStore, cid: &Cid) -> Option<bytes::Bytes> {
@@ -272,7 +272,7 @@ fn pinset(store: &MemoryStore) -> BTreeMap<Cid, Vec<u8>> {
 }
 
 #[test]
-fn sim_replicas_converge_on_what_was_acknowledged() {
+fn sim_replicas_converge_on_the_acknowledged_changes() {
     let count = seeds(300);
     for seed in 0..count {
         if let Err(wrong) = World::new(seed, Fault::None).run() {
@@ -299,7 +299,7 @@ fn sim_planted_faults_are_noticed() {
 }
 
 #[test]
-fn a_digest_that_is_not_that_of_its_rows_is_noticed_and_one_that_is_missing_is_read() {
+fn a_wrong_digest_is_detected_and_a_missing_one_is_computed() {
     let (store, mut replica) = (MemoryStore::new(), Replica::default());
     let mut effects = Vec::new();
     let changes = (0..5).map(|number| LocalChange::Put(cid(0, number << 8), vec![1])).collect();

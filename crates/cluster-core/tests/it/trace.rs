@@ -106,7 +106,7 @@ fn rows(step: &Value) -> BTreeMap<Vec<u8>, (u64, Vec<u8>)> {
 }
 
 #[test]
-fn the_recorded_history_comes_out_the_same() {
+fn replaying_the_recorded_history_gives_the_same_result() {
     let trace: Value = serde_json::from_str(include_str!("../data/crdt_trace.json")).expect("trace");
     let (mut one, mut two) = (Peer::new(), Peer::new());
     let mut blocks = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! Simulates the tracker: the daemon is slow, fails, and loses pins; the pinset changes again and again; crashes lose
-//! what was not synced. In the end the daemon must have pinned what the pinset wants.
+//! Simulates the tracker: the daemon is slow, fails, and loses pins; the pinset changes repeatedly; crashes lose what
+//! was not synced. In the end the daemon must have pinned what the pinset wants.
 
 use crate::seeds;
 use bytes::Bytes;
@@ -220,30 +220,30 @@ impl World {
                 return Err(format!("{cid} should be {aim:?} and is {}", row.status));
             }
             if pinned && !held {
-                return Err(format!("{cid} is called pinned and is not held"));
+                return Err(format!("{cid} is reported as pinned, but the daemon lacks it"));
             }
         }
         let rows = self.store.page(Table::Status, Bound::Unbounded, 10_000).expect("read");
         if rows.len() != self.wanted.len() {
-            return Err(format!("{} rows for {} items", rows.len(), self.wanted.len()));
+            return Err(format!("{} rows for {} pins", rows.len(), self.wanted.len()));
         }
         let waiting = self.store.page(Table::Attention, Bound::Unbounded, 10_000).expect("read").len();
         if waiting > 0 {
-            return Err(format!("{waiting} items wait for nothing"));
+            return Err(format!("{waiting} pins are still queued"));
         }
         Ok(self.trace ^ self.steps)
     }
 }
 
 #[test]
-fn sim_the_daemon_holds_what_the_pinset_wants() {
+fn sim_the_daemon_converges_on_the_pinset() {
     let count = seeds(300);
     for seed in 0..count {
         if let Err(wrong) = World::new(seed, Fault::None).run() {
             panic!("seed {seed}: {wrong}");
         }
     }
-    println!("{count} seeds of trackers came to rest");
+    println!("{count} seeds of trackers converged");
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn sim_planted_faults_of_trackers_are_noticed() {
     }
 }
 
-/// A pin once overtook an unpin that was in flight. The unpin then removed it, but it was reported as pinned.
+/// If a pin overtook an unpin in flight, the unpin would remove it while it is reported as pinned.
 #[test]
 fn a_pin_waits_for_the_unpin_before_it() {
     for unpinned in [Ok(None), Err(Failure { message: "no".into(), lacks_content: false })] {
@@ -283,15 +283,15 @@ fn a_pin_waits_for_the_unpin_before_it() {
         assert_eq!(begun_by(pinned.clone()), [Effect::Start(OpId(0), Kind::Pin, cid(1))]);
         assert_eq!(begun_by(Event::Done(OpId(0), Ok(None))), []);
         assert_eq!(begun_by(Event::Track(cid(1), Aim::Gone)), [Effect::Start(OpId(1), Kind::Unpin, cid(1))]);
-        assert_eq!(begun_by(pinned), [], "the daemon is still at it");
+        assert_eq!(begun_by(pinned), [], "the daemon is still busy");
         assert_eq!(begun_by(Event::Done(OpId(1), unpinned)), [Effect::Start(OpId(2), Kind::Pin, cid(1))]);
-        assert_eq!(begun_by(Event::Track(cid(1), Aim::Gone)).len(), 2, "a pin is given up");
+        assert_eq!(begun_by(Event::Track(cid(1), Aim::Gone)).len(), 2, "a pin is cancelled");
     }
 }
 
-/// Items that were added at the same time as others were once skipped, because a part of the queue had been read ahead.
+/// Reading ahead in the queue must not skip pins that were added at the same time as others.
 #[test]
-fn items_of_the_same_moment_are_all_begun() {
+fn pins_queued_at_the_same_time_are_all_started() {
     let (store, now) = (MemoryStore::new(), Timestamp::from_unix(1_000_000, 0));
     let mut machine = Tracker::new(config());
     let (mut begun, mut effects) = (BTreeSet::new(), Vec::new());
@@ -322,10 +322,10 @@ fn items_of_the_same_moment_are_all_begun() {
     assert_eq!(begun.len(), 200);
 }
 
-/// An item was allocated to other peers, and the daemon had not been able to unpin it yet. When a user then unpinned
-/// the item, it once stayed pinned at the daemon.
+/// A pin is allocated to other peers, and the daemon has not been able to unpin it yet. If a user then removes the pin,
+/// the daemon must still unpin it.
 #[test]
-fn an_unpin_that_waits_outlives_a_change_of_mind() {
+fn a_pending_unpin_survives_the_removal_of_the_pin() {
     for aim in [Aim::Gone, Aim::Remote] {
         let (store, now) = (MemoryStore::new(), Timestamp::from_unix(1_000_000, 0));
         let mut machine = Tracker::new(config());
@@ -356,10 +356,10 @@ fn an_unpin_that_waits_outlives_a_change_of_mind() {
     }
 }
 
-/// After a power failure, a daemon had once pinned items that were neither in the pinset nor in the index any more.
-/// Nobody ever unpinned them.
+/// Otherwise, after a power failure, the daemon could have pins that are neither in the pinset nor in the index, and
+/// that are never unpinned.
 #[test]
-fn rows_are_durable_before_their_pins_are_begun_once_for_all_that_wait() {
+fn one_sync_makes_all_queued_rows_durable_before_pinning_starts() {
     let (store, now) = (MemoryStore::new(), Timestamp::from_unix(1_000_000, 0));
     let later = now.saturating_add(Duration::from_secs(1));
     let mut machine = Tracker::new(config());
@@ -413,9 +413,9 @@ fn refused() -> Result<Option<PinProgress>, Failure> {
     Err(Failure { message: "the daemon is down".into(), lacks_content: false })
 }
 
-/// The clock was once set back by two hours, and for two hours nothing was pinned or tried again.
+/// Setting the clock back by two hours must not stop pins and retries for two hours.
 #[test]
-fn a_clock_that_is_set_back_keeps_nothing_waiting() {
+fn setting_the_clock_back_delays_no_work() {
     for restarts in [false, true] {
         let (store, now) = (MemoryStore::new(), Timestamp::from_unix(1_000_000, 0));
         let mut machine = Tracker::new(config());
@@ -434,7 +434,7 @@ fn a_clock_that_is_set_back_keeps_nothing_waiting() {
     }
 }
 
-/// The daemon had nothing to do while results were written.
+/// The daemon must not be idle while results are written.
 #[test]
 fn the_next_work_begins_before_a_result_is_recorded() {
     let (store, now) = (MemoryStore::new(), Timestamp::from_unix(1_000_000, 0));
@@ -451,9 +451,9 @@ fn the_next_work_begins_before_a_result_is_recorded() {
     assert_eq!(read(&store, &cid(1)).expect("read").map(|row| row.status), Some(TrackerStatus::PINNED));
 }
 
-/// The time of the next try is shown by the wall clock as it is set now.
+/// The time of the next attempt is shown by the wall clock as it is set now.
 #[test]
-fn a_wait_is_told_by_the_clock_as_it_is_set() {
+fn the_retry_time_is_reported_by_the_current_wall_clock() {
     let (store, now) = (MemoryStore::new(), Timestamp::from_unix(1_000_000, 0));
     let mut machine = Tracker::new(config());
     give(&mut machine, &store, now, None);
@@ -467,10 +467,10 @@ fn a_wait_is_told_by_the_clock_as_it_is_set() {
     assert!(wait >= Duration::from_secs(1) && wait < Duration::from_secs(2), "{wait:?}");
 }
 
-/// An item that was pinned again every hour was once treated as if it had failed ten times: it came after all others,
-/// and waited ten minutes after its first failure.
+/// Otherwise a CID that is repinned every hour would be queued after all others, and wait ten minutes after its first
+/// failure.
 #[test]
-fn pins_that_came_about_do_not_count_as_failures() {
+fn successful_pins_do_not_count_as_failures() {
     let (store, mut now) = (MemoryStore::new(), Timestamp::from_unix(1_000_000, 0));
     let mut machine = Tracker::new(config());
     let mut pin = |now, result| {
@@ -489,8 +489,8 @@ fn pins_that_came_about_do_not_count_as_failures() {
     assert!(matches!(row.waiting, Some((Class::Priority, _))), "{row:?}");
 }
 
-/// A pin was changed from direct to recursive while the daemon was pinning it. The item then stayed pinned directly for
-/// up to twelve minutes.
+/// A pin changes from direct to recursive while the daemon is pinning it. It must not stay direct until the next
+/// comparison, up to twelve minutes later.
 #[test]
 fn a_pin_that_changes_while_it_is_pinned_is_pinned_again() {
     let (store, now) = (MemoryStore::new(), Timestamp::from_unix(1_000_000, 0));
@@ -498,7 +498,7 @@ fn a_pin_that_changes_while_it_is_pinned_is_pinned_again() {
     let mut give = |event| give(&mut machine, &store, now, Some(event));
     let changed = Event::Track(cid(1), Aim::Pinned(now));
     let first = give(changed.clone())[0].0;
-    assert_eq!(give(changed), [], "the daemon is still at it");
+    assert_eq!(give(changed), [], "the daemon is still busy");
 
     let second = give(Event::Done(first, Ok(None)));
 
@@ -507,9 +507,9 @@ fn a_pin_that_changes_while_it_is_pinned_is_pinned_again() {
     assert_eq!(read(&store, &cid(1)).expect("read").map(|row| row.status), Some(TrackerStatus::PINNED));
 }
 
-/// A daemon that already has an item reports nothing when the item is pinned again, for example with another name.
+/// A daemon that already has a CID reports nothing when the CID is pinned again, for example with another name.
 #[test]
-fn the_size_of_what_is_pinned_stays_known() {
+fn repinning_keeps_the_known_size() {
     let (store, now) = (MemoryStore::new(), Timestamp::from_unix(1_000_000, 0));
     let mut machine = Tracker::new(config());
     let mut size_after = |result| {
@@ -521,10 +521,10 @@ fn the_size_of_what_is_pinned_stays_known() {
 
     assert_eq!(size_after(Ok(Some(size))), Some(size));
     assert_eq!(size_after(Ok(None)), Some(size));
-    assert_eq!(size_after(Ok(Some(PinProgress { blocks: 1, bytes: 0 }))), None, "blocks alone are no size");
+    assert_eq!(size_after(Ok(Some(PinProgress { blocks: 1, bytes: 0 }))), None, "a block count is not a size");
 }
 
-/// A store steps over deleted rows one by one. A peer that had pinned 200,000 items once did this at every tick.
+/// A store steps over deleted rows one by one. After 200,000 pins, that is too expensive forevery tick.
 #[test]
 fn the_index_is_read_only_when_something_in_it_is_due() {
     let (store, mut now) = (CountsScans::default(), Timestamp::from_unix(1_000_000, 0));
@@ -560,7 +560,7 @@ fn the_index_is_read_only_when_something_in_it_is_due() {
     let soon = now.saturating_add(Duration::from_millis(900));
     assert_eq!(give(soon, None), (None, 0), "nothing is due");
     let (again, _) = give(now.saturating_add(Duration::from_secs(2)), None);
-    assert!(again.is_some(), "what failed is tried again");
+    assert!(again.is_some(), "the failed pin is retried");
 }
 
 #[derive(Default)]

@@ -9,11 +9,11 @@ use cluster_types::Cid;
 use cluster_types::store::{Batch, Table};
 use std::collections::BTreeMap;
 
-/// Most pins of a node.
+/// Maximum number of pins of a node.
 const PINS_MAX: usize = 5_000;
 
 /// Makes a new replica from pins that are all different. The rows are those that [`Event::Local`](super::Event::Local)
-/// makes in an empty store. But this takes less work, because nothing is there that they must be compared with.
+/// makes in an empty store. But this takes less work, because there are no existing rows to compare them with.
 #[derive(Debug, Default)]
 pub struct Builder {
     replica: Replica,
@@ -80,7 +80,7 @@ mod tests {
 
     /// One node is cut off by its size, one by its number of pins.
     #[test]
-    fn the_rows_are_those_of_additions_one_after_the_other() {
+    fn the_builder_writes_the_same_rows_as_sequential_additions() {
         let pin = |number: usize, size| (cid_of(&number.to_be_bytes()), vec![number as u8; size]);
         let element = Element { key: key_of_cid(&pin(0, 0).0), id: String::new(), value: vec![0; 400] };
         let large = DELTA_BYTES_MAX.div_ceil(element.encoded_len());

@@ -15,9 +15,9 @@ fn step(replica: &mut Replica, store: &MemoryStore, event: Event) {
     }
 }
 
-/// A single block that no peer had once kept all later walks in memory.
+/// A single block that no peer has must not keep all later walks in memory.
 #[test]
-fn walks_that_have_ended_are_forgotten_while_another_one_never_does() {
+fn finished_walks_are_dropped_while_another_one_is_stuck() {
     let store = MemoryStore::default();
     let mut replica = Replica::default();
     step(&mut replica, &store, Event::Heads(vec![delta::cid_of(b"nobody has this")]));
@@ -35,9 +35,9 @@ fn walks_that_have_ended_are_forgotten_while_another_one_never_does() {
     assert!(replica.walks.len() <= WALKS_ENDED_MAX + 2, "{} walks are remembered", replica.walks.len());
 }
 
-/// Each change that arrived while an earlier one was being fetched left a head behind, until this peer wrote something.
+/// A change that arrives while an earlier one is being fetched must not leave an extra head behind.
 #[test]
-fn what_is_below_another_head_is_none() {
+fn a_node_below_another_head_is_not_a_head() {
     let chain = |bottom: Cid| {
         let mut links = vec![bottom];
         [2, 3, 4].map(|priority| {
@@ -72,7 +72,7 @@ fn what_is_below_another_head_is_none() {
     }
 }
 
-/// The removal of such a pin was too large for bitswap, so that other peers kept the pin.
+/// A single node would be too large for bitswap, so other peers would keep the pin.
 #[test]
 fn a_pin_that_was_renewed_very_often_is_removed_in_several_nodes() {
     let (store, mut replica) = (MemoryStore::new(), Replica::default());
@@ -89,9 +89,9 @@ fn a_pin_that_was_renewed_very_often_is_removed_in_several_nodes() {
     assert_eq!((replica.pin_count(), replica.heads().values().copied().max()), (0, before.map(|height| height + 2)));
 }
 
-/// Every peer that had heard of a head which was lost in a crash once remained behind forever.
+/// Otherwise a head that was lost in a crash would keep every peer that heard of it behind forever.
 #[test]
-fn heads_that_nobody_has_are_forgotten_and_what_is_missing_below_others_is_not() {
+fn unavailable_heads_are_dropped_but_missing_blocks_below_heads_stay_wanted() {
     let (store, mut replica) = (MemoryStore::new(), Replica::default());
     let (lost, below) = (delta::cid_of(b"lost"), delta::cid_of(b"below"));
     let block = Node { delta: Delta { priority: 2, ..Delta::default() }, links: vec![below] }.encode();
@@ -109,9 +109,9 @@ fn heads_that_nobody_has_are_forgotten_and_what_is_missing_below_others_is_not()
     assert!(replica.wants(&lost), "whoever has it announces it again");
 }
 
-/// With a large pinset, nothing could once be pinned until a repair had read all of it.
+/// The repair of a large pinset must not block pinning.
 #[test]
-fn a_repair_goes_in_steps_and_finds_what_is_missing_at_the_bottom() {
+fn a_repair_runs_in_steps_and_finds_a_missing_block_at_the_bottom() {
     let (store, mut replica) = (MemoryStore::new(), Replica::default());
     let mut bottom = None;
     for number in 0..=REPAIR_STEP {
@@ -130,9 +130,9 @@ fn a_repair_goes_in_steps_and_finds_what_is_missing_at_the_bottom() {
     assert!(!replica.is_repairing() && replica.wants(&bottom));
 }
 
-/// The next node once got height 0, below all others, so that later changes of a pin had no effect.
+/// Otherwise the next node would get height 0, below all others, and later changes of a pin would have no effect.
 #[test]
-fn a_node_of_absurd_height_is_refused_and_the_next_one_stands_on_what_is_there() {
+fn a_node_of_excessive_height_is_rejected_and_the_next_builds_on_valid_nodes() {
     let (store, mut replica) = (MemoryStore::new(), Replica::default());
     let put = |item: &[u8]| Event::Local(vec![LocalChange::Put(delta::cid_of(item), Vec::new())]);
     step(&mut replica, &store, put(b"one"));
@@ -148,9 +148,9 @@ fn a_node_of_absurd_height_is_refused_and_the_next_one_stands_on_what_is_there()
     assert_eq!(replica.heads().values().collect::<Vec<_>>(), [&2_u64]);
 }
 
-/// The store once refused the whole batch again and again, and nothing below that node ever arrived.
+/// Otherwise the store would reject the whole batch every time, and nothing below that node would arrive.
 #[test]
-fn elements_whose_key_no_store_takes_are_left_out_and_the_others_merged() {
+fn elements_with_oversized_keys_are_skipped_and_the_others_merged() {
     let (store, mut replica) = (MemoryStore::new(), Replica::default());
     let pinned = delta::cid_of(b"an item");
     let element = |key: String| Element { key, id: String::new(), value: b"a pin".to_vec() };
@@ -168,10 +168,10 @@ fn elements_whose_key_no_store_takes_are_left_out_and_the_others_merged() {
     assert_eq!(replica.heads().keys().collect::<Vec<_>>(), [&cid]);
 }
 
-/// Two peers gave a pin the same allocations at the same time, and so made the same node. One of them once created
-/// it while it was fetching the other's, and waited for that forever.
+/// Two peers that give a pin the same allocations at the same time create the same node. A peer that creates it while
+/// fetching the other's must stop waiting for it.
 #[test]
-fn a_node_that_two_peers_make_is_wanted_no_more() {
+fn a_wanted_node_that_is_created_locally_is_no_longer_wanted() {
     let put = || Event::Local(vec![LocalChange::Put(delta::cid_of(b"an item"), b"a pin".to_vec())]);
     let (store, mut first) = (MemoryStore::new(), Replica::default());
     step(&mut first, &store, put());
@@ -186,7 +186,7 @@ fn a_node_that_two_peers_make_is_wanted_no_more() {
     assert_eq!(second.heads().keys().collect::<Vec<_>>(), [&same]);
 }
 
-/// A peer of which others can fetch.
+/// A peer that others can fetch from.
 #[derive(Default)]
 struct Peer(Replica, MemoryStore);
 
@@ -199,7 +199,7 @@ impl Peer {
         step(&mut self.0, &self.1, Event::Local(vec![LocalChange::Remove(delta::cid_of(item))]));
     }
 
-    /// Tells this peer of the other's heads.
+    /// Announces the other peer's heads to this peer.
     fn hear(&mut self, other: &Peer) {
         step(&mut self.0, &self.1, Event::Heads(other.0.heads().keys().copied().collect()));
     }
@@ -223,7 +223,7 @@ impl Peer {
     }
 }
 
-/// Both get what the other has.
+/// Syncs both peers with each other.
 fn meet(one: &mut Peer, other: &mut Peer) {
     for _ in 0..3 {
         one.hear(other);
@@ -235,10 +235,9 @@ fn meet(one: &mut Peer, other: &mut Peer) {
     assert_eq!(one.0.pin_digest(), other.0.pin_digest());
 }
 
-/// A peer that was away lost what its users did before it had all news: older values won over theirs, and what they had
-/// unpinned came back.
+/// While a peer catches up, older values must not override its users' changes, and removed pins must not return.
 #[test]
-fn what_is_changed_in_the_middle_of_a_walk_stands() {
+fn changes_made_during_a_walk_are_kept() {
     let (mut ahead, mut behind) = (Peer::default(), Peer::default());
     ahead.put(b"known", b"0");
     meet(&mut ahead, &mut behind);
@@ -271,7 +270,7 @@ fn what_is_changed_in_the_middle_of_a_walk_stands() {
 
 /// As above, but nothing is pinned again.
 #[test]
-fn what_is_unpinned_in_the_middle_of_a_walk_does_not_come_back() {
+fn a_pin_removed_during_a_walk_stays_removed() {
     let (mut ahead, mut behind) = (Peer::default(), Peer::default());
     ahead.put(b"known", b"0");
     meet(&mut ahead, &mut behind);
@@ -288,7 +287,7 @@ fn what_is_unpinned_in_the_middle_of_a_walk_does_not_come_back() {
 
 /// Otherwise one message would keep all others from being heard.
 #[test]
-fn of_countless_unknown_heads_only_some_are_followed() {
+fn the_number_of_unknown_heads_that_are_followed_is_limited() {
     let Peer(mut replica, store) = Peer::default();
     let heads: Vec<Cid> = (0..20_000_u32).map(|number| delta::cid_of(&number.to_be_bytes())).collect();
 
@@ -298,10 +297,10 @@ fn of_countless_unknown_heads_only_some_are_followed() {
     assert_eq!(replica.wanted().len(), 2 * HEADS_AT_ONCE, "the next ones are followed when they are announced again");
 }
 
-/// A peer that came back unpinned what had expired by what it knew. With that it also removed what had been renewed
-/// meanwhile, at all peers.
+/// A peer that was offline unpins pins that have expired according to its stale pinset. That must not remove pins that
+/// were renewed in the meantime.
 #[test]
-fn what_was_renewed_before_it_was_unpinned_elsewhere_stays() {
+fn a_renewed_pin_survives_an_unpin_by_a_stale_peer() {
     let (mut ahead, mut behind) = (Peer::default(), Peer::default());
     ahead.put(b"expires", b"soon");
     meet(&mut ahead, &mut behind);
@@ -316,10 +315,10 @@ fn what_was_renewed_before_it_was_unpinned_elsewhere_stays() {
     assert_eq!(behind.value(b"expires").as_deref(), Some(&b"late"[..]));
 }
 
-/// A peer that wrote was lost while another one fetched what it had written. What that one had merged by then reached
-/// no other peer, and their pinsets remained different.
+/// A writer is lost while another peer fetches its changes. The changes merged so far must reach the other peers, or
+/// their pinsets stay different.
 #[test]
-fn what_a_lost_peer_has_written_spreads_as_far_as_it_came() {
+fn partly_fetched_changes_of_a_lost_peer_reach_other_peers() {
     let (mut lost, mut first, mut second) = (Peer::default(), Peer::default(), Peer::default());
     lost.put(b"known", b"0");
     meet(&mut lost, &mut first);
@@ -343,7 +342,7 @@ fn what_a_lost_peer_has_written_spreads_as_far_as_it_came() {
 /// Heads that were announced a moment ago are left out in the next round, but a new peer has not heard that
 /// announcement.
 #[test]
-fn newcomers_are_told_of_heads_that_others_have_heard() {
+fn recently_announced_heads_are_announced_again_to_new_peers() {
     let (store, mut replica) = (MemoryStore::default(), Replica::default());
     let cid = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN".parse().expect("a CID");
     step(&mut replica, &store, Event::Local(vec![LocalChange::Put(cid, Vec::new())]));
@@ -396,7 +395,7 @@ fn placements_are_counted_again_after_an_earlier_version_has_written() {
 
     for left in [Vec::new(), earlier] {
         replace(left);
-        assert_eq!(counts(), None, "they are not right, and not taken for right");
+        assert_eq!(counts(), None, "stale counts are not used");
         let mut replica = Replica::load(&store).expect("loaded");
         put(&mut replica, b"three", holders[1]);
         assert_eq!(counts(), Some(3));

@@ -39,9 +39,9 @@ pub(crate) fn check(bytes: &[u8]) {
         step(&mut replica, &store, Event::Heads(vec![cid]));
         step(&mut replica, &store, Event::Blocks(vec![(cid, block.to_vec().into())]));
     }
-    assert_eq!(Replica::load(&store).expect("loaded").heads(), replica.heads(), "it is not what it wrote");
-    assert_eq!(pin_digest(&store), read_digest(&store), "the digest is of other pins");
-    assert_eq!(pin_count(&store), Ok(listed(&store)), "the count is of other pins");
+    assert_eq!(Replica::load(&store).expect("loaded").heads(), replica.heads(), "the stored heads differ");
+    assert_eq!(pin_digest(&store), read_digest(&store), "the digest does not match the pins");
+    assert_eq!(pin_count(&store), Ok(listed(&store)), "the count does not match the pins");
 }
 
 fn step(replica: &mut Replica, store: &MemoryStore, event: Event) {

@@ -24,7 +24,7 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Panics if these bytes are accepted, and what they stand for cannot be stored and read again.
+/// Panics if these bytes are accepted, and the decoded value cannot be stored and read again.
 pub(crate) fn check(bytes: &[u8]) {
     for pin in Pin::from_proto(bytes, None).into_iter().chain(serde_json::from_slice::<Pin>(bytes)) {
         assert_eq!(Pin::from_proto(&pin.to_proto(), None).expect("a stored pin can be read").cid, pin.cid);
