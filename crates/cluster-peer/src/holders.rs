@@ -1,5 +1,5 @@
-//! Asks other peers what they hold. A peer gives up its own copy of an item only when enough others have confirmed that
-//! they have one.
+//! Asks other peers what they hold. A peer drops its own copy of a pin only when enough others have confirmed that they
+//! have one.
 
 use cluster_component::ports::{Clock, in_time};
 use cluster_component::rpc::{PinTracker as TrackerRpc, Rpc, RpcErrorKind, Target};
@@ -10,16 +10,16 @@ use futures::future::{BoxFuture, join_all};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Asks another peer whether it has pinned these items. There is one report for each, in the same order.
+/// Asks another peer whether it has pinned these CIDs. There is one report for each, in the same order.
 pub type AskPeer = Arc<dyn Fn(PeerId, Vec<Cid>) -> BoxFuture<'static, Vec<Report>> + Send + Sync>;
 
 /// The timeout for an answer.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 
-/// The bytes of the CIDs in one question. Requests that any peer may send are limited to 4 KiB.
+/// The bytes of the CIDs in one request. Requests that any peer may send are limited to 4 KiB.
 const QUESTION_BYTES_MAX: usize = 3_500;
 
-/// The bytes that a CID needs in a question besides its own.
+/// The bytes that a CID needs in a request in addition to its own.
 const CID_HEAD_BYTES: usize = 3;
 
 /// Asks the other peers by RPC.
@@ -38,7 +38,7 @@ pub fn ask_by_rpc(rpc: Rpc, clock: Arc<dyn Clock>) -> AskPeer {
     })
 }
 
-/// Divides items into groups that fit into a question.
+/// Divides CIDs into groups that fit into a request.
 fn questions(cids: Vec<Cid>) -> Vec<Vec<Cid>> {
     let (mut groups, mut bytes) = (Vec::<Vec<Cid>>::new(), usize::MAX);
     for cid in cids {
@@ -59,7 +59,7 @@ async fn ask(rpc: &Rpc, clock: &dyn Clock, peer: PeerId, cids: Vec<Cid>) -> Vec<
         Some(Ok(answers)) if answers.iter().map(|answer| &answer.cid).eq(&cids) => {
             answers.into_iter().map(report).collect()
         }
-        // A peer that does not know the call, or an item that is too long for it.
+        // A peer that does not know the call, or a CID that is too long for it.
         Some(Ok(_)) => join_all(cids.iter().map(|cid| ask_for_status(rpc, clock, peer, *cid))).await,
         Some(Err(error)) if error.kind != RpcErrorKind::Unreachable => {
             join_all(cids.iter().map(|cid| ask_for_status(rpc, clock, peer, *cid))).await
@@ -79,7 +79,7 @@ fn lacks(error: String, progress: Option<PinProgress>) -> Report {
     Report::Lacks { error, fetched: progress.map_or(0, |progress| progress.bytes) }
 }
 
-/// Peers of the reference, and earlier versions, answer only peers that they trust, and one item at a time.
+/// Peers of the reference, and earlier versions, answer only peers that they trust, and one CID at a time.
 async fn ask_for_status(rpc: &Rpc, clock: &dyn Clock, peer: PeerId, cid: Cid) -> Report {
     let asking = rpc.call::<TrackerRpc::Status>(Target::Peer(peer), cid);
     match in_time(clock, ANSWER_MAX, asking).await {
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_stays_below_the_limit_for_open_calls() {
+    fn a_request_stays_below_the_limit_for_open_calls() {
         let cid = |number: u32, length: usize| {
             // Version 1, raw, and an identity hash.
             let head = [1, 0x55, 0, u8::try_from(length).expect("it is short")];

@@ -37,12 +37,11 @@ const LINES_AHEAD: usize = 1_024;
 /// block all others. An add has about 4 MiB of blocks in memory.
 const ADDS_AT_ONCE: usize = 1_000;
 
-/// How long an add waits for a place. This is less than the minute after which many clients and proxies give up.
+/// How long an add waits for a slot. This is less than the minute after which many clients and proxies give up.
 const TURN_MAX: Duration = Duration::from_secs(30);
 
 /// The error after that time.
-const BUSY: &str =
-    "the peer is busy with 1000 other adds, and none made room for this one within 30 s: try again later";
+const BUSY: &str = "the peer is busy with 1000 other adds, and no slot became free within 30 s: try again later";
 
 /// Adds content to the cluster.
 pub struct BlockAdder {
@@ -90,7 +89,7 @@ impl BlockAdder {
             (roots, entries.have_ended())
         };
         let ((roots, have_ended), stored) = futures::join!(cut, stored);
-        // If the daemons have ended the upload early, their error tells the reason.
+        // If the daemons have ended the upload early, their error gives the reason.
         if have_ended {
             stored.clone()?;
         }
@@ -193,7 +192,7 @@ fn wishes(params: &AddParams, me: PeerId) -> PinOptions {
 fn options(params: &AddParams) -> Result<Options, ClusterError> {
     let refuse = |text: &str| Err(ClusterError::Invalid(text.to_owned()));
     if params.nocopy {
-        return refuse("adds that leave content in place are not available: add without nocopy=true");
+        return refuse("adding content in place is not supported: add without nocopy=true");
     }
     if params.format == AddFormat::Car && params.wrap {
         return refuse("cannot wrap a CAR file upload");

@@ -11,12 +11,12 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use std::collections::BTreeMap;
 
-/// The most roots that one CAR file may have.
+/// The maximum number of roots that one CAR file may have.
 const ROOTS_MAX: usize = 1_000;
 
 /// The advice if there is more than one root in a sharded add. (The contents of CAR files cannot be wrapped in a
 /// directory.)
-const ONE_ROOT: &str = "add without shard=true, or each root by an add of its own";
+const ONE_ROOT: &str = "add without shard=true, or add each root separately";
 
 impl Entries<'_> {
     /// Reads all CAR files, and returns their roots. If the block of a root is not in the file, it is fetched when the
@@ -56,7 +56,7 @@ impl Entries<'_> {
                 .map_err(wrong)?;
             if roots.len() > ROOTS_MAX {
                 let count = roots.len();
-                return Err(ClusterError::Body(format!("the CAR file has {count} roots: {ROOTS_MAX} may be in one")));
+                return Err(ClusterError::Body(format!("the CAR file has {count} roots: the limit is {ROOTS_MAX}")));
             }
             if roots.is_empty() && !blocks.is_empty() {
                 return Err(ClusterError::Body("empty car, no roots".into()));
@@ -79,7 +79,7 @@ impl Entries<'_> {
     }
 }
 
-/// The size in bytes of the file that a root is. As the reference: 0 for everything else.
+/// The size in bytes of a root that is a file. As in the reference: 0 foreverything else.
 fn file_size(root: &dag::Block) -> u64 {
     let node = (root.cid.codec() == dag::DAG_PB).then(|| Node::decode(&root.data).ok()).flatten();
     node.and_then(|node| UnixFs::decode(&node.data).ok()).and_then(|file| file.file_size).unwrap_or(0)

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 /// The number of bytes for which another thread is worthwhile. Less than that is hashed on the thread that reads.
 const WORK_BYTES: usize = 256 << 10;
 
-/// The most threads that hash for one add. Each of them holds its chunks in memory.
+/// The maximum number of threads that hash for one add. Each of them holds its chunks in memory.
 const THREADS_MAX: usize = 8;
 
 /// The number of threads that hash for one add.

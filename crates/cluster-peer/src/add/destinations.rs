@@ -1,8 +1,8 @@
 //! Sends the blocks of an add to all peers that will hold them. Each peer has one stream; the slowest peer determines
 //! the speed.
 //!
-//! If a peer fails, it is dropped as long as another one is left. The content is pinned at the failed peer all the
-//! same, which then fetches the blocks.
+//! If a peer fails, it is dropped as long as another one is left. The content is pinned at the failed peer anyway,
+//! which then fetches the blocks.
 
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
@@ -54,7 +54,7 @@ impl Destinations {
             }
         }
         if self.open.is_empty() {
-            return Err(ClusterError::Body("no daemon took more blocks".into()));
+            return Err(ClusterError::Body("no IPFS daemon accepts more blocks".into()));
         }
         Ok(())
     }
@@ -73,12 +73,12 @@ impl Destinations {
     }
 }
 
-/// The result of all streams. As the reference: an add fails only if no peer has all blocks.
+/// The result of all streams. As in the reference: an add fails only if no peer has all blocks.
 fn outcome(ended: Vec<(PeerId, Result<(), RpcError>)>) -> Result<(), ClusterError> {
     let failed: Vec<_> = ended.iter().filter_map(|(peer, end)| Some((peer, end.as_ref().err()?))).collect();
     if failed.len() < ended.len() {
         for (peer, error) in failed {
-            tracing::warn!(%peer, %error, "blocks of an add did not reach a peer that will hold it: it fetches them");
+            tracing::warn!(%peer, %error, "cannot send added blocks to an allocated peer: it will fetch them");
         }
         return Ok(());
     }

@@ -123,7 +123,7 @@ impl<'a> Entries<'a> {
     /// is read.
     pub(super) fn check_roots(&self, count: usize, advice: &str) -> Result<(), ClusterError> {
         if count > 1 && matches!(self.sink, Sink::Sharded(_)) {
-            return Err(ClusterError::Body(format!("a sharded add has one root, and here is another: {advice}")));
+            return Err(ClusterError::Body(format!("a sharded add can have only one root: {advice}")));
         }
         Ok(())
     }
@@ -150,13 +150,13 @@ impl<'a> Entries<'a> {
         if part.path.is_empty() && !self.params.wrap {
             return Ok(Some(Cid(entry.cid)));
         }
-        // As Kubo: in a directory, an entry without a name is named by its CID.
+        // As in Kubo: in a directory, an entry without a name is named by its CID.
         let path = if part.path.is_empty() { entry.cid.to_string() } else { part.path };
         tree.put(&path, entry).map_err(body)?;
         Ok(None)
     }
 
-    /// The mode and the modification time of an entry. As Kubo: values that are set for all entries come first, then
+    /// The mode and the modification time of an entry. As in Kubo: values that are set for all entries come first, then
     /// those of the entry itself, if they are to be preserved.
     fn attributes(&self, mode: Option<u32>, mtime: Option<Timestamp>) -> Attributes {
         let beyond = &self.params.beyond;
@@ -209,7 +209,7 @@ impl<'a> Entries<'a> {
         Ok(())
     }
 
-    /// Sends a progress line. As the reference: the name is the path below the root.
+    /// Sends a progress line. As in the reference: the name is the path below the root.
     async fn progress(&self, path: &str, bytes: u64) -> Result<(), ClusterError> {
         let below = if self.params.wrap { path } else { path.split_once('/').map_or("", |(_, below)| below) };
         self.line(Added { name: below.to_owned(), bytes, ..Added::default() }).await
@@ -278,5 +278,5 @@ fn permissions(mode: u32) -> u32 {
 
 /// The error if the client no longer reads the lines.
 pub(super) fn gone() -> ClusterError {
-    ClusterError::Body("the client is gone".into())
+    ClusterError::Body("the client disconnected".into())
 }

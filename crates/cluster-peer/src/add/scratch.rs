@@ -67,7 +67,7 @@ impl Room {
 }
 
 fn refused(error: &io::Error) -> ClusterError {
-    let text = format!("the entries of a large directory could not be put into a temporary file: {error}");
+    let text = format!("cannot write the entries of a large directory to a temporary file: {error}");
     ClusterError::Connector(ConnectorError::Full(text))
 }
 
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_directory_that_does_not_fit_into_memory_is_the_same() {
+    async fn spilling_a_directory_to_disk_does_not_change_it() {
         let (held, is_moved) = filled(HELD_MAX).await;
         assert!(!is_moved);
 

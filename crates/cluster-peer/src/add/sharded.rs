@@ -2,8 +2,8 @@
 //!
 //! Each shard is pinned as soon as it is stored: it can take hours until all shards are, and in that time garbage
 //! collection would remove an unpinned one. At the end, two more pins are made: the cluster DAG, which links to all
-//! shards, at every peer; and the root, as the item that stands for all of this. If the add fails before that, its pins
-//! are removed.
+//! shards, at every peer; and the root, as the meta pin that represents all of this. If the add fails before that, its
+//! pins are removed.
 //!
 //! ```text
 //! meta-pin(root) ─reference→ clusterdag-pin ─links→ shard-pin k ─links→ blocks
@@ -21,7 +21,7 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, HashSet};
 use tokio::task::JoinSet;
 
-/// The size of a shard in bytes if the client sets none. As the reference: `DefaultShardSize`.
+/// The size of a shard in bytes if the client sets none. As in the reference: `DefaultShardSize`.
 const SHARD_SIZE: u64 = 100 << 20;
 
 /// The number of blocks that are remembered, so that no block is put into two shards. They take 48 MiB at most. Blocks
@@ -37,7 +37,7 @@ pub(super) struct Shards {
     options: PinOptions,
     no_pin: bool,
     limit: u64,
-    /// The first half of the hash of each block, which is enough to tell them apart.
+    /// The first half of the hash of each block, which is enough to distinguish them.
     seen: HashSet<u128>,
     open: Option<Shard>,
     done: Vec<Pin>,
@@ -71,7 +71,7 @@ impl Shard {
     async fn send(&mut self, block: Block) -> Result<(), ClusterError> {
         match self.blocks.send(block).await {
             Ok(()) => Ok(()),
-            // If the daemons have ended the upload early, their error tells the reason.
+            // If the daemons have ended the upload early, their error gives the reason.
             Err(error) => ended(&mut self.stored).await.and(Err(error)),
         }
     }
@@ -106,7 +106,7 @@ impl Shards {
         Self { rpc, tasks, options, no_pin, limit, seen, open: None, done, pinned }
     }
 
-    /// Pins a shard or the whole item, unless the client wants nothing to be pinned.
+    /// Pins a shard or the root, unless the client wants nothing to be pinned.
     ///
     /// # Errors
     /// If it could not be pinned.
@@ -123,7 +123,7 @@ impl Shards {
         Ok(())
     }
 
-    /// Keeps all pins, because the whole item is pinned now.
+    /// Keeps all pins, because the root is pinned now.
     pub(super) fn keep(mut self) {
         self.pinned.clear();
     }
@@ -186,8 +186,8 @@ impl Shards {
         pin.max_depth = 1;
         pin.allocations.clone_from(&allocations);
         pin.reference = self.done.last().map(|before| before.cid);
-        // If this CID is pinned already, it may be a part of another item. That pin stays as it is until all of this
-        // item is stored.
+        // If this CID is already pinned, it may be part of another sharded pin. That pin stays unchanged until all
+        // content of this add is stored.
         if pinned(&self.rpc, cid).await?.is_none() {
             self.pin(pin.clone()).await?;
         }
@@ -210,7 +210,7 @@ impl Shards {
     /// If there is nothing to store, or if storing fails.
     pub(super) async fn finish(&mut self, root: Cid) -> Result<(Vec<Added>, Vec<Pin>), ClusterError> {
         let Some(last) = self.open.take() else {
-            return Err(ClusterError::Body("there is nothing to shard: all of it is in names".into()));
+            return Err(ClusterError::Body("there is nothing to shard: all content is inlined in CIDs".into()));
         };
         let shard = self.close(last).await?;
         let mut top = Shard::to(&self.rpc, vec![self.rpc.me()]);
@@ -258,14 +258,14 @@ async fn pinned(rpc: &Rpc, cid: Cid) -> Result<Option<Pin>, ClusterError> {
     }
 }
 
-/// Removes a pin, unless somebody has pinned the item again in the meantime.
+/// Removes a pin, unless somebody has pinned the CID again in the meantime.
 async fn unpin(rpc: &Rpc, pin: Pin) {
     let cid = pin.cid;
     if !pinned(rpc, cid).await.is_ok_and(|now| now.as_ref() == Some(&pin)) {
         return;
     }
-    // This calls the consensus directly, because the main component refuses to unpin a part of an item.
+    // This calls the consensus directly, because the main component refuses to unpin a part of a sharded pin.
     if let Err(error) = rpc.call::<ConsensusRpc::LogUnpin>(Target::Local, pin).await {
-        tracing::warn!(%cid, %error, "a part of an add that failed stays pinned");
+        tracing::warn!(%cid, %error, "cannot unpin a part of a failed add");
     }
 }

@@ -9,12 +9,12 @@ use cluster_core::allocate::lot;
 use cluster_types::{MetricName, PeerId};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// By what peers are divided.
+/// The metrics by which peers are grouped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BalancedConfig {
-    /// The metrics by which pins are spread. Peers are first divided by the first metric, then by the next. If there is
-    /// none: `tag:group`, then `freespace`.
+    /// The metrics by which pins are spread. Peers are grouped by the first metric, then by the next. If the list is
+    /// empty: `tag:group`, then `freespace`.
     #[serde(deserialize_with = "metrics")]
     pub allocate_by: Vec<MetricName>,
 }
@@ -34,7 +34,7 @@ impl ComponentConfig for BalancedConfig {
     }
 }
 
-/// As the reference: an empty list means the default.
+/// As in the reference: an empty list means the default.
 fn metrics<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<MetricName>, D::Error> {
     let given = Vec::deserialize(deserializer)?;
     Ok(if given.is_empty() { BalancedConfig::default().allocate_by } else { given })

@@ -61,7 +61,7 @@ impl MainCluster {
                 () = sleep(&*self.parts.clock, wait) => {}
             }
             if self.parts.consensus.is_catching_up() {
-                // It would give away pins as they were, and so undo what has changed meanwhile.
+                // Moving outdated pins would undo the changes made in the meantime.
                 wait = HEAL_AGAIN_MIN;
                 continue;
             }
@@ -71,17 +71,21 @@ impl MainCluster {
             left_to_others = if matches!(&healed, Ok(healed) if healed.of_others > 0) { left_to_others + 1 } else { 0 };
             (wait, again) = match &healed {
                 Ok(healed) if healed.short + healed.of_others == 0 => (interval, HEAL_AGAIN_MIN),
-                // The peers that could take the pins may not have published their metrics yet, so try again soon.
+                // The peers that could take the pins may not have published their metrics yet, so retry soon.
                 _ => (again.min(interval), (again * 2).min(interval)),
             };
             match healed {
                 Ok(healed) => {
                     wait = healed.again_in.map_or(wait, |again_in| wait.min(again_in));
                     if healed.moved + healed.short > 0 {
-                        tracing::info!(moved = healed.moved, short = healed.short, "pins of draining and lost peers");
+                        tracing::info!(
+                            moved = healed.moved,
+                            short = healed.short,
+                            "checked pins of draining and lost peers"
+                        );
                     }
                 }
-                Err(error) => tracing::warn!(%error, "pins of draining and lost peers could not be moved"),
+                Err(error) => tracing::warn!(%error, "cannot reallocate the pins of draining and lost peers"),
             }
         }
     }

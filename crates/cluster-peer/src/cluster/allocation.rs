@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// For this time after a start, and after a peer has arrived, metrics can be on their way: a client that is refused because
-/// of them would have to try again.
+/// For this time after a start, and after a peer has arrived, metrics can be on their way: a client that is refused
+/// because of them would have to retry.
 const HEARD_WITHIN: Duration = Duration::from_secs(10);
 
 /// How often a request that waits for metrics looks for them.
@@ -35,7 +35,7 @@ impl MainCluster {
         Ok(Choice { members, metrics })
     }
 
-    /// Notes that somebody is new: this peer, or another one.
+    /// Records that this peer or another one has just arrived.
     pub(super) fn expect_metrics(&self) {
         let until = self.parts.clock.now().mono.saturating_add(HEARD_WITHIN);
         *self.unheard_until.lock().unwrap_or_else(PoisonError::into_inner) = until;
@@ -97,9 +97,7 @@ impl MainCluster {
     fn tell_who_is_left_out(&self, choice: &Choice) {
         let why = |member: &PeerId| {
             if !self.is_allowed(member) {
-                return Some(
-                    "it is not allowed to, by pin_only_on_trusted_peers or pin_only_on_untrusted_peers".to_owned(),
-                );
+                return Some("excluded by pin_only_on_trusted_peers or pin_only_on_untrusted_peers".to_owned());
             }
             let lacking = self.lacking(choice, member);
             (!lacking.is_empty()).then(|| format!("its metrics {lacking:?} are missing"))

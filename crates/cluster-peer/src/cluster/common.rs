@@ -1,4 +1,4 @@
-//! The pins that every member should hold, seen from a draining peer: which of those that it holds do the others hold, too?
+//! Checks, for a draining peer, that the other members also hold its pins that every member should hold.
 
 use super::MainCluster;
 use crate::holders::ask_by_rpc;
@@ -14,7 +14,7 @@ use futures::{FutureExt, StreamExt};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// How many items are asked about at once. While so many are not confirmed, no further pins are read.
+/// How many CIDs are asked about at once. While so many are not confirmed, no further pins are read.
 const UNCONFIRMED_MAX: usize = 1_000;
 
 /// How many of these groups are checked in one step, so that progress is reported while a large pinset is checked.
@@ -100,7 +100,8 @@ impl CommonPins {
         }
         let cids: Vec<Cid> = self.unconfirmed.iter().copied().collect();
         let own = cluster.parts.rpc.local()?.tracker.holds(cids).await;
-        // What this peer is still pinning may be nowhere else: somebody may have stored the blocks at this peer alone.
+        // Content that this peer is still pinning may exist nowhere else: a client may have stored the blocks only
+        // here.
         let is_held = TrackerStatus::PINNED | TrackerStatus::PINNING | TrackerStatus::PIN_QUEUED;
         let held: Vec<Cid> = own.iter().filter(|own| own.status.intersects(is_held)).map(|own| own.cid).collect();
         self.unconfirmed.clear();
@@ -108,7 +109,7 @@ impl CommonPins {
         for silent in own.iter().filter(|own| own.status == TrackerStatus::CLUSTER_ERROR) {
             count_waiting(
                 &mut waiting,
-                &format!("the IPFS daemon of this peer does not say whether it holds them: {}", silent.error),
+                &format!("cannot get their status from this peer's IPFS daemon: {}", silent.error),
                 silent.cid,
             );
             self.unconfirmed.insert(silent.cid);
@@ -136,7 +137,7 @@ impl CommonPins {
                     Report::Lacks { error, .. } => Some(format!("{name} ({peer}) could not pin them: {error}")),
                     Report::Silent => Some(format!("{name} ({peer}) does not answer")),
                     Report::Refuses => {
-                        Some(format!("{name} ({peer}) does not tell this peer what it holds: let it trust this peer"))
+                        Some(format!("{name} ({peer}) refuses to report its pins: configure it to trust this peer"))
                     }
                 }
             });

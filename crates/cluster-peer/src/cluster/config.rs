@@ -9,9 +9,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterConfig {
-    /// The name of this peer, for people.
+    /// The human-readable name of this peer.
     pub peername: String,
-    /// The secret that all peers of a cluster share: 64 hexadecimal digits. Empty: anybody may connect.
+    /// The secret that all peers of a cluster share: 64 hexadecimal digits. Empty: any peer can connect.
     pub secret: Secret,
     /// Whether the peer leaves the cluster when it stops. Default `false`.
     #[serde(default)]
@@ -19,41 +19,41 @@ pub struct ClusterConfig {
     /// How long a peer that leaves when it stops waits until other peers have its content. Default `1m`.
     #[serde(skip_serializing_if = "is_default_timeout")]
     pub leave_timeout: GoDuration,
-    /// The addresses on which it listens for other peers, in TCP or WebSocket.
+    /// The TCP or WebSocket addresses to listen on for other peers.
     #[serde(default)]
     pub listen_multiaddress: Strings,
     /// Addresses that are announced to other peers instead of those it listens on.
     #[serde(default)]
     pub announce_multiaddress: Strings,
-    /// Addresses that are never announced. `/ip4/10.0.0.0/ipcidr/8` stands for a whole network.
+    /// Addresses that are never announced. `/ip4/10.0.0.0/ipcidr/8` matches a whole network.
     #[serde(default)]
     pub no_announce_multiaddress: Strings,
-    /// Whether the peer relays connections for others, once it can be reached from everywhere. Default `true`.
+    /// Whether the peer relays connections for others, once it is publicly reachable. Default `true`.
     #[serde(default)]
     pub enable_relay_hop: bool,
-    /// How many connections are kept.
+    /// Limits on the number of connections.
     pub connection_manager: ConnectionManager,
-    /// What all connections together may use.
+    /// Resource limits for all connections together.
     pub resource_manager: ResourceManager,
-    /// How messages to all peers are spread.
+    /// Settings for broadcasting messages to all peers.
     pub pubsub: Pubsub,
-    /// How long opening a connection may take. Default `3s`.
+    /// The timeout for opening a connection. Default `3s`.
     pub dial_peer_timeout: GoDuration,
     /// How often the pinset is searched for expired pins, and for pins of lost peers. Default `5m`.
     pub state_sync_interval: GoDuration,
-    /// How often failed items are tried again, and the pins of the IPFS daemon are compared. Default `12m`.
+    /// How often failed pins are retried, and the IPFS daemon is checked for lost pins. Default `12m`.
     pub pin_recover_interval: GoDuration,
-    /// The fewest peers that must hold a pin that does not say so itself. -1: every peer. Default -1.
+    /// The minimum number of peers that must hold a pin, unless the pin sets its own. -1: every peer. Default -1.
     #[serde(deserialize_with = "factor")]
     pub replication_factor_min: i32,
-    /// The most peers that should hold such a pin. -1: every peer. Default -1.
+    /// The maximum number of peers that should hold a pin, unless the pin sets its own. -1: every peer. Default -1.
     #[serde(deserialize_with = "factor")]
     pub replication_factor_max: i32,
-    /// How often this peer tells the others that it is alive. Default `15s`.
+    /// How often this peer sends a ping to show that it is alive. Default `15s`.
     pub monitor_ping_interval: GoDuration,
-    /// How often it checks whether it is still a member of the cluster. Default `5s`.
+    /// How often this peer checks whether it is still a member of the cluster. Default `5s`.
     pub peer_watch_interval: GoDuration,
-    /// Whether peers are searched for on the local network; 0: no. Default `10s`.
+    /// Enables peer discovery on the local network (mDNS); 0 disables it. Default `10s`.
     pub mdns_interval: GoDuration,
     /// Whether pins are allocated only to trusted peers. Default `false`.
     #[serde(default)]
@@ -72,7 +72,7 @@ pub struct ClusterConfig {
     /// Whether this peer only follows the pinset and never changes it. Default `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follower_mode: bool,
-    /// The file of known peer addresses, in the folder. Default `peerstore`.
+    /// The file of known peer addresses, in the peer's folder. Default `peerstore`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub peerstore_file: String,
     /// Peers to connect to. Each address ends in `/p2p/` and the ID of the peer.
@@ -80,35 +80,35 @@ pub struct ClusterConfig {
     pub peer_addresses: Vec<String>,
 }
 
-/// How many connections are kept.
+/// Limits on the number of connections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionManager {
     /// If more peers than this are connected, connections are closed. Default 400.
     #[serde(default)]
     pub high_water: i64,
-    /// How many connections are left then. With fewer, known peers are dialed. Default 100.
+    /// How many connections remain after closing. With fewer, known peers are dialed. Default 100.
     #[serde(default)]
     pub low_water: i64,
-    /// Younger connections than this are not closed. Default `2m`.
+    /// Connections younger than this are not closed. Default `2m`.
     #[serde(default)]
     pub grace_period: GoDuration,
 }
 
-/// What all connections together may use.
+/// Resource limits for all connections together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceManager {
-    /// Whether there are limits. Default `true`; if only this key is missing, `false`, as the reference.
+    /// Whether the limits apply. Default `true`; if only this key is missing, `false`, as in the reference.
     #[serde(default)]
     pub enabled: bool,
     /// Memory in bytes: one inbound connection for each MiB. 0: a quarter of the machine's. Default 0.
     #[serde(default)]
     pub memory_limit_bytes: u64,
-    /// File descriptors: one for each connection. 0: half of what the process may open. Default 0.
+    /// File descriptors: one for each connection. 0: half of the process's limit. Default 0.
     #[serde(default)]
     pub file_descriptors_limit: u64,
 }
 
-/// How messages to all peers are spread (gossipsub).
+/// Settings for broadcasting messages to all peers (gossipsub).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pubsub {
     /// How long a message is remembered, so that it is not delivered twice. Default `30m`.
@@ -120,13 +120,13 @@ pub struct Pubsub {
     /// Multiplies the sizes of the meshes. Default 4.
     #[serde(default)]
     pub d_factor: i64,
-    /// From how many of the last heartbeats messages are announced to other peers. Default 2.
+    /// The number of recent heartbeats whose messages are announced to other peers. Default 2.
     #[serde(default)]
     pub history_gossip: i64,
-    /// For how many heartbeats messages are kept. Default 6.
+    /// The number of heartbeats for which messages are kept. Default 6.
     #[serde(default)]
     pub history_length: i64,
-    /// Whether own messages are sent to every peer, and not only to those in the mesh. Default `false`.
+    /// Whether this peer's own messages are sent to every peer, and not only to those in the mesh. Default `false`.
     #[serde(default)]
     pub flood_publish: bool,
 }
@@ -210,7 +210,7 @@ fn hostname() -> String {
     if name.is_empty() { "peer".to_owned() } else { name.to_owned() }
 }
 
-/// As the reference: 0 means the default.
+/// As in the reference: 0 means the default.
 fn factor<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i32, D::Error> {
     Ok(match i32::deserialize(deserializer)? {
         0 => -1,
@@ -285,7 +285,8 @@ impl ComponentConfig for ClusterConfig {
     }
 }
 
-/// What peers of one cluster share: nothing, or 32 bytes, written as hexadecimal digits. Never shown by `Debug`.
+/// The secret that the peers of a cluster share: empty, or 32 bytes, written as hexadecimal digits. Never shown by
+/// `Debug`.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Secret(Option<[u8; 32]>);
 
@@ -305,7 +306,7 @@ impl Secret {
     /// Reads a secret from hexadecimal digits. An empty text means no secret.
     ///
     /// # Errors
-    /// If the text is neither empty nor 32 bytes in hexadecimal digits. As the reference: the same error texts.
+    /// If the text is neither empty nor 32 bytes in hexadecimal digits. As in the reference: the same error texts.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let wrong = |text: String| ConfigError::new("cluster.secret", text);
         let bytes = hex::decode(text).map_err(|error| match error {
@@ -349,7 +350,7 @@ mod tests {
     use cluster_component::config::{Document, Environment};
 
     #[test]
-    fn a_secret_is_nothing_or_thirty_two_bytes() {
+    fn a_secret_is_empty_or_thirty_two_bytes() {
         let text = |given: &str| Secret::parse(given).expect_err(given).message;
         assert_eq!(text("zz"), "encoding/hex: invalid byte: U+007A 'z'");
         assert_eq!(text("0011"), "input secret is 2 bytes, cluster secret should be 32");
@@ -358,14 +359,14 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_without_a_name_has_that_of_its_machine() {
+    fn the_peer_name_defaults_to_the_hostname() {
         let file = r#"{"cluster": {"peername": "", "listen_multiaddress": "/ip4/0.0.0.0/tcp/9096"}}"#;
         let loaded = Document::parse(file).expect("JSON").load::<ClusterConfig>(&Environment::default());
         assert_eq!(loaded.expect("right").config.peername, ClusterConfig::default().peername);
         assert!(!ClusterConfig::default().peername.is_empty());
     }
 
-    /// As the reference: the default counts only if the whole section is missing.
+    /// As in the reference: the default counts only if the whole section is missing.
     #[test]
     fn a_resource_manager_that_is_not_enabled_is_off() {
         let is_enabled = |section: &str| {
@@ -378,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_mistake_is_told_in_the_words_of_the_reference() {
+    fn the_first_invalid_value_is_reported_with_the_text_of_the_reference() {
         let with = |change: fn(&mut ClusterConfig)| {
             let mut config = ClusterConfig::default();
             change(&mut config);

@@ -1,8 +1,9 @@
-//! Draining: a peer gives its content to others before it is removed, stops for good, or is switched off.
+//! Draining: a peer moves its content to others before it is removed, stops permanently, or is switched off.
 //!
-//! The draining peer stores that it drains, and says so in its pings. It publishes no metrics, so that no allocator chooses
-//! it, not even that of the reference. The other members move its pins (`repin`). Its tracker keeps each item until enough
-//! of the new peers have confirmed that they hold it. This file waits for that, measures it, and lets the peer leave last.
+//! The draining peer stores that it drains, and says so in its pings. It publishes no metrics, so that no allocator
+//! chooses it, not even that of the reference. The other members move its pins (`repin`). Its tracker keeps each CID
+//! until enough of the new peers have confirmed that they hold it. This file waits for that, measures it, and lets the
+//! peer leave last.
 
 use super::MainCluster;
 use super::common::CommonPins;
@@ -31,7 +32,7 @@ const KEY: &[u8] = b"drain";
 /// The wait between two measurements. After a long one, the wait is longer, too.
 const MEASURED_EVERY: Duration = Duration::from_secs(2);
 
-/// How many times the length of a measurement the wait after it takes at least.
+/// The minimum wait after a measurement, as a multiple of its duration.
 const REST: u32 = 10;
 
 /// How long everything must have been handed over before the peer counts as drained. Members that have not heard yet that it
@@ -47,11 +48,11 @@ const EXAMINED_MAX: usize = 1_000;
 /// The timeout for a call to another peer about its draining.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
-/// What the peer was told to do.
+/// The drain order that the peer received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Drain {
     since: Timestamp,
-    /// Whether the peer leaves the cluster for good once it is drained.
+    /// Whether the peer leaves the cluster permanently once it is drained.
     removes: bool,
     /// Whether it has asked the consensus to remove it. Even a request that failed can take effect later, so from now on the
     /// peer must not get content again.
@@ -59,12 +60,12 @@ pub(super) struct Drain {
     has_asked: bool,
 }
 
-/// The draining of this peer.
+/// The drain state of this peer.
 #[derive(Debug, Default)]
 pub(super) struct OwnDrain {
     /// `None`: the peer is not draining.
     pub(super) drain: watch::Sender<Option<Drain>>,
-    /// Whether the peer is stopping, and gives its content to others first. It may come back.
+    /// Whether the peer is stopping, and moves its content to others first. It may come back.
     is_leaving: AtomicBool,
     /// Whether it was removed, after others had taken its content.
     pub(super) has_left: AtomicBool,
@@ -102,7 +103,7 @@ impl Drop for Upload {
     }
 }
 
-/// Why a member does not change its draining.
+/// Why a member does not accept a drain order.
 #[derive(Debug)]
 pub(super) enum DrainRefused {
     /// It runs an earlier version, or the reference.
@@ -125,7 +126,7 @@ impl From<DrainRefused> for ClusterError {
     }
 }
 
-/// What one measurement has found.
+/// The result of one measurement.
 #[derive(Debug, Default)]
 struct Measured {
     left: Left,
@@ -193,7 +194,7 @@ impl MainCluster {
                 && (!is_last || self.own_drain.has_left.load(Ordering::Relaxed))
             {
                 let text =
-                    "it is too late: the peer is drained, and is leaving the cluster. Let it join again afterwards";
+                    "it is too late: the peer is drained and is leaving the cluster. It can join again afterwards";
                 return if order == DrainOrder::Remove {
                     Ok(self.drain_progress())
                 } else {
@@ -210,8 +211,8 @@ impl MainCluster {
             self.store_drain(after)?;
             if after != before {
                 self.own_drain.drain.send_replace(after);
-                tracing::info!(?order, "this peer was told to change its draining");
-                // The others must know at once, and no longer count on its space, or again.
+                tracing::info!(?order, "received a drain order");
+                // The other peers must learn at once whether they can allocate pins to this one.
                 self.announce().await;
             }
         }
@@ -342,7 +343,7 @@ impl MainCluster {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "it is not known what is left to hand over");
+                    tracing::warn!(%error, "cannot determine the drain progress");
                     if limit.is_some_and(|limit| self.parts.clock.now().mono >= begun + limit) {
                         return;
                     }
@@ -358,11 +359,7 @@ impl MainCluster {
         let state = if is_drained { DrainState::Drained } else { DrainState::Draining };
         let mut progress = self.own_drain.progress.lock().unwrap_or_else(PoisonError::into_inner);
         if is_drained && progress.state != DrainState::Drained {
-            tracing::info!(
-                pins = done.pins,
-                bytes = done.bytes,
-                "drained: other peers hold everything that this one does"
-            );
+            tracing::info!(pins = done.pins, bytes = done.bytes, "drained: other peers hold all content of this peer");
         }
         *progress = DrainProgress {
             peer: Some(self.parts.rpc.me()),
@@ -437,14 +434,14 @@ impl MainCluster {
     async fn leave_for_good(&self, drain: Drain) -> Result<(), ClusterError> {
         let asked = Some(Drain { has_asked: true, ..drain });
         self.store_drain(asked)?;
-        // This is no new order, so nobody is woken.
+        // This is not a new order, so no task is woken.
         self.own_drain.drain.send_if_modified(|drain| {
             *drain = asked;
             false
         });
         self.parts.consensus.remove_peer(&self.parts.rpc.me()).await?;
         self.forget_drain();
-        tracing::info!("this peer was removed from its cluster, after others had taken its content. It stops now");
+        tracing::info!("this peer was removed from its cluster after draining, and stops now");
         self.own_drain.has_left.store(true, Ordering::Relaxed);
         self.ping_now().await;
         // Give the message about it time to be sent.
@@ -453,14 +450,14 @@ impl MainCluster {
         Ok(())
     }
 
-    /// To be called when this peer was removed: if it joins again one day, it must not leave again.
+    /// Call this when this peer was removed: if it joins again one day, it must not leave again.
     pub(super) fn forget_drain(&self) {
         if let Err(error) = self.store_drain(None) {
-            tracing::warn!(%error, "if this peer joins a cluster again, it may still be draining");
+            tracing::warn!(%error, "cannot clear the drain order: this peer may resume draining if it rejoins");
         }
     }
 
-    /// Before the peer leaves because it is stopping: gives its content to others, up to the configured time.
+    /// Before the peer leaves because it is stopping: moves its content to others, up to the configured time.
     pub(super) async fn hand_over_before_leaving(&self) {
         let limit = self.config.leave_timeout.get();
         if limit.is_zero()
@@ -472,7 +469,7 @@ impl MainCluster {
         let drain = Drain { since: self.parts.clock.now().wall, removes: false, has_asked: false };
         self.own_drain.is_leaving.store(true, Ordering::Relaxed);
         self.announce().await;
-        tracing::info!(limit = %self.config.leave_timeout, "leaving the cluster: other peers take the content of this one first");
+        tracing::info!(limit = %self.config.leave_timeout, "draining this peer before leaving the cluster");
         self.hand_over(drain, Some(limit)).await;
         let progress = self.own_drain.progress.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if progress.pins_left > 0 {

@@ -1,4 +1,4 @@
-//! Unpins items when they expire.
+//! Unpins CIDs when they expire.
 
 use super::MainCluster;
 use cluster_component::component::{Leadership, PinsetChange};
@@ -18,7 +18,7 @@ const GRACE: Duration = Duration::from_secs(60);
 /// After this many ping intervals, a peer knows the other peers, and whether its clock is wrong.
 const PINGS_HEARD: u32 = 8;
 
-/// By how much the wall clock may move against the steady clock before it counts as set anew.
+/// By how much the wall clock may move against the steady clock before it counts as changed.
 const CLOCK_SET: Duration = Duration::from_secs(5);
 
 /// How many expired pins are removed together, so that they share a sync.
@@ -28,13 +28,13 @@ const EXPIRED_AT_ONCE: usize = 100;
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
 /// The wait before the pinset is read again after missed changes. While many pins come in at once, changes are missed
-/// again and again.
+/// repeatedly.
 const READ_AFTER_MISSED: Duration = Duration::from_secs(5);
 
-/// The most changes that are handled together. After each group, all pins that are due are handled.
+/// The maximum number of changes that are handled together. After each group, all pins that are due are handled.
 const CHANGES_AT_ONCE: usize = 256;
 
-/// Notes when a pin expires. Shards expire with their item.
+/// Notes when a pin expires. Shards expire with their meta pin.
 fn note(expiries: &mut Expiries, pin: &Pin) {
     let is_whole = matches!(pin.kind, PinType::Data | PinType::Meta);
     expiries.note(pin.cid, if is_whole { pin.options.expire_at } else { Timestamp::ZERO });
@@ -57,7 +57,7 @@ impl MainCluster {
         loop {
             if u128::from(self.wall_at_0().abs_diff(wall_at_0)) > CLOCK_SET.as_nanos() {
                 tracing::warn!(
-                    "the clock of this machine was set: expired pins are removed once others have confirmed it"
+                    "the system clock was changed: expired pins are removed once other peers confirm the time"
                 );
                 (knows_others, wall_at_0, is_set) = (now() + pings_heard, self.wall_at_0(), true);
             }
@@ -108,7 +108,7 @@ impl MainCluster {
         while let Some(page) = pages.next().await {
             match page {
                 Ok(pins) => pins.iter().for_each(|pin| note(expiries, pin)),
-                Err(error) => tracing::warn!(%error, "pins that expire are not known"),
+                Err(error) => tracing::warn!(%error, "cannot list the expiring pins"),
             }
             tokio::task::yield_now().await;
         }
@@ -142,7 +142,7 @@ impl MainCluster {
         for group in mine.chunks(EXPIRED_AT_ONCE) {
             // Any of them may have been pinned again a moment ago, and that change must be visible first.
             if let Err(error) = self.parts.consensus.wait_for_sync().await {
-                tracing::warn!(%error, "expired pins are removed later");
+                tracing::warn!(%error, "postponing the removal of expired pins");
                 return true;
             }
             let removed = join_all(group.iter().map(|cid| self.expire_one(cid, now))).await;
@@ -188,7 +188,7 @@ impl MainCluster {
         })
     }
 
-    /// Removes one expired pin. Returns whether it is done; false means that it must be tried again.
+    /// Removes one expired pin. Returns whether it is done; false means that it must be retried.
     async fn expire_one(&self, cid: &Cid, now: Timestamp) -> bool {
         if !matches!(self.state.get(cid), Ok(Some(pin)) if pin.is_expired(now)) {
             return true;

@@ -8,8 +8,8 @@ use cluster_types::{GlobalRepoGc, RepoGc};
 impl MainCluster {
     pub(super) async fn gc_everywhere(&self) -> Result<GlobalRepoGc, ClusterError> {
         let mut global = GlobalRepoGc::default();
-        // One peer after the other, as the reference: if all peers collected garbage at once, none could serve requests
-        // well.
+        // One peer after the other, as in the reference: if all peers collected garbage at once, none could serve
+        // requests well.
         for peer in self.parts.consensus.peers().await? {
             match self.parts.rpc.call::<ClusterRpc::RepoGCLocal>(Target::Peer(peer), ()).await {
                 Ok(gc) => drop(global.peer_map.insert(peer, gc)),

@@ -40,7 +40,7 @@ impl MainCluster {
             match answer {
                 Ok(seen) => draw(&mut graph, member, seen),
                 Err(error) => {
-                    tracing::debug!(peer = %member, %error, "whom a peer sees is not known");
+                    tracing::debug!(peer = %member, %error, "cannot get the connections of a peer");
                     graph.cluster_links.insert(member, Vec::new());
                 }
             }

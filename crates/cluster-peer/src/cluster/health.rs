@@ -1,5 +1,5 @@
-//! The state of the whole cluster, as this peer sees it: who is there, which pins have too few copies, what is being copied,
-//! and whether all have the same pinset.
+//! The state of the whole cluster, as this peer sees it: which members are present, which pins have too few copies,
+//! what is being copied, and whether all have the same pinset.
 
 use super::MainCluster;
 use cluster_component::component::Cluster as _;
@@ -27,16 +27,16 @@ const COMPARED_MAX: usize = 5;
 /// The wait between two comparisons.
 const COMPARED_EVERY: Duration = Duration::from_millis(500);
 
-/// The most failed and queued items that are examined.
+/// The maximum number of failed and queued pins that are examined.
 const ITEMS_MAX: usize = 100_000;
 
-/// The most pins below their minimum that are examined for the oldest one and their size.
+/// The maximum number of pins below their minimum that are examined for the oldest one and their size.
 const EXAMINED_MAX: usize = 1_000;
 
 /// A pin that is on its way for the first time does not count as one that lacks copies, for this time.
 const NEW_FOR: Duration = Duration::from_secs(3600);
 
-/// The statuses of items that a peer does not hold, or not yet.
+/// The statuses of pins that a peer does not hold, or not yet.
 const NOT_HELD: TrackerStatus = TrackerStatus(
     TrackerStatus::CLUSTER_ERROR.0
         | TrackerStatus::PIN_ERROR.0
@@ -45,7 +45,7 @@ const NOT_HELD: TrackerStatus = TrackerStatus(
         | TrackerStatus::PINNING.0,
 );
 
-/// Those of them that need attention.
+/// The subset of those statuses that needs attention.
 const FAILED: TrackerStatus = TrackerStatus(
     TrackerStatus::CLUSTER_ERROR.0
         | TrackerStatus::PIN_ERROR.0
@@ -218,7 +218,7 @@ impl MainCluster {
         Ok(())
     }
 
-    /// Sums the report up in one word, and says what is wrong and what to do.
+    /// Sets the overall status of the report, and lists the problems with advice.
     fn judge(&self, health: &mut ClusterHealth) {
         let mut problems = Vec::new();
         if let Err(error) = self.check_ready() {
@@ -236,7 +236,7 @@ impl MainCluster {
             }
             if member.pinset == PinsetState::Differs {
                 let advice = "it may not trust the peers that make changes: see consensus.crdt.trusted_peers";
-                problems.push((Condition::Degraded, format!("{name} has another pinset than this peer: {advice}")));
+                problems.push((Condition::Degraded, format!("{name} has a different pinset than this peer: {advice}")));
             }
         }
         let below = &health.below_minimum;
@@ -250,15 +250,15 @@ impl MainCluster {
         if below.pins > below.without_copy {
             let count = pins(below.pins - below.without_copy);
             let advice = match self.config.disable_repinning {
-                true => "no other peers take them, because cluster.disable_repinning is set",
-                false => "other peers take them, if there are enough",
+                true => "they are not reallocated because cluster.disable_repinning is set",
+                false => "they will be reallocated if there are enough other peers",
             };
             problems.push((Condition::Degraded, format!("{count} have fewer copies than their minimum: {advice}")));
         }
         let failed: u64 = health.errors.iter().map(|error| error.pins).sum();
         if failed > 0 {
             let advice = "see `ipfs-cluster-ctl status --filter error`";
-            problems.push((Condition::Degraded, format!("there are {failed} errors with pins: {advice}")));
+            problems.push((Condition::Degraded, format!("there are {failed} pin errors: {advice}")));
         }
         health.status = problems.iter().map(|(condition, _)| *condition).max().unwrap_or_default();
         health.problems = problems.into_iter().map(|(_, text)| text).collect();
@@ -277,7 +277,7 @@ fn present_holders(placement: &Placement, present: &BTreeSet<PeerId>) -> usize {
     }
 }
 
-/// The fewest holders of a pin with this placement. For pins that every member should hold, one is enough.
+/// The minimum number of holders of a pin with this placement. For pins that every member should hold, one is enough.
 fn needed(placement: &Placement) -> usize {
     usize::try_from(placement.minimum).unwrap_or(1).max(1)
 }
@@ -320,7 +320,7 @@ fn note_incomplete(
     }
 }
 
-/// The text of an error without the CID of its item, so that equal errors are counted together.
+/// The text of an error without the CID of its pin, so that equal errors are counted together.
 fn cause(error: &str, cid: &str) -> String {
     error.replace(cid, "…")
 }

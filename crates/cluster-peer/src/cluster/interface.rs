@@ -1,5 +1,5 @@
 //! Implements the interfaces of the main component. Read it as a table of contents: most methods only call the one, in
-//! a file beside this one, that does the work.
+//! a file next to this one, that does the work.
 
 use super::{MainCluster, VERSION};
 use async_trait::async_trait;

@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_are_told_addresses_that_they_can_use() {
+    fn only_usable_addresses_are_announced_to_other_peers() {
         let told = |text: &str| is_of_use_to_others(&text.parse().expect("an address"));
         assert!(told("/ip4/10.9.9.9/tcp/4001") && told("/dns4/host/tcp/1") && told("/ip6/fc00::1/tcp/1"));
         assert!(!told("/ip4/127.0.0.1/tcp/4001") && !told("/ip6/fe80::1/tcp/1") && !told("/ip4/0.0.0.0/tcp/1"));

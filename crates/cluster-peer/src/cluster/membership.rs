@@ -71,7 +71,7 @@ impl MainCluster {
     }
 
     /// Does the work that can wait until a while after joining: connects the daemon to the daemons of the other
-    /// members, and retries failed items. A follower never joins, but it needs the connections too: the daemons of the
+    /// members, and retries failed pins. A follower never joins, but it needs the connections too: the daemons of the
     /// members may be the only ones that have the content.
     pub(super) async fn settle_in(self: Arc<Self>) {
         if self.config.follower_mode {
@@ -93,13 +93,13 @@ impl MainCluster {
         let others = self.parts.consensus.peers().await.unwrap_or_default();
         let addresses: Vec<Multiaddr> = others.iter().flat_map(|peer| self.daemon_of(peer).addresses).collect();
         if let Err(error) = self.parts.connector.connect_swarms(&addresses).await {
-            tracing::debug!(%error, "the daemon could not be told of the others");
+            tracing::debug!(%error, "cannot connect the IPFS daemon to the daemons of other peers");
         }
     }
 
     /// Adds a peer to the cluster. Returns the information that the new peer gives about itself.
     ///
-    /// A follower does not change the members. As the reference: newcomers can still join through it if they are
+    /// A follower does not change the members. As in the reference: newcomers can still join through it if they are
     /// members without being added, as with CRDT.
     pub(super) async fn add_member(&self, peer: PeerId) -> Result<PeerInfo, ClusterError> {
         if !self.config.follower_mode {
@@ -119,18 +119,18 @@ impl MainCluster {
         if !known.contains(&me) {
             known.push(me);
         }
-        tracing::info!(%peer, "a peer was taken in");
+        tracing::info!(%peer, "a peer was added");
         Ok(info)
     }
 
-    /// Removes a peer from the cluster. If it answers, it is told to drain and then to leave. Otherwise its pins are moved to
-    /// others, and it is removed at once.
+    /// Removes a peer from the cluster. If it answers, it is asked to drain and then to leave. Otherwise its pins are
+    /// moved to others, and it is removed at once.
     pub(super) async fn remove_member(&self, peer: PeerId) -> Result<(), ClusterError> {
         self.refuse_if_follower()?;
         let _one_at_a_time = self.membership.lock().await;
         let mut members = self.parts.consensus.peers().await?;
         if !members.contains(&peer) {
-            // A peer that is no member is removed at once, so the list must be up to date.
+            // A peer that is not a member is removed at once, so the list must be up to date.
             self.parts.consensus.wait_for_sync().await?;
             members = self.parts.consensus.peers().await?;
         }
@@ -147,7 +147,8 @@ impl MainCluster {
         self.remove_at_once(peer, is_gone).await
     }
 
-    /// Moves the pins of a peer to others, removes it, and tells it to leave. Does not wait until others have the content.
+    /// Moves the pins of a peer to others, removes it, and asks it to leave. Does not wait until others have the
+    /// content.
     pub(super) async fn remove_at_once(&self, peer: PeerId, is_gone: bool) -> Result<(), ClusterError> {
         let mut moved = self.vacate(peer, is_gone).await?;
         self.parts.consensus.remove_peer(&peer).await?;
@@ -157,7 +158,8 @@ impl MainCluster {
             moved += self.vacate(peer, true).await?;
         }
         tracing::info!(%peer, pins = moved, "a peer was removed");
-        // A leader tells the peer itself. And the peer may be in another cluster by now, which this call would put it out of.
+        // A leader notifies the peer itself. Also, the peer may be in another cluster by now, and this call would
+        // remove it from that one.
         let is_told = self.parts.consensus.leadership() != Leadership::EveryPeer;
         if peer != self.parts.rpc.me() && !is_gone && !is_told {
             self.tell_to_leave(peer).await;
@@ -166,7 +168,7 @@ impl MainCluster {
         Ok(())
     }
 
-    /// Tells a member to give its content to others, and then to leave. If it runs a version that cannot do this, this peer does
+    /// Asks a member to drain, and then to leave. If it runs a version that cannot do this, this peer does
     /// the work. Returns false if it has moved to another cluster, or does not answer.
     async fn drain_and_remove(&self, peer: PeerId) -> Result<bool, ClusterError> {
         if !self.answers(&peer).await {
@@ -186,18 +188,18 @@ impl MainCluster {
             let now = self.parts.clock.now().mono;
             self.removals.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, now);
         }
-        tracing::info!(%peer, "a peer gives its content to others, and then leaves");
+        tracing::info!(%peer, "draining a peer before removing it");
         Ok(true)
     }
 
-    /// Tells a removed peer that it was removed. It also learns that from the other peers; a peer of the reference
+    /// Notifies a removed peer that it was removed. It also learns that from the other peers; a peer of the reference
     /// ignores this call.
     async fn tell_to_leave(&self, peer: PeerId) {
         let telling = self.parts.rpc.call::<ConsensusRpc::RmPeer>(Target::Peer(peer), peer);
         match in_time(&*self.parts.clock, ANSWER_MAX, telling).await {
             Some(Ok(())) => {}
-            Some(Err(error)) => tracing::warn!(%peer, %error, "the peer could not be told to leave"),
-            None => tracing::warn!(%peer, "the peer did not answer when it was told to leave"),
+            Some(Err(error)) => tracing::warn!(%peer, %error, "cannot notify the peer of its removal"),
+            None => tracing::warn!(%peer, "timed out notifying the peer of its removal"),
         }
     }
 
@@ -205,7 +207,7 @@ impl MainCluster {
     pub(super) async fn watch_membership(self: Arc<Self>) {
         let me = self.parts.rpc.me();
         // While a new member of a cluster with a history catches up, it sees the members of earlier days, without
-        // itself. If it was put out while it was down, this fails, and the loop below finds out.
+        // itself. If it was removed while it was down, this fails, and the loop below finds out.
         let _is_told_elsewhere = self.parts.consensus.ready().await;
         loop {
             sleep(&*self.parts.clock, self.config.peer_watch_interval.get()).await;
@@ -251,7 +253,7 @@ impl MainCluster {
             return;
         }
         if let Err(error) = self.parts.consensus.come_back(&self.parts.rpc.me()).await {
-            tracing::error!(%error, "this peer could not come back to its cluster");
+            tracing::error!(%error, "cannot rejoin the cluster");
         }
     }
 
@@ -268,7 +270,7 @@ impl MainCluster {
                 // The network stops next: give the message about leaving time to be sent.
                 sleep(&*self.parts.clock, SAID_AFTER).await;
             }
-            Err(error) => tracing::error!(%error, "the cluster could not be left"),
+            Err(error) => tracing::error!(%error, "cannot leave the cluster"),
         }
     }
 }

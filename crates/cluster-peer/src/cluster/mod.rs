@@ -2,10 +2,10 @@
 //!
 //! `interface` shows which method does what. The other files have one concern each: `pin` (pin and unpin), `allocation`
 //! (which peers get a pin), `status` with `source` and `merge` (one list from the answers of all members), `members`
-//! (who they are), `membership` (adding and removing peers, joining, leaving), `presence`, `alerts` and `repin` (draining and
-//! lost peers, and their pins), `drain` with `common` (this peer gives its content to others), `replacing` (removing peers
-//! that cannot do that), `duplicate` (another peer with the same identity), `health`, `rebalance`, `expiry`, `gc`, `graph`,
-//! and `upkeep` (periodic work).
+//! (who they are), `membership` (adding and removing peers, joining, leaving), `presence`, `alerts` and `repin`
+//! (draining and lost peers, and their pins), `drain` with `common` (this peer moves its content to others),
+//! `replacing` (removing peers that cannot do that), `duplicate` (another peer with the same identity), `health`,
+//! `rebalance`, `expiry`, `gc`, `graph`, and `upkeep` (periodic work).
 
 mod alerts;
 mod allocation;
@@ -97,11 +97,11 @@ pub struct MainCluster {
     failed: watch::Sender<Option<String>>,
     /// Wakes the task that moves pins when a peer is lost.
     lost: Notify,
-    /// Wakes the same task when a member begins or ends to drain.
+    /// Wakes the same task when a member starts or stops draining.
     drains: Notify,
-    /// Held while a member is added or removed, since only one of that may happen at a time.
+    /// Held while a member is added or removed, since only one such change can happen at a time.
     membership: tokio::sync::Mutex<()>,
-    /// Held while the shards of an item are unpinned.
+    /// Held while the shards of a sharded pin are unpinned.
     unpinning_shards: tokio::sync::Mutex<()>,
     /// Notified when this peer has joined a cluster.
     joined: Notify,
@@ -110,7 +110,7 @@ pub struct MainCluster {
     replaced_peers: Mutex<Replaced>,
     /// Notified when there is a new one.
     replaces: Notify,
-    /// The members that are to leave once they are drained, as somebody has told this peer, and when.
+    /// The members whose removal after a drain was requested at this peer, and when.
     removals: Mutex<BTreeMap<PeerId, Duration>>,
     /// The members that were present since the start.
     seen: Mutex<BTreeSet<PeerId>>,
@@ -186,7 +186,7 @@ impl MainCluster {
     }
 }
 
-/// The error for a peer that did not answer in time. As the reference: the same text.
+/// The error for a peer that did not answer in time. As in the reference: the same text.
 fn late() -> RpcError {
     RpcError::new(RpcErrorKind::Unreachable, "context deadline exceeded")
 }

@@ -31,7 +31,7 @@ impl MainCluster {
                     self.commit(&updated, now).await?;
                     return Ok(updated);
                 }
-                // As the reference: an item that is not pinned can be updated to itself. This pins it.
+                // As in the reference: a CID that is not pinned can be updated to itself. This pins it.
                 Err(ClusterError::NotPinned) if from == pin.cid => {}
                 Err(error) => return Err(error),
             }
@@ -119,17 +119,17 @@ impl MainCluster {
         Ok(pin)
     }
 
-    /// Unpins the shards of a sharded item, and the cluster DAG that lists them. Shards that another item has too stay. If
-    /// that DAG is not pinned, the shards were unpinned before.
+    /// Unpins the shards of a sharded pin, and the cluster DAG that lists them. Shards that another pin has too stay.
+    /// If that DAG is not pinned, the shards were unpinned before.
     async fn unpin_shards(&self, top: Cid) -> Result<(), ClusterError> {
-        // Two items with the same shards would each leave them to the other.
+        // Two pins with the same shards would each leave them to the other.
         let _one_at_a_time = self.unpinning_shards.lock().await;
         if self.state.get(&top)?.is_none() {
             return Ok(());
         }
         let mut shards: BTreeSet<Cid> = self.shards_in(&top).await?.into_iter().collect();
         if let Err(error) = self.keep_shards_of_others(&top, &mut shards).await {
-            tracing::warn!(%error, "the shards stay pinned: it is not known whether other items have them too");
+            tracing::warn!(%error, "the shards stay pinned: cannot check whether other pins share them");
             shards.clear();
         }
         for shard in shards {
@@ -141,7 +141,7 @@ impl MainCluster {
         Ok(self.parts.consensus.wait_for_sync().await?)
     }
 
-    /// Removes from `shards` those that other sharded items have too: items with the same content share shards.
+    /// Removes from `shards` those that other sharded pins have too: pins with the same content share shards.
     async fn keep_shards_of_others(&self, top: &Cid, shards: &mut BTreeSet<Cid>) -> Result<(), ClusterError> {
         let mut pages = Arc::clone(&self.state).list();
         while let Some(page) = pages.next().await {

@@ -1,4 +1,4 @@
-//! Watches the other members: who drains, who has become silent, and who has left after it was told to.
+//! Watches the other members: who drains, who has become silent, and who has left after it was asked to.
 
 use super::MainCluster;
 use cluster_component::component::Leadership;
@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-/// A peer that does not say after this time that it is draining has been told to stay.
+/// If a peer does not report that it is draining after this time, its removal was cancelled.
 const DRAINING_AFTER: Duration = Duration::from_secs(60);
 
 /// How often this peer looks at the pings of the others.
 const WATCHED_EVERY: Duration = Duration::from_secs(2);
 
 impl MainCluster {
-    /// Wakes the task that moves pins when a member begins or ends to drain, and finishes removals.
+    /// Wakes the task that moves pins when a member starts or stops draining, and finishes removals.
     pub(super) async fn watch_members(self: Arc<Self>) {
         let mut known = BTreeSet::new();
         loop {
@@ -42,8 +42,8 @@ impl MainCluster {
         now.saturating_sub(*absences.entry(*peer).or_insert(now))
     }
 
-    /// Whether a peer was removed, or has left. Where every peer can change the pinset, one that is silent for a while is no
-    /// member either, but it may come back with the only copies.
+    /// Whether a peer was removed, or has left. Where every peer can change the pinset, one that is silent for a while
+    /// is not a member either, but it may come back with the only copies.
     pub(super) async fn has_left(&self, peer: &PeerId) -> Result<bool, ClusterError> {
         if self.parts.consensus.leadership() != Leadership::EveryPeer {
             return Ok(!self.parts.consensus.peers().await?.contains(peer));
@@ -52,8 +52,8 @@ impl MainCluster {
         Ok(self.parts.consensus.has_left(peer) || last_ping.is_some_and(|ping| PingNotes::of(&ping.value).left))
     }
 
-    /// After a peer that was told to leave has left: removes it here, too, since some members may trust only this peer, and
-    /// moves the pins that it was given in its last moments.
+    /// After a peer that was asked to leave has left: removes it here, too, since some members may trust only this
+    /// peer, and moves the pins that it was given in its last moments.
     async fn finish_removals(&self, draining: &BTreeSet<PeerId>) -> Result<(), ClusterError> {
         let removals = self.removals.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if removals.is_empty() {
@@ -64,7 +64,7 @@ impl MainCluster {
             if !self.has_left(&peer).await? {
                 let is_late = self.parts.clock.now().mono >= since + DRAINING_AFTER && members.contains(&peer);
                 if is_late && !draining.contains(&peer) && self.parts.monitor.latest("ping").contains_key(&peer) {
-                    tracing::info!(%peer, "its removal was cancelled");
+                    tracing::info!(%peer, "the removal of a peer was cancelled");
                     self.forget_removal(&peer);
                 }
                 continue;
@@ -76,7 +76,7 @@ impl MainCluster {
             let moved = self.vacate(peer, true).await?;
             self.parts.network.protect(&peer, false);
             self.forget_removal(&peer);
-            tracing::info!(%peer, late_pins = moved, "a peer was removed after others had taken its content");
+            tracing::info!(%peer, late_pins = moved, "a peer was removed after draining");
         }
         Ok(())
     }

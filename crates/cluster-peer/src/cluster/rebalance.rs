@@ -17,7 +17,8 @@ use std::time::Duration;
 /// The metric by which free space is known.
 const FREE_SPACE: &str = "freespace";
 
-/// The most copies that one run moves. They are kept in memory, about 100 bytes each. The next run continues.
+/// The maximum number of copies that one run moves. They are kept in memory, about 100 bytes each. The next run
+/// continues.
 const MOVES_MAX: usize = 100_000;
 
 /// How many copies are made at the same time, so that the other work of the peers goes on.
@@ -47,7 +48,7 @@ impl MainCluster {
             RebalanceOrder::Start => {
                 if self.rebalance().running {
                     return Err(ClusterError::Invalid(
-                        "copies are being moved already: wait, or stop that first".into(),
+                        "a rebalance is already running: wait for it to finish, or stop it first".into(),
                     ));
                 }
                 let (planned, mut report) = Arc::clone(&self).plan().await?;

@@ -169,7 +169,7 @@ impl MainCluster {
         }
         for (pin, allocations) in moves {
             if self.state.get(&pin.cid)?.as_ref() == Some(&pin) {
-                tracing::info!(cid = %pin.cid, ?allocations, "a pin is given to other peers");
+                tracing::info!(cid = %pin.cid, ?allocations, "reallocating a pin");
                 pins.push(Pin { allocations, ..pin });
             }
         }

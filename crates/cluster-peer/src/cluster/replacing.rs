@@ -1,6 +1,6 @@
-//! Removes a peer that cannot drain itself: one of an earlier version, or of the reference. Such a peer unpins an item as soon
-//! as it is allocated to others. So its pins get further peers first, and it stays allocated until those have the content.
-//! This peer does that work; if it stops meanwhile, the command can be repeated.
+//! Removes a peer that cannot drain itself: one of an earlier version, or of the reference. Such a peer unpins a CID as
+//! soon as it is allocated to others. So its pins get further peers first, and it stays allocated until those have the
+//! content. This peer does that work; if it stops meanwhile, the command can be repeated.
 
 use super::MainCluster;
 use super::drain::too_few;
@@ -20,7 +20,7 @@ use std::time::Duration;
 /// The wait between two rounds.
 const ASKED_EVERY: Duration = Duration::from_secs(2);
 
-/// How many times the length of a round the wait after it takes at least.
+/// The minimum wait after a round, as a multiple of its duration.
 const REST: u32 = 4;
 
 /// How many pins are asked about at once.
@@ -146,7 +146,7 @@ impl MainCluster {
         }
     }
 
-    /// Counts the pins for every member that the others are still fetching, perhaps from this peer.
+    /// Counts the pins forevery member that the others are still fetching, perhaps from this peer.
     async fn count_common(&self, peer: PeerId, waiting: &mut Vec<Waiting>) -> Result<(), ClusterError> {
         let on_its_way = TrackerStatus::PIN_QUEUED | TrackerStatus::PINNING;
         for other in self.members_present().await?.into_iter().filter(|other| *other != peer) {

@@ -1,7 +1,7 @@
 //! The status stream of one member, brought into the listing order, which the merge needs.
 //!
 //! A peer that runs this program answers in that order. A peer of the reference may not: the items that it is working
-//! on come in the random order of a Go map. The protocol does not tell which of the two a peer is. Therefore the
+//! on come in the random order of a Go map. The protocol does not reveal which of the two a peer is. Therefore the
 //! beginning of each stream is read ahead: if it is out of order, the whole list is sorted, up to a limit.
 
 use cluster_component::ports::{Clock, in_time};
@@ -138,8 +138,8 @@ impl Source {
 
     fn out_of_order(&self) -> RpcError {
         let text = format!(
-            "the peer lists its items in no order, and they are too many ({} and more) to be put into one here. Ask it \
-             itself (local=true), or for fewer: with a filter, or by their CIDs",
+            "the peer's pin list is unsorted and too long to sort here ({} or more pins). Query that peer \
+             directly (local=true), or request fewer pins with a filter or by CID",
             self.sorted_max.max(self.ahead.len())
         );
         RpcError::new(RpcErrorKind::Failed, text)
@@ -154,7 +154,7 @@ fn unless_silent(pages: PageStream<PinInfo, RpcError>, clock: Arc<dyn Clock>) ->
             Some(page) => Some((page?, (Some(pages), clock))),
             None => {
                 let text =
-                    format!("the peer does not answer: for {} s nothing came of its list", SILENCE_MAX.as_secs());
+                    format!("the peer does not answer: its pin list has stalled for {} s", SILENCE_MAX.as_secs());
                 Some((Err(RpcError::new(RpcErrorKind::Unreachable, text)), (None, clock)))
             }
         }
@@ -213,9 +213,9 @@ mod tests {
         Source::unknown(PeerId::random(), pages(infos), sorted_max, Arc::new(ManualClock::default()))
     }
 
-    /// This went wrong once: a peer accepted the request and sent nothing, and everybody's list waited for ten minutes.
+    /// A peer that accepts the request and sends nothing must not block the whole list for ten minutes.
     #[test]
-    fn a_peer_that_falls_silent_counts_as_one_that_does_not_answer() {
+    fn a_peer_whose_list_stalls_counts_as_unreachable() {
         let mut infos: Vec<_> = (0..PROBE as u64).map(|n| info(n, "")).collect();
         infos.sort_by_key(|info| info.cid.sort_key());
         for told in [Vec::new(), infos] {
@@ -238,7 +238,7 @@ mod tests {
 
     /// The items come in the order of their numbers, which is not that of their hashes.
     #[test]
-    fn a_list_in_no_order_is_sorted_and_says_nothing_twice() {
+    fn an_unsorted_list_is_sorted_and_deduplicated() {
         let mut infos: Vec<_> = (0..4_500).map(|n| info(n, "first")).collect();
         infos.extend((0..100).map(|n| info(n, "second")));
         let expected = sorted(&infos);
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_in_order_is_passed_on_whatever_its_length() {
+    fn a_sorted_list_of_any_length_is_passed_through() {
         let mut infos: Vec<_> = (0..9_000).map(|n| info(n, "")).collect();
         infos.sort_by_key(|info| info.cid.sort_key());
         infos.insert(4_000, infos[3_999].clone());
@@ -258,16 +258,16 @@ mod tests {
     }
 
     #[test]
-    fn more_than_can_be_sorted_is_an_error_that_says_what_to_do() {
+    fn a_list_too_long_to_sort_is_an_error_with_advice() {
         let (keys, error) = read(other((0..4_500).map(|n| info(n, "")).collect(), 3_000));
 
         assert!(keys.is_empty());
-        assert!(error.is_some_and(|text| text.contains("no order") && text.contains("local=true")));
+        assert!(error.is_some_and(|text| text.contains("unsorted") && text.contains("local=true")));
     }
 
     /// What was merged already stays correct: after an item, none may follow that belongs before it.
     #[test]
-    fn a_list_that_loses_its_order_late_ends_there() {
+    fn a_list_ends_at_a_late_out_of_order_entry() {
         let mut infos: Vec<_> = (0..3_000).map(|n| info(n, "")).collect();
         infos.sort_by_key(|info| info.cid.sort_key());
         // The page with the misplaced item is not passed on.

@@ -1,4 +1,4 @@
-//! The status of items at all peers, and retrying failed items.
+//! The status of pins at all peers, and retrying failed pins.
 
 use super::MainCluster;
 use super::merge::Merge;
@@ -15,10 +15,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The timeout for a peer that is asked about one item.
+/// The timeout for a peer that is asked about one pin.
 const ITEM_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A peer, and the status of items there.
+/// A peer, and the status of pins there.
 type Listed = (PeerId, PageStream<PinInfo, RpcError>);
 
 impl MainCluster {
@@ -30,7 +30,7 @@ impl MainCluster {
         Ok(self.parts.consensus.peers().await?)
     }
 
-    /// Asks the peers that hold an item. `M` is `Status`, or `Recover`, which also returns the status.
+    /// Asks the peers that hold a pin. `M` is `Status`, or `Recover`, which also returns the status.
     pub(super) async fn ask_about<M>(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError>
     where
         M: UnaryMethod<Req = Cid, Resp = PinInfo>,
@@ -39,7 +39,7 @@ impl MainCluster {
         let now = self.parts.clock.now().wall;
         let Some(pin) = self.state.get(cid)? else { return self.ask_about_gone::<M>(cid, &members, now).await };
         let mut global = GlobalPinInfo { cid: Some(*cid), name: pin.options.name.clone(), ..GlobalPinInfo::default() };
-        // A follower asks only itself, whichever peers hold the item.
+        // A follower asks only itself, whichever peers hold the content.
         let (holders, others): (BTreeSet<PeerId>, BTreeSet<PeerId>) =
             match pin.is_everywhere() || pin.allocations.is_empty() || self.config.follower_mode {
                 true => (members, BTreeSet::new()),
@@ -58,8 +58,8 @@ impl MainCluster {
         Ok(global)
     }
 
-    /// The status of an item that is not in the pinset: unpinned at every peer. Only this peer is asked, since it may
-    /// still have to unpin the item.
+    /// The status of a CID that is not in the pinset: unpinned at every peer. Only this peer is asked, since it may
+    /// still have to unpin the CID.
     async fn ask_about_gone<M>(
         &self,
         cid: &Cid,
@@ -90,7 +90,7 @@ impl MainCluster {
         (peer, answer.unwrap_or_else(|| Err(super::late())))
     }
 
-    /// The status of an item at another peer, if that peer is not asked or does not answer.
+    /// The status of a pin at another peer, if that peer is not asked or does not answer.
     pub(super) fn entry(&self, pin: &Pin, peer: PeerId, status: TrackerStatus, now: Timestamp, error: &str) -> PinInfo {
         let daemon = self.daemon_of(&peer);
         PinInfo {
@@ -116,7 +116,7 @@ impl MainCluster {
         }
     }
 
-    /// Retries an item at this peer. Of a sharded item, this retries the cluster DAG and all shards. The DAG is first,
+    /// Retries a pin at this peer. Of a sharded pin, this retries the cluster DAG and all shards. The DAG is first,
     /// because it lists the shards.
     // As go: cluster.go, RecoverLocal.
     pub(super) async fn recover_here(&self, cid: &Cid) -> Result<PinInfo, ClusterError> {
@@ -130,7 +130,7 @@ impl MainCluster {
         Ok(recover(*cid).await?)
     }
 
-    /// The status of all items, merged from the streams of all members.
+    /// The status of all pins, merged from the streams of all members.
     pub(super) fn list_status(self: Arc<Self>, filter: TrackerStatus) -> PageStream<GlobalPinInfo, ClusterError> {
         let open = move |this: &Self, peer| this.parts.rpc.stream::<TrackerRpc::StatusAll>(Target::Peer(peer), filter);
         self.merged(open, filter, Merge::or_pinset)
@@ -142,7 +142,7 @@ impl MainCluster {
     }
 
     /// The pins that are allocated to peers which are neither present nor asked, as one list for each of these peers.
-    /// Otherwise a list would not show that somebody should hold them who does not answer.
+    /// Otherwise a list would not show that an allocated peer does not answer.
     fn held_by_absent(
         self: &Arc<Self>,
         asked: &BTreeSet<PeerId>,
@@ -157,7 +157,7 @@ impl MainCluster {
         let list = |peer: PeerId| {
             let (this, now) = (Arc::clone(self), self.parts.clock.now().wall);
             let entry = move |pin: Pin| {
-                let error = "this peer should hold it, and is missing: start it, or remove it from the cluster";
+                let error = "this peer should hold the pin but is missing: start it, or remove it from the cluster";
                 this.entry(&pin, peer, TrackerStatus::CLUSTER_ERROR, now, error)
             };
             let pins = Arc::clone(&self.state).placed(Arc::new(move |placement| placement.peers.contains(&peer)));

@@ -16,7 +16,7 @@ use std::time::Duration;
 const METRICS_AGAIN: Duration = Duration::from_secs(8);
 
 impl MainCluster {
-    /// Waits until the consensus fails for good, and reports that in the same way as a consensus that never became
+    /// Waits until the consensus fails permanently, and reports that in the same way as a consensus that never became
     /// ready.
     pub(super) async fn watch_consensus(self: Arc<Self>) {
         let reason = self.parts.consensus.broken().await;
@@ -57,7 +57,7 @@ impl MainCluster {
         }
     }
 
-    /// Publishes a ping, which tells others that this peer is running. If the daemon does not answer, the ping has its
+    /// Publishes a ping, which shows others that this peer is running. If the daemon does not answer, the ping has its
     /// last known ID and addresses.
     pub(super) async fn ping_now(&self) {
         // The last ping is valid for two intervals, so the daemon must not hold this one back for a whole one.
@@ -99,7 +99,7 @@ impl MainCluster {
         }
     }
 
-    /// Publishes the metrics of an informer again and again, each time after half their lifetime.
+    /// Publishes the metrics of an informer repeatedly, each time after half their lifetime.
     pub(super) async fn keep_informing(self: Arc<Self>, informer: Arc<dyn Informer>) {
         loop {
             let ttl = self.inform(&*informer).await;
@@ -109,7 +109,7 @@ impl MainCluster {
 
     /// Publishes the valid metrics of an informer. Returns the shortest of their lifetimes; `None` if there were none,
     /// or if publishing failed. While this peer is draining, it marks them as invalid: then no peer allocates pins to it,
-    /// those of the reference neither.
+    /// including peers of the reference.
     pub(super) async fn inform(&self, informer: &dyn Informer) -> Option<Duration> {
         let metrics = informer.metrics().await;
         let (now, mut shortest) = (self.parts.clock.now().wall, None::<Duration>);
@@ -134,7 +134,7 @@ impl MainCluster {
             let mut pages = self.parts.rpc.stream::<TrackerRpc::RecoverAll>(Target::Local, ());
             while let Some(page) = pages.next().await {
                 if let Err(error) = page {
-                    tracing::warn!(%error, "failed items could not be tried again");
+                    tracing::warn!(%error, "cannot retry failed pins");
                 }
             }
         }

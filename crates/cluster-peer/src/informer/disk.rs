@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// What is told, and for how long it counts.
+/// Which disk metric is published, and how long it is valid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskConfig {
     /// How long a metric is valid. Required, as in the reference. Default `30s`.
     #[serde(default)]
     pub metric_ttl: GoDuration,
-    /// What is published: `freespace` or `reposize`. Required, as in the reference. Default `freespace`.
+    /// The metric to publish: `freespace` or `reposize`. Required, as in the reference. Default `freespace`.
     #[serde(default)]
     pub metric_type: String,
 }
@@ -93,7 +93,7 @@ impl Informer for DiskInformer {
                 }
             },
             Err(error) => {
-                tracing::warn!(%error, "the size of the IPFS repository is not known");
+                tracing::warn!(%error, "cannot get the size of the IPFS repository");
                 metric.valid = false;
             }
         }

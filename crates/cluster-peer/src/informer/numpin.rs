@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// For how long the number counts.
+/// How long the pin count metric is valid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NumPinConfig {
     /// How long a metric is valid. Required, as in the other informers. Default `30s`.
@@ -76,7 +76,7 @@ impl Informer for NumPinInformer {
             match page {
                 Ok(pins) => count += pins.len(),
                 Err(error) => {
-                    tracing::warn!(%error, "the number of the daemon's pins is not known");
+                    tracing::warn!(%error, "cannot count the pins of the IPFS daemon");
                     valid = false;
                     break;
                 }

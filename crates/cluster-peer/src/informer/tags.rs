@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// The words.
+/// The tags that this peer publishes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TagsConfig {
     /// How long a metric is valid. Default `30s`.
@@ -79,7 +79,7 @@ impl Informer for TagsInformer {
             ..metric(&format!("tag:{key}"), self.me, &*self.clock, self.config.metric_ttl)
         };
         if self.config.tags.is_empty() {
-            // As the reference: an invalid metric, which is therefore never published.
+            // As in the reference: an invalid metric, which is therefore never published.
             return vec![Metric { valid: false, ..metric("tag:none", self.me, &*self.clock, self.config.metric_ttl) }];
         }
         self.config.tags.iter().map(tag).collect()

@@ -26,13 +26,14 @@ use tokio::sync::broadcast;
 /// The number of alerts that wait for a slow listener. It misses the oldest if there are more.
 const ALERTS_BEHIND_MAX: usize = 256;
 
-/// The metric that tells by how much the clock of a peer is ahead of ours.
+/// The metric that reports by how much the clock of a peer is ahead of ours.
 const CLOCK_SKEW: &str = "clock_skew";
 
-/// How often silence is looked for.
+/// How often the monitor checks for expired metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PubsubmonConfig {
-    /// How often it checks whether metrics of other peers have expired. Required, as in the reference. Default `15s`.
+    /// How often the monitor checks whether metrics of other peers have expired. Required, as in the reference. Default
+    /// `15s`.
     #[serde(default)]
     pub check_interval: GoDuration,
 }
@@ -55,7 +56,7 @@ impl ComponentConfig for PubsubmonConfig {
     }
 }
 
-/// If a check comes so much too late, this process was stopped in the meantime, and has heard nobody.
+/// If a check is this late, the process was suspended in the meantime and has received no metrics.
 const ASLEEP_FROM: Duration = Duration::from_secs(10);
 
 /// How long others then have to be heard again, before they count as silent.
@@ -128,9 +129,9 @@ impl PubsubMonitor {
                 Ok(metric) if metric.peer == message.from => self.take(metric, ClockOf::Sender),
                 Ok(metric) => {
                     let (from, about) = (message.from, metric.peer);
-                    tracing::debug!(%from, %about, "a peer sent a metric of another one: dropped");
+                    tracing::debug!(%from, %about, "dropped a metric that a peer sent for another peer");
                 }
-                Err(error) => tracing::debug!(peer = %message.from, %error, "a message on metrics makes no sense"),
+                Err(error) => tracing::debug!(peer = %message.from, %error, "invalid metric message"),
             }
         }
     }
@@ -139,7 +140,7 @@ impl PubsubMonitor {
         let peer = metric.peer;
         if let Some(skew) = self.metrics().add(metric, clock, self.clock.now()) {
             let ahead = GoDuration(skew.ahead_nanos);
-            tracing::warn!(%peer, %ahead, "the clock of a peer differs from ours: set them right");
+            tracing::warn!(%peer, %ahead, "the clock of a peer differs from ours: synchronize the clocks");
         }
     }
 
@@ -161,7 +162,7 @@ impl PubsubMonitor {
     }
 }
 
-/// The pubsub topic for metrics. As the reference: the same name.
+/// The pubsub topic for metrics. As in the reference: the same name.
 fn topic() -> Topic {
     Topic("monitor.metrics".into())
 }
@@ -235,7 +236,7 @@ mod tests {
     use futures::FutureExt;
 
     #[tokio::test]
-    async fn it_is_a_peer_monitor() {
+    async fn the_monitor_meets_the_contract() {
         let manual = Arc::new(ManualClock::default());
         let clock = Arc::clone(&manual) as Arc<dyn Clock>;
         let net = Net::new(0, Arc::clone(&clock), Arc::new(TokioSpawn));
@@ -248,9 +249,9 @@ mod tests {
         cluster_testkit::contract::monitor::run(monitors, peers[0], &manual, &tasks).await;
     }
 
-    /// A peer that was suspended reported all others as lost, and itself, too.
+    /// Otherwise it would report all peers as lost, including itself.
     #[tokio::test]
-    async fn who_was_asleep_waits_for_others_before_it_reports_them() {
+    async fn a_suspended_peer_waits_for_new_metrics_before_it_raises_alerts() {
         let (me, manual) = (PeerId::random(), Arc::new(ManualClock::default()));
         let clock = Arc::clone(&manual) as Arc<dyn Clock>;
         let pubsub = Net::new(0, Arc::clone(&clock), Arc::new(TokioSpawn)).join(me);

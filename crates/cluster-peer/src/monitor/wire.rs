@@ -17,7 +17,7 @@ pub(super) fn encode(metric: &Metric) -> Vec<u8> {
 /// Decodes a metric, with or without the old prefix.
 pub(super) fn decode(message: &[u8]) -> Result<Metric, Malformed> {
     if message.len() > BYTES_MAX {
-        return Err(Malformed::new("it is too large for a metric"));
+        return Err(Malformed::new("the metric is too large"));
     }
     Metric::from_msgpack(message.strip_prefix(OLD_PREFIX).unwrap_or(message))
 }
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_number_comes_back() {
+    fn every_kind_of_number_round_trips() {
         for weight in [0, 1, 127, 128, 255, 40_000, 3_000_000_000, i64::MAX, -1, -33, -200, -40_000, i64::MIN] {
             let metric = Metric { weight, partitionable: true, value: "x".repeat(300), ..metric() };
             assert_eq!(decode(&encode(&metric)), Ok(metric));
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_passed_over_and_nonsense_refused() {
+    fn unknown_fields_are_ignored_and_invalid_input_is_rejected() {
         let mut more = golden();
         more[0] = 0x86;
         more.extend_from_slice(&[0xa1, b'z', 0x82, 0xa1, b'a', 0x93, 1, 2, 3, 0xa1, b'b', 0xc0]);
@@ -77,6 +77,6 @@ mod tests {
         }
         assert!(decode(&[0x81, 0xa1, b'z', 0xdd, 0xff, 0xff, 0xff, 0xff]).is_err());
         assert!(decode(&[[0x81, 0xa1, b'z'].as_slice(), &[0x91; 100]].concat()).is_err());
-        assert!(decode(&[0x80]).is_err(), "a metric is of a peer");
+        assert!(decode(&[0x80]).is_err(), "a metric must have a peer");
     }
 }

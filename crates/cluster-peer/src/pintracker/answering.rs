@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long an answer of the daemon is valid. Lists that are requested within this time need only one question.
+/// How long an answer of the daemon is valid. Lists that are requested within this time need only one request.
 const FRESH: Duration = Duration::from_secs(1);
 
 /// How long a list waits for the daemon's answer. After that, the previous answer counts, because a daemon that is slow

@@ -1,5 +1,5 @@
 //! A cache of the pins on which work begins next: those that changed a moment ago, and those that follow in the pinset
-//! after the one that was read last. Without it, a tenth of the CPU time of a long queue was spent on reading single
+//! after the one that was read last. Without it, a tenth of the CPU time of a long queue is spent on reading single
 //! pins.
 
 use super::recent::Recent;
@@ -18,7 +18,7 @@ const AHEAD: usize = 64;
 /// probably not follow either.
 const STRAYS_MAX: u32 = 4;
 
-/// After that, reading ahead is tried again once in this many pins.
+/// After that, reading ahead is retried once in this many pins.
 const STRAYS_BETWEEN: u32 = 256;
 
 /// Returns the pins for work that is about to begin. A pin may be out of date if its change has not been published yet.
@@ -106,14 +106,14 @@ mod tests {
         let state = Arc::new(MapState::new());
         let changes: Vec<PinsetChange> =
             (0..count).map(|number| PinsetChange::Pinned(Arc::new(pin(number, "")))).collect();
-        state.apply(&changes, Bytes::new()).expect("taken in");
+        state.apply(&changes, Bytes::new()).expect("applied");
         let cids = state.page(None, 1_000).expect("read").iter().map(|pin| pin.cid).collect();
         let at_hand = AtHand::new(Arc::clone(&state) as Arc<dyn StateRead>);
         (state, cids, at_hand)
     }
 
     fn unpin(state: &MapState, cid: Cid) {
-        state.apply(&[PinsetChange::Unpinned(cid)], Bytes::new()).expect("taken in");
+        state.apply(&[PinsetChange::Unpinned(cid)], Bytes::new()).expect("applied");
     }
 
     #[test]
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_is_read_ahead_and_forgotten_once_a_change_is_told() {
+    fn following_pins_are_read_ahead_and_evicted_when_they_change() {
         let (state, cids, at_hand) = pinset(100);
         at_hand.take(&cids[0]).expect("read").expect("there");
         cids[1..4].iter().for_each(|cid| unpin(&state, *cid));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pin_that_was_told_of_is_at_hand_as_it_was_told() {
+    fn a_notified_pin_is_served_from_the_cache() {
         let (_, cids, at_hand) = pinset(100);
         at_hand.take(&cids[0]).expect("read").expect("there");
         let changed = Arc::new(Pin { max_depth: 0, ..pin(7, "") });

@@ -32,7 +32,7 @@ impl TrackerShell {
             self.note_failed(&failed)?;
             let mut unread = Ok(());
             // The pinset may have changed since the scan, so each pin that differs is read again. `apply` takes the events
-            // while it has the machine to itself: what changes after that is told to the machine after this.
+            // while it holds the lock of the machine, so later changes reach the machine after these events.
             self.apply(differs.into_iter().filter_map(|cid| match self.state.get(&cid) {
                 Ok(pin) => Some(Event::Compare(cid, self.aim_of(pin.as_ref()))),
                 // A damaged pin is skipped, so that the others can still be compared.
@@ -44,7 +44,9 @@ impl TrackerShell {
             }))?;
             unread
         });
-        let compared = compared.await.inspect_err(|error| tracing::error!(%error, "the pinset cannot be compared"));
+        let compared = compared
+            .await
+            .inspect_err(|error| tracing::error!(%error, "cannot compare the pinset with the status index"));
         if let (Some(share), Some(ranks), Ok(())) = (&self.share, ranks, &compared) {
             share.recount(ranks);
         }
@@ -82,20 +84,20 @@ impl TrackerShell {
         Ok(held)
     }
 
-    /// Finds items that the daemon has lost, and items that it has although their rows say otherwise. Returns whether
-    /// the daemon has listed its pins.
+    /// Finds CIDs that the daemon has lost, and CIDs that it has although their rows say otherwise. Returns whether the
+    /// daemon has listed its pins.
     pub(super) async fn compare_with_daemon(self: &Arc<Self>) -> bool {
         self.tell_of_mine(|held, pin, row| Some(Event::Observed(pin.cid, held.news(pin, row?, self.now())?))).await
     }
 
-    /// Retries failed items, and items that the daemon turns out to have lost: for this, the daemon lists all its pins.
-    /// Returns the status of all items that are retried.
+    /// Retries failed pins, and CIDs that the daemon turns out to have lost: for this, the daemon lists all its pins.
+    /// Returns the status of all CIDs that are retried.
     // As go: pintracker/stateless/stateless.go, RecoverAll.
     pub(super) fn recover_everything(self: Arc<Self>) -> PageStream<PinInfo, TrackerError> {
         let pages = async move {
             let held = self.held_by_daemon().await;
             if let Err(error) = &held {
-                tracing::warn!(%error, "what the daemon lost is not known; what failed is tried again");
+                tracing::warn!(%error, "cannot check the IPFS daemon for lost pins; retrying only failed pins");
             }
             let held = held.ok();
             self.pages(move |this, both| this.recover_page(both, held.as_ref()))
@@ -119,7 +121,7 @@ impl TrackerShell {
         self.listed(again, TrackerStatus::UNDEFINED)
     }
 
-    /// Builds the index again. Items that the daemon has pinned already get a row that says so, and the daemon is not
+    /// Builds the index again. CIDs that the daemon has pinned already get a row that says so, and the daemon is not
     /// asked to pin them again.
     pub(super) async fn take_over_what_is_held(self: &Arc<Self>) {
         // An error means that the connector is being stopped. Then this task is stopped too.
@@ -127,13 +129,13 @@ impl TrackerShell {
         self.tell_of_mine(|held, pin, row| (row.is_none() && held.has(pin)).then_some(Event::Held(pin.cid))).await;
     }
 
-    /// Compares the items that this peer should pin with the daemon's list of pins, and applies the events that follow.
+    /// Compares the CIDs that this peer should pin with the daemon's list of pins, and applies the events that follow.
     /// Returns whether the daemon has listed its pins.
     async fn tell_of_mine(self: &Arc<Self>, event: impl Fn(&Held, &Pin, Option<&Row>) -> Option<Event>) -> bool {
         let held = match self.held_by_daemon().await {
             Ok(held) => held,
             Err(error) => {
-                tracing::warn!(%error, "the daemon's pins cannot be compared");
+                tracing::warn!(%error, "cannot list the pins of the IPFS daemon for a comparison");
                 return false;
             }
         };
@@ -145,7 +147,7 @@ impl TrackerShell {
             Ok(self.apply(told.collect::<Vec<_>>())?)
         });
         if let Err(error) = told.await {
-            tracing::error!(%error, "what the daemon holds cannot be compared");
+            tracing::error!(%error, "cannot compare the pins of the IPFS daemon with the status index");
         }
         true
     }
@@ -169,8 +171,8 @@ impl Held {
         held(IpfsPinStatus::Recursive) || held(IpfsPinStatus::Direct)
     }
 
-    /// Whether the daemon has pinned an item, if that contradicts its row; otherwise `None`. Rows that have changed
-    /// since the daemon was asked are ignored, since its answer may be older than they are. But a row of the future is from a
+    /// Whether the daemon has pinned a CID, if that contradicts its row; otherwise `None`. Rows that have changed since
+    /// the daemon was asked are ignored, since its answer may be older than they are. But a row of the future is from a
     /// time when the clock was ahead.
     fn news(&self, pin: &Pin, row: &Row, now: Timestamp) -> Option<bool> {
         let is_held = self.has(pin);
@@ -178,7 +180,7 @@ impl Held {
     }
 }
 
-/// The bytes that stand for a CID and the way in which it is pinned.
+/// The bytes that represent a CID and the way in which it is pinned.
 fn fingerprint(cid: &Cid, direct: bool) -> [u8; 13] {
     let mut out = [0; 13];
     let bytes = cid.to_bytes();

@@ -10,19 +10,19 @@ const QUEUE: i64 = 1_000_000;
 const CONCURRENT: i64 = 10;
 const RETRIES: i64 = 5;
 
-/// How pins are worked off.
+/// How the pin queue is processed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StatelessConfig {
     /// Has no effect here: the queue is on disk, and has no limit.
     #[serde(skip_serializing_if = "is_default_queue", deserialize_with = "or_queue")]
     pub max_pin_queue_size: i64,
-    /// How many items are pinned at the same time. Default 10.
+    /// The maximum number of concurrent pin operations. Default 10.
     #[serde(deserialize_with = "or_concurrent")]
     pub concurrent_pins: i64,
-    /// Pins that are younger than this come before older ones. Default `24h`.
+    /// Pins younger than this have priority over older ones. Default `24h`.
     pub priority_pin_max_age: GoDuration,
-    /// After more failures than this, a young pin no longer comes first. Default 5.
+    /// A pin loses its priority after more failures than this. Default 5.
     #[serde(deserialize_with = "or_retries")]
     pub priority_pin_max_retries: i64,
 }
@@ -42,7 +42,7 @@ fn is_default_queue(value: &i64) -> bool {
     *value == QUEUE
 }
 
-/// As the reference: 0 means the default.
+/// As in the reference: 0 means the default.
 fn or<'de, D: Deserializer<'de>>(deserializer: D, default: i64) -> Result<i64, D::Error> {
     Ok(match i64::deserialize(deserializer)? {
         0 => default,
@@ -86,7 +86,7 @@ impl ComponentConfig for StatelessConfig {
 }
 
 impl StatelessConfig {
-    /// Checks the values. The error names the first mistake. As the reference: the same text, with the name of the
+    /// Checks the values. The error names the first mistake. As in the reference: the same text, with the name of the
     /// tracker.
     fn check(&self, key: &str, tracker: &str) -> Result<(), ConfigError> {
         let checks = [
@@ -102,7 +102,7 @@ impl StatelessConfig {
     }
 }
 
-/// How pins are worked off by the tracker that keeps every status in memory.
+/// How the pin queue is processed by the tracker that keeps every status in memory.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct MapTrackerConfig(pub StatelessConfig);

@@ -1,8 +1,8 @@
-//! Unpinning items that now belong to other peers: only once those peers have confirmed that they hold them.
+//! Unpinning CIDs that now belong to other peers: only once those peers have confirmed that they hold them.
 //!
-//! The queue hands such an item to [`TrackerShell::may_let_go`], which only looks up whether it is confirmed. One task asks
-//! the other peers, about many items at a time: between distant peers, one question per item would take days for a large
-//! pinset.
+//! The queue hands such a pin to [`TrackerShell::may_let_go`], which only looks up whether it is confirmed. One task
+//! asks the other peers, about many pins at a time: between distant peers, one request per pin would take days for a
+//! large pinset.
 
 use super::shell::TrackerShell;
 use cluster_component::errors::TrackerError;
@@ -21,44 +21,44 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// A peer that did not answer is not asked again for this time, because many items may wait for its answer.
+/// A peer that did not answer is not asked again for this time, because many pins may wait for its answer.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// How many items are asked about before the confirmed ones are unpinned.
+/// How many CIDs are asked about before the confirmed ones are unpinned.
 const ITEMS_AT_ONCE: usize = 1_000;
 
-/// The most items whose progress at other peers is remembered.
+/// The maximum number of pins whose progress at other peers is remembered.
 const FETCHED_MAX: usize = 10_000;
 
 /// How many peers are asked at the same time.
 const PEERS_AT_ONCE: usize = 16;
 
-/// How long a confirmation is valid. After that, the other peer may have given up its copy, too.
+/// How long a confirmation is valid. After that, the other peer may have dropped its copy, too.
 const CONFIRMED_FOR: Duration = Duration::from_secs(60);
 
-/// The wait between two rounds of questions. It grows by a quarter while no item is confirmed, so that a copy is noticed
-/// soon after it is complete, in comparison with the time that it took. It is never shorter than a few times the length of a
-/// round.
+/// The wait between two rounds of requests. It grows by a quarter while no pin is confirmed, so that a copy is noticed
+/// soon after it is complete, in comparison with the time that it took. It is never shorter than a few times the length
+/// of a round.
 const ROUND_MIN: Duration = Duration::from_secs(1);
 
 /// The longest such wait.
 const ROUND_MAX: Duration = Duration::from_secs(30);
 
-/// How many times the length of a round the wait after it takes at least.
+/// The minimum wait after a round, as a multiple of its duration.
 const REST: u32 = 4;
 
-/// What the other peers have said about items that belong to them.
+/// What the other peers have said about pins that belong to them.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
-    /// Items that may be unpinned: the peers that were asked, and when.
+    /// CIDs that may be unpinned: the peers that were asked, and when.
     confirmed: Mutex<BTreeMap<Cid, (Vec<PeerId>, Timestamp)>>,
     /// The peers that did not answer, and when.
     silent: Mutex<BTreeMap<PeerId, Timestamp>>,
-    /// How many bytes of the items that stay here others have fetched.
+    /// How many bytes of the pins that stay here others have fetched.
     fetched: Mutex<BTreeMap<Cid, u64>>,
-    /// Whether an item that was to be unpinned needs a confirmation.
+    /// Whether a CID that was to be unpinned needs a confirmation.
     is_needed: AtomicBool,
-    /// Notified once that attempt has ended, so that the item can be tried again.
+    /// Notified once that attempt has ended, so that the pin can be retried.
     needed: Notify,
 }
 
@@ -67,7 +67,7 @@ impl Confirmations {
         self.confirmed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// To be called after the results of attempts were recorded.
+    /// Call this after the results of attempts were recorded.
     pub(super) fn ask_if_needed(&self) {
         if self.is_needed.swap(false, Ordering::Relaxed) {
             self.needed.notify_one();
@@ -80,7 +80,7 @@ impl Confirmations {
 
     fn is_silent(&self, peer: &PeerId, now: Timestamp) -> bool {
         let silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
-        // After the clock was set back, a peer must not count as silent for ever.
+        // After the clock was set back, a peer must not count as silent forever.
         silent.get(peer).is_some_and(|since| *since <= now && now < since.saturating_add(SILENCE))
     }
 
@@ -94,7 +94,7 @@ impl Confirmations {
     }
 }
 
-/// The result of one round of questions.
+/// The result of one round of requests.
 #[derive(Debug, Default)]
 struct Round {
     confirmed: usize,
@@ -102,8 +102,8 @@ struct Round {
 }
 
 impl TrackerShell {
-    /// Whether the peers to which a pin is allocated have confirmed that they hold it. If they have not been asked, they
-    /// will be soon, and the item is tried again after that.
+    /// Whether the peers to which a pin is allocated have confirmed that they hold it. If they have not been asked,
+    /// they will be soon, and the CID is retried after that.
     pub(super) fn may_let_go(&self, pin: &Pin) -> bool {
         let (now, confirmed) = (self.now(), self.confirmations.confirmed().remove(&pin.cid));
         let is_valid = |at: Timestamp| at <= now && now < at.saturating_add(CONFIRMED_FOR);
@@ -114,19 +114,20 @@ impl TrackerShell {
         is_confirmed
     }
 
-    /// Asks at once whether enough other peers hold an item that belongs to them.
+    /// Asks at once whether enough other peers hold a pin that belongs to them.
     pub(super) async fn is_held_by_others(&self, pin: &Pin) -> bool {
         let reports = self.ask_all(std::slice::from_ref(pin)).await;
         reports.into_iter().all(|reports| may_leave(pin, reports).is_ok())
     }
 
-    /// Why an item stays here, as far as it is known.
+    /// Why a pin stays here, as far as it is known.
     pub(super) fn reason_to_keep(&self, cid: &Cid) -> String {
         let known = read(&*self.parts.store, cid).ok().flatten().map(|row| row.error).filter(|text| !text.is_empty());
-        known.unwrap_or_else(|| "kept for now: the peers that must hold it first are being asked".into())
+        known.unwrap_or_else(|| "kept for now: waiting for the peers that must hold it first to confirm a copy".into())
     }
 
-    /// Asks the other peers about the items that they must hold before this peer may unpin them, as long as there are any.
+    /// Asks the other peers about the CIDs that they must hold before this peer may unpin them, as long as there are
+    /// any.
     pub(super) async fn keep_confirming(self: Arc<Self>) {
         let mut wait = ROUND_MIN;
         loop {
@@ -134,7 +135,7 @@ impl TrackerShell {
             loop {
                 let begun = self.parts.clock.now().mono;
                 let round = self.ask_about_surplus().await.unwrap_or_else(|error| {
-                    tracing::warn!(%error, "items that belong to other peers cannot be listed");
+                    tracing::warn!(%error, "cannot list the pins that were reallocated to other peers");
                     Round { confirmed: 0, kept: 1 }
                 });
                 if round.kept == 0 {
@@ -143,7 +144,8 @@ impl TrackerShell {
                 }
                 let took = self.parts.clock.now().mono.saturating_sub(begun);
                 wait = if round.confirmed > 0 { ROUND_MIN } else { (wait * 5 / 4).min(ROUND_MAX) };
-                // Items that come in the meantime are asked about at once, but a long round is not repeated all the time.
+                // Pins that come in the meantime are asked about at once, but a long round is not repeated all the
+                // time.
                 let rest = took * REST;
                 sleep(&*self.parts.clock, rest).await;
                 let _either = in_time(&*self.parts.clock, wait, self.confirmations.needed.notified()).await;
@@ -151,7 +153,7 @@ impl TrackerShell {
         }
     }
 
-    /// Asks about every item that waits to be unpinned here although others should hold it.
+    /// Asks about every CID that waits to be unpinned here although others should hold it.
     async fn ask_about_surplus(self: &Arc<Self>) -> Result<Round, TrackerError> {
         let (mut round, mut after, begun) = (Round::default(), vec![Class::Unpin as u8], self.now());
         loop {
@@ -160,7 +162,7 @@ impl TrackerShell {
                 return Ok(round);
             }
             let mut pins = Vec::new();
-            // An item whose unpin fails is queued again. If this round asked about it again, it would never end.
+            // A CID whose unpin fails is queued again. If this round asked about it again, it would never end.
             for (cid, _) in rows.into_iter().filter(|(_, row)| row.since <= begun || row.since > self.now()) {
                 pins.extend(self.state.get(&cid)?.filter(|pin| self.aim(pin) == Aim::Remote && !pin.is_everywhere()));
             }
@@ -183,7 +185,7 @@ impl TrackerShell {
                 }
             }
             self.apply(events)?;
-            // What was confirmed is unpinned first, so that confirmations do not become too old.
+            // Confirmed CIDs are unpinned first, so that confirmations do not become too old.
             while self.confirmations.confirmed().len() >= ITEMS_AT_ONCE {
                 sleep(&*self.parts.clock, ROUND_MIN).await;
                 let now = self.now();
@@ -192,7 +194,7 @@ impl TrackerShell {
         }
     }
 
-    /// Notes how much of an item those that fetch it have. The one that has least counts.
+    /// Records how much of the content the other peers have fetched. The smallest amount counts.
     fn note_fetched(&self, cid: Cid, still_needed: &StillNeeded) {
         let fetched = still_needed.others.iter().map(|(_, report)| match report {
             Report::Lacks { fetched, .. } => *fetched,
@@ -207,7 +209,7 @@ impl TrackerShell {
         }
     }
 
-    /// The next items in a queue that belong to other peers, with their rows. `after` is the key of the last one.
+    /// The next pins in a queue that belong to other peers, with their rows. `after` is the key of the last one.
     fn surplus_after(&self, class: Class, after: &mut Vec<u8>) -> Result<Vec<(Cid, Row)>, TrackerError> {
         let end = [class as u8 + 1];
         loop {
@@ -261,7 +263,7 @@ impl TrackerShell {
         pins.iter().map(|pin| pin.allocations.iter().map(|peer| of(peer, &pin.cid)).collect()).collect()
     }
 
-    /// Counts the items that wait to be unpinned here although others should hold them, and what they wait for.
+    /// Counts the CIDs that wait to be unpinned here although others should hold them, and what they wait for.
     pub(super) fn count_surplus(&self) -> Result<Surplus, TrackerError> {
         let (mut surplus, fetched) = (Surplus::default(), self.confirmations.fetched().clone());
         // While rows may be behind the pinset, as after a start or on a full disk, there may be more.

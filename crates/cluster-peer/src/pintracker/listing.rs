@@ -1,4 +1,4 @@
-//! The status of items. It is read from the index, and combined with the work in flight and with what the daemon
+//! The status of pins. It is read from the index, and combined with the work in flight and with what the daemon
 //! answers.
 
 use super::scans::{BothScans, Gone, read_ahead};
@@ -14,7 +14,7 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The number of queued and failed items that may be sorted in memory to bring them into the listing order. This takes
+/// The number of queued and failed pins that may be sorted in memory to bring them into the listing order. This takes
 /// about 3 MB while a list is read. If there are more, the whole pinset is read instead, which is already in that
 /// order.
 const SORTED_MAX: usize = 32_768;
@@ -49,10 +49,10 @@ impl TrackerShell {
         }
     }
 
-    /// The status of an item according to its row and the work in flight.
+    /// The status of a pin according to its row and the work in flight.
     fn short_of_row(&self, cid: &Cid, row: &Row, machine: &Tracker, base: &PinInfoShort) -> PinInfoShort {
         let flight = machine.in_flight(cid);
-        // As the reference, and as in the status of a single item: an attempt counts from its beginning.
+        // As in the reference, and as in the status of a single pin: an attempt counts from its beginning.
         let has_begun = matches!(flight, Some((Kind::Pin, _)));
         let attempts = row.attempts.saturating_add(u32::from(has_begun));
         let (status, since) = match flight {
@@ -83,7 +83,7 @@ impl TrackerShell {
         self.driven().machine.in_flight(cid)
     }
 
-    /// Returns the status of the next items of both scans that match the filter. A pin without a row will be queued
+    /// Returns the status of the next CIDs of both scans that match the filter. A pin without a row will be queued
     /// soon; a row without a pin will be unpinned soon.
     fn page(
         &self,
@@ -96,7 +96,7 @@ impl TrackerShell {
         let compared = self.compared.load(Ordering::Acquire);
         let driven = self.driven();
         for (cid, mut pin, row) in both {
-            // The two were not read at the same moment: the item may have been pinned or unpinned in between.
+            // The two were not read at the same moment: the CID may have been pinned or unpinned in between.
             if compared && pin.is_some() != row.is_some() {
                 pin = self.pin_if_readable(&cid)?;
             }
@@ -137,8 +137,8 @@ impl TrackerShell {
         }
     }
 
-    /// The keys of all items that are queued, in flight or failed, in the listing order. `None` if there are too many
-    /// to sort, or if some of them may not be in the index yet.
+    /// The keys of all pins that are queued, in flight or failed, in the listing order. `None` if there are too many to
+    /// sort, or if some of them may not be in the index yet.
     fn attention(&self) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
         if !self.compared.load(Ordering::Acquire) || self.driven().rows.queued() > SORTED_MAX {
             return Ok(None);
@@ -159,7 +159,7 @@ impl TrackerShell {
         Ok(Some(keys))
     }
 
-    /// The pin of this item. A damaged one counts as missing, so that it does not end a list.
+    /// The pin of this CID. A damaged one counts as missing, so that it does not end a list.
     fn pin_if_readable(&self, cid: &Cid) -> Result<Option<Pin>, StateError> {
         match self.state.get(cid) {
             Err(StateError::Damaged { .. }) => Ok(None),
@@ -167,7 +167,7 @@ impl TrackerShell {
         }
     }
 
-    /// Returns the status of those of these items that match the filter.
+    /// Returns the status of those of these pins that match the filter.
     pub(super) fn listed(
         &self,
         cids: impl IntoIterator<Item = Cid>,
@@ -186,7 +186,7 @@ impl TrackerShell {
         Ok(infos)
     }
 
-    /// Asks the daemon about an item that is pinned according to the index.
+    /// Asks the daemon about a CID that is pinned according to the index.
     async fn ask_daemon(self: &Arc<Self>, pin: &Pin, row: Option<&Row>) -> PinInfoShort {
         match self.parts.connector.pin_ls_cid(pin).await {
             Err(error) => {
@@ -220,7 +220,7 @@ impl TrackerShell {
         let base = self.short(TrackerStatus::UNDEFINED, Timestamp::ZERO, "");
         let short = match (&pin, &row) {
             (None, None) => self.short(TrackerStatus::UNPINNED, self.now(), ""),
-            // The row is behind the pinset. Nobody must count on this copy, since it is about to be given up.
+            // The row is behind the pinset. Nobody must count on this copy, since it is about to be dropped.
             (Some(pin), Some(row)) if row.status == TrackerStatus::PINNED && self.aim(pin) == Aim::Remote => {
                 self.short(TrackerStatus::REMOTE, self.now(), "")
             }
@@ -237,8 +237,8 @@ impl TrackerShell {
         self.info(*cid, pin.as_ref(), short)
     }
 
-    /// The status of every item of the pinset. If the daemon is down, the status is unknown, and the stream has only
-    /// the error.
+    /// The status of every pin of the pinset. If the daemon is down, the status is unknown, and the stream has only the
+    /// error.
     // As go: pintracker/stateless/stateless.go, StatusAll.
     pub(super) fn list_pinset(self: Arc<Self>, filter: TrackerStatus) -> PageStream<PinInfo, TrackerError> {
         if !TrackerStatus::PINNED.matches(filter) {
@@ -253,7 +253,7 @@ impl TrackerShell {
         futures::stream::once(list).flatten().boxed()
     }
 
-    /// The status of all items, read page by page from the pinset and the index. This needs only constant memory,
+    /// The status of all pins, read page by page from the pinset and the index. This needs only constant memory,
     /// whatever the size of the pinset.
     pub(super) fn list_all(self: Arc<Self>, filter: TrackerStatus, gone: Gone) -> PageStream<PinInfo, TrackerError> {
         let base = self.short(TrackerStatus::UNDEFINED, Timestamp::ZERO, "");
@@ -284,7 +284,7 @@ impl TrackerShell {
                     Err(error) => Err(error),
                 };
                 match infos {
-                    // Many pages may be read before an item matches: let other tasks run in between.
+                    // Many pages may be read before a pin matches: let other tasks run in between.
                     Ok(infos) if infos.is_empty() => tokio::task::yield_now().await,
                     Ok(infos) => return Some((Ok(infos), (this, Some(both), page))),
                     Err(error) => return Some((Err(error), (this, None, page))),
@@ -294,10 +294,9 @@ impl TrackerShell {
         pages.boxed()
     }
 
-    /// The status of items that are queued, in flight or failed. The cost depends on their number, not on the size of
-    /// the pinset. For queued items there are two exceptions:
-    /// just after the start, when pins may have no row yet, and when there are too
-    /// many items to sort.
+    /// The status of CIDs that are queued, in flight or failed. The cost depends on their number, not on the size of
+    /// the pinset. For queued CIDs there are two exceptions: just after the start, when pins may have no row yet, and
+    /// when there are too many CIDs to sort.
     pub(super) fn list_attention(self: Arc<Self>, filter: TrackerStatus) -> PageStream<PinInfo, TrackerError> {
         let knows_failed = self.knows_failed();
         if knows_failed == Ok(true) && !filter.intersects(TrackerStatus::QUEUED) {

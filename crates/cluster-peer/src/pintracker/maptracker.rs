@@ -1,6 +1,6 @@
-//! The tracker `maptracker`: it keeps the status of every item in memory, for the fastest answers.
+//! The tracker `maptracker`: it keeps the status of every pin in memory, for the fastest answers.
 //!
-//! At each start it rebuilds its index from the pinset and from what the daemon has pinned. As the reference: items
+//! At each start it rebuilds its index from the pinset and from what the daemon has pinned. As in the reference: CIDs
 //! that still had to be unpinned when the process ended are forgotten.
 
 use super::config::MapTrackerConfig;
@@ -20,7 +20,7 @@ pub fn maptracker(config: &MapTrackerConfig, parts: Parts) -> TrackerComponent {
 
 type Rows = BTreeMap<Bytes, Bytes>;
 
-/// The index in memory. It takes about 150 bytes for each item of the pinset.
+/// The index in memory. It takes about 150 bytes for each pin of the pinset.
 ///
 /// A visitor of [`scan`](DatastoreRead::scan) must not write, because the index is locked during the scan.
 #[derive(Debug, Default)]

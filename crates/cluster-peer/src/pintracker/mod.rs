@@ -2,7 +2,7 @@
 //!
 //! `stateless` and `maptracker` differ only in where they keep their index. They share the rest: [`shell`] (runs the
 //! state machine and the work), `rows` (the index), `compare` (with the pinset and the daemon), `at_hand` (a cache of
-//! the next pins), `recent` (how both caches forget), `listing`, `scans` and `answering` (the status of items),
+//! the next pins), `recent` (how both caches forget), `listing`, `scans` and `answering` (the status of CIDs),
 //! `progress` (of pins in flight), `leaving` (unpinning what others have now), `share` (for peers with little disk
 //! space).
 

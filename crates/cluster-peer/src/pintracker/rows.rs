@@ -1,7 +1,7 @@
 //! The index as the state machine sees it.
 //!
-//! The row of an item is read again when its work ends, so the rows of items that wait are answered from memory. Each
-//! step of the machine also sees the rows that earlier steps have recorded but that are not written yet.
+//! The row of a pin is read again when its work ends, so the rows of pins that wait are answered from memory. Each step
+//! of the machine also sees the rows that earlier steps have recorded but that are not written yet.
 
 use super::recent::Recent;
 use bytes::Bytes;
@@ -18,10 +18,10 @@ pub(super) struct Rows {
     store: Arc<dyn Datastore>,
     /// Changes that were recorded but are not in the store yet.
     unwritten: Batch,
-    /// The last recorded state of each row; `None` if it was deleted. Rows of items without work are dropped as soon as
+    /// The last recorded state of each row; `None` if it was deleted. Rows of pins without work are dropped as soon as
     /// they are written.
     recent: Recent<Bytes, Option<Bytes>>,
-    /// How many items came into the queue since the start and are still in it. There may be more, from before.
+    /// How many pins came into the queue since the start and are still in it. There may be more, from before.
     queued: usize,
     /// Whether there are no more than those.
     is_counted: bool,
@@ -49,7 +49,7 @@ impl Rows {
         self.unwritten.changes.extend(batch.changes);
     }
 
-    /// At least how many items are in the queue.
+    /// At least how many pins are in the queue.
     pub(super) fn queued(&self) -> usize {
         self.queued
     }
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_recorded_is_seen_before_it_is_written_and_after_it_was_forgotten() {
+    fn recorded_rows_are_visible_before_the_write_and_after_eviction() {
         let store = Arc::new(MemoryStore::new());
         let mut rows = Rows::new(Arc::clone(&store) as Arc<dyn Datastore>);
 
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_not_be_written_never_was() {
+    fn rows_that_could_not_be_written_are_discarded() {
         let store = Arc::new(MemoryStore::new());
         let mut rows = Rows::new(Arc::clone(&store) as Arc<dyn Datastore>);
         rows.record(batch(0, Some(b"old")));

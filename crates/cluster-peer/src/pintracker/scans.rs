@@ -15,18 +15,18 @@ use tokio::sync::mpsc;
 /// What happens to rows that have no pin (any more).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Gone {
-    /// They are listed, since the item may still have to be unpinned.
+    /// They are listed, since the CID may still have to be unpinned.
     Listed,
     /// They are left out.
     LeftOut,
 }
 
-/// An item with its pin, its row, or both.
+/// A CID with its pin, its row, or both.
 pub(super) type Pair = (Cid, Option<Pin>, Option<Row>);
 
 /// The positions of both scans.
 ///
-/// As an iterator, it returns the items that have been read. After them, [`read_on`](Self::read_on) reads the next ones.
+/// As an iterator, it returns the entries read so far. After them, [`read_on`](Self::read_on) reads the next ones.
 pub(super) struct BothScans {
     /// The pages of the pinset that were not read yet. `None` after the last one.
     pinset: Option<PageStream<Pin, StateError>>,
@@ -103,7 +103,7 @@ impl BothScans {
         Self { pinset: Some(pinset), pins: Vec::new().into_iter(), rows: Rows::default(), key: Vec::new() }
     }
 
-    /// Reads the next page of a scan if all of its last one was returned. Returns whether any items are left.
+    /// Reads the next page of a scan if all of its last one was returned. Returns whether any entries remain.
     pub(super) async fn read_on(&mut self, store: &dyn Datastore) -> Result<bool, TrackerError> {
         if let Some(pinset) = self.pinset.as_mut().filter(|_| self.pins.len() == 0) {
             match pinset.next().await {
@@ -134,7 +134,7 @@ impl Iterator for BothScans {
                 _ => return None,
             };
             if side == Ordering::Greater {
-                // A row whose key is not the key of a CID is skipped: there is no item to list.
+                // A row whose key is not the key of a CID is skipped: there is no pin to list.
                 let cid = self.rows.key().and_then(|key| Cid::from_sort_key(key).ok());
                 let row = self.rows.next();
                 match cid {

@@ -1,4 +1,4 @@
-//! For peers with limited disk space: of the items that are not allocated to this peer by name, the tracker pins as many
+//! For peers with limited disk space: of the CIDs that are not allocated to this peer by name, the tracker pins as many
 //! as fit, and only whole ones.
 
 use super::shell::TrackerShell;
@@ -12,13 +12,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// How often this peer checks whether more items fit.
+/// How often this peer checks whether more pins fit.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// After this many checks, work that has not ended is ignored, since its content may not exist anywhere.
 const PATIENCE: u32 = 60;
 
-/// The items that this peer takes.
+/// The pins that this peer takes.
 #[derive(Debug)]
 pub(super) struct OwnShare {
     share: Mutex<Share>,
@@ -53,18 +53,18 @@ impl OwnShare {
         self.lock().recount(ranks);
     }
 
-    /// Records the result of a pin. If there was no space for an item that does not name this peer, it is left to the
+    /// Records the result of a pin. If there was no space for a pin that does not name this peer, it is left to the
     /// others.
     pub(super) fn note(&self, pin: &Pin, pinned: &Result<(), ConnectorError>) {
         if matches!(pinned, Err(ConnectorError::Full(_))) {
             self.garbage.store(true, Ordering::Relaxed);
             if self.lock().leave(pin) {
-                tracing::info!(cid = %pin.cid, "there is no room for this item: it is left to others");
+                tracing::info!(cid = %pin.cid, "not enough space for this pin: leaving it to other peers");
             }
         }
     }
 
-    /// Starts with the items that the daemon has pinned already: they stay.
+    /// Starts with the CIDs that the daemon has pinned already: they stay.
     pub(super) async fn resume(&self, connector: &Arc<dyn IpfsConnector>, state: &Arc<dyn StateRead>) {
         let (mut pages, mut ranks) = (Arc::clone(state).list(), self.uncounted());
         while let Some(Ok(page)) = pages.next().await {
@@ -79,7 +79,7 @@ impl OwnShare {
                     let pins = page.iter().filter_map(|held| state.get(&held.cid).ok().flatten());
                     held.extend(pins.filter_map(|pin| self.lock().place(&pin)));
                 }
-                Err(error) => tracing::warn!(%error, "what is held cannot be listed: some of it may be fetched again"),
+                Err(error) => tracing::warn!(%error, "cannot list the pinned content: some of it may be fetched again"),
             }
         }
         if let (Ok(stat), Ok(pins)) = (connector.repo_stat().await, state.len()) {
@@ -89,7 +89,7 @@ impl OwnShare {
 }
 
 impl TrackerShell {
-    /// Takes more items while there is space, and gives some up when there is too little.
+    /// Takes more pins while there is space, and gives some up when there is too little.
     pub(super) async fn adapt_share(self: Arc<Self>) {
         let Some(own) = &self.share else { return };
         let (mut looks, mut let_go) = (0, false);
@@ -100,7 +100,7 @@ impl TrackerShell {
             if own.garbage.swap(false, Ordering::Relaxed) || let_go && looks == 0 {
                 let_go = false;
                 if let Err(error) = self.parts.connector.repo_gc().await {
-                    tracing::warn!(%error, "what was given up still takes room");
+                    tracing::warn!(%error, "garbage collection failed: unpinned content still uses space");
                 }
                 self.compare_with_pinset().await;
                 continue;

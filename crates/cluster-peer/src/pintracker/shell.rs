@@ -3,8 +3,8 @@
 //! whether it survives a restart.
 //!
 //! Notifications about changes of the pinset are only hints. At the start, after missed changes, and every few minutes,
-//! the pinset is compared with the index. The index is compared with the daemon at the start, and whenever all items
-//! are recovered. Both go page by page, so that other work goes first.
+//! the pinset is compared with the index. The index is compared with the daemon at the start, and whenever all pins are
+//! recovered. Both go page by page, so that other work goes first.
 
 use super::answering::Answering;
 use super::at_hand::AtHand;
@@ -51,7 +51,7 @@ const MISSED_MAX: Duration = Duration::from_secs(5);
 /// than handing the other tasks to a new thread.
 const LOCKED_MAX: Duration = Duration::from_millis(5);
 
-/// The most changes that are handled in one step.
+/// The maximum number of changes that are handled in one step.
 const CHANGES_AT_ONCE: usize = 256;
 
 /// Returns this peer's name, and the ID and addresses of its daemon as far as they are known.
@@ -70,7 +70,7 @@ pub struct Parts {
     pub consensus: Arc<dyn Consensus>,
     /// The IPFS daemon.
     pub connector: Arc<dyn IpfsConnector>,
-    /// Asks other peers whether they have pinned an item. This is needed before an item that now belongs to them is
+    /// Asks other peers whether they have pinned a CID. This is needed before a CID that now belongs to them is
     /// unpinned here.
     pub others: AskPeer,
     /// The clock.
@@ -79,7 +79,7 @@ pub struct Parts {
     pub entropy: Box<dyn Entropy>,
     /// Receives traces.
     pub tracer: Tracer,
-    /// Set if this peer has limited disk space: of these items, it pins only as many as fit. `None`: it pins all that is
+    /// Set if this peer has limited disk space: of these CIDs, it pins only as many as fit. `None`: it pins all that is
     /// allocated to it.
     pub limited: Option<Reach>,
 }
@@ -87,7 +87,7 @@ pub struct Parts {
 /// Whether the index survives a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Memory {
-    /// It does: items that were waiting go on waiting after the next start.
+    /// It does: pins that were waiting go on waiting after the next start.
     Kept,
     /// It does not: each start rebuilds it from the pinset and from what the daemon has pinned.
     Lost,
@@ -239,7 +239,7 @@ impl TrackerShell {
                 (Effect::Sync, _) => durable = self.parts.store.sync(),
                 (Effect::Start(op, ..), Err(error)) => {
                     self.aborts.lock().unwrap_or_else(PoisonError::into_inner).remove(&op);
-                    let message = format!("not begun: the status index cannot be made durable: {error}");
+                    let message = format!("not started: cannot sync the status index: {error}");
                     failed.push(Event::Done(op, Err(failure(message))));
                 }
                 (effect, _) => self.carry_out(effect),
@@ -293,7 +293,7 @@ impl TrackerShell {
             let Some(result) = token.run_until_cancelled(this.work(kind, &cid)).await else { return };
             this.aborts.lock().unwrap_or_else(PoisonError::into_inner).remove(&op);
             if let Err(failure) = &result {
-                tracing::warn!(%cid, ?kind, error = failure.message, "an item could not be pinned or unpinned yet: it is tried again later");
+                tracing::warn!(%cid, ?kind, error = failure.message, "pin or unpin failed: will retry later");
             }
             let _tracker_has_ended = this.ends.send(Event::Done(op, result)); // After a restart the work begins again.
         };
@@ -312,10 +312,10 @@ impl TrackerShell {
     }
 
     async fn pin(&self, cid: &Cid) -> Result<Option<PinProgress>, Failure> {
-        // If the pin is missing, the item was unpinned in the meantime, and the machine will soon receive that change.
+        // If the pin is missing, the CID was unpinned in the meantime, and the machine will soon receive that change.
         // It counts as a failure, because the daemon was not asked to pin it.
         let pin = self.at_hand.take(cid).map_err(failure)?;
-        let pin = pin.ok_or_else(|| failure("it is not in the pinset (any more)"))?;
+        let pin = pin.ok_or_else(|| failure("the CID is not in the pinset (any more)"))?;
         // If other peers hold it by now, nothing need be pinned for them. What the daemon may have is unpinned next.
         if self.aim(&pin) == Aim::Remote && self.is_held_by_others(&pin).await {
             return Ok(None);
@@ -340,11 +340,11 @@ impl TrackerShell {
         let pin = self.state.get(cid).map_err(failure)?;
         // The machine is about to receive that change. Until then, this may be the only copy.
         if pin.as_ref().is_some_and(|pin| matches!(self.aim(pin), Aim::Pinned(_))) {
-            return Err(failure("it belongs to this peer again"));
+            return Err(failure("the pin belongs to this peer again"));
         }
         if let Some(pin) = pin.filter(|pin| self.aim(pin) == Aim::Remote && !pin.is_everywhere()) {
-            // If the daemon does not have the item, the others need not be asked. After the index was lost, this is
-            // true for most of their items.
+            // If the daemon does not have the content, the others need not be asked. After the index was lost, this is
+            // true for most of their pins.
             let is_held = !matches!(self.parts.connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Unpinned));
             if is_held && !self.may_let_go(&pin) {
                 return Err(failure(self.reason_to_keep(cid)));
@@ -354,16 +354,16 @@ impl TrackerShell {
         let unpinned = self.parts.connector.unpin(cid).await;
         trace::end(span, &unpinned);
         match unpinned {
-            // Trying it again later would remove it as soon as the configuration allows it.
+            // A later retry would remove it as soon as the configuration allows it.
             Err(ConnectorError::Forbidden(reason)) => {
-                tracing::info!(%cid, reason, "an item that is not needed any more stays pinned at the IPFS daemon");
+                tracing::info!(%cid, reason, "content that is no longer needed stays pinned at the IPFS daemon");
                 Ok(())
             }
             unpinned => unpinned.map_err(failure),
         }
     }
 
-    /// Begins a span for the work on an item. Its start is the time when the item was queued.
+    /// Begins a span for the work on a pin. Its start is the time when the pin was queued.
     fn begin_span(&self, trace: impl FnOnce() -> TraceId, name: &'static str, cid: &Cid) -> Option<Begun> {
         let span = self.parts.tracer.begin(trace, name, SpanKind::Internal)?;
         let Ok(Some(row)) = read(&*self.parts.store, cid) else { return Some(span) };
@@ -373,7 +373,7 @@ impl TrackerShell {
 
     pub(super) fn log_store_error(&self, result: Result<(), StoreError>) {
         if let Err(error) = result {
-            tracing::error!(%error, "the status index cannot be used; comparing will mend it");
+            tracing::error!(%error, "the status index cannot be used; the next comparison will repair it");
         }
     }
 
@@ -462,7 +462,7 @@ impl TrackerShell {
     }
 
     /// Whether there are pins but no rows at all. This happens after the pinset was imported, or if another
-    /// implementation ran here until now. In the second case the daemon already has all the items.
+    /// implementation ran here until now. In the second case the daemon already has all the CIDs.
     fn begins_anew(&self) -> bool {
         self.has_no_rows() && self.state.page(None, 1).is_ok_and(|pins| !pins.is_empty())
     }
@@ -508,8 +508,8 @@ impl TrackerShell {
         if self.has_no_rows() {
             self.note_failed_complete();
         }
-        // Until the daemon has listed its pins, it may have items without a row, even items that leave the pinset in
-        // the meantime.
+        // Until the daemon has listed its pins, it may have CIDs without a row, even CIDs that leave the pinset in the
+        // meantime.
         let lacks_rows = self.begins_anew();
         self.driven().machine.set_lacks_rows(lacks_rows);
         tasks.spawn_until_stopped("tracker-changes", Arc::clone(&self).follow_changes());
@@ -610,7 +610,7 @@ impl PinTracker for TrackerComponent {
             });
             self.0.log_store_error(counted);
         }
-        // Items that are being pinned stay in the index until that is done.
+        // CIDs that are being pinned stay in the index until that is done.
         count.saturating_sub(in_flight as u64)
     }
 }

@@ -1,5 +1,5 @@
-//! The tracker `stateless`: it keeps its index in the datastore. Its memory use does not grow with the pinset, and
-//! items that were queued when the process ended are still queued after the next start.
+//! The tracker `stateless`: it keeps its index in the datastore. Its memory use does not grow with the pinset, and pins
+//! that were queued when the process ended are still queued after the next start.
 
 use super::config::StatelessConfig;
 use super::shell::{Memory, Parts, TrackerComponent};

@@ -43,7 +43,7 @@ const STEP: usize = 5_000;
 /// The pinset in the table `Pins`.
 pub struct DsState {
     store: Arc<dyn Datastore>,
-    /// What is derived from all pins. This lock is held only to read or change it, since replacing a large pinset takes long.
+    /// The totals of all pins. This lock is held only to read or change it, since replacing a large pinset takes long.
     totals: Mutex<Totals>,
     /// Writers hold this lock, so that only one writes at a time.
     writing: Mutex<()>,
@@ -127,8 +127,8 @@ struct Before<'a> {
     ahead: VecDeque<Bytes>,
     /// Keys up to this one were read already, or were just written.
     from: Bytes,
-    /// Whether the last key was read. Another scan would find nothing, but it would pass over all rows that were removed
-    /// since, which the datastore keeps for a while.
+    /// Whether the last key was read. Another scan would find nothing, but it would step through all rows that were
+    /// removed since, which the datastore keeps for a while.
     ended: bool,
 }
 

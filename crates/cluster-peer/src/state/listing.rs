@@ -9,7 +9,7 @@ use futures::StreamExt;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-/// The next pins of a table, at most `limit`. `pin` reads a row, or returns `None` if it is none of a pin. Damaged pins are
+/// The next pins of a table, at most `limit`. `pin` reads a row, or returns `None` if it is not a pin. Damaged pins are
 /// left out.
 pub(super) fn page(
     store: &dyn Datastore,
@@ -25,7 +25,7 @@ pub(super) fn page(
     store.scan(table, from.as_ref().map(Vec::as_slice), Bound::Unbounded, &mut |key, row| {
         match pin(key, row) {
             Some(Ok(pin)) => pins.push(pin),
-            Some(Err(error)) => tracing::warn!(%error, "a pin is left out of the list"),
+            Some(Err(error)) => tracing::warn!(%error, "skipping an unreadable pin in the list"),
             None => {}
         }
         if pins.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

@@ -35,7 +35,7 @@ impl ReplicaState {
 
 fn pin(cid: Cid, row: &[u8]) -> Result<Pin, StateError> {
     let damaged = |reason: String| StateError::Damaged { cid: cid.to_string(), reason };
-    let value = element_value(row).ok_or_else(|| damaged("its row is cut short".into()))?;
+    let value = element_value(row).ok_or_else(|| damaged("its row is truncated".into()))?;
     Pin::from_proto(value, Some(cid)).map_err(|e| damaged(e.to_string()))
 }
 

@@ -29,9 +29,9 @@ pub(crate) fn adder(world: &World) -> Arc<BlockAdder> {
     Arc::new(BlockAdder::new(world.rpc.clone(), connector, TaskScope::new(Arc::new(TokioSpawn)), world.clock()))
 }
 
-/// Each add needs memory of its own. Once, there was no limit for the number of adds at the same time.
+/// Each add needs its own memory, so the number of concurrent adds is limited.
 #[tokio::test]
-async fn an_add_waits_for_its_turn_and_not_for_ever() {
+async fn an_add_waits_for_a_slot_with_a_timeout() {
     let world = World::new();
     let adder = adder(&world);
     let take = async || adder.turn().await.expect("a turn");
@@ -55,9 +55,8 @@ async fn an_add_waits_for_its_turn_and_not_for_ever() {
     assert!(refused.contains("try again later"), "{refused}");
 }
 
-/// This went wrong once: the second root was stored completely, and refused only then.
 #[tokio::test]
-async fn a_second_root_is_refused_before_it_is_taken_in() {
+async fn a_second_root_is_rejected_before_it_is_read() {
     let (world, is_read) = (World::new(), Arc::new(AtomicBool::new(false)));
     let params = AddParams { shard: true, ..AddParams::default() };
     let note = Arc::clone(&is_read);
@@ -70,7 +69,7 @@ async fn a_second_root_is_refused_before_it_is_taken_in() {
     let told: Vec<_> =
         adder(&world).add(Box::new(()), params.clone(), stream::iter([Ok(file()), Ok(other)]).boxed()).collect().await;
 
-    let refused = told.last().expect("something is told").as_ref().expect_err("two roots").to_string();
+    let refused = told.last().expect("an output line").as_ref().expect_err("two roots").to_string();
     assert!(refused.contains("add with wrap-with-directory=true") && !is_read.load(Ordering::Relaxed), "{refused}");
 
     // The contents of CAR files cannot be wrapped in a directory.
@@ -79,13 +78,13 @@ async fn a_second_root_is_refused_before_it_is_taken_in() {
     let car = Part { path: "two.car".into(), kind: car, mode: None, mtime: None };
     let params = AddParams { format: AddFormat::Car, ..params };
     let told: Vec<_> = adder(&world).add(Box::new(()), params, stream::iter([Ok(car)]).boxed()).collect().await;
-    let [Err(refused)] = &told[..] else { panic!("something was taken in: {told:?}") };
+    let [Err(refused)] = &told[..] else { panic!("content was added: {told:?}") };
     assert!(refused.to_string().contains("add without shard=true"), "{refused}");
 }
 
-/// This went wrong once: `add -r ..` pinned each entry of the directory instead of the directory.
+/// `add -r ..` must pin the directory, not each of its entries.
 #[tokio::test]
-async fn a_directory_without_a_name_is_the_root_of_what_follows() {
+async fn a_directory_without_a_name_is_the_root_of_the_following_entries() {
     let world = World::new();
     let part = |path: &str, kind| Ok(Part { path: path.into(), kind, mode: None, mtime: None });
     let text = |text: &'static str| PartKind::File(stream::iter([Ok(Bytes::from(text))]).boxed());
@@ -102,9 +101,9 @@ async fn a_directory_without_a_name_is_the_root_of_what_follows() {
     assert_eq!(is_pinned, [("a", false), ("b", false), ("", true)]);
 }
 
-/// Only the last one was pinned. Browsers call every file of a form `blob` if it has no name.
+/// Each of them must be pinned. Browsers call every file of a form `blob` if it has no name.
 #[tokio::test]
-async fn files_of_one_name_are_roots_of_their_own() {
+async fn files_with_the_same_name_are_separate_roots() {
     let world = World::new();
     let part = |path: &str, kind| Ok(Part { path: path.into(), kind, mode: None, mtime: None });
     let text = |text: &'static str| PartKind::File(stream::iter([Ok(Bytes::from(text))]).boxed());
@@ -125,21 +124,21 @@ async fn files_of_one_name_are_roots_of_their_own() {
     assert_eq!(pinned.collect::<Vec<_>>(), expected.map(|(name, pinned)| (name.to_owned(), pinned)));
 }
 
-/// This went wrong once: nothing was pinned before the last shard was stored, which can take hours. Until then, the
-/// first shards were garbage at their peers, and a garbage collection removed them.
+/// Storing all shards can take hours. Garbage collection would remove the first ones if they were not pinned until
+/// then.
 #[tokio::test]
-async fn shards_are_pinned_while_others_come_and_unpinned_if_the_rest_does_not() {
+async fn shards_are_pinned_during_the_add_and_unpinned_if_it_fails() {
     for breaks in [true, false] {
         let world = World::new();
         let pinset = world.rpc.local().expect("bound").consensus.state();
         let pin = PinOptions { shard_size: 600_000, ..PinOptions::default() };
         let (rest, comes) = oneshot::channel::<Part>();
-        let comes = async move { comes.await.map_err(|_| ClusterError::Body("the client is gone".into())) };
+        let comes = async move { comes.await.map_err(|_| ClusterError::Body("the client disconnected".into())) };
         let parts = stream::iter([Ok(file())]).chain(stream::once(comes)).boxed();
 
         let mut lines = adder(&world).add(Box::new(()), AddParams { shard: true, pin, ..AddParams::default() }, parts);
         let first = loop {
-            let line = lines.next().await.expect("more is told").expect("no error");
+            let line = lines.next().await.expect("another line").expect("no error");
             if line.name == "shard-0" {
                 break line.cid.expect("a shard");
             }
@@ -157,9 +156,9 @@ async fn shards_are_pinned_while_others_come_and_unpinned_if_the_rest_does_not()
     }
 }
 
-/// The shards are pins of their own, and no daemon pins the item itself. So recovering it once did nothing.
+/// The shards are separate pins, and no daemon pins the root itself, so recovering only the root would do nothing.
 #[tokio::test]
-async fn recovering_a_sharded_item_at_one_peer_recovers_its_shards() {
+async fn recovering_a_sharded_pin_at_one_peer_recovers_its_shards() {
     let world = World::new();
     let pin = PinOptions { shard_size: 600_000, ..PinOptions::default() };
     let params = AddParams { shard: true, pin, ..AddParams::default() };
@@ -185,9 +184,9 @@ async fn recovering_a_sharded_item_at_one_peer_recovers_its_shards() {
     tasks.stop().await;
 }
 
-/// As the reference, unpinning one of two items with the same content once unpinned the shards of both.
+/// Unlike in the reference, removing one of two pins with the same content keeps the shards that they share.
 #[tokio::test]
-async fn shards_stay_pinned_as_long_as_any_item_has_them() {
+async fn shards_stay_pinned_while_any_pin_uses_them() {
     let world = World::new();
     let pinset = world.rpc.local().expect("bound").consensus.state();
     let pin = PinOptions { shard_size: 600_000, ..PinOptions::default() };

@@ -13,7 +13,7 @@ fn every_allocator_keeps_the_contract() {
 }
 
 #[test]
-fn they_order_by_the_number_and_not_by_its_text() {
+fn metrics_are_ordered_numerically() {
     let peers = [(1, 9), (2, 10), (3, 100), (4, 8)];
     let descending = order(&MetricAllocator::from(DescendConfig::default()), &[], &peers);
     assert_eq!(descending, [3, 2, 1, 4].map(peer));
@@ -22,7 +22,7 @@ fn they_order_by_the_number_and_not_by_its_text() {
 }
 
 #[test]
-fn a_value_that_is_no_number_is_left_out() {
+fn a_non_numeric_value_is_skipped() {
     use cluster_component::component::AllocationRequest;
     let allocator = MetricAllocator::from(DescendConfig::default());
     let mut candidates = metrics(allocator.needs(), &[(1, 1), (2, 2)]);

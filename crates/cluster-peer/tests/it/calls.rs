@@ -81,7 +81,7 @@ async fn messages_of_the_consensus_share_a_stream_and_other_calls_have_their_own
 }
 
 #[tokio::test]
-async fn a_stream_that_was_ended_meanwhile_costs_no_answer() {
+async fn a_call_succeeds_after_its_kept_stream_was_closed() {
     let pair = Pair::new();
     pair.say("one").await;
     let answering = pair.line.answering.lock().expect("no panic").remove(0);
@@ -92,11 +92,11 @@ async fn a_stream_that_was_ended_meanwhile_costs_no_answer() {
 
     pair.here.clock.advance(Duration::from_secs(31));
     pair.say("three").await;
-    assert_eq!(pair.opened(), 2, "one that nobody used for long is not counted on");
+    assert_eq!(pair.opened(), 2, "a stream that was idle for long is not reused");
 }
 
 #[tokio::test]
-async fn who_is_trusted_no_longer_is_answered_no_more_on_a_stream_that_was_kept() {
+async fn a_distrusted_peer_is_refused_on_a_kept_stream() {
     let pair = Pair::new();
     pair.say("one").await;
     pair.there.consensus.distrust(&pair.here.rpc.me());
@@ -107,7 +107,7 @@ async fn who_is_trusted_no_longer_is_answered_no_more_on_a_stream_that_was_kept(
     assert_eq!(refused.kind, RpcErrorKind::Unauthorized);
 }
 
-/// This went wrong once: after ten minutes, the peer counted as unreachable.
+/// The usual timeout of ten minutes does not apply.
 #[tokio::test]
 async fn collecting_the_garbage_of_another_peer_may_take_hours() {
     let pair = Pair::new();
@@ -140,8 +140,7 @@ impl Wire for ByHand {
     }
 }
 
-/// This went wrong once: an add failed when its client paused for a minute, and a long list ended with an error when it
-/// was read page by page in a terminal.
+/// A client can pause an add for a minute, or read a long list page by page in a terminal.
 #[tokio::test]
 async fn streams_may_pause_for_as_long_as_clients_may_stall() {
     let (here, there, wire) = (World::new(), World::new(), Arc::new(ByHand::default()));
@@ -167,7 +166,7 @@ async fn streams_may_pause_for_as_long_as_clients_may_stall() {
     assert_eq!(page.expect("a page").expect("no error").len(), 1);
 }
 
-/// Peers of the reference refuse an upload in its middle, and take nothing more of it. Each such add took a minute.
+/// Peers of the reference refuse an upload midway and stop reading. The add must not wait a minute for the timeout.
 #[tokio::test]
 async fn an_upload_ends_as_soon_as_the_other_side_refuses_it() {
     let (here, there, wire) = (World::new(), World::new(), Arc::new(ByHand::default()));

@@ -107,7 +107,7 @@ fn its_section_is_read_checked_and_set_by_variables() {
 }
 
 #[test]
-fn an_allocator_can_go_by_it() {
+fn an_allocator_can_use_its_metric() {
     use cluster_peer::allocator::by_metric::{AscendConfig, MetricAllocator};
     use cluster_testkit::contract::allocator::{order, peer};
     let allocator = MetricAllocator::from(AscendConfig { allocate_by: "busy".into() });

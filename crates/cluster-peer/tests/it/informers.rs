@@ -101,7 +101,7 @@ async fn every_informer_keeps_the_contract() {
 /// Allocators choose the peers with the largest weight first. With the wrong sign, the fullest peer would get the most
 /// pins.
 #[tokio::test]
-async fn weights_are_largest_where_there_is_most_room_and_least_to_do() {
+async fn more_space_and_less_work_give_a_higher_weight() {
     let world = World::new();
     let (rpc, clock, me) = (|| world.rpc.clone(), || world.clock(), world.rpc.me());
     world.daemon.world().repo = RepoStat { repo_size: 3_000, storage_max: 10_000 };
@@ -126,10 +126,10 @@ async fn weights_are_largest_where_there_is_most_room_and_least_to_do() {
     }
 }
 
-/// A large repository needs time to report its size. This went wrong once: the metric had expired when it was
-/// published, so the peer got no pins.
+/// A large repository needs time to report its size. If the metric expired before it was published, the peer would get
+/// no pins.
 #[tokio::test]
-async fn metrics_count_from_when_they_are_known() {
+async fn the_lifetime_of_a_metric_starts_after_the_measurement() {
     let world = World::new();
     let disk = DiskInformer::new(DiskConfig::default(), world.rpc.clone(), world.clock());
     world.daemon.set_halted(true);
@@ -143,10 +143,9 @@ async fn metrics_count_from_when_they_are_known() {
     assert_eq!(asked.await[0].expire, now.saturating_add(Duration::from_secs(30)));
 }
 
-/// This went wrong once: if the daemon hung, its peer sent no pings, and after half a minute the others took the peer
-/// for dead.
+/// If a hanging daemon blocked the pings, the other peers would consider this one dead after half a minute.
 #[tokio::test]
-async fn a_peer_whose_daemon_hangs_says_that_it_is_there() {
+async fn a_peer_whose_daemon_hangs_still_answers() {
     let world = World::new();
     world.daemon.set_halted(true);
     let mut asked = pin!(world.rpc.call::<Cluster::ID>(Target::Local, ()));

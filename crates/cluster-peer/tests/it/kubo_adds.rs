@@ -47,7 +47,7 @@ fn parts(input: &Value, path: &str, out: &mut Vec<Part>) {
 }
 
 #[tokio::test]
-async fn an_add_by_kubo_s_parameters_has_kubo_s_root() {
+async fn an_add_with_kubo_parameters_has_the_same_root_as_in_kubo() {
     let adder = adder(&World::new());
     let read = |text: &str| serde_json::from_str::<Vec<Value>>(text).expect("cases");
     let cases = read(include_str!("../../../dag/tests/data/add_cids.json"));
@@ -68,7 +68,7 @@ async fn an_add_by_kubo_s_parameters_has_kubo_s_root() {
         let told = Arc::clone(&adder).add(Box::new(()), params, stream::iter(sent.into_iter().map(Ok)).boxed());
         let told: Vec<Added> = told.try_collect().await.unwrap_or_else(|error| panic!("{}: {error}", case["id"]));
 
-        let root = told.last().expect("something is told");
+        let root = told.last().expect("an output line");
         let cid = root.cid.map(|cid| cid.to_string());
         assert_eq!(cid.as_deref(), case["root"].as_str(), "{}: {}", case["id"], case["options"]);
         assert!(case["size"].is_null() || case["size"] == root.size, "{}: {}", case["id"], root.size);

@@ -28,7 +28,7 @@ async fn the_state_on_disk_keeps_the_contract() {
 }
 
 #[tokio::test]
-async fn the_played_consensus_keeps_the_contract_on_both() {
+async fn the_fake_consensus_keeps_the_contract_on_both_states() {
     let me = PeerId::random();
     let of = |state| Subject { consensus: Arc::new(FakeConsensus::new(me, state)), me };
     contract::consensus::run(&of(Arc::new(MapState::new()))).await;
@@ -54,8 +54,8 @@ fn pins_and_mark_survive_a_crash_together() {
     assert_eq!((kept.contains(&cid(1)), kept.contains(&cid(2))), (Ok(false), Ok(true)));
 }
 
-/// A datastore keeps removed rows for a while, and a scan passes over all of them. Replacing a large pinset once scanned for
-/// each new pin, and did not come to an end.
+/// A datastore keeps removed rows for a while, and a scan steps through all of them. With a scan for each new pin,
+/// replacing a large pinset would not finish.
 #[test]
 fn a_replacement_looks_for_old_pins_only_as_long_as_there_are_any() {
     let store = Arc::new(MemoryStore::new());
@@ -73,7 +73,7 @@ fn a_replacement_looks_for_old_pins_only_as_long_as_there_are_any() {
 /// A crash can keep any number of the first batches of a replacement. After each such crash, either the mark is there
 /// and so are all pins, or the mark is missing.
 #[test]
-fn a_replacement_that_a_crash_cut_has_no_mark() {
+fn a_replacement_interrupted_by_a_crash_has_no_mark() {
     for kept in 0..6 {
         let store = Arc::new(MemoryStore::new());
         let state = on_disk(&store);
@@ -81,7 +81,7 @@ fn a_replacement_that_a_crash_cut_has_no_mark() {
         store.sync().expect("synced");
         let before = store.syncs();
         state.replace(&mut (1..12_001).map(|n| Ok(pin(n, "new"))), Some(Bytes::from_static(b"new"))).expect("replaced");
-        assert!(store.syncs() >= before + 2, "that it has no mark is durable before the first new pin");
+        assert!(store.syncs() >= before + 2, "the removal of the mark is durable before the first new pin");
 
         let store = Arc::new(store.crash_keeping(kept));
         let state = on_disk(&store);

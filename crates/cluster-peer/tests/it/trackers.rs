@@ -42,7 +42,7 @@ struct World {
     daemon: Arc<FakeConnector>,
     consensus: Arc<FakeConsensus<MapState>>,
     clock: Arc<ManualClock>,
-    /// What other peers report about items.
+    /// What other peers report about pins.
     others: AskPeer,
 }
 
@@ -137,7 +137,7 @@ fn is_pinned(tracker: &Arc<dyn PinTracker>, number: u64) -> bool {
     status(tracker, number).now_or_never() == Some(TrackerStatus::PINNED)
 }
 
-/// An item that is allocated to another peer.
+/// A pin that is allocated to another peer.
 fn elsewhere(number: u64) -> Pin {
     let mut pin = pin(number, "p");
     pin.allocations = vec![PeerId::random()];
@@ -145,9 +145,9 @@ fn elsewhere(number: u64) -> Pin {
     pin
 }
 
-/// At a start, the daemon must not be asked about each of a million items that it has pinned already.
+/// At a start, the daemon must not be asked about each of a million CIDs that it has pinned already.
 #[tokio::test]
-async fn the_index_in_memory_is_made_anew_from_what_the_daemon_holds() {
+async fn the_index_in_memory_is_rebuilt_from_the_pins_of_the_daemon() {
     let world = World::new();
     for number in 0..30 {
         world.consensus.log_pin(pin(number, "p")).await.expect("pinned");
@@ -165,10 +165,10 @@ async fn the_index_in_memory_is_made_anew_from_what_the_daemon_holds() {
     tasks.stop().await;
 }
 
-/// This went wrong once: before the daemon answered, the items had no rows. So an unpin changed nothing, and the daemon
-/// kept the item for ever. The same happened if an item was moved to another peer.
+/// Until the daemon answers, pins have no rows. A pin that is removed or moved to another peer in that time must still
+/// be unpinned at the daemon.
 #[tokio::test]
-async fn what_is_unpinned_before_the_daemon_answers_is_let_go_of() {
+async fn a_pin_removed_before_the_daemon_answers_is_unpinned() {
     let world = World::new();
     for number in 1..4 {
         world.consensus.log_pin(pin(number, "p")).await.expect("pinned");
@@ -189,14 +189,14 @@ async fn what_is_unpinned_before_the_daemon_answers_is_let_go_of() {
         world.clock.advance(Duration::from_millis(1));
         [1, 2].iter().all(|number| world.daemon.holds(&cid(*number)).is_none())
     };
-    eventually("both are let go of", both_gone).await;
+    eventually("both are unpinned", both_gone).await;
     assert!(world.daemon.holds(&cid(3)).is_some());
     tasks.stop().await;
 }
 
-/// Items that still had to be unpinned when the process ended are known only to the index on disk.
+/// CIDs that still had to be unpinned when the process ended are known only to the index on disk.
 #[tokio::test]
-async fn only_the_index_on_disk_remembers_what_was_to_be_unpinned() {
+async fn only_the_index_on_disk_remembers_pending_unpins() {
     for (make, remembers) in [(on_disk as fn(Parts) -> TrackerComponent, true), (in_memory, false)] {
         let world = World::new();
         world.consensus.log_pin(pin(1, "p")).await.expect("pinned");
@@ -215,7 +215,7 @@ async fn only_the_index_on_disk_remembers_what_was_to_be_unpinned() {
         let (tracker, tasks) = world.start(make).await;
         if remembers {
             world.clock.advance(Duration::from_secs(600));
-            eventually("it is let go", || world.daemon.holds(&cid(1)).is_none()).await;
+            eventually("it is unpinned", || world.daemon.holds(&cid(1)).is_none()).await;
         } else {
             assert_eq!(status(&tracker, 1).await, TrackerStatus::UNPINNED);
         }
@@ -223,9 +223,9 @@ async fn only_the_index_on_disk_remembers_what_was_to_be_unpinned() {
     }
 }
 
-/// It was tried again and again, and items that should stay were unpinned as soon as the configuration allowed it.
+/// A retry would unpin content that should stay as soon as the configuration allowed it.
 #[tokio::test]
-async fn what_must_not_be_unpinned_is_let_be() {
+async fn a_forbidden_unpin_is_not_retried() {
     let world = World::new();
     world.consensus.log_pin(pin(1, "p")).await.expect("pinned");
     let (tracker, tasks) = world.start(on_disk).await;
@@ -242,10 +242,9 @@ async fn what_must_not_be_unpinned_is_let_be() {
     tasks.stop().await;
 }
 
-/// This went wrong once: if an item was missing in the pinset for a moment, its status became pinned, although the
-/// daemon was never asked to pin it.
+/// This can happen if a pin is missing from the pinset for a moment.
 #[tokio::test]
-async fn what_the_daemon_was_not_asked_for_is_not_called_pinned() {
+async fn a_pin_that_never_reached_the_daemon_is_not_reported_as_pinned() {
     let world = World::new();
     let (tracker, tasks) = world.start(on_disk).await;
     // Wait until no comparison runs any more, since it would correct the status.
@@ -264,7 +263,7 @@ async fn what_the_daemon_was_not_asked_for_is_not_called_pinned() {
 
 /// In these tests, the clock moves only when the test advances it.
 #[tokio::test]
-async fn nothing_is_tried_again_before_its_time() {
+async fn nothing_is_retried_before_it_is_due() {
     let world = World::new();
     world.daemon.world().unpinnable.insert(cid(1), "no".into());
     world.consensus.log_pin(pin(1, "p")).await.expect("pinned");
@@ -282,10 +281,9 @@ async fn nothing_is_tried_again_before_its_time() {
     tasks.stop().await;
 }
 
-/// This went wrong once: if somebody had unpinned an item at the daemon, recovering did not notice it for up to twelve
-/// minutes.
+/// If somebody unpins a CID at the daemon, recovering must notice that at once.
 #[tokio::test]
-async fn what_the_daemon_lost_is_found_by_recovering() {
+async fn recovering_finds_pins_that_the_daemon_lost() {
     let world = World::new();
     for number in 1..4 {
         world.consensus.log_pin(pin(number, "p")).await.expect("pinned");
@@ -306,8 +304,7 @@ async fn what_the_daemon_lost_is_found_by_recovering() {
     tasks.stop().await;
 }
 
-/// This went wrong once: if a peer started before its daemon answered, nothing compared the two until the first regular
-/// recovery, which can be a day later.
+/// The comparison must not wait for the first regular recovery, which can be a day later.
 #[tokio::test]
 async fn a_daemon_that_starts_after_its_peer_is_still_compared() {
     let world = World::new();
@@ -334,8 +331,7 @@ async fn a_daemon_that_starts_after_its_peer_is_still_compared() {
     tasks.stop().await;
 }
 
-/// Another peer can write anything into the pinset. This went wrong once: a value that was not a pin ended every
-/// comparison.
+/// Another peer can write anything into the pinset, including a value that is not a pin.
 #[tokio::test]
 async fn a_pin_that_cannot_be_read_does_not_keep_others_from_being_compared() {
     let world = World::new();
@@ -368,9 +364,9 @@ async fn listed(tracker: &Arc<dyn PinTracker>, filter: TrackerStatus) -> Vec<(Ci
     infos.map(|info| (info.cid, info.status.status)).collect()
 }
 
-/// This went wrong once: every item was listed as pinned.
+/// The pins must not be listed as pinned.
 #[tokio::test]
-async fn while_the_daemon_is_down_its_list_is_the_reason() {
+async fn listing_returns_the_error_of_a_daemon_that_is_down() {
     let world = World::new();
     world.consensus.log_pin(pin(1, "p")).await.expect("pinned");
     let (tracker, tasks) = world.start(on_disk).await;
@@ -378,14 +374,14 @@ async fn while_the_daemon_is_down_its_list_is_the_reason() {
     let questions = || world.daemon.world().calls.iter().filter(|call| *call == "id").count();
     assert_eq!(listed(&tracker, TrackerStatus::UNDEFINED).await.len(), 1);
     assert_eq!(listed(&tracker, TrackerStatus::PINNED).await.len(), 1);
-    assert_eq!(questions(), 1, "lists that come together cost one question");
+    assert_eq!(questions(), 1, "concurrent lists share one request");
 
     world.daemon.set_down(true);
     world.clock.advance(Duration::from_secs(1));
     let pages: Vec<_> = Arc::clone(&tracker).status_all(TrackerStatus::UNDEFINED).collect().await;
     let [Err(error)] = &pages[..] else { panic!("{pages:?}") };
     assert_eq!(error.to_string(), "could not get pinset from IPFS: pin_ls: connection refused");
-    // The peer knows by itself which items it is working on.
+    // The peer knows by itself which pins it is working on.
     assert_eq!(listed(&tracker, TrackerStatus::QUEUED).await, []);
 
     world.daemon.set_down(false);
@@ -400,8 +396,7 @@ fn in_listing_order(numbers: impl IntoIterator<Item = u64>) -> Vec<Cid> {
     cids
 }
 
-/// Before the first comparison with the pinset, the index has no rows for the pins. This went wrong once: queued items
-/// were missing in the list during that time.
+/// Before the first comparison with the pinset, the index has no rows for the pins.
 #[tokio::test]
 async fn pins_without_rows_are_listed_as_queued_before_the_first_comparison() {
     for make in [on_disk as fn(Parts) -> TrackerComponent, in_memory] {
@@ -423,7 +418,7 @@ async fn pins_without_rows_are_listed_as_queued_before_the_first_comparison() {
 /// Work starts when its row is durable. If it is cancelled before that, it must not start: it would end after the work that
 /// has replaced it.
 #[tokio::test]
-async fn work_that_is_given_up_before_it_begins_does_not_begin() {
+async fn work_that_is_cancelled_before_it_starts_does_not_start() {
     let world = World::new();
     let (tracker, tasks) = world.start(on_disk).await;
     world.consensus.log_pin(pin(2, "p")).await.expect("pinned");
@@ -436,11 +431,11 @@ async fn work_that_is_given_up_before_it_begins_does_not_begin() {
         order.untrack(&cid(1)).now_or_never().expect("at once").expect("untracked");
     };
     world.store.during_next_sync(unpinned);
-    // No two items are due at the same moment.
+    // No two pins are due at the same moment.
     world.clock.advance(Duration::from_millis(1));
     world.consensus.log_pin(pin(1, "p")).await.expect("pinned");
     let asked = |call: String| world.daemon.world().calls.contains(&call);
-    eventually("it is let go of", || asked(format!("unpin {}", cid(1)))).await;
+    eventually("it is unpinned", || asked(format!("unpin {}", cid(1)))).await;
     until_idle().await;
 
     assert!(!asked(format!("pin {}", cid(1))), "{:?}", world.daemon.world().calls);
@@ -450,7 +445,7 @@ async fn work_that_is_given_up_before_it_begins_does_not_begin() {
 
 /// An upload stores the blocks before the pin comes, and nobody else may have them.
 #[tokio::test]
-async fn an_item_that_is_given_to_others_before_it_is_pinned_is_pinned_here_until_they_hold_it() {
+async fn a_pin_reallocated_before_it_is_pinned_is_pinned_here_until_others_hold_it() {
     for others_hold_it in [false, true] {
         let mut world = World::new();
         let report = if others_hold_it { Report::Holds } else { Report::Silent };
@@ -473,9 +468,9 @@ async fn an_item_that_is_given_to_others_before_it_is_pinned_is_pinned_here_unti
     }
 }
 
-/// The pin can be back here before the tracker receives that change. The item was then unpinned without asking anybody.
+/// The pin can be allocated here again before the tracker receives that change. It must not be unpinned then.
 #[tokio::test]
-async fn an_item_that_belongs_to_this_peer_again_is_not_unpinned_before_the_tracker_hears_of_it() {
+async fn a_pin_allocated_here_again_is_not_unpinned_before_the_tracker_is_notified() {
     let (mut world, state) = (World::new(), Arc::new(MapState::new()));
     world.consensus = Arc::new(FakeConsensus::new(world.me, Arc::clone(&state)));
     world.others = Arc::new(|_, cids| std::future::ready(vec![Report::Silent; cids.len()]).boxed());
@@ -496,10 +491,10 @@ async fn an_item_that_belongs_to_this_peer_again_is_not_unpinned_before_the_trac
     tasks.stop().await;
 }
 
-/// Items are queued in the order in which they are due, but must be listed in the listing order, because other peers
+/// Pins are queued in the order in which they are due, but must be listed in the listing order, because other peers
 /// merge such lists.
 #[tokio::test]
-async fn what_failed_is_listed_in_the_listing_order_with_what_is_to_be_unpinned() {
+async fn failed_pins_and_pending_unpins_are_listed_in_the_listing_order() {
     let world = World::new();
     let (tracker, tasks) = world.start(on_disk).await;
     world.consensus.log_pin(pin(99, "p")).await.expect("pinned");
@@ -520,10 +515,10 @@ async fn what_failed_is_listed_in_the_listing_order_with_what_is_to_be_unpinned(
     tasks.stop().await;
 }
 
-/// As the reference. Allocators give fewer pins to a peer with a long queue, and a pin that fails again and again does
+/// As in the reference. Allocators give fewer pins to a peer with a long queue, and a pin that fails repeatedly does
 /// not keep others waiting.
 #[tokio::test]
-async fn the_queue_has_neither_what_is_being_pinned_nor_what_has_failed() {
+async fn the_queue_length_excludes_running_and_failed_pins() {
     let world = World::new();
     let one_by_one = |parts| stateless(&StatelessConfig { concurrent_pins: 1, ..StatelessConfig::default() }, parts);
     let (tracker, tasks) = world.start(one_by_one).await;
@@ -548,10 +543,10 @@ async fn the_queue_has_neither_what_is_being_pinned_nor_what_has_failed() {
     tasks.stop().await;
 }
 
-/// This went wrong once: after a full disk, items stayed "pinning" for ever, and pins made meanwhile were not noticed for
-/// up to twelve minutes.
+/// After a full disk, pins must not stay `pinning` forever, and pins made in the meantime must not wait for the next
+/// regular comparison.
 #[tokio::test]
-async fn what_ends_or_changes_while_the_index_cannot_be_used_is_not_lost() {
+async fn results_and_changes_are_not_lost_while_the_index_is_unusable() {
     let world = World::new();
     let (tracker, tasks) = world.start(on_disk).await;
     for number in 1..=5 {
@@ -590,9 +585,9 @@ fn for_others(parts: Parts) -> TrackerComponent {
     on_disk(Parts { limited: Some(Reach::ForOthers), ..parts })
 }
 
-/// This peer is not among the allocations of the second item, and they do not change.
+/// This peer is not among the allocations of the second pin, and they do not change.
 #[tokio::test]
-async fn a_peer_that_fills_its_space_takes_items_of_others_and_keeps_them() {
+async fn a_peer_that_fills_its_space_takes_pins_of_others_and_keeps_them() {
     let world = World::new();
     for pin in [pin(1, "for all"), elsewhere(2)] {
         world.consensus.log_pin(pin).await.expect("pinned");

@@ -1,4 +1,4 @@
-//! A simulated cluster of several peers, and what tests ask and tell it.
+//! A simulated cluster of several peers, with helpers to query and control it.
 
 use super::peer::{Directory, Ground, Peer, Setup};
 use cluster_component::component::Cluster as _;
@@ -86,7 +86,7 @@ impl Cluster {
         self.ask(number, move |c| async move { c.pin(cid(item), PinOptions::default()).await }).expect("pinned")
     }
 
-    /// Pins an item, and chooses the peer that should hold it.
+    /// Pins a CID, and chooses the peer that should hold it.
     pub(super) fn pin_at(&self, number: usize, item: u8, holder: PeerId) -> Pin {
         let options = PinOptions { user_allocations: Some(vec![holder]), ..PinOptions::default() };
         self.ask(number, move |c| async move { c.pin(cid(item), options).await }).expect("pinned")

@@ -1,7 +1,6 @@
-//! Simulates what happens to content, and not only to pins: daemons fetch items from each other, and lose them as soon as
-//! they are unpinned. Peers drain, are removed, crash, come back and join, in random order, while links are slow and
-//! disks fail. No step may leave an item with
-//! fewer complete copies than its minimum, if it had that many before.
+//! Simulates what happens to content, and not only to pins: daemons fetch CIDs from each other, and lose them as soon
+//! as they are unpinned. Peers drain, are removed, crash, come back and join, in random order, while links are slow and
+//! disks fail. No step may leave a CID with fewer complete copies than its minimum, if it had that many before.
 
 use super::cluster::Cluster;
 use super::peer::{Peer, Setup, random_disk_fault, setup};
@@ -18,7 +17,7 @@ use std::time::Duration;
 /// How long a cluster may take until everything is as it should be.
 const HEALING_MAX: Duration = Duration::from_secs(40 * 60);
 
-/// The most peers that ever join a cluster.
+/// The maximum number of peers that ever join a cluster.
 const PEERS_MAX: usize = 6;
 
 /// A daemon, and whether it can be reached.
@@ -74,7 +73,7 @@ struct World {
     setup: Setup,
     /// Peers that were removed, and whose disks were wiped after that.
     left: Vec<usize>,
-    /// Peers that were told to leave.
+    /// Peers that were asked to leave.
     leaving: Vec<usize>,
     history: Vec<String>,
 }
@@ -104,7 +103,7 @@ impl World {
         (0..self.cluster.peers.len()).filter(|n| self.cluster.peers[*n].is_up() && !self.left.contains(n)).collect()
     }
 
-    /// Adds an item as an upload does: its blocks are at the peers that it is allocated to before it is pinned.
+    /// Adds a CID as an upload does: its blocks are at the peers that it is allocated to before it is pinned.
     fn add(&mut self) {
         let running = self.running();
         let by = running[self.chance.place(running.len())];
@@ -153,7 +152,7 @@ impl World {
             return;
         }
         let told = self.cluster.ask(by, move |c| async move { c.peer_drain(peer, Some(order)).await });
-        self.note(format!("{by} tells {which} to {order:?}: {:?}", told.as_ref().map(|p| p.state)));
+        self.note(format!("{by} asks {which} to {order:?}: {:?}", told.as_ref().map(|p| p.state)));
         // An order whose sync has failed can count after a restart.
         if told.is_ok() || self.cluster.peers[which].is_disk_broken() {
             self.leaving.retain(|leaving| *leaving != which);
@@ -283,7 +282,7 @@ impl World {
         self.heal()
     }
 
-    /// Ends all faults. Then those who were told to leave must leave, and every item must have its copies.
+    /// Ends all faults. Then the peers that were asked to leave must leave, and every pin must have its copies.
     fn heal(&mut self) -> Result<(), String> {
         self.note("healing begins".into());
         self.cluster.net.set_faults(Faults::NONE);
@@ -312,7 +311,7 @@ impl World {
     fn unfinished(&self) -> Option<String> {
         if let Some(number) = self.running().into_iter().find(|number| self.leaving.contains(number)) {
             let progress = self.cluster.ask(number, |c| async move { c.drain(None).await });
-            return Some(format!("{number} was told to leave, and is still there: {progress:?}"));
+            return Some(format!("{number} was asked to leave, but is still a member: {progress:?}"));
         }
         let copies = |item: &Item| self.shelves.copies(&item.cid);
         let short = self.items.iter().position(|item| copies(item) < item.needed);
@@ -338,7 +337,7 @@ fn sim_content_with_raft_outlives_every_change_of_the_cluster() {
 }
 
 #[test]
-fn sim_content_that_is_given_up_without_proof_is_noticed() {
+fn sim_content_that_is_unpinned_without_confirmation_is_detected() {
     for kind in [Kind::Crdt, Kind::Raft] {
         let failures = run_seeds(0, 10, |seed| World::new(seed, kind, true).live());
         assert!(failures.iter().any(|failure| failure.contains("copies")), "no world with {kind:?} has noticed it");

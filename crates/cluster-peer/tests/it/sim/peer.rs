@@ -53,7 +53,7 @@ pub(super) struct Setup {
     pub(super) leaves: bool,
     /// Whether the peer is in follower mode.
     pub(super) follows: bool,
-    /// A planted fault: the peer unpins items that belong to others now, without asking whether they have them.
+    /// A planted fault: the peer unpins CIDs that belong to others now, without asking whether they have them.
     pub(super) heedless: bool,
     pub(super) trusted: Vec<String>,
     /// `Some(true)`: pins are allocated only to trusted peers; `Some(false)`: only to others.

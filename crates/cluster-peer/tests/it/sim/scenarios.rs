@@ -27,7 +27,7 @@ fn count(info: &GlobalPinInfo, status: TrackerStatus) -> usize {
 }
 
 #[test]
-fn a_pin_is_at_as_many_peers_as_it_shall_be_and_everybody_tells_so() {
+fn a_pin_reaches_its_replication_factor_and_every_peer_reports_it() {
     let mut cluster = Cluster::of(3, &setup(2, 2));
     assert_eq!(cluster.members(0).len(), 3);
     let pin = cluster.pin(0, 1);
@@ -43,8 +43,8 @@ fn a_pin_is_at_as_many_peers_as_it_shall_be_and_everybody_tells_so() {
         );
     }
 
-    // A peer that holds the item crashes. The list of all items shows it with an error, also when it is no longer a
-    // member, and so does the status of this item.
+    // A peer that holds the pin crashes. The list of all pins shows it with an error, also when it is no longer a
+    // member, and so does the status of this pin.
     let dead = (0..3).find(|n| pin.allocations.contains(&cluster.id(*n))).expect("a holder");
     let alive = (dead + 1) % 3;
     cluster.crash(dead);
@@ -60,9 +60,9 @@ fn a_pin_is_at_as_many_peers_as_it_shall_be_and_everybody_tells_so() {
     assert_eq!(count(&cluster.status(alive, 1), TrackerStatus::CLUSTER_ERROR), 1);
 }
 
-/// This went wrong once: the list of all items took ten minutes, which is the timeout for an answer.
+/// The status list must not wait ten minutes, which is the timeout for an answer.
 #[test]
-fn a_member_that_takes_questions_and_tells_nothing_is_shown_as_one_that_does_not_answer() {
+fn a_member_that_accepts_calls_but_never_responds_is_shown_as_unreachable() {
     let mut cluster = Cluster::of(3, &setup(-1, -1));
     cluster.pin(0, 1);
     cluster.run(5);
@@ -77,7 +77,7 @@ fn a_member_that_takes_questions_and_tells_nothing_is_shown_as_one_that_does_not
 }
 
 #[test]
-fn a_peer_that_is_put_out_loses_its_pins_and_stays_out_although_it_pings() {
+fn a_removed_peer_loses_its_pins_and_stays_removed_although_it_pings() {
     let mut cluster = Cluster::of(4, &setup(2, 2));
     (0..20).for_each(|item| drop(cluster.pin(0, item)));
     cluster.run(5);
@@ -88,7 +88,7 @@ fn a_peer_that_is_put_out_loses_its_pins_and_stays_out_although_it_pings() {
     cluster.scheduler.run_for(DEAD_AFTER); // Otherwise it would get some of the pins, and the other would wait for it.
     let gone = cluster.id(out);
 
-    cluster.ask(0, move |c| async move { c.peer_remove(gone).await }).expect("it is put out");
+    cluster.ask(0, move |c| async move { c.peer_remove(gone).await }).expect("the peer is removed");
     cluster.run(REMOVED_AFTER);
 
     for item in 0..20 {
@@ -106,20 +106,19 @@ fn a_peer_that_is_put_out_loses_its_pins_and_stays_out_although_it_pings() {
     for number in [0, 3, asleep] {
         assert!(!cluster.members(number).contains(&gone), "at {number}");
     }
-    assert!((0..20).all(|item| cluster.peers[out].daemon.holds(&cid(item)).is_none()), "it let go");
+    assert!((0..20).all(|item| cluster.peers[out].daemon.holds(&cid(item)).is_none()), "it unpinned everything");
 
     // The peer can be added again.
-    cluster.ask(3, move |c| async move { c.peer_add(gone).await }).expect("it is taken in");
+    cluster.ask(3, move |c| async move { c.peer_add(gone).await }).expect("the peer is added");
     cluster.run(30);
     for number in [0, 3, asleep] {
         assert!(cluster.members(number).contains(&gone), "at {number}");
     }
 }
 
-/// This went wrong once: the pins of the peer were moved while it was still a member, and items that were pinned to it
-/// in the meantime stayed there.
+/// The pins of the peer are moved while it is still a member, so it can get new ones in the meantime.
 #[test]
-fn what_is_pinned_while_a_peer_is_put_out_is_not_left_to_it() {
+fn a_pin_made_during_a_removal_does_not_stay_with_the_removed_peer() {
     let cluster = Cluster::of(4, &setup(2, 2));
     let gone = cluster.id(1);
     (0..4).for_each(|item| drop(cluster.pin_at(0, item, gone)));
@@ -130,17 +129,17 @@ fn what_is_pinned_while_a_peer_is_put_out_is_not_left_to_it() {
         futures::join!(c.peer_remove(gone), c.pin(cid(4), options)) // In this order.
     });
 
-    removed.expect("it is put out");
+    removed.expect("the peer is removed");
     pinned.expect("pinned");
     cluster.run(REMOVED_AFTER);
     let pins: Vec<Pin> = (0..5).filter_map(|item| cluster.stored(0, item)).collect();
     assert!(pins.len() == 5 && pins.iter().all(|pin| !pin.allocations.contains(&gone)), "{pins:?}");
 }
 
-/// This went wrong once: anybody who knew the secret could ask to add a peer that does not answer. For ten minutes, no
-/// other peer could be added or removed.
+/// Anybody who knows the secret can ask to add a peer that does not answer. That must not block adding or removing
+/// other peers.
 #[test]
-fn a_newcomer_that_does_not_answer_keeps_nobody_waiting() {
+fn an_unresponsive_new_peer_does_not_block_membership_changes() {
     let cluster = Cluster::of(2, &setup(-1, -1));
     let slow = Faults { delay_min_ms: 60_000, delay_max_ms: 60_000, ..Faults::NONE };
     cluster.net.set_faults(slow);
@@ -168,7 +167,7 @@ fn a_peer_that_leaves_when_it_stops_is_gone_at_once_and_back_when_it_starts() {
         cluster.change(2, Peer::start);
         cluster.run(20);
         assert!(cluster.members(0).contains(&left) && !cluster.is_removed(2));
-        assert!(cluster.stored(2, 1).is_some(), "what it had is there");
+        assert!(cluster.stored(2, 1).is_some(), "it still has its pins");
     }
 }
 
@@ -192,10 +191,9 @@ fn all_have_the_same_pinset_within_two_announcements_after_a_partition() {
     assert!(digests().iter().all(|digest| *digest == digests()[0]), "{:?}", digests());
 }
 
-/// This went wrong once: what the peer said at its start reached nobody, and it was no member until it said so again, a
-/// minute later.
+/// The peer's announcement at its start reaches nobody. It must not have to wait a minute for the next one.
 #[test]
-fn a_peer_that_left_is_back_as_soon_as_it_is_connected() {
+fn a_peer_that_left_rejoins_as_soon_as_it_is_connected() {
     let rebroadcast_interval = GoDuration::from_secs(60);
     let mut cluster = Cluster::of(3, &Setup { leaves: true, rebroadcast_interval, ..setup(-1, -1) });
     cluster.change(2, Peer::stop);
@@ -211,12 +209,12 @@ fn a_peer_that_left_is_back_as_soon_as_it_is_connected() {
     assert!(cluster.members(0).contains(&back) && cluster.members(1).contains(&back));
 }
 
-/// This went wrong once: such a peer came back at its next start, whoever had made it leave.
+/// Such a peer rejoins at its next start only if it left by itself.
 #[test]
-fn a_peer_that_leaves_when_it_stops_stays_out_if_it_was_put_out() {
+fn a_peer_that_leaves_on_shutdown_does_not_rejoin_after_a_removal() {
     let mut cluster = Cluster::of(3, &Setup { leaves: true, ..setup(-1, -1) });
     let gone = cluster.id(2);
-    cluster.ask(0, move |c| async move { c.peer_remove(gone).await }).expect("it is put out");
+    cluster.ask(0, move |c| async move { c.peer_remove(gone).await }).expect("the peer is removed");
     cluster.run(10);
 
     cluster.change(2, Peer::stop);
@@ -227,7 +225,7 @@ fn a_peer_that_leaves_when_it_stops_stays_out_if_it_was_put_out() {
 }
 
 #[test]
-fn a_peer_that_is_needed_is_not_put_out() {
+fn a_peer_that_is_needed_is_not_removed() {
     let cluster = Cluster::of(2, &setup(2, 2));
     cluster.pin(0, 1);
     cluster.run(5);
@@ -249,7 +247,7 @@ fn a_peer_that_is_needed_is_not_put_out() {
 }
 
 #[test]
-fn pins_of_a_dead_peer_go_to_others_if_that_is_wanted() {
+fn pins_of_a_dead_peer_are_reallocated_if_repinning_is_enabled() {
     for repins in [true, false] {
         let mut cluster = Cluster::of(4, &Setup { repins, ..setup(2, 2) });
         (0..20).for_each(|item| drop(cluster.pin(0, item)));
@@ -268,7 +266,7 @@ fn pins_of_a_dead_peer_go_to_others_if_that_is_wanted() {
             let untouched = before.iter().zip(&after).filter(|(old, new)| old == new).count();
             let not_its = before.iter().flatten().filter(|pin| !pin.allocations.contains(&dead)).count();
             assert!(not_its < 20, "the dead one held some");
-            assert_eq!(untouched, not_its, "what has enough is not written again");
+            assert_eq!(untouched, not_its, "pins with enough peers are not rewritten");
             let all = cluster.status_all(0);
             assert!(all.iter().all(|info| count(info, TrackerStatus::PINNED) == 2), "{all:?}");
         } else {
@@ -302,8 +300,7 @@ fn pins_of_a_dead_peer_go_to_one_that_comes_a_little_later() {
     assert!(pins.iter().all(|pin| pin.allocations.len() == 2 && !pin.allocations.contains(&dead)), "{pins:?}");
 }
 
-/// This went wrong once: when a whole cluster was restarted, the first peer took all pins, since the others had not
-/// started yet.
+/// When a whole cluster restarts, the first peer must not take all pins because the others have not started yet.
 #[test]
 fn pins_stay_with_peers_that_take_a_minute_longer_to_start() {
     let mut cluster = Cluster::of(3, &Setup { repins: true, ..setup(1, 1) });
@@ -321,13 +318,12 @@ fn pins_stay_with_peers_that_take_a_minute_longer_to_start() {
     assert_eq!(pins(&cluster), before);
 }
 
-/// This went wrong once: the pins were read, then the lost peer was called, and items that were unpinned during that
-/// call came back.
+/// The pins are read before the lost peer is called, so they can be outdated after that call.
 #[test]
-fn what_is_unpinned_while_a_lost_peer_is_called_stays_unpinned() {
+fn a_pin_removed_while_a_lost_peer_is_called_stays_removed() {
     let mut cluster = Cluster::of(4, &Setup { repins: true, ..setup(2, 2) });
     let (dead, left) = (cluster.id(1), [0, 2, 3].map(|number| cluster.id(number)));
-    // The items that the first peer moves when the second is lost.
+    // The pins that the first peer moves when the second is lost.
     let items: Vec<u8> = (0..16).filter(|item| is_closest(&left[0], &left, &cid(*item))).collect();
     assert!(!items.is_empty());
     items.iter().for_each(|item| assert!(cluster.pin_at(0, *item, dead).allocations.contains(&dead)));
@@ -365,8 +361,8 @@ fn a_silent_peer_that_answers_keeps_its_pins() {
     assert_eq!(before, after);
 }
 
-/// A pin once stayed with a dead peer for as long as another one of its peers was silent but answered calls, such as a
-/// peer of the reference that was removed from the cluster and still runs.
+/// The other peer sends no pings but answers calls, like a peer of the reference that was removed from the cluster and
+/// still runs.
 #[test]
 fn a_dead_peer_is_replaced_although_a_silent_one_holds_the_pin_too() {
     let mut cluster = Cluster::of(5, &Setup { repins: true, ..setup(2, 2) });
@@ -405,7 +401,7 @@ fn alerts_are_kept_after_the_first_too() {
 }
 
 #[test]
-fn what_failed_at_one_peer_is_tried_again_from_another() {
+fn a_pin_that_failed_at_one_peer_can_be_recovered_from_another() {
     let cluster = Cluster::of(2, &setup(-1, -1));
     cluster.peers[1].daemon.world().unpinnable.insert(cid(1), "no such block".into());
     cluster.pin(0, 1);
@@ -420,7 +416,7 @@ fn what_failed_at_one_peer_is_tried_again_from_another() {
     assert_eq!(count(&cluster.status(0, 1), TrackerStatus::PINNED), 2);
 }
 
-/// This went wrong once: pings that are sent every two seconds waited five for the daemon, and were valid for four.
+/// Pings that are sent every two seconds are valid for four, so they must not wait five for the daemon.
 #[test]
 fn a_peer_whose_daemon_hangs_stays_a_member_however_often_it_pings() {
     let cluster = Cluster::of(2, &Setup { ping_interval: GoDuration::from_secs(2), ..setup(1, 1) });
@@ -432,9 +428,9 @@ fn a_peer_whose_daemon_hangs_stays_a_member_however_often_it_pings() {
     }
 }
 
-/// This went wrong once: lists showed all items as pinned, and the peer reported that it was ready.
+/// Lists must not show everything as pinned, and the peer must not report that it is ready.
 #[test]
-fn a_daemon_that_goes_down_is_told_by_lists_and_probes() {
+fn lists_and_probes_report_a_daemon_that_goes_down() {
     let cluster = Cluster::of(2, &setup(-1, -1));
     cluster.pin(0, 1);
     cluster.run(3);
@@ -464,7 +460,7 @@ fn a_daemon_that_goes_down_is_told_by_lists_and_probes() {
 }
 
 #[test]
-fn a_single_peer_whose_daemon_is_down_lists_what_there_is() {
+fn a_single_peer_whose_daemon_is_down_lists_the_pinset() {
     let cluster = Cluster::of(1, &setup(-1, -1));
     (0..3).for_each(|item| drop(cluster.pin(0, item)));
     cluster.run(3);
@@ -514,7 +510,7 @@ fn a_pinset_that_cannot_be_read_is_an_error_and_not_an_empty_list() {
     assert!(failed.iter().all(|error| error.as_ref().is_some_and(|text| text.contains("no space left"))), "{failed:?}");
 }
 
-/// With a filter, other members do not list the items that only this member has.
+/// With a filter, other members do not list the pins that only this member has.
 #[test]
 fn a_list_is_complete_or_reports_which_member_failed() {
     let mut cluster = Cluster::of(2, &setup(1, 1));
@@ -538,7 +534,7 @@ fn a_list_is_complete_or_reports_which_member_failed() {
 }
 
 #[test]
-fn graph_and_collections_tell_of_each_peer() {
+fn the_graph_and_garbage_collection_report_each_peer() {
     let mut cluster = Cluster::of(3, &setup(-1, -1));
     cluster.peers[1].daemon.set_down(true);
     cluster.crash(2);
@@ -558,7 +554,7 @@ fn graph_and_collections_tell_of_each_peer() {
 
 /// The first two peers trust only each other.
 #[test]
-fn a_stranger_changes_nothing_and_is_told_nothing() {
+fn an_untrusted_peer_can_neither_change_pins_nor_query_others() {
     let names: Vec<String> = (0..2).map(|number| super::peer::name_of(number).to_string()).collect();
     let closed = Setup { trusted: names, ..setup(-1, -1) };
     let cluster = Cluster::with(vec![closed.clone(), closed, setup(-1, -1)]);
@@ -569,7 +565,7 @@ fn a_stranger_changes_nothing_and_is_told_nothing() {
     assert!(cluster.stored(2, 1).is_some(), "a stranger may follow");
     assert!(cluster.stored(0, 2).is_none() && cluster.stored(1, 2).is_none());
     let seen = cluster.status(2, 1);
-    assert_eq!(seen.peer_map.keys().copied().collect::<Vec<_>>(), [cluster.id(2)], "who refuses is left out");
+    assert_eq!(seen.peer_map.keys().copied().collect::<Vec<_>>(), [cluster.id(2)], "peers that refuse are left out");
     let known = cluster.status(0, 1);
     assert_eq!(known.peer_map.len(), 3);
     let victim = cluster.id(1);
@@ -583,7 +579,7 @@ fn a_stranger_changes_nothing_and_is_told_nothing() {
 
 /// The first peer trusts only itself and the second.
 #[test]
-fn pins_go_only_to_trusted_peers_or_only_to_others_if_that_is_wanted() {
+fn pins_can_be_restricted_to_trusted_or_untrusted_peers() {
     let names: Vec<String> = (0..2).map(|number| super::peer::name_of(number).to_string()).collect();
     for (pins_at_trusted, holders) in [(None, 0..3), (Some(true), 0..2), (Some(false), 2..3)] {
         let choosing = Setup { trusted: names.clone(), pins_at_trusted, ..setup(1, 3) };
@@ -596,7 +592,7 @@ fn pins_go_only_to_trusted_peers_or_only_to_others_if_that_is_wanted() {
 }
 
 #[test]
-fn who_joins_is_a_member_at_once_and_gets_what_there_is() {
+fn a_joining_peer_is_a_member_at_once_and_gets_the_pinset() {
     let mut cluster = Cluster::of(2, &setup(-1, -1));
     (0..5).for_each(|item| drop(cluster.pin(0, item)));
     let newcomer = Peer::new(2, setup(-1, -1), &cluster.ground());
@@ -615,10 +611,9 @@ fn who_joins_is_a_member_at_once_and_gets_what_there_is() {
     assert!(failed.is_err_and(|e| e.to_string().contains("failed to dial")));
 }
 
-/// This went wrong once: the first ping of the new peer was sent before anybody listened, so it learned of the pinset
-/// only with the next one.
+/// The first ping of the new peer is sent before anybody listens. It must get the pinset before its next ping.
 #[test]
-fn who_is_not_heard_is_told_what_there_is_all_the_same() {
+fn a_new_peer_gets_the_pinset_even_if_its_ping_is_lost() {
     let mut cluster = Cluster::of(2, &setup(-1, -1));
     cluster.pin(0, 1);
     cluster.run(10);
@@ -631,7 +626,7 @@ fn who_is_not_heard_is_told_what_there_is_all_the_same() {
 }
 
 #[test]
-fn a_pin_goes_at_its_time_by_one_peer() {
+fn one_peer_removes_a_pin_when_it_expires() {
     let cluster = Cluster::of(3, &setup(-1, -1));
     let at = cluster.peers[0].clock.now().wall.saturating_add(Duration::from_secs(10));
     let options = PinOptions { expire_at: at, ..PinOptions::default() };
@@ -642,8 +637,7 @@ fn a_pin_goes_at_its_time_by_one_peer() {
     assert!((0..3).all(|number| cluster.stored(number, 1).is_none()));
 }
 
-/// This went wrong once: a peer whose clock was two hours ahead unpinned items that had an hour left, for the whole
-/// cluster.
+/// A peer whose clock is two hours ahead must not remove pins that have an hour left.
 #[test]
 fn a_clock_that_is_ahead_lets_no_pins_expire_early() {
     let mut cluster = Cluster::of(3, &setup(-1, -1));
@@ -662,7 +656,7 @@ fn a_clock_that_is_ahead_lets_no_pins_expire_early() {
     let gone: Vec<u8> = (0..16).filter(|item| cluster.stored(0, *item).is_none()).collect();
     assert!(gone.is_empty(), "{gone:?}");
 
-    // The clock of a running peer is set, before the others' pings tell that it is wrong.
+    // The clock of a running peer is set, before the others' pings show that it is wrong.
     cluster.peers[2].clock.set_ahead(0);
     cluster.run(60);
     // By this clock, they have expired a moment ago.
@@ -672,9 +666,9 @@ fn a_clock_that_is_ahead_lets_no_pins_expire_early() {
     assert!(gone.is_empty(), "{gone:?}");
 }
 
-/// Those of a lost peer's pins that were a follower's to move stayed with the lost peer.
+/// A follower can be the closest peer to some pins of a lost peer. These must not stay with the lost peer.
 #[test]
-fn what_a_follower_does_not_move_another_peer_does() {
+fn another_peer_moves_the_pins_that_a_follower_cannot() {
     let moving = Setup { repins: true, ..setup(1, 1) };
     let follower = Setup { follows: true, ..setup(1, 1) };
     let mut cluster = Cluster::with(vec![moving.clone(), moving.clone(), moving, follower]);
@@ -691,10 +685,9 @@ fn what_a_follower_does_not_move_another_peer_does() {
     assert_eq!((0..16).filter(is_left).collect::<Vec<u8>>(), [0_u8; 0]);
 }
 
-/// As the reference. This went wrong once: the follower waited for the peers that hold the item, which it may not be
-/// able to reach.
+/// As in the reference. A follower may not be able to reach the peers that hold the pin.
 #[test]
-fn a_follower_asks_itself_alone_how_an_item_stands() {
+fn a_follower_asks_only_itself_for_the_status_of_a_pin() {
     let follower = Setup { follows: true, ..setup(1, 1) };
     let mut cluster = Cluster::with(vec![setup(1, 1), setup(1, 1), follower]);
     let holder = cluster.id(1);
@@ -708,15 +701,15 @@ fn a_follower_asks_itself_alone_how_an_item_stands() {
     assert_eq!(count(&seen, TrackerStatus::REMOTE), 1, "{seen:?}");
 }
 
-/// This went wrong once: the follower added a peer again that had been removed, and announced that to everybody.
+/// A follower must not add a removed peer again and announce that to the cluster.
 #[test]
-fn a_follower_takes_in_nobody_but_lets_newcomers_join_through_it() {
+fn a_follower_adds_no_peers_but_lets_new_peers_join_through_it() {
     let follower = Setup { follows: true, ..setup(1, 1) };
     let cluster = Cluster::with(vec![setup(1, 1), setup(1, 1), follower]);
     let (newcomer, gone) = (cluster.id(0), cluster.id(1));
     let info = cluster.ask(2, move |c| async move { c.peer_add(newcomer).await }).expect("nothing need be changed");
     assert_eq!(info.id, Some(newcomer));
-    cluster.ask(0, move |c| async move { c.peer_remove(gone).await }).expect("it is put out");
+    cluster.ask(0, move |c| async move { c.peer_remove(gone).await }).expect("the peer is removed");
     cluster.run(10);
 
     let refused = cluster.ask(2, move |c| async move { c.peer_add(gone).await });
@@ -726,7 +719,7 @@ fn a_follower_takes_in_nobody_but_lets_newcomers_join_through_it() {
     assert!((0..3).all(|number| number == 1 || !cluster.members(number).contains(&gone)));
 }
 
-/// The same checks as in the reference's tests for pinning an item again.
+/// The same checks as in the reference's tests for pinning a CID again.
 #[test]
 fn pinning_again_follows_the_factors() {
     let cluster = Cluster::of(4, &setup(1, 4));
@@ -744,8 +737,8 @@ fn pinning_again_follows_the_factors() {
 }
 
 /// A peer comes back after its pin was moved to another peer, which cannot get the content. Returns how many daemons
-/// have the item during that time, and for each peer whether its daemon has what it should after the other peer could
-/// get the content.
+/// have the content during that time, and for each peer whether its daemon has what it should after the other peer
+/// could get the content.
 fn comes_back(heedless: bool) -> (usize, Vec<bool>) {
     let mut cluster = Cluster::of(3, &Setup { repins: true, heedless, ..setup(1, 1) });
     let holder = cluster.pin(0, 1).allocations[0];
@@ -772,9 +765,9 @@ fn comes_back(heedless: bool) -> (usize, Vec<bool>) {
     (meanwhile, (0..3).map(|n| holds(&cluster, n) == expected(n)).collect())
 }
 
-/// This went wrong once: the peer with the only copy unpinned it, since the pin belonged to another peer by then.
+/// The peer can have the only copy, although the pin is allocated to another peer by then.
 #[test]
-fn a_peer_that_comes_back_keeps_what_others_do_not_have_yet() {
+fn a_restarted_peer_keeps_content_that_others_do_not_have_yet() {
     assert_eq!(comes_back(false), (1, vec![true; 3]));
     // The planted fault: the peer does not ask the others.
     assert_eq!(comes_back(true).0, 0);

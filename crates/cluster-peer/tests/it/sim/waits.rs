@@ -32,7 +32,7 @@ fn a_pin_that_needs_more_peers_than_there_are_is_refused_at_once() {
 
 /// The blocks can be at the draining peer alone, as after an upload that stays local.
 #[test]
-fn a_peer_is_not_drained_while_only_it_has_begun_to_pin_what_all_should_hold() {
+fn a_peer_is_not_drained_while_it_alone_is_pinning_a_pin_for_all_peers() {
     let cluster = Cluster::of(3, &setup(-1, -1));
     cluster.peers.iter().for_each(|peer| peer.daemon.hold(cid(1)));
     cluster.pin(0, 1);
@@ -48,8 +48,8 @@ fn a_peer_is_not_drained_while_only_it_has_begun_to_pin_what_all_should_hold() {
     assert_eq!(state(&cluster), DrainState::Drained);
 }
 
-/// Peers that are silent for a while are no members. One that was told to leave, and crashed before others had its content, was
-/// once taken for one that had left, and stopped for good when it came back.
+/// Peers that are silent for a while are not members. One that crashes while draining must not be mistaken for one that
+/// has left: it would stop permanently after its restart.
 #[test]
 fn a_peer_that_crashes_while_it_is_being_removed_has_not_left() {
     let mut cluster = Cluster::of(4, &setup(1, 1));
@@ -66,7 +66,7 @@ fn a_peer_that_crashes_while_it_is_being_removed_has_not_left() {
     assert_eq!(progress.state, DrainState::None);
     cluster.change(1, Peer::start);
     cluster.run(30);
-    assert!(!cluster.is_removed(1), "nobody else has the item");
+    assert!(!cluster.is_removed(1), "nobody else has the content");
 
     cluster.peers.iter().for_each(|peer| peer.daemon.let_go(&cid(1)));
     cluster.run(60);
@@ -90,7 +90,7 @@ fn a_peer_that_has_heard_no_ping_yet_removes_nobody_with_the_only_copy() {
     cluster.ask(0, move |c| async move { c.peer_remove(holder).await }).expect("told");
 
     cluster.run(60);
-    assert!(!cluster.is_removed(1), "nobody else has the item");
+    assert!(!cluster.is_removed(1), "nobody else has the content");
 }
 
 /// Changes of other peers show in the pinset at once, but the tracker is notified only after a sync.

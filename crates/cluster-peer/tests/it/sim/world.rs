@@ -176,7 +176,7 @@ impl World {
             79..83 => self.part(),
             83..86 => {
                 self.net.heal();
-                self.scheduler.note(|| "the network is whole".into());
+                self.scheduler.note(|| "the partition ends".into());
             }
             86..91 => self.disturb(),
             91..94 => {
@@ -254,7 +254,7 @@ impl World {
         let forgets = self.planted == Planted::LyingDisk;
         self.change(number, |peer, ground| peer.crash(ground, forgets));
         self.scheduler.note(|| format!("peer {number} crashes"));
-        // If peers move the pins of lost peers, one peer may be lost for good, provided that enough are left to hold
+        // If peers move the pins of lost peers, one peer may be lost permanently, provided that enough are left to hold
         // everything. Not next to a follower: it could be the only one with the last changes, and nobody trusts it.
         let may_be_lost = self.repins
             && self.lost.is_none()
@@ -288,7 +288,7 @@ impl World {
             if self.chance.below(2) == 0 { one.push(peer.id) } else { other.push(peer.id) }
         }
         self.net.partition(&[&one, &other]);
-        self.scheduler.note(|| format!("the network parts: {} and {}", one.len(), other.len()));
+        self.scheduler.note(|| format!("the network splits: {} and {}", one.len(), other.len()));
     }
 
     fn disturb(&mut self) {

@@ -9,7 +9,7 @@ async fn listed(tracker: &Arc<dyn PinTracker>, filter: TrackerStatus) -> Vec<Cid
     pages.into_iter().flat_map(|page| page.expect("a page")).map(|info| info.cid).collect()
 }
 
-/// Pins this many items, of which every second one fails. Returns those, in the listing order.
+/// Pins this many CIDs, of which every second one fails. Returns those, in the listing order.
 async fn half_fail(world: &World, count: u64) -> Vec<Cid> {
     let mut failing: Vec<Cid> = (0..count).step_by(2).map(cid).collect();
     world.daemon.world().unpinnable.extend(failing.iter().map(|cid| (*cid, "no such block".to_owned())));
