@@ -48,15 +48,15 @@ impl Options {
     fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
         let mut options = Self { service: None, reference: None, kubo: None, pins: PINS, only: None };
         while let Some(flag) = args.next() {
-            let value = args.next().with_context(|| format!("{flag} wants a value"))?;
+            let value = args.next().with_context(|| format!("{flag} requires a value"))?;
             match flag.as_str() {
                 "--service" => options.service = Some(value.into()),
                 "--reference" => options.reference = Some(value.into()),
                 "--kubo" => options.kubo = Some(value.into()),
                 "--pins" => options.pins = value.parse().with_context(|| format!("--pins {value}: not a number"))?,
                 "--only" if PARTS.contains(&value.as_str()) => options.only = Some(value),
-                "--only" => bail!("--only {value}: there are {}", PARTS.join(", ")),
-                _ => bail!("unknown flag {flag}: there are --service, --reference, --pins, --kubo and --only"),
+                "--only" => bail!("--only {value}: expected one of {}", PARTS.join(", ")),
+                _ => bail!("unknown flag {flag}: expected --service, --reference, --pins, --kubo or --only"),
             }
         }
         Ok(options)
@@ -97,7 +97,7 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     let mut contestants = vec![Contestant { name: "ours", service }];
     if let Some(folder) = &options.reference {
         let service = folder.join("ipfs-cluster-service");
-        ensure!(service.is_file(), "{} is not there: name the folder that holds it", service.display());
+        ensure!(service.is_file(), "{} is missing: specify the folder that contains it", service.display());
         contestants.push(Contestant { name: "reference", service });
     }
     let mut columns = vec![Vec::new(); contestants.len()];
@@ -163,7 +163,7 @@ fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figu
     peer.wait_until_tracked()?;
     note("the same until all are pinned", format!("{:.1} s", begun.elapsed().as_secs_f64()));
     let each_ms = (peer.cpu_seconds()? - cpu) * 1_000.0 / 20_000.0;
-    note("CPU of that", format!("{each_ms:.3} ms a pin"));
+    note("CPU time for these pins", format!("{each_ms:.3} ms per pin"));
     note("start after kill -9", peer.restart(true)?);
     note("start after a stop", peer.restart(false)?);
     drop((peer, kubo));
@@ -174,7 +174,7 @@ fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figu
     note(&format!("state import of {pins}"), format!("{:.1} s", took.as_secs_f64()));
     let begun = Instant::now();
     peer.start()?;
-    note("start on them", format!("{:.2} s", begun.elapsed().as_secs_f64()));
+    note("start with the imported pins", format!("{:.2} s", begun.elapsed().as_secs_f64()));
     peer.wait_until_tracked()?;
     note("tracking all of them", format!("{:.1} s", begun.elapsed().as_secs_f64()));
     for path in ["/pins?filter=error", "/allocations", "/pins?local=true", "/pins"] {
@@ -205,7 +205,7 @@ fn adds(contestant: &Contestant, tools: &Tools, kubo: Option<&Path>) -> Result<V
             let figure = tools.load(&[&kubo.process.address, "add", ADD_MIB, "/api/v0/add"])?;
             lines.push(format!("add of {ADD_MIB} MiB to a Kubo: {figure}"));
             let figure = tools.load(&[&peer.api, "add", ADD_MIB])?;
-            lines.push(format!("add of {ADD_MIB} MiB to a peer before it: {figure}"));
+            lines.push(format!("add of {ADD_MIB} MiB to a peer that uses this Kubo: {figure}"));
         }
         lines.push(format!("memory of the peer: {}", peer.resident()?));
     }
@@ -244,7 +244,7 @@ impl Kubo {
         let process = Process { child: command(&["daemon", "--offline"]).spawn()?, address };
         let begun = Instant::now();
         while TcpStream::connect(&process.address).is_err() {
-            ensure!(begun.elapsed() < START_MAX, "{} does not serve", program.display());
+            ensure!(begun.elapsed() < START_MAX, "{} did not start in time", program.display());
             std::thread::sleep(Duration::from_millis(20));
         }
         Ok(Self { process, _folder: folder })
@@ -352,7 +352,7 @@ impl Peer {
         self.spawn(Stdio::null())?;
         let begun = Instant::now();
         while self.get("/id").is_err() {
-            ensure!(begun.elapsed() < START_MAX, "{} does not serve", self.service.display());
+            ensure!(begun.elapsed() < START_MAX, "{} did not start in time", self.service.display());
             std::thread::sleep(Duration::from_millis(2));
         }
         Ok(())
@@ -388,7 +388,7 @@ impl Peer {
         Ok(answer)
     }
 
-    /// Whether a list contains any item. It is read only up to the first one.
+    /// Whether a list contains any entry. It is read only up to the first one.
     fn lists(&self, path: &str) -> Result<bool> {
         let mut answer = self.ask(path)?;
         let mut line = String::new();
@@ -401,7 +401,7 @@ impl Peer {
         Ok(false)
     }
 
-    /// Waits until no item is queued or being pinned.
+    /// Waits until no pin is queued or being pinned.
     fn wait_until_tracked(&self) -> Result<()> {
         let begun = Instant::now();
         while begun.elapsed() < TRACK_MAX {
@@ -416,7 +416,7 @@ impl Peer {
     }
 
     fn pid(&self) -> Result<u32> {
-        Ok(self.process.as_ref().context("the peer does not run")?.child.id())
+        Ok(self.process.as_ref().context("the peer is not running")?.child.id())
     }
 
     /// Resident memory: the present value and the peak.
@@ -454,7 +454,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_found_in_figures() {
+    fn rates_are_parsed_from_results() {
         assert_eq!(rate("30000/s, p50 1.80 ms"), Some(30_000.0));
         assert_eq!(rate("200000 items, 1 bytes in 0.20 s: 1000000/s, first"), Some(1_000_000.0));
         assert_eq!(rate("12 MiB (peak 13)"), None);

@@ -87,7 +87,7 @@ pub(crate) fn docs() -> Result<()> {
 /// Writes manual pages and completions of all programs to `folder`, in the layout that packages need.
 pub(crate) fn man(folder: &str) -> Result<()> {
     let (pages, shells) = (format!("{folder}/man1"), format!("{folder}/completions"));
-    std::fs::create_dir_all(&shells).with_context(|| format!("cannot make {shells}"))?;
+    std::fs::create_dir_all(&shells).with_context(|| format!("cannot create {shells}"))?;
     let run = |program: &str, args: &[&str]| {
         cargo(&[&["run", "--quiet", "--locked", "--package", program, "--"], args].concat(), &[])
     };
@@ -107,9 +107,9 @@ pub(crate) fn man(folder: &str) -> Result<()> {
 /// Writes the output of one of our programs to a file.
 fn page(path: &str, program: &[&str]) -> Result<()> {
     let made = Command::new("cargo").args(["run", "--quiet", "--locked", "--package"]).args(program).output();
-    let made = made.with_context(|| format!("cannot make {path}"))?;
+    let made = made.with_context(|| format!("cannot generate {path}"))?;
     if !made.status.success() {
-        bail!("cannot make {path}:\n{}", String::from_utf8_lossy(&made.stderr));
+        bail!("cannot generate {path}:\n{}", String::from_utf8_lossy(&made.stderr));
     }
     std::fs::write(path, made.stdout).with_context(|| format!("cannot write {path}"))
 }
@@ -135,8 +135,7 @@ fn step(
 
 pub(crate) fn cargo(args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let status =
-        Command::new(cargo).args(args).envs(variables.iter().copied()).status().context("cargo cannot be run")?;
+    let status = Command::new(cargo).args(args).envs(variables.iter().copied()).status().context("cannot run cargo")?;
     if !status.success() {
         bail!("cargo {} ended with {status}", args.join(" "));
     }

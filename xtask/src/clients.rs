@@ -1,4 +1,4 @@
-//! Installs other people's client programs, with which the peer is tested. They are in `target`, in fixed versions.
+//! Installs fixed versions of third-party clients in `target`, to test the peer with them.
 
 use crate::ci::cargo;
 use anyhow::{Context, Result, ensure};
@@ -45,11 +45,11 @@ pub(crate) fn test() -> Result<()> {
     Ok(())
 }
 
-/// Installs what is missing. It leaves out what cannot be installed on this machine.
+/// Installs the missing clients. Skips those that cannot be installed on this machine.
 pub(crate) fn install() -> Result<Clients> {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| PathBuf::from("target"), PathBuf::from);
     let folder = target.join("clients");
-    std::fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let folder = folder.canonicalize()?;
     let mut left_out = Vec::new();
     let installers: [(&str, Installer); 2] = [("python", python), ("js", javascript)];
@@ -87,7 +87,7 @@ fn javascript(place: &Path) -> Result<()> {
 
 fn run(command: &mut Command) -> Result<()> {
     let name = command.get_program().display().to_string();
-    let status = command.status().with_context(|| format!("{name} is not there"))?;
+    let status = command.status().with_context(|| format!("cannot run {name}"))?;
     ensure!(status.success(), "{name} failed");
     Ok(())
 }

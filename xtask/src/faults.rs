@@ -18,18 +18,18 @@ impl Options {
     fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
         let mut options = Self { consensus: "raft".into(), peers: 5, minutes: 60, seed: 1 };
         while let Some(flag) = args.next() {
-            let value = args.next().with_context(|| format!("{flag} wants a value"))?;
+            let value = args.next().with_context(|| format!("{flag} requires a value"))?;
             let number = || value.parse::<u64>().with_context(|| format!("{flag} {value}: not a number"));
             match flag.as_str() {
                 "--consensus" if ["raft", "crdt"].contains(&value.as_str()) => options.consensus = value,
                 "--peers" => options.peers = number()?,
                 "--minutes" => options.minutes = number()?,
                 "--seed" => options.seed = number()?,
-                _ => bail!("{flag} {value}: there are --consensus raft|crdt, --peers, --minutes and --seed"),
+                _ => bail!("{flag} {value}: expected --consensus raft|crdt, --peers, --minutes or --seed"),
             }
         }
         if !(3..=99).contains(&options.peers) {
-            bail!("--peers {}: of fewer than 3 none can fail, and more than 99 are not prepared for", options.peers);
+            bail!("--peers {}: must be from 3 to 99 (a smaller cluster cannot lose a peer)", options.peers);
         }
         Ok(options)
     }
@@ -51,7 +51,7 @@ pub(crate) fn faults(args: impl Iterator<Item = String>) -> Result<()> {
 }
 
 #[test]
-fn what_is_asked_for_is_read_and_nonsense_is_refused() {
+fn valid_options_are_parsed_and_invalid_ones_are_rejected() {
     let parse = |text: &str| Options::parse(text.split_whitespace().map(str::to_owned));
     let asked = Options { consensus: "crdt".into(), peers: 3, minutes: 7, seed: 9 };
     assert_eq!(parse("--consensus crdt --peers 3 --minutes 7 --seed 9").expect("read"), asked);

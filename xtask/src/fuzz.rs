@@ -1,4 +1,4 @@
-//! Fuzzes the code that reads data from strangers. `cargo xtask fuzz COUNT [FIRST]` changes inputs at random. `cargo
+//! Fuzzes the code that reads untrusted data. `cargo xtask fuzz COUNT [FIRST]` changes inputs at random. `cargo
 //! xtask fuzz --guided READER [SECONDS | FILE]` looks for inputs that reach more and more code of one reader.
 //!
 //! The second command builds `fuzz/` with libFuzzer's counters, as cargo-fuzz does, but with the stable compiler.
@@ -43,7 +43,7 @@ enum Run {
 
 impl Wanted {
     fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
-        const USAGE: &str = "say how many inputs for each reader: cargo xtask fuzz COUNT [FIRST], or which reader: \
+        const USAGE: &str = "specify the number of inputs per reader: cargo xtask fuzz COUNT [FIRST], or a reader: \
             cargo xtask fuzz --guided READER [SECONDS | FILE]";
         let number = |text: &str| text.parse().with_context(|| format!("{text}: not a number"));
         let what = args.next().context(USAGE)?;
@@ -82,11 +82,11 @@ fn changed(count: u64, first: u64) -> Result<()> {
 fn guided(reader: &str, run: &Run) -> Result<()> {
     let readers = readers()?;
     if !readers.iter().any(|known| known == reader) {
-        bail!("there is no reader `{reader}`: there are {}", readers.join(", "));
+        bail!("unknown reader `{reader}`: expected one of {}", readers.join(", "));
     }
     let (inputs, found) = (format!("{TARGET}/inputs/{reader}"), format!("{TARGET}/found"));
     for folder in [&inputs, &found] {
-        std::fs::create_dir_all(folder).with_context(|| format!("cannot make {folder}"))?;
+        std::fs::create_dir_all(folder).with_context(|| format!("cannot create {folder}"))?;
     }
     let keep = format!("-artifact_prefix={found}/{reader}-");
     let run = match run {
@@ -100,8 +100,9 @@ fn guided(reader: &str, run: &Run) -> Result<()> {
     args.extend(["--target", "host-tuple", "--features", reader, "--bin", reader, "--"]);
     args.extend(LIMITS);
     args.extend(run.iter().map(String::as_str));
-    cargo(&args, &[("RUSTFLAGS", COUNTERS), ("CLUSTER_FUZZ_SAMPLES", &inputs)])
-        .with_context(|| format!("play an input again that {reader} fails at: cargo xtask fuzz --guided {reader} FILE"))
+    cargo(&args, &[("RUSTFLAGS", COUNTERS), ("CLUSTER_FUZZ_SAMPLES", &inputs)]).with_context(|| {
+        format!("to replay an input that fails {reader}, run: cargo xtask fuzz --guided {reader} FILE")
+    })
 }
 
 /// The readers for which there are programs.
@@ -115,7 +116,7 @@ fn readers() -> Result<Vec<String>> {
 }
 
 #[test]
-fn what_is_asked_for_is_read_and_nonsense_is_refused() {
+fn valid_options_are_parsed_and_invalid_ones_are_rejected() {
     let parse = |text: &str| Wanted::parse(text.split_whitespace().map(str::to_owned));
     let guided = |run| Wanted::Guided { reader: "car".into(), run };
     assert_eq!(parse("1000 7").expect("read"), Wanted::Changed { count: 1000, first: 7 });

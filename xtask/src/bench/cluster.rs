@@ -42,7 +42,7 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Resu
 
     let text =
         tools.load(&[&peers[0].api, "pin", SINGLE, "1", &(pins + 2 * BURST.parse::<u64>()?).to_string(), "2"])?;
-    note("one pin after the other, each until both peers have pinned it", text);
+    note("sequential pins, each awaited at both peers", text);
     Ok(figures)
 }
 
@@ -51,10 +51,10 @@ fn in_step(peers: &[Peer; 2]) -> Result<()> {
     let begun = Instant::now();
     let digest = |peer: &Peer| -> Result<Value> {
         let answer = peer.get("/state/digest")?;
-        Ok(serde_json::from_str(answer.split_once("\r\n\r\n").context("an answer has a head")?.1)?)
+        Ok(serde_json::from_str(answer.split_once("\r\n\r\n").context("the response has no end of headers")?.1)?)
     };
     while digest(&peers[0])? != digest(&peers[1])? {
-        ensure!(begun.elapsed() < TRACK_MAX, "the peers do not come into step");
+        ensure!(begun.elapsed() < TRACK_MAX, "the peers did not converge in time");
         std::thread::sleep(Duration::from_millis(10));
     }
     Ok(())
@@ -67,7 +67,7 @@ pub(super) fn introduce(peers: &[Peer]) -> Result<()> {
     };
     let (mut members, mut addresses) = (Vec::new(), Vec::new());
     for peer in peers {
-        let id = read(peer, "identity.json")?["id"].as_str().context("an identity has an id")?.to_owned();
+        let id = read(peer, "identity.json")?["id"].as_str().context("identity.json has no id")?.to_owned();
         let address = format!("/ip4/127.0.0.1/tcp/{}", super::free_port()?);
         addresses.push((address.clone(), format!("{address}/p2p/{id}")));
         members.push(id);

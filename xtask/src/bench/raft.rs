@@ -33,7 +33,7 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools) -> Result<Vec<Figu
             peers.iter().try_for_each(Peer::wait_until_tracked)?;
             let each_ms = (cpu_seconds(&peers)? - cpu) * 1_000.0 / PINS as f64;
             let work = format!("raft, POST /pins at the {role}, 64 connections, {PINS} pins, {time}");
-            figures.push(Figure::noted(&work, format!("{text}; {each_ms:.3} ms CPU of all three a pin")));
+            figures.push(Figure::noted(&work, format!("{text}; {each_ms:.3} ms CPU per pin on all three peers")));
             first += PINS;
         }
     }
@@ -65,7 +65,7 @@ fn leader(peers: &[Peer]) -> Result<usize> {
                 }
             }
         }
-        ensure!(begun.elapsed() < START_MAX, "the peers do not elect a leader");
+        ensure!(begun.elapsed() < START_MAX, "the peers did not elect a leader in time");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

@@ -1,5 +1,5 @@
-//! All crates that our programs and tests are built from, not only those that we name: their licences, where they come
-//! from, and which must not be among them.
+//! Checks all direct and indirect dependencies of our programs and tests: their licences, their sources, and that none
+//! is banned.
 
 use std::iter::Peekable;
 
@@ -23,15 +23,15 @@ const LICENCES: &[&str] = &[
 
 /// Crates that no other crate may bring in, each with the reason.
 const BANNED: &[(&str, &str)] = &[
-    ("openssl", "rustls is the one TLS library"),
-    ("openssl-sys", "rustls is the one TLS library"),
-    ("native-tls", "rustls is the one TLS library"),
-    ("reqwest", "it hides HTTP trailers, in which late errors come"),
+    ("openssl", "rustls is the only allowed TLS library"),
+    ("openssl-sys", "rustls is the only allowed TLS library"),
+    ("native-tls", "rustls is the only allowed TLS library"),
+    ("reqwest", "it hides HTTP trailers, which carry late errors"),
     ("core2", "every version is yanked"),
 ];
 
-/// The arguments that make cargo list these crates, one a line: `name v1.2.3|licence`. Crates that are not from the
-/// registry have their place behind the version. (`cargo metadata` would also list crates that are never built.)
+/// The arguments that make cargo list these crates, one per line: `name v1.2.3|licence`. Crates that are not from the
+/// registry have their source after the version. (`cargo metadata` would also list crates that are never built.)
 pub(super) const LIST: &[&str] = &["tree", "--workspace", "--locked", "--prefix", "none", "--format", "{p}|{l}"];
 
 /// Returns all violations of these rules.
@@ -44,21 +44,19 @@ pub(super) fn check(list: &str) -> Vec<String> {
     for (package, licence) in crates {
         let name = package.split(' ').next().unwrap_or_default();
         if let Some((_, why)) = BANNED.iter().find(|(banned, _)| *banned == name) {
-            wrong.push(format!("{name} is among the dependencies: {why} (cargo tree --workspace -i {name})"));
+            wrong.push(format!("{name} is a banned dependency: {why} (cargo tree --workspace -i {name})"));
         }
         if package.contains("://") {
-            wrong.push(format!("{package}: dependencies come from crates.io"));
+            wrong.push(format!("{package}: dependencies must come from crates.io"));
         }
         if !is_allowed(licence) {
-            wrong.push(format!(
-                "{package}: its licence `{licence}` is not among those in xtask/src/tidy/dependencies.rs"
-            ));
+            wrong.push(format!("{package}: its licence `{licence}` is not listed in xtask/src/tidy/dependencies.rs"));
         }
     }
     wrong
 }
 
-/// Whether an SPDX expression leaves a choice of which everything is allowed. Old ones have a slash instead of `OR`.
+/// Whether allowed licences can satisfy an SPDX expression. Old expressions have a slash instead of `OR`.
 fn is_allowed(licence: &str) -> bool {
     let spaced = licence.replace('/', " OR ").replace('(', " ( ").replace(')', " ) ");
     let mut words = spaced.split_whitespace().peekable();
@@ -97,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_against_a_rule_is_noticed() {
+    fn violations_are_reported() {
         let ours = "dag v0.1.0 (/home/me/crates/dag)|MIT OR Apache-2.0\n\nbytes v1.12.2|MIT (*)\n";
         assert_eq!(check(ours), Vec::<String>::new());
         for wrong in

@@ -7,7 +7,7 @@ fn forbidden() -> [(String, &'static str); 4] {
         (["to", "do!("].concat(), "unfinished code"),
         (["unimpl", "emented!("].concat(), "unfinished code"),
         (["#[ig", "nore"].concat(), "a test that does not run"),
-        (["/wo", "rk/"].concat(), "a path of one machine"),
+        (["/wo", "rk/"].concat(), "a machine-specific path"),
     ]
 }
 
@@ -15,11 +15,11 @@ fn forbidden() -> [(String, &'static str); 4] {
 pub(super) fn check(path: &str, text: &str) -> Vec<String> {
     let mut wrong = Vec::new();
     if path.ends_with(".rs") && !text.starts_with("//!") {
-        wrong.push(format!("{path}: begins without a `//!` that says what it is for"));
+        wrong.push(format!("{path}: must begin with a `//!` comment that states its purpose"));
     }
     let parts: Vec<&str> = path.split('/').collect();
     if let ["crates", name, "tests", file] = parts.as_slice() {
-        wrong.push(format!("{path}: put it into crates/{name}/tests/it, and {file} becomes a module of one binary"));
+        wrong.push(format!("{path}: move it to crates/{name}/tests/it, so that {file} is a module of one binary"));
     }
     for (word, why) in forbidden() {
         if let Some(line) = text.lines().position(|line| line.contains(&word)) {
@@ -28,7 +28,7 @@ pub(super) fn check(path: &str, text: &str) -> Vec<String> {
     }
     if path.ends_with("/Cargo.toml") {
         let pinned = text.lines().filter(|line| line.contains("version = \"") && !line.starts_with("version"));
-        wrong.extend(pinned.map(|line| format!("{path}: versions stand in the root manifest: {line}")));
+        wrong.extend(pinned.map(|line| format!("{path}: versions belong in the root manifest: {line}")));
     }
     wrong
 }
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_against_a_rule_is_noticed() {
+    fn violations_are_reported() {
         assert_eq!(check("crates/x/src/a.rs", "//! Head.\nfn a() {}\n"), Vec::<String>::new());
         assert_eq!(check("crates/x/src/a.rs", "fn a() {}\n").len(), 1);
         assert_eq!(check("crates/x/tests/more.rs", "//! Head.\n").len(), 1);

@@ -72,7 +72,7 @@ pub(super) fn check(metadata: &Value) -> Result<Vec<String>> {
     for package in packages {
         let name = package["name"].as_str().unwrap_or_default();
         let Some((_, allowed)) = LAYERS.iter().find(|(layer, _)| *layer == name) else {
-            wrong.push(format!("{name} has no place in xtask/src/tidy/layers.rs and ARCHITECTURE.md"));
+            wrong.push(format!("{name} is missing from xtask/src/tidy/layers.rs and ARCHITECTURE.md"));
             continue;
         };
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
@@ -81,12 +81,12 @@ pub(super) fn check(metadata: &Value) -> Result<Vec<String>> {
             if let Some((_, holders)) = GUARDED.iter().find(|(guarded, _)| *guarded == wanted)
                 && !holders.contains(&name)
             {
-                wrong.push(format!("{name} may not name {wanted}: only {holders:?} may"));
+                wrong.push(format!("{name} must not depend on {wanted}: only {holders:?} can"));
             }
             let for_its_tests = FOR_TESTS.contains(&wanted) || FOR_TESTS_OF.contains(&(name, wanted));
             let permitted = allowed.contains(&wanted) || (for_tests && for_its_tests);
             if names.contains(&wanted) && !permitted {
-                wrong.push(format!("{name} may not import {wanted}: imports point down only"));
+                wrong.push(format!("{name} must not import {wanted}: imports point down only"));
             }
         }
     }
@@ -103,11 +103,11 @@ mod tests {
     }
 
     #[test]
-    fn an_import_that_points_up_is_noticed() {
+    fn an_upward_import_is_reported() {
         let metadata = json!({ "packages": [package("cluster-core", "cluster-peer", Value::Null), package("cluster-peer", "dag", Value::Null)] });
         assert_eq!(
             check(&metadata).expect("read"),
-            ["cluster-core may not import cluster-peer: imports point down only"]
+            ["cluster-core must not import cluster-peer: imports point down only"]
         );
     }
 
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn guarded_crates_and_unknown_layers_are_noticed() {
+    fn guarded_crates_and_unknown_layers_are_reported() {
         let metadata =
             json!({ "packages": [package("cluster-peer", "fjall", Value::Null), package("new", "x", Value::Null)] });
         assert_eq!(check(&metadata).expect("read").len(), 2);

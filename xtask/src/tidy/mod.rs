@@ -25,12 +25,12 @@ pub(crate) fn run() -> Result<()> {
 
 fn metadata() -> Result<serde_json::Value> {
     let output = output_of_cargo(&["metadata", "--no-deps", "--locked", "--format-version", "1"])?;
-    serde_json::from_str(&output).context("cargo metadata is no JSON")
+    serde_json::from_str(&output).context("the output of cargo metadata is not valid JSON")
 }
 
 fn output_of_cargo(args: &[&str]) -> Result<String> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let output = Command::new(cargo).args(args).output().context("cargo cannot be run")?;
+    let output = Command::new(cargo).args(args).output().context("cannot run cargo")?;
     if !output.status.success() {
         bail!("cargo {} failed:\n{}", args.join(" "), String::from_utf8_lossy(&output.stderr));
     }
@@ -38,7 +38,7 @@ fn output_of_cargo(args: &[&str]) -> Result<String> {
 }
 
 fn tracked_files() -> Result<Vec<String>> {
-    let output = Command::new("git").args(["ls-files"]).output().context("git cannot be run")?;
+    let output = Command::new("git").args(["ls-files"]).output().context("cannot run git")?;
     let listed = String::from_utf8(output.stdout).context("a file name is not UTF-8")?;
     Ok(listed.lines().map(str::to_owned).collect())
 }
