@@ -1,15 +1,15 @@
-//! What the programs of `src/bin` share, one for each reader of what strangers send. What must hold of a reader stands in the
-//! tests of its crate: here it is only given other inputs. `cargo xtask fuzz --guided READER` runs them.
+//! Shared code of the fuzz targets in `src/bin`, one for each reader of untrusted data. The tests of a reader's crate
+//! define its invariants; the targets only supply more inputs. `cargo xtask fuzz --guided READER` runs them.
 
 use std::path::Path;
 
-/// Names the folder where a run begins with the samples.
+/// The environment variable that names the folder of the seed corpus.
 const SAMPLES: &str = "CLUSTER_FUZZ_SAMPLES";
 
-/// Gives the run inputs to begin with, if there is a folder for them.
+/// Writes the seed corpus, if a folder for it is set.
 ///
 /// # Panics
-/// When they cannot be written there.
+/// When the samples cannot be written.
 pub fn begin_with(samples: &[impl AsRef<[u8]>]) {
     let Some(folder) = std::env::var_os(SAMPLES) else { return };
     for (number, sample) in samples.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Gives inputs to the reader of bitswap messages.
+//! Fuzzes the reader of bitswap messages.
 #![no_main]
 
 #[path = "../../../crates/bitswap/tests/it/fuzz/messages.rs"]

@@ -1,4 +1,4 @@
-//! Gives inputs to the reader of CAR files.
+//! Fuzzes the reader of CAR files.
 #![no_main]
 
 #[path = "../../../crates/dag/tests/it/fuzz/cars.rs"]

@@ -1,4 +1,4 @@
-//! Gives inputs to a replica of the pinset.
+//! Fuzzes a replica of the pinset.
 #![no_main]
 
 #[path = "../../../crates/cluster-core/tests/it/fuzz/deltas.rs"]

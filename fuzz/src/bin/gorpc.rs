@@ -1,4 +1,4 @@
-//! Gives inputs to both sides of calls between peers.
+//! Fuzzes both sides of calls between peers.
 #![no_main]
 
 #[path = "../../../crates/cluster-component/tests/it/fuzz/calls.rs"]

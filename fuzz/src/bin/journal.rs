@@ -1,4 +1,4 @@
-//! Gives inputs to the reader of the datastore's journal.
+//! Fuzzes the reader of the datastore's journal.
 #![no_main]
 
 #[path = "../../../crates/cluster-datastore/tests/it/fuzz/journals.rs"]

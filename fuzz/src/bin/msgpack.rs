@@ -1,4 +1,4 @@
-//! Gives inputs to the readers of our types in msgpack.
+//! Fuzzes the readers of our types in msgpack.
 #![no_main]
 
 #[path = "../../../crates/cluster-types/tests/it/fuzz/msgpack.rs"]

@@ -1,4 +1,4 @@
-//! Gives inputs to the reader of forms.
+//! Fuzzes the reader of forms.
 #![no_main]
 
 use cluster_http::api::common::fuzzing as reader;

@@ -1,4 +1,4 @@
-//! Gives inputs to the readers of stored pins, statuses and keys.
+//! Fuzzes the readers of stored pins, statuses and keys.
 #![no_main]
 
 #[path = "../../../crates/cluster-core/tests/it/fuzz/rows.rs"]

@@ -1,4 +1,4 @@
-//! Gives inputs to the readers of dag-pb and UnixFS.
+//! Fuzzes the readers of dag-pb and UnixFS.
 #![no_main]
 
 #[path = "../../../crates/dag/tests/it/fuzz/blocks.rs"]
