@@ -29,7 +29,7 @@ pub enum ConnectorChoice {
 }
 
 /// A connector, and what the embedded node offers in addition. With a Kubo, all optional parts are `None`.
-#[allow(missing_debug_implementations)] // Its parts are traits that need not show themselves.
+#[allow(missing_debug_implementations)] // Its parts are traits that need not implement `Debug`.
 pub(crate) struct BuiltConnector {
     pub(crate) connector: Arc<dyn IpfsConnector>,
     /// The address at which the gateway should listen.
@@ -41,10 +41,10 @@ pub(crate) struct BuiltConnector {
 }
 
 impl ConnectorChoice {
-    /// Returns the one whose section is there, or `ipfshttp` if there is none.
+    /// Returns the one whose section is present, or `ipfshttp` if there is none.
     ///
     /// # Errors
-    /// When both sections are there, or the section has a mistake.
+    /// When both sections are present, or the section is invalid.
     pub(crate) fn read(document: &Document, environment: &Environment) -> Result<Self, ConfigError> {
         let keys = [IpfsHttpConfig::KEY, EmbeddedConfig::KEY];
         Ok(match one_of(document, Section::IpfsConnector, &keys)? {
@@ -107,11 +107,11 @@ pub enum TrackerChoice {
 }
 
 impl TrackerChoice {
-    /// Returns `maptracker` if only its section is there. Files that the reference wrote before 0.12 have both
+    /// Returns `maptracker` if only its section is present. Files that the reference wrote before 0.12 have both
     /// sections, and mean `stateless`.
     ///
     /// # Errors
-    /// When the section has a mistake.
+    /// When the section is invalid.
     pub(crate) fn read(document: &Document, environment: &Environment) -> Result<Self, ConfigError> {
         let has = |key| document.has(Section::PinTracker, key);
         Ok(if has(MapTrackerConfig::KEY) && !has(StatelessConfig::KEY) {
@@ -154,11 +154,11 @@ pub enum AllocatorChoice {
 }
 
 impl AllocatorChoice {
-    /// Returns the one whose section is there. If there is none, it is `balanced` by free space alone, as in the
+    /// Returns the one whose section is present. If there is none, it is `balanced` by free space alone, as in the
     /// reference. New files have another default.
     ///
     /// # Errors
-    /// When several sections are there, or the section has a mistake.
+    /// When several sections are present, or the section is invalid.
     pub(crate) fn read(document: &Document, environment: &Environment) -> Result<Self, ConfigError> {
         let keys = [BalancedConfig::KEY, AscendConfig::KEY, DescendConfig::KEY];
         Ok(match one_of(document, Section::Allocator, &keys)? {
@@ -203,15 +203,15 @@ pub enum StateChoice {
 }
 
 impl StateChoice {
-    /// Returns the one whose section is there, or `dsstate` if there is none.
+    /// Returns the one whose section is present, or `dsstate` if there is none.
     ///
     /// # Errors
-    /// When both sections are there, or the consensus cannot use this one.
+    /// When both sections are present, or the consensus cannot use this one.
     pub(crate) fn read(document: &Document, raft: bool) -> Result<Self, ConfigError> {
         match one_of(document, Section::State, &[DsStateConfig::KEY, MapStateConfig::KEY])? {
             Some(MapStateConfig::KEY) if raft => Ok(Self::Map),
             Some(MapStateConfig::KEY) => {
-                let text = "state.mapstate goes with consensus raft: the crdt keeps its pins in the datastore. Remove \
+                let text = "state.mapstate requires consensus raft: the crdt keeps its pins in the datastore. Remove \
                             the section state, or choose raft";
                 Err(ConfigError::new("state.mapstate", text))
             }
@@ -247,7 +247,7 @@ pub(crate) fn one_of<'a>(
         [] => Ok(None),
         [one] => Ok(Some(one)),
         several => {
-            let text = format!("{} names {}: keep one of them", section.name(), several.join(" and "));
+            let text = format!("{} contains {}: keep one of them", section.name(), several.join(" and "));
             Err(ConfigError::new(section.name(), text))
         }
     }
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_section_that_is_there_chooses() {
+    fn the_section_that_is_present_selects_the_implementation() {
         let file =
             document(r#"{"pin_tracker": {"maptracker": {"concurrent_pins": 3}}, "allocator": {"descendalloc": {}}}"#);
         let tracker = TrackerChoice::read(&file, &none()).expect("a tracker");
@@ -278,15 +278,15 @@ mod tests {
         assert_eq!(TrackerChoice::read(&written, &none()), Ok(tracker));
     }
 
-    /// With such a file, neither an old peer nor a follower of its cluster could start.
+    /// Old peers and the followers of their clusters must be able to start with such a file.
     #[test]
-    fn a_file_of_old_that_has_both_trackers_means_the_one_that_is_left() {
+    fn an_old_file_with_both_trackers_selects_stateless() {
         let file = document(r#"{"pin_tracker": {"maptracker": {"concurrent_pins": 15}, "stateless": {}}}"#);
         assert_eq!(TrackerChoice::read(&file, &none()), Ok(TrackerChoice::default()));
     }
 
     #[test]
-    fn without_a_section_it_is_as_the_reference() {
+    fn without_a_section_the_choice_matches_the_reference() {
         let empty = document("{}");
         assert_eq!(TrackerChoice::read(&empty, &none()), Ok(TrackerChoice::default()));
         let by_space = BalancedConfig { allocate_by: vec!["freespace".into()] };
@@ -310,14 +310,14 @@ mod tests {
 
         let both = document(r#"{"ipfs_connector": {"ipfshttp": {}, "embedded": {}}}"#);
         let error = ConnectorChoice::read(&both, &none()).expect_err("two connectors");
-        assert_eq!(error.message, "ipfs_connector names ipfshttp and embedded: keep one of them");
+        assert_eq!(error.message, "ipfs_connector contains ipfshttp and embedded: keep one of them");
     }
 
     #[test]
-    fn two_of_a_kind_are_refused_by_name() {
+    fn two_components_of_one_kind_are_rejected_by_name() {
         let file = document(r#"{"allocator": {"balanced": {}, "ascendalloc": {}}}"#);
         let error = AllocatorChoice::read(&file, &none()).expect_err("two allocators");
-        assert_eq!(error.message, "allocator names balanced and ascendalloc: keep one of them");
+        assert_eq!(error.message, "allocator contains balanced and ascendalloc: keep one of them");
     }
 
     #[test]
@@ -325,13 +325,13 @@ mod tests {
         let file = document(r#"{"state": {"mapstate": {}}}"#);
         assert_eq!(StateChoice::read(&file, true), Ok(StateChoice::Map));
         let error = StateChoice::read(&file, false).expect_err("crdt");
-        assert!(error.message.contains("goes with consensus raft"), "{}", error.message);
+        assert!(error.message.contains("requires consensus raft"), "{}", error.message);
         assert_eq!(StateChoice::read(&document("{}"), true), Ok(StateChoice::Ds));
     }
 
-    /// As the reference. With such a file the peer did not start.
+    /// As in the reference, a peer must start with such a file.
     #[test]
-    fn an_allocator_that_is_told_nothing_goes_by_its_default() {
+    fn an_allocator_without_settings_uses_its_default() {
         let file = document(r#"{"allocator": {"balanced": {"allocate_by": []}}}"#);
         assert_eq!(AllocatorChoice::read(&file, &none()), Ok(AllocatorChoice::default()));
     }

@@ -64,7 +64,8 @@ pub struct Configuration {
     pub datastore: FjallConfig,
     /// The members that are asked to let this peer join. Not part of the file.
     pub bootstrap: Vec<Multiaddr>,
-    /// Whether a follower with an embedded node fills its space with items that are allocated to other peers. Not part of
+    /// Whether a follower with an embedded node fills its space with pins that are allocated to other peers. Not part
+    /// of
     /// the file.
     pub fills_space: bool,
 }
@@ -104,7 +105,7 @@ impl Configuration {
     /// Reads `service.json` and applies the environment variables.
     ///
     /// # Errors
-    /// When the file is missing or has a mistake; the text says what to do.
+    /// When the file is missing or is invalid; the text says what to do.
     pub fn load(folder: &Folder, environment: &Environment) -> Result<Self, ConfigError> {
         Self::load_document(folder, environment).map(|(configuration, _)| configuration)
     }
@@ -122,7 +123,7 @@ impl Configuration {
         Ok(configuration)
     }
 
-    /// Returns also the URL of the configuration and what is there, if the file only contains a URL.
+    /// If the file only contains a URL, also returns that URL and the fetched configuration.
     fn load_document(
         folder: &Folder,
         environment: &Environment,
@@ -149,8 +150,8 @@ impl Configuration {
         let raft = match one_of(document, Section::Consensus, &[CrdtConfig::KEY, RaftConfig::KEY]) {
             Ok(Some(key)) => key == RaftConfig::KEY,
             _ => {
-                let text = "could not determine the consensus component: one of consensus.crdt and consensus.raft must \
-                            be there, and only one";
+                let text = "could not determine the consensus component: exactly one of consensus.crdt and \
+                            consensus.raft must be present";
                 return Err(ConfigError::new("consensus", text));
             }
         };
@@ -187,7 +188,7 @@ impl Configuration {
     /// Checks every section.
     ///
     /// # Errors
-    /// The first mistake.
+    /// The first error.
     pub fn validate(&self) -> Result<(), ConfigError> {
         Self::read(&self.document(), &Environment::default()).map(drop)
     }
@@ -321,8 +322,8 @@ pub(crate) fn needs_cluster(document: &Document) -> Result<(), ConfigError> {
 fn tell_what_is_not_here(document: &Document) {
     for store in OTHER_STORES.iter().filter(|store| document.has(Section::Datastore, store)) {
         tracing::info!(
-            "datastore.{store} is in service.json; the pinset is kept in fjall here, and comes from the other peers, or by \
-             state import if there are none"
+            "datastore.{store} in service.json is ignored: the pinset is stored in fjall. It is synced from the other \
+             peers; if there are none, run state import"
         );
     }
 }
@@ -333,7 +334,7 @@ pub(crate) fn read_file(folder: &Folder) -> Result<String, String> {
     std::fs::read_to_string(&path).map_err(|error| {
         let hint = match error.kind() {
             std::io::ErrorKind::NotFound => {
-                format!(" (to make one, run: ipfs-cluster-service --config {} init)", folder.path().display())
+                format!(" (to create one, run: ipfs-cluster-service --config {} init)", folder.path().display())
             }
             _ => String::new(),
         };
@@ -347,8 +348,7 @@ pub fn peer_id_of(address: &Multiaddr) -> Option<PeerId> {
     cluster_transport::split(address).1
 }
 
-/// Returns the addresses of the peers that an address stands for: a `/dnsaddr` stands for those in its DNS records, any
-/// other for itself.
+/// Resolves a `/dnsaddr` to the peer addresses in its DNS records. Any other address is returned unchanged.
 ///
 /// # Errors
 /// When the lookup fails, or names no peer.
@@ -365,7 +365,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn a_configuration_round_trips() {
         let temp = tempfile::tempdir().expect("temp folder");
         let folder = Folder::new(temp.path());
         let configuration = Configuration::new();
@@ -375,9 +375,9 @@ mod tests {
         assert_eq!(read, Ok(configuration));
     }
 
-    /// If a file had no section `observations`, `CLUSTER_METRICS_ENABLESTATS` was ignored.
+    /// `CLUSTER_METRICS_ENABLESTATS` applies even if the file has no section `observations`.
     #[test]
-    fn variables_have_figures_served_and_traces_sent_whatever_the_file_has() {
+    fn variables_enable_metrics_and_tracing_regardless_of_the_file() {
         let variables = ["CLUSTER_METRICS_ENABLESTATS", "CLUSTER_TRACING_ENABLETRACING"];
         let environment = Environment(variables.map(|name| (name.to_owned(), "true".to_owned())).into());
         let document = Document::parse(r#"{"consensus": {"crdt": {}}}"#).expect("JSON");
@@ -405,7 +405,7 @@ mod tests {
 
     /// This is what `--bootstrap` does, and `--no-trust` with it.
     #[test]
-    fn members_that_are_asked_to_join_are_trusted_unless_that_is_not_wanted() {
+    fn bootstrap_peers_are_trusted_unless_trust_is_disabled() {
         let (known, member) = (PeerId::random(), PeerId::random());
         let address: Multiaddr = format!("/ip4/10.0.0.1/tcp/9096/p2p/{member}").parse().expect("an address");
         for (distrust, trusted) in [(false, vec![known, member]), (true, vec![known])] {

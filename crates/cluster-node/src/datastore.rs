@@ -24,7 +24,7 @@ pub(crate) fn open(configuration: &Configuration, folder: &Folder) -> Result<Arc
     let path = folder.path().join(&configuration.datastore.folder);
     if let Some(left) = left_by_the_reference(configuration, folder) {
         tracing::warn!(
-            "the pinset of Go IPFS Cluster in {} cannot be read here. If no other peer has it, export it with the old \
+            "cannot read the pinset of Go IPFS Cluster in {}. If no other peer has it, export it with the old \
              program (state export), and import that file with this one (state import)",
             left.display()
         );
@@ -76,9 +76,9 @@ mod tests {
     use super::*;
     use crate::config::RaftConfig;
 
-    /// With raft, a peer that was moved without its pinset began with an empty one, and the log did not say so.
+    /// A raft peer that is migrated without its pinset starts with an empty one, so the log must warn about it.
     #[test]
-    fn a_pinset_of_the_reference_is_seen_until_this_peer_has_its_own() {
+    fn a_pinset_of_the_reference_is_detected_until_this_peer_has_its_own() {
         let temp = tempfile::tempdir().expect("temp folder");
         let folder = Folder::new(temp.path());
         let crdt = Configuration::new();

@@ -67,7 +67,7 @@ impl Folder {
     /// Replaces the file of peer addresses. Returns the path of the file.
     ///
     /// # Errors
-    /// When the operating system refuses.
+    /// When a system call fails.
     pub fn write_peers(&self, file: &str, addresses: &[Multiaddr]) -> io::Result<PathBuf> {
         let path = self.peerstore(file);
         let lines: String = addresses.iter().map(|address| format!("{address}\n")).collect();
@@ -84,7 +84,7 @@ impl Folder {
     /// Creates the folder and its parent folders, accessible only to the owner.
     ///
     /// # Errors
-    /// When the operating system refuses; the text names the folder.
+    /// When a system call fails; the text names the folder.
     pub fn create(&self) -> io::Result<()> {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
         made.map_err(|e| io::Error::new(e.kind(), format!("cannot create {}: {}", self.0.display(), io_text(&e))))
@@ -95,7 +95,7 @@ impl Folder {
     /// instead, and keeps its owner and mode.
     ///
     /// # Errors
-    /// When the operating system refuses; the text names the file. Unless it is overwritten, the old file is then
+    /// When a system call fails; the text names the file. Unless it is overwritten, the old file is then
     /// unchanged.
     pub fn write_private(&self, path: &Path, text: &str) -> io::Result<()> {
         let written = self.write_file(path, text);
@@ -133,7 +133,7 @@ impl Folder {
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
         let file = file.map_err(|e| refused(format!("lock {}: {}", path.display(), io_text(&e))))?;
         if file.metadata().is_ok_and(|metadata| metadata.len() > 0) {
-            // As the reference: if somebody has written something into this file, we must not remove it.
+            // As in the reference: if somebody has written something into this file, we must not remove it.
             let reason = format!("can't Lock file \"{}\": has non-zero size", path.display());
             return Err(refused(format!("cannot acquire lock: {reason}")));
         }
@@ -214,7 +214,7 @@ mod tests {
         assert!(error.to_string().starts_with("cannot write /nowhere/at/all/service.json: "), "{error}");
     }
 
-    /// `init -f` replaced a link by a file, and left the file that people look at unchanged.
+    /// `init -f` must keep a symbolic link and update its target.
     #[test]
     fn a_file_is_written_through_a_link() {
         let temp = tempfile::tempdir().expect("temp folder");
@@ -228,8 +228,8 @@ mod tests {
         assert!(folder.service_json().is_symlink());
     }
 
-    /// `init -f` failed if `service.json` was mounted into a container. The test runs itself again in a namespace where
-    /// it may mount something. It is skipped where the system does not allow such namespaces.
+    /// `init -f` must work if `service.json` is mounted into a container. The test reruns itself in a namespace where
+    /// it can mount files. It is skipped where the system does not allow such namespaces.
     #[test]
     fn a_mounted_file_is_overwritten() {
         const MOUNTED: &str = "CLUSTER_TEST_MOUNTED";
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_file_that_somebody_wrote_into_is_left_alone() {
+    fn a_non_empty_lock_file_is_left_unchanged() {
         let temp = tempfile::tempdir().expect("temp folder");
         std::fs::write(temp.path().join("cluster.lock"), "x").expect("written");
 
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lock_file_goes_with_the_lock() {
+    fn the_lock_file_is_removed_when_the_lock_is_released() {
         let temp = tempfile::tempdir().expect("temp folder");
         let folder = Folder::new(temp.path());
 

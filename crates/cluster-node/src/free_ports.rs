@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn free_ports_take_the_place_of_fixed_ones() {
+    fn free_ports_replace_fixed_ones() {
         let mut ports = FreePorts::default();
         let given = ports.put_into("/ip4/127.0.0.1/tcp/9094").expect("a port");
         assert!(given.starts_with("/ip4/127.0.0.1/tcp/") && !given.ends_with("/9094"), "{given}");

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn an_identity_round_trips() {
         let identity = Identity::generate().expect("generated");
 
         let again = Identity::parse(&identity.to_text(), &none()).expect("own text");
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_of_another_key_is_refused() {
+    fn the_id_of_another_key_is_rejected() {
         let (one, two) = (Identity::generate().expect("one"), Identity::generate().expect("two"));
 
         let error = Identity::from_texts(&one.id().to_string(), &two.key_text).expect_err("refused");
@@ -215,9 +215,9 @@ mod tests {
         assert!(error.0.starts_with("error applying environment variables to the identity: "), "{error}");
     }
 
-    /// An identity was created that the next start refused.
+    /// Generating the missing half would create an identity that the next start rejects.
     #[test]
-    fn half_an_identity_is_none() {
+    fn a_partial_identity_is_rejected() {
         let own = Identity::generate().expect("generated");
         let (id, key) = (own.id().to_string(), own.key_text.as_str());
 
@@ -228,9 +228,9 @@ mod tests {
         assert_ne!(given_or_new(None, None).expect("new").id(), own.id());
     }
 
-    /// Unset variables of a compose file kept the peer from starting.
+    /// A compose file passes unset variables as empty. They must not prevent the start.
     #[test]
-    fn empty_variables_name_no_identity() {
+    fn empty_variables_count_as_unset() {
         let own = Identity::generate().expect("generated");
         let (both, one) = (with(Some(""), Some("")), with(Some(""), None));
 
@@ -266,7 +266,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn any_identity_is_read_back_and_what_is_almost_one_is_refused(
+        fn any_identity_round_trips_and_a_corrupted_one_is_rejected(
             seed in any::<[u8; 32]>(), at in any::<usize>(), byte in 0x20..0x7f_u8,
         ) {
             let key = Keypair::ed25519_from_bytes(seed).expect("any 32 bytes are a key");

@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn few_pins_come_out_in_their_own_order_however_they_are_written() {
+    fn a_small_import_keeps_its_order_regardless_of_formatting() {
         let input = [json(7, "a"), json(2, "b").replace(',', ",\n  "), json(5, "c").replace('\n', " "), json(2, "d")];
 
         let found = rows(&input.concat()).expect("read").into_iter().map(|(cid, pin)| (cid, pin.options.name));
@@ -314,7 +314,7 @@ mod tests {
 
     /// There is more than one run. The last pin of a CID is in another run than the first one, or in the same run.
     #[test]
-    fn of_two_pins_of_one_cid_the_later_counts() {
+    fn the_last_pin_of_a_cid_wins() {
         let long = "n".repeat(1 << 20);
         let many = (0..40).map(|number| json(number, &format!("{number} {long}")));
         let input: String = many.chain([json(3, "first"), json(3, "last"), json(39, "late")]).collect();
@@ -330,21 +330,21 @@ mod tests {
     }
 
     #[test]
-    fn a_pin_that_makes_no_sense_is_named_by_its_number_and_line() {
+    fn an_invalid_pin_is_reported_with_its_number_and_line() {
         let fault = |input: &str| rows(input).expect_err("refused").to_string();
 
         let text = fault(&[json(1, ""), json(2, ""), "\n{\"cid\":\"x\"}".into()].concat());
-        assert!(text.starts_with("pin 3 of the import makes no sense: ") && text.contains("(line 4)"), "{text}");
+        assert!(text.starts_with("pin 3 of the import is invalid: ") && text.contains("(line 4)"), "{text}");
 
         let text = fault(&json(1, &"n".repeat(PIN_BYTES_MAX + 2 * INPUT_BYTES)));
-        assert!(text.contains("pin 1 of the import makes no sense: it is larger than 8388608 bytes"), "{text}");
+        assert!(text.contains("pin 1 of the import is invalid: it is larger than 8388608 bytes"), "{text}");
 
         let text = fault(&json(1, "").replace('}', ""));
         assert!(text.contains("pin 1") && text.contains("EOF while parsing"), "{text}");
     }
 
     #[test]
-    fn nothing_is_no_pin() {
+    fn an_empty_input_has_no_pins() {
         assert_eq!(rows(" \n").expect("read"), []);
     }
 

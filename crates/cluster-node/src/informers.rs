@@ -49,7 +49,7 @@ impl Informers {
     }
 
     /// # Errors
-    /// When a section has a mistake.
+    /// When a section is invalid.
     pub(crate) fn read(document: &Document, environment: &Environment) -> Result<Self, ConfigError> {
         Ok(Self {
             disk: optional(document, environment)?,

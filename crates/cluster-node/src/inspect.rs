@@ -1,4 +1,4 @@
-//! Inspects a configuration: finds all mistakes at once, lists the values in effect and where they come from, and
+//! Inspects a configuration: finds all errors at once, lists the values in effect and where they come from, and
 //! writes the reference page of all keys.
 
 mod page;
@@ -32,7 +32,7 @@ use cluster_peer::state::mapstate::MapStateConfig;
 use cluster_types::MetricName;
 use std::fmt;
 
-/// How many mistakes of one section are reported at most.
+/// How many errors of one section are reported at most.
 const MISTAKES_MAX: usize = 100;
 
 /// An operation that works on every section, whatever its type.
@@ -90,7 +90,7 @@ pub struct Finding {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let grade = match self.grade {
-            Grade::Mistake => "mistake",
+            Grade::Mistake => "error",
             Grade::Notice => "notice",
         };
         match self.line {
@@ -125,7 +125,7 @@ fn findings_in(document: &Document, text: &str, folder: &Folder, environment: &E
     each(&mut checker);
     let mut found = checker.found;
     found.extend(OTHER_STORES.iter().filter(|store| document.has(Section::Datastore, store)).map(|store| {
-        let message = "the pinset is kept in fjall here, and comes from the other peers, or by state import";
+        let message = "the pinset is stored in fjall instead: it is synced from other peers, or loaded by state import";
         notice(text, &format!("{}.{store}", Section::Datastore.name()), message.into())
     }));
     if !found.iter().any(|finding| finding.grade == Grade::Mistake) {
@@ -133,11 +133,12 @@ fn findings_in(document: &Document, text: &str, folder: &Folder, environment: &E
             Err(error) => found.push(mistake(text, &error.key, error.message)),
             Ok(configuration) => {
                 if !configuration.cluster.listen_multiaddress.0.iter().any(|address| is_taken(address)) {
-                    let message = "this program listens on none of these: add one of TCP, as /ip4/0.0.0.0/tcp/9096";
+                    let message =
+                        "none of these addresses is supported: add a TCP address, such as /ip4/0.0.0.0/tcp/9096";
                     found.push(mistake(text, "cluster.listen_multiaddress", message.into()));
                 }
                 if configuration.informers.is_empty() {
-                    let message = "there is none, and a peer needs one: add the section informer.disk";
+                    let message = "a peer needs at least one informer: add the section informer.disk";
                     found.push(mistake(text, "informer", message.into()));
                 }
                 let unnamed = configuration.cluster.peer_addresses.iter().filter(|text| {
@@ -150,7 +151,7 @@ fn findings_in(document: &Document, text: &str, folder: &Folder, environment: &E
                     notice(text, "cluster.peer_addresses", message)
                 }));
                 if configuration.raft.is_some() && configuration.cluster.follower_mode {
-                    let message = "it only has this peer refuse all changes: with raft, the peer votes and leads all the same. \
+                    let message = "with raft, this only makes the peer reject changes: it still votes and can lead. \
                                    Followers need the consensus crdt";
                     found.push(notice(text, "cluster.follower_mode", message.into()));
                 }
@@ -164,7 +165,7 @@ fn findings_in(document: &Document, text: &str, folder: &Folder, environment: &E
         }
     }
     found.sort_by_key(|finding| finding.line);
-    // If the default of a key is invalid too, removing it does not help, and its mistake was found twice.
+    // If the default of a key is invalid too, removing it does not help, and its error is found twice.
     found.dedup();
     found
 }
@@ -174,7 +175,8 @@ fn is_taken(address: &str) -> bool {
     address.parse().is_ok_and(|address| cluster_transport::is_supported(&address))
 }
 
-/// Finds metrics that the allocator uses, but that no informer of this peer publishes, or that are no numbers though the
+/// Finds metrics that the allocator uses, but that no informer of this peer publishes, or that are not numeric though
+/// the
 /// allocator compares numbers. It never chooses a peer that lacks such a metric.
 fn useless_metrics(text: &str, configuration: &Configuration) -> Vec<Finding> {
     // The main component publishes `ping` itself.
@@ -184,7 +186,7 @@ fn useless_metrics(text: &str, configuration: &Configuration) -> Vec<Finding> {
     let compares_numbers = !matches!(configuration.allocator, AllocatorChoice::Balanced(_));
     let useless = allocator.needs().iter().filter_map(|metric| {
         if !told.contains(metric) {
-            let why = format!("no informer of this peer tells \"{metric}\", so no pin is ever allocated to it");
+            let why = format!("no informer of this peer publishes \"{metric}\", so no pin is ever allocated to it");
             Some(notice(text, &key, format!("{why}: add the informer, or allocate by another metric")))
         } else if compares_numbers && (metric == "ping" || metric.starts_with("tag:")) {
             let why = format!("\"{metric}\" is not a number, so no pin is ever allocated to a peer");
@@ -207,7 +209,7 @@ fn notice(text: &str, key: &str, message: String) -> Finding {
 /// Returns the message about an unknown name.
 fn no_such(kind: &str, nearest: Option<&str>) -> String {
     let hint = nearest.map_or_else(|| "remove it".to_owned(), |near| format!("did you mean \"{near}\"?"));
-    format!("there is no such {kind}, so it has no effect: {hint}")
+    format!("unknown {kind}, which is ignored: {hint}")
 }
 
 /// Returns the line of a dotted key. Each part of the key is searched for after the previous one.
@@ -279,7 +281,7 @@ impl Visit for Checker<'_> {
         if C::SECTION != Section::Cluster && !self.document.has(C::SECTION, C::KEY) {
             return;
         }
-        // Reading stops at the first mistake. Its key is then removed, and the section is read again to find the next
+        // Reading stops at the first error. Its key is then removed, and the section is read again to find the next
         // one.
         let within = |key: &str| key.strip_prefix(&format!("{}.", C::KEY)).unwrap_or(key).to_owned();
         let (mut file, none) = (self.document.clone(), Environment::default());
@@ -294,7 +296,7 @@ impl Visit for Checker<'_> {
         if file.load::<C>(&none).is_err() {
             return;
         }
-        // What is wrong now is in the variables.
+        // Any remaining error is caused by the variables.
         let mut variables = self.environment.clone();
         for _ in 0..MISTAKES_MAX {
             let Err(ConfigError { key, mut message }) = file.load::<C>(&variables) else { break };
@@ -326,7 +328,7 @@ pub struct Row {
 /// Secrets are hidden unless `secrets` is set.
 ///
 /// # Errors
-/// When the file is missing, the configuration cannot be fetched from its URL, or a section has a mistake.
+/// When the file is missing, the configuration cannot be fetched from its URL, or a section is invalid.
 pub fn values(folder: &Folder, environment: &Environment, secrets: bool) -> Result<Vec<Row>, String> {
     struct Values<'a>(&'a Document, &'a Environment, Result<Vec<Effective>, ConfigError>);
     impl Visit for Values<'_> {
@@ -379,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn all_mistakes_are_told_at_once_with_their_lines() {
+    fn all_errors_are_reported_at_once_with_their_lines() {
         let text = Configuration::new().to_text();
         let text = text
             .replace("\"pin_timeout\": \"2m0s\"", "\"pin_timeout\": \"-2m\"")
@@ -404,9 +406,9 @@ mod tests {
         );
     }
 
-    /// The file was blamed, twice.
+    /// The error must not be attributed to the file.
     #[test]
-    fn a_mistake_in_a_variable_is_told_once_and_with_its_name() {
+    fn an_invalid_variable_is_reported_once_by_name() {
         let (_temp, folder) = folder_with(&Configuration::new().to_text());
         let variables = [("CLUSTER_DIALPEERTIMEOUT", "5"), ("CLUSTER_CRDT_CLUSTERNAME", "x")];
         let environment = Environment(variables.map(|(name, value)| (name.into(), value.into())).into());
@@ -417,7 +419,7 @@ mod tests {
         assert_eq!((mistake.line, mistake.key.as_str()), (None, "cluster.dial_peer_timeout"));
         assert!(mistake.text.ends_with("(see the variable CLUSTER_DIALPEERTIMEOUT)"), "{mistake}");
 
-        // Also if there is no other variable, or if the mistake is in a nested key.
+        // Also if there is no other variable, or if the error is in a nested key.
         for (name, value) in [("CLUSTER_DIALPEERTIMEOUT", "5"), ("CLUSTER_CONNECTIONMANAGER_HIGHWATER", "x")] {
             let alone = Environment([(name.into(), value.into())].into());
             let found = findings(&folder, &alone).expect("a file");
@@ -427,14 +429,14 @@ mod tests {
     }
 
     #[test]
-    fn a_new_configuration_is_fine() {
+    fn a_new_configuration_is_valid() {
         let (_temp, folder) = folder_with(&Configuration::new().to_text());
         assert_eq!(findings(&folder, &Environment::default()), Ok(Vec::new()));
     }
 
-    /// No mistake was reported, but no peer could start with it.
+    /// No peer can start with such a file.
     #[test]
-    fn a_file_without_the_section_cluster_is_not_fine() {
+    fn a_file_without_the_section_cluster_is_invalid() {
         let text = Configuration::new().to_text().replacen("\"cluster\": {", "\"another\": {", 1);
         let (_temp, folder) = folder_with(&text);
 
@@ -449,46 +451,45 @@ mod tests {
         findings(&folder, &Environment::default()).expect("a file").iter().map(ToString::to_string).collect()
     }
 
-    /// No mistake was reported for `apis`, and the peer started without any API.
+    /// With `apis` instead of `api`, the peer starts without any API.
     #[test]
-    fn sections_and_components_that_are_misspelled_are_told_with_what_was_meant() {
+    fn misspelled_sections_and_components_are_reported_with_a_suggestion() {
         let text = Configuration::new().to_text();
         let text = text.replace("\"api\"", "\"apis\"").replace("\"stateless\"", "\"statless\"");
 
         let told = told(&text);
 
         assert_eq!(told.len(), 2, "{told:?}");
-        assert!(
-            told[0].ends_with("notice: apis: there is no such section, so it has no effect: did you mean \"api\"?")
-        );
+        assert!(told[0].ends_with("notice: apis: unknown section, which is ignored: did you mean \"api\"?"));
         assert!(told[1].contains("pin_tracker.statless: ") && told[1].ends_with("did you mean \"stateless\"?"));
     }
 
     #[test]
-    fn a_store_of_the_reference_is_no_unknown_name() {
+    fn a_datastore_of_the_reference_is_not_reported_as_unknown() {
         let text = Configuration::new().to_text().replace("\"datastore\": {", "\"datastore\": {\"badger\": {}, ");
         let told = told(&text);
         assert!(
-            told.len() == 1 && told[0].contains("notice: datastore.badger: the pinset is kept in fjall"),
+            told.len() == 1 && told[0].contains("notice: datastore.badger: the pinset is stored in fjall"),
             "{told:?}"
         );
         assert_eq!(unknown_names(&Document::parse(&text).expect("JSON"), &text), []);
     }
 
     #[test]
-    fn an_allocator_by_what_nobody_tells_is_named() {
+    fn allocating_by_an_unpublished_metric_is_reported() {
         let text = Configuration::new().to_text();
         let by_repository = text.replace("\"metric_type\": \"freespace\"", "\"metric_type\": \"reposize\"");
         let told = told(&by_repository);
         assert_eq!(told.len(), 1, "{told:?}");
         assert!(
-            told[0].contains("notice: allocator.balanced.allocate_by: no informer of this peer tells \"freespace\"")
+            told[0]
+                .contains("notice: allocator.balanced.allocate_by: no informer of this peer publishes \"freespace\"")
         );
     }
 
-    /// With these, every pin with a replication factor failed.
+    /// With these, every pin with a replication factor fails.
     #[test]
-    fn an_allocator_of_numbers_by_what_is_none_is_named() {
+    fn a_numeric_allocator_with_a_non_numeric_metric_is_reported() {
         for (allocator, metric) in [("ascendalloc", "tag:group"), ("descendalloc", "ping")] {
             let mut configuration = Configuration::new();
             configuration.allocator = match allocator {
@@ -503,16 +504,16 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_with_raft_is_named() {
+    fn a_follower_with_raft_is_reported() {
         let mut configuration = Configuration { raft: Some(RaftConfig::default()), ..Configuration::new() };
         configuration.cluster.follower_mode = true;
         let told = told(&configuration.to_text());
         assert!(told.len() == 1 && told[0].contains("notice: cluster.follower_mode: "), "{told:?}");
     }
 
-    /// The configuration at the URL was not checked at all, and the default values were shown instead of its values.
+    /// The values shown must be those at the URL, not the defaults.
     #[test]
-    fn a_configuration_that_is_elsewhere_is_fetched_and_looked_at() {
+    fn a_remote_configuration_is_fetched_and_checked() {
         let fetched = Configuration::new().to_text().replace("\"peername\"", "\"peernam\"");
         let url = serve_twice(fetched);
         let (_temp, folder) = folder_with(&Document::pointing_to(&url).to_text());
@@ -527,7 +528,7 @@ mod tests {
 
         // The server no longer answers.
         let told = told(&Document::pointing_to(&url).to_text());
-        assert!(told[0].starts_with("line 2: mistake: source: could not fetch configuration from source"), "{told:?}");
+        assert!(told[0].starts_with("line 2: error: source: could not fetch configuration from source"), "{told:?}");
         assert!(values(&folder, &Environment::default(), false).is_err());
     }
 
@@ -547,7 +548,7 @@ mod tests {
     }
 
     #[test]
-    fn values_tell_where_they_come_from_and_hide_secrets() {
+    fn values_show_their_origin_and_hide_secrets() {
         let (_temp, folder) = folder_with(&Configuration::new().to_text());
         let variables = [("CLUSTER_PEERNAME".to_owned(), "x".to_owned())];
         let rows = values(&folder, &Environment(variables.into_iter().collect()), false).expect("right");

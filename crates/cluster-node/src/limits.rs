@@ -14,7 +14,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_many_files_may_be_open_as_the_system_allows() {
+    fn the_open_file_limit_is_raised_to_the_maximum() {
         let before = getrlimit(Resource::Nofile);
         let fewer = before.maximum.map(|maximum| maximum - 1);
         setrlimit(Resource::Nofile, Rlimit { current: fewer, ..before }).expect("lowered");

@@ -52,7 +52,7 @@ fn connections(config: &ConnectionManager) -> Connections {
     }
 }
 
-/// As the reference: the default is a quarter of the memory, and half of the file descriptors.
+/// As in the reference: the default is a quarter of the memory, and half of the file descriptors.
 fn resources(config: &ResourceManager) -> Option<Resources> {
     let or = |number: u64, default: fn() -> u64| if number == 0 { default() } else { number };
     config.enabled.then(|| Resources {
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_set_follows_the_machine() {
+    fn unset_limits_are_derived_from_the_machine() {
         let config = ResourceManager { enabled: true, memory_limit_bytes: 0, file_descriptors_limit: 0 };
         let limits = resources(&config).expect("enabled");
         assert!(limits.memory_bytes >= MEMORY_MIN_BYTES && limits.descriptors >= 16, "{limits:?}");

@@ -163,7 +163,7 @@ impl Node {
             && !self.bootstrap.is_empty()
             && let Err(error) = self.wired.consensus.add_peer(self.rpc.me()).await
         {
-            tracing::error!(%error, "this peer still counts as removed");
+            tracing::error!(%error, "cannot clear the mark that this peer was removed");
         }
         let (mut left, mut is_first, mut has_joined) = (self.bootstrap.clone(), true, false);
         loop {
@@ -193,7 +193,7 @@ impl Node {
             tracing::info!("Bootstrapping to {address}");
         }
         let joined = if self.uses_raft {
-            // Any member can add this peer: raft tells all others.
+            // Any member can add this peer: raft notifies all others.
             join_raft(&self.host, &*self.wired.consensus, address).await
         } else {
             self.rpc.call::<ClusterRpc::Join>(Target::Local, address.clone()).await
@@ -226,10 +226,10 @@ impl Node {
                 Ok(()) if was_removed => {}
                 Ok(()) => {
                     if let Err(error) = note_left(&*self.store) {
-                        tracing::error!(%error, "at its next start, this peer must be told to join: daemon --bootstrap");
+                        tracing::error!(%error, "cannot record that this peer left: next time, run daemon --bootstrap");
                     }
                 }
-                Err(error) => tracing::error!(%error, "the state could not be removed"),
+                Err(error) => tracing::error!(%error, "cannot remove the state"),
             }
         }
         close(&self.store);
@@ -250,7 +250,7 @@ impl Node {
 
 pub(crate) fn close(store: &Store) {
     if let Err(error) = store.close() {
-        tracing::error!(%error, "the datastore could not be closed in order");
+        tracing::error!(%error, "cannot close the datastore cleanly");
     }
 }
 
@@ -266,7 +266,7 @@ async fn keep_resting(store: Arc<Store>, clock: Arc<dyn Clock>) {
         sleep(&*clock, REST_INTERVAL).await;
         let store = Arc::clone(&store);
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || store.rest()).await {
-            tracing::warn!(%error, "the datastore could not write out what is in memory");
+            tracing::warn!(%error, "cannot flush the datastore to disk");
         }
     }
 }
@@ -289,7 +289,7 @@ impl NotJoined {
         match error.kind {
             _ if error.is_other_consensus() => Self::OtherConsensus(text),
             RpcErrorKind::Unreachable => {
-                Self::Yet(format!("{text}. Does that peer run, and is its cluster.secret the one of this peer?"))
+                Self::Yet(format!("{text}. Check that the other peer is running and has the same cluster.secret"))
             }
             _ => Self::Yet(text),
         }

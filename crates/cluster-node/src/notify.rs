@@ -21,7 +21,7 @@ impl Manager {
     pub fn tell(&self, state: &str) {
         let Some(name) = &self.0 else { return };
         if let Err(error) = send(name, state.as_bytes()) {
-            tracing::warn!(%error, socket = %name.display(), "the service manager could not be told {state}");
+            tracing::warn!(%error, socket = %name.display(), "cannot send {state} to the service manager");
         }
     }
 }
@@ -57,12 +57,12 @@ mod tests {
         Manager(Some(name.to_owned())).tell("READY=1");
         let mut bytes = [0; 64];
         listener.set_nonblocking(true).expect("set");
-        let length = listener.recv(&mut bytes).expect("was told");
+        let length = listener.recv(&mut bytes).expect("a notification");
         String::from_utf8_lossy(&bytes[..length]).into_owned()
     }
 
     #[test]
-    fn the_manager_is_told_at_a_path_and_at_an_abstract_name() {
+    fn the_manager_is_notified_at_a_path_and_at_an_abstract_name() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("notify");
         let abstract_name = format!("cluster-notify-{}", std::process::id());
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_there_is_no_trouble() {
+    fn a_missing_manager_is_not_an_error() {
         Manager(None).tell("READY=1");
         Manager(Some("/nowhere/at/all".into())).tell("READY=1");
     }

@@ -40,7 +40,7 @@ const LINE_MAX: u64 = 1 << 10;
 pub enum RepositoryError {
     /// The peer has no embedded node.
     #[error(
-        "this peer has no embedded IPFS node: its ipfs_connector is ipfshttp (the Kubo at {0}). Add the content to that \
+        "this peer has no embedded IPFS node: its ipfs_connector is ipfshttp (the Kubo at {0}). Import into Kubo \
          (`ipfs dag import`), or choose ipfs_connector.embedded in service.json"
     )]
     NotEmbedded(String),
@@ -50,14 +50,14 @@ pub enum RepositoryError {
     /// The datastore failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The imported data are invalid, the Kubo failed, or the disk refused.
+    /// The imported data are invalid, the Kubo failed, or a disk operation failed.
     #[error(transparent)]
     Node(#[from] ConnectorError),
     /// The file could not be read.
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The file has no roots, so there is nothing to pin.
-    #[error("it names no roots, so that nothing of it would be kept: make one with roots (`ipfs dag export CID`)")]
+    #[error("the file has no roots to pin: create a CAR file with roots (`ipfs dag export CID`)")]
     NoRoots,
 }
 
@@ -103,7 +103,7 @@ impl Repository {
     /// rest of the file is not read.
     ///
     /// # Errors
-    /// When the file is invalid or lacks blocks below its roots, or the disk refuses.
+    /// When the file is invalid or lacks blocks below its roots, or a disk operation fails.
     pub fn import_car(&self, file: &mut impl Read, watcher: &mut dyn Watcher) -> Result<(), RepositoryError> {
         let (mut car, mut buffer, mut begun) = (self.node.car(), vec![0; READ_BYTES], false);
         loop {
@@ -149,8 +149,8 @@ impl Repository {
     /// `address` is a URL or a multiaddr.
     ///
     /// # Errors
-    /// When the Kubo does not answer (any more), or the disk refuses. If only a single pin cannot be imported, that is
-    /// reported to the watcher, and is no error.
+    /// When the Kubo does not answer (any more), or a disk operation fails. If only a single pin cannot be imported, that is
+    /// reported to the watcher, and is not an error.
     pub fn import_kubo(&self, address: &str, watcher: &mut dyn Watcher) -> Result<(), RepositoryError> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         runtime.block_on(async {
@@ -237,7 +237,7 @@ impl Repository {
     /// Closes the repository.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// When a disk operation fails.
     pub fn close(self) -> Result<(), RepositoryError> {
         self.node.close()?;
         Ok(self.store.close()?)
@@ -253,7 +253,7 @@ fn recursive(roots: &[Cid]) -> Vec<IpfsPin> {
 enum Trouble {
     /// The Kubo failed.
     There(ConnectorError),
-    /// The data that it sent are invalid, or the disk refused.
+    /// The data that it sent are invalid, or a disk operation failed.
     Here(ConnectorError),
 }
 

@@ -37,7 +37,7 @@ pub async fn start(
     signals: &mut Signals,
 ) -> Result<Node, StartError> {
     let Some(started) = unless_stopped(Node::start(configuration, identity, folder), signals).await else {
-        tracing::info!("stopped before it had started");
+        tracing::info!("stopped during startup");
         std::process::exit(0);
     };
     started
@@ -45,7 +45,7 @@ pub async fn start(
 
 /// Returns `None` if a signal arrives before the work is done.
 async fn unless_stopped<T>(work: impl Future<Output = T>, signals: &mut Signals) -> Option<T> {
-    // Order: a peer that has started is stopped in order.
+    // Order: a peer that has started is stopped cleanly.
     tokio::select! {
         biased;
         done = work => Some(done),
@@ -136,7 +136,7 @@ impl Signals {
     /// Handles these signals from now on, so that they no longer end the process.
     ///
     /// # Errors
-    /// When the operating system refuses.
+    /// When a system call fails.
     pub fn new() -> std::io::Result<Self> {
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let [interrupt, terminate, hangup] = kinds.map(signal);

@@ -100,7 +100,7 @@ pub(crate) fn keep(url: &str, configuration: &Document, folder: &Folder) {
         return;
     }
     if let Err(error) = folder.write_private(&path, &text) {
-        tracing::warn!(%error, "the configuration is not kept for a start without its URL");
+        tracing::warn!(%error, "cannot cache the configuration: the next start needs its URL to be reachable");
     }
 }
 
@@ -119,7 +119,7 @@ fn fetch(url: &str, answer_max: Duration) -> Result<Document, SourceError> {
         runtime.block_on(async {
             match tokio::time::timeout(answer_max, get(&target)).await {
                 Ok(answer) => answer.map_err(unreachable),
-                Err(_) => Err(unreachable("no answer in time".into())),
+                Err(_) => Err(unreachable("timed out".into())),
             }
         })
     });
@@ -153,7 +153,7 @@ async fn get(url: &str) -> Result<(StatusCode, Bytes), String> {
     let https = HttpsConnectorBuilder::new().with_tls_config(cluster_transport::web_tls());
     let connector = https.https_or_http().enable_http1().build();
     let client: Http = Client::builder(TokioExecutor::new()).build(connector);
-    let mut uri: Uri = url.parse().map_err(|e| format!("it is no URL: {e}"))?;
+    let mut uri: Uri = url.parse().map_err(|e| format!("invalid URL: {e}"))?;
     for _ in 0..=REDIRECTS_MAX {
         let answer = ask(&client, &uri).await?;
         match redirect(&uri, &answer)? {
@@ -163,7 +163,7 @@ async fn get(url: &str) -> Result<(StatusCode, Bytes), String> {
                 let body = Limited::new(answer.into_body(), BYTES_MAX).collect().await;
                 return Ok((
                     status,
-                    body.map_err(|e| format!("the answer breaks off or is too long: {e}"))?.to_bytes(),
+                    body.map_err(|e| format!("the response is truncated or too large: {e}"))?.to_bytes(),
                 ));
             }
         }
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_is_read_through_redirects_and_without_a_scheme() {
+    fn a_source_is_fetched_through_redirects_and_without_a_scheme() {
         let moved = answer("302 Found", "Location: /there\r\n", "");
         let there = answer("200 OK", "", "{\"cluster\": {\"peername\": \"x\"}}");
         let (host, heard) = hearing_server(vec![moved, there]);
@@ -251,7 +251,7 @@ mod tests {
         assert!(heard.iter().all(|request| request.contains("user-agent: ipfs-cluster/")));
     }
 
-    /// Only redirects that began with a slash or were complete were followed.
+    /// This includes targets that do not begin with a slash.
     #[test]
     fn redirects_may_be_relative() {
         let moved = |to: &str| answer("302 Found", &format!("Location: {to}\r\n"), "");
@@ -282,8 +282,8 @@ mod tests {
     }
 
     #[test]
-    fn whom_the_system_trusts_may_vouch_for_a_source() {
-        let test = "source::tests::whom_the_system_trusts_may_vouch_for_a_source";
+    fn the_system_root_certificates_are_trusted_for_a_source() {
+        let test = "source::tests::the_system_root_certificates_are_trusted_for_a_source";
         cluster_testkit::tls::with_trusted_server(test, |address| {
             fetch(&format!("https://{address}/")).expect("fetched");
         });
@@ -300,9 +300,9 @@ mod tests {
         }
     }
 
-    /// The servers refused access: the password was sent as a part of the host name, and nowhere else.
+    /// The password belongs in the `Authorization` header, not in the host name.
     #[test]
-    fn the_user_of_a_url_is_told_to_its_host_and_to_no_other() {
+    fn url_credentials_are_sent_only_to_their_host() {
         let (other, heard_elsewhere) = hearing_server(vec![answer("200 OK", "", "{}")]);
         let within = answer("302 Found", "Location: /there\r\n", "");
         let away = answer("302 Found", &format!("Location: http://{other}/\r\n"), "");
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_told_apart() {
+    fn fetch_failures_have_distinct_errors() {
         let host = server(vec![answer("404 Not Found", "", "nothing here\n")]);
         let error = fetch(&format!("http://{host}/nope")).expect_err("404");
         assert_eq!(error.to_string(), "unsuccessful request (404): nothing here\n");

@@ -46,12 +46,10 @@ pub enum OfflineError {
     #[error(transparent)]
     Io(#[from] std::io::Error),
     /// The file has no pins, but the pinset has.
-    #[error(
-        "the import has no pins, and would remove those that are here: to do that, run state cleanup (nothing was changed)"
-    )]
+    #[error("the import is empty and would remove all pins: to do that, run state cleanup (nothing was changed)")]
     Empty,
     /// A pin in the file is invalid.
-    #[error("pin {number} of the import makes no sense: {reason} (nothing was changed)")]
+    #[error("pin {number} of the import is invalid: {reason} (nothing was changed)")]
     Pin {
         /// The number of the pin in the file, starting with one.
         number: u64,
@@ -285,8 +283,8 @@ impl Offline {
         self.remove()
     }
 
-    /// Prepares a raft peer that [is free](Self::raft_home) for another cluster: removes the one that it is alone in, which has
-    /// no pins. What it has from a cluster that did not take it in to the end stays, and is completed when it joins.
+    /// Prepares a raft peer that [is free](Self::raft_home) for another cluster: removes its single-member cluster,
+    /// which has no pins. State from an unfinished join is kept, and is completed when the peer joins.
     ///
     /// # Errors
     /// When the store fails.
@@ -295,7 +293,7 @@ impl Offline {
     }
 
     fn remove(&self) -> Result<(), OfflineError> {
-        // An order to drain or to leave was for the cluster of this pinset.
+        // A request to drain or to leave applies only to the cluster of this pinset.
         self.store.remove_range(Table::Peer, Bound::Unbounded, Bound::Unbounded)?;
         forget_statuses(&*self.store)?;
         match &self.raft {
@@ -309,7 +307,7 @@ impl Offline {
     /// the raft log cannot be read, the backup contains the pins that are known without it.
     fn back_up_what_can_be(&self, raft: &RaftState) {
         let pinset = self.pinset().unwrap_or_else(|error| {
-            tracing::warn!(%error, "the backup lacks what is only in the raft log");
+            tracing::warn!(%error, "the backup is missing changes that are only in the raft log");
             Pinset::stored(Arc::clone(&raft.state) as _)
         });
         if let Err(error) = raft.back_up(&pinset) {
@@ -318,8 +316,8 @@ impl Offline {
     }
 }
 
-/// This row, in the table `RaftMeta`, says that this peer left its cluster when it was stopped. It goes with the rest of the
-/// table.
+/// This row, in the table `RaftMeta`, records that this peer left its cluster when it was stopped. It is removed with
+/// the rest of the table.
 const LEFT: &[u8] = b"left";
 
 /// Notes that this raft peer has left its cluster because it stops.
@@ -348,7 +346,7 @@ pub(crate) fn keep_only_statuses_of(consensus: Table, store: &dyn Datastore) -> 
 }
 
 /// Removes the index of the tracker. This must be done before the pinset is removed or replaced: the tracker unpins every
-/// item that is in its index but not in the pinset, so at the next start the IPFS daemon would lose all of them.
+/// CID that is in its index but not in the pinset, so at the next start the IPFS daemon would lose all of them.
 pub(crate) fn forget_statuses(store: &dyn Datastore) -> Result<(), StoreError> {
     store.remove_range(Table::Status, Bound::Unbounded, Bound::Unbounded)?;
     store.remove_range(Table::Failed, Bound::Unbounded, Bound::Unbounded)?;
@@ -370,7 +368,7 @@ mod tests {
         state.store.write(batch).expect("written");
     }
 
-    /// After a change of the consensus, the IPFS daemon lost everything.
+    /// The IPFS daemon must keep its pins when the consensus is changed.
     #[test]
     fn the_pinset_of_another_consensus_leaves_nothing_to_unpin() {
         let temp = tempfile::tempdir().expect("temp folder");
@@ -388,7 +386,8 @@ mod tests {
         assert!(!has_statuses(&state));
     }
 
-    /// What the file lacked was unpinned at the next start. If an export had failed, that was everything.
+    /// Pins missing from the file must not be unpinned at the next start. After a failed export, that would be all
+    /// pins.
     #[test]
     fn an_import_leaves_nothing_to_unpin_and_is_not_empty() {
         let temp = tempfile::tempdir().expect("temp folder");
@@ -411,7 +410,7 @@ mod tests {
         assert!(has_statuses(&state), "nothing was changed");
     }
 
-    /// Peers that were told to join another cluster gave up the last copies of their pinset.
+    /// A peer that is asked to join another cluster must not discard the last copy of its pinset.
     #[test]
     fn a_raft_peer_leaves_no_pins_and_no_other_members_behind() {
         let (me, other) = (PeerId::random(), PeerId::random());
@@ -426,12 +425,12 @@ mod tests {
         };
 
         assert_eq!(home_with("", &[me]), None);
-        assert_eq!(home_with(pin, &[other]), None, "it is no member");
+        assert_eq!(home_with(pin, &[other]), None, "it is not a member");
         assert_eq!(home_with(pin, &[me]), Some([me].into()));
         assert_eq!(home_with("", &[me, other]), Some([me, other].into()));
     }
 
-    /// The next start unpinned everything at the IPFS daemon, before the peer had received a pinset from others.
+    /// The next start must not unpin everything at the IPFS daemon before the peer has received a pinset from others.
     #[test]
     fn a_removed_pinset_leaves_nothing_to_unpin() {
         let temp = tempfile::tempdir().expect("temp folder");

@@ -198,7 +198,7 @@ fn tracer(traces: Option<&Arc<Traces>>, clock: &Arc<dyn Clock>, me: &PeerId) -> 
     traces.map(on).unwrap_or_default()
 }
 
-/// As the reference: connections to trusted peers are protected, so they stay open when there are too many.
+/// As in the reference: connections to trusted peers are protected, so they stay open when there are too many.
 fn protect_trusted(configuration: &Configuration, network: &dyn Network) {
     if let Ok(Trust::These(peers)) = configuration.crdt.trust() {
         peers.iter().for_each(|peer| network.protect(peer, true));
@@ -256,7 +256,7 @@ fn connector(
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
         exchange: Some(Arc::clone(&base.exchange) as Arc<dyn BlockExchange>),
-        // A limited peer may give up an item that is only partly fetched, and garbage collection must then remove its
+        // A limited peer may abandon a pin that is only partly fetched, and garbage collection must then remove its
         // blocks. Nobody adds content at such a peer.
         wanted: limited(configuration).is_none().then(|| Wanted { pinset: consensus.state(), me: base.me }),
         metrics: Arc::clone(&base.metrics),

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_those_of_the_reference() {
+    fn columns_match_the_reference() {
         let written = line(Shape::Columns { colour: false });
         let (columns, fields) = written.rsplit_once('\t').expect("columns");
 
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn json_has_the_keys_of_the_reference_and_no_field_takes_their_place() {
+    fn json_has_the_keys_of_the_reference_and_no_field_overrides_them() {
         let line: Value = serde_json::from_str(&line(Shape::Json)).expect("JSON");
 
         let expected = serde_json::json!({
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_tell_the_component_of_the_reference() {
+    fn lines_use_the_component_names_of_the_reference() {
         let names = ["cluster_peer::cluster::alerts", "cluster_http::api::pinsvcapi", "restapilog", "cluster_peerless"];
 
         assert_eq!(names.map(component), ["cluster", "pinsvcapi", "restapilog", "cluster_peerless"]);

@@ -106,14 +106,12 @@ impl Output {
         };
         let known = |word: &&str| !["stderr", "stdout", "file"].contains(word);
         if let Some(word) = words.split('+').find(known) {
-            return Err(format!(
-                "GOLOG_OUTPUT: {word:?} is no place for a log: use stderr, stdout or file, joined by +"
-            ));
+            return Err(format!("GOLOG_OUTPUT: unknown log output {word:?}: use stderr, stdout or file, joined by +"));
         }
         let goes_to = |name| words.split('+').any(|word| word == name);
         let (stderr, stdout, to_file) = (goes_to("stderr"), goes_to("stdout"), goes_to("file"));
         if to_file && file.is_none() {
-            return Err("GOLOG_OUTPUT names a file, and GOLOG_FILE does not say which".into());
+            return Err("GOLOG_OUTPUT includes file, but GOLOG_FILE is not set".into());
         }
         let format = variable("GOLOG_LOG_FMT").or_else(|| variable("IPFS_LOGGING_FMT"));
         let shape = match format.as_deref() {
@@ -122,13 +120,13 @@ impl Output {
             Some("nocolor") => Shape::Columns { colour: false },
             Some("json") => Shape::Json,
             Some(other) => {
-                return Err(format!("GOLOG_LOG_FMT: {other:?} is no form of a log: use color, nocolor or json"));
+                return Err(format!("GOLOG_LOG_FMT: unknown log format {other:?}: use color, nocolor or json"));
             }
         };
         let mut labels = serde_json::Map::new();
         for label in variable("GOLOG_LOG_LABELS").iter().flat_map(|labels| labels.split(',')) {
             let Some((key, value)) = label.split_once('=') else {
-                return Err(format!("GOLOG_LOG_LABELS: {label:?} is no label: write key=value,key=value"));
+                return Err(format!("GOLOG_LOG_LABELS: invalid label {label:?}: use key=value,key=value"));
             };
             labels.insert(key.into(), value.into());
         }
@@ -138,7 +136,7 @@ impl Output {
 
 fn open(path: &str) -> Result<Arc<File>, String> {
     let file = File::options().create(true).append(true).open(path);
-    file.map(Arc::new).map_err(|error| format!("GOLOG_FILE: {path} cannot be written: {error}"))
+    file.map(Arc::new).map_err(|error| format!("GOLOG_FILE: cannot write {path}: {error}"))
 }
 
 /// All destinations of a line. If one fails, the others still get the line.
@@ -196,7 +194,7 @@ fn level(word: &str) -> Result<&'static str, String> {
         other => other,
     };
     let found = LEVELS.iter().find(|l| **l == known).copied();
-    found.ok_or_else(|| format!("\"{word}\" is no log level: use one of {}", LEVELS.join(", ")))
+    found.ok_or_else(|| format!("\"{word}\" is not a log level: use one of {}", LEVELS.join(", ")))
 }
 
 #[cfg(test)]
@@ -205,16 +203,16 @@ mod tests {
     use tracing_subscriber::layer::SubscriberExt;
 
     #[test]
-    fn components_of_the_reference_have_their_places_here() {
+    fn components_of_the_reference_map_to_log_targets() {
         let filter = directives("warning,restapi:debug,crdt:ERROR").expect("read");
         assert!(filter.starts_with("warn,"), "{filter}");
         assert!(filter.ends_with(",restapi=debug,cluster_http=debug,cluster_crdt=error"), "{filter}");
         assert!(directives("all:error").expect("read").starts_with("error,"));
     }
 
-    /// `restapi:error` also silenced `restapilog`, and everything else that the crate of the APIs logs.
+    /// `restapi:error` must not silence `restapilog`, or anything else that the crate of the APIs logs.
     #[test]
-    fn a_level_is_that_of_one_component() {
+    fn a_level_applies_to_only_one_component() {
         let hears = |spec: &str| {
             let filter = EnvFilter::new(directives(spec).expect("read"));
             tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
@@ -233,12 +231,12 @@ mod tests {
     }
 
     #[test]
-    fn a_library_that_is_named_speaks_up() {
+    fn a_named_library_logs_at_the_given_level() {
         let filter = directives("hyper:debug").expect("read");
         assert!(filter.find("hyper=warn") < filter.find("hyper=debug"), "{filter}");
     }
 
-    /// Each restart of another peer once left a warning about a "penalty" here.
+    /// Otherwise each restart of another peer logs a warning about a "penalty".
     #[test]
     fn gossipsub_warns_only_if_it_is_named() {
         let warns = |spec: &str| {
@@ -257,9 +255,9 @@ mod tests {
     }
 
     #[test]
-    fn variables_say_where_lines_go_and_what_they_look_like() {
+    fn variables_set_the_log_output_and_format() {
         let places = |variables: &[(&str, &str)]| {
-            let output = output(variables).expect("it makes sense");
+            let output = output(variables).expect("valid");
             (output.stderr, output.stdout, output.file)
         };
         assert_eq!(places(&[]), (true, false, None));
@@ -269,14 +267,13 @@ mod tests {
             (false, true, Some("x.log".into()))
         );
 
-        let json =
-            output(&[("IPFS_LOGGING_FMT", "json"), ("GOLOG_LOG_LABELS", "app=ipfs,dc=x")]).expect("it makes sense");
+        let json = output(&[("IPFS_LOGGING_FMT", "json"), ("GOLOG_LOG_LABELS", "app=ipfs,dc=x")]).expect("valid");
         assert_eq!(json.lines.shape, Shape::Json);
         assert_eq!(serde_json::Value::Object(json.lines.labels).to_string(), r#"{"app":"ipfs","dc":"x"}"#);
     }
 
     #[test]
-    fn a_variable_that_makes_no_sense_is_named() {
+    fn an_invalid_variable_is_reported_by_name() {
         let wrong = [
             ("GOLOG_LOG_FMT", "xml"),
             ("GOLOG_OUTPUT", "printer"),
@@ -289,7 +286,7 @@ mod tests {
         }
     }
 
-    /// When the log and the data were on the same full disk, the thread that writes the pinset ended.
+    /// If the log and the data share a full disk, a failed log write must not end the thread that writes the pinset.
     #[test]
     #[cfg(target_os = "linux")]
     fn a_line_that_cannot_be_written_ends_no_thread() {
@@ -312,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_is_no_level_is_named() {
-        assert!(directives("loud").expect_err("refused").contains("\"loud\" is no log level"));
+    fn an_unknown_level_is_reported_by_name() {
+        assert!(directives("loud").expect_err("refused").contains("\"loud\" is not a log level"));
     }
 }

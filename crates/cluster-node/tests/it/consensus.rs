@@ -38,7 +38,7 @@ async fn keeps_contract<C: Consensus>(consensus: C, me: PeerId) {
     Arc::clone(&consensus).start(&tasks).await.expect("started");
     run(&Subject { consensus: Arc::clone(&consensus) as Arc<dyn Consensus>, me }).await;
     tasks.stop().await;
-    consensus.clean().await.expect("what does not run can be removed");
+    consensus.clean().await.expect("a stopped consensus can be cleaned");
     assert_eq!(consensus.state().len(), Ok(0));
 }
 
@@ -47,7 +47,7 @@ fn clock() -> Arc<dyn Clock> {
 }
 
 #[tokio::test]
-async fn the_crdt_keeps_the_contract() {
+async fn the_crdt_meets_the_contract() {
     let (folder, me) = (tempfile::tempdir().expect("a folder"), PeerId::random());
     let store = store(&folder);
     let port = Net::new(0, clock(), Arc::new(TokioSpawn)).join(me);
@@ -66,7 +66,7 @@ async fn the_crdt_keeps_the_contract() {
 }
 
 #[tokio::test]
-async fn raft_keeps_the_contract_with_either_state() {
+async fn raft_meets_the_contract_with_either_state() {
     let on_disk =
         |store: &Arc<dyn Datastore>| -> Arc<dyn State> { Arc::new(DsState::open(Arc::clone(store)).expect("opened")) };
     let in_memory = |_: &Arc<dyn Datastore>| -> Arc<dyn State> { Arc::new(MapState::new()) };
@@ -84,6 +84,6 @@ async fn raft_keeps_the_contract_with_either_state() {
             backups: Some(folder.path().to_owned()),
         };
         keeps_contract(RaftConsensus::new(RaftConfig::default(), parts), me).await;
-        assert!(folder.path().join("raft.old.0.json").exists(), "what was removed is kept");
+        assert!(folder.path().join("raft.old.0.json").exists(), "the removed state is backed up");
     }
 }

@@ -21,9 +21,8 @@ async fn page(address: &Multiaddr) -> String {
     page
 }
 
-/// With raft, this metric was missing.
 #[tokio::test(flavor = "multi_thread")]
-async fn pins_are_counted_whatever_the_consensus() {
+async fn pins_are_counted_with_either_consensus() {
     let home = tempfile::tempdir().expect("a folder");
     let embedded = EmbeddedConfig { gateway_multiaddress: String::new(), ..EmbeddedConfig::default() };
     let mut configuration = Configuration {

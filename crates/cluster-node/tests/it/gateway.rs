@@ -217,12 +217,12 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
     ("Kubo searched the network first, and this node has none", &["cut-file", "missing-cid"]),
     ("errors have no pages for browsers", &["missing-path-html"]),
     ("data has no pages for browsers", &["cbor-html"]),
-    ("what does not exist is status 404, and not a CAR file with the way to it", &["missing-car"]),
+    ("a missing path returns 404, not a CAR file with its parent blocks", &["missing-car"]),
     ("a path with two slashes in a row is refused, and not cleaned", &["uri-ipfs"]),
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_are_those_of_kubo() {
+async fn responses_match_kubo() {
     let cases: Vec<Value> = serde_json::from_str(include_str!("../data/gateway.json")).expect("cases");
     let served = serve().await;
     let mut wrong = Vec::new();
@@ -272,7 +272,7 @@ async fn answers_are_those_of_kubo() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn directories_are_pages_that_lead_on() {
+async fn directory_pages_link_to_their_entries() {
     let served = serve().await;
     let directory = "bafybeiectar6jb7m42szl7a5qscd5iut4w2idxy6fxpotbwp536jwsuqi4";
     let case =
@@ -310,7 +310,7 @@ fn blocks(car: &[u8]) -> Result<Vec<String>, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn directories_are_got_as_tar_files() {
+async fn directories_can_be_downloaded_as_tar_files() {
     let served = serve().await;
     let root = "bafybeiectar6jb7m42szl7a5qscd5iut4w2idxy6fxpotbwp536jwsuqi4";
     let case =
@@ -343,7 +343,7 @@ const TAR: &[(&str, &str)] = &[
 /// Cases of the specifications for path and trustless gateways (<https://specs.ipfs.tech/http-gateways/>) that the
 /// recording does not contain.
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_are_those_of_the_specifications() {
+async fn responses_match_the_specifications() {
     use Expect::{Blocks, Headers, Pieces};
     const BIG: &str = "bafybeihfwuqnkys6aqctym6trtjcp4mjkzxa6lt6agfmavamsn4jbqnswq";
     const NOBODY: &str = "bafkreifwqvs46vuze47wuimepm76irzgg5gl23b37xecsut7dwzkaucdie";

@@ -38,9 +38,8 @@ fn form(name: &str, content: &str) -> String {
     format!("--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"{name}\"\r\n\r\n{content}\r\n--b--\r\n")
 }
 
-/// Only the first argument was used, and the others were ignored.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_argument_of_kubo_s_commands_counts_and_so_do_their_options() {
+async fn all_arguments_and_options_of_kubo_commands_are_used() {
     let home = tempfile::tempdir().expect("a folder");
     let embedded = EmbeddedConfig { gateway_multiaddress: String::new(), ..EmbeddedConfig::default() };
     let mut proxy = IpfsProxyConfig::default();

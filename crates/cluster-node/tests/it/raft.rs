@@ -52,7 +52,7 @@ impl Place {
     async fn start(&self) -> Node {
         let node =
             Node::start(self.configuration.clone(), self.identity.clone(), self.folder()).await.expect("started");
-        node.join().await.expect("taken in");
+        node.join().await.expect("joined");
         let ready = async {
             tokio::select! {
                 () = node.ready() => {}
@@ -64,7 +64,7 @@ impl Place {
     }
 }
 
-/// Its old log still listed it as a member, but no running peer did, so it never found a leader again.
+/// Its old log lists it as a member, but no running peer does, so with that log it would never find a leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peer_that_leaves_when_it_stops_keeps_its_pinset_as_a_backup_and_can_start_again() {
     let mut ports = FreePorts::default();
