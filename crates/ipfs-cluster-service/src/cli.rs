@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-/// As the reference prints it behind the name.
+/// The version text, as the reference prints it after the program name.
 static VERSION: LazyLock<String> = LazyLock::new(|| format!("version {}", cluster_node::VERSION));
 
 /// Runs an IPFS Cluster peer.
@@ -14,25 +14,25 @@ static VERSION: LazyLock<String> = LazyLock::new(|| format!("version {}", cluste
 #[command(
     name = "ipfs-cluster-service",
     version = VERSION.as_str(),
-    about = "Runs an IPFS Cluster peer",
-    long_about = "ipfs-cluster-service runs an IPFS Cluster peer: it keeps the list of what shall be pinned (the pinset) \
-                  and makes the IPFS daemon beside it hold what this peer is to hold.\n\n\
-                  Nothing is set up yet? `ipfs-cluster-service up` sets up a peer, starts it and says what to do next.",
+    about = "Run an IPFS Cluster peer",
+    long_about = "ipfs-cluster-service runs an IPFS Cluster peer: it maintains the shared list of pins (the pinset) \
+                  and makes its IPFS daemon pin the content that is allocated to this peer.\n\n\
+                  To begin, run `ipfs-cluster-service up`: it sets up and starts a peer, and prints the next steps.",
     arg_required_else_help = true,
     args_override_self = true,
     disable_version_flag = true,
     disable_help_subcommand = false
 )]
 pub(crate) struct Cli {
-    /// Folder of configuration and data
+    /// Path of the configuration and data folder
     #[arg(short, long, global = true, env = "IPFS_CLUSTER_PATH", value_name = "FOLDER", value_hint = ValueHint::DirPath)]
     pub(crate) config: Option<OsString>,
 
-    /// Ask nothing before something is overwritten or removed
+    /// Overwrite or remove data without asking for confirmation
     #[arg(id = "global_force", short = 'f', long = "force")]
     pub(crate) force: bool,
 
-    /// Log everything, of all components
+    /// Enable debug logging for all components
     #[arg(short, long, global = true)]
     pub(crate) debug: bool,
 
@@ -49,7 +49,7 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// The log levels asked for.
+    /// The requested log levels.
     pub(crate) fn level(&self) -> &str {
         if self.debug { "debug" } else { self.loglevel.as_deref().unwrap_or("info") }
     }
@@ -57,32 +57,32 @@ impl Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Creates a configuration and an identity
+    /// Create a configuration and an identity
     Init(Init),
-    /// Runs the peer
+    /// Run the peer
     Daemon(Daemon),
-    /// Sets up a peer if there is none, runs it, and says what to do next
+    /// Set up a peer if there is none, run it, and print the next steps
     Up(Up),
-    /// Manages the pinset of a peer that is not running
+    /// Manage the pinset of a stopped peer
     #[command(subcommand)]
     State(State),
-    /// Manages the embedded IPFS node's repository of a peer that is not running
+    /// Manage the embedded IPFS repository of a stopped peer
     #[command(subcommand)]
     Embedded(Embedded),
-    /// Checks and shows the configuration
+    /// Check or show the configuration
     #[command(subcommand)]
     Config(Config),
-    /// Prints the version
+    /// Print the version
     Version,
-    /// Prints completions for a shell, such as: source <(ipfs-cluster-service completions bash)
+    /// Print shell completions, for example: source <(ipfs-cluster-service completions bash)
     Completions {
-        /// Which shell
+        /// The shell to print completions for
         shell: clap_complete::Shell,
     },
-    /// Writes manual pages into a folder
+    /// Write manual pages to a folder
     #[command(hide = true)]
     Man {
-        /// Where to
+        /// Output folder
         #[arg(value_name = "FOLDER")]
         folder: PathBuf,
     },
@@ -90,42 +90,42 @@ pub(crate) enum Command {
 
 #[derive(Debug, Args)]
 pub(crate) struct Up {
-    /// So many peers in one process, each with a folder and an IPFS node of its own, to try a cluster out
+    /// Run a trial cluster of this many peers in one process, each with its own folder and embedded node
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(PEERS_MAX)))]
     pub(crate) peers: Option<u16>,
 
-    /// With --peers: give the first one free ports too, instead of the default ones
+    /// With --peers: use free ports for the first peer too, instead of the default ones
     #[arg(long, requires = "peers")]
     pub(crate) randomports: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Init {
-    /// Ask for the cluster secret (64 hexadecimal digits) instead of making one
+    /// Prompt for the cluster secret (64 hexadecimal digits) instead of generating one
     #[arg(short = 's', long)]
     pub(crate) custom_secret: bool,
 
-    /// Where the configuration is fetched from at every start; the file then only names this URL
+    /// URL to fetch the configuration from at every start; service.json then contains only this URL
     #[arg(value_name = "URL")]
     pub(crate) source: Option<String>,
 
-    /// More words are passed over, as the reference does
+    /// Extra arguments are ignored, as in the reference
     #[arg(hide = true)]
     pub(crate) more: Vec<String>,
 
-    /// Addresses of peers to connect to, separated by commas; the crdt trusts these peers and no others
+    /// Comma-separated addresses of peers to connect to; with crdt, only these peers are trusted
     #[arg(long, value_name = "ADDRESSES")]
     pub(crate) peers: Option<String>,
 
-    /// Accepted for compatibility (badger, badger3, leveldb, pebble): the pinset is kept in fjall
+    /// Accepted for compatibility (badger, badger3, leveldb, pebble): the pinset is always stored in fjall
     #[arg(long, default_value = "fjall", value_name = "STORE")]
     pub(crate) datastore: String,
 
-    /// How peers agree: crdt or raft
+    /// Consensus component: crdt or raft
     #[arg(long, default_value = "crdt", value_name = "COMPONENT")]
     pub(crate) consensus: String,
 
-    /// Overwrite a configuration that is there
+    /// Overwrite an existing configuration
     #[arg(short, long)]
     pub(crate) force: bool,
 
@@ -133,26 +133,26 @@ pub(crate) struct Init {
     #[arg(long)]
     pub(crate) randomports: bool,
 
-    /// Use an IPFS node within the peer instead of a Kubo beside it
+    /// Use an embedded IPFS node instead of a separate IPFS daemon (Kubo)
     #[arg(long)]
     pub(crate) embedded: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Daemon {
-    /// More words are passed over, as the reference does
+    /// Extra arguments are ignored, as in the reference
     #[arg(hide = true)]
     pub(crate) more: Vec<String>,
 
-    /// Addresses of members that take this peer in, separated by commas
+    /// Join a cluster through these members (comma-separated addresses)
     #[arg(short = 'j', long, value_delimiter = ',', value_name = "ADDRESSES")]
     pub(crate) bootstrap: Vec<String>,
 
-    /// Do not trust those members (crdt)
+    /// Do not trust the --bootstrap members (crdt)
     #[arg(long)]
     pub(crate) no_trust: bool,
 
-    /// Leave the cluster when this run stops
+    /// Leave the cluster on shutdown
     #[arg(short = 'x', long)]
     pub(crate) leave: bool,
 
@@ -171,15 +171,15 @@ pub(crate) struct Daemon {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
-    /// Finds all mistakes at once, with their lines; ends with 1 if there is one
+    /// Report all errors with their line numbers; exit with 1 if there are any
     Check,
-    /// Prints the page of all keys, docs/config.md
+    /// Print the reference of all keys (docs/config.md)
     #[command(hide = true)]
     Reference,
-    /// Prints the description of the REST API, docs/openapi.json
+    /// Print the OpenAPI description of the REST API (docs/openapi.json)
     #[command(hide = true)]
     Openapi,
-    /// Shows the values that are in effect, and where each comes from
+    /// Show the effective values and where each comes from
     Show {
         /// Show secrets too
         #[arg(long)]
@@ -189,27 +189,27 @@ pub(crate) enum Config {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Crdt {
-    /// Prints information about the CRDT store
+    /// Print information about the CRDT store
     Info,
-    /// Draws the CRDT-DAG for Graphviz
+    /// Write the CRDT DAG in Graphviz format
     Dot {
-        /// Where to; standard output if not given
+        /// Output file (default: standard output)
         #[arg(short, long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
-    /// Says that blocks may be missing: the next start looks for them
+    /// Mark the CRDT store as dirty, so that the next start looks for missing blocks
     MarkDirty,
-    /// Says that no block is missing
+    /// Mark the CRDT store as clean (no blocks are missing)
     MarkClean,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Embedded {
-    /// Takes in CAR files, or all that a Kubo has pinned, and pins it at this peer's embedded IPFS node
+    /// Import CAR files or all pins of a Kubo, and pin them in this peer's embedded node
     ///
-    /// Prints each root when it is pinned. An import that was interrupted can be made again: what is there is not
-    /// written twice. The pinset of the cluster is not changed: `ipfs-cluster-ctl pin add ROOT` does that, and finds
-    /// everything here.
+    /// Prints each root when it is pinned. An interrupted import can be repeated: existing blocks are not written
+    /// twice. The cluster's pinset is not changed: run `ipfs-cluster-ctl pin add ROOT` for that, which uses the
+    /// imported blocks.
     Import(EmbeddedImport),
 }
 
@@ -220,35 +220,35 @@ pub(crate) struct EmbeddedImport {
     #[arg(long, num_args = 1.., value_name = "FILE")]
     pub(crate) car: Vec<PathBuf>,
 
-    /// The API of a Kubo (such as http://127.0.0.1:5001), all of whose pins are taken over
+    /// Import all pins of the Kubo at this API address (such as http://127.0.0.1:5001)
     #[arg(long, value_name = "URL")]
     pub(crate) kubo: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum State {
-    /// CRDT-state commands
+    /// Inspect or mark the CRDT store
     #[command(subcommand)]
     Crdt(Crdt),
-    /// Writes the pinset as JSON, one pin a line
+    /// Export the pinset as JSON, one pin per line
     Export {
-        /// Where to; standard output if not given
+        /// Output file (default: standard output)
         #[arg(short, long, value_name = "FILE")]
         file: Option<PathBuf>,
 
-        /// Ask the peer that runs in this folder, over its REST API, instead of reading what a stopped one left
+        /// Export from the peer running in this folder, through its REST API, instead of reading the datastore
         #[arg(long)]
         running: bool,
 
-        /// More words are passed over, as the reference does
+        /// Extra arguments are ignored, as in the reference
         #[arg(hide = true)]
         more: Vec<String>,
     },
-    /// Replaces the pinset by one that export wrote
+    /// Replace the pinset with an exported one
     Import(Import),
-    /// Removes the pinset
+    /// Remove the pinset
     Cleanup {
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(short, long)]
         force: bool,
     },
@@ -256,26 +256,26 @@ pub(crate) enum State {
 
 #[derive(Debug, Args)]
 pub(crate) struct Import {
-    /// The file; standard input if not given
+    /// Input file (default: standard input)
     pub(crate) file: Option<PathBuf>,
 
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     pub(crate) force: bool,
 
-    /// Under raft: begin anew with this peer as the only member, when the others are lost for good
+    /// With raft: make this peer the only member; use this when the others are permanently lost
     #[arg(long)]
     pub(crate) alone: bool,
 
-    /// Give every pin this minimal replication factor
+    /// Override the minimum replication factor of every pin
     #[arg(long, visible_alias = "rmin", default_value_t = 0, allow_negative_numbers = true, value_name = "N")]
     pub(crate) replication_min: i32,
 
-    /// Give every pin this maximal replication factor
+    /// Override the maximum replication factor of every pin
     #[arg(long, visible_alias = "rmax", default_value_t = 0, allow_negative_numbers = true, value_name = "N")]
     pub(crate) replication_max: i32,
 
-    /// Give every pin these allocations: peer ids separated by commas
+    /// Override the allocations of every pin (comma-separated peer IDs)
     #[arg(long, visible_alias = "allocs", value_delimiter = ',', value_name = "PEERS")]
     pub(crate) allocations: Vec<String>,
 }

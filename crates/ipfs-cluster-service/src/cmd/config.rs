@@ -36,10 +36,10 @@ fn check(folder: &Folder, environment: &Environment) -> Result<(), String> {
     }
     match findings.iter().filter(|finding| finding.grade == Grade::Mistake).count() {
         0 => {
-            println!("{} is fine", folder.service_json().display());
+            println!("{} is valid", folder.service_json().display());
             Ok(())
         }
-        1 => Err("there is a mistake in it, see above".into()),
-        count => Err(format!("there are {count} mistakes in it, see above")),
+        1 => Err("found 1 error, see above".into()),
+        count => Err(format!("found {count} errors, see above")),
     }
 }

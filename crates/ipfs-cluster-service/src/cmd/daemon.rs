@@ -35,11 +35,11 @@ impl Joining {
     fn read(args: &Daemon) -> Result<Self, Failure> {
         let mut addresses = Vec::new();
         for text in args.bootstrap.iter().map(|text| text.trim()).filter(|text| !text.is_empty()) {
-            // As the reference, whose message contains "error" twice.
+            // As in the reference, whose message contains "error" twice.
             let doing = || format!("error parsing bootstrap multiaddress ({text})");
             let address = cluster_types::address::parse(text).map_err(|e| Failure::of(doing(), e))?;
             if peer_id_of(&address).is_none() && !is_dnsaddr(&address) {
-                return Err(Failure::of(doing(), "it does not end with /p2p/ and the name of a peer"));
+                return Err(Failure::of(doing(), "it does not end with /p2p/ and a peer ID"));
             }
             addresses.push(address);
         }
@@ -76,7 +76,7 @@ pub(super) fn run_then(folder: &Folder, joining: &Joining, started: impl AsyncFn
     })
 }
 
-/// Makes this peer join the members that it is told to join.
+/// Makes this peer join the `--bootstrap` members.
 ///
 /// A raft peer does that only if it is in no cluster, or alone in one without pins. Otherwise it stays in its cluster, because
 /// many start their peers with the same command each time. Meanwhile the member in that command may have left or died, or have
@@ -93,10 +93,10 @@ fn join(
         if let Some(members) = state.raft_home(&identity.id()).doing("cleaning raft state")? {
             let is_member = |address| peer_id_of(address).is_some_and(|peer| members.contains(&peer));
             if joining.addresses.iter().any(is_member) {
-                tracing::info!("this peer is a member of the cluster already, so --bootstrap changes nothing");
+                tracing::info!("--bootstrap is ignored: this peer is already a member of the cluster");
             } else {
                 tracing::warn!(
-                    "--bootstrap changes nothing: this peer stays in the cluster that it is in, and keeps its pinset. To \
+                    "--bootstrap is ignored: this peer stays in its current cluster and keeps its pinset. To \
                      join another one, run state cleanup first, which keeps a backup"
                 );
             }
@@ -126,7 +126,7 @@ fn join(
 /// Makes a raft peer join the members that it knows, if it left its cluster when it was stopped. Otherwise it would begin a
 /// cluster of its own, and acknowledge pins that no other peer gets.
 fn join_again(configuration: &mut Configuration, identity: &Identity, folder: &Folder) -> Result<(), Failure> {
-    let doing = "joining the cluster again";
+    let doing = "rejoining the cluster";
     let state = Offline::open(configuration, folder).doing(doing)?;
     if !state.has_left(&identity.id()).doing(doing)? {
         return Ok(());
@@ -134,17 +134,17 @@ fn join_again(configuration: &mut Configuration, identity: &Identity, folder: &F
     let mut members = folder.addresses_in(&configuration.cluster.peerstore_file);
     members.retain(|address| peer_id_of(address).is_some_and(|peer| peer != identity.id()));
     if members.is_empty() {
-        let text = "this peer left it when it was stopped, and knows no address of a member: start it with --bootstrap, or, to \
-                    begin a cluster of its own, run state cleanup first";
+        let text = "this peer left the cluster at shutdown and knows no member's address: start it with --bootstrap, \
+                    or run state cleanup first to start a new cluster";
         return Err(Failure::new(doing, text));
     }
-    tracing::info!("this peer left its cluster when it was stopped, and joins the members that it knows");
+    tracing::info!("this peer left its cluster at shutdown: rejoining through the known members");
     configuration.join(members, false);
     Ok(())
 }
 
-/// Returns the addresses of the members that this peer is to join. Without the DNS, an address that names its peer is kept as
-/// it is, because it is looked up again when this peer connects. Any other is left out if this peer `goes_on` without it.
+/// Returns the addresses of the members to join. If a DNS lookup fails, an address with a peer ID is kept unchanged,
+/// because it is resolved again on connect. Any other is skipped if this peer `goes_on` without it.
 fn look_up(
     addresses: &[Multiaddr],
     goes_on: bool,
@@ -194,7 +194,7 @@ pub(super) fn load_identity(folder: &Folder) -> Result<Identity, Failure> {
         let found = found.map_err(|e| format!("error loading identity: {e}")).doing(doing)?;
         let missing = || {
             format!(
-                "{} is missing (to make one, run: ipfs-cluster-service --config {} init, and answer n to keep the \
+                "{} is missing (to create one, run: ipfs-cluster-service --config {} init, and answer n to keep the \
                  configuration; or set both CLUSTER_ID and CLUSTER_PRIVATEKEY)",
                 path.display(),
                 folder.path().display()
@@ -213,9 +213,9 @@ pub(super) fn load_identity(folder: &Folder) -> Result<Identity, Failure> {
 mod tests {
     use super::*;
 
-    /// Peers that had been in their cluster for long did not start while the DNS failed.
+    /// An existing member must be able to start during a DNS outage.
     #[test]
-    fn a_name_that_is_not_found_ends_only_a_start_that_needs_it() {
+    fn a_failed_lookup_aborts_only_a_start_that_needs_it() {
         let parse = |text: &str| text.parse::<Multiaddr>().expect("an address");
         let named = parse("/dnsaddr/a.example/p2p/12D3KooWEyoppNCUx8Yx66oV9fJnriXwCcXwDDUA2kj6vnc6iDEp");
         let addresses = [parse("/dnsaddr/b.example"), named.clone()];

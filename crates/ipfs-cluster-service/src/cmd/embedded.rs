@@ -30,9 +30,9 @@ pub(crate) fn import(folder: &Folder, args: &EmbeddedImport) -> Result<(), Failu
     imported.and(closed)?;
     match told.failed {
         0 => Ok(()),
-        1 => Err(Failure::new("importing", "a pin could not be taken over, see above: mend it and import again")),
+        1 => Err(Failure::new("importing", "1 pin could not be imported: fix the error above and retry")),
         count => {
-            let text = format!("{count} pins could not be taken over, see above: mend them and import again");
+            let text = format!("{count} pins could not be imported: fix the errors above and retry");
             Err(Failure::new("importing", text))
         }
     }
@@ -103,7 +103,7 @@ impl Watcher for Told {
 
     fn failed(&mut self, pin: &IpfsPin, error: &ConnectorError) {
         self.failed += 1;
-        self.progress.aside(|| eprintln!("{} was not taken over: {error}", pin.cid));
+        self.progress.aside(|| eprintln!("{} was not imported: {error}", pin.cid));
         self.progress.advance(1);
     }
 }

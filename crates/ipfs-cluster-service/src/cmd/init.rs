@@ -69,7 +69,7 @@ fn peers(list: &str) -> Result<Vec<Multiaddr>, Failure> {
     let parse = |text: &str| {
         let doing = || format!("parsing peer multiaddress: {text}");
         let address = cluster_types::address::parse(text).map_err(|e| Failure::of(doing(), e))?;
-        let nameless = || Failure::of(doing(), "it names no peer: end it with /p2p/ and the id of the peer");
+        let nameless = || Failure::of(doing(), "missing peer ID: append /p2p/ and the ID of the peer");
         peer_id_of(&address).map(|_| address).ok_or_else(nameless)
     };
     texts.map(parse).collect()

@@ -54,7 +54,7 @@ fn folder(given: Option<OsString>) -> Result<Folder, Failure> {
         Some(path) => PathBuf::from(path),
         None => {
             let home = std::env::home_dir().filter(|home| !home.as_os_str().is_empty());
-            let text = "there is no home folder: say where with --config FOLDER or IPFS_CLUSTER_PATH";
+            let text = "no home folder found: set --config FOLDER or IPFS_CLUSTER_PATH";
             home.ok_or_else(|| Failure::new("finding the configuration folder", text))?.join(".ipfs-cluster")
         }
     };
@@ -67,16 +67,15 @@ mod tests {
     use super::*;
     use clap::Parser;
 
-    /// Some images have an entry point that adds `daemon` to the arguments. They once did not start.
+    /// Some images have an entry point that adds `daemon` to the arguments. They must still start.
     #[test]
-    fn the_daemon_runs_whatever_else_is_said() {
+    fn the_daemon_ignores_extra_arguments() {
         let cli = Cli::try_parse_from(["ipfs-cluster-service", "daemon", "daemon", "--bootstrap", ""]).expect("read");
         assert!(matches!(cli.command, Command::Daemon(_)));
     }
 
-    /// With an empty folder, every command was once refused.
     #[test]
-    fn an_empty_folder_is_none() {
+    fn an_empty_folder_path_selects_the_default() {
         let cli = Cli::try_parse_from(["ipfs-cluster-service", "--config", "", "version"]).expect("read");
         assert_eq!(folder(cli.config).expect("a home"), folder(None).expect("a home"));
     }

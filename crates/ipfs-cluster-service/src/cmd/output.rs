@@ -61,7 +61,7 @@ impl Replacement {
         }
         self.copy().map_err(|error| {
             let new = std::mem::take(&mut self.new); // It is kept: the old one may be lost.
-            io::Error::new(error.kind(), format!("{}, and all of it is in {}", io_text(&error), new.display()))
+            io::Error::new(error.kind(), format!("{}; the complete output is in {}", io_text(&error), new.display()))
         })
     }
 
@@ -110,7 +110,7 @@ pub(super) fn not_opened(path: &Path, error: &io::Error) -> String {
 mod tests {
     use super::*;
 
-    /// An export that could not even open the store once replaced the previous export by an empty file.
+    /// An export that cannot even open the store must not replace the previous export with an empty file.
     #[test]
     fn an_export_that_fails_leaves_the_older_one() {
         let folder = tempfile::tempdir().expect("a folder");

@@ -42,7 +42,7 @@ pub(super) fn export(folder: &Folder, file: Option<&Path>) -> Result<(), Failure
 fn not_there(error: ClientError) -> String {
     match error {
         ClientError::Transport(reason) => {
-            format!("the peer does not answer: {reason}. If it does not run, export without --running")
+            format!("cannot reach the peer: {reason}. If it is not running, export without --running")
         }
         other => other.to_string(),
     }

@@ -103,7 +103,7 @@ fn import(folder: &Folder, args: &Import, force: bool) -> Result<(), Failure> {
     let overrides = Overrides::new(args.replication_min, args.replication_max, &args.allocations);
     let configuration = load(folder)?;
     let me = load_identity(folder)?.id();
-    // As the reference: with raft, the new cluster consists of this peer and those in the peerstore.
+    // As in the reference: with raft, the new cluster consists of this peer and those in the peerstore.
     let known = folder.peers_in(&configuration.cluster.peerstore_file);
     let members = known.into_iter().filter(|_| !args.alone).chain([me]).collect();
     let mut state = Offline::open(&configuration, folder).doing(doing)?;

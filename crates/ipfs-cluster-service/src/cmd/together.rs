@@ -16,10 +16,10 @@ use futures::future::select_all;
 use std::io::BufRead;
 use tokio::sync::mpsc;
 
-/// Most peers. More of them would not show anything new.
+/// The maximum number of peers. More would not show anything new.
 pub(crate) const PEERS_MAX: u16 = 16;
 
-/// Most lines of standard input that can wait.
+/// The maximum number of queued lines of standard input.
 const LINES_MAX: usize = 16;
 
 /// One of the peers.
@@ -101,7 +101,7 @@ fn new_configuration(
     Ok(configuration)
 }
 
-/// Tells each peer the addresses of the others.
+/// Gives each peer the addresses of the others.
 fn introduce(members: &mut [Member]) -> Result<(), Failure> {
     let mut addresses = Vec::new();
     for member in members.iter() {
@@ -137,7 +137,7 @@ async fn attend(members: &mut [Member], signals: &mut Signals) -> Result<(), Fai
             () = signals.next() => return Ok(()),
             Some(line) = lines.recv() => obey(&line, members, signals).await?,
             place = first_ended(members) => {
-                println!("peer {} was put out of the cluster and stops", members[place].number);
+                println!("peer {} was removed from the cluster and is stopping", members[place].number);
                 if let Some(node) = members[place].node.take() {
                     node.stop().await;
                 }
@@ -177,7 +177,7 @@ async fn obey(line: &str, members: &mut [Member], signals: &mut Signals) -> Resu
     let words: Vec<&str> = line.split_whitespace().collect();
     let ([verb @ ("stop" | "start"), number], true) = (words.as_slice(), words.len() == 2) else {
         if !words.is_empty() {
-            println!("say `stop N` or `start N`, with the number of a peer");
+            println!("type `stop N` or `start N`, where N is the number of a peer");
         }
         return Ok(());
     };
@@ -195,7 +195,7 @@ async fn obey(line: &str, members: &mut [Member], signals: &mut Signals) -> Resu
             println!("peer {number} is up");
         }
         (_, node) => {
-            println!("peer {number} is {} already", if node.is_some() { "up" } else { "down" });
+            println!("peer {number} is already {}", if node.is_some() { "up" } else { "down" });
             member.node = node;
         }
     }
@@ -219,8 +219,9 @@ fn welcome(folder: &Folder, members: &[Member]) -> String {
     format!(
         "\nYour cluster of {} peers is up, all in this process.\n\n  folder  {}\n{rows}\nIn another terminal:\n\n  \
          ipfs-cluster-ctl{host} add -r --local --rmin 2 --rmax 2 <FOLDER>    add a folder and pin it at two peers\n  \
-         ipfs-cluster-ctl{host} status    see who holds it\n\nHere: `stop 2` ends peer 2, and its pins go to others; \
-         `start 2` brings it back. Ctrl-C stops all.\n",
+         ipfs-cluster-ctl{host} status    show where it is pinned\n\n\
+         In this terminal: `stop 2` stops peer 2, and its pins move to other peers; \
+         `start 2` restarts it. Ctrl-C stops all peers.\n",
         members.len(),
         folder.path().join("peers").display(),
     )

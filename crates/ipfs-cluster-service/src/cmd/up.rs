@@ -1,4 +1,4 @@
-//! `up`: the command for new users. It creates a peer if there is none, runs it, and tells the user what to do next.
+//! `up`: the command for new users. It creates a peer if there is none, runs it, and prints the next steps.
 
 use super::{daemon, init};
 use crate::failure::{Doing, Failure};
@@ -34,11 +34,11 @@ fn new_configuration() -> Result<Configuration, Failure> {
 /// Describes the IPFS node, and how the user can read content.
 async fn reading(node: &Node) -> (String, String) {
     if let Some(gateway) = node.gateway_address().map(http_address) {
-        return (format!("a node of its own\n  gateway  {gateway}"), format!("curl {gateway}/ipfs/<CID>"));
+        return (format!("embedded node\n  gateway  {gateway}"), format!("curl {gateway}/ipfs/<CID>"));
     }
     let advice = match node.daemon_answers().await {
         true => "",
-        false => " does not answer: start it (for a peer that needs none: init --embedded)",
+        false => " is not responding: start the IPFS daemon (or use an embedded node: init --embedded)",
     };
     (format!("{}{advice}", node.daemon_address()), "ipfs cat <CID>".to_owned())
 }
@@ -60,7 +60,7 @@ async fn welcome(node: &Node, folder: &Folder) -> String {
     let host = if api == "/ip4/127.0.0.1/tcp/9094" { String::new() } else { format!(" --host {api}") };
     let next = [
         (format!("ipfs-cluster-ctl{host} add -r <FOLDER>"), "add a folder and pin it"),
-        (format!("ipfs-cluster-ctl{host} status"), "see how your pins stand"),
+        (format!("ipfs-cluster-ctl{host} status"), "show the status of your pins"),
         (read, "read it back"),
     ];
     let width = next.iter().map(|(command, _)| command.len()).max().unwrap_or(0);

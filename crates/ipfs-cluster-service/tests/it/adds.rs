@@ -16,7 +16,7 @@ use std::time::Instant;
 /// Size in bytes of the added file: it has several leaves.
 const LENGTH: usize = 3 << 20;
 
-/// Most bytes that segments without blocks may use.
+/// Maximum number of bytes that segments without blocks may use.
 const EMPTY_MAX: u64 = 1_000;
 
 fn part(name: &str, content: &[u8]) -> Vec<u8> {
@@ -55,7 +55,7 @@ fn send(peer: &Peer, query: &str, body: &[u8]) -> String {
 }
 
 /// Checks that the pinset is empty, and that a garbage collection leaves no blocks. An aborted add may take a moment to
-/// end, so this tries again.
+/// end, so this retries.
 fn nothing_is_left(peer: &Peer, home: &Path) {
     assert_eq!(peer.ctl(&["pin", "ls", "--filter", "all"]).stdout, "");
     let begun = Instant::now();
@@ -70,7 +70,7 @@ fn nothing_is_left(peer: &Peer, home: &Path) {
 }
 
 #[test]
-fn proc_an_upload_that_is_cut_off_pins_nothing_and_gives_its_space_back() {
+fn proc_a_truncated_upload_pins_nothing_and_frees_its_space() {
     let home = tempfile::tempdir().expect("home");
     init(home.path());
     let peer = Peer::start(home.path());
@@ -100,7 +100,7 @@ fn proc_an_upload_that_is_cut_off_pins_nothing_and_gives_its_space_back() {
 }
 
 #[test]
-fn proc_a_client_that_stalls_is_told_and_cut_while_others_are_served() {
+fn proc_a_stalled_client_gets_an_error_and_is_disconnected_while_others_are_served() {
     let home = tempfile::tempdir().expect("home");
     init(home.path());
     let path = home.path().join("service.json");
@@ -125,7 +125,7 @@ fn proc_a_client_that_stalls_is_told_and_cut_while_others_are_served() {
 }
 
 #[test]
-fn proc_a_daemon_that_gives_up_half_way_is_told_of_and_nothing_is_pinned() {
+fn proc_a_daemon_error_during_an_add_is_reported_and_nothing_is_pinned() {
     let (home, kubo) = (tempfile::tempdir().expect("home"), FakeKubo::start());
     let peer = Peer::with(home.path(), &kubo);
     let whole = form(&[part("large", &tree::bytes(54, LENGTH))]);
@@ -180,7 +180,7 @@ fn pass(mut from: TcpStream, mut to: TcpStream, passed: &AtomicUsize, bytes_max:
 }
 
 #[test]
-fn proc_a_daemon_that_dies_half_way_is_told_of_and_nothing_is_pinned() {
+fn proc_a_daemon_that_dies_during_an_add_is_reported_and_nothing_is_pinned() {
     let (home, kubo) = (tempfile::tempdir().expect("home"), FakeKubo::start());
     let (address, passed) = mortal(&kubo, 1 << 20);
     let mut command = service();
@@ -199,7 +199,7 @@ fn proc_a_daemon_that_dies_half_way_is_told_of_and_nothing_is_pinned() {
 }
 
 #[test]
-fn proc_a_car_file_that_lies_or_ends_early_pins_nothing_and_gives_its_space_back() {
+fn proc_a_corrupt_or_truncated_car_file_pins_nothing_and_frees_its_space() {
     let home = tempfile::tempdir().expect("home");
     init(home.path());
     let peer = Peer::start(home.path());
@@ -223,7 +223,7 @@ fn proc_a_car_file_that_lies_or_ends_early_pins_nothing_and_gives_its_space_back
 const ROOM: usize = 24 << 20;
 
 #[test]
-fn proc_a_full_disk_is_told_and_after_a_collection_it_goes_on() {
+fn proc_a_full_disk_is_reported_and_adds_work_again_after_gc() {
     let mount = format!("mount -t tmpfs -o size={ROOM} tmpfs \"$0\" && exec \"$@\"");
     let mut inside = Command::new("unshare");
     inside.args(["--user", "--map-root-user", "--mount", "sh", "-c", &mount]);
@@ -233,7 +233,7 @@ fn proc_a_full_disk_is_told_and_after_a_collection_it_goes_on() {
     let mut tried = Command::new("unshare");
     tried.args(inside.get_args()).arg(&place).arg("true");
     if !tried.output().is_ok_and(|output| output.status.success()) {
-        return cluster_testkit::skip("the system gives no namespace with a file system of its own");
+        return cluster_testkit::skip("cannot mount a file system in a namespace on this system");
     }
     // The disk must be full before the limit of the node is reached.
     init_where(home.path(), &[("STORAGEMAX", "1TB")]);
@@ -256,7 +256,7 @@ fn proc_a_full_disk_is_told_and_after_a_collection_it_goes_on() {
 }
 
 #[test]
-fn proc_paths_that_leave_the_tree_or_have_no_end_do_no_harm() {
+fn proc_paths_that_escape_the_tree_or_nest_too_deeply_do_no_harm() {
     let home = tempfile::tempdir().expect("home");
     init(home.path());
     let peer = Peer::start(home.path());
@@ -271,7 +271,7 @@ fn proc_paths_that_leave_the_tree_or_have_no_end_do_no_harm() {
 
 /// The CIDs were recorded from Kubo 0.44.
 #[test]
-fn proc_what_kubo_s_clients_ask_for_is_done_or_refused() {
+fn proc_options_of_kubo_clients_are_applied_or_rejected() {
     let home = tempfile::tempdir().expect("home");
     init(home.path());
     let peer = Peer::start(home.path());

@@ -1,4 +1,4 @@
-//! Other people's client programs against our peer: they must continue to work.
+//! Third-party clients must keep working with our peer.
 //!
 //! `cargo xtask clients` installs them, and `IPFS_CLUSTER_TEST_CLIENTS` names their folder. Without this variable, the
 //! tests say that they were skipped.
@@ -43,7 +43,7 @@ fn peer(folder: &Path) -> (Peer, String) {
 }
 
 #[test]
-fn proc_the_javascript_client_adds_pins_asks_and_unpins() {
+fn proc_the_javascript_client_adds_pins_queries_and_unpins() {
     let Some(client) = installed("js/node_modules/@nftstorage/ipfs-cluster") else { return };
     let home = tempfile::tempdir().expect("home");
     let (_peer, url) = peer(home.path());

@@ -1,4 +1,4 @@
-//! The way of content: it is added, stored at the daemon block by block, and pinned. Also, what happens if the daemon
+//! The path of content: it is added, stored at the daemon block by block, and pinned. Also, what happens if the daemon
 //! fails.
 
 use crate::peer::{DEADLINE, Peer};
@@ -27,7 +27,7 @@ pub(crate) async fn add(client: &Client, path: &Path) -> Cid {
     root.expect("a root")
 }
 
-/// Waits until the item has this status. Returns the error that is reported with it.
+/// Waits until the pin has this status. Returns the error that is reported with it.
 async fn until(client: &Client, cid: &Cid, target: TrackerStatus) -> String {
     let begun = Instant::now();
     loop {
@@ -40,7 +40,7 @@ async fn until(client: &Client, cid: &Cid, target: TrackerStatus) -> String {
     }
 }
 
-/// Returns how the command-line tool explains an error. While the item is being tried again, there is none.
+/// Returns how the command-line tool explains an error. While the pin is being retried, there is none.
 fn explained_error(peer: &Peer, cid: &Cid) -> String {
     let begun = Instant::now();
     loop {
@@ -48,7 +48,7 @@ fn explained_error(peer: &Peer, cid: &Cid) -> String {
         if run.stdout.contains("Tried again at ") {
             return run.stdout;
         }
-        assert!(begun.elapsed() < DEADLINE, "it does not tell when {cid} is tried again: {run:?}");
+        assert!(begun.elapsed() < DEADLINE, "the output does not show when {cid} is retried: {run:?}");
     }
 }
 
@@ -106,7 +106,7 @@ async fn a_tree_and_a_large_file_arrive_at_the_daemon_and_survive_a_kill() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_daemon_that_fails_is_shown_with_its_words_and_tried_again() {
+async fn a_daemon_error_is_shown_verbatim_and_the_pin_is_retried() {
     let home = tempfile::tempdir().expect("home");
     let kubo = FakeKubo::start();
     let peer = Peer::with(home.path(), &kubo);
@@ -114,7 +114,7 @@ async fn a_daemon_that_fails_is_shown_with_its_words_and_tried_again() {
     let cid: Cid = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN".parse().expect("a CID");
 
     kubo.world().refuse_pins = Some("no room left".into());
-    client.pin(&cid, &PinOptions::default()).await.expect("taken all the same");
+    client.pin(&cid, &PinOptions::default()).await.expect("accepted anyway");
     let error = until(&client, &cid, TrackerStatus::PIN_ERROR).await;
     assert!(error.ends_with("Code: 500. Message: no room left"), "{error}");
     let explained = explained_error(&peer, &cid);
@@ -125,7 +125,7 @@ async fn a_daemon_that_fails_is_shown_with_its_words_and_tried_again() {
     // An error at the end of a successful answer is an error too.
     *kubo.world() =
         cluster_testkit::kubo::World { refuse_pins_late: Some("a block is gone".into()), ..Default::default() };
-    client.recover(&cid, false).await.expect("tried again");
+    client.recover(&cid, false).await.expect("retried");
     loop {
         let error = until(&client, &cid, TrackerStatus::PIN_ERROR).await;
         if error.contains("a block is gone") {
@@ -134,13 +134,13 @@ async fn a_daemon_that_fails_is_shown_with_its_words_and_tried_again() {
     }
 
     kubo.world().refuse_pins_late = None;
-    // Nobody needs to do anything: failed items are tried again.
+    // Failed pins are retried automatically.
     until(&client, &cid, TrackerStatus::PINNED).await;
     assert!(kubo.world().recursive.contains(&cid.to_string()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_daemon_that_answers_garbage_or_loses_a_pin_is_seen_through() {
+async fn an_invalid_daemon_response_or_a_lost_pin_is_detected() {
     let home = tempfile::tempdir().expect("home");
     let kubo = FakeKubo::start();
     let peer = Peer::with(home.path(), &kubo);
@@ -155,13 +155,13 @@ async fn a_daemon_that_answers_garbage_or_loses_a_pin_is_seen_through() {
 
     kubo.world().garbage = None;
     kubo.world().recursive.clear();
-    // Asking for the status notices the lost pin, and the item is pinned again.
+    // Asking for the status notices the lost pin, and the content is pinned again.
     until(&client, &cid, TrackerStatus::PINNED).await;
     assert!(kubo.world().recursive.contains(&cid.to_string()));
 }
 
 #[test]
-fn a_client_that_asks_whether_to_send_is_told_to_before_it_is_answered() {
+fn a_client_that_expects_100_continue_gets_it_before_the_response() {
     let home = tempfile::tempdir().expect("home");
     let peer = Peer::with(home.path(), &FakeKubo::start());
     let port = peer.api.rsplit('/').next().expect("a port");
@@ -203,7 +203,7 @@ fn post_form(peer: &Peer, target: &str, form: &str) -> String {
 
 /// A connection that is just closed explains nothing: `curl` would only say "empty reply".
 #[test]
-fn what_is_wrong_with_an_add_before_its_first_line_is_told_by_its_status() {
+fn an_add_error_before_the_first_line_sets_the_http_status() {
     const FORM: &str = "--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"f\"\r\n\r\nhello\r\n--b--\r\n";
     let home = tempfile::tempdir().expect("home");
     let peer = Peer::with(home.path(), &FakeKubo::start());
@@ -234,7 +234,7 @@ fn what_is_wrong_with_an_add_before_its_first_line_is_told_by_its_status() {
 /// The blocks of a CAR file are stored unchanged, and its roots are pinned. If a block does not match its CID, nothing
 /// is pinned.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_car_file_is_pinned_and_one_with_a_lie_is_not() {
+async fn a_valid_car_file_is_pinned_and_a_corrupt_one_is_not() {
     let (home, kubo) = (tempfile::tempdir().expect("home"), FakeKubo::start());
     let peer = Peer::with(home.path(), &kubo);
     let (client, file) = (peer.client(), home.path().join("two.car"));

@@ -80,7 +80,7 @@ pub(crate) fn lists(peer: &Peer, count: usize) {
 
 /// A batch that stays open for an hour makes nobody wait, and nothing in it is lost.
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_what_is_in_an_open_batch_is_acknowledged_durable_and_can_be_unpinned() {
+async fn proc_pins_in_an_open_batch_are_acknowledged_durable_and_can_be_unpinned() {
     let place = Place::new(&[], "127.0.0.1");
     place.configure(&[], |file| {
         file["consensus"]["crdt"]["batching"] = json!({"max_batch_size": 500, "max_batch_age": "1h"});
@@ -97,10 +97,10 @@ async fn proc_what_is_in_an_open_batch_is_acknowledged_durable_and_can_be_unpinn
     assert!(peer.client().unpin(&cid(1)).await.is_err(), "it was unpinned before");
 }
 
-/// Only the joining peer knows the addresses of the others, who do not know each other. The first address that worked was
-/// once enough, also its own.
+/// Only the joining peer knows the addresses of the others, which do not know each other. So it must not stop at the
+/// first address that works, which can be its own.
 #[test]
-fn proc_a_peer_joins_all_that_it_is_told_even_those_that_start_later() {
+fn proc_a_peer_joins_all_bootstrap_peers_even_those_that_start_later() {
     let _alone = ALONE.blocking_lock();
     let [late, joining, early] = [1, 2, 3].map(|number| Place::new(&[], &format!("127.0.0.{number}")));
     [&late, &joining, &early].into_iter().for_each(|place| place.configure(&[], talkative));
@@ -137,7 +137,7 @@ fn proc_content_is_added_at_one_peer_and_held_by_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_a_peer_that_was_cut_off_and_the_others_agree_again() {
+async fn proc_peers_converge_after_a_partition() {
     let _alone = ALONE.lock().await;
     let Some((places, links)) = linked(3, &[], |file, _| hasty(file)) else { return };
     let peers: Vec<Peer> = places.iter().map(Place::start).collect();

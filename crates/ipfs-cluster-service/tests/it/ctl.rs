@@ -6,7 +6,7 @@ use crate::tree;
 use cluster_testkit::kubo::FakeKubo;
 
 #[test]
-fn a_day_with_the_command_line() {
+fn the_common_commands_work_end_to_end() {
     let (home, source) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("source"));
     tree::write(source.path());
     let kubo = FakeKubo::start();
@@ -23,7 +23,7 @@ fn a_day_with_the_command_line() {
     // Kubo has the same CIDs for these bytes.
     let added = peer.ctl(&["add", file]);
     assert_eq!(added.stdout, "added QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN a.txt\n", "{added:?}");
-    // The error is the only output. There was once an empty list before it.
+    // The error is the only output: no empty list precedes it.
     let refused = peer.ctl(&["--enc=json", "add", "--no-stream", "--chunker", "bad", file]);
     assert!(refused.code == 2 && refused.stdout.starts_with('{'), "{refused:?}");
     let root = peer.ctl(&["add", "-r", "-Q", "--wait", folder]);
@@ -60,7 +60,7 @@ fn a_day_with_the_command_line() {
 }
 
 #[test]
-fn a_peer_that_is_not_there_is_a_transport_error() {
+fn an_unreachable_peer_is_a_transport_error() {
     let run = crate::peer::ctl().args(["--host", "/ip4/127.0.0.1/tcp/1", "id"]).output().expect("the tool runs");
     let stdout = String::from_utf8_lossy(&run.stdout);
     assert_eq!(run.status.code(), Some(1));
@@ -71,9 +71,9 @@ fn a_peer_that_is_not_there_is_a_transport_error() {
     );
 }
 
-/// A command such as `… | head` once ended with a panic and a stack trace.
+/// A command such as `… | head` must not end with a panic and a stack trace.
 #[test]
-fn a_reader_that_goes_away_ends_the_programs_quietly() {
+fn the_programs_exit_quietly_on_a_broken_pipe() {
     for mut program in [crate::peer::ctl(), crate::peer::service()] {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
@@ -85,7 +85,7 @@ fn a_reader_that_goes_away_ends_the_programs_quietly() {
 }
 
 #[test]
-fn completions_and_manual_pages_are_made_of_the_definitions() {
+fn completions_and_manual_pages_are_generated_from_the_definitions() {
     let folder = tempfile::tempdir().expect("a folder");
     for (mut completions, mut manual, name, page) in [
         (crate::peer::ctl(), crate::peer::ctl(), "ipfs-cluster-ctl", "ipfs-cluster-ctl-pin-add.1"),
@@ -115,7 +115,7 @@ fn a_url_is_fetched_by_the_tool_and_added_under_the_last_part_of_its_path() {
     // The error comes from the failed download, or from the peer's answer if that is faster.
     let told = format!("{}{}", refused.stdout, refused.stderr);
     assert!(refused.code == 1 && told.contains("/x\": dial tcp 127.0.0.1:"), "{refused:?}");
-    // In the directory of both, the second replaced the first.
+    // In their common directory, the second would replace the first.
     let of_one_name = peer.ctl(&["add", &url, &url]);
     assert!(of_one_name.code == 1 && of_one_name.stderr.contains("are called template.json"), "{of_one_name:?}");
     let in_place = peer.ctl(&["add", "--nocopy", &url]);
@@ -126,7 +126,7 @@ fn a_url_is_fetched_by_the_tool_and_added_under_the_last_part_of_its_path() {
 }
 
 #[test]
-fn what_is_asked_and_answered_is_told_on_demand() {
+fn requests_and_responses_are_logged_on_demand() {
     let home = tempfile::tempdir().expect("home");
     let peer = Peer::with(home.path(), &FakeKubo::start());
 

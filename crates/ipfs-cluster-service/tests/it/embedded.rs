@@ -11,7 +11,7 @@ use std::time::Instant;
 /// Size of the large file in bytes. Without optimisation, adding it takes several seconds.
 const LARGE: usize = 64 << 20;
 
-/// Most bytes of memory that an add may use, however large the content is.
+/// Maximum bytes of memory that an add may use, however large the content is.
 const MEMORY_MAX: u64 = 64 << 20;
 
 pub(crate) fn init(folder: &Path) {
@@ -51,7 +51,7 @@ pub(crate) fn add(peer: &Peer, args: &[&str]) -> String {
     run.stdout.trim().to_owned()
 }
 
-/// Waits until the item has this status.
+/// Waits until the pin has this status.
 pub(crate) fn until(peer: &Peer, cid: &str, word: &str) {
     let begun = Instant::now();
     loop {
@@ -69,7 +69,7 @@ pub(crate) fn disk_bytes(folder: &Path) -> u64 {
 }
 
 #[test]
-fn proc_content_is_kept_over_a_kill_and_its_space_comes_back() {
+fn proc_content_survives_a_kill_and_its_space_is_freed_after_an_unpin() {
     let (home, source) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("source"));
     let files = tree::write(source.path());
     let large = tree::bytes(9, LARGE);
@@ -107,7 +107,7 @@ fn proc_content_is_kept_over_a_kill_and_its_space_comes_back() {
 
 /// The first command of the README, in an empty folder.
 #[test]
-fn proc_up_makes_and_runs_a_peer_that_takes_content_and_gives_it_back() {
+fn proc_up_creates_and_runs_a_peer_that_stores_and_serves_content() {
     if TcpStream::connect("127.0.0.1:5001").is_ok() {
         return cluster_testkit::skip("the peer would use the Kubo that answers on port 5001");
     }
@@ -156,7 +156,7 @@ fn add_until_killed(api: &str, folder: &Path, round: u64, told: &std::sync::mpsc
 }
 
 #[test]
-fn proc_what_an_add_has_acknowledged_is_there_after_kills_and_collections() {
+fn proc_acknowledged_adds_survive_kills_and_garbage_collections() {
     let rounds = std::env::var("CLUSTER_CRASH_ROUNDS").ok().and_then(|n| n.parse().ok()).unwrap_or(ROUNDS);
     let (home, source) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("source"));
     init(home.path());
@@ -185,7 +185,7 @@ fn proc_what_an_add_has_acknowledged_is_there_after_kills_and_collections() {
 }
 
 #[test]
-fn proc_a_full_node_says_so_and_goes_on_when_there_is_room() {
+fn proc_a_full_node_reports_it_and_recovers_when_space_is_freed() {
     let (home, source) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("source"));
     init_with(home.path(), "2MB");
     let peer = Peer::start(home.path());
@@ -208,7 +208,7 @@ fn proc_a_full_node_says_so_and_goes_on_when_there_is_room() {
 
 /// The two peers have nothing in common except the IPFS network.
 #[test]
-fn proc_what_another_cluster_holds_is_pinned_by_way_of_the_ipfs_network() {
+fn proc_content_of_another_cluster_is_pinned_over_the_ipfs_network() {
     let (home, other_home) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("home"));
     let source = tempfile::tempdir().expect("source");
     let open = [("SWARM_ENABLED", "true"), ("SWARM_LISTENMULTIADDRESSES", "/ip4/127.0.0.1/tcp/0")];

@@ -1,4 +1,4 @@
-//! Errors tell the user what to do, and nothing is lost.
+//! Errors explain what to do, and nothing is lost.
 
 use crate::peer::{Peer, init, service};
 use cluster_testkit::kubo::FakeKubo;
@@ -25,7 +25,7 @@ fn a_folder_without_a_configuration_is_named() {
 }
 
 #[test]
-fn a_configuration_that_is_no_json_is_refused_with_its_place() {
+fn a_configuration_with_invalid_json_is_rejected_with_the_position() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
     std::fs::write(home.path().join("service.json"), "{\n\"cluster\": }").expect("written");
@@ -34,7 +34,7 @@ fn a_configuration_that_is_no_json_is_refused_with_its_place() {
 }
 
 #[test]
-fn an_identity_that_does_not_fit_is_refused() {
+fn a_mismatched_identity_is_rejected() {
     let (home, other) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("other"));
     init(home.path(), &FakeKubo::start());
     init(other.path(), &FakeKubo::start());
@@ -47,9 +47,9 @@ fn an_identity_that_does_not_fit_is_refused() {
     assert!(text.contains("identity ID does not match the private_key"), "{text}");
 }
 
-/// A configuration was brought here by another program, and the error was about a CID.
+/// Another program can provide the configuration alone. The error must then name the missing identity.
 #[test]
-fn an_identity_that_is_missing_can_be_made_without_a_new_configuration() {
+fn a_missing_identity_can_be_created_without_a_new_configuration() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
     let (identity, configuration) = (home.path().join("identity.json"), home.path().join("service.json"));
@@ -98,9 +98,9 @@ fn an_identity_in_variables_needs_no_file() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// The configuration was written, so that a container did not run `init` again, and never started.
+/// If the configuration were written, a container would not run `init` again, and would never start.
 #[test]
-fn an_identity_that_makes_no_sense_leaves_nothing_behind() {
+fn an_invalid_identity_leaves_no_files_behind() {
     let home = tempfile::tempdir().expect("home");
     let mut command = service();
     command.arg("--config").arg(home.path()).arg("init").env("CLUSTER_ID", "nobody");
@@ -122,7 +122,7 @@ fn a_port_in_use_is_named() {
 }
 
 #[test]
-fn a_second_peer_in_the_same_folder_is_kept_out() {
+fn a_second_peer_cannot_use_the_same_folder() {
     let home = tempfile::tempdir().expect("home");
     let mut peer = Peer::with(home.path(), &FakeKubo::start());
     let text = refused(home.path(), &[]);

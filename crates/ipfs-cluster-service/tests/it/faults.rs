@@ -3,7 +3,7 @@
 //! xtask faults` does this for an hour, the tests here for three rounds.
 //!
 //! A round is a few seconds of random faults, followed by their end and by a check of everything. Acknowledged pins
-//! exist and unpinned items do not. All peers have the same pinset. Each daemon has pinned exactly what is allocated to
+//! exist and unpinned CIDs do not. All peers have the same pinset. Each daemon has pinned exactly what is allocated to
 //! its peer. No process has ended or panicked. With raft, what clients saw could have come from a single copy of the
 //! pinset. All random choices follow from a seed, which is printed; the timing of the processes still differs from run
 //! to run.

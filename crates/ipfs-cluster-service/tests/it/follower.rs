@@ -82,7 +82,7 @@ fn until<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_a_follower_has_what_three_peers_pin_and_is_let_alone() {
+async fn proc_a_follower_replicates_three_peers_and_is_excluded_from_their_gc() {
     let places = three("crdt");
     let mut peers = start_all(&places);
     let mut template = read(places[0].path().join("service.json"));
@@ -114,9 +114,9 @@ async fn proc_a_follower_has_what_three_peers_pin_and_is_let_alone() {
         serde_json::from_str(&run.stdout).map_err(|error| format!("{error}: {}{}", run.stdout, run.stderr))
     });
     let by_peer = collected["peer_map"].as_object().expect("by peer");
-    assert!(by_peer.len() == 3 && !by_peer.contains_key(&id), "the follower was told to collect: {collected}");
+    assert!(by_peer.len() == 3 && !by_peer.contains_key(&id), "gc included the follower: {collected}");
     let (said, done) = follower.ctl(&["ipfs", "gc", "--local"]);
-    assert!(done, "it collects by its own order: {said}");
+    assert!(done, "the follower can run gc itself: {said}");
     for peer in &mut peers {
         assert!(peer.stop().success());
     }
@@ -129,7 +129,7 @@ const FILE_BYTES: usize = 100_000;
 const FOR_ALL: u8 = 15;
 const ROOM: u64 = 3_000_000;
 
-/// The follower's list: the number of items with each status and name.
+/// The follower's list: the number of pins with each status and name.
 fn listed(folder: &Path) -> BTreeMap<(String, String), usize> {
     let mut command = follow();
     let output = command.arg("--config").arg(folder).args(["tc", "list"]).env("HOME", folder).output();
@@ -141,9 +141,9 @@ fn listed(folder: &Path) -> BTreeMap<(String, String), usize> {
     found
 }
 
-/// A follower of the reference pins everything, or fills its disk with incomplete items.
+/// A follower of the reference pins everything, or fills its disk with incomplete pins.
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_a_follower_with_little_room_holds_as_many_whole_items_as_fit() {
+async fn proc_a_follower_with_little_space_holds_as_many_complete_pins_as_fit() {
     let place = Place::new(&["--embedded"], "127.0.0.1");
     place.configure(&[], |_| ());
     let mut template = read(place.path().join("service.json"));

@@ -1,4 +1,5 @@
-//! Folders that earlier versions have written must open whole. `data/formats` has one for each version of the layouts and each
+//! Folders that earlier versions have written must open without loss. `data/formats` has one for each version of the
+//! layouts and each
 //! consensus: a peer with an embedded node, two files, and a pin whose content was never found. The CRDT peer was killed.
 //! `pins.json` in each is the list that the earlier version returned.
 
@@ -31,7 +32,7 @@ fn opens_whole(name: &str) {
     let numbers: String = (1..=100_000).map(|number| format!("{number}\n")).collect();
     assert_eq!(get(&peer, "/ipfs/QmNXMxAVAEnDeDMsDk62KPwM95Cxao48mmTUBPP8CPXxPL"), numbers.as_bytes());
 
-    // What this version stores besides is completed with the first change.
+    // The additional data that this version stores is filled in with the first change.
     let added = peer.ctl(&["pin", "add", "--no-status", "bafkreicl5s2k7rf3wbyg5og7etrsxcjesjmwd32iukwa4suvzv62cduxuu"]);
     assert_eq!(added.code, 0, "{added:?}");
     let health: Value = serde_json::from_str(&peer.ctl(&["--enc", "json", "health"]).stdout).expect("JSON");
@@ -41,11 +42,11 @@ fn opens_whole(name: &str) {
 }
 
 #[test]
-fn proc_a_crdt_folder_of_version_1_opens_whole() {
+fn proc_a_crdt_folder_of_version_1_opens_without_loss() {
     opens_whole("1-crdt.tar.gz");
 }
 
 #[test]
-fn proc_a_raft_folder_of_version_1_opens_whole() {
+fn proc_a_raft_folder_of_version_1_opens_without_loss() {
     opens_whole("1-raft.tar.gz");
 }

@@ -13,7 +13,7 @@ use std::process::{Child, Command, Stdio};
 /// Size in bytes of the file whose import is interrupted. It is far larger than the memory that an import may use.
 const LARGE: usize = 96 << 20;
 
-/// Most bytes of memory that an import may use, in addition to the program's own.
+/// Maximum bytes of memory that an import may use, in addition to the program's own.
 const MEMORY_MAX: u64 = 64 << 20;
 
 /// The path of a CAR file that was recorded from Kubo.
@@ -78,7 +78,7 @@ fn written(folder: &Path, name: &str, bytes: &[u8]) -> String {
 }
 
 #[test]
-fn proc_roots_of_car_files_are_pinned_kept_and_at_hand_for_the_cluster() {
+fn proc_roots_of_car_files_are_pinned_kept_and_available_to_the_cluster() {
     let home = tempfile::tempdir().expect("home");
     init(home.path());
     let content = tree::bytes(41, 3_000_000);
@@ -105,7 +105,7 @@ fn proc_roots_of_car_files_are_pinned_kept_and_at_hand_for_the_cluster() {
 }
 
 #[test]
-fn proc_car_files_that_are_not_right_are_named_with_the_reason_and_pin_nothing() {
+fn proc_invalid_car_files_are_reported_with_the_reason_and_pin_nothing() {
     let home = tempfile::tempdir().expect("home");
     init(home.path());
     let (root, mut car) = car_of(&tree::bytes(42, 1_000_000));
@@ -127,7 +127,7 @@ fn proc_car_files_that_are_not_right_are_named_with_the_reason_and_pin_nothing()
         (&lies, "mismatch in content integrity".to_owned()),
         (&recorded("wrong_hash"), "mismatch in content integrity".to_owned()),
         (&recorded("truncated_block"), "it ends too early, or is no CAR file (unexpected EOF)".to_owned()),
-        (&recorded("no_roots"), "it names no roots".to_owned()),
+        (&recorded("no_roots"), "the file has no roots".to_owned()),
         (&recorded("header_only"), "is not whole: block".to_owned()),
         (
             &recorded("version_3"),
@@ -164,7 +164,7 @@ fn whole_sections(car: &[u8]) -> usize {
 }
 
 #[test]
-fn proc_an_import_that_is_killed_can_be_made_again_and_takes_little_memory() {
+fn proc_a_killed_import_can_be_repeated_and_uses_little_memory() {
     let home = tempfile::tempdir().expect("home");
     init(home.path());
     let content = tree::bytes(44, LARGE);
@@ -212,7 +212,7 @@ fn proc_a_peer_that_runs_or_has_a_kubo_is_refused() {
     assert!(run.code == 1 && run.stderr.contains("someone else has the lock"), "{run:?}");
 
     for (args, reason) in [
-        (&["--kubo", "nonsense"][..], "names no Kubo: write http://127.0.0.1:5001"),
+        (&["--kubo", "nonsense"][..], "is not a Kubo address: use http://127.0.0.1:5001"),
         (&["--kubo", "http://127.0.0.1:1"], "connection refused"),
     ] {
         let home = tempfile::tempdir().expect("home");
@@ -229,7 +229,7 @@ fn exported(kubo: &FakeKubo, root: &str, car: impl Into<Bytes>) {
 }
 
 #[test]
-fn proc_pins_of_a_kubo_are_taken_over_and_those_that_cannot_be_are_named() {
+fn proc_pins_of_a_kubo_are_imported_and_failures_are_reported() {
     let (home, kubo) = (tempfile::tempdir().expect("home"), FakeKubo::start());
     init(home.path());
     let ((good, good_car), (lied, lied_car), (gone, _)) =
@@ -252,13 +252,9 @@ fn proc_pins_of_a_kubo_are_taken_over_and_those_that_cannot_be_are_named() {
         roots
     };
     assert_eq!(sorted(run.roots), sorted(vec![good.clone(), direct.clone()]));
-    assert!(
-        run.stderr.contains(&format!("{lied} was not taken over: the DAG of {lied} is not whole")),
-        "{}",
-        run.stderr
-    );
-    assert!(run.stderr.contains(&format!("{gone} was not taken over: ")), "{}", run.stderr);
-    assert!(run.stderr.contains("2 pins could not be taken over"), "{}", run.stderr);
+    assert!(run.stderr.contains(&format!("{lied} was not imported: the DAG of {lied} is not whole")), "{}", run.stderr);
+    assert!(run.stderr.contains(&format!("{gone} was not imported: ")), "{}", run.stderr);
+    assert!(run.stderr.contains("2 pins could not be imported"), "{}", run.stderr);
 
     // The import is repeated after a correction. Blocks that are here are not fetched again.
     exported(&kubo, &lied, lied_car);
@@ -349,7 +345,7 @@ impl Drop for Kubo {
 }
 
 #[test]
-fn proc_pins_of_a_real_kubo_are_taken_over() {
+fn proc_pins_of_a_real_kubo_are_imported() {
     let Some(kubo) = Kubo::start() else { return };
     let (home, content) = (tempfile::tempdir().expect("home"), tree::bytes(47, 5_000_000));
     init(home.path());
@@ -372,7 +368,7 @@ fn proc_pins_of_a_real_kubo_are_taken_over() {
         kubo.folder.path().join("blocks").join(&name[name.len() - 3..name.len() - 1]).join(format!("{name}.data"));
     std::fs::remove_file(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     let run = import(home.path(), &["--kubo", &kubo.api]);
-    assert!(run.code == 1 && run.stderr.contains(&format!("{lost} was not taken over: ")), "{run:?}");
+    assert!(run.code == 1 && run.stderr.contains(&format!("{lost} was not imported: ")), "{run:?}");
     assert!(run.roots.contains(&file), "{run:?}");
 
     let peer = Peer::start(home.path());

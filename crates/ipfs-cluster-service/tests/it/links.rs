@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The firewall of a machine. It loses all packets from `silent` addresses, and a tenth of those from `lossy` ones.
+/// The firewall of a machine. It drops all packets from `silent` addresses, and a tenth of those from `lossy` ones.
 const FIREWALL: &str = "
     ip netns exec $1 nft -f - <<'END'
         table ip faults {
@@ -47,17 +47,17 @@ fn ip(peer: usize) -> String {
 }
 
 impl Links {
-    /// Loses everything between a peer and these others, in both directions.
+    /// Drops all packets between a peer and these others, in both directions.
     pub(crate) fn cut(&self, peer: usize, others: &[usize]) {
         self.lose("silent", others.iter().flat_map(|other| [(peer, *other), (*other, peer)]));
     }
 
-    /// Loses everything from a peer to these others. What they send still arrives.
+    /// Drops all packets from a peer to these others. What they send still arrives.
     pub(crate) fn mute(&self, peer: usize, others: &[usize]) {
         self.lose("silent", others.iter().map(|other| (peer, *other)));
     }
 
-    /// Loses a part of everything from and to a peer, so that it is slow.
+    /// Drops some packets from and to a peer, so that it is slow.
     pub(crate) fn slow(&self, peer: usize) {
         let others = (0..self.count).filter(|other| *other != peer);
         self.lose("lossy", others.flat_map(|other| [(peer, other), (other, peer)]));
@@ -76,7 +76,7 @@ impl Links {
         is_ready.then_some(delay)
     }
 
-    /// Ends all losses.
+    /// Stops dropping packets.
     pub(crate) fn mend(&self) {
         let mut script = String::new();
         for (peer, set) in (0..self.count).flat_map(|peer| [(peer, "silent"), (peer, "lossy")]) {

@@ -1,4 +1,5 @@
-//! How a peer handles many clients, slow clients, and nonsense: it answers clearly, uses a limited amount of memory,
+//! How a peer handles many clients, slow clients, and invalid requests: it answers clearly, uses a limited amount of
+//! memory,
 //! and serves others meanwhile.
 
 use crate::peer::{Peer, READY, init, run_by, service};
@@ -11,7 +12,7 @@ use std::time::Duration;
 /// Number of open connections, if the process may open this many files.
 const IDLE: usize = 10_000;
 
-/// Most memory for one connection. Measured: 26 KiB.
+/// Maximum memory for one connection. Measured: 26 KiB.
 const BYTES_PER_CONNECTION: u64 = 64 << 10;
 
 /// The longest time for an answer, even on a busy machine.
@@ -61,7 +62,7 @@ fn files_max() -> usize {
 }
 
 #[test]
-fn ten_thousand_idle_connections_cost_little_and_keep_nobody_out() {
+fn ten_thousand_idle_connections_use_little_memory_and_block_nobody() {
     cluster_node::limits::raise_open_files();
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
@@ -86,7 +87,7 @@ fn ten_thousand_idle_connections_cost_little_and_keep_nobody_out() {
 }
 
 #[test]
-fn requests_that_are_too_large_or_make_no_sense_are_refused_and_take_no_memory() {
+fn oversized_or_invalid_requests_are_rejected_and_use_no_memory() {
     let home = tempfile::tempdir().expect("home");
     let peer = Peer::with(home.path(), &FakeKubo::start());
     let before = peer.memory_peak();
@@ -119,7 +120,7 @@ fn requests_that_are_too_large_or_make_no_sense_are_refused_and_take_no_memory()
 }
 
 #[test]
-fn clients_that_never_end_what_they_began_keep_nobody_out() {
+fn clients_with_unfinished_requests_block_nobody() {
     let home = tempfile::tempdir().expect("home");
     let peer = Peer::with(home.path(), &FakeKubo::start());
     let begun: [&[u8]; 3] = [
@@ -138,7 +139,7 @@ fn clients_that_never_end_what_they_began_keep_nobody_out() {
         })
         .collect();
 
-    assert!(is_served(&peer), "beside {} that wait", held.len());
+    assert!(is_served(&peer), "with {} stalled clients", held.len());
     assert_eq!(ask(&peer, "GET /pins", b"\r\n"), "HTTP/1.1 204 No Content");
     if let (Some(before), Some(after)) = (before, peer.memory_peak()) {
         assert!(after - before < 64 << 20, "{} bytes more", after - before);

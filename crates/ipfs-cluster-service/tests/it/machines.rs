@@ -24,7 +24,7 @@ const ADD: &str = "
     ip -n $1 address add $2/24 dev eth
     ip -n $1 link set eth up";
 
-/// Lets the machine `$1` drop, and not pass on, whatever comes over the wire and was not asked for.
+/// Makes the machine `$1` drop all unsolicited packets from the wire, instead of accepting or forwarding them.
 const CLOSE: &str = "
     ip netns exec $1 nft -f - <<'END'
         table ip closed {
@@ -85,7 +85,7 @@ impl Machines {
             }
             Err(error) => error.to_string(),
         };
-        cluster_testkit::skip(format!("the system gives tests no networks of their own: {}", reason.trim()));
+        cluster_testkit::skip(format!("network namespaces are unavailable: {}", reason.trim()));
         None
     }
 
@@ -94,7 +94,7 @@ impl Machines {
         self.run(ADD, &[name, ip]);
     }
 
-    /// Adds a machine with this address, whose firewall lets nothing in that was not asked for.
+    /// Adds a machine with this address, whose firewall drops unsolicited packets.
     pub(crate) fn add_closed(&self, name: &str, ip: &str) {
         self.add(name, ip);
         self.run(CLOSE, &[name]);
@@ -109,7 +109,7 @@ impl Machines {
         self.run(ADD_BEHIND, &[name, &router, &translation]);
     }
 
-    /// Runs a script with these arguments beside the machines.
+    /// Runs a script with these arguments in the namespace that contains the machines.
     pub(crate) fn run(&self, script: &str, args: &[&str]) {
         let output = self.beside().args(["sh", "-ec", script, "sh"]).args(args).output().expect("nsenter runs");
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));

@@ -13,7 +13,7 @@ pub(crate) fn status_of(peer: &Peer, path: &str) -> String {
 }
 
 #[test]
-fn proc_the_manager_and_probes_hear_when_a_peer_is_ready() {
+fn proc_the_manager_and_probes_learn_when_a_peer_is_ready() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
     let socket = home.path().join("notify");
@@ -21,7 +21,7 @@ fn proc_the_manager_and_probes_hear_when_a_peer_is_ready() {
     manager.set_read_timeout(Some(DEADLINE)).expect("set");
     let hear = || {
         let mut bytes = [0; 64];
-        let length = manager.recv(&mut bytes).expect("the manager is told");
+        let length = manager.recv(&mut bytes).expect("the manager is notified");
         String::from_utf8_lossy(&bytes[..length]).into_owned()
     };
     let port = free_port();
@@ -72,7 +72,7 @@ async fn proc_the_pinset_of_a_running_peer_is_exported_as_that_of_a_stopped_one(
 
 /// These texts are the reference's. People and scripts search for them.
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_the_log_tells_where_a_peer_listens_and_what_is_pinned() {
+async fn proc_the_log_shows_where_a_peer_listens_and_what_is_pinned() {
     let home = tempfile::tempdir().expect("home");
     let kubo = FakeKubo::start();
     init(home.path(), &kubo);
@@ -90,11 +90,11 @@ async fn proc_the_log_tells_where_a_peer_listens_and_what_is_pinned() {
     hear_all(&peer, vec!["batch commit (size): 1 items", &added, &format!("IPFS Pin request succeeded: {cid}")]);
     peer.client().unpin(&cid).await.expect("unpinned");
     let removed = peer.hear(&format!("pin removed: {cid}"));
-    // These lines had the name of another module, so that `--loglevel crdt:error` did not leave them out.
+    // These lines must belong to the component `crdt`, so that `--loglevel crdt:error` hides them.
     assert!(removed.contains("\tcrdt\t"), "{removed}");
 }
 
-/// These signals ended the peer, while the reference ignores them. Tools that rotate logs send them.
+/// Tools that rotate logs send these signals, and the reference ignores them.
 #[test]
 fn proc_signals_for_other_purposes_do_not_end_a_peer() {
     let home = tempfile::tempdir().expect("home");
@@ -105,7 +105,7 @@ fn proc_signals_for_other_purposes_do_not_end_a_peer() {
     peer.signal("USR2");
 
     assert!(status_of(&peer, "/health").starts_with("HTTP/1.1 204"));
-    assert!(peer.stop().success(), "it ends by the signal that means it");
+    assert!(peer.stop().success(), "only the stop signal ends it");
 }
 
 /// Waits until the peer has logged all of these texts, in any order.

@@ -87,7 +87,7 @@ impl Made {
             assert!(places[2].kubo.world().recursive.contains(&early[5]), "{self:?}");
         }
 
-        // An item is pinned by two of three peers. When one of them dies, the third takes its place.
+        // A file is pinned by two of three peers. When one of them dies, the third takes its place.
         can_choose(&peers[0], 3);
         let two = add(&peers[0], 100, &["--rmin", "2", "--rmax", "2"]);
         let status = until(&peers[0], &["status", &two], |answer| holders(answer).len() == 2);

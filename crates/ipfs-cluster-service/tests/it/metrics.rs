@@ -105,7 +105,7 @@ fn proc_metrics_have_the_names_of_the_reference_and_count_what_happens() {
         &format!("opencensus_io_http_client_received_bytes_sum{asked}"),
         &format!("opencensus_io_http_client_sent_bytes_sum{asked}"),
     ] {
-        assert!(value(&page, &format!("ipfscluster_{figure}")) > 0.0, "{figure} is nothing:\n{page}");
+        assert!(value(&page, &format!("ipfscluster_{figure}")) > 0.0, "{figure} is zero:\n{page}");
     }
     assert!(get(free, "/other").starts_with("HTTP/1.1 404"));
 }
@@ -124,13 +124,13 @@ fn until(port: u16, figure: &str) -> String {
         if value(&page, figure) > 0.0 {
             return page;
         }
-        assert!(begun.elapsed() < DEADLINE, "{figure} is nothing:\n{page}");
+        assert!(begun.elapsed() < DEADLINE, "{figure} is zero:\n{page}");
     }
 }
 
 /// The daemon has fetched a part of the content, and waits for the rest.
 #[test]
-fn proc_a_pin_that_is_not_finished_is_counted_with_what_has_come() {
+fn proc_an_unfinished_pin_is_counted_with_its_progress() {
     let (home, kubo, port) = (tempfile::tempdir().expect("home"), FakeKubo::start(), free_port());
     kubo.world().stuck_pins = Some("{\"Progress\":3,\"Bytes\":700}\n");
     init(home.path(), &kubo);

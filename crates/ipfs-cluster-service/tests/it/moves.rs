@@ -12,7 +12,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The size of each item. With the network below, one needs a second or two.
+/// The size of each file. With the network below, one needs a second or two.
 const ITEM_BYTES: usize = 6 << 20;
 
 /// Limits what the machine `$1` sends.
@@ -20,13 +20,13 @@ const LIMIT: &str = "ip netns exec $1 tc qdisc add dev eth root tbf rate 40mbit 
 
 /// Peers with an IPFS node of their own, each on a machine with a slow network.
 struct Cluster {
-    /// How many items were added.
+    /// How many files were added.
     items: AtomicU64,
     places: Vec<Place>,
     peers: Vec<Peer>,
 }
 
-/// An item that only one peer holds.
+/// A file that only one peer holds.
 struct Item {
     cid: String,
     content: Vec<u8>,
@@ -72,7 +72,7 @@ impl Cluster {
         Some(Self { items: AtomicU64::new(1), places, peers })
     }
 
-    /// Adds an item whose only copy is at this peer.
+    /// Adds a file whose only copy is at this peer.
     fn add_at(&self, at: usize) -> Item {
         let chance = Chance::new(self.items.fetch_add(1, Ordering::Relaxed));
         let content: Vec<u8> = (0..ITEM_BYTES / 8).flat_map(|_| chance.next().to_le_bytes()).collect();
@@ -89,7 +89,7 @@ impl Cluster {
         Item { cid, content }
     }
 
-    /// Checks that the gateway of a peer serves all of an item.
+    /// Checks that the gateway of a peer serves all of a file.
     fn assert_served(&self, at: usize, item: &Item) {
         let socket = self.places[at].path().join("gateway.sock");
         let mut stream = UnixStream::connect(socket).expect("the gateway listens");
@@ -130,7 +130,7 @@ fn proc_removed_peers_leave_after_others_have_their_content() {
 }
 
 #[test]
-fn proc_a_peer_that_leaves_when_it_stops_gives_its_content_away_first() {
+fn proc_a_peer_that_leaves_when_it_stops_is_drained_first() {
     let _alone = ALONE.blocking_lock();
     for consensus in ["crdt", "raft"] {
         let leaves = |file: &mut Value| file["cluster"]["leave_on_shutdown"] = json!(true);
@@ -148,7 +148,7 @@ fn proc_a_peer_that_leaves_when_it_stops_gives_its_content_away_first() {
 /// One of the other peers dies during the drain, perhaps the one that was to take the content. The draining peer goes on
 /// serving it, also after a restart, until another one has it.
 #[test]
-fn proc_a_drain_outlives_the_death_of_another_peer_and_a_restart() {
+fn proc_a_drain_survives_the_death_of_another_peer_and_a_restart() {
     let _alone = ALONE.blocking_lock();
     for consensus in ["crdt", "raft"] {
         let Some(mut cluster) = Cluster::new(consensus, 4, |_| ()) else { return };

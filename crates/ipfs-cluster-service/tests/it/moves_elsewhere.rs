@@ -1,4 +1,5 @@
-//! Removes peers that have the only copies, if the programs for it are there: peers with a real Kubo, and one of the reference.
+//! Removes peers that have the only copies, if the programs for it are installed: peers with a real Kubo, and one of
+//! the reference.
 
 use crate::crdt_cluster::{ALONE, can_choose, talkative, until};
 use crate::peer::{Peer, READY};
@@ -12,7 +13,7 @@ use serde_json::json;
 const ITEM_BYTES: usize = 8 << 20;
 
 #[test]
-fn proc_peers_with_a_real_kubo_give_their_content_away_before_they_are_removed() {
+fn proc_peers_with_a_real_kubo_are_drained_before_they_are_removed() {
     let _alone = ALONE.blocking_lock();
     for consensus in ["crdt", "raft"] {
         let start = || RealKubo::start("none");

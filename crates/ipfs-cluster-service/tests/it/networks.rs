@@ -21,12 +21,12 @@ fn proc_peers_in_one_local_network_find_each_other() {
     all_see(&places.each_ref().map(Place::start), 1);
 }
 
-/// A router or firewall lets in only what was asked for. So both peers must connect at the same moment, which they agree
+/// A router or firewall drops unsolicited packets. So both peers must connect at the same moment, which they agree
 /// on through a peer that both can reach.
 #[tokio::test(flavor = "multi_thread")]
 async fn proc_peers_behind_routers_and_firewalls_connect_directly() {
     let Some(machines) = Machines::new().map(Arc::new) else { return };
-    // Peers only take it for the internet if the addresses look like it.
+    // Peers treat this network as the internet only if its addresses look public.
     machines.add("meeting", "5.5.5.1");
     machines.add_behind_router("home", "5.5.5.2", None);
     machines.add_behind_router("shared", "5.5.5.3", Some(40_001));

@@ -112,7 +112,7 @@ fn with_crdt_the_clusters_own_host_does_not_serve_the_api() {
 }
 
 #[test]
-fn credentials_are_asked_for_over_libp2p_too() {
+fn credentials_are_required_over_libp2p_too() {
     let (place, door) = (Place::new(&[], "127.0.0.1"), Door::new());
     place.configure(&[], |file| {
         door.set(&mut file["api"]["restapi"]);
@@ -129,7 +129,7 @@ fn credentials_are_asked_for_over_libp2p_too() {
 }
 
 #[test]
-fn with_raft_the_clusters_own_host_serves_the_api_to_who_has_the_secret() {
+fn with_raft_the_clusters_own_host_serves_the_api_to_callers_with_the_secret() {
     let place = Place::new(&["--consensus", "raft"], "127.0.0.1");
     place.configure(&[], |_| {});
     let _peer = Peer::start(place.path());

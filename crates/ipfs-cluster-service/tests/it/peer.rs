@@ -222,7 +222,7 @@ impl Peer {
         loop {
             match self.log.recv_timeout(Duration::from_secs(1)) {
                 Ok(line) if line.contains(text) => return line,
-                _ => assert!(begun.elapsed() < DEADLINE, "it does not say: {text}"),
+                _ => assert!(begun.elapsed() < DEADLINE, "missing from the log: {text}"),
             }
         }
     }

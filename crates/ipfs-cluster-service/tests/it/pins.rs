@@ -13,7 +13,7 @@ pub(crate) fn named(name: &str) -> PinOptions {
     PinOptions { name: name.into(), ..PinOptions::default() }
 }
 
-/// Reads the value of an item at a peer: a number, as the name of its pin. `None` if it is not pinned.
+/// Reads the value of a CID at a peer: a number, as the name of its pin. `None` if it is not pinned.
 pub(crate) async fn value_of(client: &Client, item: &Cid) -> Result<Option<u64>, ClientError> {
     match client.allocation(item).await {
         Ok(pin) => Ok(Some(pin.options.name.parse().expect("a number"))),

@@ -162,7 +162,7 @@ fn proc_a_block_that_is_put_and_pinned_stays_when_garbage_is_collected() {
 }
 
 #[test]
-fn proc_what_the_embedded_node_does_not_have_is_refused_by_name() {
+fn proc_requests_that_the_embedded_node_cannot_serve_are_rejected_by_name() {
     let home = tempfile::tempdir().expect("home");
     let (_peer, port) = start(home.path());
 
@@ -185,7 +185,7 @@ fn proc_what_the_embedded_node_does_not_have_is_refused_by_name() {
 }
 
 #[test]
-fn proc_data_is_put_and_directories_are_got_by_kubos_commands_from_the_embedded_node() {
+fn proc_kubo_commands_store_data_and_download_directories_with_the_embedded_node() {
     let (home, source) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("source"));
     tree(&source.path().join("d"));
     let (peer, port) = start(home.path());

@@ -65,7 +65,7 @@ fn a_pinset_goes_from_crdt_to_raft_and_back() {
 }
 
 #[test]
-fn what_raft_had_is_kept_when_it_is_removed() {
+fn the_raft_pinset_is_backed_up_when_it_is_removed() {
     let home = tempfile::tempdir().expect("home");
     init_with(home.path(), &FakeKubo::start(), &["--consensus", "raft"]);
     assert!(import(home.path(), EXPORT).status.success());
@@ -80,7 +80,7 @@ fn what_raft_had_is_kept_when_it_is_removed() {
 
 /// The reference would hang here forever.
 #[test]
-fn a_raft_peer_without_a_majority_says_who_is_missing_and_ends() {
+fn a_raft_peer_without_a_majority_reports_the_missing_members_and_exits() {
     let home = tempfile::tempdir().expect("home");
     init_with(home.path(), &FakeKubo::start(), &["--consensus", "raft"]);
     let path = home.path().join("service.json");
@@ -101,7 +101,7 @@ fn a_raft_peer_without_a_majority_says_who_is_missing_and_ends() {
 }
 
 #[test]
-fn a_mix_that_cannot_work_is_explained_and_so_is_an_unknown_consensus() {
+fn incompatible_components_and_an_unknown_consensus_are_explained() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
     configure(home.path(), "state", serde_json::json!({ "mapstate": {} }));
@@ -109,7 +109,7 @@ fn a_mix_that_cannot_work_is_explained_and_so_is_an_unknown_consensus() {
     let output = run(home.path(), &["daemon"]);
     assert_eq!(output.status.code(), Some(1));
     let text = String::from_utf8_lossy(&output.stderr);
-    assert!(text.contains("error loading configurations: state.mapstate goes with consensus raft"), "{text}");
+    assert!(text.contains("error loading configurations: state.mapstate requires consensus raft"), "{text}");
 
     let output = run(&home.path().join("new"), &["init", "--consensus", "paxos"]);
     assert_eq!(output.status.code(), Some(1));

@@ -16,16 +16,16 @@ use std::time::Instant;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// Number of items in a round. There are few, so that clients share them.
+/// Number of CIDs in a round. There are few, so that clients share them.
 const ITEMS: u8 = 4;
 
-/// Most requests of a client before the fault, and number of its requests after the fault has begun.
+/// Maximum number of requests of a client before the fault, and number of its requests after the fault has begun.
 const ACTIONS: usize = 12;
 
 /// The fault begins after this many requests of all clients, so that it interrupts some.
 const FAULT_AFTER: usize = 20;
 
-/// The number of the first barrier item. Clients pin these only to read after it.
+/// The number of the first barrier CID. Clients pin these only to read after it.
 const BARRIERS: u8 = 100;
 
 /// The fault of one of the three peers.
@@ -42,9 +42,9 @@ struct Worker {
     chance: Chance,
     history: History,
     began: Instant,
-    /// The first item of this round.
+    /// The first CID of this round.
     first: u8,
-    /// The item that this client uses as a barrier before it reads.
+    /// The CID that this client uses as a barrier before it reads.
     barrier: u8,
     /// The next value to write. Each value is written only once.
     next: u64,
@@ -131,7 +131,7 @@ fn fields(line: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_what_clients_of_raft_peers_that_are_cut_off_see_is_linearizable() {
+async fn proc_histories_of_clients_of_partitioned_raft_peers_are_linearizable() {
     let Some((places, links)) = linked(3, &["--consensus", "raft"], impatient) else { return };
     let mut peers = start_all(&places);
     let (began, history) = (Instant::now(), History::default());
@@ -190,7 +190,7 @@ async fn proc_what_clients_of_raft_peers_that_are_cut_off_see_is_linearizable() 
             read(peer, &history, began, BARRIERS + at, round * ITEMS..(round + 1) * ITEMS).await;
         }
     }
-    // The items of the first rounds are still there after the later faults.
+    // The CIDs of the first rounds are still there after the later faults.
     read(&peers[0], &history, began, BARRIERS, 0..3 * ITEMS).await;
     check(&history);
     for peer in &mut peers {

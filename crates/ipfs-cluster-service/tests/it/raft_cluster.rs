@@ -65,7 +65,7 @@ pub(crate) fn has_all(peer: &Peer, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_three_raft_peers_write_on_while_each_dies_once_and_lose_nothing() {
+async fn proc_three_raft_peers_keep_writing_while_each_dies_once_and_lose_nothing() {
     let places = three("raft");
     let mut peers = start_all(&places);
     let mut count = 0u8;
@@ -142,10 +142,10 @@ async fn proc_a_raft_peer_that_leaves_when_it_stops_joins_again_when_it_starts()
     has_all(&stays, 2);
 }
 
-/// Service managers start peers with the same command each time. Peers once removed their pinsets for that: first whenever all
-/// were restarted, and later still if the member in that command had left, and had founded another cluster.
+/// Service managers start peers with the same command each time. Peers must keep their pinsets when all are restarted,
+/// and also if the member in that command has left and founded another cluster.
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_raft_peers_that_are_told_to_join_again_keep_what_they_have() {
+async fn proc_raft_peers_restarted_with_bootstrap_keep_their_pinset() {
     let places = [founder(), founder(), founder()];
     places.iter().for_each(|place| place.configure(&[], |_| ()));
     let join = ["--bootstrap", places[0].address.as_str()];
@@ -185,7 +185,7 @@ const BEHIND: u64 = 600;
 const CATCH_UP: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_a_raft_peer_that_is_far_behind_is_in_step_soon() {
+async fn proc_a_raft_peer_that_is_far_behind_catches_up_quickly() {
     let behind = std::env::var("CLUSTER_BEHIND").ok().and_then(|n| n.parse().ok()).unwrap_or(BEHIND);
     let places = three("raft");
     for place in &places {
@@ -215,14 +215,14 @@ async fn proc_a_raft_peer_that_is_far_behind_is_in_step_soon() {
     peers[2] = peers[2].again();
     let took = begun.elapsed();
 
-    println!("{behind} pins behind: in step {took:?} after its start");
+    println!("{behind} pins behind: caught up {took:?} after its start");
     let listed = peers[2].client().allocations("").await.expect("a list").count().await as u64;
     assert_eq!(listed, behind + 2, "it is ready when it has everything");
     assert!(took < CATCH_UP, "it took {took:?}");
     peers.iter_mut().for_each(|peer| assert!(peer.stop().success()));
     let first = places.iter().map(|place| first_and_last_entry(place.path())).collect::<Vec<_>>();
     println!("first and last entry of the logs: {first:?}");
-    assert!(first.iter().all(|(first, _)| *first > 64), "what it lacked was in no log any more: {first:?}");
+    assert!(first.iter().all(|(first, _)| *first > 64), "the missing entries must be gone from all logs: {first:?}");
 }
 
 /// Returns the first and the last index in the log of a peer that is not running.
@@ -236,7 +236,7 @@ fn first_and_last_entry(folder: &std::path::Path) -> (u64, u64) {
 }
 
 #[test]
-fn a_bootstrap_address_that_is_none_is_refused_by_name() {
+fn an_invalid_bootstrap_address_is_rejected_by_name() {
     let place = founder();
     let mut command: Command = service();
     command.arg("--config").arg(place.path()).args(["daemon", "--bootstrap", "/ip4/127.0.0.1/tcp/9096"]);

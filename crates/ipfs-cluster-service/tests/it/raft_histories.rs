@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Number of items. There are few, so that clients share them.
+/// Number of CIDs. There are few, so that clients share them.
 const ITEMS: u8 = 4;
 
 /// Requests of one client in one round.
@@ -67,7 +67,7 @@ impl Writer {
     }
 }
 
-/// Reads these items at a peer, after a barrier: when the peer shows its own change, it shows all earlier changes too.
+/// Reads these CIDs at a peer, after a barrier: when the peer shows its own change, it shows all earlier changes too.
 pub(crate) async fn read(peer: &Peer, history: &History, began: Instant, barrier: u8, items: Range<u8>) {
     let client = peer.client();
     let begun = Instant::now();
@@ -88,18 +88,18 @@ pub(crate) async fn read(peer: &Peer, history: &History, began: Instant, barrier
 pub(crate) fn check(history: &History) {
     let history = history.lock().expect("no panic").clone();
     for (item, events) in &history {
-        assert!(is_linearizable(events), "item {item}: {events:?}");
+        assert!(is_linearizable(events), "CID {item}: {events:?}");
         let mut lost = events.clone();
         lost.last_mut().expect("a read").op = Op::Read(Some(u64::MAX));
-        assert!(!is_linearizable(&lost), "what nobody wrote is noticed");
+        assert!(!is_linearizable(&lost), "a value that was never written is detected");
     }
     let orders = history.values().flatten().filter(|event| matches!(event.op, Op::Write(_)));
     let unknown = orders.clone().filter(|event| event.answered.is_none()).count();
-    println!("{} orders, of which {unknown} were not answered", orders.count());
+    println!("{} requests, of which {unknown} were not answered", orders.count());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_what_clients_of_three_raft_peers_see_is_linearizable() {
+async fn proc_histories_of_clients_of_three_raft_peers_are_linearizable() {
     let places = three("raft");
     let mut peers = start_all(&places);
     let (began, history) = (Instant::now(), History::default());

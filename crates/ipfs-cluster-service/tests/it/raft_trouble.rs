@@ -1,5 +1,5 @@
 //! Problems of raft peers: peers that cannot be members, disks that return wrong data, and a lost majority. Each error
-//! tells the user what to do, and that advice works. Nothing that was acknowledged is lost.
+//! explains what to do, and that advice works. Nothing that was acknowledged is lost.
 
 use crate::peer::{DEADLINE, Peer, service};
 use crate::pins::{cid, named};
@@ -117,14 +117,14 @@ async fn proc_a_peer_of_the_other_consensus_is_refused_either_way_and_loses_noth
 }
 
 #[test]
-fn proc_a_raft_peer_with_another_secret_is_told_to_look_at_it() {
+fn proc_a_raft_peer_with_another_secret_suggests_checking_it() {
     let (member, place) = (alone("raft"), alone("raft"));
     edit(&place, |file| file["cluster"]["secret"] = json!("ab".repeat(32)));
     let mut peer = Peer::start(member.path());
 
     let said = ends(place.path(), &["daemon", "--bootstrap", &member.address]);
 
-    assert!(said.contains("is its cluster.secret the one of this peer?"), "{said}");
+    assert!(said.contains("is running and has the same cluster.secret"), "{said}");
     assert!(peer.stop().success());
 
     // A member whose configuration was changed.
@@ -139,7 +139,7 @@ fn proc_a_raft_peer_with_another_secret_is_told_to_look_at_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_a_member_of_another_raft_cluster_is_refused_and_both_go_on() {
+async fn proc_a_member_of_another_raft_cluster_is_refused_and_both_keep_working() {
     let (first, second) = (alone("raft"), alone("raft"));
     second.configure(std::slice::from_ref(&first.address), |_| ());
     let mut peers = [Peer::start(first.path()), Peer::start(second.path())];
@@ -162,7 +162,7 @@ async fn proc_a_member_of_another_raft_cluster_is_refused_and_both_go_on() {
 
 /// Somebody ran `state cleanup` at a member, and started it without `--bootstrap`.
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_a_raft_member_that_began_another_cluster_stays_there_until_it_is_moved_as_told() {
+async fn proc_a_raft_member_that_founded_another_cluster_stays_there_until_moved_as_advised() {
     let places = three("raft");
     let mut peers = start_all(&places);
     for number in 0..5 {
@@ -191,7 +191,7 @@ async fn proc_a_raft_member_that_began_another_cluster_stays_there_until_it_is_m
     pin_until(&peers[2], 101, ELECTION).await;
     has_all(&friend, 2);
     let members = friend.ctl(&["peers", "ls"]).stdout;
-    assert!(members.contains(&places[2].id), "it was put out of the other cluster only: {members}");
+    assert!(members.contains(&places[2].id), "it was removed from the other cluster only: {members}");
     has_all(&peers[1], 6);
 
     assert!(peers[2].stop().success());
@@ -203,7 +203,7 @@ async fn proc_a_raft_member_that_began_another_cluster_stays_there_until_it_is_m
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_a_raft_peer_whose_log_is_damaged_is_refused_and_taken_in_anew_while_the_others_go_on() {
+async fn proc_a_raft_peer_with_a_damaged_log_fails_and_rejoins_while_the_others_continue() {
     let places = three("raft");
     let mut peers = start_all(&places);
     for number in 0..10 {
@@ -267,7 +267,7 @@ fn proc_a_raft_peer_whose_snapshot_is_damaged_is_refused_unless_its_pinset_is_el
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_one_raft_peer_of_three_that_is_left_begins_anew_with_everything() {
+async fn proc_the_last_of_three_raft_peers_restarts_alone_with_all_pins() {
     let places = three("raft");
     let mut peers = start_all(&places);
     for number in 0..12 {

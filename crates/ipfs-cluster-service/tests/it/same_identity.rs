@@ -20,7 +20,7 @@ async fn refuses_changes(peer: &Peer) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_peers_with_the_same_identity_say_so_and_lose_no_acknowledged_change() {
+async fn proc_peers_with_the_same_identity_report_it_and_lose_no_acknowledged_change() {
     let _alone = ALONE.lock().await;
     let places: Vec<Place> = (1..=3).map(|number| Place::new(&[], &format!("127.0.0.{number}"))).collect();
     places[0].configure(&[], talkative);

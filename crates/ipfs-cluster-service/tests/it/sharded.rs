@@ -1,4 +1,4 @@
-//! A sharded add with three peers: each shard is stored where it was allocated, users see a single item, and it is
+//! A sharded add with three peers: each shard is stored where it was allocated, users see a single file, and it is
 //! unpinned as a whole.
 
 use crate::crdt_cluster::{ALONE, all_see, can_choose, lists, places, talkative, until};
@@ -55,7 +55,7 @@ async fn proc_a_sharded_add_is_held_in_parts_and_unpinned_as_a_whole() {
     let names: Vec<&str> = told.iter().map(|item| item.as_ref().expect("added").name.as_str()).collect();
     assert_eq!(names, ["shard-0", "large.bin", "shard-1", "large-clusterDAG"]);
     let root = told[1].as_ref().expect("added").cid.expect("a root");
-    // The last line of the answer is not about the item, but about the list of its shards.
+    // The last line of the answer is not about the file, but about the list of its shards.
     let path = file.to_str().expect("a path");
     let again =
         peers[0].ctl(&["add", "--shard", "--shard-size=600000", "-Q", "--rmin=2", "--rmax=2", "-n=large", path]);
@@ -79,7 +79,7 @@ async fn proc_a_sharded_add_is_held_in_parts_and_unpinned_as_a_whole() {
             pins.iter().any(|pin| dag::cover::shard_of(pin) == Some(*shard.cid))
         };
         let holders = || places.iter().filter(has).collect::<Vec<_>>();
-        // The second add can have given the shard to other peers. The one that had it lets go of it a little later.
+        // The second add can allocate the shard to other peers. Its previous holder unpins it a little later.
         let begun = std::time::Instant::now();
         while holders().len() > 2 && begun.elapsed() < crate::peer::DEADLINE {
             tokio::task::yield_now().await;
@@ -102,7 +102,7 @@ async fn proc_a_sharded_add_is_held_in_parts_and_unpinned_as_a_whole() {
     assert_eq!(held.len(), 5, "four leaves and a root");
     until(&peers[2], &["status", &root.to_string()], |answer| answer.matches(": SHARDED").count() == 3);
 
-    // A part can be unpinned only together with the whole item.
+    // A part can be unpinned only together with the whole file.
     let shard = every.iter().find(|pin| pin.kind == PinType::Shard).expect("a shard").cid.to_string();
     let alone = peers[2].ctl(&["pin", "rm", &shard]);
     assert!(alone.code != 0 && alone.stdout.contains("Unpin content root CID instead"), "{alone:?}");

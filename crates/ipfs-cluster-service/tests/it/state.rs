@@ -26,7 +26,7 @@ pub(crate) fn import(folder: &Path, text: &str) -> Output {
 }
 
 #[test]
-fn what_the_reference_exported_is_imported_and_exported_as_it_was() {
+fn an_export_of_the_reference_round_trips() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
 
@@ -37,7 +37,7 @@ fn what_the_reference_exported_is_imported_and_exported_as_it_was() {
 }
 
 #[test]
-fn an_import_that_makes_no_sense_leaves_everything_as_it_was() {
+fn an_invalid_import_changes_nothing() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
     assert!(import(home.path(), EXPORT).status.success());
@@ -66,9 +66,8 @@ async fn a_running_peer_s_pins_are_in_the_export() {
     assert!(exported.contains("\"name\":\"kept\"") && exported.contains(&cid.to_string()), "{exported}");
 }
 
-/// The program's own flag `--force` was once accepted, but had no effect.
 #[test]
-fn the_force_of_the_program_is_that_of_the_command() {
+fn the_global_force_flag_applies_to_subcommands() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
     assert!(import(home.path(), EXPORT).status.success());
@@ -83,7 +82,7 @@ fn the_force_of_the_program_is_that_of_the_command() {
 }
 
 #[test]
-fn a_secret_may_stand_in_a_file_of_its_own() {
+fn the_secret_can_be_read_from_a_separate_file() {
     let home = tempfile::tempdir().expect("home");
     let secret = "ab".repeat(32);
     let file = home.path().join("secret");

@@ -88,7 +88,7 @@ fn holders(status: &str) -> Vec<&str> {
 }
 
 #[test]
-fn proc_a_cluster_of_three_in_one_process_replicates_heals_and_lets_go() {
+fn proc_a_cluster_of_three_in_one_process_replicates_heals_and_removes_a_peer() {
     let (home, source) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("source"));
     tree::write(source.path());
     let mut together = Together::up(home.path());
@@ -111,7 +111,7 @@ fn proc_a_cluster_of_three_in_one_process_replicates_heals_and_lets_go() {
     together.until(0, &["status", &root], healed);
     together.until(0, &["health", "alerts"], |answer| answer.contains(": ping. Expired at: "));
 
-    // It starts again, receives the changes, and unpins the item.
+    // It starts again, receives the changes, and unpins the file.
     together.order(&format!("start {number}"), "is up");
     together.until(0, &["peers", "ls"], everybody);
     together.until(0, &["status", &root], |answer| holders(answer).len() == 2 && answer.contains(": REMOTE"));
@@ -123,6 +123,6 @@ fn proc_a_cluster_of_three_in_one_process_replicates_heals_and_lets_go() {
     let graph = together.ctl(0, &["health", "graph"]);
     assert_eq!(graph.matches(&format!("group=\"{id}\"")).count(), 1, "{graph}");
     assert_eq!(together.ctl(0, &["peers", "rm", &id]), "");
-    together.until_it_says("was put out of the cluster and stops");
+    together.until_it_says("was removed from the cluster and is stopping");
     together.until(0, &["peers", "ls"], |answer| answer.matches("Sees 1 other peers").count() == 2);
 }

@@ -99,7 +99,7 @@ fn text(attributes: &[opentelemetry_proto::tonic::common::v1::KeyValue], key: &s
     }
 }
 
-/// Pins an item, as a client does that traces its own work.
+/// Pins a CID, as a client does that traces its own work.
 fn pin(peer: &Peer, item: &str) {
     let mut parts = peer.api.split('/').skip(2).step_by(2);
     let (ip, port) = (parts.next().expect("an IP address"), parts.next().expect("a port"));
@@ -126,7 +126,7 @@ fn tracing(collector: &Collector, name: &str, part: f64) -> impl Fn(&mut Value) 
 }
 
 #[test]
-fn proc_a_pins_way_over_two_peers_is_one_trace() {
+fn proc_a_pin_across_two_peers_is_one_trace() {
     let _alone = ALONE.blocking_lock();
     let collector = Collector::start();
     let places = [Place::new(&[], "127.0.0.1"), Place::new(&[], "127.0.0.2")];
@@ -145,7 +145,7 @@ fn proc_a_pins_way_over_two_peers_is_one_trace() {
     let all = collector.until(|told| told.iter().filter(|(_, span)| span.trace_id == trace).count() >= 7);
     let of = |service: &str, name: &str| {
         let mut found = all.iter().filter(|(s, span)| s == service && span.name == name && span.trace_id == trace);
-        found.next().unwrap_or_else(|| panic!("{service} did not tell of {name}: {all:#?}")).1.clone()
+        found.next().unwrap_or_else(|| panic!("{service} did not report {name}: {all:#?}")).1.clone()
     };
     let (request, root) = (of("test-one", "POST Pin"), of("test-one", "cluster/Pin"));
     assert_eq!(text(&request.attributes, "http.response.status_code").as_deref(), Some("200"));
@@ -184,7 +184,7 @@ fn proc_a_pins_way_over_two_peers_is_one_trace() {
 }
 
 #[test]
-fn proc_without_a_collector_a_peer_works_as_ever_and_says_so_once() {
+fn proc_without_a_collector_a_peer_works_normally_and_warns_once() {
     let place = Place::new(&[], "127.0.0.1");
     let nobody = Collector { endpoint: "http://127.0.0.1:1".into(), told: Arc::default() };
     place.configure(&[], tracing(&nobody, "alone", 1.0));

@@ -1,4 +1,4 @@
-//! The clients. Some pin and unpin their own items. With raft, others share a few items, which they also read.
+//! The clients. Some pin and unpin their own CIDs. With raft, others share a few CIDs, which they also read.
 
 use super::figures::Pause;
 use super::items::{FIRST, Items};
@@ -26,10 +26,10 @@ const BARRIER_MAX: Duration = Duration::from_secs(1);
 /// The pause between two requests of a client. This is not a load test.
 const THINKS: Duration = Duration::from_millis(50);
 
-/// A client unpins the first of its own items when it has this many.
+/// A client unpins the first of its own CIDs when it has this many.
 const OWN_MAX: usize = 40;
 
-/// Items that clients pin only as barriers: before a read, to know that the peer has all earlier changes. Each client
+/// CIDs that clients pin only as barriers: before a read, to know that the peer has all earlier changes. Each client
 /// has its own, with its number added.
 const BARRIERS: u64 = FIRST << 1;
 
@@ -83,8 +83,8 @@ impl Crowd {
         self.is_raft
     }
 
-    /// Starts the clients, which work until the handle is told to end them. At each peer, there is one with its own
-    /// items, and one that shares items with others.
+    /// Starts the clients, which work until the handle stops them. At each peer, there is one with its own
+    /// CIDs, and one that shares CIDs with others.
     pub(super) fn work(&self) -> Working {
         let (stop, stopped) = watch::channel(false);
         let told = watch::channel(Told { last: Instant::now(), pause: Pause::default() }).0;
@@ -100,7 +100,7 @@ impl Crowd {
         Working { stop, told, tasks }
     }
 
-    /// Checks that every peer has exactly the right items, and with raft, that what clients saw could have come from a
+    /// Checks that every peer has exactly the right CIDs, and with raft, that what clients saw could have come from a
     /// single copy.
     pub(super) async fn check(&self, pinsets: &[BTreeMap<Cid, Pin>]) -> Result<(), String> {
         for (peer, pinset) in pinsets.iter().enumerate() {
@@ -112,7 +112,7 @@ impl Crowd {
             }
             if let Some(item) = ledger.any_pinned() {
                 let without = there.iter().copied().filter(|other| *other != item).collect();
-                assert_eq!(ledger.objections(&without).len(), 1, "what is lost is noticed");
+                assert_eq!(ledger.objections(&without).len(), 1, "a lost pin is detected");
             }
             ledger.learn(&there);
         }
@@ -123,11 +123,11 @@ impl Crowd {
         Ok(())
     }
 
-    /// Reads all items at all peers, after a barrier at each.
+    /// Reads all CIDs at all peers, after a barrier at each.
     async fn read_everywhere(&self) -> Result<(), String> {
         let known = lock(&self.shared.items).known();
         for (at, client) in self.shared.clients.iter().enumerate() {
-            self.shared.barrier(client, at).await.map_err(|error| format!("peer{} is not in step: {error}", at + 1))?;
+            self.shared.barrier(client, at).await.map_err(|error| format!("peer{} is not in sync: {error}", at + 1))?;
             for item in &known {
                 let asked = self.shared.began.elapsed();
                 let read = value_of(client, &cid(*item)).await;
@@ -138,7 +138,7 @@ impl Crowd {
         Ok(())
     }
 
-    /// Unpins items that no client uses any more, so that the pinset stays small.
+    /// Unpins CIDs that no client uses any more, so that the pinset stays small.
     pub(super) async fn forget_what_is_over(&self) {
         let left = lock(&self.shared.items).take_left();
         for item in left {
@@ -192,7 +192,7 @@ impl Shared {
         lock(&self.items).note(item, Event { op, asked, answered });
     }
 
-    /// Waits until this peer has all earlier changes. It pins an item for that: when the peer shows it, it shows
+    /// Waits until this peer has all earlier changes. It pins a CID for that: when the peer shows it, it shows
     /// everything before it too.
     async fn barrier(&self, client: &Client, at: usize) -> Result<(), ClientError> {
         let begun = Instant::now();
@@ -304,7 +304,7 @@ impl Worker {
         }
     }
 
-    /// Reads an item after a barrier: when a peer shows its own change, it shows all earlier changes too.
+    /// Reads a CID after a barrier: when a peer shows its own change, it shows all earlier changes too.
     async fn read(&self, client: &Client, item: u64, asked: Duration) {
         let (barrier, name) = (cid(BARRIERS + self.at as u64), self.shared.value().to_string());
         let begun = Instant::now();

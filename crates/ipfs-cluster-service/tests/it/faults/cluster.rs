@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// busy machine.
 const AGREE_MAX: Duration = Duration::from_secs(120);
 
-/// Most memory that a peer may use. With some hundred pins, it needs a tenth of this.
+/// Maximum memory that a peer may use. With some hundred pins, it needs a tenth of this.
 const MEMORY_MAX: u64 = 1 << 30;
 
 /// Lines of each peer's log that are shown if something is wrong.
@@ -26,7 +26,7 @@ const LAST_WORDS: usize = 150;
 /// The time between two checks of all peers.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// Statuses of items that are still being processed, or are not as they should be.
+/// Statuses of pins that are still being processed, or are not as they should be.
 const UNSETTLED: &str = "error,queued,pinning,unpinning,unexpectedly_unpinned";
 
 /// Peers whose connections can be cut. Their daemons have no faults.
@@ -215,7 +215,7 @@ impl Cluster {
             let wanted: BTreeSet<String> = pinset.values().filter(is_here).map(|pin| pin.cid.to_string()).collect();
             let held = place.kubo.world().recursive.clone();
             let (lacks, more) = (wanted.difference(&held).next(), held.difference(&wanted).next());
-            let told = || format!("the daemon of {} lacks {lacks:?}, and has {more:?} for nothing", place.id);
+            let told = || format!("the daemon of {} lacks {lacks:?}, and has unexpected pins {more:?}", place.id);
             (lacks.is_some() || more.is_some()).then(told)
         }))
     }
@@ -229,7 +229,7 @@ impl Cluster {
                 Err(error) => return Ok(Some(error.to_string())),
             };
             if let Some(first) = unsettled.first() {
-                return Ok(Some(format!("{} items are not settled, the first is {first:?}", unsettled.len())));
+                return Ok(Some(format!("{} pins are not settled, the first is {first:?}", unsettled.len())));
             }
         }
         Ok(None)

@@ -11,7 +11,7 @@ pub(super) struct Pause {
     pub(super) acknowledged: u64,
     /// Requests with an error or without an answer: the change may have happened or not.
     pub(super) unknown: u64,
-    /// Unpins of items that the peer did not know: nothing was done.
+    /// Unpins of CIDs that the peer did not know: nothing was done.
     pub(super) nothing: u64,
     pub(super) reads: u64,
     /// The longest time without an acknowledged change.
@@ -76,7 +76,7 @@ impl fmt::Display for Figures {
         writeln!(f, "  rounds               {}", self.rounds)?;
         writeln!(f, "  faults               {}, all killed at once {}", faults.join(", "), self.all_killed)?;
         let Pause { acknowledged, unknown, nothing, reads, longest_silence } = &self.orders;
-        writeln!(f, "  orders acknowledged  {acknowledged}; without an answer {unknown}; nothing to remove {nothing}")?;
+        writeln!(f, "  writes acknowledged  {acknowledged}; without an answer {unknown}; nothing to remove {nothing}")?;
         writeln!(f, "  linearizable reads   {reads}")?;
         writeln!(f, "  longest silence      {longest_silence:.1?}; all killed {:.1?}", self.silence_without_majority)?;
         writeln!(f, "  longest to agree     {:.1?}", self.longest_to_agree)?;

@@ -1,22 +1,22 @@
-//! Items that many clients write and read at the same time. The events of each item are checked: could they have come
+//! CIDs that many clients write and read at the same time. The events of each CID are checked: could they have come
 //! from a single copy?
 
 use cluster_testkit::Chance;
 use cluster_testkit::history::{Event, Op, is_linearizable};
 use std::collections::BTreeMap;
 
-/// Number of items in use at a time. There are few, so that clients share them.
+/// Number of CIDs in use at a time. There are few, so that clients share them.
 const AT_ONCE: usize = 4;
 
-/// An item with this many events is no longer used, because the check only works for short histories.
+/// A CID with this many events is no longer used, because the check only works for short histories.
 const EVENTS_MAX: usize = 60;
 
-/// The number of the first shared item.
+/// The number of the first shared CID.
 pub(super) const FIRST: u64 = 1 << 40;
 
-/// The events of each item.
+/// The events of each CID.
 pub(super) struct Items {
-    /// Items in use.
+    /// CIDs in use.
     open: Vec<u64>,
     next: u64,
     events: BTreeMap<u64, Vec<Event>>,
@@ -28,7 +28,7 @@ impl Items {
         Self { next: FIRST + AT_ONCE as u64, open, events: BTreeMap::new() }
     }
 
-    /// Chooses an item to work on.
+    /// Chooses a CID to work on.
     pub(super) fn any(&mut self, chance: &Chance) -> u64 {
         let place = chance.place(self.open.len());
         if self.events.get(&self.open[place]).is_some_and(|events| events.len() >= EVENTS_MAX) {
@@ -42,12 +42,12 @@ impl Items {
         self.events.entry(item).or_default().push(event);
     }
 
-    /// All items with events.
+    /// All CIDs with events.
     pub(super) fn known(&self) -> Vec<u64> {
         self.events.keys().copied().collect()
     }
 
-    /// Returns the items that are no longer used, and forgets them.
+    /// Returns the CIDs that are no longer used, and forgets them.
     pub(super) fn take_left(&mut self) -> Vec<u64> {
         let left = self.known().into_iter().filter(|item| !self.open.contains(item)).collect::<Vec<_>>();
         left.iter().for_each(|item| drop(self.events.remove(item)));
@@ -60,12 +60,12 @@ impl Items {
         for (item, events) in &self.events {
             let events = that_matter(events);
             if !is_linearizable(&events) {
-                return Err(format!("item {}: no single copy can have said this: {events:#?}", item - FIRST));
+                return Err(format!("CID {}: the history is not linearizable: {events:#?}", item - FIRST));
             }
             let mut wrong = events.clone();
             if let Some(read) = wrong.iter_mut().rev().find(|event| matches!(event.op, Op::Read(_))) {
                 read.op = Op::Read(Some(u64::MAX));
-                assert!(!is_linearizable(&wrong), "what nobody wrote is noticed");
+                assert!(!is_linearizable(&wrong), "a value that was never written is detected");
             }
         }
         Ok(())

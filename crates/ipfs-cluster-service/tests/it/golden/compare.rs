@@ -72,7 +72,7 @@ fn shape(value: &Value) -> Value {
         Value::Number(number) => Value::from(if number.as_f64() < Some(0.0) { "less than nothing" } else { "number" }),
         Value::String(text) => Value::from(shape_of_text(text)),
         Value::Array(list) => {
-            // The number of items depends on the machine, for example on its addresses.
+            // The number of elements depends on the machine, for example on its addresses.
             let mut shapes: Vec<Value> = list.iter().map(shape).collect();
             shapes.sort_by_key(ToString::to_string);
             shapes.dedup();
@@ -190,7 +190,7 @@ fn with_placeholders(value: Value, replaced: &[(String, String)]) -> Value {
 }
 
 #[test]
-fn a_planted_difference_is_told_and_a_volatile_one_is_not() {
+fn a_planted_difference_is_reported_and_a_volatile_one_is_not() {
     let case = serde_json::json!({
         "exit": 0, "stdout": "{\"a\":1,\"t\":5}\n", "stderr": "no\n", "volatile": ["/stdout/0/t"],
     });

@@ -151,13 +151,13 @@ impl Tally {
             std::fs::write(Path::new(&path).join(self.file), report).expect("the report can be written");
         }
         let floor = floor(self.file);
-        assert!(self.equal >= floor, "{} cases of {} are equal, {floor} were", self.equal, self.file);
-        assert!(self.unnamed.is_empty(), "cases that differ and are not named:\n{}", self.unnamed);
+        assert!(self.equal >= floor, "{} cases of {} are equal, expected at least {floor}", self.equal, self.file);
+        assert!(self.unnamed.is_empty(), "cases that differ and are not in named.json:\n{}", self.unnamed);
     }
 }
 
 #[test]
-fn a_star_stands_for_anything() {
+fn a_star_matches_anything() {
     assert!(fits("help/*", "help/--help") && fits("*", "") && fits("a*c*", "abcd"));
     assert!(!fits("help/*", "init/default") && !fits("a*c", "abcd"));
 }

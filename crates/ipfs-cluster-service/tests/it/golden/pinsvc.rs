@@ -30,7 +30,7 @@ fn proc_golden_pinsvc() {
     tally.finish();
 }
 
-/// Plays a case. On a busy machine, an item may still be in progress that was already pinned in the recording. So a
+/// Plays a case. On a busy machine, a pin may still be in progress that was already pinned in the recording. So a
 /// request that only reads is repeated in that case.
 fn settled(world: &World, case: &Value, in_form: &Value) -> Outcome {
     let begun = Instant::now();
@@ -74,7 +74,7 @@ fn in_form(case: &Value) -> Value {
 }
 
 #[test]
-fn the_form_changes_no_more_than_it_says() {
+fn the_conversion_changes_only_what_it_documents() {
     let case = json!({
         "request": { "method": "GET", "target": "/pins?limit=x" },
         "response": { "status": 500, "body": "{\"error\":{\"reason\":\"no\"}}\n" },

@@ -115,7 +115,7 @@ impl World {
         for (key, value) in [("connect_swarms_delay", "1s"), ("pin_timeout", "4s"), ("node_multiaddress", &daemon)] {
             config["ipfs_connector"]["ipfshttp"][key] = json!(value);
         }
-        // The length of the queue is compared, so that it must be of this moment.
+        // The length of the queue is compared, so it must be current.
         for (informer, ttl) in [("disk", "12s"), ("tags", "12s"), ("pinqueue", "6s")] {
             config["informer"][informer]["metric_ttl"] = json!(ttl);
         }
@@ -155,7 +155,7 @@ impl World {
     fn until(&self, what: &str, done: impl Fn() -> bool) {
         let begun = Instant::now();
         while !done() {
-            assert!(begun.elapsed() < DEADLINE, "this did not come to be: {what}");
+            assert!(begun.elapsed() < DEADLINE, "timed out waiting until {what}");
             std::thread::park_timeout(Duration::from_millis(50)); // There is no event to wait for, so this polls.
         }
     }
