@@ -64,14 +64,14 @@ pub(crate) fn read(args: impl Iterator<Item = String>, folder: Option<OsString>)
         return Ok(Order::Help(help::program()));
     }
     if name.contains('/') || name == "." || name == ".." {
-        return Err(format!("{name} is no name of a cluster: it names a folder below {}", folder.display()));
+        return Err(format!("invalid cluster name {name}: it must be the name of a folder in {}", folder.display()));
     }
     command(Follower::new(&folder, &name), args)
 }
 
 fn home() -> Result<PathBuf, String> {
     let home = std::env::home_dir().filter(|home| !home.as_os_str().is_empty());
-    home.ok_or_else(|| "there is no home folder: say where with --config FOLDER or IPFS_CLUSTER_PATH".to_owned())
+    home.ok_or_else(|| "no home folder found: set --config FOLDER or IPFS_CLUSTER_PATH".to_owned())
 }
 
 fn command(follower: Follower, mut args: Peekable<impl Iterator<Item = String>>) -> Result<Order, String> {
@@ -103,7 +103,7 @@ fn command(follower: Follower, mut args: Peekable<impl Iterator<Item = String>>)
         "init" => Order::Init { follower, url: rest.into_iter().next(), gateway },
         "run" => Order::Run { follower, init, gateway, embedded },
         "list" => Order::List(follower),
-        // As the reference: an unknown command shows the information about the cluster.
+        // As in the reference: an unknown command shows the information about the cluster.
         _ => Order::Info(follower),
     })
 }
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_the_cluster_stands_before_the_command() {
+    fn the_cluster_name_precedes_the_command() {
         assert_eq!(order(&[]), Ok(Order::Clusters("/f".into())));
         assert_eq!(order(&["--config", "/g"]), Ok(Order::Clusters("/g".into())));
         assert_eq!(order(&["--completions", "bash"]), Ok(Order::Completions("bash".into())));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_flag_is_told_by_name() {
+    fn an_invalid_flag_is_reported_by_name() {
         assert_eq!(order(&["-c", "x"]), Err("flag provided but not defined: -c".into()));
         assert_eq!(order(&["tc", "init", "--nope"]), Err("flag provided but not defined: -nope".into()));
         assert_eq!(order(&["--config"]), Err("flag needs an argument: -config".into()));

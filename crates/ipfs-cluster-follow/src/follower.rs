@@ -43,7 +43,7 @@ impl Follower {
     /// Checks that the follower has been initialized.
     ///
     /// # Errors
-    /// When it has not. The error tells the user how to do it.
+    /// When it has not. The error explains how to do it.
     pub(crate) fn must_be_initialized(&self) -> Result<(), Failure> {
         if self.is_initialized() {
             return Ok(());

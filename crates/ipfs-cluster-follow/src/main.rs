@@ -23,7 +23,7 @@ fn main() -> ExitCode {
     let order = match args::read(args, std::env::var_os("IPFS_CLUSTER_PATH")) {
         Ok(order) => order,
         Err(misuse) => {
-            // As the reference: a usage error is printed on standard output, and the exit code is 0.
+            // As in the reference: a usage error is printed on standard output, and the exit code is 0.
             println!("Incorrect Usage: {misuse}\n\n{}", help::program());
             return ExitCode::SUCCESS;
         }

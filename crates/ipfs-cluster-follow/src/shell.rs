@@ -9,43 +9,49 @@ const NAME: &str = "ipfs-cluster-follow";
 
 fn definition() -> Command {
     let gateway =
-        Arg::new("gateway").long("gateway").value_name("ADDRESS").help("Where the IPFS daemon serves content");
+        Arg::new("gateway").long("gateway").value_name("ADDRESS").help("Address of the IPFS daemon's gateway");
     let commands = [
-        Command::new("init").about("Sets up a follower with the configuration at a URL").args([
-            Arg::new("url").value_name("URL").value_hint(ValueHint::Url).help("Where the configuration is"),
+        Command::new("init").about("Set up a follower with the configuration at a URL").args([
+            Arg::new("url").value_name("URL").value_hint(ValueHint::Url).help("URL of the configuration"),
             gateway.clone(),
         ]),
-        Command::new("run").about("Runs it until it is stopped").args([
-            Arg::new("init").long("init").value_name("URL").value_hint(ValueHint::Url).help("Set it up first"),
-            Arg::new("embedded").long("embedded").num_args(0).help("With an IPFS node in the process"),
-            Arg::new("space").long("space").value_name("SIZE").help("Most bytes of that node, such as 100GB"),
+        Command::new("run").about("Run the follower until it is stopped").args([
+            Arg::new("init")
+                .long("init")
+                .value_name("URL")
+                .value_hint(ValueHint::Url)
+                .help("Run init with this URL first"),
+            Arg::new("embedded").long("embedded").num_args(0).help("Use an embedded IPFS node"),
+            Arg::new("space")
+                .long("space")
+                .value_name("SIZE")
+                .help("Storage limit of the embedded node, such as 100GB"),
             gateway,
         ]),
-        Command::new("info").about("Shows whether it runs, and where its configuration is"),
-        Command::new("list").about("Lists its items"),
+        Command::new("info").about("Show whether the follower is running, and where its configuration is"),
+        Command::new("list").about("List the follower's pins"),
     ];
     Command::new(NAME)
         .version(cluster_node::VERSION)
-        .about("Follows clusters of others: holds part of their pinsets, and changes nothing of them")
+        .about("Follow other people's clusters: pin part of their pinsets without changing them")
         .disable_help_subcommand(true)
         .arg(
             Arg::new("config")
                 .long("config")
                 .value_name("FOLDER")
                 .value_hint(ValueHint::DirPath)
-                .help("Where the followers are"),
+                .help("Folder that contains the followers"),
         )
         .arg(Arg::new("completions").long("completions").value_name("SHELL").help("Print completions for a shell"))
-        .arg(Arg::new("cluster").value_name("CLUSTER").help("Which cluster"))
+        .arg(Arg::new("cluster").value_name("CLUSTER").help("Name of the cluster"))
         .subcommands(commands)
 }
 
 /// Prints completions for the shell with this name.
 pub(crate) fn completions(shell: &str) -> Result<(), Failure> {
     let known = shell.parse::<clap_complete::Shell>();
-    let shell = known.map_err(|_| {
-        Failure::new(format!("\"{shell}\" is no shell that is known: use bash, elvish, fish, powershell or zsh"))
-    })?;
+    let shell = known
+        .map_err(|_| Failure::new(format!("unknown shell \"{shell}\": use bash, elvish, fish, powershell or zsh")))?;
     cluster_cli::pages::completions(shell, definition());
     Ok(())
 }

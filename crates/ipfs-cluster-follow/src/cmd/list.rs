@@ -1,4 +1,4 @@
-//! `list`: lists the items. They come from the running follower, or else from its datastore.
+//! `list`: lists the pins. They come from the running follower, or else from its datastore.
 
 use crate::failure::{Doing, Failure};
 use crate::follower::{Follower, in_time, runtime};
@@ -22,8 +22,8 @@ pub(crate) fn run(follower: &Follower) -> Result<(), Failure> {
     }
 }
 
-/// Shows the items of the running follower. Returns `false` if it does not answer. An error after the first answer is
-/// returned as an error, because the items in the datastore would be shown a second time.
+/// Shows the pins of the running follower. Returns `false` if it does not answer. An error after the first answer is
+/// returned as an error, because the pins in the datastore would be shown a second time.
 async fn online(client: &Client) -> Result<bool, ClientError> {
     let mut items = match in_time(client.status_all("", &[], true)).await {
         Err(ClientError::Transport(_)) => return Ok(false),
@@ -43,13 +43,13 @@ fn print_item(item: &GlobalPinInfo) {
     }
 }
 
-/// The rest of the line is the publisher's, so it may not give commands to a terminal.
+/// The publisher controls the rest of the line, so it must not send control sequences to the terminal.
 fn print_line(status: &str, cid: &str, rest: &str) {
     let rest = if terminal::columns().is_some() { terminal::harmless(rest) } else { rest.to_owned() };
     println!("{status:<20} {cid} {rest}");
 }
 
-/// Shows the items in the datastore. This works even if the configuration cannot be fetched, because the folder of the
+/// Shows the pins in the datastore. This works even if the configuration cannot be fetched, because the folder of the
 /// datastore does not depend on it.
 fn offline(follower: &Follower) -> Result<(), Failure> {
     let configuration = follower.configuration().unwrap_or_else(|_| Configuration::new());

@@ -62,7 +62,7 @@ pub(crate) fn run(
 fn configuration_with_daemon(follower: &Follower) -> Result<Configuration, Failure> {
     let published = configuration(follower, None);
     if let Ok(Configuration { connector: ConnectorChoice::Embedded(_), .. }) = &published {
-        println!("No IPFS daemon is needed: peers of this cluster have IPFS nodes of their own.");
+        println!("No IPFS daemon is needed: peers of this cluster use embedded nodes.");
         return published;
     }
     wait_for_daemon()?;
@@ -96,7 +96,7 @@ fn wait_for_daemon() -> Result<(), Failure> {
 fn configuration(follower: &Follower, embedded: Option<&str>) -> Result<Configuration, Failure> {
     let mut configuration = follower.configuration_to_start().map_err(|e| e.message).doing(follower.reading())?;
     if configuration.raft.is_some() {
-        return Err("a follower needs consensus crdt, and this configuration has raft").doing(follower.reading());
+        return Err("a follower needs consensus crdt, but this configuration uses raft").doing(follower.reading());
     }
     if let Some(space) = embedded {
         let mut config = match configuration.connector {
@@ -122,13 +122,13 @@ fn configuration(follower: &Follower, embedded: Option<&str>) -> Result<Configur
     configuration.cluster.peerstore_file = String::new();
     let listen = Strings(vec![follower.socket_address()]);
     configuration.restapi = Some(RestApiConfig { http_listen_multiaddress: listen, ..RestApiConfig::default() });
-    // As the reference: a follower has no APIs for pinning.
+    // As in the reference: a follower has no APIs for pinning.
     configuration.ipfsproxy = None;
     configuration.pinsvcapi = None;
     let doing = "error applying environmental variables to restapi configuration";
     let environment = Environment::of_process();
     environment.and_then(|environment| configuration.apply(&environment)).map_err(|e| e.message).doing(doing)?;
-    // As the reference, whatever the variables say: a follower changes nothing, and does not publish metrics of this
+    // As in the reference, whatever the variables say: a follower changes nothing, and does not publish metrics of this
     // machine.
     configuration.cluster.follower_mode = true;
     configuration.fills_space = embedded.is_some_and(|space| !space.is_empty());
@@ -171,10 +171,10 @@ mod tests {
         }
     }
 
-    /// Daemons send other members of the cluster only the pinset. A follower's own node once could not find any
-    /// content.
+    /// Members with IPFS daemons send other members only the pinset, so a follower's embedded node must find the
+    /// content on the IPFS network.
     #[test]
-    fn a_node_of_its_own_finds_what_daemons_hold_on_the_ipfs_network() {
+    fn an_embedded_node_finds_the_content_of_daemons_on_the_ipfs_network() {
         let taken = taken(&Configuration::new(), Some("5GB"));
         assert!(taken.fills_space);
         let node = node(taken);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_published_node_is_kept_but_for_what_the_flags_say_and_where_it_is() {
+    fn a_published_embedded_section_is_kept_except_for_flags_and_location() {
         let mut published = EmbeddedConfig { storage_max: "1GB".into(), gc_watermark: 50, ..EmbeddedConfig::default() };
         published.swarm.peers = vec![BOOTSTRAP[0].into()];
         let mut expected = published.clone();
@@ -203,10 +203,9 @@ mod tests {
         assert_eq!(node(taken(&published, Some("5GB"))), expected);
     }
 
-    /// The file of known addresses was once written wherever the publisher said, over any file, and the follower served
-    /// metrics if the publisher wanted that.
+    /// Otherwise the publisher could overwrite any file with the peerstore, or make the follower serve metrics.
     #[test]
-    fn a_published_configuration_names_no_files_and_gives_no_figures_away() {
+    fn a_published_configuration_cannot_choose_files_or_enable_metrics() {
         let mut published = Configuration::new();
         published.cluster.peerstore_file = "/home/user/.ssh/id_ed25519".into();
         published.datastore.folder = "../../.ipfs-cluster/fjall".into();

@@ -30,7 +30,7 @@ fn start(world: &World) -> Running {
 }
 
 #[test]
-fn a_socket_that_a_killed_follower_left_does_not_keep_it_from_starting() {
+fn a_stale_socket_does_not_prevent_a_restart() {
     let world = initialized();
     let mut killed = start(&world);
     killed.child.kill().expect("it runs");
@@ -40,7 +40,7 @@ fn a_socket_that_a_killed_follower_left_does_not_keep_it_from_starting() {
     let again = start(&world);
     assert_eq!(again.ask("GET", "/version", "", "").0, 200);
     assert_eq!(again.stop("SIGTERM").0, Some(0));
-    assert!(!world.path("f/tc/api-socket").exists(), "an orderly stop takes the socket with it");
+    assert!(!world.path("f/tc/api-socket").exists(), "a clean stop removes the socket");
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn several_clusters_are_followed_side_by_side() {
 
 /// The reference reads two stores that are no longer the default, and leaves an empty one behind.
 #[test]
-fn items_on_disk_are_listed_while_the_follower_is_stopped() {
+fn pins_on_disk_are_listed_while_the_follower_is_stopped() {
     use cluster_component::config::Environment;
     use cluster_node::config::Configuration;
     use cluster_node::folder::Folder;
@@ -122,9 +122,9 @@ fn items_on_disk_are_listed_while_the_follower_is_stopped() {
     assert_eq!(follower.stop("SIGTERM").0, Some(0));
 }
 
-/// After a part of the list, the items in the datastore were once shown too, as if the follower were not running.
+/// After a partial list, the pins in the datastore must not be shown too, as if the follower were not running.
 #[test]
-fn a_list_that_breaks_off_is_an_error() {
+fn a_truncated_list_is_an_error() {
     let world = initialized();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("bound").port();
@@ -150,7 +150,7 @@ fn a_list_that_breaks_off_is_an_error() {
 }
 
 #[test]
-fn a_follower_needs_no_daemon_and_takes_no_more_room_than_it_is_given() {
+fn a_follower_needs_no_daemon_and_stays_within_its_storage_limit() {
     let world = initialized();
     let folder = world.path("f");
     let folder = folder.to_str().expect("text");
@@ -158,7 +158,7 @@ fn a_follower_needs_no_daemon_and_takes_no_more_room_than_it_is_given() {
     let follower = Running::start(command, &world.path("f/tc/api-socket"));
     let id = follower.ask("GET", "/id", "", "").1;
     assert!(id.contains("\"error\":\"\"") && world.path("f/tc/embedded").exists(), "{id}");
-    assert_eq!(world.kubo.world().requests, 0, "the daemon beside it is not asked");
+    assert_eq!(world.kubo.world().requests, 0, "the IPFS daemon gets no requests");
     let mut info = world.command(&["--config", folder, "tc", "info"]);
     let gone = format!("/ip4/{}", nobody().replace(':', "/tcp/"));
     let info = text(&info.env("CLUSTER_IPFSHTTP_NODEMULTIADDRESS", gone).output().expect("it runs").stdout);

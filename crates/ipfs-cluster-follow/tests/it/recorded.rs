@@ -26,11 +26,11 @@ const DIFFERENT: &[(&str, &str)] = &[
     ("offline/sd list", "no empty datastore is left behind"),
     ("offline/bad info", "JSON errors are in our parser's words"),
     ("offline/bad run", "JSON errors are in our parser's words"),
-    ("offline/sd run", "the reason is told too"),
+    ("offline/sd run", "the reason is reported too"),
     ("offline/ni run", "the component is named"),
-    ("run/run", "the datastore is another"),
-    ("run/run with --init of one that exists", "the datastore is another"),
-    ("run/run after a change of address", "the datastore is another"),
+    ("run/run", "the datastore differs"),
+    ("run/run with --init of one that exists", "the datastore differs"),
+    ("run/run after a change of address", "the datastore differs"),
     ("while running/second run", "the lock of the folder says who is there"),
 ];
 
@@ -171,7 +171,7 @@ impl Replay {
         if expected.is_null() {
             return compare(wrong, path, &false, &here.exists());
         }
-        let Ok(facts) = here.metadata() else { return wrong.push(format!("{path} is not there")) };
+        let Ok(facts) = here.metadata() else { return wrong.push(format!("{path} is missing")) };
         if let Some(expected) = expected["mode"].as_str() {
             compare(wrong, path, &expected, &format!("0o{:o}", facts.permissions().mode() & 0o777).as_str());
         }
@@ -232,7 +232,7 @@ fn compare<T: PartialEq + std::fmt::Debug>(wrong: &mut Vec<String>, what: &str, 
 }
 
 #[test]
-fn the_recorded_cases_are_equal_or_named() {
+fn the_recorded_cases_match_or_are_listed_as_different() {
     let recorded: Value = serde_json::from_str(RECORDED).expect("JSON");
     let cases = recorded["cases"].as_array().expect("cases");
     let mut replay = Replay::new(&recorded["served"]);
