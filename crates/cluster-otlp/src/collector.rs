@@ -67,7 +67,7 @@ impl Collector {
 #[async_trait]
 impl HttpClient for Collector {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let late = |_| Err(format!("no answer within {REQUEST_MAX:?}").into());
+        let late = |_| Err(format!("no response within {REQUEST_MAX:?}").into());
         let answer = tokio::time::timeout(REQUEST_MAX, self.ask(request)).await.unwrap_or_else(late);
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = match &answer {
             Ok(answer) if answer.status().is_success() => {
@@ -75,7 +75,7 @@ impl HttpClient for Collector {
                 let partial = body.partial_success.unwrap_or_default();
                 Outcome { reason: partial.error_message, rejected: u64::try_from(partial.rejected_spans).unwrap_or(0) }
             }
-            Ok(answer) => Outcome { reason: format!("the collector answered {}", answer.status()), rejected: u64::MAX },
+            Ok(answer) => Outcome { reason: format!("the collector returned {}", answer.status()), rejected: u64::MAX },
             Err(error) => Outcome { reason: root_cause(&**error), rejected: 0 },
         };
         answer
@@ -88,8 +88,8 @@ mod tests {
     use cluster_testkit::tls::with_trusted_server;
 
     #[test]
-    fn whom_the_system_trusts_may_vouch_for_the_collector() {
-        let test = "collector::tests::whom_the_system_trusts_may_vouch_for_the_collector";
+    fn the_system_root_certificates_are_trusted_for_the_collector() {
+        let test = "collector::tests::the_system_root_certificates_are_trusted_for_the_collector";
         with_trusted_server(test, |address| {
             let request = Request::post(format!("https://{address}/v1/traces")).body(Bytes::new()).expect("a request");
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

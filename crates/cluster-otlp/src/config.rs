@@ -14,15 +14,15 @@ pub struct TracingConfig {
     /// Whether traces are sent. Default `false`.
     #[serde(default)]
     pub enable_tracing: bool,
-    /// Has no effect here: the reference sends traces there. Required if the section is in the file without
+    /// Has no effect: only the reference sends traces to this address. Required if the section is in the file without
     /// `otlp_endpoint`.
     #[serde(default)]
     pub jaeger_agent_endpoint: String,
-    /// The part of the traces that is kept, from 0 to 1. Peers with the same value keep the same traces. Default 0.3;
-    /// if the key is missing, 0.
+    /// The fraction of traces that is sampled, from 0 to 1. Peers with the same value sample the same traces. Default
+    /// 0.3; if the key is missing, 0.
     #[serde(default)]
     pub sampling_prob: f64,
-    /// The first part of the service name in traces, which the peer's name follows. Default `cluster-daemon`.
+    /// The prefix of the service name in traces; the peer's name is appended. Default `cluster-daemon`.
     #[serde(default)]
     pub service_name: String,
     /// The address of the OpenTelemetry collector: a URL without the path `/v1/traces`.
@@ -58,7 +58,7 @@ impl TracingConfig {
         if right {
             return Ok(());
         }
-        let text = format!("tracing.otlp_endpoint: \"{}\" is no URL such as {ENDPOINT}", self.otlp_endpoint);
+        let text = format!("tracing.otlp_endpoint: \"{}\" is not a URL such as {ENDPOINT}", self.otlp_endpoint);
         Err(ConfigError::new("tracing.otlp_endpoint", text))
     }
 }
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_address_of_the_reference_may_be_left_out_for_ours() {
+    fn the_endpoint_of_the_reference_is_optional_if_otlp_endpoint_is_set() {
         let ours = TracingConfig {
             jaeger_agent_endpoint: String::new(),
             otlp_endpoint: "https://collector.example:4318/base/".into(),
@@ -102,15 +102,15 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_that_is_no_url_is_refused() {
+    fn an_endpoint_that_is_not_a_url_is_rejected() {
         for wrong in ["", "127.0.0.1:4318", "/ip4/127.0.0.1/tcp/4318", "ftp://x"] {
             let config = TracingConfig { otlp_endpoint: wrong.into(), ..TracingConfig::default() };
-            assert!(config.validate().expect_err(wrong).message.contains("is no URL such as"), "{wrong}");
+            assert!(config.validate().expect_err(wrong).message.contains("is not a URL such as"), "{wrong}");
         }
     }
 
     #[test]
-    fn a_negative_part_is_refused_when_it_matters() {
+    fn a_negative_probability_is_rejected_if_tracing_is_enabled() {
         let config = TracingConfig { sampling_prob: -1.0, ..TracingConfig::default() };
         assert_eq!(config.validate(), Ok(()));
         assert!(TracingConfig { enable_tracing: true, ..config }.validate().is_err());

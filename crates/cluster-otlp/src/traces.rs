@@ -158,7 +158,7 @@ impl Recorder for Traces {
 impl Component for Traces {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
         let Some(sender) = self.sender.lock().unwrap_or_else(PoisonError::into_inner).take() else {
-            return Err(StartError { component: "tracing", reason: "it was started before".into() });
+            return Err(StartError { component: "tracing", reason: "already started".into() });
         };
         tracing::info!(target: "observations", "tracing enabled: spans are sent to {}", sender.url);
         tasks.spawn("traces", sender.run(tasks.stopping()));
@@ -227,7 +227,7 @@ impl Sender {
         self.lost.rejected.fetch_add(rejected, Ordering::Relaxed);
         self.lost.dropped.fetch_add(lost - rejected, Ordering::Relaxed);
         match (std::mem::replace(&mut self.failing, lost > 0), self.failing) {
-            (true, false) => tracing::info!(target: "observations", url = %self.url, "traces are taken again"),
+            (true, false) => tracing::info!(target: "observations", url = %self.url, "the collector has recovered"),
             (false, true) => {
                 let reason = error.filter(|_| reason.is_empty()).map_or(reason, |error| error.to_string());
                 tracing::warn!(target: "observations", url = %self.url, reason, spans = lost,
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_same_part_of_the_traces_is_kept_at_every_peer() {
+    async fn every_peer_samples_the_same_traces() {
         let (one, two) = (traces("http://127.0.0.1:1", 0.3), traces("http://127.0.0.1:2", 0.3));
         let kept = (0..10_000).filter(|number| one.wants(&trace(*number))).count();
 
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_there_is_no_room_for_is_counted_and_dropped() {
+    async fn spans_that_overflow_the_queue_are_counted_and_dropped() {
         let traces = traces("http://127.0.0.1:1", 1.0);
         (0..QUEUE_MAX as u64 + 7).for_each(|number| traces.record(span(number)));
         assert_eq!(traces.dropped(), 7);
@@ -327,7 +327,7 @@ mod tests {
     /// The collector refuses the first request. Later spans are sent all the same, the last of them when the peer
     /// stops.
     #[tokio::test]
-    async fn a_collector_that_refuses_is_asked_again_and_the_end_sends_what_is_left() {
+    async fn sending_continues_after_a_rejection_and_shutdown_flushes_the_queue() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let traces = traces(&format!("http://{}", listener.local_addr().expect("an address")), 1.0);
         let tasks = TaskScope::new(Arc::new(TokioSpawn));
@@ -351,7 +351,7 @@ mod tests {
 
     /// The collector accepts the connection and never answers.
     #[tokio::test(start_paused = true)]
-    async fn a_collector_that_is_silent_does_not_hold_up_the_end() {
+    async fn a_silent_collector_does_not_block_shutdown() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let traces = traces(&format!("http://{}", listener.local_addr().expect("an address")), 1.0);
         let tasks = TaskScope::new(Arc::new(TokioSpawn));
