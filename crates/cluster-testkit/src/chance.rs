@@ -34,7 +34,7 @@ impl Chance {
     /// # Panics
     /// When the list is empty.
     pub fn place(&self, length: usize) -> usize {
-        assert!(length > 0, "there is no place in an empty list");
+        assert!(length > 0, "cannot choose an index of an empty list");
         usize::try_from(self.below(u64::try_from(length).unwrap_or(u64::MAX))).unwrap_or(0)
     }
 

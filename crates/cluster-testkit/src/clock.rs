@@ -1,4 +1,4 @@
-//! Clocks for tests: one that stands still until a test moves it, and one that follows tokio.
+//! Clocks for tests: one that moves only when a test advances it, and one that follows tokio.
 
 use async_trait::async_trait;
 use cluster_component::ports::Clock;

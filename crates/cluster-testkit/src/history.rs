@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_copy_can_say_is_accepted() {
+    fn linearizable_histories_are_accepted() {
         use Op::{Read, Write};
         assert!(is_linearizable(&[event(Write(Some(1)), 0, 10), event(Read(Some(1)), 11, 12)]));
         // They overlap, so either order is possible.
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_single_copy_can_say_is_noticed() {
+    fn non_linearizable_histories_are_rejected() {
         use Op::{Read, Write};
         // A read that returns what was there before an acknowledged write.
         assert!(!is_linearizable(&[event(Write(Some(1)), 0, 10), event(Read(None), 11, 12)]));

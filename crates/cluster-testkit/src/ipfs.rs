@@ -45,7 +45,7 @@ pub struct World {
     pub calls: Vec<String>,
 }
 
-/// Whether another daemon that can be reached has all of an item.
+/// Whether another reachable daemon has all the content of a CID.
 pub type Source = Arc<dyn Fn(&Cid) -> bool + Send + Sync>;
 
 /// How often a daemon that needs content from others looks for it, and for how long.
@@ -63,7 +63,7 @@ pub struct FakeConnector {
     pace: Mutex<Option<(Arc<dyn Clock>, Duration)>>,
     /// Whether `id`, `repo_stat` and `repo_gc` wait.
     halted: watch::Sender<bool>,
-    /// Where content comes from; `None`: every item can be pinned.
+    /// Where content comes from; `None`: every CID can be pinned.
     source: Mutex<Option<Source>>,
 }
 
@@ -144,8 +144,8 @@ impl FakeConnector {
         self.halted.send_replace(halted);
     }
 
-    /// From now on, only content can be pinned that this daemon has, or that it can fetch. `World::blocks` has a row for each
-    /// such item. An item that is unpinned is gone at once, as if garbage were collected all the time.
+    /// From now on, this daemon can pin only content that it has or can fetch. `World::blocks` has a row for each such
+    /// CID. Unpinned content is removed at once, as if garbage were collected all the time.
     pub fn set_source(&self, source: Source) {
         *self.source.lock().unwrap_or_else(PoisonError::into_inner) = Some(source);
     }
@@ -154,7 +154,7 @@ impl FakeConnector {
         self.source.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Fetches an item, if it is not here.
+    /// Fetches content, unless the daemon has it.
     async fn fetch(&self, cid: &Cid) -> Result<(), ConnectorError> {
         let Some(source) = self.source() else { return Ok(()) };
         for _ in 0..LOOKS_MAX {
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_pin_that_is_held_back_ends_when_it_is_let_go() {
+    async fn a_held_pin_completes_when_it_is_released() {
         let daemon = FakeConnector::default();
         let pin = Pin::new(cid(), PinOptions::default());
         daemon.hold(cid());

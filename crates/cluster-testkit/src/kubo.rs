@@ -66,7 +66,7 @@ pub struct World {
     pub addresses: Option<Vec<&'static str>>,
     /// The IDs of the peers that it is connected to.
     pub swarm: Vec<String>,
-    /// The addresses that it was told to connect to.
+    /// The addresses that it was asked to connect to.
     pub connects: Vec<String>,
     /// The number of requests so far.
     pub requests: u64,
@@ -260,7 +260,7 @@ fn written(scripted: Scripted) -> Response<Body> {
     response
 }
 
-/// The response to the preflight request of a browser. As Kubo: pages from the daemon's own origin may send `POST`
+/// The response to the preflight request of a browser. As in Kubo: pages from the daemon's own origin may send `POST`
 /// requests.
 fn preflight(asked: &HeaderMap) -> Response<Body> {
     let mut response = response(StatusCode::NO_CONTENT, "");
@@ -313,7 +313,7 @@ async fn pin_add(cid: &str, recursive: bool, world: &Mutex<World>) -> Response<B
         let mut world = lock(world);
         let mut below = Vec::new();
         if recursive {
-            // As Kubo since 0.26: a recursive pin is removed before the DAG is walked again.
+            // As in Kubo since 0.26: a recursive pin is removed before the DAG is walked again.
             world.recursive.remove(cid);
             below = lacking(cid, &world);
         }
@@ -333,12 +333,12 @@ async fn pin_add(cid: &str, recursive: bool, world: &Mutex<World>) -> Response<B
     if let Some(message) = &world.refuse_pins {
         return error(message);
     }
-    // As Kubo, which reports no progress of direct pins.
+    // As in Kubo, which reports no progress of direct pins.
     let progress = if recursive { "{\"Progress\":1}\n" } else { "" };
     if let Some(message) = &world.refuse_pins_late {
         return with_late_error(progress, message);
     }
-    // As Kubo: a recursive pin takes the place of a direct one, and not the other way round.
+    // As in Kubo: a recursive pin takes the place of a direct one, and not the other way round.
     if recursive {
         world.direct.remove(cid);
         world.recursive.insert(cid.to_owned());
@@ -365,7 +365,7 @@ fn lacking(root: &str, world: &World) -> Vec<String> {
     lacking
 }
 
-/// The links in a block; `None` if the daemon does not have it. As Kubo, it knows blocks by their hashes.
+/// The links in a block; `None` if the daemon does not have it. As in Kubo, it knows blocks by their hashes.
 fn links(cid: &str, world: &World) -> Option<Vec<String>> {
     // CIDs that contain their data can be longer than others.
     let cid: CidGeneric<128> = cid.parse().ok()?;

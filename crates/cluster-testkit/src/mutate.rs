@@ -34,7 +34,7 @@ const VARINTS: &[&[u8]] = &[
 pub fn fuzz(reader: &str, samples: &[impl AsRef<[u8]>], mut read: impl FnMut(&[u8])) {
     let samples: Vec<&[u8]> = samples.iter().map(AsRef::as_ref).collect();
     let number = |name: &str, other| match std::env::var(name) {
-        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} is to be a number, not {text:?}")),
+        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")),
         Err(_) => other,
     };
     let (first, count) = (number("CLUSTER_FUZZ_FIRST", 0), number("CLUSTER_FUZZ_COUNT", COUNT));
@@ -58,7 +58,7 @@ impl Drop for Telling<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let Self { reader, at } = self;
-            eprintln!("{reader} failed at input {at}: play it again with CLUSTER_FUZZ_FIRST={at} CLUSTER_FUZZ_COUNT=1");
+            eprintln!("{reader} failed at input {at}: replay it with CLUSTER_FUZZ_FIRST={at} CLUSTER_FUZZ_COUNT=1");
         }
     }
 }

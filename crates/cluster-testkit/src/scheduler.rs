@@ -165,7 +165,7 @@ impl Scheduler {
         SleepUntil { scheduler: self, at, timer: None }.await;
     }
 
-    /// Ends all tasks of a group where they stand, as a crash does.
+    /// Ends all tasks of a group immediately, as a crash does.
     pub fn crash(&self, group: Group) {
         let ended: Vec<Task> = {
             let mut state = self.state();
@@ -245,7 +245,7 @@ impl Scheduler {
         }
         let state = self.state();
         let names: BTreeSet<&str> = state.tasks.values().map(|task| task.name).collect();
-        panic!("tasks go round in circles at {:?}: {names:?}", state.now);
+        panic!("tasks are in an endless loop at {:?}: {names:?}", state.now);
     }
 
     fn pick(&self) -> Option<u64> {
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_comes_is_given_up() {
+    fn a_future_that_never_completes_times_out() {
         let world = Scheduler::new(1);
         let clock = world.clock(3_600);
         let hour = begin().saturating_add(Duration::from_secs(3_600));

@@ -27,7 +27,7 @@ pub fn eventually<'a>(what: &'a str, mut condition: impl FnMut() -> bool + 'a) -
     async move {
         let until = tokio::time::Instant::now() + DEADLINE;
         while !condition() {
-            assert!(tokio::time::Instant::now() < until, "{caller}: it never came about that {what}");
+            assert!(tokio::time::Instant::now() < until, "{caller}: timed out waiting until {what}");
             tokio::task::yield_now().await;
         }
     }

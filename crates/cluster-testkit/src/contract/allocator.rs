@@ -60,10 +60,10 @@ fn order_for(cid: &Cid, allocator: &dyn PinAllocator, priority: &[(u8, u64)], ca
 /// Runs the suite.
 ///
 /// # Panics
-/// When the allocator does not keep the contract.
+/// When the allocator violates the contract.
 pub fn run(allocator: &dyn PinAllocator) {
     assert!(!allocator.key().is_empty());
-    assert!(!allocator.needs().is_empty(), "it must go by something");
+    assert!(!allocator.needs().is_empty(), "an allocator must need at least one metric");
     assert_eq!(order(allocator, &[], &[]), []);
 
     // Every peer is in the order once. Those that the user asked for come first, whatever their metrics are.
@@ -76,7 +76,7 @@ pub fn run(allocator: &dyn PinAllocator) {
     // The same request has the same result.
     assert_eq!(order(allocator, &priority, &candidates), all);
 
-    // Peers that are equally good take turns. All items once went to the same one.
+    // Equally good peers take turns, so that pins do not all go to the same one.
     let mut first = BTreeMap::new();
     for number in 0..300 {
         let order = order_for(&cid(number), allocator, &[], &[(1, 5), (2, 5), (3, 5)]);

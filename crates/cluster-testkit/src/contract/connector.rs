@@ -91,13 +91,13 @@ async fn gives_back_the_blocks_that_it_was_given(connector: &dyn IpfsConnector) 
     }
     let unknown = "bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy".parse().expect("a CID");
     let error = connector.block_get(&unknown).await.expect_err("not there");
-    assert!(error.is_retryable(), "it can come: {error:?}");
+    assert!(error.is_retryable(), "the block can arrive later: {error:?}");
 }
 
 async fn refuses_blocks_whose_end_never_comes(connector: &dyn IpfsConnector) {
     let cut = ClusterError::Body("the client went away".into());
     let blocks = stream::iter([Ok(block(0)), Err(cut)]).boxed();
-    let error = connector.block_put(blocks).await.expect_err("half of the blocks are not all");
+    let error = connector.block_put(blocks).await.expect_err("a truncated stream must fail");
     assert!(matches!(&error, ConnectorError::Invalid(text) if text.contains("the client went away")), "{error:?}");
 }
 

@@ -26,7 +26,7 @@ impl std::fmt::Debug for Subject {
 /// Runs the suite.
 ///
 /// # Panics
-/// When the component does not keep the contract.
+/// When the component violates the contract.
 pub async fn run(subject: &Subject) {
     let consensus = &subject.consensus;
     consensus.ready().await.expect("ready");
@@ -37,9 +37,9 @@ pub async fn run(subject: &Subject) {
     trust_can_change(&**consensus);
     changes_are_visible_and_told(&**consensus).await;
     many_at_once_are_all_there(consensus).await;
-    consensus.wait_for_sync().await.expect("in step");
+    consensus.wait_for_sync().await.expect("in sync");
 
-    assert!(consensus.clean().await.is_err(), "what runs cannot be removed");
+    assert!(consensus.clean().await.is_err(), "a running consensus cannot be cleaned");
     consensus.shutdown().await;
     assert_eq!(consensus.log_pin(pin(1, "late")).await, Err(ConsensusError::NotRunning));
     assert_eq!(consensus.log_unpin(&cid(1)).await, Err(ConsensusError::NotRunning));
@@ -52,7 +52,7 @@ fn trust_can_change(consensus: &dyn Consensus) {
     consensus.distrust(&peer);
     assert!(
         !consensus.trusts(&peer) || consensus.trusts(&stranger),
-        "only if everybody is trusted, this peer still is"
+        "this peer stays trusted only if all peers are trusted"
     );
 }
 
@@ -65,11 +65,11 @@ async fn changes_are_visible_and_told(consensus: &dyn Consensus) {
     assert_eq!(consensus.state().get(&cid(1)).map(|pin| pin.map(|pin| pin.options.name)), Ok(Some("other".into())));
     consensus.log_unpin(&cid(1)).await.expect("unpinned");
     assert_eq!(consensus.state().contains(&cid(1)), Ok(false));
-    consensus.log_unpin(&cid(1)).await.expect("removing what is not there is no error");
+    consensus.log_unpin(&cid(1)).await.expect("unpinning a missing pin succeeds");
 
     // Changes are hints: either the last change must arrive, or a `Resync`.
     let mut gone = false;
-    eventually("the unpin is told", || {
+    eventually("the unpin is published", || {
         while let Some(Some(change)) = changes.next().now_or_never() {
             gone = matches!(&change, PinsetChange::Unpinned(of) if *of == cid(1)) || change == PinsetChange::Resync;
         }

@@ -8,7 +8,7 @@ use cluster_types::{Metric, PeerId};
 /// takes away what the informer measures with, such as the daemon. `None`: it needs nothing that can fail.
 ///
 /// # Panics
-/// When the informer does not keep the contract.
+/// When the informer violates the contract.
 pub async fn run(informer: &dyn Informer, me: PeerId, clock: &dyn Clock, fail: Option<&dyn Fn()>) {
     assert!(!informer.key().is_empty());
     let metrics = informer.metrics().await;
@@ -16,16 +16,16 @@ pub async fn run(informer: &dyn Informer, me: PeerId, clock: &dyn Clock, fail: O
     for metric in &metrics {
         assert!(metric.valid, "{} is not valid", metric.name);
         assert_eq!(metric.peer, me);
-        assert!(!metric.name.is_empty() && metric.expire > clock.now().wall, "{metric:?} does not count");
+        assert!(!metric.name.is_empty() && metric.expire > clock.now().wall, "{metric:?} is unnamed or expired");
     }
     let Some(fail) = fail else { return };
 
-    // What cannot be measured any more is returned all the same, but marked as invalid, so that nobody uses it.
+    // A metric that can no longer be measured is still returned, but marked as invalid, so that nobody uses it.
     fail();
     let failed = informer.metrics().await;
     let names = |metrics: &[Metric]| metrics.iter().map(|metric| metric.name.clone()).collect::<Vec<_>>();
     assert_eq!(names(&failed), names(&metrics));
-    assert!(failed.iter().all(|metric| !metric.valid), "{failed:?} cannot be known");
+    assert!(failed.iter().all(|metric| !metric.valid), "{failed:?} must be invalid");
 }
 
 #[cfg(test)]
@@ -51,8 +51,8 @@ mod tests {
     }
 
     #[tokio::test]
-    #[should_panic(expected = "cannot be known")]
-    async fn an_informer_that_does_not_notice_a_failure_is_found() {
+    #[should_panic(expected = "must be invalid")]
+    async fn an_informer_that_ignores_a_failure_fails_the_suite() {
         let (me, clock) = (PeerId::random(), ManualClock::default());
         let metric = Metric {
             name: "stale".into(),

@@ -11,8 +11,8 @@ pub mod tracker;
 
 use cluster_types::{Cid, Pin, PinOptions, Timestamp};
 
-/// Returns a different CID for each number. Of the uncommon kinds, which stores keep in other places, there are some, too:
-/// with another codec, and with another hash function.
+/// Returns a different CID for each number. Some have an uncommon codec or hash function, because stores keep such CIDs
+/// in other places.
 #[must_use]
 pub fn cid(number: u64) -> Cid {
     let (codec, hash) = match number % 8 {

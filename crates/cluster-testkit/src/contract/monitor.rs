@@ -19,7 +19,7 @@ async fn settle(clock: &ManualClock) {
 /// Runs the suite with the monitors of two peers on the same network, which have not started. The first is that of `me`.
 ///
 /// # Panics
-/// When a monitor does not keep the contract.
+/// When a monitor violates the contract.
 pub async fn run(monitors: [Arc<dyn PeerMonitor>; 2], me: PeerId, clock: &ManualClock, tasks: &TaskScope) {
     let metric = |peer: PeerId, weight: i64, secs: u64| Metric {
         name: "room".into(),
@@ -38,7 +38,7 @@ pub async fn run(monitors: [Arc<dyn PeerMonitor>; 2], me: PeerId, clock: &Manual
     let [own, other] = &monitors;
     let of_me = |monitor: &Arc<dyn PeerMonitor>| monitor.latest("room").get(&me).map(|metric| metric.weight);
 
-    // What a peer publishes reaches itself and the others. The latest counts.
+    // A published metric reaches its own peer and the others. The latest one wins.
     for weight in [7, 3] {
         own.publish(metric(me, weight, 60)).await.expect("published");
         settle(clock).await;
@@ -46,13 +46,13 @@ pub async fn run(monitors: [Arc<dyn PeerMonitor>; 2], me: PeerId, clock: &Manual
     }
     assert!(other.names().iter().any(|name| &**name == "room") && other.latest("another").is_empty());
 
-    // What is not valid can be asked for, but nobody counts on it.
+    // An invalid metric can be queried, but is not used.
     let peer = PeerId::random();
     own.log_metric(Metric { valid: false, ..metric(peer, 5, 60) });
     assert!(!own.latest("room").contains_key(&peer));
     assert_eq!(own.latest_for("room", &peer).map(|metric| metric.valid), Some(false));
 
-    // What expires no longer counts, and is told once.
+    // An expired metric is no longer used, and raises one alert.
     let (silent, mut alerts) = (PeerId::random(), own.alerts());
     own.log_metric(metric(silent, 1, 10));
     let mut told = 0;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// Runs the suite; each part has a state of its own.
 ///
 /// # Panics
-/// When the state does not keep the contract.
+/// When the state violates the contract.
 pub async fn run<S: State>(make: &mut dyn FnMut() -> Arc<S>) {
     an_empty_one_has_nothing(&*make());
     changes_take_effect_in_order(&*make());
@@ -128,7 +128,7 @@ fn replacing_leaves_nothing_of_before(state: &dyn State) {
     assert_eq!((state.len(), state.mark()), (Ok(0), Ok(None)));
 }
 
-/// Readers of a pinset that was being replaced took its pins for unpinned.
+/// While a pinset is being replaced, readers must not see the pins that stay as unpinned.
 fn what_stays_is_there_while_a_pinset_is_replaced(state: &dyn State) {
     let mut numbers: Vec<u64> = (0..12_000).collect();
     numbers.sort_by_key(|number| cid(*number).sort_key());

@@ -9,7 +9,7 @@ use futures::{FutureExt, StreamExt};
 use std::sync::Arc;
 
 /// A started tracker and the world around it.
-#[allow(missing_debug_implementations)] // Its parts are traits that need not show themselves.
+#[allow(missing_debug_implementations)] // Its parts are traits that need not implement `Debug`.
 pub struct Subject {
     /// The tracker.
     pub tracker: Arc<dyn PinTracker>,
@@ -26,7 +26,7 @@ pub struct Subject {
 /// Runs the suite; each part has a world of its own.
 ///
 /// # Panics
-/// When the tracker does not keep the contract.
+/// When the tracker violates the contract.
 pub async fn run(make: &mut dyn FnMut() -> futures::future::BoxFuture<'static, Subject>) {
     pins_and_unpins_what_the_pinset_says(make().await).await;
     leaves_to_others_what_is_theirs(make().await).await;
@@ -51,7 +51,7 @@ fn status_of(subject: &Subject, cid: Cid) -> TrackerStatus {
 }
 
 async fn reaches(subject: &Subject, cid: Cid, status: TrackerStatus) {
-    eventually("the item stands as it should", || status_of(subject, cid) == status).await;
+    eventually("the pin has the expected status", || status_of(subject, cid) == status).await;
 }
 
 async fn pins_and_unpins_what_the_pinset_says(subject: Subject) {
@@ -61,7 +61,7 @@ async fn pins_and_unpins_what_the_pinset_says(subject: Subject) {
     assert_eq!(subject.tracker.status(&cid(1)).await.name, "one");
 
     (subject.log_unpin)(cid(1));
-    eventually("the daemon lets it go", || subject.daemon.holds(&cid(1)).is_none()).await;
+    eventually("the daemon unpins it", || subject.daemon.holds(&cid(1)).is_none()).await;
     reaches(&subject, cid(1), TrackerStatus::UNPINNED).await;
 }
 
@@ -81,7 +81,7 @@ async fn shows_work_and_failure_and_tries_again(subject: Subject) {
     (subject.log_pin)(pin(1, "slow"));
     reaches(&subject, cid(1), TrackerStatus::PINNING).await;
     let told = || subject.tracker.status(&cid(1)).now_or_never().and_then(|info| info.status.progress);
-    eventually("it is told how far it is", || told() == Some(PinProgress { blocks: 1, bytes: 1 })).await;
+    eventually("progress is reported", || told() == Some(PinProgress { blocks: 1, bytes: 1 })).await;
     subject.daemon.let_go(&cid(1));
     reaches(&subject, cid(1), TrackerStatus::PINNED).await;
     assert_eq!(told(), Some(PinProgress { blocks: 1, bytes: 1 }), "its size stays known");
@@ -95,7 +95,7 @@ async fn shows_work_and_failure_and_tries_again(subject: Subject) {
     assert!(info.status.retry_at > Some(info.status.timestamp), "{info:?}");
 
     subject.daemon.world().unpinnable.clear();
-    subject.tracker.recover(&cid(2)).await.expect("tried again");
+    subject.tracker.recover(&cid(2)).await.expect("retried");
     reaches(&subject, cid(2), TrackerStatus::PINNED).await;
 }
 

@@ -5,8 +5,8 @@ use cluster_types::Cid;
 
 fn check(view: &PeerView, cid: &Cid, expected: Expected) -> Result<(), &'static str> {
     match (expected, view.pins.contains_key(cid)) {
-        (Expected::Pinned, false) => Err("was acknowledged and is not there"),
-        (Expected::Gone, true) => Err("was unpinned, acknowledged so, and is there"),
+        (Expected::Pinned, false) => Err("is missing after an acknowledged pin"),
+        (Expected::Gone, true) => Err("is present after an acknowledged unpin"),
         _ => Ok(()),
     }
 }
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pin_that_comes_back_is_noticed_and_what_is_unknown_is_not_judged() {
+    fn a_resurrected_pin_is_detected_and_unknown_outcomes_are_ignored() {
         let (mut world, one, _) = healthy();
         world.expected.insert(cid(1), (one, Expected::Gone));
         assert!(at_its_peer(&world).is_err());

@@ -16,7 +16,7 @@ pub fn at_most(world: &WorldView) -> Result<(), String> {
     for pin in all_pins(world) {
         let (count, max) = (pin.allocations.len(), pin.options.replication_factor_max);
         if i64::try_from(count).unwrap_or(i64::MAX) > i64::from(max) {
-            return Err(format!("{} has {count} allocations and may have {max}", pin.cid));
+            return Err(format!("{} has {count} allocations but the maximum is {max}", pin.cid));
         }
         if pin.allocations.iter().collect::<BTreeSet<_>>().len() < count {
             return Err(format!("{} is allocated to a peer twice", pin.cid));
@@ -50,14 +50,14 @@ mod tests {
     fn too_many_and_doubled_allocations_are_noticed() {
         let (mut world, one, other) = healthy();
         world.peers.entry(one).or_default().pins.insert(cid(1), pin(1, 1, 1, &[one, other]));
-        assert!(at_most(&world).is_err_and(|e| e.contains("may have 1")));
+        assert!(at_most(&world).is_err_and(|e| e.contains("maximum is 1")));
 
         world.peers.entry(one).or_default().pins.insert(cid(1), pin(1, 1, 3, &[one, one]));
         assert!(at_most(&world).is_err_and(|e| e.contains("twice")));
     }
 
     #[test]
-    fn too_few_are_noticed_and_dead_peers_count_only_where_nobody_takes_their_place() {
+    fn too_few_allocations_are_detected_and_dead_peers_count_only_without_repinning() {
         let (mut world, one, _) = healthy();
         let dead = cluster_types::PeerId::random();
         for view in world.peers.values_mut() {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 /// Checks that no daemon has fewer or more pins than it should.
 ///
 /// # Errors
-/// What is missing or too much, and where.
+/// Which pin is missing or unexpected, and where.
 pub fn holds_its_own(world: &WorldView) -> Result<(), String> {
     world.peers.iter().try_for_each(|(peer, view)| check(peer, view))
 }
@@ -21,7 +21,7 @@ fn check(peer: &PeerId, view: &PeerView) -> Result<(), String> {
         }
     }
     match view.held.keys().find(|cid| !mine.contains(cid)) {
-        Some(cid) => Err(format!("the daemon of {peer} holds {cid}, which is not for it")),
+        Some(cid) => Err(format!("the daemon of {peer} holds {cid}, which is not allocated to it")),
         None => Ok(()),
     }
 }
@@ -33,7 +33,7 @@ mod tests {
     use cluster_types::IpfsPinStatus;
 
     #[test]
-    fn what_is_missing_too_much_or_held_in_another_way_is_noticed() {
+    fn missing_extra_and_wrong_depth_pins_are_detected() {
         let (world, one, _) = healthy();
         let with = |change: &dyn Fn(&mut PeerView)| {
             let mut world = world.clone();

@@ -24,13 +24,13 @@ pub struct PeerView {
     pub digest: PinsetDigest,
     /// The pins of its daemon.
     pub held: BTreeMap<Cid, IpfsPinStatus>,
-    /// Items whose row in the tracker says that there is work to do.
+    /// Pins whose row in the tracker says that there is work to do.
     pub waiting_rows: BTreeSet<Cid>,
-    /// Items in the tracker's attention index. One that is there twice is listed twice.
+    /// Pins in the tracker's attention index. One that is there twice is listed twice.
     pub waiting_index: Vec<Cid>,
     /// How many pins wait, as the tracker reports it.
     pub queue_len: u64,
-    /// How many items of the attention index are to be pinned.
+    /// How many pins of the attention index are to be pinned.
     pub pins_in_index: u64,
     /// The calls that it answered: the caller, and the method.
     pub answered: Vec<(PeerId, String)>,

@@ -14,7 +14,7 @@ pub fn same_heads_same_pins(world: &WorldView) -> Result<(), String> {
         let Some(heads) = &view.heads else { continue };
         let (first, pins) = *by_heads.entry(heads).or_insert((peer, &view.pins));
         if *pins != view.pins {
-            return Err(format!("{first} and {peer} have the same heads and other pins"));
+            return Err(format!("{first} and {peer} have the same heads but different pins"));
         }
     }
     Ok(())
@@ -50,7 +50,7 @@ pub fn same_everywhere(world: &WorldView) -> Result<(), String> {
         Some((other, view)) => {
             let differs = |cid: &&Cid| view.pins.get(cid) != expected.pins.get(cid);
             let cid = view.pins.keys().chain(expected.pins.keys()).find(differs);
-            Err(format!("{first} and {other} have other pins, such as {cid:?}"))
+            Err(format!("{first} and {other} have different pins, such as {cid:?}"))
         }
         None => Ok(()),
     }
@@ -63,7 +63,7 @@ mod tests {
     use cluster_types::PinsetDigest;
 
     #[test]
-    fn other_pins_under_the_same_heads_are_noticed() {
+    fn different_pins_under_the_same_heads_are_detected() {
         let (mut world, _, other) = healthy();
         world.peers.entry(other).or_default().pins.insert(cid(2), pin(2, -1, -1, &[]));
         assert!(same_heads_same_pins(&world).is_err());
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_that_does_not_follow_its_pins_is_noticed() {
+    fn a_digest_that_does_not_match_its_pins_is_detected() {
         let (mut world, one, other) = healthy();
         assert_eq!(digests_tell_pinsets_apart(&world), Ok(()));
 
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_that_stay_apart_are_noticed() {
+    fn peers_that_do_not_converge_are_detected() {
         let (mut world, _, other) = healthy();
         let view = world.peers.entry(other).or_default();
         view.heads = Some([cid(8)].into());

@@ -1,4 +1,4 @@
-//! The parts of the tracker's queue agree: each item whose row says that it waits is in the attention index once,
+//! The parts of the tracker's queue agree: each pin whose row says that it waits is in the attention index once,
 //! nothing else is there, and the counter is right.
 
 use super::WorldView;
@@ -13,14 +13,14 @@ pub fn counters(world: &WorldView) -> Result<(), String> {
         let indexed: BTreeSet<_> = view.waiting_index.iter().copied().collect();
         if indexed != view.waiting_rows {
             let differing = indexed.symmetric_difference(&view.waiting_rows).next();
-            return Err(format!("at {peer} {differing:?} waits by its row or in the index, and not both"));
+            return Err(format!("at {peer} the row and the index disagree on whether {differing:?} is waiting"));
         }
         if indexed.len() < view.waiting_index.len() {
-            return Err(format!("at {peer} an item is in the index twice"));
+            return Err(format!("at {peer} a pin is in the index twice"));
         }
         // The index also has the pins that are in flight or have failed.
         if view.queue_len > view.pins_in_index {
-            return Err(format!("{peer} says that {} pins wait, and has {}", view.queue_len, view.pins_in_index));
+            return Err(format!("{peer} reports {} queued pins, but has {}", view.queue_len, view.pins_in_index));
         }
     }
     Ok(())

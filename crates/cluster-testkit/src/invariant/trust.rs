@@ -27,7 +27,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn an_answer_to_a_stranger_is_noticed() {
+    fn a_response_to_an_untrusted_peer_is_detected() {
         let (mut world, one, other) = healthy();
         let view = world.peers.entry(one).or_default();
         view.answered = vec![(other, "Cluster.Version".into()), (other, "PinTracker.Status".into())];
@@ -38,6 +38,6 @@ mod tests {
         assert!(nothing_for_strangers(&world).is_err_and(|e| e.contains("PinTracker.Status")));
 
         world.peers.entry(one).or_default().answered.truncate(1);
-        assert_eq!(nothing_for_strangers(&world), Ok(()), "what is open is for all");
+        assert_eq!(nothing_for_strangers(&world), Ok(()), "any peer can call open methods");
     }
 }

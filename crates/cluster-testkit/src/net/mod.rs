@@ -550,11 +550,11 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_lost_doubled_and_overtake_each_other_as_asked() {
+    fn messages_are_lost_duplicated_and_reordered_as_configured() {
         let world = world(2);
         world.net.set_faults(Faults { lost: 1_000, ..Faults::NONE });
         world.say(0, "lost");
-        assert_eq!(world.heard().len(), 1, "one's own come always");
+        assert_eq!(world.heard().len(), 1, "a peer always receives its own messages");
         assert!(world.call(0, 1).is_err_and(|e| e.contains("no answer")));
 
         world.net.set_faults(Faults { twice: 1_000, ..Faults::NONE });
