@@ -5,7 +5,7 @@ use cluster_component::config::{ComponentConfig, ConfigError, Section};
 use cluster_types::{GoDuration, Networks};
 use serde::{Deserialize, Serialize};
 
-/// Where the daemon is, and how long it may take.
+/// The address of the IPFS daemon, and the timeouts of requests to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IpfsHttpConfig {
@@ -13,24 +13,24 @@ pub struct IpfsHttpConfig {
     /// reference.
     #[serde(default)]
     pub node_multiaddress: String,
-    /// How long after the start the daemon is connected to those of the other peers; 0: never. Default `30s`.
+    /// Delay after startup before the daemon is connected to those of the other peers; 0: never. Default `30s`.
     pub connect_swarms_delay: GoDuration,
-    /// How long a request may take. Default `5m`.
+    /// Timeout of a request to the daemon. Default `5m`.
     pub ipfs_request_timeout: GoDuration,
-    /// How long a pin may go without progress. Default `2m`.
+    /// A pin fails after this long without progress. Default `2m`.
     pub pin_timeout: GoDuration,
-    /// How long an unpin may take. Default `3h`.
+    /// Timeout of an unpin. Default `3h`.
     pub unpin_timeout: GoDuration,
-    /// How long a garbage collection may take. Default `24h`.
+    /// Timeout of a garbage collection. Default `24h`.
     pub repogc_timeout: GoDuration,
     /// After this many pins, metrics are published at once; 0: never. Default 0.
     #[serde(default)]
     pub informer_trigger_interval: i64,
-    /// Whether nothing is ever unpinned at the daemon. Default `false`.
+    /// Whether unpinning at the daemon is disabled. Default `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unpin_disable: bool,
-    /// Private networks such as `10.0.0.0/8` in which the origins of pins may be. Public addresses are always allowed.
-    /// By default everything is, as in the reference.
+    /// Private networks, such as `10.0.0.0/8`, that are allowed for the origins of pins. Public addresses are always
+    /// allowed. By default all networks are allowed, as in the reference.
     #[serde(skip_serializing_if = "is_everywhere")]
     pub origin_networks: Vec<String>,
 }
@@ -65,7 +65,7 @@ impl ComponentConfig for IpfsHttpConfig {
         cluster_types::address::parse(&self.node_multiaddress).map_err(|e| {
             ConfigError::new("ipfshttp.node_multiaddress", format!("error parsing ipfs_node_multiaddress: {e}"))
         })?;
-        // As the reference: if there are several mistakes, the last one is reported.
+        // As in the reference: if there are several errors, the last one is reported.
         let checks = [
             (self.informer_trigger_interval < 0, "informer_trigger_interval", "ipfshttp.informer_trigger_interval"),
             (self.repogc_timeout.0 < 0, "repogc_timeout", "ipfshttp.repogc_timeout invalid"),

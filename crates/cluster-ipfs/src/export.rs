@@ -1,4 +1,4 @@
-//! Reads all pins of a daemon, and the blocks below them, for a program that takes them over.
+//! Reads all pins of a daemon, and the blocks below them, for a program that imports them.
 
 use crate::daemon::{Daemon, Lines, NodeAddress, Pieces};
 use bytes::Bytes;
@@ -111,7 +111,9 @@ impl Listed<'_> {
             match (row.cid.parse(), dag::cover::shard_of(&row.cid)) {
                 (Ok(cid), _) => return Ok(Some(IpfsPin { cid, status: self.kind })),
                 (_, Some(cid)) => return Ok(Some(IpfsPin { cid: Cid(cid), status: IpfsPinStatus::Indirect })),
-                (Err(error), None) => tracing::warn!(cid = row.cid, %error, "a pin of the Kubo is left out"),
+                (Err(error), None) => {
+                    tracing::warn!(cid = row.cid, %error, "skipping a Kubo pin with an unsupported CID")
+                }
             }
         }
         Ok(None)
@@ -147,7 +149,7 @@ mod tests {
     use cluster_testkit::kubo::FakeKubo;
 
     #[tokio::test]
-    async fn what_is_pinned_is_told_by_kind_and_refusals_in_the_daemons_words() {
+    async fn pins_are_listed_by_kind_and_errors_keep_the_daemons_message() {
         let kubo = FakeKubo::start();
         let cid = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN";
         kubo.world().recursive.insert(cid.into());

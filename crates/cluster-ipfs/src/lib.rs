@@ -1,8 +1,8 @@
 //! The connector `ipfshttp`: it uses an IPFS daemon (Kubo) through the daemon's HTTP API.
 //!
 //! Reading order: [`config`] (its configuration), [`ipfshttp`] (the connector), and `daemon` (a single request to the
-//! API: connections, answers, errors). `export` reads all pins and blocks of a daemon, for a program that takes them
-//! over. `probe` finds out whether a daemon is running.
+//! API: connections, answers, errors). `export` reads all pins and blocks of a daemon, for a program that imports them.
+//! `probe` finds out whether a daemon is running.
 
 pub mod config;
 mod daemon;

@@ -35,7 +35,7 @@ mod tests {
     use cluster_testkit::kubo::FakeKubo;
 
     #[tokio::test]
-    async fn only_what_tells_its_version_is_a_daemon() {
+    async fn only_a_server_that_reports_its_version_is_a_daemon() {
         let kubo = FakeKubo::start();
         let asked = |address: String| async move { answers(&address, Arc::new(ManualClock::default())).await };
         assert!(asked(kubo.multiaddr()).await);

@@ -66,7 +66,7 @@ impl NodeAddress {
             }
         })();
         let target = target.ok_or_else(|| {
-            format!("cannot connect to {text}: write /ip4/<address>/tcp/<port>, /dns/<name>/tcp/<port> or /unix/<path>")
+            format!("cannot connect to {text}: use /ip4/<address>/tcp/<port>, /dns/<name>/tcp/<port> or /unix/<path>")
         })?;
         let authority = match &target {
             Target::Ip(address) => address.to_string(),
@@ -78,7 +78,7 @@ impl NodeAddress {
 
     /// Parses the same addresses as [`parse`](Self::parse), and URLs such as `http://127.0.0.1:5001`.
     pub(crate) fn parse_url(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} names no Kubo: write http://127.0.0.1:5001 or /ip4/127.0.0.1/tcp/5001");
+        let wrong = || format!("{text:?} is not a Kubo address: use http://127.0.0.1:5001 or /ip4/127.0.0.1/tcp/5001");
         let url: Uri = match text {
             multiaddress if multiaddress.starts_with('/') => return Self::parse(multiaddress),
             url => url.parse().map_err(|_| wrong())?,
@@ -86,7 +86,9 @@ impl NodeAddress {
         match url.scheme_str() {
             Some("http") => {}
             Some("https") => {
-                return Err(format!("{text:?}: a Kubo is asked over plain HTTP, make a tunnel to it and name its end"));
+                return Err(format!(
+                    "{text:?}: only connections over plain HTTP are supported: use a tunnel to the Kubo"
+                ));
             }
             _ => return Err(wrong()),
         }
@@ -100,7 +102,7 @@ impl NodeAddress {
     }
 
     fn new(target: Target, scheme: &str, authority: String) -> Result<Self, String> {
-        let host = HeaderValue::from_str(&authority).map_err(|_| format!("{authority:?} is no host name"))?;
+        let host = HeaderValue::from_str(&authority).map_err(|_| format!("invalid host name {authority:?}"))?;
         Ok(Self { target, base_url: format!("{scheme}{authority}"), host })
     }
 }
@@ -114,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_are_those_of_the_reference() {
+    fn urls_match_the_reference() {
         assert_eq!(base("/ip4/127.0.0.1/tcp/5001"), "http://127.0.0.1:5001");
         assert_eq!(base("/ip6/::1/tcp/5001"), "http://[::1]:5001");
         assert_eq!(base("/dns4/ipfs0/tcp/5001"), "http://ipfs0:5001");
@@ -137,16 +139,16 @@ mod tests {
         assert_eq!(read("http://kubo.example"), Ok("http://kubo.example:80".into()));
         assert_eq!(read("/ip4/127.0.0.1/tcp/5001"), Ok("http://127.0.0.1:5001".into()));
         for text in ["", "127.0.0.1:5001", "ftp://x", "kubo"] {
-            assert!(read(text).expect_err("no address").contains("names no Kubo: write http://"), "{text}");
+            assert!(read(text).expect_err("no address").contains("is not a Kubo address: use http://"), "{text}");
         }
         assert!(read("https://kubo.example").expect_err("TLS").contains("over plain HTTP"));
     }
 
     #[test]
-    fn names_say_which_addresses_count() {
+    fn the_dns_protocol_selects_the_address_family() {
         let family = |text| match NodeAddress::parse(text).unwrap().target {
             Target::Name { family, .. } => family,
-            other => panic!("{other:?} is no name"),
+            other => panic!("{other:?} is not a domain name"),
         };
 
         assert_eq!(family("/dns/ipfs/tcp/1"), Family::Any);
@@ -155,10 +157,10 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_dialled_is_refused_with_what_can() {
+    fn an_unsupported_address_is_rejected_with_the_supported_forms() {
         for text in ["/ip4/1.2.3.4/udp/5001", "/ip4/1.2.3.4", "/p2p-circuit", "/tcp/5001"] {
             let error = NodeAddress::parse(text).unwrap_err();
-            assert!(error.starts_with(&format!("cannot connect to {text}: write /ip4/")), "{error}");
+            assert!(error.starts_with(&format!("cannot connect to {text}: use /ip4/")), "{error}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Answers of the daemon, read as a whole, in pieces, or line by line. Errors that the daemon reports behind an answer
+//! Answers of the daemon, read as a whole, in pieces, or line by line. Errors that the daemon reports after an answer
 //! are returned too.
 
 use super::figures::Followed;
@@ -15,9 +15,9 @@ const WHOLE_MAX: usize = 64 << 20;
 /// The size limit of a line, in bytes.
 const LINE_MAX: usize = 1 << 20;
 
-/// Reads a whole answer. Fails also if the daemon reports an error behind the answer.
+/// Reads a whole answer. Fails also if the daemon reports an error after the answer.
 pub(super) async fn read_whole(response: Response<Followed>, shown: &str) -> Result<Bytes, ConnectorError> {
-    let broken = |e: &dyn std::fmt::Display| ConnectorError::Unavailable(format!("{shown}: the answer broke off: {e}"));
+    let broken = |e: &dyn std::fmt::Display| ConnectorError::Unavailable(format!("{shown}: response broke off: {e}"));
     let collected = Limited::new(response.into_body(), WHOLE_MAX).collect().await.map_err(|e| broken(&e))?;
     match collected.trailers().and_then(late_error) {
         Some(error) => Err(ConnectorError::Refused(format!("{shown}: {error}"))),
@@ -25,7 +25,7 @@ pub(super) async fn read_whole(response: Response<Followed>, shown: &str) -> Res
     }
 }
 
-/// The error that the daemon reports behind an answer, in the trailers.
+/// The error that the daemon reports after an answer, in the trailers.
 fn late_error(trailers: &HeaderMap) -> Option<String> {
     let value = trailers.get("x-stream-error")?;
     let text = String::from_utf8_lossy(value.as_bytes()).into_owned();
@@ -43,14 +43,14 @@ impl Pieces {
         Self { body: response.into_body(), shown }
     }
 
-    /// Returns the next bytes; `None` at the end. Fails also if the daemon reports an error behind the answer.
+    /// Returns the next bytes; `None` at the end. Fails also if the daemon reports an error after the answer.
     /// *Cancel safety:* nothing is lost if it is dropped.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, ConnectorError> {
         loop {
             match self.body.frame().await {
                 None => return Ok(None),
                 Some(Err(error)) => {
-                    return Err(ConnectorError::Unavailable(format!("{}: the answer broke off: {error}", self.shown)));
+                    return Err(ConnectorError::Unavailable(format!("{}: response broke off: {error}", self.shown)));
                 }
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(data) => return Ok(Some(data)),
@@ -99,14 +99,14 @@ impl Lines {
     fn value<T: DeserializeOwned>(&self, line: &[u8]) -> Result<T, ConnectorError> {
         serde_json::from_slice(line).map_err(|e| {
             let start = String::from_utf8_lossy(&line[..line.len().min(80)]).into_owned();
-            ConnectorError::Unavailable(format!("{}: the answer makes no sense: {e}: {start:?}", self.pieces.shown))
+            ConnectorError::Unavailable(format!("{}: invalid response: {e}: {start:?}", self.pieces.shown))
         })
     }
 
     async fn read(&mut self) -> Result<(), ConnectorError> {
         if self.bytes.remaining() > LINE_MAX {
             return Err(ConnectorError::Unavailable(format!(
-                "{}: a line of the answer is too long",
+                "{}: a line of the response is too long",
                 self.pieces.shown
             )));
         }

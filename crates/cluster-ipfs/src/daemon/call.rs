@@ -104,7 +104,7 @@ impl Daemon {
     }
 
     /// Fails if the work takes longer than `timeout`; zero means no limit. *Cancel safety:* if it is dropped, the
-    /// connection is closed, which tells the daemon.
+    /// connection is closed, which cancels the request at the daemon.
     fn within<'a, T>(
         &'a self,
         timeout: Duration,
@@ -132,7 +132,7 @@ impl Daemon {
             .version(Version::HTTP_11)
             .uri(uri.build().map_err(invalid)?)
             .header(HOST, &self.address.host)
-            // The daemon reports late errors in trailers behind the body, but only to clients that accept trailers.
+            // The daemon reports late errors in trailers after the body, but only to clients that accept trailers.
             .header(TE, HeaderValue::from_static("trailers"));
         if let Some(content_type) = content_type {
             request = request.header(CONTENT_TYPE, content_type);

@@ -65,7 +65,7 @@ fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     Ok(sockopt::set_socket_keepalive(stream, true)?)
 }
 
-/// Tries the addresses of a name in order. As Go: if all fail, the error is that of the first.
+/// Tries the addresses of a name in order. As in Go: if all fail, the error is that of the first.
 async fn connect_by_name(host: &str, port: u16, family: Family) -> Result<Socket, String> {
     let lookup_error = |reason: &str| format!("dial tcp: lookup {host}: {reason}");
     let found = lookup_host((host, port)).await.map_err(|e| lookup_error(&lookup_reason(&e)))?;
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_socket_that_is_not_there_is_named() {
+    async fn the_error_names_a_missing_socket() {
         let error = connect(&Target::Unix("/nonexistent/api.sock".into())).await.err().unwrap();
 
         assert_eq!(error, "dial unix /nonexistent/api.sock: connect: no such file or directory");
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_system_looks_after_silent_connections() {
+    async fn connections_use_tcp_keep_alive() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
 

@@ -143,7 +143,7 @@ impl IpfsHttp {
     fn unless_halted<T>(&self, work: impl Future<Output = T>) -> impl Future<Output = Result<T, ConnectorError>> {
         let timeout = self.timeout();
         let halted = move || {
-            let text = format!("the daemon took no block and gave no answer for {} s", timeout.as_secs());
+            let text = format!("the IPFS daemon accepted no block and sent no response for {} s", timeout.as_secs());
             ConnectorError::Stalled(text)
         };
         in_time(&*self.clock, (!timeout.is_zero()).then_some(timeout), work).map(move |done| done.ok_or_else(halted))
@@ -152,7 +152,7 @@ impl IpfsHttp {
 
 /// Gives a block to a form that has room. Returns the block if none has.
 fn give(forms: &mut Vec<mpsc::Sender<Block>>, mut block: Block) -> Option<Block> {
-    forms.retain(|form| !form.is_closed()); // The daemon has ended this request. Its answer tells why.
+    forms.retain(|form| !form.is_closed()); // The daemon has ended this request. Its response has the reason.
     for _ in 0..forms.len() {
         let sent = forms[0].try_send(block);
         forms.rotate_left(1); // Each form gets blocks in turn, since a silent connection may be closed on its way.

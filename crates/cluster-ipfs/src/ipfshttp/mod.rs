@@ -1,4 +1,4 @@
-//! The connector `ipfshttp`, for a Kubo daemon that runs beside the peer.
+//! The connector `ipfshttp`, for a Kubo daemon that runs next to the peer.
 //!
 //! This file has the component and the small requests. `pins` has everything about pins, except for what is special about
 //! those of `shards`. `blocks` stores blocks.
@@ -38,7 +38,7 @@ const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.'
 /// How often the daemon is asked, until it has answered for the first time.
 const READY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of addresses to which the daemon is told to connect at the same time.
+/// The number of addresses to which the daemon is asked to connect at the same time.
 const CONNECTS_AT_ONCE: usize = 10;
 
 /// The number of rows that are kept from the answer to a garbage collection.
@@ -70,7 +70,7 @@ pub struct IpfsHttp {
     triggers: AtomicU64,
     /// The networks in which the daemon may connect to the origins of a pin.
     origins: Networks,
-    /// Limits the log lines about items that were pinned.
+    /// Limits the log lines about CIDs that were pinned.
     pinned: Burst,
 }
 
@@ -150,7 +150,7 @@ impl IpfsHttp {
 
     fn read<T: serde::de::DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, ConnectorError> {
         serde_json::from_slice(bytes)
-            .map_err(|e| ConnectorError::Unavailable(format!("the daemon's answer to {what} makes no sense: {e}")))
+            .map_err(|e| ConnectorError::Unavailable(format!("invalid response from the IPFS daemon to {what}: {e}")))
     }
 
     async fn wait_for_daemon(self: Arc<Self>) {
@@ -158,7 +158,7 @@ impl IpfsHttp {
         while let Err(error) = self.id().await {
             failures += 1;
             if failures.is_multiple_of(10) {
-                tracing::warn!(%error, tries = failures, "the IPFS daemon does not answer");
+                tracing::warn!(%error, tries = failures, "the IPFS daemon is not responding");
             }
             sleep(&*self.clock, READY_INTERVAL).await;
         }
@@ -177,7 +177,7 @@ impl IpfsHttp {
             let others = page.into_iter().filter(|peer| peer.id != Some(self.rpc.me()) && peer.error.is_empty());
             let addresses: Vec<Multiaddr> = others.flat_map(|peer| peer.ipfs.addresses.unwrap_or_default()).collect();
             if let Err(error) = self.connect_swarms(&addresses).await {
-                tracing::debug!(%error, "the daemon could not be told of the others");
+                tracing::debug!(%error, "cannot connect the IPFS daemon to those of the other peers");
             }
         }
     }
@@ -218,7 +218,7 @@ impl IpfsConnector for IpfsHttp {
         let address = |text: &String| match text.parse() {
             Ok(address) => Some(address),
             Err(error) => {
-                tracing::warn!(address = text, %error, "an address of the daemon is left out");
+                tracing::warn!(address = text, %error, "ignoring an invalid address of the IPFS daemon");
                 None
             }
         };
@@ -250,7 +250,7 @@ impl IpfsConnector for IpfsHttp {
         let call = format!("resolve?arg={}", escape(path.as_str()));
         let answer: PathAnswer = Self::read("resolve", &self.daemon.call(&call, self.timeout()).await?)?;
         let resolved: IpfsPath = answer.path.parse().map_err(|e| ConnectorError::Unavailable(format!("{e}")))?;
-        let text = || ConnectorError::Unavailable(format!("{path} leads to {resolved}, which can change"));
+        let text = || ConnectorError::Unavailable(format!("{path} resolves to {resolved}, which is mutable"));
         resolved.root().ok_or_else(text)
     }
 
@@ -286,7 +286,7 @@ impl IpfsConnector for IpfsHttp {
             let call = format!("swarm/connect?arg={}", escape(&address.to_string()));
             async move {
                 if let Err(error) = self.daemon.call(&call, self.timeout()).await {
-                    tracing::debug!(%error, "the daemon could not connect to another");
+                    tracing::debug!(%error, "the IPFS daemon could not connect to another daemon");
                 }
             }
         };
@@ -321,9 +321,9 @@ mod tests {
 
     const CID: &str = "bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy";
 
-    /// This went wrong once: each unpin was counted too, although it changes none of the metrics.
+    /// An unpin changes none of the metrics, so it must not be counted.
     #[tokio::test]
-    async fn metrics_are_found_out_for_what_changes_them() {
+    async fn only_events_that_change_metrics_trigger_the_informers() {
         let kubo = FakeKubo::start();
         let config = IpfsHttpConfig {
             node_multiaddress: kubo.multiaddr(),
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_item_counts_as_one_pin_however_often_it_is_pinned() {
+    async fn a_cid_counts_as_one_pin_however_often_it_is_pinned() {
         let (kubo, metrics) = (FakeKubo::start(), Arc::<Metrics>::default());
         let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
         let clock = Arc::new(ManualClock::default());

@@ -1,4 +1,4 @@
-//! Pins items, unpins them, and lists what the daemon has pinned.
+//! Pins CIDs, unpins them, and lists what the daemon has pinned.
 
 use super::shards::{is_shard, may_be_shard};
 use super::{IpfsHttp, escape};
@@ -17,7 +17,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of origins to which the daemon is told to connect for a pin.
+/// The number of origins to which the daemon is asked to connect for a pin.
 const ORIGINS_MAX: usize = 10;
 
 #[derive(Deserialize)]
@@ -47,7 +47,7 @@ fn word(kind: IpfsPinStatus) -> Option<&'static str> {
 }
 
 impl IpfsHttp {
-    /// Whether, and how, the daemon has pinned an item that should be pinned to this depth.
+    /// Whether, and how, the daemon has pinned a CID that should be pinned to this depth.
     pub(super) async fn held_how(&self, cid: &Cid, max_depth: i32) -> Result<IpfsPinStatus, ConnectorError> {
         if max_depth == 0 {
             let held = self.held_as(cid, "direct").await?;
@@ -73,7 +73,7 @@ impl IpfsHttp {
         match row.await {
             Ok(Some(row)) => Ok(IpfsPinStatus::from_daemon(&row.kind)),
             Ok(None) => Ok(IpfsPinStatus::Unpinned),
-            // This is how Kubo answers if an item is not pinned.
+            // This is how Kubo answers if a CID is not pinned.
             Err(ConnectorError::Refused(text)) if text.ends_with("not pinned") => Ok(IpfsPinStatus::Unpinned),
             Err(error) => Err(error),
         }
@@ -89,17 +89,17 @@ impl IpfsHttp {
         })
     }
 
-    /// Pins an item, if it is not pinned already as it should be.
+    /// Pins a CID, if it is not pinned already as it should be.
     ///
-    /// The daemon is always asked that first, because telling it to pin an item again can lose the pin. Kubo 0.26 and later
+    /// This always checks for an existing pin first, because pinning a CID again can lose the pin. Kubo 0.26 and later
     /// then removes the recursive pin and its name, walks over the whole DAG, and only after that adds a new pin without a
     /// name (`doPinRecursive` of its pinner). If the walk is cut, nothing is pinned. A direct pin loses its name.
     ///
-    /// A direct pin is safe if the item must be pinned recursively: Kubo replaces it at the end of the walk. So it must not
+    /// A direct pin is safe if the CID must be pinned recursively: Kubo replaces it at the end of the walk. So it must not
     /// be removed before.
     pub(super) async fn pin_item(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
         let held = match pin.max_depth {
-            // If the item is pinned recursively, Kubo refuses, which is handled below. So one question is enough.
+            // If the CID is pinned recursively, Kubo refuses, which is handled below. So one question is enough.
             0 => self.held_as(pin.cid, "direct").await?,
             depth => self.held_how(&pin.cid, depth).await?,
         };
@@ -115,7 +115,7 @@ impl IpfsHttp {
                 _ => self.add(pin, progress).await,
             }
         };
-        // The daemon is told to connect to the origins while it pins the item, and no longer than that.
+        // The daemon is asked to connect to the origins while it pins the CID, and no longer than that.
         let connect = async {
             use cluster_component::component::IpfsConnector;
             if !origins.is_empty() {
@@ -144,17 +144,17 @@ impl IpfsHttp {
         }
     }
 
-    /// Whether the daemon may be told to connect to this origin, which a client has chosen. The daemon resolves domain
+    /// Whether the daemon may be asked to connect to this origin, which a client has chosen. The daemon resolves domain
     /// names itself, and they could lead it to any address. So names are allowed only if every network is allowed.
     fn may_lead_to(&self, origin: &Multiaddr) -> bool {
         let may = self.origins.is_everywhere() || self.origins.allow(origin);
         if !may {
-            tracing::debug!(%origin, "the daemon is not told of an origin that ipfshttp.origin_networks does not allow");
+            tracing::debug!(%origin, "skipping an origin that ipfshttp.origin_networks does not allow");
         }
         may
     }
 
-    /// Whether the daemon has pinned the item that this pin replaces, so that its pin can be updated.
+    /// Whether the daemon has pinned the CID that this pin replaces, so that its pin can be updated.
     async fn updatable(&self, from: &Cid, pin: &Pin) -> bool {
         // An update pins the whole DAG.
         pin.max_depth < 0 && matches!(self.held_how(from, pin.max_depth).await, Ok(IpfsPinStatus::Recursive))
@@ -297,7 +297,7 @@ impl IpfsHttp {
 /// Reads the CID in a list of pins. The cover of a shard stands for the shard.
 ///
 /// # Errors
-/// If it is too long, such as a file of 90 bytes that is in its own CID. Kubo can pin such items, but no pinset has them.
+/// If it is too long, such as a file of 90 bytes that is in its own CID. Kubo can pin such CIDs, but no pinset has them.
 fn cid_of_pin(text: &str) -> Result<Cid, CidError> {
     text.parse().or_else(|error| dag::cover::shard_of(text).map(Cid).ok_or(error))
 }

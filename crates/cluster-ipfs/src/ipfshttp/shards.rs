@@ -11,7 +11,7 @@ use dag::links::DAG_CBOR;
 use futures::{StreamExt, stream};
 use std::time::Duration;
 
-/// Whether an item that should be pinned to this depth is a shard.
+/// Whether a CID that should be pinned to this depth is a shard.
 pub(super) fn is_shard(cid: &Cid, max_depth: i32) -> bool {
     max_depth == 1 && may_be_shard(cid)
 }

@@ -39,9 +39,9 @@ fn block(bytes: usize) -> Result<Block, cluster_component::errors::ClusterError>
     Ok(Block::claimed(cid, Bytes::from(vec![0; bytes])))
 }
 
-/// This went wrong once: an add to several peers waited for ever for the one with such a daemon.
+/// An add to several peers must not wait forever for one with such a daemon.
 #[tokio::test]
-async fn a_daemon_that_takes_no_more_blocks_is_given_up() {
+async fn a_daemon_that_stops_accepting_blocks_times_out() {
     let (connector, clock, read) = halted().await;
     let blocks = stream::repeat_with(|| block(1 << 20)).boxed();
 
@@ -52,14 +52,14 @@ async fn a_daemon_that_takes_no_more_blocks_is_given_up() {
         clock.advance(span);
         put.is_finished()
     };
-    eventually("it is given up", is_given_up).await;
+    eventually("the request times out", is_given_up).await;
 
     let given_up = put.await.expect("no panic").expect_err("nothing is stored");
     assert!(matches!(given_up, ConnectorError::Stalled(_)), "{given_up:?}");
 }
 
 #[tokio::test]
-async fn a_daemon_that_does_not_answer_is_given_up_once_it_has_all_blocks() {
+async fn a_silent_daemon_times_out_once_it_has_all_blocks() {
     let (connector, clock, read) = halted().await;
     let (sender, blocks) = mpsc::unbounded();
     sender.unbounded_send(block(10)).expect("taken");

@@ -12,7 +12,7 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpStream, UnixListener};
 
 #[tokio::test]
-async fn it_is_a_connector() {
+async fn ipfshttp_meets_the_connector_contract() {
     contract::connector::run(|| async {
         let kubo = FakeKubo::start();
         let (connector, tasks) = connector(&kubo).await;
@@ -23,7 +23,7 @@ async fn it_is_a_connector() {
 
 /// The fake Kubo listens only on TCP, so the connections to the socket are passed on to it.
 #[tokio::test]
-async fn a_daemon_at_a_unix_socket_is_asked() {
+async fn a_daemon_is_reachable_at_a_unix_socket() {
     let (kubo, folder) = (FakeKubo::start(), tempfile::tempdir().expect("temp folder"));
     let (path, address) = (folder.path().join("api.sock"), kubo.address());
     let listener = UnixListener::bind(&path).expect("a socket");

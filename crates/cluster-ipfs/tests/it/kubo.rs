@@ -32,7 +32,7 @@ fn lose(kubo: &RealKubo, cid: &str) {
     std::fs::remove_file(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
 }
 
-/// If the Kubo were told to pin the item, it would remove the pin, and then look for the lost block without end.
+/// If the Kubo were asked to pin the CID, it would remove the pin, and then look for the lost block without end.
 #[tokio::test]
 async fn a_pin_and_its_name_survive_a_second_pin_that_cannot_be_completed() {
     let Some(kubo) = RealKubo::start("none") else { return };

@@ -1,4 +1,4 @@
-//! Tests to which origins of a pin the daemon is told to connect. The origins are chosen by the clients of the cluster.
+//! Tests to which origins of a pin the daemon is asked to connect. The origins are chosen by the clients of the cluster.
 
 use cluster_component::component::IpfsConnector;
 use cluster_component::config::ComponentConfig;
@@ -14,7 +14,7 @@ const ITEM: &str = "bafkreifjjcie6lypi6ny7amxnfftagclbuxndqonfipmb64f2km2devei4"
 /// An address in a private network, one with a domain name, and a public one.
 const ORIGINS: [&str; 3] = ["/ip4/10.1.2.3/tcp/4001", "/dns4/daemon.lan/tcp/4001", "/ip4/1.2.3.4/tcp/4001"];
 
-/// Pins an item, and waits until the daemon was told to connect to exactly these origins.
+/// Pins a CID, and waits until the daemon was asked to connect to exactly these origins.
 async fn tells_of(config: IpfsHttpConfig, expected: &[&str]) {
     let kubo = FakeKubo::start();
     kubo.world().hang_pins = true;
@@ -32,18 +32,18 @@ async fn tells_of(config: IpfsHttpConfig, expected: &[&str]) {
     };
     tokio::select! {
         ended = connector.pin(&pin, None) => panic!("the daemon does not answer: {ended:?}"),
-        () = eventually("it is told", told) => {}
+        () = eventually("the daemon gets the origins", told) => {}
     }
 }
 
 #[tokio::test]
-async fn the_daemon_is_told_of_all_origins_unless_the_operator_says_otherwise() {
+async fn the_daemon_connects_to_all_origins_by_default() {
     tells_of(IpfsHttpConfig::default(), &ORIGINS).await;
 }
 
-/// This went wrong once: anybody who could pin could make the daemon connect to any address in its own network.
+/// Otherwise anybody who can pin could make the daemon connect to any address in its own network.
 #[tokio::test]
-async fn the_daemon_is_not_told_of_origins_in_networks_that_are_not_allowed() {
+async fn the_daemon_does_not_connect_to_origins_in_disallowed_networks() {
     let allow = |networks: &[&str]| IpfsHttpConfig {
         origin_networks: networks.iter().map(|network| (*network).to_owned()).collect(),
         ..IpfsHttpConfig::default()
@@ -51,6 +51,6 @@ async fn the_daemon_is_not_told_of_origins_in_networks_that_are_not_allowed() {
     tells_of(allow(&[]), &ORIGINS[2..]).await;
     tells_of(allow(&["10.0.0.0/8"]), &[ORIGINS[0], ORIGINS[2]]).await;
 
-    let mistake = allow(&["lan"]).validate().expect_err("that is no network").to_string();
+    let mistake = allow(&["lan"]).validate().expect_err("an invalid network").to_string();
     assert!(mistake.contains("ipfshttp.origin_networks"), "{mistake}");
 }

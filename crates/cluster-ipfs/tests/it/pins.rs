@@ -25,17 +25,17 @@ fn item(max_depth: i32) -> Pin {
     Pin { max_depth, ..Pin::new(ITEM.parse().expect("a CID"), PinOptions::default()) }
 }
 
-/// Pins an item, and returns the number of requests that this took.
+/// Pins a CID, and returns the number of requests that this took.
 async fn requests_of_pinning(connector: &IpfsHttp, kubo: &FakeKubo, pin: &Pin) -> u64 {
     let before = kubo.world().requests;
     connector.pin(pin, None).await.expect("it is pinned");
     kubo.world().requests - before
 }
 
-/// The user has pinned the item after the daemon listed its pins. If the daemon were told to pin it, it would remove this
+/// The user has pinned the CID after the daemon listed its pins. If the daemon were asked to pin it, it would remove this
 /// pin, and walk over a DAG that is not complete any more.
 #[tokio::test]
-async fn an_item_that_somebody_else_has_pinned_is_not_pinned_again() {
+async fn a_cid_that_somebody_else_has_pinned_is_not_pinned_again() {
     for (max_depth, kind) in [(-1, IpfsPinStatus::Recursive), (0, IpfsPinStatus::Direct)] {
         let kubo = FakeKubo::start();
         let (connector, _tasks) = connector(&kubo).await;
@@ -55,7 +55,7 @@ async fn an_item_that_somebody_else_has_pinned_is_not_pinned_again() {
 }
 
 #[tokio::test]
-async fn a_new_item_takes_one_question_and_one_pin() {
+async fn a_new_pin_takes_one_lookup_and_one_pin_request() {
     for max_depth in [-1, 0] {
         let kubo = FakeKubo::start();
         let (connector, _tasks) = connector(&kubo).await;
@@ -66,7 +66,7 @@ async fn a_new_item_takes_one_question_and_one_pin() {
 
 /// The daemon replaces the direct pin when it has the whole DAG.
 #[tokio::test]
-async fn a_direct_pin_stays_until_the_item_is_pinned_recursively() {
+async fn a_direct_pin_stays_until_the_cid_is_pinned_recursively() {
     let kubo = FakeKubo::start();
     let (connector, _tasks) = connector(&kubo).await;
     connector.pin(&item(0), None).await.expect("pinned");
@@ -81,9 +81,9 @@ async fn a_direct_pin_stays_until_the_item_is_pinned_recursively() {
     assert!(kubo.world().direct.is_empty());
 }
 
-/// If the item was pinned recursively before, the progress of that pin must be replaced.
+/// If the CID was pinned recursively before, the progress of that pin must be replaced.
 #[tokio::test]
-async fn a_direct_pin_is_told_as_one_block() {
+async fn a_direct_pin_is_reported_as_one_block() {
     let kubo = FakeKubo::start();
     let (connector, _tasks) = connector(&kubo).await;
     let told = Arc::new(Mutex::new(Vec::new()));
@@ -107,7 +107,7 @@ fn connector_to(port: u16) -> (Arc<IpfsHttp>, Arc<ManualClock>, IpfsHttpConfig) 
 
 /// The connection stays open, as if the daemon's machine had lost its network.
 #[tokio::test]
-async fn a_daemon_that_vanishes_while_it_lists_its_pins_is_given_up() {
+async fn a_daemon_that_vanishes_while_it_lists_its_pins_times_out() {
     const ROW: &str = r#"{"Cid":"bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy","Type":"recursive"}"#;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
@@ -156,8 +156,7 @@ async fn serve_lists_alone(listener: TcpListener, held: &'static str, updating: 
     }
 }
 
-/// An update has no timeout of its own. This went wrong once: the item stayed in flight for ever, and others had to
-/// wait.
+/// An update has no timeout of its own, but it must not stay in flight forever and block other pins.
 #[tokio::test]
 async fn an_update_ends_when_the_daemon_does_not_answer_any_more() {
     const HELD: &str = "bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy";
@@ -188,7 +187,7 @@ async fn an_update_ends_when_the_daemon_does_not_answer_any_more() {
     assert!(matches!(ended, Err(ConnectorError::Unavailable(_))), "{ended:?}");
 }
 
-/// As the reference: requests are counted by status, with the bytes of both bodies. Refused requests are included.
+/// As in the reference: requests are counted by status, with the bytes of both bodies. Refused requests are included.
 #[tokio::test]
 async fn requests_to_the_daemon_are_counted_with_their_bytes() {
     const ITEM: &str = "bafkreifjjcie6lypi6ny7amxnfftagclbuxndqonfipmb64f2km2devei4";

@@ -28,7 +28,7 @@ use tokio::net::TcpListener;
 /// The number of recorded exchanges. Each is played, or has a reason why not.
 const RECORDED: usize = 384;
 
-/// The recorded answers to the question whether an item is pinned: one for "no", one for "yes".
+/// The recorded answers to the question whether a CID is pinned: one for "no", one for "yes".
 const NOT_PINNED: &str = "pin-ls-not-pinned-stream";
 const PINNED: &str = "pin-ls-arg-stream";
 
@@ -152,7 +152,7 @@ impl Exchange {
             ("block/put", "pin") => value == "false",
             // None of the blocks is big.
             ("block/put", "allow-big-block") => true,
-            // The items are pinned in this way, or not at all.
+            // The CIDs are pinned in this way, or not at all.
             ("pin/ls", "type") => value == "recursive" && !self.request.arguments().is_empty(),
             // All blocks were there.
             ("dag/export", "offline") => !self.is_refused() && self.response.trailers.is_empty(),
@@ -179,7 +179,7 @@ impl Exchange {
         };
         match (self.call(), error) {
             ("pin/ls", Some(error)) if error.ends_with("is not pinned") => Ok(vec![json!({ "Type": "unpinned" })]),
-            // The item is already unpinned, as it should be.
+            // The CID is already unpinned, as it should be.
             ("pin/rm", Some(error)) if error == "not pinned or pinned indirectly" => Ok(Vec::new()),
             // The connector ignores whether this worked.
             ("swarm/connect", _) => Ok(Vec::new()),
@@ -224,7 +224,7 @@ async fn serve(exchange: &Exchange, recording: &Recording) -> (SocketAddr, Arc<M
             noted.lock().expect("requests").push(asked);
             return exchange.response.response();
         }
-        // Before it pins, the connector asks whether the item is pinned already; before an update, whether the old item
+        // Before it pins, the connector asks whether the CID is pinned already; before an update, whether the old CID
         // is.
         let is_source = exchange.call() == "pin/update" && asked.arguments()[0] == exchange.request.arguments()[0];
         if is_source { pinned.response() } else { not_pinned.response() }
@@ -347,7 +347,7 @@ async fn ask(exchange: &Exchange, address: SocketAddr) -> Result<Option<Vec<Valu
                 connector.swarm_peers().await?.iter().map(|id| json!({ "Peer": id.to_string() })).collect();
             Ok(Some(vec![json!({ "Peers": if peers.is_empty() { Value::Null } else { peers.into() } })]))
         }
-        other => panic!("{}: nothing is known to ask for: {other:?}", exchange.id),
+        other => panic!("{}: no connector call for {other:?}", exchange.id),
     }
 }
 
@@ -371,12 +371,12 @@ async fn play(exchange: &Exchange, recording: &Recording) -> Result<(), String> 
         [request] if exchange.essence(request) == recorded => Ok(()),
         // What is not pinned directly may be pinned recursively.
         [request, _] if exchange.essence(request) == recorded && exchange.request.has("type", "direct") => Ok(()),
-        other => Err(format!("{}: was asked {recorded:?}, and now {other:?}", exchange.id)),
+        other => Err(format!("{}: recorded {recorded:?}, but sent {other:?}", exchange.id)),
     }
 }
 
 #[tokio::test]
-async fn what_a_kubo_answered_is_understood() {
+async fn recorded_kubo_responses_are_parsed() {
     let recording: Recording = serde_json::from_str(include_str!("../data/kubo.json")).expect("a recording");
     let mut wrong = Vec::new();
     for exchange in &recording.played {

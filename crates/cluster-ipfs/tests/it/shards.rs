@@ -43,7 +43,7 @@ pub(crate) async fn listed(connector: &Arc<impl IpfsConnector>) -> Vec<IpfsPin> 
 }
 
 #[tokio::test]
-async fn a_shard_is_pinned_without_what_is_below_its_blocks() {
+async fn a_shard_is_pinned_without_the_descendants_of_its_blocks() {
     let (kubo, shard) = (FakeKubo::start(), shard());
     let (connector, _tasks) = connector(&kubo).await;
     store(&*connector, &shard.blocks).await;
@@ -95,7 +95,7 @@ async fn a_damaged_node_of_a_shard_is_reported() {
     assert_eq!(listed(&connector).await, []);
 }
 
-/// An item of another program can have the codec of shards.
+/// Content from another program can have the codec of shards.
 #[tokio::test]
 async fn other_data_with_the_codec_of_shards_are_pinned_and_unpinned_as_a_whole() {
     let kubo = FakeKubo::start();
