@@ -6,7 +6,7 @@ use cluster_types::GoDuration;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// The version of the API that this tool speaks, which is the reference's, as it is printed behind the name.
+/// The API version that this tool speaks (the reference's), as printed after the program name.
 const VERSION: &str = "version 1.1.6";
 
 /// Exit code of an unknown command, as the reference.
@@ -21,50 +21,50 @@ const SHARD_BYTES: u64 = 100 << 20;
     name = "ipfs-cluster-ctl",
     version = VERSION,
     about = "CLI for IPFS Cluster",
-    long_about = "ipfs-cluster-ctl manages a cluster through the REST API of one of its peers.\n\nThe peer is expected at \
-                  /ip4/127.0.0.1/tcp/9094; --host names another one. Of several hosts, separated by commas, the first \
-                  that can be reached is asked.\n\nAn address that ends in /p2p/<id>, or a /dnsaddr that stands for one, \
-                  is reached over libp2p: the libp2p_listen_multiaddress of its API, or with raft its cluster address \
-                  together with --secret.",
+    long_about = "ipfs-cluster-ctl manages a cluster through the REST API of one of its peers.\n\nThe default API \
+                  address is /ip4/127.0.0.1/tcp/9094; use --host to change it. Given a comma-separated list of hosts, \
+                  the tool uses the first reachable one.\n\nAn address that ends in /p2p/<id>, or a /dnsaddr that \
+                  resolves to one, is contacted over libp2p. Use the libp2p_listen_multiaddress of the peer's API or, \
+                  with raft, its cluster address together with --secret.",
     disable_version_flag = true,
     args_override_self = true,
     subcommand_required = true,
     arg_required_else_help = true
 )]
 pub(crate) struct Cli {
-    /// API addresses, separated by commas, tried in order
+    /// Comma-separated API addresses, tried in order
     #[arg(short = 'l', long, default_value = "/ip4/127.0.0.1/tcp/9094", value_name = "MULTIADDRS")]
     pub(crate) host: String,
 
-    /// Secret of the cluster, as 64 hexadecimal digits, for hosts over libp2p in its private network
+    /// Cluster secret (64 hexadecimal digits), for libp2p hosts in the cluster's private network
     #[arg(long, hide_default_value = true, value_name = "HEX")]
     pub(crate) secret: Option<String>,
 
-    /// Use https
+    /// Use HTTPS
     #[arg(short = 's', long)]
     pub(crate) https: bool,
 
-    /// Take the server's TLS certificate whoever signed it
+    /// Skip TLS certificate verification
     #[arg(long)]
     pub(crate) no_check_certificate: bool,
 
-    /// How to show answers
+    /// Output format
     #[arg(long, visible_alias = "enc", value_enum, default_value_t = Encoding::Auto)]
     pub(crate) encoding: Encoding,
 
-    /// Seconds that a request may take; 0: no limit
+    /// Request timeout in seconds; 0: no timeout
     #[arg(short, long, default_value_t = 0, value_name = "SECONDS")]
     pub(crate) timeout: u64,
 
-    /// Name and password, as user:password; turns https on unless --force-http
+    /// Credentials as user:password; implies --https unless --force-http is set
     #[arg(long, env = "CLUSTER_CREDENTIALS", hide_env_values = true, value_name = "USER[:PASSWORD]")]
     pub(crate) basic_auth: Option<String>,
 
-    /// Send the password over plain http
+    /// Allow sending credentials over plain HTTP
     #[arg(short, long)]
     pub(crate) force_http: bool,
 
-    /// Tell on standard error what is asked and answered
+    /// Log requests and responses to standard error
     #[arg(short, long)]
     pub(crate) debug: bool,
 
@@ -78,9 +78,9 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Encoding {
-    /// Text; on a terminal lists are made to fit it
+    /// Text; on a terminal, lists are fitted to its width
     Auto,
-    /// Text that programs read
+    /// Text for scripts
     Text,
     /// JSON
     Json,
@@ -100,9 +100,9 @@ pub(crate) enum Command {
     Pin(Pin),
     /// Retrieve the status of tracked items
     Status(Status),
-    /// Explain how an item stands at each peer, why, and what to do
+    /// Explain the status of a pin at each peer, and suggest what to do
     Explain {
-        /// The item
+        /// CID of the pin
         #[arg(value_name = "CID")]
         cid: String,
     },
@@ -112,29 +112,29 @@ pub(crate) enum Command {
     Version,
     /// Show the state of the cluster
     ///
-    /// The first line is one word: ok, degraded or critical. The exit code follows it: 0, 1 or 2.
+    /// The first line is one word: ok, degraded or critical. The exit code is, respectively, 0, 1 or 2.
     Health {
         #[command(subcommand)]
         command: Option<Health>,
     },
-    /// Look at the pinset of the contacted peer as a whole
+    /// Inspect the pinset of the contacted peer
     #[command(subcommand, arg_required_else_help = true)]
     State(State),
     /// Manage IPFS daemon
     #[command(subcommand, arg_required_else_help = true)]
     Ipfs(Ipfs),
-    /// Prints completions for a shell, such as: source <(ipfs-cluster-ctl completions bash)
+    /// Print shell completions, for example: source <(ipfs-cluster-ctl completions bash)
     Completions {
-        /// Which shell
+        /// Shell to generate completions for
         shell: clap_complete::Shell,
     },
-    /// Lists all commands
+    /// List all commands
     #[command(hide = true)]
     Commands,
-    /// Writes manual pages into a folder
+    /// Write manual pages to a folder
     #[command(hide = true)]
     Man {
-        /// Where to
+        /// Output folder
         #[arg(value_name = "FOLDER")]
         folder: PathBuf,
     },
@@ -146,17 +146,17 @@ pub(crate) enum Peers {
     Ls,
     /// Add a connected peer to the cluster
     Add {
-        /// Its ID or name
+        /// Peer ID or name
         #[arg(value_name = "PEER")]
         peer: String,
     },
     /// Remove a peer from the cluster
     ///
-    /// The peer first gives its content to others, and leaves when enough of them have it. This command shows the progress,
-    /// and ends when the peer has left: then its machine can be switched off. It can be interrupted and repeated. A peer that
-    /// does not answer is removed at once.
+    /// The peer is drained first, and leaves once enough other peers have its content. This command shows the progress
+    /// and exits when the peer has left; its machine can then be switched off. It is safe to interrupt the command and
+    /// run it again. A peer that does not answer is removed immediately.
     Rm {
-        /// Its ID or name
+        /// Peer ID or name
         #[arg(value_name = "PEER")]
         peer: String,
 
@@ -166,14 +166,14 @@ pub(crate) enum Peers {
     },
     /// Move copies to peers with more free space
     ///
-    /// Use it after adding a machine. A copy is dropped only after the new one is complete. The work goes on if this command is
-    /// interrupted, and can be stopped and begun again at any time.
+    /// Use this after adding a machine. A copy is dropped only after the new one is complete. Rebalancing continues if
+    /// this command is interrupted, and can be stopped and restarted at any time.
     Rebalance {
         /// Only show the free space of each peer before and after
         #[arg(long)]
         dry_run: bool,
 
-        /// Stop after the copies that are being moved
+        /// Stop once the moves in progress have finished
         #[arg(long, conflicts_with = "dry_run")]
         stop: bool,
 
@@ -181,12 +181,13 @@ pub(crate) enum Peers {
         #[arg(long, conflicts_with_all = ["dry_run", "stop"])]
         status: bool,
     },
-    /// Move the content of a peer to others, and give it no new pins
+    /// Move a peer's content to other peers, and stop allocating new pins to it
     ///
-    /// The peer stays a member, and goes on serving its content. Once it is drained, it can be switched off or removed. Without
+    /// The peer stays a member, and keeps serving its content. Once it is drained, it can be switched off or removed.
+    /// Without
     /// PEER, the progress of all draining peers is shown.
     Drain {
-        /// Its ID or name
+        /// Peer ID or name
         #[arg(value_name = "PEER")]
         peer: Option<String>,
 
@@ -206,30 +207,30 @@ pub(crate) enum Peers {
 
 #[derive(Debug, Args)]
 pub(crate) struct Wait {
-    /// Do not ask for the status afterwards
+    /// Do not fetch the status afterwards
     #[arg(long, visible_alias = "ns")]
     pub(crate) no_status: bool,
 
-    /// Wait until the item stands as it should
+    /// Wait until pinning or unpinning has finished
     #[arg(short, long)]
     pub(crate) wait: bool,
 
-    /// At how many peers to wait for it; 0: at all; if not given, the minimal replication factor, or for `rm` all
+    /// Number of peers to wait for; 0: all. Defaults to the minimum replication factor, or to all peers for `rm`
     #[arg(long, visible_alias = "wl", value_name = "PEERS", allow_negative_numbers = true)]
     pub(crate) wait_limit: Option<i64>,
 
-    /// How long to wait, such as 30s or 5m; 0s: for ever
+    /// How long to wait, such as 30s or 5m; 0s: no timeout
     #[arg(long, visible_alias = "wt", default_value = "0s", value_name = "DURATION")]
     pub(crate) wait_timeout: GoDuration,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Fewest peers that must hold it; -1: every peer; 0: the cluster's default
+    /// Minimum replication factor; -1: every peer; 0: the cluster's default
     #[arg(long, visible_alias = "rmin", default_value_t = 0, value_name = "N", allow_negative_numbers = true)]
     pub(crate) replication_min: i32,
 
-    /// Most peers that shall hold it; -1: every peer; 0: the cluster's default
+    /// Maximum replication factor; -1: every peer; 0: the cluster's default
     #[arg(long, visible_alias = "rmax", default_value_t = 0, value_name = "N", allow_negative_numbers = true)]
     pub(crate) replication_max: i32,
 
@@ -237,15 +238,15 @@ pub(crate) struct Options {
     #[arg(short, long, default_value = "", value_name = "NAME", allow_hyphen_values = true)]
     pub(crate) name: String,
 
-    /// Peers that should hold it, separated by commas
+    /// Comma-separated peers to prefer when allocating the pin
     #[arg(long, visible_alias = "allocs", default_value = "", value_name = "PEERS")]
     pub(crate) allocations: String,
 
-    /// Remove the pin after so long, such as 48h
+    /// Remove the pin after this duration, such as 48h
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     pub(crate) expire_in: Option<String>,
 
-    /// Words to keep with the pin; may be given several times
+    /// Metadata to store with the pin; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) metadata: Vec<String>,
 }
@@ -256,7 +257,7 @@ pub(crate) struct Add {
     #[arg(required = true, value_name = "PATH")]
     pub(crate) paths: Vec<String>,
 
-    /// Add directories with everything in them
+    /// Add directories recursively
     #[arg(short, long)]
     pub(crate) recursive: bool,
 
@@ -268,70 +269,70 @@ pub(crate) struct Add {
     #[arg(short = 'Q', long)]
     pub(crate) quieter: bool,
 
-    /// Print everything at the end
+    /// Buffer the output and print it at the end
     #[arg(long)]
     pub(crate) no_stream: bool,
 
-    /// Put all blocks at the contacted peer
+    /// Store all blocks on the contacted peer
     #[arg(long)]
     pub(crate) local: bool,
 
     #[command(flatten)]
     pub(crate) options: Options,
 
-    /// Put blocks, pin nothing
+    /// Store the blocks without pinning them
     #[arg(long)]
     pub(crate) no_pin: bool,
 
-    /// Cut it into shards, each of which has peers of its own
+    /// Split the content into shards that are allocated separately
     #[arg(long, conflicts_with = "wait")]
     pub(crate) shard: bool,
 
-    /// Most bytes of a shard
+    /// Maximum shard size in bytes
     #[arg(long, requires = "shard", default_value_t = SHARD_BYTES, value_name = "BYTES")]
     pub(crate) shard_size: u64,
 
-    /// Wait until it is pinned
+    /// Wait until the content is pinned
     #[arg(long)]
     pub(crate) wait: bool,
 
-    /// How long to wait, such as 30s or 5m; 0s: for ever
+    /// How long to wait, such as 30s or 5m; 0s: no timeout
     #[arg(long, visible_alias = "wt", default_value = "0s", value_name = "DURATION")]
     pub(crate) wait_timeout: GoDuration,
 
-    /// Put everything into one directory
+    /// Wrap the added files in a directory
     #[arg(short = 'w', long)]
     pub(crate) wrap_with_directory: bool,
 
-    /// What is added: unixfs (files) or car
+    /// Input format: unixfs (files) or car
     #[arg(long, default_value = "unixfs", value_name = "FORMAT")]
     pub(crate) format: String,
 
-    /// Shape of the trees: balanced or trickle
+    /// DAG layout: balanced or trickle
     #[arg(long, default_value = "", value_name = "LAYOUT")]
     pub(crate) layout: String,
 
-    /// Take in hidden files of directories
+    /// Include hidden files when adding directories
     #[arg(short = 'H', long)]
     pub(crate) hidden: bool,
 
-    /// How files are cut: size-N, rabin, buzhash
+    /// Chunking algorithm: size-N, rabin, buzhash
     #[arg(short = 's', long, default_value = "size-262144", value_name = "CHUNKER")]
     pub(crate) chunker: String,
 
-    /// Leaves are bare bytes
+    /// Use raw blocks for leaves
     #[arg(long)]
     pub(crate) raw_leaves: bool,
 
-    /// Leave the content of URLs where it is; our peers refuse that
+    /// Reference the content of URLs instead of copying it (not supported by peers of this implementation)
     #[arg(long)]
     pub(crate) nocopy: bool,
 
-    /// Version of the CIDs
+    /// CID version
     #[arg(long, default_value_t = 0, value_name = "VERSION")]
     pub(crate) cid_version: u64,
 
-    /// Hash function; another than sha2-256 means CID version 1
+    /// Hash function; any other than sha2-256 implies CID version 1
     #[arg(long, default_value = "sha2-256", value_name = "HASH")]
     pub(crate) hash: String,
 }
@@ -342,7 +343,7 @@ pub(crate) enum Pin {
     Add(PinAdd),
     /// Unpin an item from the cluster
     Rm(PinRm),
-    /// Pin a new item in the place of an existing one
+    /// Create a pin based on an existing one
     Update(PinUpdate),
     /// List items in the cluster pinset
     Ls(PinLs),
@@ -350,18 +351,18 @@ pub(crate) enum Pin {
 
 #[derive(Debug, Args)]
 pub(crate) struct PinAdd {
-    /// What to pin
+    /// CID or IPFS path to pin
     #[arg(value_name = "CID|PATH", default_value = "")]
     pub(crate) path: String,
 
-    /// Both replication factors at once
+    /// Set both the minimum and the maximum replication factor
     #[arg(short = 'r', long, default_value_t = 0, value_name = "N", allow_negative_numbers = true)]
     pub(crate) replication: i32,
 
     #[command(flatten)]
     pub(crate) options: Options,
 
-    /// recursive: the whole DAG; direct: its root block
+    /// Pin mode: recursive (the whole DAG) or direct (only the root block)
     #[arg(long, default_value = "recursive", value_name = "MODE")]
     pub(crate) mode: String,
 
@@ -371,7 +372,7 @@ pub(crate) struct PinAdd {
 
 #[derive(Debug, Args)]
 pub(crate) struct PinRm {
-    /// What to unpin
+    /// CID or IPFS path to unpin
     #[arg(value_name = "CID|PATH", default_value = "")]
     pub(crate) path: String,
 
@@ -381,11 +382,11 @@ pub(crate) struct PinRm {
 
 #[derive(Debug, Args)]
 pub(crate) struct PinUpdate {
-    /// What is pinned
+    /// CID of the existing pin
     #[arg(value_name = "EXISTING-CID", default_value = "")]
     pub(crate) from: String,
 
-    /// What shall be pinned with its options
+    /// CID or IPFS path to pin with the same options
     #[arg(value_name = "NEW-CID|PATH", default_value = "")]
     pub(crate) to: String,
 
@@ -393,7 +394,7 @@ pub(crate) struct PinUpdate {
     #[arg(short, long, default_value = "", value_name = "NAME", allow_hyphen_values = true)]
     pub(crate) name: String,
 
-    /// Remove the new pin after so long, such as 48h
+    /// Remove the new pin after this duration, such as 48h
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     pub(crate) expire_in: Option<String>,
 
@@ -403,70 +404,70 @@ pub(crate) struct PinUpdate {
 
 #[derive(Debug, Args)]
 pub(crate) struct PinLs {
-    /// One item
+    /// List only the pin with this CID
     #[arg(value_name = "CID")]
     pub(crate) cid: Option<String>,
 
-    /// Types of pins, separated by commas: all, pin, meta-pin, clusterdag-pin, shard-pin
+    /// Comma-separated pin types: all, pin, meta-pin, clusterdag-pin, shard-pin
     #[arg(long, default_value = "all", value_name = "TYPES")]
     pub(crate) filter: String,
 
-    /// Only pins with this name
+    /// List only pins with this name
     #[arg(short, long, value_name = "NAME", allow_hyphen_values = true, conflicts_with = "cid")]
     pub(crate) name: Option<String>,
 
-    /// How names are compared: exact, partial (NAME is a part), or iexact and ipartial, which ignore case
+    /// How names are compared: exact, partial (substring), or iexact and ipartial, which ignore case
     #[arg(long = "match", default_value = "exact", value_name = "HOW", requires = "name")]
     pub(crate) how: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Status {
-    /// Items; all if none is given
+    /// CIDs to show; all pins if omitted
     #[arg(value_name = "CID")]
     pub(crate) cids: Vec<String>,
 
-    /// At the contacted peer only
+    /// Query only the contacted peer
     #[arg(long)]
     pub(crate) local: bool,
 
-    /// States, separated by commas, such as pinned,pin_error or error or queued
+    /// Comma-separated statuses, such as pinned,pin_error or error or queued
     #[arg(long, default_value = "", value_name = "STATES")]
     pub(crate) filter: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
-    /// One item; all if not given
+    /// CID to recover; all pins if omitted
     #[arg(value_name = "CID")]
     pub(crate) cid: Option<String>,
 
-    /// At the contacted peer only
+    /// Run only on the contacted peer
     #[arg(long)]
     pub(crate) local: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Health {
-    /// Draw who is connected to whom
+    /// Draw the connectivity graph of the cluster
     Graph {
-        /// Write it to this file instead of printing it
+        /// Write the graph to this file instead of standard output
         #[arg(short, long, value_name = "FILE")]
         file: Option<PathBuf>,
 
-        /// Draw every daemon that a daemon is connected to
+        /// Include connected IPFS daemons outside the cluster
         #[arg(long)]
         all_ipfs_peers: bool,
 
-        /// Draw a picture (SVG) and not a graph for dot; without it so for a FILE that ends in .svg
+        /// Output SVG instead of dot; implied if FILE ends in .svg
         #[arg(long)]
         svg: bool,
     },
-    /// List how much has passed, by protocol
+    /// Show bandwidth usage by protocol
     Bandwidth,
     /// List metrics
     Metrics {
-        /// Which one; their names if not given
+        /// Metric name; omit it to list the available names
         name: Option<String>,
     },
     /// List alerts
@@ -475,7 +476,7 @@ pub(crate) enum Health {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum State {
-    /// Show its digest and how many pins it has: peers with the same pinset show the same
+    /// Show the pinset's digest and pin count; peers with the same pinset show the same values
     Digest,
 }
 
@@ -483,15 +484,15 @@ pub(crate) enum State {
 pub(crate) enum Ipfs {
     /// Run garbage collection on the IPFS repositories of the cluster's peers
     Gc {
-        /// At the contacted peer only
+        /// Run only on the contacted peer
         #[arg(long)]
         local: bool,
     },
 }
 
-/// Tells what is wrong with the command line, or what was asked for in place of a command.
+/// Prints the usage error, or the requested help or version.
 pub(crate) fn refuse(error: &clap::Error) -> ExitCode {
-    let _best_effort = error.print(); // There is nowhere else to tell it.
+    let _best_effort = error.print(); // There is nowhere else to report it.
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             ExitCode::SUCCESS
@@ -512,15 +513,15 @@ mod tests {
     }
 
     #[test]
-    fn flags_stand_before_and_after_what_they_are_for() {
+    fn flags_are_accepted_before_and_after_arguments() {
         let cli = Cli::try_parse_from(["ctl", "--enc", "json", "status", "--local", "QmX", "--filter", "pinned"]);
         let Command::Status(status) = cli.expect("parsed").command else { panic!("a status") };
         assert_eq!((status.local, status.filter.as_str(), status.cids.len()), (true, "pinned", 1));
     }
 
-    /// Aliases have flags, which whoever uses them gives again.
+    /// Users can repeat a flag that their shell alias already sets.
     #[test]
-    fn of_a_flag_that_is_given_twice_the_last_counts() {
+    fn the_last_value_of_a_repeated_flag_wins() {
         let args =
             ["ctl", "-l", "/ip4/1.1.1.1/tcp/1", "--host", "/ip4/2.2.2.2/tcp/2", "pin", "add", "-n", "a", "-n", "-b"];
         let cli = Cli::try_parse_from(args).expect("parsed");

@@ -11,9 +11,9 @@ pub(crate) enum Failure {
     Request(ClientError),
     /// Something on this side failed. This is printed on standard error as `error <doing>: <reason>`.
     Local { doing: &'static str, reason: String },
-    /// The timeout is over.
+    /// The timeout has expired.
     Timeout,
-    /// Nothing failed, but what was shown is not as it should be. The exit code says so.
+    /// The command succeeded, but its output reports a problem, which the exit code reflects.
     Shown(u8),
 }
 

@@ -14,7 +14,7 @@ use std::collections::{HashSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
-/// How many lines follow that of the root if the item is sharded: its last shard, and the list of its shards.
+/// The number of lines after the root's line in a sharded add: the last shard, and the list of shards.
 const AFTER_SHARDED: usize = 2;
 
 pub(super) async fn run(context: &Context, args: Add) -> Result<(), Failure> {
@@ -32,7 +32,7 @@ pub(super) async fn run(context: &Context, args: Add) -> Result<(), Failure> {
     }
 }
 
-/// Shows the added items as they arrive. Returns the root, which is the last of them.
+/// Shows the added entries as they arrive. Returns the root, which is the last of them.
 async fn receive(
     context: &Context,
     args: &Add,
@@ -109,7 +109,7 @@ fn entries(args: &Add) -> Result<Vec<Entry>, Failure> {
         // Several paths are added in one directory, where the second would replace the first.
         let name = entries.get(begin).map(|entry| entry.name.clone()).unwrap_or_default();
         if !name.is_empty() && !names.insert(name.clone()) {
-            let text = format!("two of the paths are called {name}: add them one after the other, or rename one");
+            let text = format!("two of the paths are called {name}: add them separately, or rename one");
             return Err(Failure::local("", text));
         }
     }

@@ -7,7 +7,7 @@ use crate::format::{Show, dot};
 use cluster_types::{Condition, graph_svg};
 use std::path::Path;
 
-/// Shows the state of the cluster. The exit code follows it, as monitoring systems expect it.
+/// Shows the state of the cluster. The exit code reflects it, as monitoring systems expect.
 pub(super) async fn cluster(context: &Context) -> Result<(), Failure> {
     let health = context.client.cluster_health().await?;
     health.show(context.encoding);

@@ -22,7 +22,7 @@ use std::time::Duration;
 /// The name of this program in the list of commands.
 const PROGRAM: &str = "ipfs-cluster-ctl";
 
-/// What every command gets.
+/// The context passed to every command.
 pub(super) struct Context {
     pub(super) client: Client,
     pub(super) encoding: Encoding,

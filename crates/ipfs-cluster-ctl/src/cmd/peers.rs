@@ -10,13 +10,13 @@ use cluster_types::{DrainProgress, DrainState, PeerId, PingNotes, PingValue};
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-/// How often the progress of a drain is asked for.
+/// How often the progress of a drain is polled.
 const POLL: Duration = Duration::from_secs(1);
 
 /// How often progress is printed if standard error is not a terminal.
 const PRINTED_EVERY: Duration = Duration::from_secs(15);
 
-/// For how long a peer that is asked for its progress may be silent before it counts as gone.
+/// How long a peer can fail to report its progress before it counts as gone.
 const SILENT_MAX: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure> {
@@ -109,14 +109,14 @@ async fn remove(client: &Client, peer: &PeerId, no_wait: bool) -> Result<(), Fai
         return Err(Failure::local("removing the peer", "nothing was changed"));
     }
     client.peer_rm(peer).await?;
-    // Peers of the reference and earlier versions do not know the question. They remove a peer at once.
+    // Peers of the reference and earlier versions do not support draining. They remove a peer immediately.
     if no_wait || matches!(&before, Err(ClientError::Api { .. })) {
         return Ok(());
     }
     wait_until_removed(client, peer).await
 }
 
-/// Says what is lost with a peer that does not answer. On a terminal, asks whether to go on.
+/// Prints how many pins would be lost by removing an unreachable peer. On a terminal, asks for confirmation.
 fn confirm(peer: &PeerId, only_copies: u64) -> Result<bool, Failure> {
     let lost = match only_copies {
         0 => "every pin that it holds has another copy".to_owned(),
@@ -126,7 +126,7 @@ fn confirm(peer: &PeerId, only_copies: u64) -> Result<bool, Failure> {
     if only_copies == 0 || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(true);
     }
-    eprint!("If it comes back, these pins are still there. Remove it for good? [y/N] ");
+    eprint!("These pins become available again if the peer reconnects. Remove it permanently? [y/N] ");
     std::io::stderr().flush().doing("asking")?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).doing("reading the answer")?;
@@ -193,17 +193,17 @@ async fn wait_until_drained(
     Ok(progress)
 }
 
-/// Returns once a peer that was told to leave has left.
+/// Waits until a peer that is being removed has left.
 async fn wait_until_removed(client: &Client, peer: &PeerId) -> Result<(), Failure> {
     let (mut printer, mut silent_since, mut nothing_left) = (Printer::new(), None::<Instant>, 0);
     loop {
         let progress = client.peer_drain_progress(peer).await;
         match (&progress, client.id().await) {
-            // A peer that is only silent may be no member either, but it has not left.
+            // An unreachable peer can also be missing from the members, but that does not mean it has left.
             (Ok(progress), Ok(_)) if !progress.answers && progress.state == DrainState::Drained => break,
             (_, Ok(_)) => {}
-            // The peer that is asked is the one that leaves, and has stopped. The first answer may be older than its first look
-            // at what it holds.
+            // The contacted peer is the one that is leaving, and has stopped. Its first response does not count: it can
+            // predate the peer's first scan of its pins.
             (_, Err(_)) if nothing_left > 1 => break,
             (_, Err(error)) => return Err(error.into()),
         }
@@ -214,7 +214,7 @@ async fn wait_until_removed(client: &Client, peer: &PeerId) -> Result<(), Failur
                 nothing_left = if is_drained { nothing_left + 1 } else { 0 };
                 if progress.state == DrainState::None {
                     printer.bar.done();
-                    return Err(Failure::local("removing the peer", "it was told to stay: its removal was cancelled"));
+                    return Err(Failure::local("removing the peer", "the removal was cancelled"));
                 }
                 printer.say(&progress);
             }
@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_names_what_is_left_the_speed_and_the_time() {
+    fn progress_shows_remaining_pins_speed_and_time() {
         let progress = DrainProgress {
             pins_left: 3,
             bytes_left: 1_200_000_000,

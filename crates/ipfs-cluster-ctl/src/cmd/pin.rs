@@ -26,7 +26,7 @@ async fn add(context: &Context, args: PinAdd) -> Result<(), Failure> {
         options.replication_factor_min = args.replication;
         options.replication_factor_max = args.replication;
     }
-    // As the reference: an unknown mode means the whole DAG.
+    // As in the reference: an unknown mode means the whole DAG.
     options.mode = if args.mode == "direct" { PinMode::Direct } else { PinMode::Recursive };
     let pin = context.client.pin_path(&path, &options).await?;
     finish(context, &pin, &args.wait, Goal::Pinned).await
@@ -55,7 +55,7 @@ async fn list(context: &Context, args: PinLs) -> Result<(), Failure> {
         context.client.allocation(&cid).await?.show(context.encoding);
         return Ok(());
     }
-    // As the reference: unknown names are ignored, and if none remains, everything is listed.
+    // As in the reference: unknown names are ignored, and if none remains, everything is listed.
     let known = args.filter.split(',').filter(|name| PinTypeFilter::parse(name).is_ok());
     let filter = known.collect::<Vec<_>>().join(",");
     let Some(name) = args.name.filter(|name| !name.is_empty()) else {

@@ -1,4 +1,4 @@
-//! Waits for an item after a command, and shows its status.
+//! Waits for a pin after a command, and shows its status.
 
 use super::Context;
 use super::options::POLL;
@@ -36,7 +36,7 @@ impl Goal {
 /// How long to wait for progress at the peers before the status is shown.
 const SETTLE: Duration = Duration::from_secs(1);
 
-/// Waits if the user wants that. Then shows the status, or the pin if the user does not want the status.
+/// Waits if requested. Then shows the status, or with `--no-status` the pin.
 pub(super) async fn finish(context: &Context, pin: &Pin, args: &Wait, goal: Goal) -> Result<(), Failure> {
     let seen = if args.wait {
         Some(wait(context, pin.cid, goal, limit(args.wait_limit, goal, pin), args.wait_timeout).await?)
@@ -61,7 +61,7 @@ fn limit(asked: Option<i64>, goal: Goal, pin: &Pin) -> i64 {
     asked.unwrap_or(i64::from(usual))
 }
 
-/// Waits until the item has the wanted status, or until the timeout.
+/// Waits until the pin has the wanted status, or until the timeout.
 pub(super) async fn wait(
     context: &Context,
     cid: Cid,
@@ -83,7 +83,7 @@ pub(super) async fn wait(
     }
 }
 
-/// Text such as `1 of 3 peers: PINNED; 120 blocks, 31 MB are there`.
+/// Text such as `1 of 3 peers: PINNED; 120 blocks, 31 MB fetched`.
 fn so_far(info: &GlobalPinInfo, target: TrackerStatus) -> String {
     let concerned = info.peer_map.values().filter(|peer| peer.status == target || peer.status != TrackerStatus::REMOTE);
     let (mut all, mut reached, mut blocks, mut bytes) = (0, 0, 0, 0);
@@ -96,13 +96,13 @@ fn so_far(info: &GlobalPinInfo, target: TrackerStatus) -> String {
     }
     let fetched = match (blocks, bytes) {
         (0, _) => String::new(),
-        (blocks, 0) => format!("; {blocks} blocks are there"),
-        (blocks, bytes) => format!("; {blocks} blocks, {} are there", human::bytes(bytes)),
+        (blocks, 0) => format!("; {blocks} blocks fetched"),
+        (blocks, bytes) => format!("; {blocks} blocks, {} fetched", human::bytes(bytes)),
     };
     format!("{reached} of {all} peers: {}{fetched}", target.to_string().to_uppercase())
 }
 
-/// Returns the status as soon as no peer is working on the item any more, or after a second. The reference always waits
+/// Returns the status as soon as no peer is working on the pin any more, or after a second. The reference always waits
 /// for that second.
 async fn settled(context: &Context, cid: &Cid, goal: Goal) -> Result<GlobalPinInfo, Failure> {
     let begun = Instant::now();
@@ -115,7 +115,7 @@ async fn settled(context: &Context, cid: &Cid, goal: Goal) -> Result<GlobalPinIn
     }
 }
 
-/// Whether a peer is working on the item, or has not received the change yet.
+/// Whether a peer is working on the pin, or has not received the change yet.
 fn moves(info: &GlobalPinInfo, goal: Goal) -> bool {
     let moving = TrackerStatus::QUEUED | TrackerStatus::PINNING | TrackerStatus::UNPINNING | goal.before();
     info.peer_map.values().any(|peer| peer.status.intersects(moving))
@@ -130,10 +130,10 @@ mod tests {
         (PeerId::random(), PinInfoShort { status, progress, ..PinInfoShort::default() })
     }
 
-    /// The first answer can be faster than the change. A pin that was allocated only to another peer was once shown as
-    /// unpinned there.
+    /// The first status request can overtake the change. A pin that is allocated only to another peer must not be shown
+    /// as unpinned there.
     #[test]
-    fn a_peer_that_has_not_heard_of_the_change_is_waited_for() {
+    fn waiting_continues_until_a_peer_has_received_the_change() {
         let stand = |status| GlobalPinInfo { peer_map: [peer(status, None)].into(), ..GlobalPinInfo::default() };
         let (pinned, unpinned) = (stand(TrackerStatus::PINNED), stand(TrackerStatus::UNPINNED));
 
@@ -141,9 +141,9 @@ mod tests {
         assert!(moves(&pinned, Goal::Unpinned) && !moves(&unpinned, Goal::Unpinned));
     }
 
-    /// A limit of 0 was once treated as if no limit had been given.
+    /// A limit of 0 is not the same as an omitted limit.
     #[test]
-    fn a_limit_of_nothing_is_every_peer() {
+    fn a_limit_of_zero_means_all_peers() {
         let cid = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN".parse().expect("cid");
         let pin = Pin::new(cid, PinOptions { replication_factor_min: 2, ..PinOptions::default() });
 
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_tells_how_far_it_is() {
+    fn waiting_reports_progress() {
         let far = PinProgress { blocks: 12, bytes: 3_000_000 };
         let peers = [
             peer(TrackerStatus::PINNED, None),
@@ -161,6 +161,6 @@ mod tests {
         ];
         let info = GlobalPinInfo { peer_map: peers.into(), ..GlobalPinInfo::default() };
 
-        assert_eq!(so_far(&info, TrackerStatus::PINNED), "1 of 2 peers: PINNED; 12 blocks, 3.0 MB are there");
+        assert_eq!(so_far(&info, TrackerStatus::PINNED), "1 of 2 peers: PINNED; 12 blocks, 3.0 MB fetched");
     }
 }

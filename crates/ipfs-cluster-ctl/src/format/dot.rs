@@ -168,7 +168,7 @@ I1 -> I0
     }
 
     #[test]
-    fn a_peer_without_a_daemon_and_a_link_to_a_stranger_are_no_harm() {
+    fn a_missing_daemon_and_a_link_to_an_unknown_peer_are_tolerated() {
         let mut graph = two();
         let (first, stranger) = (graph.cluster_id, PeerId::random());
         let daemon = graph.cluster_to_ipfs.remove(&first).expect("its daemon");
@@ -181,6 +181,6 @@ I1 -> I0
         assert!(drawn.contains("<B> Errored </B> > group=\"12D3KooWB2p"), "{drawn}");
         assert!(drawn.contains("C0 -> I1 [ style=\"dotted\" ]\n"), "{drawn}");
         assert_eq!(drawn.matches("->").count(), 4, "{drawn}");
-        assert!(dot(&graph, true).contains(&stranger.to_string()), "asked for, strangers are drawn");
+        assert!(dot(&graph, true).contains(&stranger.to_string()), "outside daemons are drawn on request");
     }
 }

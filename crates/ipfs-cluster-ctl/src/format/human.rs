@@ -1,4 +1,4 @@
-//! Numbers and times in a form for people, as in the reference (`go-humanize`).
+//! Human-readable numbers and times, as in the reference (`go-humanize`).
 
 use cluster_types::Timestamp;
 

@@ -1,4 +1,4 @@
-//! How answers are shown: as the reference's text or JSON, or in a form that fits the user's terminal.
+//! Formats responses as the reference's text or JSON, or in a form that fits the user's terminal.
 
 pub(crate) mod dot;
 pub(crate) mod human;
@@ -45,7 +45,7 @@ pub(crate) fn json<T: Serialize + ?Sized>(value: &T) -> String {
     let mut bytes = Vec::new();
     let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, PrettyFormatter::with_indent(b"    "));
     // Every value shown here was read from JSON, so it can be written as JSON.
-    value.serialize(&mut serializer).expect("what was read as JSON can be written as JSON");
+    value.serialize(&mut serializer).expect("a value read as JSON can be written as JSON");
     let text = String::from_utf8_lossy(&bytes);
     let mut out = String::with_capacity(text.len() + 1);
     for character in text.chars() {
@@ -69,7 +69,7 @@ mod tests {
 
     /// Scripts that run the tool in a container may have a terminal there.
     #[test]
-    fn who_asks_for_text_gets_the_references_on_a_terminal_too() {
+    fn text_encoding_matches_the_reference_even_on_a_terminal() {
         let info = GlobalPinInfo {
             peer_map: [(cluster_types::PeerId::random(), Default::default())].into(),
             ..Default::default()

@@ -8,7 +8,7 @@ use cluster_types::{GlobalPinInfo, Pin, PinInfoShort, PinMode, PinType, Timestam
 /// Width of a CID of version 1, in columns.
 const CID: usize = 59;
 
-/// Width of the text about the peers that pin an item: `2 of 2--3`, `everywhere`.
+/// Width of the allocations column: `2 of 2--3`, `everywhere`.
 const HOLDERS: usize = 10;
 
 /// Width of a date.
@@ -70,14 +70,14 @@ fn name(pin: &Pin) -> String {
     }
 }
 
-/// The status of an item: one line for each peer, and one for each error. Errors are never cut.
+/// The status of a pin: one line for each peer, and one for each error. Errors are never cut.
 pub(super) fn status(info: &GlobalPinInfo, columns: usize) -> String {
     let cid = info.cid.map_or_else(|| "b".to_owned(), |cid| cid.to_string());
     let mut out = match info.name.as_str() {
         "" => format!("{cid}:\n"),
         name => format!("{cid} | {}:\n", cut(name, columns.saturating_sub(cid.len() + 4).max(NAME))),
     };
-    // If the item is allocated to certain peers, some of which do not hold it, the count says so.
+    // If the pin is allocated to certain peers, some of which do not hold it, the count says so.
     let pinned = info.peer_map.values().filter(|peer| peer.status == TrackerStatus::PINNED).count();
     if let Some(wanted) = info.allocations.as_ref().map(Vec::len).filter(|wanted| pinned < *wanted) {
         out.push_str(&format!("    {pinned} of {wanted} copies\n"));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_told_whole_and_what_is_usual_is_not() {
+    fn errors_are_shown_in_full_and_usual_values_are_omitted() {
         let error = "a long text ".repeat(20);
         let peer = |name: &str, status, error: &str| {
             let short = PinInfoShort { peername: name.into(), status, error: error.into(), ..PinInfoShort::default() };

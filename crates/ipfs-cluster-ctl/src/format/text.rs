@@ -73,7 +73,7 @@ fn write_addresses<T: ToString>(out: &mut String, addresses: &[T]) {
 impl Text for GlobalPinInfo {
     fn text(&self) -> String {
         let mut out = String::new();
-        // As the reference: an unknown CID is printed as the letter of its base.
+        // As in the reference: an unknown CID is printed as the letter of its base.
         let cid = self.cid.map_or_else(|| "b".to_owned(), |cid| cid.to_string());
         match self.name.as_str() {
             "" => line!(out, "{cid}:"),
@@ -178,7 +178,7 @@ impl Text for Explanation {
         line!(out, "{}", self.summary);
         for peer in &self.peers {
             let name = if peer.peername.is_empty() { peer.peer.to_string() } else { peer.peername.clone() };
-            let shall = if peer.should_hold { "shall hold it" } else { "need not hold it" };
+            let shall = if peer.should_hold { "allocated" } else { "not allocated" };
             let progress = peer.progress.map(progress).unwrap_or_default();
             line!(
                 out,
@@ -190,7 +190,7 @@ impl Text for Explanation {
                 line!(out, "        {} (attempts: {})", peer.error, peer.attempts);
             }
             if let Some(moment) = peer.retry_at {
-                line!(out, "        Tried again at {}", date(moment, "-"));
+                line!(out, "        Next retry at {}", date(moment, "-"));
             }
             if !peer.advice.is_empty() {
                 line!(out, "        {}", peer.advice);
@@ -210,7 +210,7 @@ impl Text for ClusterHealth {
         line!(out, "Pins: {}, {} with fewer copies than their minimum", self.pins, below.pins);
         if let (Some(oldest), Some(example)) = (below.oldest, below.example) {
             let size = if below.bytes > 0 { format!(", {}", human::bytes(below.bytes)) } else { String::new() };
-            line!(out, "  > The oldest: {example}, pinned at {}{size}", date(oldest, "-"));
+            line!(out, "  > Oldest: {example}, pinned at {}{size}", date(oldest, "-"));
         }
         for error in &self.errors {
             line!(out, "  > {} (such as {}): {}", human::count(error.pins, "error"), error.example, error.reason);
@@ -272,7 +272,7 @@ impl Text for DrainProgress {
     fn text(&self) -> String {
         let mut out = String::new();
         let id = self.peer.map(|id| id.to_string()).unwrap_or_default();
-        let (since, then) = (date(self.started_at, "-"), if self.removes { ", and leaves after that" } else { "" });
+        let (since, then) = (date(self.started_at, "-"), if self.removes { ", will leave when drained" } else { "" });
         match self.state {
             _ if !self.answers => line!(out, "{id} | {} | Does not answer", self.peername),
             DrainState::None => line!(out, "{id} | {} | Not draining", self.peername),
@@ -308,7 +308,7 @@ impl Text for StateDigest {
     fn text(&self) -> String {
         let behind = match self.behind_seconds {
             0 => String::new(),
-            seconds => format!(", and more to come: taking in what others have for {seconds} s"),
+            seconds => format!(", incomplete: catching up with other peers for {seconds} s"),
         };
         format!("{} {} pins{behind}\n", self.digest, self.pins)
     }
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_of_what_is_pinned_is_explained_and_changes_no_line_of_the_references() {
+    fn pinned_size_is_shown_by_explain_and_does_not_change_the_reference_output() {
         let size = Some(PinProgress { blocks: 3, bytes: 600_000 });
         let short = PinInfoShort { status: TrackerStatus::PINNED, progress: size, ..PinInfoShort::default() };
         let info = GlobalPinInfo { peer_map: [(peer(), short)].into(), ..GlobalPinInfo::default() };
