@@ -7,7 +7,7 @@ use std::ffi::OsString;
 
 /// Converts arguments to the form that the definition expects: `-wl` becomes `--wl`, and `--w` becomes `-w`. If `wait`
 /// is a flag without a value, `--wait=true` becomes `--wait`, and `--wait=false` is removed. Values of options stay
-/// unchanged, and so does everything after a `--`, and what has no name after its dashes.
+/// unchanged, and so does everything after a `--`, and any argument with no name after its dashes.
 pub fn as_defined(definition: &Command, args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let (flags, options) = names(definition);
     let (mut ended, mut is_value) = (false, false);
@@ -73,7 +73,7 @@ mod tests {
     use clap::{Arg, ArgAction};
 
     #[test]
-    fn what_users_of_the_reference_type_is_understood() {
+    fn the_flag_syntax_of_the_reference_is_accepted() {
         let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
         let below = Command::new("add").args([flag("wl"), flag("wait"), flag("both")]);
         let named = Arg::new("name").long("name").short('n');

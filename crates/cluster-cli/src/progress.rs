@@ -44,12 +44,12 @@ impl Progress {
         Self(bar)
     }
 
-    /// Adds to the number that is done.
+    /// Advances the position.
     pub fn advance(&self, by: u64) {
         self.0.inc(by);
     }
 
-    /// Sets the message beside the count.
+    /// Sets the message next to the count.
     pub fn say(&self, text: String) {
         self.0.set_message(text);
     }
@@ -59,7 +59,7 @@ impl Progress {
         self.0.suspend(print);
     }
 
-    /// Sets the number that is done.
+    /// Sets the position.
     pub fn reach(&self, done: u64) {
         self.0.set_position(done);
     }

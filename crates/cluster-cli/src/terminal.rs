@@ -1,4 +1,4 @@
-//! Fits text into the columns of a terminal, and removes what must not be printed there.
+//! Fits text into the columns of a terminal, and replaces control characters.
 
 use console::{Alignment, Term, pad_str, truncate_str};
 
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_take_the_columns_that_they_are_given() {
+    fn text_is_fitted_to_the_given_width() {
         assert_eq!(cut("short", 5), "short");
         assert_eq!(cut("longer", 5), "long…");
         assert_eq!(cell("日本語", 5), "日本…");
