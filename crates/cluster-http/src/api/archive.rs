@@ -33,7 +33,7 @@ pub(super) fn pack(content: &Arc<dyn Content>, name: String, root: Cid) -> Packe
     entries.try_flatten().chain(stream::iter([Ok(Bytes::from_static(&END))])).boxed()
 }
 
-/// What still has to be packed. The next one is the last in the list.
+/// The entries that remain to be packed, as a stack.
 struct Packing {
     content: Arc<dyn Content>,
     waiting: Vec<Waiting>,
@@ -56,7 +56,7 @@ impl Packing {
                     for entry in page.into_iter().rev() {
                         // A file with such a name would be unpacked somewhere else.
                         if matches!(entry.name.as_str(), "" | "." | "..") || entry.name.contains(['/', '\0']) {
-                            return Err(format!("{path}: an entry is named {:?}, which no file can be", entry.name));
+                            return Err(format!("{path}: entry {:?} is not a valid file name", entry.name));
                         }
                         self.waiting.push(Waiting::Entry(format!("{path}/{}", entry.name), entry.cid));
                     }
@@ -78,7 +78,7 @@ impl Packing {
             }
             ContentKind::Directory => {
                 if path.split('/').count() > DEPTH_MAX {
-                    return Err(format!("{path}: more than {DEPTH_MAX} directories are in each other"));
+                    return Err(format!("{path}: directories are nested more than {DEPTH_MAX} levels deep"));
                 }
                 let head = head(EntryType::Directory, &path, 0, None)?;
                 let pages = Arc::clone(&self.content).list(cid);
@@ -89,7 +89,7 @@ impl Packing {
                 let head = head(EntryType::Symlink, &path, 0, Some(&target))?;
                 Ok(stream::iter([Ok(head)]).boxed())
             }
-            ContentKind::Data => Err(format!("{path}: {cid} is no file")),
+            ContentKind::Data => Err(format!("{path}: {cid} is not a file")),
         }
     }
 }

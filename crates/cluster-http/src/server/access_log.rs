@@ -1,4 +1,4 @@
-//! The access log: one line for each request, written when its answer was sent or has failed.
+//! The access log: one line for each request, written when its response was sent or has failed.
 
 use super::body::{Aborted, ResponseBody};
 use bytes::Bytes;
@@ -70,7 +70,7 @@ impl AccessLog {
         if file.is_empty() { Ok(Self::to_log(name)) } else { Self::to_file(name, &folder.join(file)) }
     }
 
-    /// Begins the entry for a request. It is written when the body of the answer was sent or has failed.
+    /// Begins the entry for a request. It is written when the body of the response was sent or has failed.
     pub(crate) fn entry<B>(&self, from: Arc<str>, request: &Request<B>) -> Entry {
         Entry {
             log: self.clone(),
@@ -106,14 +106,14 @@ struct Counted {
 }
 
 impl Entry {
-    /// Counts the request as in flight until its answer has been sent, and then counts the size of the answer.
+    /// Counts the request as in flight until its response has been sent, and then counts the size of the response.
     pub(crate) fn counted(mut self, metrics: &Arc<Metrics>) -> Self {
         let in_flight = Held::one(&metrics.requests_in_flight);
         self.counted = Some(Counted { metrics: Arc::clone(metrics), _in_flight: in_flight });
         self
     }
 
-    /// Watches the body of the answer until its end.
+    /// Watches the body of the response until its end.
     pub(crate) fn follow(mut self, response: Response<ResponseBody>) -> Response<ResponseBody> {
         self.status = response.status().as_u16();
         response.map(|body| http_body_util::BodyExt::boxed_unsync(Logged { body, entry: self }))
@@ -152,7 +152,7 @@ impl Drop for Entry {
                 let line = common_log_line(self, OffsetDateTime::now_utc());
                 let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
                 if let Err(error) = file.write_all(line.as_bytes()) {
-                    tracing::error!(%error, "a line of the access log could not be written");
+                    tracing::error!(%error, "cannot write to the access log");
                 }
             }
         }
@@ -209,11 +209,11 @@ mod tests {
 
     impl<S: Subscriber> Layer<S> for Targets {
         fn on_event(&self, event: &Event<'_>, _: Within<'_, S>) {
-            self.0.lock().expect("nobody failed").push(event.metadata().target());
+            self.0.lock().expect("not poisoned").push(event.metadata().target());
         }
     }
 
-    /// All lines had the name `restapilog`, so that the log levels of the other APIs had no effect.
+    /// Otherwise the log levels of the individual APIs would have no effect.
     #[test]
     fn lines_in_the_log_have_the_name_of_their_api() {
         let (heard, request) = (Targets::default(), Request::new(()));
@@ -224,12 +224,12 @@ mod tests {
             }
         });
 
-        let heard = heard.0.lock().expect("nobody failed");
+        let heard = heard.0.lock().expect("not poisoned");
         assert_eq!(*heard, ["restapilog", "pinsvcapilog", "ipfsproxylog", "gatewaylog"]);
     }
 
     #[tokio::test]
-    async fn a_line_in_the_file_is_that_of_the_common_log_format() {
+    async fn the_log_file_uses_the_common_log_format() {
         let folder = tempfile::tempdir().expect("temp folder");
         let path = folder.path().join("access.log");
         let log = AccessLog::to_file(LogName::RestApi, &path).expect("opened");

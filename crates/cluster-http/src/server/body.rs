@@ -1,4 +1,4 @@
-//! The bodies of requests and answers. An answer is a whole body or a stream of lines. If a stream fails, it ends in a
+//! The bodies of requests and answers. A response is a whole body or a stream of lines. If a stream fails, it ends in a
 //! trailer with the error, or without a proper end if the client does not accept trailers.
 
 use super::connection::Limits;
@@ -24,7 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 /// The body of a request. It ends in an error if the client sends nothing for too long while the server waits for it,
 /// or if the whole body takes too long.
 pub(crate) struct RequestBody {
-    /// Shared with the connection, which passes over what the handler leaves.
+    /// Shared with the connection, which discards the bytes that the handler leaves unread.
     body: Arc<Mutex<Incoming>>,
     /// The timeouts for each piece (`stall`) and for the whole body (`read`). Zero means no timeout.
     stall: Duration,
@@ -112,15 +112,15 @@ impl Body for RequestBody {
     }
 }
 
-/// The most bytes of a request's body that are passed over, so that its connection can be used again.
+/// The maximum number of unread body bytes that are discarded so that the connection can be reused.
 // As the reference's HTTP server.
 const LEFT_MAX: usize = 256 << 10;
 
 /// How long the client may take to send them.
 const LEFT_WITHIN: Duration = Duration::from_secs(1);
 
-/// Passes over what a handler has left of a body. Returns whether the connection can be used for another request. A client
-/// that asks before it sends a body (`asks_first`) must not be told to send one that is not needed.
+/// Discards the unread rest of a body. Returns whether the connection can be reused. A client that waits for `100
+/// Continue` (`asks_first`) must not be asked for a body that is not needed.
 pub(super) async fn pass_over(mut left: Incoming, asks_first: bool) -> bool {
     if left.is_end_stream() || asks_first {
         return left.is_end_stream();
@@ -138,7 +138,7 @@ pub(super) async fn pass_over(mut left: Incoming, asks_first: bool) -> bool {
     tokio::time::timeout(LEFT_WITHIN, to_its_end).await.unwrap_or(false)
 }
 
-/// The body of an answer.
+/// The body of a response.
 pub type ResponseBody = UnsyncBoxBody<Bytes, Aborted>;
 
 /// Cuts the connection before the end of the body, so that the client does not take half a list for a whole one.
@@ -175,7 +175,7 @@ pub(crate) struct Ending {
 /// The usual size of a line, in bytes.
 pub(crate) const LINE_BYTES: usize = 512;
 
-/// The most pages that are read before they are written.
+/// The maximum number of pages that are read before they are written.
 const PAGES_AHEAD: u32 = 4;
 
 /// A body of lines. Each page becomes one chunk, beginning with `first`.
@@ -200,11 +200,11 @@ pub fn lines<T: Send + 'static>(
     chunked(chunks, Ending { takes_trailers, empty_trailer: true, last_line: None })
 }
 
-/// The most bytes of an answer that wait for a client that does not read. About a million lines of an add fit in it.
+/// The maximum response bytes buffered for a client that is not reading: about a million lines of an add.
 pub(crate) const WAITING_BYTES_MAX: u32 = 256 << 20;
 
-/// Reads chunks in a task of its own, whether or not the client takes them, up to [`WAITING_BYTES_MAX`]. For answers that
-/// are made while the request's body is read: many clients read nothing before they have sent the whole body.
+/// Reads chunks in a task of its own, whether or not the client reads them, up to [`WAITING_BYTES_MAX`]. For answers
+/// that are made while the request's body is read: many clients read nothing before they have sent the whole body.
 pub(crate) fn ahead_of_client(
     chunks: impl Stream<Item = Result<Bytes, String>> + Send + 'static,
 ) -> BoxStream<'static, Result<Bytes, String>> {
@@ -267,7 +267,7 @@ pub(crate) fn chunked(
         match chunks.next().await {
             Some(Ok(chunk)) => Some((Ok(Frame::data(chunk)), State::Open(chunks))),
             Some(Err(error)) => {
-                tracing::warn!(%error, "a streamed answer ends early");
+                tracing::warn!(%error, "a streamed response ended early");
                 if ending.takes_trailers {
                     return Some((Ok(trailer(&error)), State::Closed));
                 }
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_is_told_in_the_trailer_or_cuts_the_body() {
+    async fn an_error_is_reported_in_the_trailer_or_truncates_the_body() {
         let told = lines(vec![1], pages(Some("peer\ngone")), true, digit).collect().await.expect("with trailer");
         assert_eq!(told.trailers().and_then(|t| t.get(STREAM_ERROR)), Some(&HeaderValue::from_static("peer gone")));
 
@@ -347,14 +347,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_whose_pages_cannot_be_read_any_more_does_not_look_whole() {
+    async fn a_list_whose_reader_panics_does_not_look_complete() {
         let pages = pages(None).chain(futures::stream::poll_fn(|_| panic!("a fault of this program"))).boxed();
         let cut = lines(vec![1], pages, false, digit).collect().await;
         assert!(cut.expect_err("cut").0.contains("panicked"));
     }
 
     #[test]
-    fn te_is_a_list() {
+    fn the_te_header_is_parsed_as_a_list() {
         let headers = |value: &'static str| HeaderMap::from_iter([(http::header::TE, HeaderValue::from_static(value))]);
         assert!(takes_trailers(&headers("gzip, Trailers")));
         assert!(!takes_trailers(&headers("gzip")));

@@ -1,4 +1,4 @@
-//! Connections: accepts a limited number of them, serves them with hyper, and cuts them when nothing moves.
+//! Connections: accepts a limited number of them, serves them with hyper, and closes them when they stall.
 
 use super::body::{Guarded, RequestBody, ResponseBody, pass_over};
 use super::listener::{BoundListener, Connection};
@@ -37,10 +37,9 @@ pub struct Limits {
     pub idle: Duration,
     /// From the end of a request's headers to the end of its body.
     pub read: Duration,
-    /// From the end of a request's headers to the end of the answer.
+    /// From the end of a request's headers to the end of the response.
     pub write: Duration,
-    /// The longest pause in which the client sends nothing of a body that the server waits for, or takes nothing of an
-    /// answer.
+    /// How long the client can stall while sending a body that the server waits for, or while reading a response.
     pub stall: Duration,
     /// The maximum size of a request's headers, in bytes.
     pub header_bytes: usize,
@@ -49,7 +48,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The defaults, with this limit of a configuration for the size of headers; 0: the default.
+    /// The defaults, with the configured header size limit; 0: the default limit.
     pub(crate) fn with_header_bytes(max_header_bytes: i64) -> Self {
         let default = Self::default();
         let set = usize::try_from(max_header_bytes).ok().filter(|bytes| *bytes > 0);
@@ -88,14 +87,14 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a client may continue to send a request that the server does not read any more.
 const LINGER: Duration = Duration::from_secs(10);
 
-/// How long the remaining answers may take when the server stops.
+/// How long the remaining responses may take when the server stops.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Answers requests. `from` is the client: an IP address, `@` for a unix socket, or the ID of a peer over libp2p.
 pub(crate) trait Handler: Send + Sync + 'static {
-    /// Whether a client gets its answer although it has closed its side of the connection, as `nc -N` does after the
-    /// request. Then the end of a client is noticed only when something is sent to it. So this is for requests whose
-    /// work ends soon, also if nobody waits.
+    /// Whether a client still gets its response after half-closing the connection, as `nc -N` does after the request. A
+    /// disconnect is then noticed only on the next write, so use this only for requests that finish quickly even if the
+    /// client is gone.
     const ANSWERS_HALF_CLOSED: bool = false;
 
     /// Answers one request.
@@ -165,7 +164,7 @@ async fn accept_loop<H: Handler>(listener: BoundListener, manner: Manner, handle
             }
             Err(error) => {
                 if warned.may_log() {
-                    tracing::warn!(%error, address = %listener.address(), "connections cannot be accepted");
+                    tracing::warn!(%error, address = %listener.address(), "cannot accept connections");
                 }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
@@ -173,10 +172,10 @@ async fn accept_loop<H: Handler>(listener: BoundListener, manner: Manner, handle
     }
 }
 
-/// A connection that can be cut so that the client does not take it for an orderly end.
+/// A connection that can be aborted so that the client does not mistake it for a clean close.
 trait Cut: AsyncRead + AsyncWrite + Unpin + Send + 'static {
-    /// Lets the end of the connection look like a failure. By default, nothing needs to be done: TLS and libp2p tell the
-    /// other side when a connection has an orderly end.
+    /// Makes the end of the connection look like a failure. The default does nothing, because TLS and libp2p signal a
+    /// clean close explicitly.
     fn cut(&self) {}
 }
 
@@ -218,7 +217,7 @@ async fn converse<I: Cut, H: Handler>(
 ) {
     let watch = Arc::new(Watch::new(limits));
     let answering = Arc::clone(&watch);
-    // Whether an answer of unknown length ends with the connection, as in HTTP/1.0.
+    // Whether a response of unknown length ends with the connection, as in HTTP/1.0.
     let ends_with_it = Arc::new(AtomicBool::new(false));
     let is_old = Arc::clone(&ends_with_it);
     let service = service_fn(move |request: Request<Incoming>| {
@@ -266,12 +265,12 @@ async fn converse<I: Cut, H: Handler>(
             (is_whole, true)
         }
         () = watch.late() => {
-            tracing::debug!("a connection was cut: nothing came or went for too long");
+            tracing::debug!("closed a connection that timed out");
             (false, false)
         }
         () = stopping.cancelled() => {
             Pin::new(&mut connection).graceful_shutdown();
-            // Late answers are cut with the connection.
+            // Late responses are cut with the connection.
             (matches!(tokio::time::timeout(GRACE, &mut connection).await, Ok(Ok(()))), false)
         }
     };
@@ -285,7 +284,7 @@ async fn converse<I: Cut, H: Handler>(
 }
 
 /// Reads what the client still sends, and ignores it, until the client closes the connection too. If a connection is
-/// closed while there are ahead_of_client bytes, the system resets it. The client may then lose an answer that it has not read
+/// closed while there are unread bytes, the system resets it. The client may then lose a response that it has not read
 /// yet, because most clients send their whole request first.
 async fn linger<I: Read + Write + Unpin>(mut io: I) {
     let _already = poll_fn(|cx| Pin::new(&mut io).poll_shutdown(cx)).await;
@@ -333,7 +332,7 @@ mod tests {
         }
     }
 
-    /// Sends an endless answer, and reports when it is dropped.
+    /// Sends an endless response, and reports when it is dropped.
     struct Endless(mpsc::Sender<()>);
 
     struct Told(mpsc::Sender<()>);
@@ -381,7 +380,7 @@ mod tests {
         }
     }
 
-    /// Answers without a look at the body.
+    /// Responds without reading the body.
     struct Heedless;
 
     impl Handler for Heedless {
@@ -390,9 +389,9 @@ mod tests {
         }
     }
 
-    /// The connection was closed without a word, so that the next request on it failed.
+    /// Closing the connection without notice would make the next request on it fail.
     #[tokio::test(start_paused = true)]
-    async fn a_connection_goes_on_after_a_body_that_nobody_reads_or_says_that_it_ends() {
+    async fn after_an_unread_body_a_connection_stays_usable_or_announces_its_close() {
         let asked = async |head: &str, body: &[u8]| {
             let (mut client, server) = tokio::io::duplex(1 << 10);
             let (limits, stopping) = (Limits::default(), CancellationToken::new());
@@ -419,7 +418,7 @@ mod tests {
         assert_eq!(asked("Content-Length: 1000\r\nExpect: 100-continue", b"").await, (1, 1), "it need not be sent");
     }
 
-    /// Fails in the middle of its answer.
+    /// Fails in the middle of its response.
     struct Failing;
 
     impl Handler for Failing {
@@ -430,9 +429,9 @@ mod tests {
         }
     }
 
-    /// Clients of HTTP/1.0, such as some proxies, took half a list for a whole one.
+    /// HTTP/1.0 clients, such as some proxies, must not mistake half a list for a complete one.
     #[tokio::test]
-    async fn an_answer_that_fails_does_not_look_whole_without_chunks_either() {
+    async fn a_failed_response_does_not_look_complete_without_chunked_encoding() {
         let tasks = TaskScope::new(Arc::new(TokioSpawn));
         let listener = BoundListener::bind(&"/ip4/127.0.0.1/tcp/0".parse().expect("address")).await.expect("bound");
         let address = listener.address().to_string().replace("/ip4/", "").replace("/tcp/", ":");
@@ -447,7 +446,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_cut_when_the_server_stops_does_not_look_whole() {
+    async fn a_response_truncated_by_shutdown_does_not_look_complete() {
         let is_cut_after = async |head: &str| {
             IS_CUT.set(false);
             let (mut client, server) = tokio::io::duplex(1 << 10);
@@ -465,9 +464,9 @@ mod tests {
         assert!(!is_cut_after("GET / HTTP/1.1\r\nHost: x\r\n\r\n").await, "the last chunk is missing");
     }
 
-    /// `nc -N` and `socat` got nothing, although the request was carried out.
+    /// `nc -N` and `socat` half-close the connection after the request.
     #[tokio::test(start_paused = true)]
-    async fn who_has_said_everything_still_gets_the_answer() {
+    async fn a_half_closed_client_still_gets_the_response() {
         let (mut client, server) = tokio::io::duplex(1 << 10);
         let (limits, stopping) = (Limits::default(), CancellationToken::new());
         let served = tokio::spawn(converse(server, "".into(), limits, Arc::new(Slow), stopping));
@@ -481,10 +480,9 @@ mod tests {
         served.await.expect("ended");
     }
 
-    /// "No timeout" for answers was taken for the shortest timeout. So an answer had only as much time as the request's
-    /// body.
+    /// A write timeout of zero means no timeout, even if a read timeout is set.
     #[tokio::test(start_paused = true)]
-    async fn the_limit_for_a_body_is_none_for_its_answer() {
+    async fn the_read_timeout_does_not_apply_to_the_response() {
         let limits = Limits { read: Duration::from_secs(10), write: Duration::ZERO, ..Limits::default() };
         let asked = async |body: &str| {
             let (mut client, server) = tokio::io::duplex(1 << 10);
@@ -505,9 +503,9 @@ mod tests {
         assert!(half.contains("did not send all of the body within 10 s"), "{half}");
     }
 
-    /// The whole body was handed over at once, which was taken for the end of the answer.
+    /// A response ends when it has been sent, not when its whole body has been buffered.
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_takes_an_answer_slowly_is_not_idle_before_it_has_all_of_it() {
+    async fn a_slow_reader_is_not_idle_until_it_has_the_whole_response() {
         let limits = Limits { idle: Duration::from_secs(10), ..Limits::default() };
         let (mut client, server) = tokio::io::duplex(1 << 10);
         let stopping = CancellationToken::new();
@@ -529,7 +527,7 @@ mod tests {
         served.await.expect("ended");
     }
 
-    /// Answers with a large chunk for each piece of the body.
+    /// Responds with a large chunk for each piece of the body.
     struct Wordy;
 
     impl Handler for Wordy {
@@ -562,7 +560,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_takes_nothing_is_cut_and_one_that_reads_is_not() {
+    async fn a_stalled_client_is_disconnected_and_a_reading_client_is_not() {
         let limits = Limits { stall: Duration::from_millis(1_500), ..Limits::default() };
         let (sender, mut dropped) = mpsc::channel(2);
         let tasks = TaskScope::new(Arc::new(TokioSpawn));
@@ -585,10 +583,10 @@ mod tests {
                 biased;
                 told = dropped.recv() => break told.expect("a sender is left"),
                 () = &mut deadline => panic!("the idle client is still served"),
-                read = reader.read(&mut buffer) => assert!(read.expect("it goes on") > 0),
+                read = reader.read(&mut buffer) => assert!(read.expect("still open") > 0),
             }
         }
-        assert!(reader.read(&mut buffer).await.expect("it goes on") > 0);
+        assert!(reader.read(&mut buffer).await.expect("still open") > 0);
         drop((idle, reader));
         tasks.stop().await;
     }

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_named_by_methods_that_there_are() {
+    fn span_names_contain_only_standard_methods() {
         let name = |method: &str| {
             let method = Method::from_bytes(method.as_bytes()).expect("a method");
             told(&method, "Pin", StatusCode::OK, None).name

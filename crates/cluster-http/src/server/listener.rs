@@ -43,7 +43,7 @@ pub(super) enum Connection {
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     /// HTTP cannot be served on this address.
-    #[error("cannot listen on {0}: give an address such as /ip4/127.0.0.1/tcp/9094 or /unix/run/cluster.sock")]
+    #[error("cannot listen on {0}: use an address such as /ip4/127.0.0.1/tcp/9094 or /unix/run/cluster.sock")]
     Unsupported(Multiaddr),
     /// The operating system refused. The text has the form that the reference uses.
     #[error("listen {network} {address}: {reason}")]
@@ -150,7 +150,7 @@ impl BoundListener {
         let socket = found.into_iter().find(|a| a.is_ipv6() == v6).ok_or_else(|| ListenError::Refused {
             network: "tcp",
             address: text,
-            reason: "the name has no address of that kind".into(),
+            reason: "the host name has no address of this IP version".into(),
         })?;
         Self::bind_tcp(socket)
     }
@@ -161,7 +161,7 @@ impl BoundListener {
                 return Err(ListenError::Refused {
                     network: "unix",
                     address: path.display().to_string(),
-                    reason: "bind: a file that is no socket is there (move it away, or change the address)".into(),
+                    reason: "bind: the file exists and is not a socket (move it, or change the address)".into(),
                 });
             }
             // If nobody answers at this socket, a killed process has left it behind. Otherwise it is in use, and
@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_free_port_is_filled_in_and_a_taken_one_is_named() {
+    async fn port_zero_picks_a_free_port_and_a_port_in_use_is_reported() {
         let first = BoundListener::bind(&"/ip4/127.0.0.1/tcp/0".parse().expect("address")).await.expect("bound");
 
         let error = BoundListener::bind(first.address()).await.expect_err("taken");
@@ -242,9 +242,9 @@ mod tests {
         assert!(error.to_string().contains("bind: address already in use"), "{error}");
     }
 
-    /// The second of these addresses could not be bound.
+    /// Binding one of these addresses must not block the other.
     #[tokio::test]
-    async fn both_kinds_of_ip_are_listened_on_at_one_port() {
+    async fn ipv4_and_ipv6_listeners_can_share_a_port() {
         if std::net::TcpListener::bind("[::1]:0").is_err() {
             return; // This machine has no IPv6.
         }
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whether_a_silent_client_is_still_there_is_looked_after() {
+    async fn accepted_connections_use_tcp_keepalive() {
         let listener = BoundListener::bind(&"/ip4/127.0.0.1/tcp/0".parse().expect("address")).await.expect("bound");
         let port = listener.address().to_string().rsplit('/').next().expect("a port").parse().expect("a number");
         let _client = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_left_behind_is_replaced_and_one_that_answers_is_not() {
+    async fn a_stale_socket_is_replaced_and_a_live_one_is_not() {
         let folder = tempfile::tempdir().expect("temp folder");
         let path = folder.path().join("api.sock");
         let address = cluster_types::address::parse(&format!("/unix{}", path.display())).expect("address");
@@ -282,9 +282,9 @@ mod tests {
         assert!(!path.exists());
     }
 
-    /// Every file to which nobody could connect was taken for a socket that was left behind, and was removed.
+    /// A regular file also refuses connections, but must not be removed as a stale socket.
     #[tokio::test]
-    async fn a_file_that_is_no_socket_is_left_alone_and_named() {
+    async fn a_file_that_is_not_a_socket_is_kept_and_reported() {
         let folder = tempfile::tempdir().expect("temp folder");
         let path = folder.path().join("id_ed25519");
         std::fs::write(&path, "a key").expect("written");

@@ -1,4 +1,4 @@
-//! Escapes characters in the first line of a request that hyper refuses there, with an answer that says nothing. The
+//! Escapes characters in the first line of a request that hyper refuses there, with no explanation. The
 //! reference accepts them, and `curl` sends them unescaped, such as in `?meta-a={"x":1}`.
 
 use bytes::{Buf, BytesMut};
@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 /// The maximum number of bytes that are read at a time until the first line is complete.
 const PIECE: usize = 2048;
 
-/// The characters that hyper refuses in a path or a query, although they are no control characters or blanks.
+/// The characters that hyper refuses in a path or a query, although they are not control characters or blanks.
 const REFUSED: [u8; 4] = *b"\"<>`";
 
 /// Reads the requests of a connection.
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_hyper_refuses_is_escaped_in_the_first_line_alone() {
+    async fn characters_that_hyper_rejects_are_escaped_only_in_the_request_line() {
         let long = "x".repeat(2 * PIECE);
         for piece in [1, 7, 9_999] {
             let sent = format!("GET /<a>?b={{\"c\":`{long}\"}} HTTP/1.1\r\nX: \"<>\"\r\n\r\n");

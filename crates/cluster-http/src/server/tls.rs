@@ -72,14 +72,14 @@ impl Tls {
                         loaded.config = config;
                         loaded.of = of;
                     }
-                    Err(error) => tracing::error!(target: "restapi", "{error}; the certificate before stays in use"),
+                    Err(error) => tracing::error!(target: "restapi", "{error}; keeping the previous certificate"),
                 }
             }
         }
         Arc::clone(&loaded.config)
     }
 
-    /// Does the TLS handshake with a client. A client that speaks plain HTTP gets an answer that says so, as in the
+    /// Does the TLS handshake with a client. A client that speaks plain HTTP gets a response that says so, as in the
     /// reference.
     pub(super) async fn accept<I>(&self, mut io: I) -> io::Result<TlsStream<Replayed<I>>>
     where
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_renewed_certificate_is_taken_and_a_broken_one_is_not() {
+    async fn a_renewed_certificate_is_loaded_and_a_broken_one_is_not() {
         let folder = tempfile::tempdir().expect("temp folder");
         let first = renew(folder.path());
         let (cert, key) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn plain_http_is_told_what_it_met() {
+    async fn plain_http_on_a_tls_listener_gets_an_explanation() {
         let folder = tempfile::tempdir().expect("temp folder");
         renew(folder.path());
         let tls = Tls::load(folder.path().join("cert.pem"), folder.path().join("key.pem")).expect("loaded");
@@ -244,8 +244,8 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_not_there_is_named() {
-        let error = Tls::load("/nowhere/cert.pem".into(), "/nowhere/key.pem".into()).expect_err("not there");
+    fn the_error_names_a_missing_file() {
+        let error = Tls::load("/nowhere/cert.pem".into(), "/nowhere/key.pem".into()).expect_err("missing");
         let text = "error loading TLS certificate/key: open /nowhere/cert.pem: no such file or directory";
         assert_eq!(error.to_string(), text);
     }

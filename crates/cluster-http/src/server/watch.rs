@@ -1,4 +1,4 @@
-//! The timeouts of a connection: cuts it when nothing moves.
+//! The timeouts of a connection: closes it when it stalls.
 
 use super::connection::Limits;
 use super::target::Target;
@@ -17,9 +17,9 @@ pub(super) enum Phase {
     Idle,
     /// The rest of a request's headers.
     Headers,
-    /// The request's body, and the end of the answer.
+    /// The request's body, and the end of the response.
     Answering,
-    /// The client, which has not taken the whole answer yet. The rest of the answer is in a buffer.
+    /// The client, which has not read the whole response yet. The rest of the response is in a buffer.
     Sending,
 }
 
@@ -29,8 +29,8 @@ pub(super) enum Phase {
 pub(super) struct Watch {
     limits: Limits,
     state: Mutex<(Phase, Option<Instant>)>,
-    /// The deadline for the client to take more of an answer, or to send more of its request. It is set while the client
-    /// takes nothing.
+    /// The deadline for the client to read more of a response, or to send more of its request. It is set while the
+    /// client is not reading.
     blocked: Mutex<Option<Instant>>,
 }
 
@@ -48,7 +48,7 @@ impl Watch {
             Phase::Sending => return state.0 = phase,
             Phase::Idle => self.limits.idle,
             Phase::Headers => self.limits.read_header,
-            // The body of the request has its own timeout, because in an add the client sends it while the answer is
+            // The body of the request has its own timeout, because in an add the client sends it while the response is
             // being sent.
             Phase::Answering => self.limits.write,
         };
@@ -63,12 +63,12 @@ impl Watch {
         if self.state().0 == Phase::Idle {
             self.enter(Phase::Headers);
         }
-        // Many clients take nothing of the answer before they have sent the whole request.
+        // Many clients read nothing of the response before they have sent the whole request.
         let mut blocked = self.blocked.lock().unwrap_or_else(PoisonError::into_inner);
         *blocked = blocked.map(|_| Instant::now() + self.limits.stall);
     }
 
-    /// All bytes of an answer that were ready have been sent.
+    /// All bytes of a response that were ready have been sent.
     fn on_flushed(&self) {
         if self.state().0 == Phase::Sending {
             self.enter(Phase::Idle);
@@ -106,8 +106,8 @@ impl Watch {
     }
 }
 
-/// Is dropped with the body of an answer. As soon as the end of the answer was sent, the connection waits for the next
-/// request.
+/// Is dropped with the body of a response. As soon as the end of the response was sent, the connection waits for the
+/// next request.
 pub(super) struct LastIsSent(pub(super) Arc<Watch>);
 
 impl Drop for LastIsSent {

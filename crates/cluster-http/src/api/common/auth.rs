@@ -51,7 +51,7 @@ impl Credentials {
     }
 
     /// Issues a token for a user who has authenticated. If the user did that with a token, the new token does not
-    /// expire later than the old one: otherwise a stolen token could be renewed for ever.
+    /// expire later than the old one: otherwise a stolen token could be renewed forever.
     pub(super) fn token(&self, user: &User, now: Timestamp) -> Option<String> {
         let lifetime = (!self.token_lifetime.is_zero()).then_some(self.token_lifetime.as_secs());
         let end = lifetime.map(|lifetime| now.unix_secs().saturating_add_unsigned(lifetime));
@@ -100,7 +100,7 @@ pub(super) struct Refused {
 }
 
 impl Refused {
-    /// Adds the accepted ways to authenticate to the headers of the answer.
+    /// Adds the accepted ways to authenticate to the headers of the response.
     pub(super) fn tell(&self, headers: &mut HeaderMap) {
         for scheme in self.schemes {
             headers.append(WWW_AUTHENTICATE, HeaderValue::from_static(scheme));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_right_password_opens() {
+    fn only_the_correct_password_is_accepted() {
         let (credentials, now) = (credentials(), Timestamp::from_unix(1, 0));
         let with = |text: &str| header(&format!("Basic {}", STANDARD.encode(text)));
 
@@ -146,23 +146,23 @@ mod tests {
     }
 
     #[test]
-    fn a_token_opens_until_it_ends() {
+    fn a_token_is_accepted_until_it_expires() {
         let (credentials, now) = (credentials(), Timestamp::from_unix(1_000, 0));
         let token = credentials.token(&user("user"), now).expect("a user");
         let with = header(&format!("bearer {token}"));
 
-        assert_eq!(credentials.check(&with, now).expect("let in").name, "user");
+        assert_eq!(credentials.check(&with, now).expect("accepted").name, "user");
         credentials.check(&with, Timestamp::from_unix(1_060, 0)).expect_err("too late");
         assert_eq!(credentials.token(&user("stranger"), now), None);
     }
 
-    /// Each token had a full lifetime, even if it was requested with a stolen token.
+    /// Otherwise a stolen token could be renewed forever.
     #[test]
-    fn a_token_that_was_had_with_a_token_ends_with_it() {
+    fn a_token_requested_with_another_token_expires_with_it() {
         let (credentials, late) = (credentials(), Timestamp::from_unix(1_050, 0));
         let first = credentials.token(&user("user"), Timestamp::from_unix(1_000, 0)).expect("a user");
 
-        let bearer = credentials.check(&header(&format!("bearer {first}")), late).expect("let in");
+        let bearer = credentials.check(&header(&format!("bearer {first}")), late).expect("accepted");
         let second = header(&format!("bearer {}", credentials.token(&bearer, late).expect("a user")));
 
         assert_eq!(credentials.check(&second, late), Ok(bearer));

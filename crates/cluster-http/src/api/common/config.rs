@@ -27,35 +27,34 @@ pub trait Kind: fmt::Debug + Clone + PartialEq + Send + Sync + 'static {
     const LOG: LogName;
 }
 
-/// Where an API listens, whom it lets in, and its limits.
+/// The listen addresses, access control and limits of an API.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, bound = "K: Kind")]
 pub struct ApiConfig<K: Kind> {
-    /// The addresses on which it listens.
+    /// The addresses to listen on.
     pub http_listen_multiaddress: Strings,
-    /// The file of the TLS certificate, relative to the folder. Empty: no TLS.
+    /// The TLS certificate file, relative to the peer's folder. Empty: no TLS.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ssl_cert_file: String,
-    /// The file of the certificate's private key, relative to the folder.
+    /// The TLS private key file, relative to the peer's folder.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ssl_key_file: String,
     /// The timeout from the end of a request's headers to the end of its body; 0: none. Default `0s`.
     pub read_timeout: GoDuration,
     /// The timeout from the first byte of a request to the end of its headers. Default `5s`.
     pub read_header_timeout: GoDuration,
-    /// The timeout from the end of a request's headers to the end of the answer; 0: none. Default `0s`.
+    /// The timeout from the end of a request's headers to the end of the response; 0: none. Default `0s`.
     pub write_timeout: GoDuration,
-    /// The longest pause in which a client sends nothing of a body, or takes nothing of an answer; 0: no limit, as the
+    /// How long a client can stall while sending a request body or reading a response; 0: no limit, as in the
     /// reference. Default `5m`.
     #[serde(skip_serializing_if = "is_default_stall")]
     pub stall_timeout: GoDuration,
-    /// How long a connection may be idle between two requests. Default `2m`.
+    /// How long a connection can be idle between two requests. Default `2m`.
     pub idle_timeout: GoDuration,
     /// The maximum size of a request's headers, in bytes: 4096 or more. Default 4096.
     pub max_header_bytes: i64,
-    /// The addresses of a libp2p host of its own, for clients that use HTTP over libp2p. It needs `id` and
-    /// `private_key`. If it is empty, the API can be reached over libp2p only with raft, through the host of the
-    /// cluster.
+    /// The listen addresses of the API's own libp2p host, for clients that use HTTP over libp2p. Requires `id` and
+    /// `private_key`. If empty, the API is reachable over libp2p only with raft, through the cluster's host.
     #[serde(skip_serializing_if = "is_empty")]
     pub libp2p_listen_multiaddress: Strings,
     /// The peer ID of that libp2p host.
@@ -67,32 +66,32 @@ pub struct ApiConfig<K: Kind> {
     /// User names and their passwords. `null`: no authentication.
     #[serde(deserialize_with = "credentials")]
     pub basic_auth_credentials: Option<BTreeMap<String, String>>,
-    /// How long a token of `POST /token` is valid; 0: for ever, as the reference's. Default `24h`.
+    /// How long a token from `POST /token` is valid; 0: forever, as in the reference. Default `24h`.
     #[serde(skip_serializing_if = "is_default_lifetime")]
     pub token_lifetime: GoDuration,
-    /// The file of the access log, relative to the folder. Empty: requests are logged with everything else.
+    /// The access log file, relative to the peer's folder. Empty: requests go to the main log.
     pub http_log_file: String,
-    /// Headers that are added to every answer.
+    /// Headers that are added to every response.
     #[serde(deserialize_with = "headers")]
     pub headers: BTreeMap<String, Vec<String>>,
-    // The defaults of the next five keys are for new files. As the reference: if a section lacks these keys, they are
-    // empty lists and `false`. That does not mean the same as the defaults: see `Cors`.
-    /// The origins whose pages browsers let use this API; `*`: all.
+    // The defaults of the next five keys are for new files. As in the reference: if a section lacks these keys, they
+    // are empty lists and `false`. That does not mean the same as the defaults: see `Cors`.
+    /// The origins from which browsers can call this API (CORS); `*`: all.
     #[serde(default, deserialize_with = "list")]
     pub cors_allowed_origins: Vec<String>,
-    /// The methods that these pages may use.
+    /// The methods allowed in cross-origin requests.
     #[serde(default, deserialize_with = "list")]
     pub cors_allowed_methods: Vec<String>,
-    /// The request headers that these pages may set.
+    /// The headers allowed in cross-origin requests.
     #[serde(default, deserialize_with = "list")]
     pub cors_allowed_headers: Vec<String>,
-    /// The headers of answers that these pages may read.
+    /// The response headers that cross-origin pages can read.
     #[serde(default, deserialize_with = "list")]
     pub cors_exposed_headers: Vec<String>,
-    /// Whether these pages may send credentials.
+    /// Whether cross-origin requests can include credentials.
     #[serde(default)]
     pub cors_allow_credentials: bool,
-    /// How long browsers may remember these rules.
+    /// How long browsers can cache a CORS preflight response.
     pub cors_max_age: GoDuration,
     /// Which API.
     #[serde(skip)]
@@ -207,7 +206,7 @@ impl<K: Kind> ApiConfig<K> {
     pub fn listen_addresses(&self) -> Result<Vec<Multiaddr>, ConfigError> {
         let key = key_of::<K>("http_listen_multiaddress");
         let listed = &self.http_listen_multiaddress;
-        // As the reference: an empty list is the default address. To have no API, remove the section.
+        // As in the reference: an empty list is the default address. To have no API, remove the section.
         let listed = if listed.0.is_empty() { default_listen::<K>() } else { listed.clone() };
         let parse = |text: &String| {
             let wrong = |e| ConfigError::new(&*key, format!("error parsing {key}: {e}"));
@@ -238,7 +237,7 @@ impl<K: Kind> ApiConfig<K> {
         self.listen_addresses()?.iter().try_for_each(|address| check_address(address).map_err(wrong))
     }
 
-    /// Returns the headers that are added to every answer.
+    /// Returns the headers that are added to every response.
     ///
     /// # Errors
     /// When one of them is not a valid HTTP header.
@@ -247,7 +246,8 @@ impl<K: Kind> ApiConfig<K> {
         for (name, value) in
             self.headers.iter().flat_map(|(name, values)| values.iter().map(move |value| (name, value)))
         {
-            let wrong = || mistake::<K>("headers", |key| format!("{key}: \"{name}: {value}\" is no valid HTTP header"));
+            let wrong =
+                || mistake::<K>("headers", |key| format!("{key}: \"{name}: {value}\" is not a valid HTTP header"));
             let name = HeaderName::try_from(name).map_err(|_| wrong())?;
             map.append(name, HeaderValue::try_from(value).map_err(|_| wrong())?);
         }
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_libp2p_host_needs_all_its_keys_and_they_must_fit() {
+    fn a_libp2p_host_needs_all_its_keys_and_they_must_match() {
         let key = Keypair::generate_ed25519();
         let (id, other) = (key.public().to_peer_id(), Keypair::generate_ed25519().public().to_peer_id());
         let (id, other) = (id.to_string(), other.to_string());
@@ -398,10 +398,10 @@ mod tests {
 
     /// `config check` reports only what this check refuses.
     #[test]
-    fn what_an_api_cannot_use_is_refused_before_it_starts() {
+    fn an_unusable_configuration_is_rejected_before_the_api_starts() {
         let headers = BTreeMap::from([("X A".to_owned(), vec!["1".to_owned()])]);
         let error = RestApiConfig { headers, ..RestApiConfig::default() }.validate().expect_err("refused");
-        assert_eq!(error.message, "restapi.headers: \"X A: 1\" is no valid HTTP header");
+        assert_eq!(error.message, "restapi.headers: \"X A: 1\" is not a valid HTTP header");
 
         let http_listen_multiaddress = Strings(vec!["/ip4/127.0.0.1/udp/9094".into()]);
         let config = RestApiConfig { http_listen_multiaddress, ..RestApiConfig::default() };

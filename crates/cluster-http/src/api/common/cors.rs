@@ -1,4 +1,4 @@
-//! CORS: what browsers may do for pages of other origins.
+//! CORS: the rules for cross-origin requests from browsers.
 
 use super::answer::{self, Answer};
 use super::config::{ApiConfig, Kind};
@@ -75,9 +75,9 @@ impl Cors {
         Some(response)
     }
 
-    /// Whether a request that changes something may do so. Browsers send simple requests for any page, and only hide the
-    /// answer from it. So it must be for a page of this server, or of an origin that these rules allow; programs need
-    /// not say where they come from.
+    /// Whether a state-changing request is allowed. Browsers send simple requests for any page, and only hide the
+    /// response from it. So the request must come from a page of this server, or from an allowed origin; clients other
+    /// than browsers need not send an origin.
     ///
     /// As Go's `http.CrossOriginProtection`.
     pub(super) fn lets_in(&self, method: &Method, headers: &HeaderMap) -> bool {
@@ -93,7 +93,7 @@ impl Cors {
         *method == Method::OPTIONS || self.methods.iter().any(|allowed| allowed == method.as_str())
     }
 
-    /// Adds the CORS headers to the answer to an ordinary request.
+    /// Adds the CORS headers to the response to an ordinary request.
     pub(super) fn decorate(&self, method: &Method, origin: Option<&HeaderValue>, out: &mut HeaderMap) {
         out.append(VARY, HeaderValue::from_static("Origin"));
         let Some(origin) = origin.filter(|o| self.allows(method) && self.allows_origin(o)) else { return };
@@ -151,7 +151,7 @@ mod tests {
     use cluster_component::config::{Document, Environment};
 
     #[test]
-    fn the_default_opens_get_to_every_page() {
+    fn the_default_allows_get_from_any_origin() {
         let cors = Cors::new(&RestApiConfig::default());
         let origin = HeaderValue::from_static("http://page.example");
         let (mut get, mut post) = (HeaderMap::new(), HeaderMap::new());
@@ -165,9 +165,9 @@ mod tests {
         assert_eq!(post.get(VARY), Some(&HeaderValue::from_static("Origin")));
     }
 
-    /// A page could remove pins at a peer that only its visitor can reach.
+    /// Otherwise a web page could remove pins on a peer that only its visitor can reach.
     #[test]
-    fn a_page_that_may_not_write_changes_nothing() {
+    fn an_origin_without_write_access_cannot_change_anything() {
         let lets_in = |config: &RestApiConfig, method: Method, asked: &[(&'static str, &'static str)]| {
             let headers =
                 asked.iter().map(|(name, value)| ((*name).parse().expect("a name"), HeaderValue::from_static(value)));
@@ -190,7 +190,7 @@ mod tests {
         assert!(!lets_in(&open, Method::DELETE, &[elsewhere, ("sec-fetch-site", "cross-site")]));
     }
 
-    /// Such a section got the defaults of new files, with which pages may read but not write.
+    /// Such a section must not get the defaults of new files, which let pages read but not write.
     #[test]
     fn a_section_without_rules_lets_pages_write_without_credentials() {
         let file = Document::parse(r#"{"api": {"restapi": {"http_listen_multiaddress": "/ip4/127.0.0.1/tcp/9094"}}}"#);
@@ -199,14 +199,14 @@ mod tests {
         headers.insert(ORIGIN, HeaderValue::from_static("http://page.example"));
         headers.insert(ACCESS_CONTROL_REQUEST_METHOD, HeaderValue::from_static("POST"));
 
-        let answer = Cors::new(&config).preflight(&Method::OPTIONS, &headers).expect("a browser asks beforehand");
+        let answer = Cors::new(&config).preflight(&Method::OPTIONS, &headers).expect("a preflight request");
 
         assert_eq!(answer.headers().get(ACCESS_CONTROL_ALLOW_ORIGIN), Some(&STAR));
         assert_eq!(answer.headers().get(ACCESS_CONTROL_ALLOW_CREDENTIALS), None);
     }
 
     #[test]
-    fn one_star_stands_for_anything() {
+    fn a_wildcard_in_an_origin_matches_any_text() {
         assert!(matches_origin("http://*.example.com", "http://a.example.com"));
         assert!(matches_origin("http://*.example.com", "http://.example.com"));
         assert!(!matches_origin("http://*.example.com", "http://example.com"));

@@ -19,7 +19,7 @@ const PREAMBLE_MAX: usize = 1 << 20;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FormError {
     /// It ended before its last boundary.
-    #[error("it ends too early")]
+    #[error("unexpected end of the form")]
     Truncated,
     /// The body could not be received.
     #[error(transparent)]
@@ -137,7 +137,7 @@ impl Form {
                 return Ok(self.come.split_to(end + empty_line.len()));
             }
             if self.come.len() >= HEAD_MAX {
-                return Err(malformed(format!("the head of a part has more than {HEAD_MAX} bytes")));
+                return Err(malformed(format!("the headers of a part exceed {HEAD_MAX} bytes")));
             }
             self.more().await?;
         }
@@ -169,15 +169,14 @@ fn begun(bytes: &[u8], delimiter: &[u8]) -> usize {
 /// Parses the headers of a part. After the boundary there may be blanks, and then comes a line break. Each header ends
 /// in a line break too, and the last line is empty.
 fn head(bytes: &[u8], line_break: &str) -> Result<HeaderMap, FormError> {
-    let text = std::str::from_utf8(bytes).map_err(|_| malformed("the head of a part is not UTF-8"))?;
+    let text = std::str::from_utf8(bytes).map_err(|_| malformed("the headers of a part are not UTF-8"))?;
     let (padding, lines) = text.split_once(line_break).unwrap_or_default();
     if !padding.trim_matches([' ', '\t']).is_empty() {
-        return Err(malformed("something follows a boundary in its line"));
+        return Err(malformed("unexpected text on a boundary line"));
     }
     let mut headers = HeaderMap::new();
     for line in lines.split(line_break).filter(|line| !line.is_empty()) {
-        let wrong =
-            || malformed(format!("{:?} is no line of a part's head", line.chars().take(80).collect::<String>()));
+        let wrong = || malformed(format!("{:?} is not a valid part header", line.chars().take(80).collect::<String>()));
         let (name, value) = line.split_once(':').ok_or_else(wrong)?;
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| wrong())?;
         let value = HeaderValue::from_bytes(value.trim_matches([' ', '\t']).as_bytes()).map_err(|_| wrong())?;
@@ -214,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_whole_however_they_are_cut_on_their_way() {
+    fn parts_are_parsed_correctly_however_the_input_is_split() {
         let form = b"preamble\r\n--b \t\r\nX: 1\r\n\r\nhello\r\n--\r\n-b\r\r\n\r\n--b\r\nX:2\r\n\r\n--b\r\n\r\n\r\n\r\n--b--\r\nepilogue";
         let part = |name: &str, content: &[u8]| (name.to_owned(), content.to_vec());
         for piece in 1..form.len() {
@@ -225,7 +224,7 @@ mod tests {
         }
     }
 
-    /// As the reference. They were refused.
+    /// As in the reference.
     #[test]
     fn lines_may_end_without_a_carriage_return() {
         let form = b"--b\nx: 1\n\nhello\r\n\n--b\nx: 2\n\n--b--\n";
@@ -236,15 +235,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_form_is_told() {
-        assert_eq!(read(b"", 9), (vec![], Some("it ends too early".into())));
-        assert_eq!(read(b"--b\r\nx: 1\r\n\r\nhello", 9), (vec![], Some("it ends too early".into())));
+    fn a_malformed_form_is_an_error() {
+        assert_eq!(read(b"", 9), (vec![], Some("unexpected end of the form".into())));
+        assert_eq!(read(b"--b\r\nx: 1\r\n\r\nhello", 9), (vec![], Some("unexpected end of the form".into())));
         assert_eq!(read(b"--b--", 9), (vec![], None));
         let wrong = read(b"--b\r\nx\r\n\r\n\r\n--b--", 9).1;
-        assert_eq!(wrong.as_deref(), Some("\"x\" is no line of a part's head"));
+        assert_eq!(wrong.as_deref(), Some("\"x\" is not a valid part header"));
         assert!(read(b"--b\r\nx: \x08\r\n\r\n\r\n--b--", 9).1.is_some());
         let endless = [b"--b\r\nx: ".as_slice(), &[b'y'; 2 * HEAD_MAX]].concat();
-        assert_eq!(read(&endless, 999).1.as_deref(), Some("the head of a part has more than 65536 bytes"));
+        assert_eq!(read(&endless, 999).1.as_deref(), Some("the headers of a part exceed 65536 bytes"));
         let endless = vec![b'y'; 2 * PREAMBLE_MAX];
         assert_eq!(read(&endless, 9_999).1.as_deref(), Some("more than 1048576 bytes before the first part"));
     }

@@ -1,4 +1,4 @@
-//! What the parser of forms must do for any input. Tests check this, and with the feature `fuzzing` also the programs
+//! Invariants of the form parser for any input. Tests check them, and with the feature `fuzzing` also the programs
 //! in `fuzz/`.
 
 use super::multipart::parts;
@@ -28,7 +28,7 @@ pub fn check(form: &[u8]) {
         assert!(path.split('/').all(|name| !matches!(name, "." | "..")), "{path:?} leaves the tree");
     }
     assert!(read.iter().map(|(_, content)| content.len()).sum::<usize>() <= form.len());
-    assert!(!read.is_empty() || error.is_some(), "nothing was read, and nothing told");
+    assert!(!read.is_empty() || error.is_some(), "neither a part nor an error was returned");
 }
 
 /// Returns the path and the content of each part, and the error that ended the form, if there was one. The form arrives

@@ -49,7 +49,7 @@ pub(in crate::api) struct ApiRequest {
     pub(in crate::api) method: Method,
     /// Decoded pairs of the query, in order.
     pub(in crate::api) query: query::Pairs,
-    /// Whether the client takes trailers.
+    /// Whether the client accepts trailers.
     pub(in crate::api) takes_trailers: bool,
     pub(in crate::api) headers: HeaderMap,
     /// The user who sent it; `None` if the API needs no credentials.
@@ -81,7 +81,7 @@ pub struct HttpApi {
     handler: Arc<ApiHandler>,
 }
 
-/// Who may use the API, and the headers that every answer carries.
+/// The API's access control, and the headers that every response carries.
 pub(in crate::api) struct Access {
     clock: Arc<dyn Clock>,
     credentials: Option<Credentials>,
@@ -193,7 +193,7 @@ impl Handler for ApiHandler {
 }
 
 impl ApiHandler {
-    /// Authentication and CORS come before routing, so that a stranger learns nothing about the routes.
+    /// Authentication and CORS come before routing, so that an unauthorized client learns nothing about the routes.
     async fn admit(&self, path: &str, request: Request<RequestBody>) -> Answer {
         if let Some(refusal) = without_host(&request) {
             return refusal;
@@ -219,7 +219,7 @@ impl ApiHandler {
         let mut response = if lets_in {
             self.route(path, request, user).await
         } else {
-            let text = "this page may not change anything: see cors_allowed_origins and cors_allowed_methods";
+            let text = "cross-origin write is not allowed: see cors_allowed_origins and cors_allowed_methods";
             self.with_headers(self.routes.refusal(StatusCode::FORBIDDEN, text))
         };
         self.access.cors.decorate(&method, origin.as_ref(), response.headers_mut());
@@ -241,8 +241,8 @@ impl ApiHandler {
         self.with_headers(self.routes.answer(&self.access, path, request, body).await)
     }
 
-    /// Adds the configured headers to the answers of handlers. The answer to a wrong method (405) does not come from a
-    /// handler.
+    /// Adds the configured headers to the responses of handlers. The response to a wrong method (405) does not come
+    /// from a handler.
     fn with_headers(&self, mut response: Answer) -> Answer {
         if response.status() != StatusCode::METHOD_NOT_ALLOWED {
             for (name, value) in &self.access.headers {
@@ -280,7 +280,7 @@ fn redirect(method: &Method, uri: &Uri, path: &str) -> Option<Answer> {
     };
     // Browsers treat a backslash as a slash, and two slashes at the beginning as the start of another host's name.
     let to = format!("{}{query}", clean.replace('\\', "%5C"));
-    // As the reference: the answer to a `GET` also has a page with a link.
+    // As in the reference: the response to a `GET` also has a page with a link.
     let page = status == StatusCode::TEMPORARY_REDIRECT && *method == Method::GET;
     let html = format!("<a href=\"{}\">Temporary Redirect</a>.\n\n", escaped(&to));
     let mut response: Answer = Response::new(if page { server::buffered(html) } else { server::empty() });
@@ -326,7 +326,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_redirect_leads_to_this_server_and_not_to_itself() {
+    fn a_redirect_stays_on_this_server_and_does_not_loop() {
         let to = |raw: &'static str| {
             let uri = Uri::from_static(raw);
             let path = percent_decode_str(uri.path()).decode_utf8_lossy().into_owned();

@@ -35,8 +35,8 @@ const ARGUMENTS_MAX: usize = 16 << 20;
 /// The bytes of a body.
 pub(in crate::api) type Body = BoxStream<'static, Result<Bytes, BodyError>>;
 
-/// Returns the bytes of a body. A client may ask first whether it shall send the body (`Expect: 100-continue`). It is
-/// told to do so before the answer begins: if it received the answer first, it would still wait for a second.
+/// Returns the bytes of a body. A client that sends `Expect: 100-continue` gets its `100 Continue` before the response
+/// begins: if it received the response first, it would still wait for a second.
 pub(in crate::api) async fn begun(body: RequestBody, headers: &HeaderMap) -> Body {
     let mut bytes = body.into_data_stream();
     if !headers.contains_key(EXPECT) {
@@ -115,7 +115,7 @@ enum Progress {
 async fn part(head: &HeaderMap, form: &Arc<Mutex<Form>>) -> Result<Part, ClusterError> {
     let header = |name| head.get(name).map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned()).unwrap_or_default();
     if header(CONTENT_TRANSFER_ENCODING).eq_ignore_ascii_case("quoted-printable") {
-        return Err(ClusterError::Body("a part is encoded as quoted-printable: send it as it is".into()));
+        return Err(ClusterError::Body("a part is encoded as quoted-printable: send it unencoded".into()));
     }
     let (disposition, content_type) = (header(CONTENT_DISPOSITION), header(CONTENT_TYPE));
     let media = content_type.split(';').next().unwrap_or("").trim();
@@ -183,9 +183,9 @@ fn file_name(disposition: &str, is_from_go: bool) -> Result<Option<String>, Utf8
     }
 }
 
-/// Undoes the escapes of clients that do not say which ones they write. Browsers and curl escape only quotes and line
-/// breaks. Libraries escape everything except for the characters in `PLAIN`, and may write a space as `+`. So a name with any
-/// other character, or without an escape of its own, has none of theirs.
+/// Unescapes a name when the client's escaping scheme is unknown. Browsers and curl escape only quotes and line breaks.
+/// Libraries escape everything except the characters in `PLAIN`, and may write a space as `+`. So a name that contains
+/// any other character, or no library-style escape, was not escaped by a library.
 fn as_written(name: &str) -> String {
     const PLAIN: &str = "-_.!~*'()%/+";
     let is_plain = |character: char| character.is_ascii_alphanumeric() || PLAIN.contains(character);
@@ -276,7 +276,7 @@ mod tests {
         assert_eq!(parameter(r#"x; name="dir\file\\a""#, "name").as_deref(), Some(r"dir\file\a"));
     }
 
-    /// The file got the mangled name.
+    /// The extended name takes precedence over the mangled one.
     #[test]
     fn a_file_name_in_its_extended_form_is_read() {
         let with = |more: &str| {
@@ -315,13 +315,13 @@ mod tests {
         let unescaped = |text| unescape(text).map(|name| without_dots(&name));
         assert_eq!(unescaped("a%2Fb+c").as_deref(), Ok("a/b c"));
         assert_eq!(unescaped("%zz").as_deref(), Ok("%zz"));
-        // Two such names became the same one, and one file replaced the other.
+        // With lossy decoding, two such names would collide, and one file would replace the other.
         assert!(unescaped("f%E9").is_err());
         assert_eq!(without_dots("/../../etc/passwd"), "etc/passwd");
     }
 
     #[test]
-    fn the_kind_of_the_body_is_checked_first() {
+    fn the_content_type_is_checked_first() {
         let of = |text: &'static str| boundary(&HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(text))]));
         assert_eq!(of("multipart/form-data; boundary=x"), Ok("x".into()));
         assert_eq!(of("multipart/form-data"), Err(NotMultipart("no multipart boundary param in Content-Type")));
@@ -336,9 +336,9 @@ mod tests {
 
     /// The parser keeps bytes in memory until it can parse them.
     #[tokio::test]
-    async fn headers_and_a_beginning_without_end_are_not_kept_in_memory() {
+    async fn endless_headers_and_preambles_are_not_buffered() {
         for (beginning, words) in [
-            ("--b\r\nContent-Disposition: form-data; name=\"", "the head of a part has more than 65536 bytes"),
+            ("--b\r\nContent-Disposition: form-data; name=\"", "the headers of a part exceed 65536 bytes"),
             ("no boundary ", "more than 1048576 bytes before the first part"),
         ] {
             let rest = futures::stream::repeat(Bytes::from_static(&[b'a'; 8 << 10])).take(1_000);
@@ -359,7 +359,7 @@ mod tests {
 
     /// Bytes that are parsed already do not count towards the limits.
     #[tokio::test]
-    async fn a_file_may_have_more_bytes_than_its_headers() {
+    async fn the_header_size_limit_does_not_apply_to_file_content() {
         let (sender, pieces) = futures::channel::mpsc::channel::<Result<Bytes, BodyError>>(0);
         let sent = async move {
             let mut sender = sender;

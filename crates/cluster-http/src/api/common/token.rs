@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_without_an_end_is_the_one_of_the_reference() {
+    fn a_token_without_expiry_matches_the_reference() {
         let token = issue("user", "pass", None);
         assert_eq!(
             token,
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_ends_when_it_says() {
+    fn a_token_is_rejected_after_its_expiry_time() {
         let token = issue("user", "pass", Some(NOW + 60));
         assert_eq!(check(&token, NOW + 59).as_deref(), Some("user"));
         assert_eq!(check(&token, NOW + 60), None);
@@ -120,7 +120,7 @@ mod tests {
 
     /// Anybody can sign with an empty key.
     #[test]
-    fn nobody_comes_in_as_a_user_whose_password_is_empty_or_as_nobody() {
+    fn tokens_of_unknown_users_and_users_with_an_empty_password_are_rejected() {
         let forged = issue("nobody", "", None);
         let users = |user: &str| (user == "nobody").then_some("");
         assert_eq!(user_of(&forged, Timestamp::from_unix(NOW, 0), users), None);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn all_three_hashes_are_taken_as_rfc_4231_has_them() {
+    fn hmac_matches_the_rfc_4231_vectors() {
         let mac = hmac::<Sha512>(b"Jefe", b"what do ya want for nothing?", 128);
         assert_eq!(mac[..8], [0x16, 0x4b, 0x7a, 0x7b, 0xfc, 0xf8, 0x19, 0xe2]);
         let mac = hmac::<Sha256>(b"Jefe", b"what do ya want for nothing?", 64);

@@ -1,4 +1,4 @@
-//! The form of answers: headers and errors.
+//! The form of responses: headers and errors.
 
 use super::ask::Ask;
 use crate::server::{ResponseBody, buffered, empty};
@@ -8,7 +8,7 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// An answer.
+/// A response.
 pub(super) type Answer = Response<ResponseBody>;
 
 /// `Cache-Control` for content that is requested by its CID, and so can never change.
@@ -20,7 +20,7 @@ pub(super) const PAGE: &str = "public, max-age=604800, stale-while-revalidate=26
 const PATH: HeaderName = HeaderName::from_static("x-ipfs-path");
 const ROOTS: HeaderName = HeaderName::from_static("x-ipfs-roots");
 
-/// As boxo: pages of any origin may read content.
+/// As in boxo: pages of any origin may read content.
 const CORS: [(HeaderName, &str); 4] = [
     (header::ACCESS_CONTROL_ALLOW_HEADERS, "Content-Type, Range, User-Agent, X-Requested-With"),
     (header::ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD, OPTIONS"),
@@ -47,7 +47,7 @@ pub(super) fn set(headers: &mut HeaderMap, name: HeaderName, value: &str) {
     }
 }
 
-/// An answer without content, and with a text that says why.
+/// A response without content, and with a text that says why.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Refusal {
     status: StatusCode,
@@ -68,13 +68,13 @@ impl Refusal {
         self
     }
 
-    /// Adds the query for `Content-Location`: with this query, the client gets the same answer.
+    /// Adds the query for `Content-Location`: with this query, the client gets the same response.
     pub(super) fn located(mut self, query: &str) -> Self {
         self.location = Some(query.to_owned());
         self
     }
 
-    /// The answer when the path of a request cannot be resolved.
+    /// The response when the path of a request cannot be resolved.
     pub(super) fn unresolved(ask: &Ask, error: &ConnectorError) -> Self {
         let status = match error {
             ConnectorError::NotFound(_) => StatusCode::NOT_FOUND,
@@ -121,7 +121,7 @@ pub(super) fn moved(to: &str) -> Answer {
     response
 }
 
-/// Tells the client that it has this content already.
+/// A 304 response: the client already has this content.
 pub(super) fn not_modified(etag: &str, cache: &str) -> Answer {
     let mut response = Response::new(empty());
     *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -144,7 +144,7 @@ pub(super) fn with_origin(mut response: Answer, ask: &Ask, passed: &[Cid]) -> An
     response
 }
 
-/// Adds the CORS headers, which every answer has.
+/// Adds the CORS headers, which every response has.
 pub(super) fn with_cors(mut response: Answer) -> Answer {
     for (name, value) in CORS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));

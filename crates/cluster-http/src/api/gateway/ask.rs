@@ -77,7 +77,7 @@ pub(super) enum Reading {
     Ask(Box<Ask>),
     /// It is redirected to this address.
     Elsewhere(String),
-    /// It is a CORS preflight, and the answer has no content.
+    /// It is a CORS preflight, and the response has no content.
     Preflight,
 }
 
@@ -107,7 +107,7 @@ pub(super) fn read(method: &Method, raw_path: &str, query: &str, headers: &Heade
     if text(headers, "service-worker").is_some_and(|value| value == "script") {
         return Err(bad("navigator.serviceWorker: registration is not allowed for this scope"));
     }
-    let path = percent_decode_str(raw_path).decode_utf8().map_err(|_| bad("the path is no UTF-8"))?.into_owned();
+    let path = percent_decode_str(raw_path).decode_utf8().map_err(|_| bad("the path is not valid UTF-8"))?.into_owned();
     let parsed = IpfsPath::from_str(&path).map_err(|e| bad(e.to_string()))?;
     let Some(root) = parsed.root() else {
         let text = format!("failed to resolve {path}: this gateway serves /ipfs/ paths only");
@@ -256,7 +256,7 @@ fn entity_bytes(text: &str) -> Result<EntityBytes, Refusal> {
         let backwards = bytes.to.is_some_and(|to| (bytes.from < 0) == (to < 0) && to < bytes.from);
         (!backwards).then_some(bytes)
     };
-    read().ok_or_else(|| bad("unsupported entity-bytes parameter: give from:to or from:*, with -N for N from the end"))
+    read().ok_or_else(|| bad("unsupported entity-bytes parameter: use from:to or from:*, with -N for N from the end"))
 }
 
 /// Returns the first range of the request.
@@ -285,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_cut_to_what_is_there() {
+    fn ranges_are_clamped_to_the_content_size() {
         assert_eq!(Wanted::From(0, Some(4)).of(10), Some(0..5));
         assert_eq!(Wanted::From(9, Some(u64::MAX)).of(10), Some(9..10));
         assert_eq!(Wanted::From(10, None).of(10), None);

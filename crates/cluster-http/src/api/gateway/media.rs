@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn beginnings_tell_text_from_bytes() {
+    fn the_first_bytes_distinguish_text_from_binary() {
         assert_eq!(of_beginning(b"hello\n"), "text/plain; charset=utf-8");
         assert_eq!(of_beginning("gr\u{fc}n".as_bytes().split_at(3).0), "text/plain; charset=utf-8");
         assert_eq!(of_beginning(b"  <!DOCTYPE HTML>"), "text/html; charset=utf-8");

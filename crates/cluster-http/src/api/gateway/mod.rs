@@ -1,6 +1,6 @@
-//! The gateway: read-only access to content over HTTP, with the same answers as Kubo's gateway under `/ipfs/`.
+//! The gateway: read-only access to content over HTTP, with the same responses as Kubo's gateway under `/ipfs/`.
 //!
-//! Reading order: `ask` (parses a request), `serve` (makes the answer), `answer` (headers and errors), `listing`
+//! Reading order: `ask` (parses a request), `serve` (makes the response), `answer` (headers and errors), `listing`
 //! (directories as pages), `media` (content types). Not supported: names (`/ipns/`) and subdomains.
 
 mod answer;
@@ -62,7 +62,7 @@ impl Gateway {
     ) -> Result<Self, StartError> {
         let failed = |e: server::ListenError| StartError {
             component: "embedded",
-            reason: format!("the gateway cannot serve (ipfs_connector.embedded.gateway_multiaddress): {e}"),
+            reason: format!("cannot start the gateway (ipfs_connector.embedded.gateway_multiaddress): {e}"),
         };
         Ok(Self {
             listeners: Listeners::bind(std::slice::from_ref(address)).await.map_err(failed)?,

@@ -1,4 +1,4 @@
-//! Makes the answer to a request for content.
+//! Makes the response to a request for content.
 
 use super::answer::{
     Answer, IMMUTABLE, PAGE, Refusal, disposition, has_tag, moved, not_modified, refused, set, with_origin,
@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// Clients do not read trailers after content. If an error occurs, the body is cut off.
 const CUT: Ending = Ending { takes_trailers: false, empty_trailer: false, last_line: None };
 
-/// The answer to a request for content.
+/// The response to a request for content.
 pub(super) async fn answer(content: &Arc<dyn Content>, method: &Method, ask: &Ask) -> Result<Answer, Refusal> {
     let failed = |error: ConnectorError| Refusal::unresolved(ask, &error);
     if ask.only_if_cached && !content.has(&ask.root).await.map_err(failed)? {
@@ -34,9 +34,9 @@ pub(super) async fn answer(content: &Arc<dyn Content>, method: &Method, ask: &As
         Form::Car(scope, order, duplicates) => serving.car(scope, order, *duplicates).await,
         Form::Data(word) => serving.data(word).await,
         Form::Tar => serving.tar().await,
-        Form::NameRecord => Err(Refusal::new(StatusCode::BAD_REQUEST, "no IPNS link").of(&ask.path)),
+        Form::NameRecord => Err(Refusal::new(StatusCode::BAD_REQUEST, "not an IPNS link").of(&ask.path)),
     }?;
-    // As boxo: if the client has the content already, the answer does not name the CIDs on the path.
+    // As in boxo: if the client has the content already, the response does not name the CIDs on the path.
     let passed: &[Cid] = if answer.status() == StatusCode::NOT_MODIFIED { &[] } else { &found.passed };
     Ok(with_origin(answer, ask, passed))
 }
@@ -82,7 +82,7 @@ impl Serving<'_> {
         }
     }
 
-    /// Answers with a file. If it is the index of a directory, it has the tag of the directory.
+    /// Responds with a file. If it is the index of a directory, it has the tag of the directory.
     async fn file(&self, cid: Cid, size: u64, etag: Option<Cid>, media: Option<&str>) -> Result<Answer, Refusal> {
         let etag = format!("\"{}\"", etag.unwrap_or(cid));
         if let Some(answer) = self.unchanged(&etag, IMMUTABLE) {
@@ -104,7 +104,7 @@ impl Serving<'_> {
         Ok(pieces.map_err(|e| self.failed(&e))?.concat().into())
     }
 
-    /// Answers with the whole content, or with the requested range.
+    /// Responds with the whole content, or with the requested range.
     async fn sized(&self, sized: Sized, read: impl FnOnce(Range<u64>) -> ContentBytes) -> Result<Answer, Refusal> {
         let wanted = self.ask.range.filter(|_| self.ask.if_range.as_ref().is_none_or(|tag| *tag == sized.etag));
         let range = match wanted.map(|wanted| wanted.of(sized.size)) {
@@ -135,8 +135,8 @@ impl Serving<'_> {
         Ok(response)
     }
 
-    /// Waits for the first bytes before the answer begins. If they cannot be read, the client still gets an error with
-    /// a status.
+    /// Waits for the first bytes before the response begins. If they cannot be read, the client still gets an error
+    /// with a status.
     async fn begun(&self, mut bytes: ContentBytes) -> Result<crate::server::ResponseBody, Refusal> {
         let first = bytes.next().await.transpose().map_err(|e| self.failed(&e))?;
         let all = stream::iter(first.map(Ok)).chain(bytes);
@@ -154,7 +154,7 @@ impl Serving<'_> {
         response
     }
 
-    /// Symbolic links are not followed: the answer contains the target.
+    /// Symbolic links are not followed: the response contains the target.
     fn symlink(&self, target: String) -> Answer {
         let etag = format!("\"{}\"", self.found.cid);
         if let Some(answer) = self.unchanged(&etag, IMMUTABLE) {
@@ -216,7 +216,7 @@ impl Serving<'_> {
         self.block(format!("\"{cid}.raw\""), "application/vnd.ipld.raw", "attachment", "bin").await
     }
 
-    /// Answers with the block of the CID. `media` is its content type, `kind` decides whether browsers save it or show
+    /// Responds with the block of the CID. `media` is its content type, `kind` decides whether browsers save it or show
     /// it, and `end` is the extension of its file name.
     async fn block(&self, etag: String, media: &str, kind: &str, end: &str) -> Result<Answer, Refusal> {
         if let Some(answer) = self.unchanged(&etag, IMMUTABLE) {
@@ -237,7 +237,7 @@ impl Serving<'_> {
         Ok(response)
     }
 
-    /// Answers with data in the codec in which it is stored. Another codec is an error, since data is not converted.
+    /// Responds with data in the codec in which it is stored. Another codec is an error, since data is not converted.
     async fn data(&self, word: &str) -> Result<Answer, Refusal> {
         let cid = self.found.cid;
         let (end, kind) = if word.ends_with("json") { ("json", "inline") } else { ("cbor", "attachment") };
@@ -253,7 +253,7 @@ impl Serving<'_> {
         let file_system = matches!(stored, "raw" | "dag-pb");
         let plain = matches!(word, "json" | "cbor");
         if plain && file_system {
-            // As boxo: `json` and `cbor`, without `dag-`, can also be requests for a file.
+            // As in boxo: `json` and `cbor`, without `dag-`, can also be requests for a file.
             return Box::pin(self.files()).await;
         }
         if stored == word || stored.strip_prefix("dag-") == Some(word) {
@@ -273,16 +273,16 @@ impl Serving<'_> {
         Err(Refusal::new(status, text).of(&self.ask.path))
     }
 
-    /// Answers with a tar file. The content has its CID as its name there.
+    /// Responds with a tar file. The content has its CID as its name there.
     async fn tar(&self) -> Result<Answer, Refusal> {
         let cid = self.found.cid;
-        // As boxo, this is a weak tag: another version may pack the same content differently.
+        // As in boxo, this is a weak tag: another version may pack the same content differently.
         let etag = format!("W/\"{cid}.x-tar\"");
         if let Some(answer) = self.unchanged(&etag, IMMUTABLE) {
             return Ok(answer);
         }
         if self.content.kind(&cid).await.map_err(|e| self.failed(&e))? == ContentKind::Data {
-            let text = format!("{cid} is no file, and not packed: ask for format=raw or format=car");
+            let text = format!("cannot archive {cid}: not a file or directory; use format=raw or format=car");
             return Err(Refusal::new(StatusCode::BAD_REQUEST, text).of(&self.ask.path));
         }
         let body = if self.head { empty() } else { chunked(pack(self.content, cid.to_string(), cid), CUT) };

@@ -15,37 +15,37 @@ const HEADER_BYTES_MIN: i64 = 4096;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IpfsProxyConfig {
-    /// The addresses on which it listens.
+    /// The addresses to listen on.
     pub listen_multiaddress: Strings,
     /// The address of the daemon's API.
     pub node_multiaddress: String,
-    /// Whether the daemon is asked over TLS. Its certificate must be for the host of `node_multiaddress`, and from an
-    /// authority that the system, or `SSL_CERT_FILE`, trusts. Default no.
+    /// Whether to connect to the daemon over TLS. Its certificate must be valid for the host in `node_multiaddress`,
+    /// and issued by an authority that the system or `SSL_CERT_FILE` trusts. Default `false`.
     #[serde(skip_serializing_if = "is_false")]
     pub node_https: bool,
-    /// The file of the access log, relative to the folder. Empty: requests are logged with everything else.
+    /// The access log file, relative to the peer's folder. Empty: requests go to the main log.
     pub log_file: String,
     /// The timeout from the end of a request's headers to the end of its body; 0: none. Default `0s`.
     pub read_timeout: GoDuration,
     /// The timeout from the first byte of a request to the end of its headers. Default `5s`.
     pub read_header_timeout: GoDuration,
-    /// The timeout from the end of a request's headers to the end of the answer; 0: none. Default `0s`.
+    /// The timeout from the end of a request's headers to the end of the response; 0: none. Default `0s`.
     pub write_timeout: GoDuration,
-    /// The longest pause in which a client sends nothing of a body, or takes nothing of an answer; 0: no limit, as the
+    /// How long a client can stall while sending a request body or reading a response; 0: no limit, as in the
     /// reference. Default `5m`.
     #[serde(skip_serializing_if = "is_default_stall")]
     pub stall_timeout: GoDuration,
-    /// How long a connection may be idle between two requests. Default `1m`.
+    /// How long a connection can be idle between two requests. Default `1m`.
     pub idle_timeout: GoDuration,
     /// The maximum size of a request's headers, in bytes: 4096 or more. Default 4096.
     pub max_header_bytes: i64,
-    /// Headers of the daemon's answers, besides those of CORS, that answers of the proxy have too.
+    /// Headers to copy from the daemon's responses to the proxy's own, in addition to the CORS headers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub extract_headers_extra: Option<Vec<String>>,
-    /// The request to the daemon from which these headers are taken. Default `/api/v0/version`.
+    /// The daemon endpoint from which these headers are read. Default `/api/v0/version`.
     #[serde(skip_serializing_if = "is_default_path")]
     pub extract_headers_path: String,
-    /// How long these headers are remembered; 0: for ever. Default `5m`.
+    /// How long these headers are cached; 0: forever. Default `5m`.
     #[serde(skip_serializing_if = "is_default_ttl")]
     pub extract_headers_ttl: GoDuration,
 }
@@ -119,13 +119,13 @@ impl IpfsProxyConfig {
         cluster_types::address::parse(&self.node_multiaddress).map_err(wrong)
     }
 
-    /// Returns the names of the further headers that are taken from the daemon's answers.
+    /// Returns the names of the extra headers that are copied from the daemon's responses.
     ///
     /// # Errors
     /// When one of them cannot be the name of a header.
     pub(super) fn extra_header_names(&self) -> Result<Vec<HeaderName>, ConfigError> {
         let key = "ipfsproxy.extract_headers_extra";
-        let wrong = |name: &str| ConfigError::new(key, format!("{key}: {name:?} is no name of a header"));
+        let wrong = |name: &str| ConfigError::new(key, format!("{key}: {name:?} is not a valid header name"));
         let names = self.extract_headers_extra.iter().flatten();
         names.map(|name| name.parse().map_err(|_| wrong(name))).collect()
     }

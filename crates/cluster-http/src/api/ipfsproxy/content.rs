@@ -18,10 +18,10 @@ use http_body_util::BodyExt;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The maximum size of one object in the daemon's answer.
+/// The maximum size of one object in the daemon's response.
 const OBJECT_MAX: usize = 64 << 10;
 
-/// A line in the answer to Kubo's `add`.
+/// A line in the response to Kubo's `add`.
 #[derive(Serialize)]
 struct Line {
     #[serde(rename = "Name")]
@@ -110,13 +110,13 @@ struct DagLink {
 }
 
 impl Put {
-    /// Returns the CID in an object of the daemon's answer.
+    /// Returns the CID in an object of the daemon's response.
     fn made(self, object: &[u8]) -> Result<Cid, String> {
         let made = match self {
             Self::Block => serde_json::from_slice::<BlockAnswer>(object).map(|answer| answer.key),
             Self::Dag => serde_json::from_slice::<DagAnswer>(object).map(|answer| answer.cid.cid),
         };
-        made.map_err(|error| format!("the daemon's answer makes no sense: {error}"))
+        made.map_err(|error| format!("invalid response from the IPFS daemon: {error}"))
     }
 }
 
@@ -161,7 +161,7 @@ fn without_pin(request: &ProxyRequest) -> Result<Uri, String> {
 
 type Objects = BoxStream<'static, Result<Bytes, String>>;
 
-/// Splits the daemon's answer into lines.
+/// Splits the daemon's response into lines.
 fn objects(bytes: Objects) -> Objects {
     let lines = futures::stream::try_unfold((bytes, BytesMut::new()), |(mut bytes, mut held)| async move {
         loop {
@@ -170,7 +170,7 @@ fn objects(bytes: Objects) -> Objects {
                 return Ok(Some((line, (bytes, held))));
             }
             if held.len() > OBJECT_MAX {
-                return Err(format!("the daemon answered with an object of more than {OBJECT_MAX} bytes"));
+                return Err(format!("the IPFS daemon returned an object of more than {OBJECT_MAX} bytes"));
             }
             match bytes.next().await {
                 Some(piece) => held.extend_from_slice(&piece?),
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_told_apart_however_they_come() {
+    fn objects_are_separated_however_the_input_is_split() {
         assert_eq!(split(&[b"{\"a\":", b"1}\n{", b"}"]), Ok(vec!["{\"a\":1}\n".into(), "{}\n".into()]));
         assert_eq!(split(&[b"\n", b""]), Ok(vec![]));
         static LONG: [u8; OBJECT_MAX + 1] = [b'x'; OBJECT_MAX + 1];
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_made_is_read_from_either_answer() {
+    fn the_cid_is_read_from_both_response_formats() {
         let cid = "bafkreid7gpqhtjk7g47gdy4mnj3z6zquug5xnoefz33qndkfaqcppe55nm";
         let block = format!("{{\"Key\":\"{cid}\",\"Size\":3}}");
         let dag = format!("{{\"Cid\":{{\"/\":\"{cid}\"}}}}");

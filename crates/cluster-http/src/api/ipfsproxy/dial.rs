@@ -53,7 +53,7 @@ impl Place {
             Some(Protocol::Ip6(ip)) => ip.to_string(),
             Some(Protocol::Dns(name) | Protocol::Dns4(name) | Protocol::Dns6(name)) => name.into_owned(),
             Some(Protocol::Unix(path)) => return Ok(Self::Unix(format!("/{}", path.trim_start_matches('/')))),
-            _ => return Err(format!("{address} is neither an IP address nor a name nor a unix socket")),
+            _ => return Err(format!("{address} is not an IP address, a DNS name or a unix socket")),
         };
         match parts.next() {
             Some(Protocol::Tcp(port)) => Ok(Self::Tcp(host, port)),
@@ -151,7 +151,7 @@ impl Tls {
     async fn secure(&self, stream: Box<dyn Bytewise>) -> io::Result<Box<dyn Bytewise>> {
         let secured = self.connector.connect(self.name.clone(), stream).await;
         secured.map(|stream| Box::new(stream) as Box<dyn Bytewise>).map_err(|error| {
-            let message = format!("node_https: no TLS with the daemon: {error}");
+            let message = format!("node_https: TLS handshake with the daemon failed: {error}");
             io::Error::new(error.kind(), message)
         })
     }
@@ -195,7 +195,7 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     #[test]
-    fn places_are_read_from_multiaddrs() {
+    fn daemon_addresses_are_parsed_from_multiaddrs() {
         let place = |text: &str| Place::of(&cluster_types::address::parse(text).expect("a multiaddr"));
         assert_eq!(place("/ip4/127.0.0.1/tcp/5001"), Ok(Place::Tcp("127.0.0.1".into(), 5001)));
         assert_eq!(place("/ip6/::1/tcp/5001").expect("right").authority(), "[::1]:5001");
@@ -204,9 +204,9 @@ mod tests {
         assert!(place("/ip4/127.0.0.1/udp/5001").expect_err("no TCP").contains("no TCP port"));
     }
 
-    /// A long command hung forever when the daemon's machine was gone.
+    /// Without keepalive, a long command hangs forever if the daemon's machine disappears.
     #[tokio::test]
-    async fn whether_a_silent_daemon_is_still_there_is_checked() {
+    async fn daemon_connections_use_tcp_keepalive() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
 
@@ -226,7 +226,7 @@ mod tests {
             .expect("versions")
             .with_no_client_auth()
             .with_single_cert(vec![made.cert.der().clone()], key)
-            .expect("they belong together");
+            .expect("the key matches the certificate");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
         tokio::spawn(async move {
@@ -250,19 +250,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_daemon_behind_tls_is_asked_if_it_is_who_it_should_be() {
+    async fn the_tls_certificate_of_the_daemon_is_verified() {
         let (address, made) = daemon("127.0.0.1").await;
         let (elsewhere, other) = daemon("kubo.example").await;
 
         assert_eq!(hear(&address, made.cert.der()).await, Ok("hello".into()));
-        let told = hear(&address, other.cert.der()).await.expect_err("nobody vouches for it");
-        assert!(told.contains("node_https: no TLS with the daemon: invalid peer certificate"), "{told}");
-        let told = hear(&elsewhere, other.cert.der()).await.expect_err("it is somebody else");
+        let told = hear(&address, other.cert.der()).await.expect_err("untrusted certificate");
+        assert!(told.contains("node_https: TLS handshake with the daemon failed: invalid peer certificate"), "{told}");
+        let told = hear(&elsewhere, other.cert.der()).await.expect_err("wrong host name");
         assert!(told.contains("not valid for name"), "{told}");
     }
 
     #[tokio::test]
-    async fn a_daemon_at_a_unix_socket_is_asked() {
+    async fn a_daemon_is_reachable_over_a_unix_socket() {
         let folder = tempfile::tempdir().expect("temp folder");
         let path = folder.path().join("api.sock");
         let listener = UnixListener::bind(&path).expect("a socket");

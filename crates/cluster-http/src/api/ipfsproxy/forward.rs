@@ -1,4 +1,4 @@
-//! Requests to the daemon, and its answers. Both are passed on as streams, with their trailers.
+//! Requests to the daemon, and its responses. Both are passed on as streams, with their trailers.
 
 use super::dial::Dialer;
 use super::service::error_line;
@@ -21,7 +21,7 @@ const IDLE_CONNECTIONS: usize = 32;
 /// The body of a request to the daemon.
 pub(super) type UpstreamBody = UnsyncBoxBody<Bytes, BodyError>;
 
-/// Headers that concern only one connection (RFC 9110, section 7.6.1), and so are not passed on.
+/// Hop-by-hop headers (RFC 9110, section 7.6.1), which are not forwarded.
 const HOPS: [HeaderName; 6] = [
     CONNECTION,
     HeaderName::from_static("keep-alive"),
@@ -56,7 +56,7 @@ impl Upstream {
         self.client.request(request).await.map_err(|error| root_cause(&error))
     }
 
-    /// Passes on a request to the daemon. If it cannot be reached, the answer is an empty 502, as in the reference.
+    /// Passes on a request to the daemon. If it cannot be reached, the response is an empty 502, as in the reference.
     pub(super) async fn pass(&self, from: &str, mut request: Request<RequestBody>) -> Response<ResponseBody> {
         let takes_trailers = crate::server::takes_trailers(request.headers());
         without_hops(request.headers_mut());
@@ -79,7 +79,7 @@ const STREAM_OUTPUT: &str = "x-stream-output";
 /// Kubo sets this header when it sends several objects.
 const CHUNKED_OUTPUT: &str = "x-chunked-output";
 
-/// Passes on the daemon's answer. Its body is sent while it arrives. Trailers go to clients that accept them.
+/// Passes on the daemon's response. Its body is sent while it arrives. Trailers go to clients that accept them.
 pub(super) fn answer(response: Response<Incoming>, takes_trailers: bool) -> Response<ResponseBody> {
     let (mut parts, body) = response.into_parts();
     without_hops(&mut parts.headers);
@@ -96,8 +96,8 @@ pub(super) fn answer(response: Response<Incoming>, takes_trailers: bool) -> Resp
 }
 
 /// The body for a client that does not read trailers, such as Kubo's own command line. If the daemon reports an error
-/// in a trailer, the body is cut off: otherwise half an answer would look complete. Before that, `last_line` writes the
-/// error.
+/// in a trailer, the body is cut off: otherwise half a response would look complete. Before that, `last_line` writes
+/// the error.
 fn cut_by_error<B>(body: B, last_line: Option<fn(&str) -> Vec<u8>>) -> ResponseBody
 where
     B: Body<Data = Bytes, Error: Error + 'static> + Send + 'static,
@@ -179,16 +179,16 @@ mod tests {
         }
     }
 
-    /// An answer of the daemon with this error in its trailer.
+    /// A response of the daemon with this error in its trailer.
     fn failing(error: &'static str, last_line: Option<fn(&str) -> Vec<u8>>) -> ResponseBody {
         let trailers = HeaderMap::from_iter([(STREAM_ERROR, HeaderValue::from_static(error))]);
         let frames = [Ok::<_, Infallible>(Frame::data(Bytes::from("half"))), Ok(Frame::trailers(trailers))];
         cut_by_error(StreamBody::new(futures::stream::iter(frames)), last_line)
     }
 
-    /// `ipfs dag stat` of a DAG with missing blocks, and `ipfs ping`, reported success.
+    /// Otherwise a failed `ipfs ping`, or `ipfs dag stat` on a DAG with missing blocks, would report success.
     #[tokio::test]
-    async fn what_the_daemon_could_not_list_to_its_end_has_the_error_in_its_last_line() {
+    async fn a_failed_daemon_listing_ends_with_an_error_line() {
         let mut body = failing("it is not here", Some(error_line));
         let mut lines = Vec::new();
 
@@ -203,9 +203,9 @@ mod tests {
         assert_eq!(cut.to_string(), "it is not here");
     }
 
-    /// `ipfs cat` wrote half a file and reported success.
+    /// Otherwise `ipfs cat` would write half a file and report success.
     #[tokio::test]
-    async fn what_the_daemon_could_not_send_to_its_end_does_not_look_whole() {
+    async fn a_truncated_daemon_response_does_not_look_complete() {
         let cut = failing("context deadline exceeded", None).collect().await.expect_err("cut");
         let whole = failing("", None).collect().await.expect("whole");
 
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_concerns_one_connection_stays_there() {
+    fn hop_by_hop_headers_are_not_forwarded() {
         let mut headers = HeaderMap::new();
         for (name, value) in [
             ("connection", "close, x-mine"),

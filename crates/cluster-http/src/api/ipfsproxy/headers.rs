@@ -1,4 +1,4 @@
-//! The headers that the proxy's answers take over from the daemon. Those of CORS are requested for each request, others
+//! The headers that the proxy's responses copy from the daemon. Those of CORS are requested for each request, others
 //! are cached.
 
 use super::forward::{Upstream, UpstreamBody};
@@ -18,7 +18,7 @@ const SERVED_BY: HeaderValue = HeaderValue::from_static(concat!("ipfs-cluster/ip
 /// Headers that the daemon adds for browsers.
 const CORS: [HeaderName; 3] = [ACCESS_CONTROL_ALLOW_ORIGIN, VARY, ACCESS_CONTROL_ALLOW_CREDENTIALS];
 
-/// The headers of every answer that the proxy makes itself.
+/// The headers of every response that the proxy makes itself.
 pub(super) fn own() -> HeaderMap {
     HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json")), (SERVER, SERVED_BY)])
 }
@@ -41,7 +41,7 @@ impl Extracted {
         }
     }
 
-    /// Returns the headers for the answer to this request. If the daemon does not answer, this is logged.
+    /// Returns the headers for the response to this request. If the daemon does not answer, this is logged.
     pub(super) async fn of(&self, request: &Parts, upstream: &Upstream) -> HeaderMap {
         let mut headers = cors(request, upstream).await;
         headers.extend(self.remembered(upstream).await);
@@ -78,8 +78,8 @@ impl Extracted {
 
 /// Whether the request comes from a web page that the daemon does not allow. `allowed` are the headers that
 /// [`Extracted::of`] returned for the request. This check is necessary because browsers send such requests anyway, and
-/// only hide the answer from the page. Requests for links and pictures have no `Origin`, and those to an address without
-/// TLS do not say either where they come from. As Kubo: then a browser is not let in.
+/// only hide the response from the page. Requests for links and images have no `Origin`, and without TLS they carry no
+/// other sign of their source. In that case browsers are rejected, as in Kubo.
 pub(super) fn is_of_strange_page(asked: &HeaderMap, allowed: &HeaderMap) -> bool {
     let is_elsewhere = |value: &HeaderValue| value == "cross-site" || value == "same-site";
     let is_browser = |agent: &HeaderValue| agent.as_bytes().starts_with(b"Mozilla/");
@@ -91,7 +91,7 @@ pub(super) fn is_of_strange_page(asked: &HeaderMap, allowed: &HeaderMap) -> bool
     is_of_page && !allowed.contains_key(ACCESS_CONTROL_ALLOW_ORIGIN)
 }
 
-/// Asks the daemon which CORS headers it would send in the answer to this request.
+/// Asks the daemon which CORS headers it would send in the response to this request.
 async fn cors(asked: &Parts, upstream: &Upstream) -> HeaderMap {
     let mut request = Request::new(nothing());
     *request.method_mut() = Method::OPTIONS;
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_are_let_in_that_the_daemon_lets_in_and_programs_always() {
+    fn origins_that_the_daemon_allows_and_non_browser_clients_are_accepted() {
         let headers = |pairs: &[(&'static str, &'static str)]| -> HeaderMap {
             pairs.iter().map(|(n, v)| (HeaderName::from_static(n), HeaderValue::from_static(v))).collect()
         };
@@ -140,7 +140,7 @@ mod tests {
         let (typed, silent) = (headers(&[("sec-fetch-site", "none"), agent]), headers(&[agent]));
 
         assert!(is_of_strange_page(&page, &nothing) && is_of_strange_page(&picture, &nothing));
-        assert!(is_of_strange_page(&silent, &nothing), "a picture of a server without TLS");
+        assert!(is_of_strange_page(&silent, &nothing), "an image from a server without TLS");
         assert!(!is_of_strange_page(&page, &allowed));
         assert!(!is_of_strange_page(&typed, &nothing) && !is_of_strange_page(&nothing, &nothing));
     }

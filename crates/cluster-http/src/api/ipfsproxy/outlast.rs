@@ -1,5 +1,5 @@
-//! Work that goes on to its end when the client hangs up, as in the reference: Kubo's clients and the servers between them
-//! and the cluster may have short timeouts, but what they have asked for is wanted.
+//! Work that runs to completion after the client disconnects, as in the reference: Kubo's clients and intermediate
+//! proxies may have short timeouts, but the requested operation should still happen.
 
 use cluster_component::trace;
 use futures::stream::BoxStream;
@@ -31,7 +31,7 @@ pub(super) fn stream<T: Send + 'static>(items: impl Stream<Item = T> + Send + 's
     items.boxed()
 }
 
-/// The result of a task. A panic goes on in the caller. A task is cancelled only when the program ends.
+/// The result of a task. A panic propagates to the caller. A task is cancelled only when the program ends.
 async fn result<T>(task: JoinHandle<T>) -> T {
     match task.await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(result) => result,
@@ -48,7 +48,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     #[tokio::test]
-    async fn what_nobody_waits_for_is_done_all_the_same() {
+    async fn work_completes_after_the_caller_stops_waiting() {
         let done = Arc::new(AtomicUsize::new(0));
         let step = |done: &Arc<AtomicUsize>| {
             let done = Arc::clone(done);

@@ -66,7 +66,7 @@ async fn paths(request: &ProxyRequest, body: RequestBody) -> Result<Vec<IpfsPath
     if paths.is_empty() { path("").map(|path| vec![path]) } else { Ok(paths) }
 }
 
-/// Applies a change to the path of each argument, one after the other. As Kubo: if one fails, the changes before it
+/// Applies a change to the path of each argument, one after the other. As in Kubo: if one fails, the changes before it
 /// remain.
 async fn each<F>(request: &ProxyRequest, body: RequestBody, change: impl Fn(String) -> F) -> Answer
 where
@@ -255,7 +255,7 @@ async fn as_object(proxy: &Proxy, request: &ProxyRequest, wanted: &Wanted) -> An
             Err(error) => return request.failure(&error),
         }
         if body.len() > OBJECT_BYTES_MAX {
-            let text = "the list is too long to be sent at once: ask with stream=true";
+            let text = "the list is too long to buffer: use stream=true";
             return request.error(StatusCode::INTERNAL_SERVER_ERROR, text);
         }
     }

@@ -18,7 +18,7 @@ struct Stat {
     storage_max: u64,
 }
 
-/// As the reference: the sum over all members that answer.
+/// As in the reference: the sum over all members that answer.
 pub(super) async fn stat(proxy: &Proxy, request: &ProxyRequest) -> Answer {
     let peers = match proxy.rpc.call::<Consensus::Peers>(Target::Local, ()).await {
         Ok(peers) => peers.into_iter().collect::<Vec<_>>(),
@@ -31,7 +31,7 @@ pub(super) async fn stat(proxy: &Proxy, request: &ProxyRequest) -> Answer {
                 sum.repo_size = sum.repo_size.saturating_add(stat.repo_size);
                 sum.storage_max = sum.storage_max.saturating_add(stat.storage_max);
             }
-            Err(error) => tracing::error!(target: "ipfsproxy", %peer, %error, "its repository was left out of a sum"),
+            Err(error) => tracing::error!(target: "ipfsproxy", %peer, %error, "repo/stat total omits a failed peer"),
         }
     }
     request.object(&sum)
@@ -51,8 +51,8 @@ struct Removed {
     error: String,
 }
 
-/// As the reference: the answer has a line for each block that any member removed. With `stream-errors`, errors are in
-/// these lines; otherwise they all come at the end.
+/// As in the reference: the response has a line for each block that any member removed. With `stream-errors`, errors
+/// are in these lines; otherwise they all come at the end.
 pub(super) async fn gc(proxy: &Proxy, request: &ProxyRequest) -> Answer {
     let collected = match proxy.rpc.call::<Cluster::RepoGC>(Target::Local, ()).await {
         Ok(collected) => collected,

@@ -30,7 +30,7 @@ use std::sync::Arc;
 /// The path below which Kubo's commands are.
 const COMMANDS: &str = "/api/v0/";
 
-/// The answer to a request.
+/// The response to a request.
 pub(super) type Answer = Response<ResponseBody>;
 
 /// The IPFS proxy.
@@ -76,7 +76,7 @@ pub(super) struct Proxy {
 
 /// Answers the commands that do not concern pins.
 enum Backend {
-    /// An IPFS daemon, and the headers that answers take over from it.
+    /// An IPFS daemon, and the headers that answers copy from it.
     Daemon(Box<(Upstream, Extracted)>),
     /// The node in this process.
     Node(Arc<dyn Content>),
@@ -113,7 +113,7 @@ impl IpfsProxy {
     /// written.
     pub async fn bind(config: &IpfsProxyConfig, folder: &Path, parts: Parts) -> Result<Self, StartError> {
         let failed = |reason: String| StartError { component: "ipfsproxy", reason };
-        let named = if parts.content.is_some() { "the node in this process" } else { &config.node_multiaddress };
+        let named = if parts.content.is_some() { "the embedded IPFS node" } else { &config.node_multiaddress };
         let backend = Backend::new(config, parts.content).map_err(failed)?;
         let addresses = config.listen_addresses().map_err(|e| failed(e.message))?;
         let listeners = Listeners::bind(&addresses).await.map_err(|e| failed(e.to_string()))?;
@@ -205,7 +205,7 @@ pub(super) struct ProxyRequest {
     pub(super) query: query::Pairs,
     /// The argument in the path, after the command.
     pub(super) in_path: Option<String>,
-    /// The headers that every answer to this request has.
+    /// The headers that every response to this request has.
     pub(super) headers: HeaderMap,
 }
 
@@ -224,12 +224,12 @@ impl ProxyRequest {
         server::takes_trailers(&self.parts.headers)
     }
 
-    /// How an answer of JSON lines ends.
+    /// How a response of JSON lines ends.
     pub(super) fn ending(&self) -> Ending {
         Ending { takes_trailers: self.takes_trailers(), empty_trailer: false, last_line: Some(error_line) }
     }
 
-    /// An answer with this status and this body.
+    /// A response with this status and this body.
     pub(super) fn answer(&self, status: StatusCode, body: ResponseBody) -> Answer {
         let mut response = Response::new(body);
         *response.status_mut() = status;
@@ -237,7 +237,7 @@ impl ProxyRequest {
         response
     }
 
-    /// An answer with this value as JSON.
+    /// A response with this value as JSON.
     pub(super) fn object<T: Serialize>(&self, value: &T) -> Answer {
         self.answer(StatusCode::OK, buffered(cluster_types::json::to_go_json(value)))
     }
@@ -247,7 +247,7 @@ impl ProxyRequest {
         self.answer(status, buffered(error_object(message.into())))
     }
 
-    /// The answer for a failed call: 500 with the error's message, as in the reference.
+    /// The response for a failed call: 500 with the error's message, as in the reference.
     pub(super) fn failure(&self, failed: &RpcError) -> Answer {
         self.error(StatusCode::INTERNAL_SERVER_ERROR, failed.message.clone())
     }
@@ -338,7 +338,7 @@ impl Proxy {
                 match ours {
                     _ if is_of_strange_page(&request.parts.headers, &request.headers) => {
                         // The daemon refuses such pages too, when requests are passed on to it.
-                        let text = "this page is not let in: API.HTTPHeaders of the IPFS daemon's configuration says which are";
+                        let text = "this origin is not allowed: see API.HTTPHeaders in the IPFS daemon's configuration";
                         request.error(StatusCode::FORBIDDEN, text)
                     }
                     Ours::Cluster(command) => self.answer(command, request, body).await,
@@ -388,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_concerns_pins_is_answered_here_and_nothing_else() {
+    fn only_pin_related_commands_are_intercepted() {
         let of = |method: Method, path: &str, query: &str| ours(&method, path, &query::parse(query));
         assert_eq!(of(Method::POST, "/api/v0/pin/add", ""), Some(Ours::Cluster(Command::PinAdd(None))));
         assert_eq!(of(Method::GET, "/api/v0/pin/ls/Qm", ""), Some(Ours::Cluster(Command::PinLs(Some("Qm".into())))));

@@ -5,7 +5,7 @@ use cluster_component::config::{ComponentConfig, ConfigError, Section};
 use cluster_types::{GoDuration, Multiaddr};
 use serde::{Deserialize, Serialize};
 
-/// Whether figures are served, and where.
+/// Whether metrics are served, and where.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MetricsConfig {

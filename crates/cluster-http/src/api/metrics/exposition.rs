@@ -60,7 +60,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_histogram_counts_upwards_and_ends_in_its_sum() {
+    fn a_histogram_is_cumulative_and_ends_with_its_sum() {
         let metrics = Metrics::default();
         let kind = RequestKind { route: "Id", method: "GET".into(), status: 200 };
         metrics.request(kind.clone(), Duration::from_millis(2));

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// The maximum number of queued, active and failed items that are counted for one page. If there are more, this number
+/// The maximum number of queued, active and failed pins that are counted for one page. If there are more, this number
 /// is shown.
 const ITEMS_MAX: usize = 100_000;
 
@@ -129,7 +129,7 @@ impl Sources {
             page.single("ipfscluster_drain_state", "gauge", help, drain.state as u8);
             let help = "Pins that this peer must hand over before it is drained";
             page.single("ipfscluster_drain_pins_left", "gauge", help, drain.pins_left);
-            let help = "Size of these pins, as far as it is known";
+            let help = "Known size in bytes of the pins that remain to be drained";
             page.single("ipfscluster_drain_bytes_left", "gauge", help, drain.bytes_left);
         }
     }
@@ -147,16 +147,16 @@ impl Sources {
         page.0
     }
 
-    /// The pinset, and the items of this peer that are not pinned yet.
+    /// The pinset, and the pins of this peer that are not pinned yet.
     async fn pins(&self, page: &mut Page) {
         if let Ok(state) = self.rpc.call::<Cluster::StateDigest>(Target::Local, ()).await {
             page.single("ipfscluster_pins", "gauge", "Total number of cluster pins", state.pins);
-            let help = "First 48 bits of the digest of the pinset: equal at peers whose pinsets are equal";
+            let help = "First 48 bits of the pinset digest; equal on peers with the same pinset";
             page.single("ipfscluster_pinset_digest", "gauge", help, state.digest.short());
             self.copies(page).await;
         }
         if let Ok(queue) = self.rpc.call::<PinTracker::PinQueueSize>(Target::Local, ()).await {
-            page.single("ipfscluster_pin_queue_length", "gauge", "Operations that wait to be started", queue);
+            page.single("ipfscluster_pin_queue_length", "gauge", "Operations waiting to start", queue);
         }
         // Zeros would look as if everything was pinned.
         let Ok(attention) = self.attention().await else { return };
@@ -169,7 +169,7 @@ impl Sources {
         for (name, status, help) in named {
             page.single(&format!("ipfscluster_pins_{name}"), "gauge", help, count(status));
         }
-        let help = "Pins that this peer is to hold and does not hold yet";
+        let help = "Pins allocated to this peer that are not pinned yet";
         page.single(
             "ipfscluster_pins_missing",
             "gauge",
@@ -177,18 +177,18 @@ impl Sources {
             named.map(|(_, status, _)| count(status)).iter().sum::<usize>(),
         );
         let progress = || attention.iter().filter_map(|item| item.status.progress);
-        let help = "Blocks fetched of the pins that are being pinned";
+        let help = "Blocks fetched for pins in progress";
         page.single("ipfscluster_pins_pinning_blocks", "gauge", help, progress().map(|p| p.blocks).sum::<u64>());
-        let help = "Bytes fetched of the pins that are being pinned, where the IPFS daemon tells";
+        let help = "Bytes fetched for pins in progress, if the IPFS daemon reports them";
         page.single("ipfscluster_pins_pinning_bytes", "gauge", help, progress().map(|p| p.bytes).sum::<u64>());
         let now = self.clock.now().wall;
         let queued = attention.iter().filter(|item| item.status.status == TrackerStatus::PIN_QUEUED);
         let oldest = queued.map(|item| now.saturating_since(item.status.timestamp).as_secs()).max().unwrap_or(0);
-        let help = "How long the pin that has been queued for longest has been queued";
+        let help = "How long the oldest queued pin has been waiting";
         page.single("ipfscluster_pin_queue_oldest_seconds", "gauge", help, oldest);
     }
 
-    /// The items of this peer that are queued, being pinned, or failed.
+    /// The pins of this peer that are queued, being pinned, or failed.
     async fn attention(&self) -> Result<Vec<PinInfo>, RpcError> {
         let filter = TrackerStatus::PIN_QUEUED | TrackerStatus::PINNING | TrackerStatus::PIN_ERROR;
         let mut pages = self.rpc.stream::<Cluster::StatusAllLocal>(Target::Local, filter);
@@ -233,14 +233,14 @@ impl Sources {
     /// The datastore, and how far this peer's pinset is behind.
     fn store(&self, page: &mut Page) {
         let m = &self.metrics;
-        let help = "Bytes on disk of the datastore, which holds the pinset and the tracker's index";
+        let help = "Disk space in bytes used by the datastore, which holds the pinset and the tracker's index";
         page.single("ipfscluster_datastore_disk_bytes", "gauge", help, (self.store_bytes)());
         for (name, help, seen) in [
-            ("datastore_write_duration_seconds", "Time that writes to the datastore took", &m.store_writes),
-            ("datastore_sync_duration_seconds", "Time that it took to make writes durable", &m.store_syncs),
+            ("datastore_write_duration_seconds", "Duration of datastore writes", &m.store_writes),
+            ("datastore_sync_duration_seconds", "Duration of datastore syncs to disk", &m.store_syncs),
             (
                 "crdt_convergence_seconds",
-                "Time from hearing of a new head of the pinset to having all that is below it",
+                "Time from learning of a new pinset head to having all its ancestors",
                 &m.convergence,
             ),
         ] {
@@ -248,18 +248,17 @@ impl Sources {
             page.family(&name, "histogram", help);
             page.histogram(&name, "", &seen.get(), SECONDS);
         }
-        let help = "For how long the oldest head has been followed that is not here as a whole";
+        let help = "How long this peer has been fetching the oldest incomplete pinset head";
         page.single("ipfscluster_crdt_lag_seconds", "gauge", help, m.lag(self.clock.now().mono).as_secs_f64());
-        let help = "Changes and events that wait for the writer of the pinset";
+        let help = "Changes and events queued for the pinset writer";
         page.single("ipfscluster_crdt_queue_length", "gauge", help, m.writer_queue.get());
         if let Some((dropped, rejected)) = self.spans_lost.as_ref().map(|lost| lost()) {
-            let help =
-                "Spans of traces that were dropped because the queue was full or the collector could not be reached";
+            let help = "Trace spans dropped because the queue was full or the collector could not be reached";
             page.single("ipfscluster_trace_spans_dropped", "counter", help, dropped);
             page.single(
                 "ipfscluster_trace_spans_rejected",
                 "counter",
-                "Spans of traces that the collector rejected",
+                "Trace spans that the collector rejected",
                 rejected,
             );
         }
@@ -271,7 +270,7 @@ impl Sources {
         page.family(
             name,
             "histogram",
-            "Time from a request of an API, the IPFS proxy or the gateway to the beginning of its answer",
+            "Time from a request to an API, the IPFS proxy or the gateway until its response begins",
         );
         let (mut all, mut by_method, mut by_status) = (Distribution::of(&TIMES), BTreeMap::new(), BTreeMap::new());
         for (kind, seen) in &requests {
@@ -302,7 +301,7 @@ impl Sources {
             page.family(&name, "histogram", help);
             page.histogram(&name, "", &seen.get(), 1.0);
         }
-        let help = "Requests that are being answered";
+        let help = "HTTP requests in flight";
         page.single("ipfscluster_http_requests_in_flight", "gauge", help, self.metrics.requests_in_flight.get());
     }
 
@@ -331,7 +330,7 @@ impl Sources {
         let calls = self.metrics.calls();
         let of = |side| calls.iter().filter(move |(kind, _)| kind.side == side);
         let name = "ipfscluster_rpc_asked_duration_seconds";
-        page.family(name, "histogram", "Time that calls to other peers took; of lists, to their end");
+        page.family(name, "histogram", "Duration of RPC calls to other peers; for streams, until the last item");
         for (kind, seen) in of(CallSide::Asked) {
             let labels = format!("method=\"{}\",result=\"{}\"", kind.method, if kind.done { "ok" } else { "error" });
             page.histogram(name, &labels, seen, SECONDS);
@@ -342,20 +341,20 @@ impl Sources {
         let prefix = "ipfscluster_gorpc_libp2p_io_server";
         let labels = |method: &str| format!("gorpc_server_method=\"{method}\"");
         let name = format!("{prefix}_completed_rpcs");
-        page.family(&name, "counter", "Count of calls of other peers that were answered");
+        page.family(&name, "counter", "Count of completed incoming RPC calls");
         by_method.iter().for_each(|(method, seen)| page.sample(&name, &labels(method), seen.count));
         let name = format!("{prefix}_server_latency");
-        page.family(&name, "histogram", "Distribution of the time of those calls in milliseconds");
+        page.family(&name, "histogram", "Latency distribution of incoming RPC calls in milliseconds");
         by_method.iter().for_each(|(method, seen)| page.histogram(&name, &labels(method), seen, MILLISECONDS));
         let bytes = self.metrics.bytes();
         let name = format!("{prefix}_received_bytes_per_rpc");
-        page.family(&name, "histogram", "Distribution of received bytes of those calls, by method");
+        page.family(&name, "histogram", "Distribution of bytes received per incoming RPC call, by method");
         bytes.iter().for_each(|(method, seen)| page.histogram(&name, &labels(method), &seen.received, 1.0));
         let name = format!("{prefix}_sent_bytes_per_rpc");
-        page.family(&name, "histogram", "Distribution of sent bytes of those calls, by method");
+        page.family(&name, "histogram", "Distribution of bytes sent per incoming RPC call, by method");
         bytes.iter().for_each(|(method, seen)| page.histogram(&name, &labels(method), &seen.sent, 1.0));
         let name = "ipfscluster_rpc_in_flight";
-        page.family(name, "gauge", "Calls to other peers and of other peers that are not over");
+        page.family(name, "gauge", "Incoming and outgoing RPC calls in flight");
         page.sample(name, "side=\"asked\"", self.metrics.calls_asking.get());
         page.sample(name, "side=\"answered\"", self.metrics.calls_answering.get());
     }

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_has_used_some_of_everything() {
+    fn process_metrics_have_plausible_values() {
         let mut page = Page::default();
         write(&mut page);
         let value = |name: &str| {
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_is_that_below_its_name() {
+    fn counters_and_limits_are_found_by_name() {
         let counts = "TcpExt: A B\nTcpExt: 1 2\nIpExt: InOctets OutOctets\nIpExt: 3 4\n";
         assert_eq!((ip_count(counts, "OutOctets"), ip_count(counts, "B")), (Some(4), None));
         let limits = "Max address space  unlimited  unlimited  bytes\nMax open files  1024  4096  files\n";

@@ -1,11 +1,11 @@
-//! The form of answers and errors in the specification.
+//! The form of responses and errors in the specification.
 
 pub(super) use crate::api::common::answer::{Answer, bare, json, line, no_content};
 use cluster_component::rpc::{RpcError, RpcErrorKind};
 use http::StatusCode;
 use serde::Serialize;
 
-/// An answer with this value as JSON.
+/// A response with this value as JSON.
 pub(super) fn object<T: Serialize>(status: StatusCode, value: &T) -> Answer {
     json(status, line(value))
 }
@@ -36,7 +36,7 @@ pub(super) fn bad_request(details: impl Into<String>) -> Answer {
     error(StatusCode::BAD_REQUEST, details)
 }
 
-/// The answer for a failed call.
+/// The response for a failed call.
 pub(super) fn failure(failed: &RpcError) -> Answer {
     let status = match failed.kind {
         _ if is_not_there(failed) => StatusCode::NOT_FOUND,

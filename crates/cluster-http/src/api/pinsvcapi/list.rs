@@ -16,7 +16,7 @@ use http::StatusCode;
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 
-/// How many items are requested at a time.
+/// How many pins are requested at a time.
 const AT_ONCE: usize = 32;
 
 #[derive(Serialize)]
@@ -70,7 +70,7 @@ async fn pick<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
     Ok(page)
 }
 
-/// Reads all pins. If the query contains statuses, the statuses of all items are read at the same time: both streams
+/// Reads all pins. If the query contains statuses, the statuses of all pins are read at the same time: both streams
 /// are in the listing order.
 async fn scan<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
     let mut pins = rpc.stream::<Cluster::Pins>(Target::Local, ());
@@ -92,7 +92,7 @@ async fn scan<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
     Ok(page)
 }
 
-/// A stream of statuses, which is read up to the requested item. Items must be requested in the listing order.
+/// A stream of statuses, which is read up to the requested pin. Pins must be requested in the listing order.
 struct States {
     pages: PageStream<GlobalPinInfo, RpcError>,
     ahead: VecDeque<GlobalPinInfo>,

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum length of a name, in characters.
 pub(super) const NAME_MAX: usize = 255;
 
-/// The maximum number of a pin's origins, and of the delegates in an answer.
+/// The maximum number of a pin's origins, and of the delegates in a response.
 const ADDRESSES_MAX: usize = 20;
 
 /// The maximum number of entries in the metadata.
 const META_MAX: usize = 1000;
 
-/// A pin as clients request it. Answers contain it in the same form.
+/// A pin as clients request it. Responses contain it in the same form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Wanted {
     pub(super) cid: Cid,
@@ -45,7 +45,7 @@ impl Wanted {
             return Err(format!("more than {ADDRESSES_MAX} origins"));
         }
         if wanted.meta.as_ref().is_some_and(|meta| meta.len() > META_MAX) {
-            return Err(format!("more than {META_MAX} words of meta"));
+            return Err(format!("more than {META_MAX} entries in meta"));
         }
         Ok(wanted)
     }
@@ -100,8 +100,8 @@ impl Status {
     }
 }
 
-/// Removes the errors of peers that are not allocated to the pin. If a peer cannot be reached, a list of all items
-/// contains an error of this peer for every item. The status of a single item does not.
+/// Removes the errors of peers that are not allocated to the pin. If a peer cannot be reached, a list of all pins
+/// contains an error of this peer for every pin. The status of a single pin does not.
 pub(super) fn without_strangers(mut info: GlobalPinInfo, pin: &Pin) -> GlobalPinInfo {
     if !pin.allocations.is_empty() {
         let failed = |short: &PinInfoShort| short.status.intersects(TrackerStatus::ERROR);
@@ -125,7 +125,7 @@ pub(super) fn created(pin: &Pin) -> Timestamp {
 pub(super) struct RequestId {
     pub(super) cid: Cid,
     /// The creation time of the pin, in our format. Request IDs of the reference consist of a CID only; such an ID
-    /// stands for any pin of this CID.
+    /// matches any pin of this CID.
     made: Option<String>,
 }
 
@@ -147,7 +147,7 @@ impl RequestId {
         Ok(Self { cid, made })
     }
 
-    /// Whether this ID stands for this pin.
+    /// Whether this ID matches this pin.
     pub(super) fn means(&self, pin: &Pin) -> bool {
         self.cid == pin.cid && (self.made.is_none() || *self == Self::of(pin))
     }
@@ -191,7 +191,7 @@ impl PinStatus {
         }
     }
 
-    /// The answer to an accepted request: it says `queued`, and later answers show the real status, as in the
+    /// The response to an accepted request: it says `queued`, and later responses show the real status, as in the
     /// reference.
     pub(super) fn taken(self) -> Self {
         Self { status: Status::Queued, ..self }
@@ -199,7 +199,7 @@ impl PinStatus {
 }
 
 /// The addresses of the IPFS daemons at the pin's peers. Peers that hold the pin come first. If no daemon has an
-/// address that others can use, the answer contains their peer IDs, by which they can be looked up: the specification
+/// address that others can use, the response contains their peer IDs, by which they can be looked up: the specification
 /// requires at least one delegate.
 fn delegates(info: &GlobalPinInfo) -> Vec<Multiaddr> {
     let mut peers: Vec<_> = info.peer_map.values().collect();

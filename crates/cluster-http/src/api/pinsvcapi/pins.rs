@@ -33,7 +33,7 @@ async fn read(body: RequestBody) -> Result<Wanted, Answer> {
     }
 }
 
-/// The answer to a successful request: the pin is part of the pinset now.
+/// The response to a successful request: the pin is part of the pinset now.
 async fn taken(rpc: &Rpc, pin: &Pin) -> Answer {
     match rpc.call::<Cluster::Status>(Target::Local, pin.cid).await {
         Ok(info) => answer::object(StatusCode::ACCEPTED, &PinStatus::new(pin, Some(&info)).taken()),
@@ -41,7 +41,7 @@ async fn taken(rpc: &Rpc, pin: &Pin) -> Answer {
     }
 }
 
-/// Returns the pin for which a request ID stands. If there is none, the error has the text `when_gone`.
+/// Returns the pin with this request ID. If there is none, the error has the text `when_gone`.
 async fn find(rpc: &Rpc, id: &str, when_gone: &str) -> Result<Pin, Answer> {
     let id = RequestId::read(id).map_err(answer::bad_request)?;
     let gone = || answer::error(StatusCode::NOT_FOUND, when_gone);
@@ -67,7 +67,7 @@ pub(super) async fn get(rpc: &Rpc, id: &str) -> Answer {
     }
 }
 
-/// Replaces a pin by another. What the body does not contain is taken over from the old pin.
+/// Replaces a pin with another. Fields that the body omits are copied from the old pin.
 pub(super) async fn replace(rpc: &Rpc, id: &str, body: RequestBody) -> Answer {
     let wanted = match read(body).await {
         Ok(wanted) => wanted,

@@ -47,7 +47,7 @@ impl Query {
     /// Returns the creation time of a pin that meets the conditions, and `None` for other pins. The conditions about
     /// CIDs and statuses are not checked here.
     pub(super) fn time_of(&self, pin: &Pin) -> Option<Timestamp> {
-        // The parts of sharded items are not pins of a user.
+        // The parts of sharded content are not user pins.
         let fits = pin.kind == PinType::Data && self.fits_name(&pin.options.name) && self.fits_meta(pin);
         let created = fits.then(|| created(pin))?;
         let within = self.before.is_none_or(|t| created < t) && self.after.is_none_or(|t| created > t);
@@ -66,7 +66,7 @@ impl Query {
 
 fn cids(text: &str) -> Result<BTreeSet<Cid>, String> {
     if text.split(',').count() > CIDS_MAX {
-        return Err(format!("more than {CIDS_MAX} CIDs in one request: ask in several"));
+        return Err(format!("more than {CIDS_MAX} CIDs in one request: split the request"));
     }
     text.split(',').map(|word| word.parse().map_err(|e| format!("error decoding cid {word}: {e}"))).collect()
 }
@@ -87,7 +87,7 @@ fn statuses(text: &str) -> Result<BTreeSet<Status>, String> {
         "pinned" => Ok(Status::Pinned),
         "failed" => Ok(Status::Failed),
         other => {
-            Err(format!("error decoding 'status' query param: {other:?} is none of queued, pinning, pinned, failed"))
+            Err(format!("error decoding 'status' query param: {other:?} is not one of queued, pinning, pinned, failed"))
         }
     };
     text.split(',').map(word).collect()

@@ -72,7 +72,7 @@ impl Routes for PinningService {
     }
 }
 
-/// Answers with a token for the user of the request. Without a user, the answer is an error.
+/// Responds with a token for the user of the request. Without a user, the response is an error.
 fn token(access: &Access, request: &ApiRequest) -> Answer {
     match access.token(request.user.as_ref()) {
         Some(token) => answer::object(StatusCode::OK, &serde_json::json!({ "token": token })),

@@ -41,7 +41,7 @@ fn states(of: &[TrackerStatus]) -> GlobalPinInfo {
 }
 
 #[test]
-fn times_of_one_second_differ_and_are_the_same_whatever_fraction_the_peer_knows() {
+fn creation_times_differ_within_a_second_and_ignore_the_stored_fraction() {
     let (one, other) = (pin(FIRST, "x"), pin(SECOND, "x"));
     let stored = Pin { timestamp: one.timestamp.trunc_secs(), ..one.clone() };
 
@@ -52,7 +52,7 @@ fn times_of_one_second_differ_and_are_the_same_whatever_fraction_the_peer_knows(
 }
 
 #[test]
-fn an_id_means_the_pin_as_it_was_made_and_a_bare_cid_any_pin_of_it() {
+fn a_request_id_matches_one_pin_and_a_bare_cid_matches_any_pin_of_that_cid() {
     let (old, new) = (pin(FIRST, "x"), Pin { timestamp: Timestamp::from_unix(1_001, 0), ..pin(FIRST, "x") });
     let id = RequestId::of(&old);
     let read = RequestId::read(&id.to_string()).expect("an id");
@@ -65,7 +65,7 @@ fn an_id_means_the_pin_as_it_was_made_and_a_bare_cid_any_pin_of_it() {
 }
 
 #[test]
-fn ids_that_make_no_sense_are_refused() {
+fn invalid_ids_are_rejected() {
     let long = "z".repeat(100_000);
     for wrong in ["", ".", "bad", "bad.3e8", &format!("{FIRST}."), &format!("{FIRST}.xyz"), &long] {
         assert!(RequestId::read(wrong).is_err(), "{wrong}");
@@ -91,7 +91,7 @@ fn names_are_matched_in_four_ways() {
 }
 
 #[test]
-fn before_and_after_leave_out_their_own_moment() {
+fn before_and_after_are_exclusive() {
     let pin = pin(FIRST, "x");
     let at = created(&pin);
     let (earlier, later) = (Timestamp::from_unix(999, 0).to_string(), Timestamp::from_unix(1_001, 0).to_string());
@@ -102,7 +102,7 @@ fn before_and_after_leave_out_their_own_moment() {
 }
 
 #[test]
-fn all_words_of_meta_must_be_there_and_parts_of_sharded_items_are_no_pins() {
+fn all_meta_entries_must_match_and_shards_are_not_listed() {
     let pin = pin(FIRST, "x");
     assert!(fits(&[("meta", r#"{"k":"v"}"#)], &pin) && fits(&[("meta", "{}")], &pin));
     assert!(!fits(&[("meta", r#"{"k":"v","z":"v"}"#)], &pin) && !fits(&[("meta", r#"{"k":"w"}"#)], &pin));
@@ -111,7 +111,7 @@ fn all_words_of_meta_must_be_there_and_parts_of_sharded_items_are_no_pins() {
 }
 
 #[test]
-fn parameters_that_make_no_sense_are_named() {
+fn errors_name_the_invalid_parameter() {
     let (long, many) = ("n".repeat(256), vec![FIRST; 1001].join(","));
     for (name, value) in [
         ("cid", "bad"),
@@ -142,7 +142,7 @@ fn parameters_that_make_no_sense_are_named() {
 }
 
 #[test]
-fn bodies_that_make_no_sense_are_refused() {
+fn invalid_bodies_are_rejected() {
     let with = |rest: &str| format!(r#"{{"cid":"{FIRST}"{rest}}}"#);
     let origins = vec![r#""/ip4/1.2.3.4/tcp/1""#; 21].join(",");
     for wrong in [
@@ -176,7 +176,7 @@ fn bodies_that_make_no_sense_are_refused() {
 }
 
 #[test]
-fn the_worst_that_a_peer_says_counts_and_what_has_not_begun_is_queued() {
+fn the_worst_peer_status_wins_and_an_unstarted_pin_is_queued() {
     use TrackerStatus as T;
     for (said, status) in [
         (&[T::PINNED, T::REMOTE][..], Status::Pinned),
@@ -194,7 +194,7 @@ fn the_worst_that_a_peer_says_counts_and_what_has_not_begun_is_queued() {
 }
 
 #[test]
-fn a_daemon_without_an_address_is_named_by_its_id_and_delegates_are_few() {
+fn a_daemon_without_an_address_is_listed_by_id_and_delegates_are_limited() {
     let mut info = states(&[TrackerStatus::PINNED; 30]);
     let (id, address) = (PeerId::random(), "/ip4/10.0.0.1/tcp/4001");
     let mut peers = info.peer_map.values_mut();
@@ -211,7 +211,7 @@ fn a_daemon_without_an_address_is_named_by_its_id_and_delegates_are_few() {
 }
 
 #[test]
-fn a_peer_that_is_away_makes_only_those_pins_fail_that_it_shall_hold() {
+fn an_unreachable_peer_fails_only_the_pins_allocated_to_it() {
     let info = states(&[TrackerStatus::PINNED, TrackerStatus::CLUSTER_ERROR]);
     let held_by = |allocations: Vec<PeerId>| {
         let pin = Pin { allocations, ..pin(FIRST, "x") };
@@ -226,7 +226,7 @@ fn a_peer_that_is_away_makes_only_those_pins_fail_that_it_shall_hold() {
 }
 
 #[test]
-fn a_replacement_keeps_what_the_body_does_not_say() {
+fn a_replacement_keeps_fields_that_the_body_omits() {
     let old = Pin { allocations: vec![PeerId::random()], ..pin(FIRST, "old") };
 
     let plain = successor(&old, &wanted(&format!(r#"{{"cid":"{SECOND}","name":"new"}}"#)));
@@ -270,7 +270,7 @@ fn pages_follow_each_other_without_a_gap_or_an_overlap() {
 
 proptest! {
     #[test]
-    fn any_request_is_read_back_and_what_is_almost_one_is_no_panic(
+    fn requests_round_trip_and_corrupted_ones_do_not_panic(
         seed in any::<[u8; 32]>(), name in proptest::option::of(".{0,20}"), ports in proptest::collection::vec(any::<u16>(), 0..4),
         meta in proptest::option::of(proptest::collection::btree_map(".{0,6}", ".{0,6}", 0..4)),
         at in any::<usize>(), byte in any::<u8>(), query in ".{0,40}",

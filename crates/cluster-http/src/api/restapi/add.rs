@@ -1,4 +1,4 @@
-//! `POST /add`: reads the content, and answers with a line for each item while it is read.
+//! `POST /add`: reads the content, and answers with a line for each entry while it is read.
 
 use super::answer::{self, Answer, JSON};
 use super::query::bad_request;
@@ -43,19 +43,19 @@ pub(super) async fn add(api: &RestApi, request: ApiRequest, body: RequestBody) -
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, JSON);
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-    // As the reference: if the body was not read to its end, the connection cannot be used again.
+    // As in the reference: if the body was not read to its end, the connection cannot be used again.
     headers.insert(CONNECTION, HeaderValue::from_static("close"));
     response
 }
 
-/// Adds to the answer for a client that did not get a turn when it may try again.
+/// Adds `Retry-After` to the response for a client that was refused because the adder is busy.
 pub(crate) fn later(mut refused: Answer) -> Answer {
     refused.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("30"));
     refused
 }
 
-/// Answers with a line for each item, as soon as the item is added; `write` makes the line. For a client that does not
-/// accept trailers, an error before the first line becomes an answer with a status, which `failure` makes. Once the
+/// Responds with a line for each entry, as soon as it is added; `write` makes the line. For a client that does not
+/// accept trailers, an error before the first line becomes a response with a status, which `failure` makes. Once the
 /// status is sent, such a client can see an error only because the body is cut off.
 pub(crate) async fn as_lines(
     mut added: BoxStream<'static, Result<Added, ClusterError>>,
@@ -95,8 +95,8 @@ fn joined(ready: Vec<Result<Added, ClusterError>>, write: fn(Added) -> Vec<u8>) 
     out
 }
 
-/// Answers when everything is done: with an array, or with an error and its status. If there are no items, the answer
-/// is `null`, as in the reference.
+/// Answers when everything is done: with an array, or with an error and its status. If there are no entries, the
+/// response is `null`, as in the reference.
 pub(crate) async fn as_array(
     mut added: BoxStream<'static, Result<Added, ClusterError>>,
     write: fn(Added) -> Vec<u8>,
@@ -111,7 +111,7 @@ pub(crate) async fn as_array(
         body.push(if body.is_empty() { b'[' } else { b',' });
         body.extend_from_slice(&text);
         if body.len() > WAITING_BYTES_MAX as usize {
-            let text = "the answer is too long to be sent at once: ask with stream-channels=true";
+            let text = "the response is too long to buffer: use stream-channels=true";
             return answer::error(StatusCode::INTERNAL_SERVER_ERROR, text);
         }
     }
@@ -176,12 +176,12 @@ mod tests {
             _: AddParams,
             _: BoxStream<'static, Result<Part, ClusterError>>,
         ) -> BoxStream<'static, Result<Added, ClusterError>> {
-            unreachable!("nobody gets a turn")
+            unreachable!("the adder is always busy")
         }
     }
 
     #[tokio::test]
-    async fn who_gets_no_turn_is_told_when_to_try_again_and_not_asked_for_the_body() {
+    async fn a_busy_adder_responds_with_retry_after_without_requesting_the_body() {
         let any_port = Strings(vec!["/ip4/127.0.0.1/tcp/0".into()]);
         let config = RestApiConfig { http_listen_multiaddress: any_port, ..RestApiConfig::default() };
         let parts = Parts {
@@ -201,7 +201,7 @@ mod tests {
         client.write_all(format!("POST /add HTTP/1.1\r\nHost: x\r\n{form}\r\n\r\n").as_bytes()).await.expect("sent");
         let mut answer = Vec::new();
         while !answer.contains(&b'}') {
-            assert_ne!(client.read_buf(&mut answer).await.expect("read"), 0, "it is cut");
+            assert_ne!(client.read_buf(&mut answer).await.expect("read"), 0, "the connection was closed");
         }
 
         let answer = String::from_utf8_lossy(&answer).to_lowercase();

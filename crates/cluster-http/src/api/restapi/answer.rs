@@ -10,7 +10,7 @@ use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, TRAILER};
 use http::{HeaderValue, Response, StatusCode};
 use serde::Serialize;
 
-/// Answers with the value, or with the error of the call.
+/// Responds with the value, or with the error of the call.
 pub(super) fn object<T: Serialize>(result: Result<T, RpcError>) -> Answer {
     match result {
         Ok(value) => json(StatusCode::OK, line(&value)),
@@ -57,7 +57,7 @@ pub(super) fn refusal(status: StatusCode, message: String) -> Answer {
     json(status, line(&ErrorBody { code: status.as_u16(), message }))
 }
 
-/// The answer for a failed call: 404 if the item does not exist, 400 if the request is invalid, otherwise 500.
+/// The response for a failed call: 404 if the resource does not exist, 400 if the request is invalid, otherwise 500.
 pub(super) fn failure(failed: &RpcError) -> Answer {
     let status = match failed.kind {
         _ if failed.is_not_pinned() => StatusCode::NOT_FOUND,
@@ -68,7 +68,7 @@ pub(super) fn failure(failed: &RpcError) -> Answer {
     error(status, failed.message.clone())
 }
 
-/// Answers with a list: 204 if it is empty, 500 if it fails before its first item, otherwise 200 and one line for each
+/// Responds with a list: 204 if it is empty, 500 if it fails before its first item, otherwise 200 and one line for each
 /// item.
 pub(super) async fn stream<T: Send + 'static>(
     mut pages: PageStream<T, RpcError>,

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 /// The HTML page that shows this description. It loads nothing from other servers.
 pub(super) const PAGE: &str = include_str!("page.html");
 
-/// The parameters and the answer of a route.
+/// The parameters and the response of a route.
 struct Row {
     summary: &'static str,
     /// The names of the query parameters, as in [`parameter`].
@@ -19,7 +19,7 @@ struct Row {
     answer: Answer,
 }
 
-/// The kind of a route's answer.
+/// The kind of a route's response.
 enum Answer {
     /// One object of this schema.
     One(&'static str),
@@ -93,54 +93,50 @@ const ADD: &[&str] = &[
 fn row(route: Route) -> Row {
     use Answer::{Array, Lines, Nothing, One, Page};
     let (summary, query, answer): (_, &'static [&'static str], _) = match route {
-        Route::Id => ("Who this peer is", &[], One("ID")),
-        Route::Version => ("The version of this peer", &[], One("Version")),
-        Route::Peers => ("What every member says of itself", &[], Lines("ID")),
-        Route::PeerAdd => ("Takes in a peer", &[], One("ID")),
-        Route::PeerRemove => (
-            "Remove a peer. One that answers first gives its content to others: see the progress of its draining",
-            &[],
-            Nothing,
-        ),
+        Route::Id => ("Get this peer's identity", &[], One("ID")),
+        Route::Version => ("Get this peer's version", &[], One("Version")),
+        Route::Peers => ("List the members of the cluster", &[], Lines("ID")),
+        Route::PeerAdd => ("Add a peer", &[], One("ID")),
+        Route::PeerRemove => ("Remove a peer. A reachable peer is drained first: see its drain progress", &[], Nothing),
         Route::Drain => {
-            ("Drain a peer: move its content to others, and give it no new pins", &[], One("DrainProgress"))
+            ("Drain a peer: move its content to other peers, and allocate no new pins to it", &[], One("DrainProgress"))
         }
         Route::DrainCancel => ("Stop draining a peer", &[], One("DrainProgress")),
         Route::DrainProgress => ("Get the progress of a draining peer", &[], One("DrainProgress")),
-        Route::Add => ("Adds files, and pins them", ADD, Lines("AddedOutput")),
-        Route::Allocations => ("The pinset", &["filter", "name", "match"], Lines("Pin")),
-        Route::Allocation => ("One pin", &[], One("Pin")),
-        Route::StatusAll => ("How all items stand", &["local", "filter", "cids"], Lines("GlobalPinInfo")),
-        Route::Recover => ("Tries one item again", &["local"], One("GlobalPinInfo")),
-        Route::RecoverAll => ("Tries everything again that failed", &["local"], Lines("GlobalPinInfo")),
-        Route::Status => ("How one item stands", &["local"], One("GlobalPinInfo")),
-        Route::Pin => ("Pins a CID", OPTIONS, One("Pin")),
-        Route::PinPath => ("Pins what a path leads to", OPTIONS, One("Pin")),
-        Route::Unpin => ("Unpins a CID", &[], One("Pin")),
-        Route::UnpinPath => ("Unpins what a path leads to", &[], One("Pin")),
-        Route::RepoGc => ("Collects garbage of the IPFS daemons", &["local"], One("GlobalRepoGC")),
-        Route::Graph => ("Who is connected to whom", &["format"], One("ConnectGraph")),
-        Route::Alerts => ("What was noticed of failing peers, newest first", &[], Array("Alert")),
-        Route::Bandwidth => ("Traffic by protocol", &[], One("BandwidthByProtocol")),
-        Route::Metrics => ("The latest metrics of a name, of every peer", &[], Array("Metric")),
-        Route::MetricNames => ("Names of metrics", &[], Array("MetricName")),
-        Route::Token => ("A token for who asks", &[], One("Token")),
-        Route::Health => ("Whether this peer is alive; needs no credentials", &[], Nothing),
+        Route::Add => ("Add files and pin them", ADD, Lines("AddedOutput")),
+        Route::Allocations => ("List the pinset", &["filter", "name", "match"], Lines("Pin")),
+        Route::Allocation => ("Get a pin", &[], One("Pin")),
+        Route::StatusAll => ("List the status of all pins", &["local", "filter", "cids"], Lines("GlobalPinInfo")),
+        Route::Recover => ("Retry a failed pin", &["local"], One("GlobalPinInfo")),
+        Route::RecoverAll => ("Retry all failed pins", &["local"], Lines("GlobalPinInfo")),
+        Route::Status => ("Get the status of a pin", &["local"], One("GlobalPinInfo")),
+        Route::Pin => ("Pin a CID", OPTIONS, One("Pin")),
+        Route::PinPath => ("Resolve a path and pin its CID", OPTIONS, One("Pin")),
+        Route::Unpin => ("Unpin a CID", &[], One("Pin")),
+        Route::UnpinPath => ("Resolve a path and unpin its CID", &[], One("Pin")),
+        Route::RepoGc => ("Run garbage collection on the IPFS daemons", &["local"], One("GlobalRepoGC")),
+        Route::Graph => ("Get the connectivity graph", &["format"], One("ConnectGraph")),
+        Route::Alerts => ("List alerts about failing peers, newest first", &[], Array("Alert")),
+        Route::Bandwidth => ("Get bandwidth usage by protocol", &[], One("BandwidthByProtocol")),
+        Route::Metrics => ("Get the latest value of a metric for every peer", &[], Array("Metric")),
+        Route::MetricNames => ("List metric names", &[], Array("MetricName")),
+        Route::Token => ("Create a token for the authenticated user", &[], One("Token")),
+        Route::Health => ("Check whether this peer is alive; needs no credentials", &[], Nothing),
         Route::Rebalance => ("Move copies to peers with more free space", &["dry-run", "stop"], One("Rebalance")),
         Route::RebalanceProgress => ("Get the progress of the last rebalancing", &[], One("Rebalance")),
         Route::ClusterHealth => ("Get the state of the whole cluster", &[], One("ClusterHealth")),
         Route::Ready => {
-            ("Whether this peer can do its work, or (503) what it waits for; needs no credentials", &[], Nothing)
+            ("Check whether this peer is ready (503 with the reason if not); needs no credentials", &[], Nothing)
         }
-        Route::Page => ("This description as a page, with which requests can be tried", &[], Page),
-        Route::Explain => ("How one item stands, why, and what to do", &[], One("Explanation")),
-        Route::StateDigest => ("What stands for this peer's whole pinset", &[], One("StateDigest")),
-        Route::OpenApi => ("This description", &[], One("OpenAPI")),
+        Route::Page => ("Show the interactive API documentation", &[], Page),
+        Route::Explain => ("Explain the status of a pin, and suggest what to do", &[], One("Explanation")),
+        Route::StateDigest => ("Get the digest of this peer's pinset", &[], One("StateDigest")),
+        Route::OpenApi => ("Get this OpenAPI document", &[], One("OpenAPI")),
     };
     Row { summary, query, answer }
 }
 
-/// The maximum number of warnings about one request. They are in the headers of the answer.
+/// The maximum number of warnings about one request. They are in the headers of the response.
 const WARNINGS_MAX: usize = 8;
 
 /// Returns a warning for each query parameter that has no effect on this route, with the name that was probably meant.
@@ -174,12 +170,12 @@ fn meant(name: &str, known: &[&'static str]) -> Option<&'static str> {
 fn special(route: Route, name: &str) -> Option<Value> {
     let (schema, description) = match (route, name) {
         (Route::Graph, "format") => {
-            (json!({"type": "string", "enum": ["json", "svg"], "default": "json"}), "JSON or a picture")
+            (json!({"type": "string", "enum": ["json", "svg"], "default": "json"}), "Output format")
         }
         (Route::Add, "mode") => {
             (json!({"type": "string"}), "The permissions of all entries, such as `0644`; the pin is always recursive")
         }
-        (Route::Add, "pin-update") => (json!({"type": "string"}), "Accepted, without effect"),
+        (Route::Add, "pin-update") => (json!({"type": "string"}), "Accepted but ignored"),
         _ => return None,
     };
     Some(json!({"name": name, "in": "query", "required": false, "schema": schema, "description": description}))
@@ -191,63 +187,63 @@ fn parameter(name: &str) -> Value {
         let pairs = json!({"type": "object", "patternProperties": {"^meta-.": {"type": "string"}}, "additionalProperties": false});
         return json!({
             "name": name, "in": "query", "required": false, "style": "form", "explode": true, "schema": pairs,
-            "description": "Pairs that are kept with the pin: `meta-key=value`, as often as there are keys",
+            "description": "Metadata to store with the pin: one `meta-key=value` per key",
         });
     }
     let (schema, description) = match name {
-        "local" => (json!({"type": "boolean"}), "Only this peer"),
-        "dry-run" => (json!({"type": "boolean"}), "Only say what would be moved"),
-        "stop" => (json!({"type": "boolean"}), "Stop after the copies that are being moved"),
-        "filter" => (json!({"type": "string"}), "Types of pins or states, separated by commas"),
+        "local" => (json!({"type": "boolean"}), "Run only on this peer"),
+        "dry-run" => (json!({"type": "boolean"}), "Only report what would be moved"),
+        "stop" => (json!({"type": "boolean"}), "Stop once the moves in progress have finished"),
+        "filter" => (json!({"type": "string"}), "Comma-separated pin types or statuses"),
         "match" => (
             json!({"type": "string", "enum": ["exact", "iexact", "partial", "ipartial"]}),
-            "How `name` is compared: the whole name or a part of it, with `i` ignoring case; `exact` if not given",
+            "How `name` is compared: whole name or substring; the `i` variants ignore case. Default `exact`",
         ),
-        "cids" => (json!({"type": "string"}), "CIDs separated by commas; `filter` is passed over then"),
-        "mode" => (json!({"type": "string", "enum": ["recursive", "direct"]}), "How deep"),
-        "replication" => (json!({"type": "integer"}), "Both replication factors"),
-        "replication-min" => (json!({"type": "integer"}), "Fewest peers; -1: all of them; 0: the default"),
-        "replication-max" => (json!({"type": "integer"}), "Most peers; -1: all of them; 0: the default"),
-        "shard-size" => (json!({"type": "integer", "minimum": 0}), "Bytes of a shard"),
+        "cids" => (json!({"type": "string"}), "Comma-separated CIDs; if set, `filter` is ignored"),
+        "mode" => (json!({"type": "string", "enum": ["recursive", "direct"]}), "Pin the whole DAG, or only its root"),
+        "replication" => (json!({"type": "integer"}), "Set both the minimum and the maximum replication factor"),
+        "replication-min" => (json!({"type": "integer"}), "Minimum replication factor; -1: all peers; 0: the default"),
+        "replication-max" => (json!({"type": "integer"}), "Maximum replication factor; -1: all peers; 0: the default"),
+        "shard-size" => (json!({"type": "integer", "minimum": 0}), "Maximum shard size in bytes"),
         "user-allocations" => (json!({"type": "string"}), "Peers to prefer, separated by commas"),
-        "expire-at" => (json!({"type": "string", "format": "date-time"}), "When the pin ends"),
-        "expire-in" => (json!({"type": "string"}), "After how long the pin ends, such as `48h`"),
-        "pin-update" => (json!({"type": "string"}), "The pin whose options are taken"),
-        "origins" => (json!({"type": "string"}), "Who has the content: multiaddrs separated by commas"),
-        "shard" => (json!({"type": "boolean"}), "The DAG is cut into parts, each of which has peers of its own"),
-        "layout" => (json!({"type": "string", "enum": ["balanced", "trickle"]}), "The form of the DAG"),
-        "chunker" => (json!({"type": "string"}), "How files are cut, such as `size-262144`"),
-        "hash" => (json!({"type": "string"}), "The hash function"),
-        "format" => (json!({"type": "string", "enum": ["unixfs", "car"]}), "What is sent"),
-        "cid-version" => (json!({"type": "integer", "enum": [0, 1]}), "The version of CIDs"),
-        "raw-leaves" => (json!({"type": "boolean"}), "Leaves without a frame"),
-        "wrap-with-directory" => (json!({"type": "boolean"}), "A directory around everything"),
-        "progress" => (json!({"type": "boolean"}), "Lines that tell how far it is"),
-        "stream-channels" => (json!({"type": "boolean", "default": true}), "Lines while it goes on, or one array"),
-        "no-pin" => (json!({"type": "boolean"}), "Only add"),
-        "inline" => (json!({"type": "boolean"}), "Small blocks go into their CIDs"),
+        "expire-at" => (json!({"type": "string", "format": "date-time"}), "When the pin expires"),
+        "expire-in" => (json!({"type": "string"}), "Time until the pin expires, such as `48h`"),
+        "pin-update" => (json!({"type": "string"}), "CID of an existing pin to copy the options from"),
+        "origins" => (json!({"type": "string"}), "Comma-separated multiaddrs of nodes that have the content"),
+        "shard" => (json!({"type": "boolean"}), "Split the DAG into shards that are allocated separately"),
+        "layout" => (json!({"type": "string", "enum": ["balanced", "trickle"]}), "DAG layout"),
+        "chunker" => (json!({"type": "string"}), "Chunking algorithm, such as `size-262144`"),
+        "hash" => (json!({"type": "string"}), "Hash function"),
+        "format" => (json!({"type": "string", "enum": ["unixfs", "car"]}), "Input format"),
+        "cid-version" => (json!({"type": "integer", "enum": [0, 1]}), "CID version"),
+        "raw-leaves" => (json!({"type": "boolean"}), "Use raw blocks for leaves"),
+        "wrap-with-directory" => (json!({"type": "boolean"}), "Wrap the added files in a directory"),
+        "progress" => (json!({"type": "boolean"}), "Include progress lines"),
+        "stream-channels" => (json!({"type": "boolean", "default": true}), "Stream lines instead of one array"),
+        "no-pin" => (json!({"type": "boolean"}), "Store the blocks without pinning them"),
+        "inline" => (json!({"type": "boolean"}), "Inline small blocks into their CIDs"),
         "inline-limit" => (
             json!({"type": "integer", "minimum": 0, "maximum": 64}),
-            "Most bytes of such a block; 32 if nothing is said",
+            "Maximum size of an inlined block in bytes. Default 32",
         ),
         "max-file-links" => (
             json!({"type": "integer", "minimum": 2, "maximum": 8192}),
-            "Links of a node of a file; 174 if nothing is said",
+            "Maximum number of links per file node. Default 174",
         ),
         "max-directory-links" => {
-            (json!({"type": "integer", "minimum": 0}), "Entries above which a directory is cut into shards")
+            (json!({"type": "integer", "minimum": 0}), "Number of entries above which a directory is sharded (HAMT)")
         }
         "max-hamt-fanout" => (
             json!({"type": "integer", "enum": [8, 16, 32, 64, 128, 256, 512, 1024]}),
-            "Links of a node of such a directory",
+            "Maximum number of links per node of a sharded directory",
         ),
-        "preserve-mode" => (json!({"type": "boolean"}), "The modes that come with entries are kept"),
-        "preserve-mtime" => (json!({"type": "boolean"}), "The modification times that come with entries are kept"),
+        "preserve-mode" => (json!({"type": "boolean"}), "Preserve the permissions sent with entries"),
+        "preserve-mtime" => (json!({"type": "boolean"}), "Preserve the modification times sent with entries"),
         "mtime" => (json!({"type": "integer"}), "The modification time of all entries: seconds since 1970"),
-        "mtime-nsecs" => (json!({"type": "integer", "minimum": 0, "maximum": 999999999}), "Nanoseconds behind them"),
-        "empty-dirs" => (json!({"type": "boolean", "default": true}), "Directories without entries are added, too"),
+        "mtime-nsecs" => (json!({"type": "integer", "minimum": 0, "maximum": 999999999}), "Nanoseconds of `mtime`"),
+        "empty-dirs" => (json!({"type": "boolean", "default": true}), "Include empty directories"),
         "name" => (json!({"type": "string"}), "The name of the pin"),
-        "recursive" | "hidden" => (json!({"type": "boolean"}), "Accepted, without effect: clients choose the files"),
+        "recursive" | "hidden" => (json!({"type": "boolean"}), "Accepted but ignored: clients choose the files"),
         "nocopy" => (json!({"type": "boolean", "enum": [false]}), "Not supported: content is always copied"),
         _ => (json!({}), ""), // A test fails if a parameter gets here.
     };
@@ -266,9 +262,9 @@ pub(super) fn document() -> Value {
         "info": {
             "title": "IPFS Cluster",
             "version": "1.1.6",
-            "description": "The REST API of a cluster's peer. Lists are JSON lines; an error after the first line is \
-                            told in the trailer `X-Stream-Error` to clients that say `TE: trailers`, and cuts the body \
-                            for others.",
+            "description": "The REST API of a cluster peer. Lists are JSON lines; an error after the first line is \
+                            reported in the `X-Stream-Error` trailer to clients that send `TE: trailers`. Other \
+                            clients get a truncated body.",
         },
         "security": [{}, {"basic": []}, {"bearer": []}],
         "paths": paths,
@@ -307,15 +303,15 @@ fn operation(route: Route, path: &str) -> Value {
             good("200", &format!("A list of {name}"), Some(content("application/json", list)));
         }
         Answer::Lines(name) => {
-            good("200", &format!("A line of {name} each"), Some(content("application/json", schema(name))));
-            good("204", "There is none", None);
+            good("200", &format!("One {name} per line"), Some(content("application/json", schema(name))));
+            good("204", "The list is empty", None);
         }
         Answer::Nothing => good("204", "Done", None),
-        Answer::Page => good("200", "A page", Some(content("text/html", json!({"type": "string"})))),
+        Answer::Page => good("200", "An HTML page", Some(content("text/html", json!({"type": "string"})))),
     }
     answers.insert(
         "default".into(),
-        json!({"description": "Why not", "content": content("application/json", schema("Error"))}),
+        json!({"description": "The request failed", "content": content("application/json", schema("Error"))}),
     );
     let mut operation = json!({
         "operationId": route.name(), "summary": row.summary, "parameters": parameters, "responses": answers,
@@ -335,7 +331,7 @@ fn operation(route: Route, path: &str) -> Value {
     operation
 }
 
-/// The schemas of the objects in answers. An object may have more fields than its schema.
+/// The schemas of the objects in responses. An object may have more fields than its schema.
 fn schemas() -> Value {
     let text = || json!({"type": "string"});
     let maybe_texts = || json!({"type": ["array", "null"], "items": {"type": "string"}});
@@ -467,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_parameter_is_reported_with_the_name_that_was_meant() {
+    fn an_unknown_parameter_is_reported_with_a_suggestion() {
         let told = |route, query| warnings(route, &pin_query::parse_query(query));
         let meant = |name: &str, meant: &str| {
             vec![format!("the parameter {name} is unknown and has no effect: did you mean {meant}?")]
@@ -483,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn what_our_client_and_that_of_the_reference_send_is_known() {
+    fn all_parameters_sent_by_our_client_and_the_reference_client_are_known() {
         let pin = PinOptions {
             expire_at: Timestamp::from_unix(1, 0),
             metadata: Some(BTreeMap::from([("key".into(), "value".into())])),
@@ -510,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn every_route_is_there_and_every_reference_leads_somewhere() {
+    fn every_route_is_described_and_every_reference_resolves() {
         let document = document();
         let operations: usize =
             document["paths"].as_object().expect("paths").values().filter_map(Value::as_object).map(Map::len).sum();

@@ -95,7 +95,7 @@ pub(super) async fn alerts(api: &RestApi) -> Answer {
     answer::object(api.rpc.call::<Cluster::Alerts>(Target::Local, ()).await)
 }
 
-/// For probes: answers 204 if this peer can do its work, otherwise 503 and what it waits for.
+/// For probes: returns 204 if this peer is ready, otherwise 503 with the reason.
 pub(super) async fn ready(api: &RestApi) -> Answer {
     match api.rpc.call::<Cluster::Ready>(Target::Local, ()).await {
         Ok(()) => answer::no_content(),
@@ -104,12 +104,12 @@ pub(super) async fn ready(api: &RestApi) -> Answer {
     }
 }
 
-/// The state of the whole cluster. The status code is 200 whatever that is: the answer says it in one word.
+/// The health of the whole cluster. The status code is 200 even if it is unhealthy: the body has the result.
 pub(super) async fn cluster_health(api: &RestApi) -> Answer {
     answer::object(api.rpc.call::<Cluster::Health>(Target::Local, ()).await)
 }
 
-/// Moves copies to peers with more free space; with `dry-run=true` only says which, and with `stop=true` stops that.
+/// Moves copies to peers with more free space. `dry-run=true` only reports the plan; `stop=true` stops rebalancing.
 pub(super) async fn rebalance(api: &RestApi, request: &ApiRequest) -> Answer {
     let is_set = |name: &str| query::first(&request.query, name) == "true";
     let order = match (is_set("dry-run"), is_set("stop")) {

@@ -1,6 +1,6 @@
-//! Routes about pins: the pinset, the status of items, and changes to them.
+//! Routes about pins: the pinset, the status of pins, and changes to them.
 //!
-//! A request with a wrong parameter is refused before anything is done. (The reference answers 400, but goes on.)
+//! A request with a wrong parameter is refused before anything is done. (The reference answers 400, but continues.)
 
 use super::answer::{self, Answer};
 use super::query::{self, bad_request};
@@ -10,10 +10,10 @@ use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
 use cluster_types::{Cid, GlobalPinInfo, IpfsPath, NameFilter, Pin, PinInfo, PinOptions, TrackerStatus, pin_query};
 use futures::StreamExt;
 
-/// For how many items of `cids=` the status is requested at a time.
+/// For how many CIDs in `cids=` the status is requested at a time.
 const STATUS_AT_ONCE: usize = 32;
 
-/// The maximum number of items in `cids=`.
+/// The maximum number of CIDs in `cids=`.
 const STATUS_CIDS_MAX: usize = 100_000;
 
 pub(super) async fn allocations(api: &RestApi, request: &ApiRequest) -> Answer {
@@ -71,7 +71,7 @@ pub(super) async fn status_all(api: &RestApi, request: &ApiRequest) -> Answer {
 /// The status of each CID in a list. All CIDs are parsed before the first status is requested.
 async fn status_of(api: &RestApi, request: &ApiRequest, cids: &str, local: bool) -> Answer {
     if cids.split(',').count() > STATUS_CIDS_MAX {
-        return bad_request(format!("more than {STATUS_CIDS_MAX} CIDs in one request: ask in several"));
+        return bad_request(format!("more than {STATUS_CIDS_MAX} CIDs in one request: split the request"));
     }
     let cids: Vec<Cid> = match cids.split(',').map(query::cid).collect() {
         Ok(cids) => cids,
@@ -188,7 +188,7 @@ pub(super) async fn unpin_path(api: &RestApi, path: &str) -> Answer {
     }
 }
 
-/// Checks the syntax of a path, before anybody is asked to resolve it.
+/// Checks the syntax of a path before it is resolved.
 fn check_path(path: &str) -> Result<(), Answer> {
     path.parse::<IpfsPath>().map(drop).map_err(|e| bad_request(format!("error parsing path: {e}")))
 }

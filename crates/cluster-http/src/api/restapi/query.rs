@@ -10,7 +10,7 @@ pub(super) fn is_local(pairs: &Pairs) -> bool {
     first(pairs, "local") == "true"
 }
 
-/// Parses a CID. The error is an answer that explains what is wrong.
+/// Parses a CID. The error is a response that explains what is wrong.
 pub(super) fn cid(text: &str) -> Result<Cid, Answer> {
     text.parse().map_err(|e| bad_request(format!("error decoding Cid: {e}")))
 }

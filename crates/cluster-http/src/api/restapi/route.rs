@@ -94,7 +94,7 @@ mod tests {
         assert_eq!(find(&Method::GET, "/monitor/metrics/tag:group"), Found::Route(Route::Metrics, "tag:group"));
     }
 
-    /// These are answers that the reference gave.
+    /// These are responses that the reference gave.
     #[test]
     fn other_methods_answer_404_or_405_as_the_reference_does() {
         let expected = [

@@ -72,7 +72,7 @@ impl Routes for RestApi {
     }
 }
 
-/// Answers with a token for the user of the request. Without a user, the answer is an error, as in the reference.
+/// Responds with a token for the user of the request. Without a user, the response is an error, as in the reference.
 fn token(access: &Access, request: &ApiRequest) -> Answer {
     match access.token(request.user.as_ref()) {
         Some(token) => answer::object(Ok(serde_json::json!({ "token": token }))),
@@ -81,7 +81,7 @@ fn token(access: &Access, request: &ApiRequest) -> Answer {
 }
 
 impl RestApi {
-    /// Adds the warnings to the headers of the answer, and logs them.
+    /// Adds the warnings to the headers of the response, and logs them.
     fn with_warnings(&self, mut answer: Answer, route: Route, warnings: &[String]) -> Answer {
         for warning in warnings {
             let write = |line: fmt::Arguments<'_>| tracing::warn!(target: "restapi", "{line}");

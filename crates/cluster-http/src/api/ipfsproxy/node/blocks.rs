@@ -77,9 +77,9 @@ fn names(request: &ProxyRequest) -> Result<Names, Refused> {
     let hash = HashFunction::by_name(name);
     let hash = hash.ok_or_else(|| Refused::wrong(format!("unrecognized multihash function: {name:?}")))?;
     if !matches!(request.value("mhlen"), "" | "-1") {
-        return Err(Refused::wrong("option mhlen: hashes are whole here, so that only -1 is taken"));
+        return Err(Refused::wrong("option mhlen: truncated hashes are not supported: use -1"));
     }
-    // As Kubo: only with the old `format=v0` the CID has version 0.
+    // As in Kubo: only with the old `format=v0` the CID has version 0.
     let version_1 = request.value("format") != "v0";
     Ok(Names { codec, naming: Naming { version_1, hash, inline: None } })
 }
@@ -108,7 +108,7 @@ pub(super) async fn put(rpc: &Rpc, node: &Node, request: &ProxyRequest, body: Re
 }
 
 async fn data_of(part: Part) -> Result<Bytes, String> {
-    let PartKind::File(mut pieces) = part.kind else { return Err(format!("{:?} is no file", part.path)) };
+    let PartKind::File(mut pieces) = part.kind else { return Err(format!("{:?} is not a file", part.path)) };
     let mut data = BytesMut::new();
     while let Some(piece) = pieces.next().await {
         data.extend_from_slice(&piece.map_err(|error| error.to_string())?);
@@ -133,7 +133,7 @@ async fn hold(rpc: &Rpc, node: &Node, block: &Block) -> Result<(), String> {
     if node.has(&block.cid).await.map_err(|error| error.to_string())? { Ok(()) } else { store(rpc, block).await }
 }
 
-/// Answers with a node of a DAG: in the codec in which it is stored, or as DAG-JSON if this program can convert it.
+/// Responds with a node of a DAG: in the codec in which it is stored, or as DAG-JSON if this program can convert it.
 pub(super) async fn dag_get(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     let (cid, data) = block(node, request, "ref").await?;
     let stored = CODECS.iter().find(|(_, codec)| *codec == cid.codec()).map_or("unknown", |(name, _)| name);
@@ -176,7 +176,7 @@ pub(super) async fn dag_put(
     let known = CODECS.iter().find(|(name, _)| *name == to).map(|(_, codec)| *codec);
     let codec = known.ok_or_else(|| Refused::wrong(format!("unknown codec {to:?}")))?;
     if from != to && (from.as_str(), to.as_str()) != ("dag-json", "dag-cbor") {
-        return Err(Refused::failed(format!("from {from} to {to} is not known here: put it with input-codec={to}")));
+        return Err(Refused::failed(format!("cannot convert from {from} to {to}: use input-codec={to}")));
     }
     let name = request.value("hash");
     let hash = HashFunction::by_name(name);
@@ -213,7 +213,7 @@ fn written(json: &[u8], codec: u64) -> Result<Bytes, dag::data::DataError> {
 }
 
 fn unknown_way(from: &str, to: &str) -> Refused {
-    Refused::failed(format!("from {from} to {to} is not known here: ask with output-codec={from}"))
+    Refused::failed(format!("cannot convert from {from} to {to}: use output-codec={from}"))
 }
 
 /// Converts a block in one of these codecs to DAG-JSON (`ipld.io/specs/codecs/dag-json`).
@@ -241,9 +241,9 @@ fn dag_json(stored: &str, data: &Bytes) -> Result<Vec<u8>, String> {
 mod tests {
     use super::*;
 
-    /// The bytes of the client were stored, so that a space made another CID.
+    /// Whitespace in the client's input must not change the CID.
     #[test]
-    fn dag_json_is_stored_in_one_form() {
+    fn dag_json_is_stored_in_canonical_form() {
         let written = |json: &str| written(json.as_bytes(), 0x0129).expect("DAG-JSON");
         assert_eq!(written("{\"b\": 1, \"a\":[ ]}\n"), "{\"a\":[],\"b\":1}");
     }

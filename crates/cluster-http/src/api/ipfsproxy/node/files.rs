@@ -21,7 +21,7 @@ const DIRECTORY: i32 = 1;
 const FILE: i32 = 2;
 const SYMLINK: i32 = 4;
 
-/// Answers with the content of files, one after the other.
+/// Responds with the content of files, one after the other.
 pub(super) async fn cat(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     let mut skip = number(request, &["offset", "o"])?.unwrap_or(0);
     let mut left = number(request, &["length", "l"])?.unwrap_or(u64::MAX);
@@ -30,10 +30,10 @@ pub(super) async fn cat(node: &Node, request: &ProxyRequest) -> Result<Answer, R
         let cid = resolve(node, &text).await?;
         let (size, target) = match node.kind(&cid).await? {
             ContentKind::File(size) => (size, None),
-            // As Kubo: the content of a symbolic link is its target.
+            // As in Kubo: the content of a symbolic link is its target.
             ContentKind::Symlink(target) => (target.len() as u64, Some(Bytes::from(target))),
             ContentKind::Directory => return Err(Refused::failed("this dag node is a directory")),
-            ContentKind::Data => return Err(Refused::failed(format!("{cid} is no file"))),
+            ContentKind::Data => return Err(Refused::failed(format!("{cid} is not a file"))),
         };
         let start = skip.min(size);
         let end = start.saturating_add(left).min(size);
@@ -99,10 +99,10 @@ pub(super) async fn list(node: &Node, request: &ProxyRequest) -> Result<Answer, 
     for (path, mut pages) in listings {
         let mut links: Vec<Link> = Vec::new();
         while let Some(page) = pages.next().await.transpose().map_err(Refused::failed)? {
-            // An entry takes 160 bytes besides its name and target: its CID, its numbers, and the names of its fields.
+            // An entry takes 160 bytes plus its name and target: its CID, its numbers, and the names of its fields.
             bytes += page.iter().map(|link| link.name.len() + link.target.len() + 160).sum::<usize>();
             if bytes > OBJECT_BYTES_MAX {
-                return Err(Refused::failed("the list is too long to be sent at once: ask with stream=true"));
+                return Err(Refused::failed("the list is too long to buffer: use stream=true"));
             }
             links.extend(page);
         }

@@ -18,7 +18,7 @@ pub(super) async fn get(node: &Node, request: &ProxyRequest) -> Result<Answer, R
     let cid = resolve(node, &path).await?;
     let name = path.trim_end_matches('/').rsplit('/').next().unwrap_or_default().to_owned();
     let bytes = match compression {
-        // As Kubo: a single file is compressed without a tar file around it, unless `archive` is set.
+        // As in Kubo: a single file is compressed without a tar file around it, unless `archive` is set.
         Some(_) if !flag(request, &["archive", "a"], false)? => match node.kind(&cid).await? {
             ContentKind::File(size) => Arc::clone(node).read(cid, 0..size).map_err(|error| error.to_string()).boxed(),
             _ => return Err(Refused::failed("file is not regular")),
@@ -32,7 +32,7 @@ pub(super) async fn get(node: &Node, request: &ProxyRequest) -> Result<Answer, R
     as_raw(request, bytes, media).await
 }
 
-/// Returns the level of compression, or `None` if the answer is not compressed.
+/// Returns the level of compression, or `None` if the response is not compressed.
 fn compression(request: &ProxyRequest) -> Result<Option<Compression>, Refused> {
     let level = number(request, &["compression-level", "l"])?;
     match level {

@@ -31,7 +31,7 @@ const LENGTH: HeaderName = HeaderName::from_static("x-content-length");
 /// The content of the node.
 pub(super) type Node = Arc<dyn Content>;
 
-/// The bytes of an answer. If there is an error, its text is the last item.
+/// The bytes of a response. If there is an error, its text is the last item.
 type Chunks = BoxStream<'static, Result<Bytes, String>>;
 
 /// Why a command is refused: the status and the message.
@@ -62,17 +62,17 @@ impl From<RpcError> for Refused {
     }
 }
 
-/// Refuses requests that a web page may have caused. As Kubo: commands must use `POST`, so that a link cannot make a
+/// Refuses requests that a web page may have caused. As in Kubo: commands must use `POST`, so that a link cannot make a
 /// browser change anything. This node has no list of allowed pages, so it refuses all requests that browsers send for a
 /// page.
 pub(super) fn refusal(request: &ProxyRequest) -> Option<Answer> {
     if request.parts.method != Method::POST {
-        let text = format!("{} is not allowed: commands are sent by POST", request.parts.method);
+        let text = format!("{} is not allowed: use POST", request.parts.method);
         let mut answer = request.error(StatusCode::METHOD_NOT_ALLOWED, text);
         answer.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
         return Some(answer);
     }
-    let text = "pages in browsers are not answered here: an embedded IPFS node has no list of those that may ask";
+    let text = "requests from web pages are not allowed: the embedded IPFS node has no list of allowed origins";
     request.parts.headers.contains_key(ORIGIN).then(|| request.error(StatusCode::FORBIDDEN, text))
 }
 
@@ -97,7 +97,7 @@ pub(super) async fn answer(rpc: &Rpc, node: &Node, command: &str, request: &Prox
         "version" => version(rpc, request).await,
         "" => Err(Refused(StatusCode::NOT_FOUND, "404 page not found".into())),
         other => {
-            let text = format!("{other}: a peer with an embedded IPFS node does not have this command");
+            let text = format!("{other}: the embedded IPFS node does not support this command");
             Err(Refused(StatusCode::NOT_IMPLEMENTED, text))
         }
     };
@@ -112,11 +112,13 @@ fn patience(request: &ProxyRequest) -> Result<Option<GoDuration>, Refused> {
     }
     match request.value("timeout") {
         "" => Ok(None),
-        text => text.parse().map(Some).map_err(|_| Refused::wrong(format!("option timeout: {text:?} is no duration"))),
+        text => {
+            text.parse().map(Some).map_err(|_| Refused::wrong(format!("option timeout: {text:?} is not a duration")))
+        }
     }
 }
 
-/// The answer to `id`.
+/// The response to `id`.
 #[derive(Serialize)]
 struct Id {
     #[serde(rename = "ID")]
@@ -136,7 +138,7 @@ async fn id(rpc: &Rpc, request: &ProxyRequest) -> Result<Answer, Refused> {
     let me = rpc.call::<Cluster::ID>(Target::Local, ()).await?;
     let id = me.ipfs.id.map(|id| id.to_string()).ok_or_else(|| Refused::failed(me.ipfs.error))?;
     if let Some(other) = request.arguments().into_iter().find(|argument| *argument != id) {
-        return Err(Refused::failed(format!("{other} is another node: this one, {id}, tells of itself only")));
+        return Err(Refused::failed(format!("cannot look up {other}: this node reports only its own identity ({id})")));
     }
     let addresses = me.ipfs.addresses.unwrap_or_default().iter().map(ToString::to_string).collect();
     let agent = format!("ipfs-cluster/{}/embedded", me.version);
@@ -193,7 +195,7 @@ fn arguments(request: &ProxyRequest, name: &str) -> Result<Vec<String>, Refused>
 async fn resolve(node: &Node, text: &str) -> Result<Cid, Refused> {
     let path = pins::path(text).map_err(Refused::failed)?;
     let Some(root) = path.root() else {
-        let text = format!("{path} cannot be followed: the embedded IPFS node resolves /ipfs/ paths only");
+        let text = format!("cannot resolve {path}: the embedded IPFS node resolves /ipfs/ paths only");
         return Err(Refused::failed(text));
     };
     let names = path.segments().skip(2).collect::<Vec<_>>().join("/");
@@ -216,11 +218,11 @@ fn flag(request: &ProxyRequest, names: &[&str], default: bool) -> Result<bool, R
 fn number(request: &ProxyRequest, names: &[&str]) -> Result<Option<u64>, Refused> {
     let set = request.query.iter().find(|(key, value)| names.contains(&key.as_str()) && !value.is_empty());
     let Some((name, value)) = set else { return Ok(None) };
-    let wrong = |_| Refused::wrong(format!("option {name}: {value:?} is no number of 0 or more"));
+    let wrong = |_| Refused::wrong(format!("option {name}: {value:?} is not a non-negative integer"));
     value.parse().map(Some).map_err(wrong)
 }
 
-/// Waits for the first chunk before the answer begins. If it cannot be made, the client still gets an error with a
+/// Waits for the first chunk before the response begins. If it cannot be made, the client still gets an error with a
 /// status.
 async fn begun(chunks: Chunks) -> Result<Chunks, Refused> {
     // If the stream is empty, it is polled again after its end. `fuse` makes this safe.
@@ -235,14 +237,14 @@ fn streamed(request: &ProxyRequest, chunks: Chunks, ending: Ending) -> Answer {
     answer
 }
 
-/// An answer with one object per line.
+/// A response with one object per line.
 async fn as_lines(request: &ProxyRequest, lines: Chunks) -> Result<Answer, Refused> {
     let mut answer = streamed(request, begun(lines).await?, request.ending());
     answer.headers_mut().insert(CHUNKED_OUTPUT, HeaderValue::from_static("1"));
     Ok(answer)
 }
 
-/// An answer with bytes of this type.
+/// A response with bytes of this type.
 async fn as_raw(request: &ProxyRequest, bytes: Chunks, media: &'static str) -> Result<Answer, Refused> {
     let mut answer = streamed(request, begun(bytes).await?, Ending { last_line: None, ..request.ending() });
     let headers = answer.headers_mut();
@@ -251,7 +253,7 @@ async fn as_raw(request: &ProxyRequest, bytes: Chunks, media: &'static str) -> R
     Ok(answer)
 }
 
-/// An answer with `length` bytes of content.
+/// A response with `length` bytes of content.
 async fn as_bytes(request: &ProxyRequest, bytes: Chunks, length: u64, media: &'static str) -> Result<Answer, Refused> {
     let mut answer = as_raw(request, bytes, media).await?;
     answer.headers_mut().insert(LENGTH, HeaderValue::from(length));

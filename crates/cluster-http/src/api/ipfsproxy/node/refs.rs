@@ -59,7 +59,7 @@ pub(super) async fn refs(node: &Node, request: &ProxyRequest) -> Result<Answer, 
     let walk = Walk { node: Arc::clone(node), wanted, roots, levels: Vec::new(), below: None, seen: HashMap::new() };
     let rows = stream::unfold(Some(walk), |walk| async move {
         let mut walk = walk?;
-        // As Kubo: if a block cannot be read, the last row contains the error.
+        // As in Kubo: if a block cannot be read, the last row contains the error.
         let (row, walk) = match walk.next().await {
             Ok(Some(reference)) => (line(&Row { reference: &reference, error: "" }), Some(walk)),
             Ok(None) => return None,
@@ -82,7 +82,7 @@ fn wanted(request: &ProxyRequest) -> Result<Wanted, Refused> {
     let depth_max = match request.value("max-depth") {
         _ if !flag(request, &["recursive", "r"], false)? => 1,
         "" | "-1" => u64::MAX,
-        text => text.parse().map_err(|_| Refused::wrong(format!("option max-depth: {text:?} is no number")))?,
+        text => text.parse().map_err(|_| Refused::wrong(format!("option max-depth: {text:?} is not a number")))?,
     };
     Ok(Wanted { format: format.to_owned(), unique: flag(request, &["unique", "u"], false)?, depth_max })
 }
@@ -124,7 +124,7 @@ impl Walk {
             return Ok((true, deeper));
         }
         if self.seen.len() >= SEEN_MAX {
-            return Err(format!("there are more than {SEEN_MAX} links: ask without unique, or for a part"));
+            return Err(format!("there are more than {SEEN_MAX} links: omit unique, or list a smaller DAG"));
         }
         match self.seen.get(&cid) {
             Some(before) if *before <= depth => Ok((false, false)),
@@ -231,7 +231,7 @@ mod tests {
         }
     }
 
-    /// The block at the greatest depth was refused.
+    /// A block at exactly the maximum depth is accepted.
     #[tokio::test]
     async fn a_walk_goes_as_deep_as_the_limit_and_no_deeper() {
         assert_eq!(walk(DEPTH_MAX).await, (DEPTH_MAX, None));
