@@ -77,8 +77,8 @@ impl Client {
         self.object(Ask { content_type, body: body.into(), ..Ask::post("/peers") }).await
     }
 
-    /// Removes a peer from the cluster. A peer that answers first gives its content to others, and leaves after that: this
-    /// returns at once, and [`peer_drain_progress`](Self::peer_drain_progress) says how far it is.
+    /// Removes a peer from the cluster. A reachable peer is drained before it leaves: this call returns immediately,
+    /// and [`peer_drain_progress`](Self::peer_drain_progress) reports the progress.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -94,7 +94,7 @@ impl Client {
         self.object(Ask::get("/health/cluster")).await
     }
 
-    /// Moves copies to peers with more free space. It goes on after this returns; with `dry_run`, nothing is moved.
+    /// Moves copies to peers with more free space. It continues after this returns; with `dry_run`, nothing is moved.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -110,7 +110,7 @@ impl Client {
         self.object(Ask::post("/peers/rebalance?stop=true")).await
     }
 
-    /// Returns how far the last rebalancing is.
+    /// Returns the progress of the last rebalancing.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -118,8 +118,8 @@ impl Client {
         self.object(Ask::get("/peers/rebalance")).await
     }
 
-    /// Drains a peer: others take its content, and it gets no new pins. [`peer_drain_progress`](Self::peer_drain_progress)
-    /// says when that is done.
+    /// Drains a peer: its content moves to other peers, and it gets no new pins.
+    /// [`peer_drain_progress`](Self::peer_drain_progress) reports when that is done.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -135,7 +135,7 @@ impl Client {
         self.object(Ask::new(Method::DELETE, format!("/peers/{peer}/drain"))).await
     }
 
-    /// Returns how far a peer is with its draining.
+    /// Returns the drain progress of a peer.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -219,7 +219,7 @@ impl Client {
         self.list(Ask::get(format!("/allocations?filter={filter}&name={name}&match={how}"))).await
     }
 
-    /// Returns the status of an item at all peers, or with `local` only at the peer that answers.
+    /// Returns the status of a pin at all peers, or with `local` only at the peer that answers.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -227,8 +227,8 @@ impl Client {
         self.object(Ask::get(format!("/pins/{cid}?local={local}"))).await
     }
 
-    /// Returns the status of several items: of the items in `cids`, or if it is empty, of all items that pass the
-    /// filter. The filter holds names of statuses, separated by commas; if it is empty, all items pass.
+    /// Returns the status of the pins in `cids`, or if it is empty, of all pins that match the filter. The filter is a
+    /// comma-separated list of statuses; an empty filter matches all pins.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -243,7 +243,7 @@ impl Client {
         self.list(Ask::get(format!("/pins?local={local}&filter={filter}&cids={cids}"))).await
     }
 
-    /// Tries an item again where it failed.
+    /// Retries a pin on the peers where it failed.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -251,7 +251,7 @@ impl Client {
         self.object(Ask::post(format!("/pins/{cid}/recover?local={local}"))).await
     }
 
-    /// Tries all failed items again, and returns those that were queued.
+    /// Retries all failed pins, and returns those that were queued.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -286,7 +286,7 @@ impl Client {
         self.object(Ask::get(format!("/monitor/metrics/{}", utf8_percent_encode(name, PATH)))).await
     }
 
-    /// Returns the status of an item, the reason for it, and what the user can do.
+    /// Returns the status of a pin, the reason for it, and what the user can do.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_asked_for_without_the_slash_at_its_end() {
+    fn a_trailing_slash_is_removed_from_a_path() {
         assert_eq!(pins("/ipns/example.org/a b/"), "/pins/ipns/example.org/a%20b");
         assert_eq!(pins("/ipns/example.org"), "/pins/ipns/example.org");
     }

@@ -18,7 +18,7 @@ use std::future::Future;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The maximum size of an answer that is read as a whole.
+/// The maximum size of a response that is read as a whole.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// A client of one or several peers. Cheap to clone.
@@ -67,7 +67,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the timeout of an exchange: from the request to the end of the answer's body. Default: no timeout.
+    /// Sets the timeout of an exchange: from the request to the end of the response's body. Default: no timeout.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
@@ -94,7 +94,7 @@ impl ClientBuilder {
     /// When there is no host, or when the credentials cannot be written in a header.
     pub fn build(self) -> Result<Client, ClientError> {
         if self.hosts.is_empty() {
-            return Err(ClientError::Local("no host is given to send requests to".into()));
+            return Err(ClientError::Local("no API host is configured".into()));
         }
         let header = |(user, password): (String, String)| {
             let value = basic_auth(&user, &password);
@@ -154,11 +154,11 @@ impl Client {
         self.timeout.map(|limit| Instant::now() + limit)
     }
 
-    /// Sends a request to the hosts in their order, until one answers. The next host is tried when there was no answer:
-    /// the host could not be reached, the connection broke, or the timeout passed. An answer with an error ends the
-    /// search.
+    /// Sends a request to the hosts in their order, until one answers. The next host is tried when there was no
+    /// response: the host could not be reached, the connection broke, or the timeout passed. A response with an error
+    /// ends the search.
     pub(crate) async fn send(&self, ask: &Ask, body: MakeBody<'_>) -> Result<Response<Incoming>, ClientError> {
-        let mut last = ClientError::Local("no host is given to send requests to".into());
+        let mut last = ClientError::Local("no API host is configured".into());
         for host in &self.hosts {
             let body = body().await.map_err(|error| match (&last, error) {
                 (ClientError::Transport(why), ClientError::Local(text)) => {
@@ -178,7 +178,7 @@ impl Client {
             };
             match answer {
                 Err(error @ ClientError::Transport(_)) => {
-                    tracing::debug!(%error, "nobody was reached there");
+                    tracing::debug!(%error, "cannot reach the host");
                     last = error;
                 }
                 Ok(response) => {
@@ -201,10 +201,10 @@ impl Client {
         if let Some(content_type) = &ask.content_type {
             request = request.header(http::header::CONTENT_TYPE, content_type);
         }
-        request.body(body).map_err(|e| ClientError::Local(format!("the request cannot be sent: {e}")))
+        request.body(body).map_err(|e| ClientError::Local(format!("cannot build the request: {e}")))
     }
 
-    /// Sends a request without an upload, and reads the answer as a whole. Returns `None` if the peer answers that
+    /// Sends a request without an upload, and reads the response as a whole. Returns `None` if the peer answers that
     /// there is no content.
     pub(crate) async fn call<T: DeserializeOwned>(&self, ask: Ask) -> Result<Option<T>, ClientError> {
         let deadline = self.deadline();
@@ -221,14 +221,14 @@ impl Client {
         serde_json::from_slice(&body).map(Some).map_err(|e| ClientError::Answer(e.to_string()))
     }
 
-    /// As [`call`](Self::call), but an answer without content is an error.
+    /// As [`call`](Self::call), but a response without content is an error.
     pub(crate) async fn object<T: DeserializeOwned>(&self, ask: Ask) -> Result<T, ClientError> {
         let answer = self.call(ask).await?;
-        answer.ok_or_else(|| ClientError::Answer("it is empty".into()))
+        answer.ok_or_else(|| ClientError::Answer("the body is empty".into()))
     }
 }
 
-/// Returns the answer, unless it is a redirect, for example from a proxy that wants TLS. A redirect is not followed,
+/// Returns the response, unless it is a redirect, for example from a proxy that wants TLS. A redirect is not followed,
 /// because requests that change something do not survive it: the error names the new address.
 fn not_elsewhere(host: &Host, response: Response<Incoming>) -> Result<Response<Incoming>, ClientError> {
     let location = response.headers().get(LOCATION).filter(|_| response.status().is_redirection());
@@ -236,7 +236,7 @@ fn not_elsewhere(host: &Host, response: Response<Incoming>) -> Result<Response<I
         None => Ok(response),
         Some(location) => {
             let to = String::from_utf8_lossy(location.as_bytes());
-            Err(ClientError::Local(format!("{host} leads to {to}: give that host, and --https where it wants TLS")))
+            Err(ClientError::Local(format!("{host} redirects to {to}: use that host, with --https if it requires TLS")))
         }
     }
 }
@@ -245,7 +245,7 @@ pub(crate) fn no_body() -> RequestBody {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// Reads an answer as a whole.
+/// Reads a response as a whole.
 pub(crate) async fn whole(response: Response<Incoming>, deadline: Option<Instant>) -> Result<Bytes, ClientError> {
     let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
     let body = until(deadline, body).await?.map_err(|e| ClientError::Transport(e.to_string()))?.to_bytes();
@@ -263,7 +263,7 @@ pub(crate) async fn until<T>(deadline: Option<Instant>, work: impl Future<Output
     }
 }
 
-/// The error that a peer answered. If the body is not an error in the form of the API, the body is the message.
+/// The error that a peer returned. If the body is not an error in the form of the API, the body is the message.
 pub(crate) fn api_error(status: StatusCode, body: &[u8]) -> ClientError {
     match serde_json::from_slice::<ErrorBody>(body) {
         Ok(error) => ClientError::Api { code: error.code, message: error.message },
@@ -276,9 +276,9 @@ mod tests {
     use super::*;
     use std::io::{Read, Write};
 
-    /// The user got an error about the body of the redirect, a page that could not be parsed.
+    /// The error must name the new address, not complain that the redirect page cannot be parsed.
     #[tokio::test]
-    async fn whoever_is_led_to_another_address_is_told_which() {
+    async fn a_redirect_is_an_error_that_names_the_new_address() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let host = Host::Tcp {
             name: "127.0.0.1".into(),
@@ -294,8 +294,8 @@ mod tests {
         });
 
         let client = Client::builder().host(host).build().expect("a client");
-        let error = client.id().await.expect_err("led on").to_string();
+        let error = client.id().await.expect_err("redirected").to_string();
 
-        assert!(error.contains("leads to https://peer.example/id"), "{error}");
+        assert!(error.contains("redirects to https://peer.example/id"), "{error}");
     }
 }

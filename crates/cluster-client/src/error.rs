@@ -16,8 +16,8 @@ pub enum ClientError {
         /// The message of the peer.
         message: String,
     },
-    /// The answer is not in the form of the API.
-    #[error("the answer cannot be read: {0}")]
+    /// The response is not in the form of the API.
+    #[error("invalid response: {0}")]
     Answer(String),
     /// The request is invalid, or the content to send cannot be read.
     #[error("{0}")]

@@ -37,7 +37,7 @@ pub enum HostError {
     NoMultiaddr(#[from] cluster_types::address::AddressError),
     /// HTTP cannot be sent to this address.
     #[error(
-        "no API can be reached at {0}: give an address such as /ip4/127.0.0.1/tcp/9094, /dns4/host/tcp/9094, /unix/path or \
+        "unsupported API address {0}: use one such as /ip4/127.0.0.1/tcp/9094, /dns4/host/tcp/9094, /unix/path or \
          /ip4/127.0.0.1/tcp/9096/p2p/<id>"
     )]
     Unsupported(Multiaddr),
@@ -112,7 +112,7 @@ impl Host {
     }
 }
 
-/// Whether this is a libp2p address: it contains a peer ID, or a DNS record that leads to one.
+/// Whether this is a libp2p address: it contains a peer ID, or a DNS record that resolves to one.
 fn is_of_libp2p(address: &Multiaddr) -> bool {
     address.iter().any(|part| matches!(part, Protocol::P2p(_) | Protocol::Dnsaddr(_)))
 }
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_in_the_words_of_the_reference() {
+    fn an_invalid_address_is_rejected_with_the_message_of_the_reference() {
         let error = Host::parse("bad", false).expect_err("refused");
         assert_eq!(error.to_string(), "failed to parse multiaddr \"bad\": must begin with /");
         let error =

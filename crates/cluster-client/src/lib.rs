@@ -1,7 +1,7 @@
 //! A client of the REST API, used by the command-line tools and by tests.
 //!
 //! [`Client`] sends requests to one or several peers, over TCP, TLS, unix sockets or libp2p. If a peer does not answer,
-//! the request goes to the next. Answers have the types of `cluster-types`. Long lists are streams. An error that a
+//! the request goes to the next. Responses have the types of `cluster-types`. Long lists are streams. An error that a
 //! peer reports after the last item (in the trailer `X-Stream-Error`) becomes an item of the stream, so that an
 //! incomplete list never looks complete.
 //!

@@ -1,4 +1,4 @@
-//! Answers that are streams: JSON values one after the other, and errors in the trailers after them.
+//! Responses that are streams: JSON values one after the other, and errors in the trailers after them.
 
 use crate::client::{Ask, Client, MakeBody, api_error, until, whole};
 use crate::error::ClientError;
@@ -14,11 +14,11 @@ use tokio::time::Instant;
 /// The maximum size of one value.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 
-/// The values of an answer. If there is an error, it is the last item.
+/// The values of a response. If there is an error, it is the last item.
 pub(crate) type Values<T> = BoxStream<'static, Result<T, ClientError>>;
 
 impl Client {
-    /// Sends a request, and reads the answer value by value.
+    /// Sends a request, and reads the response value by value.
     pub(crate) async fn stream<T: DeserializeOwned + Send + 'static>(
         &self,
         ask: Ask,
@@ -74,7 +74,7 @@ impl<T: DeserializeOwned> Reading<T> {
                 Err(frame) => self.end_with(frame.trailers_ref().and_then(told)),
             },
             Some(Err(error)) => {
-                self.end_with(Some(ClientError::Transport(format!("the answer was cut short: {error}"))))
+                self.end_with(Some(ClientError::Transport(format!("the response was truncated: {error}"))))
             }
             None => self.end_with(None),
         }
@@ -84,7 +84,7 @@ impl<T: DeserializeOwned> Reading<T> {
         self.bytes.extend_from_slice(&data);
         let Some(end) = self.bytes.iter().rposition(|byte| *byte == b'\n') else {
             if self.bytes.len() > VALUE_BYTES_MAX {
-                self.end_with(Some(ClientError::Answer("a value of the answer is too long".into())));
+                self.end_with(Some(ClientError::Answer("a value exceeds the size limit".into())));
             }
             return;
         };

@@ -21,7 +21,7 @@ use tokio_util::compat::FuturesAsyncReadCompatExt;
 /// The body of a request.
 pub(crate) type RequestBody = UnsyncBoxBody<Bytes, std::io::Error>;
 
-/// Sends requests and returns the answers.
+/// Sends requests and returns the responses.
 #[derive(Clone)]
 pub(crate) struct Transport {
     http: Client<HttpConnector, RequestBody>,
@@ -118,7 +118,7 @@ pub(crate) fn bottom_reason(target: Option<(&str, u16)>, error: &(dyn Error + 's
         bottom = source;
     }
     let no_tls = rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType);
-    // `source` passes over the error within an `io::Error`, and there may be several around each other.
+    // `source` skips the error inside an `io::Error`, and these can be nested.
     let mut within = bottom;
     while let Some(inner) = within.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
         within = inner;
@@ -227,9 +227,9 @@ mod tests {
     use crate::Client;
     use cluster_testkit::tls::with_trusted_server;
 
-    /// It took two minutes until the next host was tried.
+    /// With the system's default, it would take two minutes to try the next host.
     #[tokio::test(start_paused = true)]
-    async fn a_host_that_says_nothing_is_given_up_after_half_a_minute() {
+    async fn connecting_to_a_silent_host_times_out_after_30_seconds() {
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
         socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
         // The queue of the listener has room for one connection only. The system does not answer a second one.
@@ -246,11 +246,10 @@ mod tests {
         assert_eq!(begun.elapsed().as_secs(), 30);
     }
 
-    /// The client trusted only the authorities that were built into the program. TLS failed if a cluster had its own
-    /// authority.
+    /// A cluster can have its own certificate authority, so the built-in roots are not enough.
     #[test]
-    fn whom_the_system_trusts_may_vouch_for_a_peer() {
-        with_trusted_server("transport::tests::whom_the_system_trusts_may_vouch_for_a_peer", |address| {
+    fn system_certificate_authorities_are_trusted() {
+        with_trusted_server("transport::tests::system_certificate_authorities_are_trusted", |address| {
             let host = Host::Tcp { name: address.ip().to_string(), port: Some(address.port()), tls: true };
             let client = Client::builder().host(host).build().expect("a client");
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

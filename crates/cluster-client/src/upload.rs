@@ -326,9 +326,9 @@ mod tests {
         assert_eq!(names(&all)[1], "d/.hidden");
     }
 
-    /// When the folder had no name, each of its entries became a separate item.
+    /// Without a name for the folder, each of its entries would be added separately.
     #[test]
-    fn a_folder_has_its_name_however_it_is_given() {
+    fn a_folder_keeps_its_name_however_its_path_is_written() {
         let root = tree();
         let take = Take { recursive: true, hidden: false };
         for path in ["d/sub", "d/sub/", "d/sub/.", "d/sub/../sub", "d/../d/sub"] {
@@ -338,16 +338,16 @@ mod tests {
         assert_eq!(names(&entries_of(&root.path().join("d/sub/.."), take).expect("read"))[0], "d");
     }
 
-    /// It had no name when the path ended in a slash.
+    /// This also applies to a path with a trailing slash.
     #[test]
-    fn the_content_of_a_url_has_the_name_of_the_last_part_of_its_path() {
+    fn a_url_entry_is_named_after_its_last_path_segment() {
         for url in ["https://example.org/a/b%20c", "https://example.org/a/b%20c/?x=/d"] {
             assert_eq!(entry_of_url(url).expect("a URL").name, "b c", "{url}");
         }
     }
 
     #[test]
-    fn what_cannot_be_taken_is_named() {
+    fn errors_name_the_path_that_cannot_be_added() {
         let root = tree();
         let text = |path: &str, take| entries_of(&root.path().join(path), take).expect_err("refused").to_string();
         assert!(text("d", Take::default()).ends_with("d is a directory, but Recursive option is not set"));
@@ -358,9 +358,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_source_that_cannot_be_read_is_the_cause_of_what_the_peer_says() {
+    async fn an_unreadable_source_is_reported_instead_of_the_resulting_peer_error() {
         let upload = Upload::new(vec![Entry { name: "a".into(), kind: EntryKind::File("/does/not/exist".into(), 1) }]);
-        let cut = || ClientError::Transport("the answer was cut short".into());
+        let cut = || ClientError::Transport("the response was truncated".into());
         assert_eq!(upload.cause(cut()), cut());
 
         assert!(upload.body().expect("body").collect().await.is_err());
@@ -371,12 +371,12 @@ mod tests {
         assert_eq!(upload.cause(with_more.clone()), with_more);
     }
 
-    /// The next host got only the rest of standard input, which the previous host had not read, and pinned that.
+    /// Otherwise the next host would receive and pin only the unread rest of standard input.
     #[tokio::test]
     async fn standard_input_goes_to_the_next_host_only_if_nothing_of_it_was_sent() {
         let upload = Upload::new(vec![Entry { name: String::new(), kind: EntryKind::Stdin }]);
 
-        drop(upload.body().expect("a body for a host that nobody reaches"));
+        drop(upload.body().expect("a body for an unreachable host"));
         let mut sent = upload.body().expect("a body for the next one");
         // This is the head of the part. Standard input itself belongs to the test process, and is not read.
         sent.frame().await.expect("a frame").expect("read");

@@ -1,4 +1,4 @@
-//! Waits until an item has a status at enough peers.
+//! Waits until a pin has a status at enough peers.
 
 use crate::client::Client;
 use crate::error::ClientError;
@@ -13,21 +13,21 @@ const NEWS: Duration = Duration::from_secs(1);
 /// What to wait for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitFor {
-    /// The item.
+    /// The pin.
     pub cid: Cid,
     /// The status to wait for.
     pub target: TrackerStatus,
     /// The number of peers that must have this status. 0 or less: all peers, but when waiting for `pinned` not those
-    /// where the item is `remote`.
+    /// where the pin is `remote`.
     pub limit: i64,
     /// The time between two requests.
     pub interval: Duration,
 }
 
-/// Why the wait ended before the item had the status.
+/// Why the wait ended before the pin had the status.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WaitError {
-    /// The item failed at a peer.
+    /// The pin failed at a peer.
     #[error("error has occurred while attempting to reach status: {0}")]
     Failed(TrackerStatus),
     /// A request failed.
@@ -36,10 +36,10 @@ pub enum WaitError {
 }
 
 impl WaitFor {
-    /// Whether enough peers have the status in this answer.
+    /// Whether enough peers have the status in this response.
     ///
     /// # Errors
-    /// When the item failed at any peer.
+    /// When the pin failed at any peer.
     pub fn is_reached(&self, info: &GlobalPinInfo) -> Result<bool, WaitError> {
         let failed = TrackerStatus::CLUSTER_ERROR | TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR;
         let statuses = || info.peer_map.values().map(|peer| peer.status);
@@ -66,12 +66,12 @@ impl WaitFor {
 }
 
 impl Client {
-    /// Asks again and again until the item has the status, and returns the last answer. In the first second, failures
+    /// Polls until the pin has the status, and returns the last response. In the first second, failures
     /// are ignored, because a peer may not know yet of the change that the caller waits for. *Cancel safety:* may be
     /// dropped at any time.
     ///
     /// # Errors
-    /// When the item failed at a peer, or when a request failed.
+    /// When the pin failed at a peer, or when a request failed.
     pub async fn wait_for(&self, wait: &WaitFor) -> Result<GlobalPinInfo, WaitError> {
         self.watch_until(wait, |_| {}).await
     }
@@ -79,7 +79,7 @@ impl Client {
     /// As [`wait_for`](Self::wait_for), but calls `seen` with each answer. *Cancel safety:* may be dropped at any time.
     ///
     /// # Errors
-    /// When the item failed at a peer, or when a request failed.
+    /// When the pin failed at a peer, or when a request failed.
     pub async fn watch_until(
         &self,
         wait: &WaitFor,
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_peers_as_the_limit_says_are_enough() {
+    fn the_wait_ends_when_the_peer_limit_is_reached() {
         let two_of_three = info(&[TrackerStatus::PINNED, TrackerStatus::PINNED, TrackerStatus::PINNING]);
         assert_eq!(wait(2).is_reached(&two_of_three), Ok(true));
         assert_eq!(wait(3).is_reached(&two_of_three), Ok(false));
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn remote_peers_do_not_count_and_no_more_than_there_are_is_wanted() {
+    fn remote_peers_do_not_count_and_the_limit_is_capped_at_the_peer_count() {
         let one = info(&[TrackerStatus::PINNED, TrackerStatus::REMOTE]);
         assert_eq!(wait(0).is_reached(&one), Ok(true));
         assert_eq!(wait(5).is_reached(&info(&[TrackerStatus::PINNED])), Ok(true));
@@ -134,9 +134,9 @@ mod tests {
         assert_eq!(wait(1).is_reached(&failed), Err(WaitError::Failed(TrackerStatus::PINNED)));
     }
 
-    /// A user who pinned an item again, because it had failed, was told at once that it had failed.
+    /// A user who repins a failed pin must not get the old failure as the result.
     #[test]
-    fn a_failure_of_before_the_wait_does_not_end_it() {
+    fn an_earlier_failure_does_not_end_the_wait() {
         let failed = info(&[TrackerStatus::PINNED, TrackerStatus::PIN_ERROR]);
         assert_eq!(wait(0).is_reached_after(Duration::from_millis(200), &failed), Ok(false));
         let error = Err(WaitError::Failed(TrackerStatus::PINNED));

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn content_is_fetched_over_redirects_and_what_is_no_content_is_an_error() {
+    async fn fetching_follows_redirects_and_fails_on_error_statuses() {
         let url = serve();
         let at = |path: &str| url.join(path).expect("a URL");
 
@@ -112,7 +112,7 @@ mod tests {
         let error = content(at("nowhere")).await.unwrap_err();
         assert_eq!(error, format!("got non-2XX status code 404: {url}nowhere"));
 
-        // The password was not sent, and shown in the error instead.
+        // The password is sent, and never shown in errors.
         let with_user = |user: &str, path: &str| {
             url.as_str().replace("//", &format!("//{user}@")).parse::<Url>().expect("a URL").join(path).expect("a URL")
         };
