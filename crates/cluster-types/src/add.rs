@@ -63,13 +63,13 @@ pub struct AddParams {
 /// Parameters of an add that the reference does not have. They are named as in Kubo.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AddBeyond {
-    /// Blocks of up to so many bytes are put into their CIDs. `None`: no block is.
+    /// Blocks of up to this many bytes are inlined into their CIDs. `None`: no inlining.
     pub inline: Option<usize>,
-    /// Most links in a node of a file. `None`: 174.
+    /// The maximum number of links in a node of a file. `None`: 174.
     pub file_links_max: Option<usize>,
     /// A directory with more entries than this is split into shards, whatever its size in bytes.
     pub directory_links_max: Option<usize>,
-    /// Most links in a node of a directory that is split into shards. `None`: 256.
+    /// The maximum number of links in a node of a directory that is split into shards. `None`: 256.
     pub hamt_fanout: Option<u64>,
     /// Mode (permissions) of every file and directory.
     pub mode: Option<u32>,
@@ -118,7 +118,7 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// One line of an add's answer: a finished entry, or progress within one.
+/// One line of an add's response: a finished entry, or progress within one.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Added {

@@ -21,7 +21,7 @@ const TEXT_MAX: usize = 4096;
 /// # Errors
 /// When the text is not a multiaddr.
 pub fn parse(text: &str) -> Result<Multiaddr, AddressError> {
-    // As the reference: slashes at the end are ignored.
+    // As in the reference: slashes at the end are ignored.
     let text = text.trim_end_matches('/');
     let wrong = |reason: String| AddressError { text: text.to_owned(), reason };
     if text.is_empty() {
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_refused_in_the_words_of_the_reference() {
+    fn an_invalid_multiaddr_is_rejected_with_the_message_of_the_reference() {
         let text = |given: &str| parse(given).expect_err(given).to_string();
         assert_eq!(text("zz"), "failed to parse multiaddr \"zz\": must begin with /");
         assert_eq!(text(""), "failed to parse multiaddr \"\": empty multiaddr");
@@ -104,7 +104,7 @@ mod tests {
 
     /// Configurations of the reference can contain them.
     #[test]
-    fn slashes_at_the_end_are_passed_over() {
+    fn trailing_slashes_are_ignored() {
         assert_eq!(parse("/ip4/0.0.0.0/tcp/9094/").expect("an address").to_string(), "/ip4/0.0.0.0/tcp/9094");
         assert_eq!(parse("/unix/run/api.sock/").expect("a socket").to_string(), "/unix/run/api.sock");
     }

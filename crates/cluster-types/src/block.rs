@@ -14,7 +14,7 @@ pub struct Block {
 }
 
 impl Block {
-    /// A block from somebody else: nobody has checked yet whether the bytes match the CID.
+    /// A block from another source, whose bytes have not been verified against the CID yet.
     #[must_use]
     pub fn claimed(cid: Cid, data: Bytes) -> Self {
         Self { cid, data, verified: false }

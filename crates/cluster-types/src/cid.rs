@@ -90,7 +90,7 @@ impl Cid {
     }
 }
 
-/// Reads a CID, and returns it with the bytes behind it.
+/// Reads a CID, and returns it with the bytes after it.
 fn read(bytes: &[u8]) -> Result<(Cid, &[u8]), CidError> {
     // Lists read millions of CIDs. Nearly all are of this form, which needs no decoding: version 1, a codec of one byte,
     // and SHA2-256 with a digest of 32 bytes.
@@ -105,17 +105,18 @@ fn read(bytes: &[u8]) -> Result<(Cid, &[u8]), CidError> {
     Ok((Cid(cid), rest))
 }
 
-/// Most bytes of a CID: version, codec, and a multihash of 64 bytes with its code and length.
+/// The maximum number of bytes of a CID: version, codec, and a multihash of 64 bytes with its code and length.
 const CID_BYTES_MAX: usize = 10 + 10 + 10 + 2 + 64;
 
-/// The fronts of common CIDs, in the order of the keys: version and codec, if the version is 1, then SHA2-256 and the
+/// The prefixes ("fronts") of common CIDs, in the order of the keys: version and codec, if the version is 1, then
+/// SHA2-256 and the
 /// length of its digest.
 const FRONTS: [&[u8]; 4] = [&[1, 0x55, 0x12, 0x20], &[1, 0x70, 0x12, 0x20], &[1, 0x71, 0x12, 0x20], &[0x12, 0x20]];
 
 /// Appends the key of a CID with these bytes. The first byte is even for a CID with a common front: 2 for the first of
-/// [`FRONTS`], 4 for the second, and so on. It stands for all bytes that are the same in all these keys. Before other
+/// [`FRONTS`], 4 for the second, and so on. It replaces all bytes that are the same in all these keys. Before other
 /// keys there is an odd byte: twice the number of the common fronts that sort before them, plus 1. So no key begins with
-/// the byte 0 or 255, and rows that are not of a CID can begin so.
+/// the byte 0 or 255, and other rows can use those prefixes.
 fn write_sort_key(cid: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
     out.push(0);
@@ -211,7 +212,7 @@ fn parse_text(text: &str) -> Result<Cid, CidError> {
     // People paste paths and links, so the CID may follow `/ipfs/`.
     let text = text.split_once("/ipfs/").map_or(text, |(_, cid)| cid);
     if text.len() > TEXT_MAX {
-        return Err(invalid(format!("no CID has {} characters", text.len()).into()));
+        return Err(invalid(format!("too long ({} characters)", text.len()).into()));
     }
     let bytes = if ::cid::Version::is_v0_str(text) {
         bs58::decode(text).into_vec().ok()
@@ -304,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_those_of_the_library() {
+    fn the_text_form_matches_the_cid_library() {
         for cid in samples() {
             assert_eq!(cid.to_string(), cid.0.to_string());
             assert_eq!(serde_json::to_string(&cid).expect("JSON"), format!("\"{}\"", cid.0));
@@ -312,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn sort_keys_give_back_their_cid() {
+    fn sort_keys_round_trip() {
         for cid in samples() {
             assert_eq!(Cid::from_sort_key(&cid.sort_key()).expect("key"), cid);
         }
@@ -320,7 +321,7 @@ mod tests {
 
     /// Compares with shifting one group at a time.
     #[test]
-    fn groups_are_shifted_each_by_itself_at_every_length() {
+    fn groups_are_shifted_independently_at_every_length() {
         let bytes: Vec<u8> = (0..90_u8).map(|i| i.wrapping_mul(167) ^ 0x5a).collect();
         let group = |bytes: &[u8], at: usize| {
             (0..5).fold(0_u8, |group, bit| {
@@ -365,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_cid_is_refused_in_the_words_of_the_reference() {
+    fn an_invalid_cid_is_rejected_with_the_message_of_the_reference() {
         for (text, words) in [
             ("bad", "invalid cid: invalid cid: expected 1 as the cid version number, got: 0"),
             ("zzzz", "invalid cid: invalid cid: expected 1 as the cid version number, got: 2"),
@@ -376,9 +377,9 @@ mod tests {
         }
     }
 
-    /// Such a text once pinned the first of the two CIDs.
+    /// Accepting such input would silently pin only the first of the two CIDs.
     #[test]
-    fn two_cids_that_lack_a_space_between_them_are_none() {
+    fn two_concatenated_cids_are_rejected() {
         let cid = samples()[1];
         let two = multibase::encode(multibase::Base::Base32Lower, [cid.to_bytes(), cid.to_bytes()].concat());
 

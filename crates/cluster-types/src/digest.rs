@@ -71,7 +71,7 @@ impl fmt::Display for PinsetDigest {
 
 /// A text that is not a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a digest of a pinset has 64 hexadecimal digits")]
+#[error("a pinset digest must have 64 hexadecimal digits")]
 pub struct BadDigest;
 
 impl FromStr for PinsetDigest {
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn order_does_not_matter_and_what_is_taken_away_leaves_nothing() {
+    fn order_does_not_matter_and_removing_undoes_adding() {
         let pins = [[255; 32], [1; 32], [7; 32]];
         let (mut one, mut other) = (PinsetDigest::default(), PinsetDigest::default());
         pins.iter().for_each(|pin| one.add(pin));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_and_bytes_are_read_as_they_were_written() {
+    fn text_and_binary_forms_round_trip() {
         let digest = PinsetDigest::from_bytes(&std::array::from_fn(|i| i as u8 * 7));
         assert_eq!(digest.to_string().parse(), Ok(digest));
         assert_eq!(PinsetDigest::from_bytes(&digest.to_bytes()), digest);

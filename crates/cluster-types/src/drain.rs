@@ -1,30 +1,30 @@
-//! Draining: a peer gives its content to other members, so that it can be removed or switched off.
+//! Draining: a peer moves its content to other members, so that it can be removed or switched off.
 
 use crate::{Cid, PeerId, PinProgress, Timestamp, TrackerStatus};
 use serde::{Deserialize, Serialize};
 
-/// What a peer is asked to do about its draining.
+/// A drain command for a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DrainOrder {
-    /// Give the content to others, and stay a member.
+    /// Move the content to other peers, and stay a member.
     Drain,
-    /// Give the content to others, and then leave the cluster for good.
+    /// Move the content to other peers, and then leave the cluster permanently.
     Remove,
-    /// Stop draining: take new pins again. Pins that were moved stay where they are.
+    /// Stop draining: accept new pins again. Pins that were moved stay where they are.
     Cancel,
 }
 
-/// Such an order, as it is sent to another peer.
+/// A drain command, as sent to another peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainRequest {
     /// What to do.
     pub order: DrainOrder,
-    /// The peer that asks. It must be a member of the same cluster.
+    /// The requesting peer. It must be a member of the same cluster.
     pub by: PeerId,
 }
 
-/// How far a peer is with its draining.
+/// The drain state of a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DrainState {
@@ -47,9 +47,9 @@ pub struct DrainProgress {
     pub peername: String,
     /// Whether the peer answers. If not, only `only_copies` is known.
     pub answers: bool,
-    /// Of a peer that does not answer: how many pins are allocated to no other peer that is present.
+    /// For a peer that does not answer: how many pins are allocated to no other peer that is present.
     pub only_copies: u64,
-    /// How far it is.
+    /// The drain state.
     pub state: DrainState,
     /// Whether it leaves the cluster once it is drained.
     pub removes: bool,
@@ -61,22 +61,22 @@ pub struct DrainProgress {
     pub pins_done: u64,
     /// Size of the pins that are left, as far as it is known.
     pub bytes_left: u64,
-    /// Size of what was handed over, as far as it is known.
+    /// Size of the pins that were handed over, as far as it is known.
     pub bytes_done: u64,
     /// How fast content is handed over, on average.
     pub bytes_per_second: u64,
     /// The estimated time until the peer is drained. `None`: not known.
     pub seconds_left: Option<u64>,
-    /// What the pins that are left wait for.
+    /// The remaining pins, grouped by why they are waiting.
     pub waiting: Vec<Waiting>,
 }
 
-/// Pins that wait for the same thing.
+/// Pins that are waiting for the same reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiting {
-    /// What they wait for.
+    /// The reason.
     pub reason: String,
-    /// How many they are.
+    /// The number of pins.
     pub pins: u64,
     /// One of them.
     pub example: Cid,
@@ -85,15 +85,15 @@ pub struct Waiting {
 /// Pins that a peer keeps although they are allocated to others, because too few of those hold them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Surplus {
-    /// How many they are.
+    /// The number of pins.
     pub pins: u64,
     /// Their size, as far as it is known.
     pub bytes: u64,
-    /// What they wait for.
+    /// Why they are waiting.
     pub waiting: Vec<Waiting>,
 }
 
-/// Most different reasons that are listed. The others are counted with the last one.
+/// The maximum number of distinct reasons listed. The others are counted with the last one.
 pub const REASONS_MAX: usize = 10;
 
 /// Counts a pin that waits for this reason.
@@ -106,10 +106,10 @@ pub fn count_waiting(waiting: &mut Vec<Waiting>, reason: &str, cid: Cid) {
     }
 }
 
-/// What a peer says about an item that is allocated to it.
+/// A peer's report on a pin that is allocated to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holding {
-    /// The item.
+    /// The pin's CID.
     pub cid: Cid,
     /// Its status at that peer. Only `pinned` means that the peer has all of it.
     pub status: TrackerStatus,
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pins_that_wait_for_the_same_thing_are_counted_together_and_reasons_are_bounded() {
+    fn waiting_pins_are_grouped_by_reason_and_reasons_are_bounded() {
         let (cid, mut waiting) = (Cid(Default::default()), Vec::new());
         for number in 0..REASONS_MAX + 5 {
             count_waiting(&mut waiting, &format!("reason {number}"), cid);

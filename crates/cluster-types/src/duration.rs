@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_refused_in_the_words_of_go() {
+    fn an_invalid_duration_is_rejected_with_the_message_of_go() {
         let text = |given: &str| given.parse::<GoDuration>().expect_err(given).to_string();
         assert_eq!(text("zz"), "time: invalid duration \"zz\"");
         assert_eq!(text("5"), "time: missing unit in duration \"5\"");

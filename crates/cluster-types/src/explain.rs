@@ -1,4 +1,4 @@
-//! Explains why an item is not pinned everywhere where it should be, and what to do about it. It uses only the pin and
+//! Explains why a CID is not pinned everywhere it should be, and what to do about it. It uses only the pin and
 //! the status that each peer has reported, and sends no requests.
 
 use crate::{Cid, GlobalPinInfo, PeerId, Pin, PinInfoShort, PinProgress, PinType, Timestamp, TrackerStatus};
@@ -10,16 +10,16 @@ const FULL: &[&str] = &["node is full", "no room is left", "no space left", "quo
 /// Parts of error messages that mean "no peer sent the content".
 const NOT_FOUND: &[&str] = &["made no progress", "did not come within", "could not find", "merkledag: not found"];
 
-/// Parts of error messages that mean "the daemon did not answer", or that the answer was not the daemon's own.
+/// Parts of error messages that mean "the daemon did not answer", or that the response was not the daemon's own.
 const DAEMON_SILENT: &[&str] = &["post \"http", "is it running?", "the daemon sent nothing"];
 
 /// Parts of error messages that mean "a peer did not answer".
 const PEER_SILENT: &[&str] = &["failed to dial", "deadline exceeded", "does not answer", "broke off"];
 
-/// The state of an item, explained in words.
+/// The state of a pin, explained in words.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
-    /// The item.
+    /// The pin's CID.
     pub cid: Cid,
     /// The pin's name.
     pub name: String,
@@ -31,41 +31,41 @@ pub struct Explanation {
     pub holders: u64,
     /// The state in one sentence.
     pub summary: String,
-    /// Each peer. Those that should pin the item come first.
+    /// Each peer. Those that should hold the pin come first.
     pub peers: Vec<ExplainedPeer>,
 }
 
-/// The state of an item at one peer.
+/// The state of a pin at one peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExplainedPeer {
     /// The peer's ID.
     pub peer: PeerId,
     /// The peer's name.
     pub peername: String,
-    /// Whether this peer should pin the item.
+    /// Whether this peer should hold the pin.
     pub should_hold: bool,
     /// The status that the peer reports.
     pub status: TrackerStatus,
-    /// Since when the item has this status.
+    /// Since when the pin has this status.
     pub since: Timestamp,
     /// The error, or empty.
     pub error: String,
-    /// How often it was tried.
+    /// The number of attempts.
     pub attempts: u32,
-    /// When it is tried again, if that is known.
+    /// The time of the next retry, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_at: Option<Timestamp>,
-    /// Progress while the item is being pinned, or its size once it is pinned.
+    /// Progress while the content is being pinned, or its size once it is pinned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<PinProgress>,
     /// What the user can do, or empty if there is nothing to do.
     pub advice: String,
 }
 
-/// Explains the state of an item. `pin` is its entry in the pinset, if it has one.
+/// Explains the state of a CID. `pin` is its entry in the pinset, if it has one.
 #[must_use]
 pub fn explain(cid: Cid, pin: Option<&Pin>, status: &GlobalPinInfo) -> Explanation {
-    // No peer pins a sharded item itself: its shards are pins of their own.
+    // No peer holds the meta pin of sharded content itself: its shards are pins of their own.
     let held = pin.filter(|pin| pin.kind != PinType::Meta);
     let everywhere = held.is_some_and(|pin| pin.is_everywhere() || pin.allocations.is_empty());
     let is_for = |peer: &PeerId| held.is_some_and(|pin| everywhere || pin.allocations.contains(peer));
@@ -78,20 +78,18 @@ pub fn explain(cid: Cid, pin: Option<&Pin>, status: &GlobalPinInfo) -> Explanati
     let needed = u64::try_from(min).unwrap_or(shall);
     let summary = match pin {
         None if peers.iter().all(|peer| peer.status == TrackerStatus::UNPINNED) => {
-            "It is not in the pinset, and no peer has anything to do about it.".to_owned()
+            "This CID is not in the pinset, and no peer has pending work for it.".to_owned()
         }
-        None => "It is not in the pinset any more; a peer still has to let go of it.".to_owned(),
+        None => "This CID is not in the pinset any more, but a peer has yet to unpin it.".to_owned(),
         Some(pin) if pin.kind == PinType::Meta => {
-            "It is kept in shards, and each of them is a pin: `ipfs-cluster-ctl pin ls --filter shard-pin` lists them."
+            "The content is sharded, with one pin per shard: `ipfs-cluster-ctl pin ls --filter shard-pin` lists them."
                 .to_owned()
         }
-        Some(_) if holders >= shall => format!("All is well: {holders} of {shall} peers hold it."),
+        Some(_) if holders >= shall => format!("Fully replicated: pinned on {holders} of {shall} peers."),
         Some(_) if holders >= needed => {
-            format!(
-                "{holders} of {shall} peers hold it, which is enough (at least {needed}); the others are on their way."
-            )
+            format!("Pinned on {holders} of {shall} peers, which meets the minimum of {needed}; the rest are pending.")
         }
-        Some(_) => format!("{holders} of {shall} peers hold it, and at least {needed} must."),
+        Some(_) => format!("Pinned on {holders} of {shall} peers, below the minimum of {needed}."),
     };
     let name = pin.map(|pin| pin.options.name.clone()).unwrap_or_default();
     Explanation { cid, name, in_pinset: pin.is_some(), wanted_min: min, holders, summary, peers }
@@ -112,39 +110,41 @@ fn explained(peer: PeerId, short: &PinInfoShort, should_hold: bool) -> Explained
     }
 }
 
-/// What a user can do about an item with this status.
+/// What a user can do about a pin with this status.
 fn advice(short: &PinInfoShort) -> &'static str {
     let error = short.error.to_ascii_lowercase();
     let says = |phrases: &[&str]| phrases.iter().any(|phrase| error.contains(phrase));
     match short.status {
         TrackerStatus::PIN_ERROR if says(FULL) => {
-            "The disk of the IPFS daemon is full: make room (`ipfs-cluster-ctl ipfs gc`), or pin elsewhere."
+            "The disk of the IPFS daemon is full: free up space (`ipfs-cluster-ctl ipfs gc`), or pin elsewhere."
         }
         TrackerStatus::PIN_ERROR if says(NOT_FOUND) => {
-            "Nobody was found who has the content: see that a peer that has it is online (`ipfs routing findprovs`), \
-             or name one in the option `origins` of `POST /pins`. It is tried again by itself."
+            "No provider was found for the content: check that a node that has it is online \
+             (`ipfs routing findprovs`), or pass one in the `origins` option of `POST /pins`. The pin is retried \
+             automatically."
         }
         TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR | TrackerStatus::CLUSTER_ERROR if says(DAEMON_SILENT) => {
-            "The IPFS daemon does not answer: see that it runs at the address of `ipfs_connector`. It is tried again by \
-             itself."
+            "The IPFS daemon does not answer: check that it is running at the address set in `ipfs_connector`. The \
+             operation is retried automatically."
         }
         TrackerStatus::CLUSTER_ERROR if says(PEER_SILENT) => {
-            "The peer does not answer: see that it runs and can be reached. If it is gone for good, put it out with \
-             `ipfs-cluster-ctl peers rm`."
+            "The peer does not answer: check that it is running and reachable. If it is gone permanently, remove it \
+             with `ipfs-cluster-ctl peers rm`."
         }
-        TrackerStatus::CLUSTER_ERROR => "The peer cannot tell: look at its log.",
+        TrackerStatus::CLUSTER_ERROR => "The peer cannot determine the status: check its log.",
         TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR => {
-            "It is tried again by itself; `ipfs-cluster-ctl recover` tries at once."
+            "The operation is retried automatically; run `ipfs-cluster-ctl recover` to retry now."
         }
         TrackerStatus::UNEXPECTEDLY_UNPINNED => {
-            "Somebody unpinned it at the IPFS daemon itself. It is pinned again; `ipfs-cluster-ctl recover` does so at once."
+            "The content was unpinned directly on the IPFS daemon. It is pinned again automatically; run \
+             `ipfs-cluster-ctl recover` to do so now."
         }
         TrackerStatus::PINNING if short.progress.is_some() => "",
         // The attempt that is under way is counted too.
-        TrackerStatus::PINNING if short.attempt_count > 1 => "It has failed before, and is being tried again now.",
-        TrackerStatus::PINNING => "The daemon looks for the content; nothing has come yet.",
+        TrackerStatus::PINNING if short.attempt_count > 1 => "An earlier attempt failed; the pin is being retried.",
+        TrackerStatus::PINNING => "The IPFS daemon is searching for the content; no blocks have arrived yet.",
         TrackerStatus::REMOTE if !short.error.is_empty() => {
-            "It is kept here until enough of the peers that shall hold it do."
+            "The content is kept here until enough of the allocated peers have pinned it."
         }
         _ => "",
     }
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_where_and_what_to_do_is_told() {
+    fn an_explanation_gives_the_problem_the_peer_and_advice() {
         let (one, other, third) = (PeerId::random(), PeerId::random(), PeerId::random());
         let options = PinOptions { replication_factor_min: 2, replication_factor_max: 2, ..PinOptions::default() };
         let cid = Cid(Default::default());
@@ -172,19 +172,19 @@ mod tests {
 
         let told = explain(cid, Some(&pin), &status);
         assert_eq!((told.holders, told.wanted_min, told.peers.len()), (1, 2, 3));
-        assert!(told.summary.contains("at least 2 must"), "{}", told.summary);
+        assert!(told.summary.contains("below the minimum of 2"), "{}", told.summary);
         assert!(!told.peers[2].should_hold && told.peers[2].advice.contains("kept here"));
-        let failed = told.peers.iter().find(|peer| peer.peer == other).expect("it is told");
+        let failed = told.peers.iter().find(|peer| peer.peer == other).expect("the peer is listed");
         assert!(failed.should_hold && failed.advice.contains("findprovs"), "{failed:?}");
 
         status.peer_map.insert(other, short(TrackerStatus::PINNED, ""));
-        assert!(explain(cid, Some(&pin), &status).summary.starts_with("All is well"));
+        assert!(explain(cid, Some(&pin), &status).summary.starts_with("Fully replicated"));
         assert!(explain(cid, None, &status).summary.contains("not in the pinset"));
     }
 
     /// The texts are real errors of the connectors, and of calls between peers.
     #[test]
-    fn the_advice_fits_what_went_wrong() {
+    fn the_advice_matches_the_error() {
         const ITEM: &str = "bafkreifjjcie6lypi6ny7amxnfftagclbuxndqonfipmb64f2km2devei4";
         let (pin, cluster) = (TrackerStatus::PIN_ERROR, TrackerStatus::CLUSTER_ERROR);
         let full = "the embedded IPFS node is full (9 bytes): unpin, or raise ipfs_connector.embedded.storage_max";
@@ -194,9 +194,9 @@ mod tests {
         let refused = format!("IPFS error (pin/add?arg={ITEM}&recursive=true&progress=true). Code: 500. Message: pin:");
         let silent = "Post \"http://127.0.0.1:5001/api/v0/pin/ls\":";
         for (status, error, words) in [
-            (pin, full.to_owned(), "make room"),
-            (pin, no_room.into(), "make room"),
-            (pin, format!("{refused} write /data/ipfs/blocks/x: no space left on device"), "make room"),
+            (pin, full.to_owned(), "free up space"),
+            (pin, no_room.into(), "free up space"),
+            (pin, format!("{refused} write /data/ipfs/blocks/x: no space left on device"), "free up space"),
             (pin, late.into(), "findprovs"),
             (pin, format!("the daemon made no progress on {ITEM} for 120 s, at block 3"), "findprovs"),
             (pin, format!("{refused} block was not found locally (offline): ipld: could not find {ITEM}"), "findprovs"),
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sharded_item_is_well_though_no_peer_holds_it_as_such() {
+    fn a_sharded_pin_is_healthy_although_no_peer_holds_it_directly() {
         let cid = Cid(Default::default());
         let pin = Pin { kind: PinType::Meta, ..Pin::new(cid, PinOptions::default()) };
         let mut status = GlobalPinInfo::default();

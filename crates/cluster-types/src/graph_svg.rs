@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_picture_tells_who_sees_whom() {
+    fn the_svg_shows_which_peers_are_connected() {
         let mut peers: [PeerId; 3] = std::array::from_fn(|_| PeerId::random());
         peers.sort_unstable();
         let [a, b, c] = peers;

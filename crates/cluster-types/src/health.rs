@@ -1,4 +1,4 @@
-//! The state of a whole cluster in one answer, and the word that sums it up.
+//! The health report of a whole cluster, and its one-word summary.
 
 use crate::{Cid, DrainProgress, PeerId, PinsetDigest, Timestamp, Waiting};
 use serde::{Deserialize, Serialize};
@@ -43,13 +43,13 @@ pub struct ClusterHealth {
     pub below_minimum: BelowMinimum,
     /// Failed pins, by cause.
     pub errors: Vec<Waiting>,
-    /// Pins that peers are fetching, or that wait for their turn.
+    /// Pins that peers are fetching, or that are queued.
     pub copying: Copying,
     /// Peers that are draining.
     pub drains: Vec<DrainProgress>,
 }
 
-/// What a peer is to the cluster at the moment.
+/// A peer's current presence in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Presence {
@@ -58,7 +58,7 @@ pub enum Presence {
     Present,
     /// It is a member, or holds pins, and does not answer.
     Missing,
-    /// It is a member that gives its content to others.
+    /// It is a member that is being drained.
     Draining,
 }
 
@@ -66,13 +66,13 @@ pub enum Presence {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PinsetState {
-    /// It has.
+    /// The pinsets are equal.
     Same,
     /// One of the two is still receiving changes.
     Behind,
-    /// It has another one, although neither is receiving changes.
+    /// The pinsets differ, although neither peer is receiving changes.
     Differs,
-    /// It does not say.
+    /// The peer did not report its pinset.
     #[default]
     Unknown,
 }
@@ -91,7 +91,7 @@ pub struct MemberHealth {
     pub free_bytes: Option<u64>,
     /// Whether it has the same pinset.
     pub pinset: PinsetState,
-    /// When it was last heard of, if it is missing.
+    /// When it was last seen, if it is missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_seen: Option<Timestamp>,
 }
@@ -100,7 +100,7 @@ pub struct MemberHealth {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BelowMinimum {
-    /// How many they are.
+    /// The number of pins.
     pub pins: u64,
     /// How many of them no present peer holds.
     pub without_copy: u64,
@@ -114,7 +114,7 @@ pub struct BelowMinimum {
     pub example: Option<Cid>,
 }
 
-/// Pins that are on their way.
+/// Pins that are being copied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Copying {
@@ -122,7 +122,7 @@ pub struct Copying {
     pub copies: u64,
     /// How much of them has arrived, in bytes.
     pub bytes_fetched: u64,
-    /// The estimated time until all are there. `None`: not known.
+    /// The estimated time until all are complete. `None`: not known.
     pub seconds_left: Option<u64>,
 }
 

@@ -15,7 +15,7 @@ pub struct IpfsId {
 /// How a daemon has pinned a CID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum IpfsPinStatus {
-    /// The daemon's answer was not understood.
+    /// The daemon's response was not understood.
     #[default]
     Unknown,
     /// The root block only.

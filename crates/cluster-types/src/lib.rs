@@ -4,7 +4,7 @@
 //! Everything here is a plain value: no async, no I/O, no clock. Any crate can use it, also the command-line tools.
 //!
 //! Reading order: identifiers ([`Cid`], [`PeerId`]), the pin ([`Pin`], [`PinOptions`]), its status ([`TrackerStatus`],
-//! [`PinInfo`], [`GlobalPinInfo`]), metrics of peers ([`Metric`]), answers of the API, and at last the two things that
+//! [`PinInfo`], [`GlobalPinInfo`]), metrics of peers ([`Metric`]), answers of the API, and finally the two things that
 //! every layer needs: [`time`] and the traits of the datastore ([`store`]).
 
 pub mod add;

@@ -24,7 +24,7 @@ pub struct Metric {
     pub weight: i64,
     /// Whether peers with the same value form a group when peers are chosen for a pin.
     pub partitionable: bool,
-    /// When this peer received it. Peers send here when they sent it.
+    /// When this peer received it. On the wire, this field holds the time of sending.
     #[serde(with = "nanos")]
     pub received_at: Timestamp,
 }
@@ -90,13 +90,13 @@ pub struct PingValue {
     pub ipfs_addresses: Vec<Multiaddr>,
 }
 
-/// What a ping says in addition to its [`PingValue`]. Peers of the reference ignore it.
+/// The fields that a ping carries in addition to its [`PingValue`]. Peers of the reference ignore it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PingNotes {
     /// Whether the peer is draining: it gets no new pins, and its pins are moved to others.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
-    /// Whether the peer was removed, and stops after this ping. A peer that is only silent may come back.
+    /// Whether the peer was removed, and stops after this ping. A peer that is only silent may rejoin.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub left: bool,
 }
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ping_has_both_parts_and_one_without_notes_is_as_the_reference_writes_it() {
+    fn a_ping_has_both_parts_and_matches_the_reference_without_notes() {
         let value = PingValue { peer_name: "one".into(), ..PingValue::default() };
         assert_eq!(PingNotes::default().with(&value), r#"{"peer_name":"one"}"#);
 
@@ -138,10 +138,10 @@ mod tests {
 
     /// Any peer can send a ping, and base58 takes time that grows with the square of its length.
     #[test]
-    fn pings_with_endless_ids_are_refused_at_once() {
+    fn pings_with_oversized_ids_are_rejected_immediately() {
         let long = "1".repeat(1_000_000);
         for (value, limit) in [
-            (format!(r#"{{"ipfs_id": "{long}"}}"#), "no peer ID has 1000000 characters"),
+            (format!(r#"{{"ipfs_id": "{long}"}}"#), "too long (1000000 characters)"),
             (format!(r#"{{"ipfs_addresses": ["/p2p/{long}"]}}"#), "it is longer than 4096 bytes"),
         ] {
             let error = serde_json::from_str::<PingValue>(&value).expect_err("too long").to_string();

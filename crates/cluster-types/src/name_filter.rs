@@ -1,6 +1,6 @@
-//! Filters pins by name, with the words of the IPFS Pinning Service API.
+//! Filters pins by name, with the match modes of the IPFS Pinning Service API.
 
-/// Which names of pins are wanted.
+/// A filter on pin names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameFilter {
     wanted: String,
@@ -8,9 +8,9 @@ pub struct NameFilter {
     ignores_case: bool,
 }
 
-/// The way of comparing is none of those that exist.
+/// The match mode is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0} is none of exact, iexact, partial, ipartial")]
+#[error("{0} is not one of exact, iexact, partial, ipartial")]
 pub struct NameFilterError(String);
 
 impl NameFilter {
@@ -18,7 +18,7 @@ impl NameFilter {
     /// part of the name), or `iexact` and `ipartial`, which ignore case.
     ///
     /// # Errors
-    /// When it is another word.
+    /// When the mode is unknown.
     pub fn new(text: &str, how: &str) -> Result<Self, NameFilterError> {
         let (is_part, ignores_case) = match how {
             "" | "exact" => (false, false),
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_compared_as_the_client_wants() {
+    fn names_are_compared_in_the_requested_mode() {
         let passes = |how| {
             let filter = NameFilter::new("Notes", how).expect("a known word");
             ["Notes", "notes", "My Notes", "my notes", "other"].map(|name| filter.matches(name))

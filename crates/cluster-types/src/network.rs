@@ -64,7 +64,7 @@ pub struct Networks(Vec<Network>);
 
 /// A text that is not a network.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("holds no network: {0:?} (such as 10.0.0.0/8)")]
+#[error("contains an invalid network: {0:?} (use a form such as 10.0.0.0/8)")]
 pub struct NetworkError(String);
 
 impl Networks {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn private_networks_are_entered_where_the_operator_says_so() {
+    fn private_networks_are_allowed_only_if_configured() {
         let private = ["0.0.0.0", "10.1.2.3", "100.127.0.1", "127.0.0.1", "169.254.1.1", "172.31.0.1", "192.168.1.1"];
         for ip in private {
             assert!(!allowed(&[], &format!("/ip4/{ip}/tcp/1")), "{ip}");
@@ -133,7 +133,7 @@ mod tests {
         assert!(allowed(&["10.0.0.0/8"], "/ip6/::ffff:10.1.2.3/tcp/1"));
         assert!(!allowed(&["10.0.0.0/16"], "/ip4/10.1.2.3/tcp/1"));
         assert!(allowed(&["10.1.2.3"], "/ip4/10.1.2.3/tcp/1"));
-        assert!(!allowed(&Networks::EVERYWHERE, "/dns4/example.org/tcp/1"), "who knows where that is");
+        assert!(!allowed(&Networks::EVERYWHERE, "/dns4/example.org/tcp/1"), "a DNS name can resolve to any address");
     }
 
     #[test]

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_read_as_the_reference_words_them() {
+    fn error_messages_match_the_reference() {
         for short in ["", "/", "/ipfs", "/ipfs/", "bad"] {
             assert_eq!(error(short), format!("invalid path {short:?}: path does not have enough components"));
         }

@@ -5,7 +5,7 @@ use crate::{Multiaddr, PeerId, RepoGcKey};
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
 
-/// What a peer reports about itself: the answer of `/id`. The reference calls this type `ID`.
+/// What a peer reports about itself: the response of `/id`. The reference calls this type `ID`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PeerInfo {
@@ -45,7 +45,7 @@ pub struct PeerIpfs {
     pub error: String,
 }
 
-/// The answer of `/version`.
+/// The response of `/version`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Version {
     /// The version that clients see.
@@ -97,17 +97,17 @@ pub struct GlobalRepoGc {
     pub peer_map: BTreeMap<PeerId, RepoGc>,
 }
 
-/// Traffic of one protocol, in bytes and bytes a second.
+/// Traffic of one protocol, in bytes and bytes per second.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub struct ProtocolBandwidth {
     /// Bytes received.
     pub total_in: i64,
     /// Bytes sent.
     pub total_out: i64,
-    /// Bytes received a second.
+    /// Bytes received per second.
     #[serde(serialize_with = "as_go")]
     pub rate_in: f64,
-    /// Bytes sent a second.
+    /// Bytes sent per second.
     #[serde(serialize_with = "as_go")]
     pub rate_out: f64,
 }
@@ -126,7 +126,7 @@ pub type BandwidthByProtocol = BTreeMap<String, ProtocolBandwidth>;
 mod tests {
     use super::*;
 
-    /// A rate of zero was written as `0.0`.
+    /// A rate of zero must be written as `0`, not `0.0`.
     #[test]
     fn rates_are_written_as_in_the_reference() {
         let traffic = ProtocolBandwidth { total_in: 7, total_out: 0, rate_in: 0.0, rate_out: 12.25 };

@@ -10,7 +10,7 @@ use serde::de::{Deserialize, Deserializer, Error};
 /// When the text is neither. The message is worded as in the reference.
 pub fn parse(text: &str) -> Result<PeerId, PeerIdError> {
     if text.len() > TEXT_MAX {
-        return Err(PeerIdError(format!("no peer ID has {} characters", text.len())));
+        return Err(PeerIdError(format!("too long ({} characters)", text.len())));
     }
     if text.starts_with("Qm") || text.starts_with('1') {
         let bytes = bs58::decode(text).into_vec().map_err(|e| PeerIdError(e.to_string()))?;
@@ -51,10 +51,10 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_peer_is_refused_in_the_words_of_the_reference() {
+    fn an_invalid_peer_id_is_rejected_with_the_message_of_the_reference() {
         assert_eq!(parse("").expect_err("empty").to_string(), "failed to parse peer ID: invalid cid: cid too short");
         assert!(parse("1").is_err());
         let error = parse(&"1".repeat(1_000_000)).expect_err("too long").to_string();
-        assert_eq!(error, "failed to parse peer ID: no peer ID has 1000000 characters");
+        assert_eq!(error, "failed to parse peer ID: too long (1000000 characters)");
     }
 }

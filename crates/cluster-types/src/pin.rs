@@ -41,11 +41,11 @@ pub enum PinType {
     /// Content that a user pinned: `pin`.
     #[default]
     Data = 2,
-    /// A sharded item as a whole: `meta-pin`.
+    /// Sharded content as a whole: `meta-pin`.
     Meta = 4,
-    /// The root of the shards of an item: `clusterdag-pin`.
+    /// The root of the shards of sharded content: `clusterdag-pin`.
     ClusterDag = 8,
-    /// One shard of an item: `shard-pin`.
+    /// One shard of sharded content: `shard-pin`.
     Shard = 16,
 }
 
@@ -145,13 +145,13 @@ impl PinTypeFilter {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PinOptions {
-    /// Fewest peers that must pin it. −1: every peer. 0: the peer's default.
+    /// The minimum number of peers that must pin it. −1: every peer. 0: the peer's default.
     #[serde(deserialize_with = "or_default")]
     pub replication_factor_min: i32,
-    /// Most peers that should pin it. −1: every peer. 0: the peer's default.
+    /// The maximum number of peers that should pin it. −1: every peer. 0: the peer's default.
     #[serde(deserialize_with = "or_default")]
     pub replication_factor_max: i32,
-    /// A name for people. It need not be unique.
+    /// A human-readable name. It need not be unique.
     #[serde(deserialize_with = "or_default")]
     pub name: String,
     /// How much of the DAG is pinned.

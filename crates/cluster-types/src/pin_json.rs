@@ -56,7 +56,7 @@ fn cid(out: &mut Vec<u8>, value: Option<&Cid>) {
 /// A cache with the texts of the last values. Lists repeat the same few peers and addresses, and base58 is slow.
 struct Texts<T>(Vec<(T, Vec<u8>)>);
 
-/// Most values in a cache.
+/// The maximum number of values in a cache.
 const TEXTS_MAX: usize = 16;
 
 impl<T: PartialEq + Clone> Texts<T> {
@@ -170,7 +170,7 @@ impl Pin {
     }
 }
 
-/// The beginning of a status in JSON: the peer's name and its daemon. A peer sends the same with every item, so that
+/// The beginning of a status in JSON: the peer's name and its daemon. A peer sends the same with every status, so that
 /// this part is cached.
 struct Head {
     peername: Arc<str>,
@@ -424,7 +424,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_pin_by_hand_is_a_pin_by_serde(pin in pin()) {
+        fn the_fast_pin_writer_matches_serde(pin in pin()) {
             let mut by_hand = Vec::new();
             pin.write_json(&mut by_hand);
             prop_assert_eq!(text(&by_hand), text(&to_go_json(&pin)));
@@ -432,7 +432,7 @@ mod tests {
         }
 
         #[test]
-        fn a_status_by_hand_is_a_status_by_serde(pin in pin(), peers in proptest::collection::vec((peer(), short()), 1..4)) {
+        fn the_fast_status_writer_matches_serde(pin in pin(), peers in proptest::collection::vec((peer(), short()), 1..4)) {
             let mut global = GlobalPinInfo::default();
             for (peer, status) in peers {
                 let info = PinInfo {
@@ -452,9 +452,9 @@ mod tests {
         }
     }
 
-    /// These samples are answers of the reference.
+    /// These samples are responses of the reference.
     #[test]
-    fn answers_of_the_reference_are_written_back_as_they_were() {
+    fn responses_of_the_reference_round_trip() {
         let pin = r#"{"replication_factor_min":1,"replication_factor_max":2,"name":"hi there","mode":"recursive","shard_size":7,"user_allocations":["12D3KooWPcfh7QFj4XshFCQqpdrJ9trE6d6xHmDt7sGVzMcorkaZ"],"expire_at":"2026-11-24T08:55:08.416606508Z","metadata":{"a b":"c","k1":"v1"},"pin_update":null,"origins":["/ip4/1.2.3.4/tcp/4001/p2p/12D3KooWB2pyAPqKinENSFY7hmXwP69xfqNhzpvxvkqtFHzHrVji"],"cid":"QmW3J3czdUzxRaaN31Gtu5T1U5br3t631b8AHdvxHdsHWg","type":"pin","allocations":["12D3KooWPcfh7QFj4XshFCQqpdrJ9trE6d6xHmDt7sGVzMcorkaZ","12D3KooWB2pyAPqKinENSFY7hmXwP69xfqNhzpvxvkqtFHzHrVji"],"max_depth":-1,"reference":null,"timestamp":"2026-11-22T08:55:08.416747126Z"}"#;
         let mut out = Vec::new();
         serde_json::from_str::<Pin>(pin).expect("pin").write_json(&mut out);

@@ -13,7 +13,7 @@ use unsigned_varint::{decode, encode};
 #[non_exhaustive]
 pub enum PinProtoError {
     /// They are not protocol buffers.
-    #[error("the bytes end within a field, or hold a field of an unknown kind")]
+    #[error("invalid protobuf: a field is truncated or has an unknown wire type")]
     Malformed,
     /// A field has an invalid value.
     #[error("field {field}: {reason}")]
@@ -86,7 +86,7 @@ impl Pin {
         let mut fields = Reader(bytes);
         while let Some((number, value)) = fields.next()? {
             match (number, value) {
-                // As the reference: a CID that cannot be read is ignored, and the key takes precedence anyway.
+                // As in the reference: a CID that cannot be read is ignored, and the key takes precedence anyway.
                 (tag::CID, Value::Bytes(bytes)) => cid = cid.or_else(|| Cid::from_bytes(bytes).ok()),
                 (tag::TYPE, Value::Number(number)) => pin.kind = pin_type(number),
                 (tag::ALLOCATIONS, Value::Bytes(bytes)) => pin.allocations.push(peer(bytes)?),
@@ -200,7 +200,7 @@ fn pair(bytes: &[u8]) -> Result<(String, String), PinProtoError> {
 fn text(field: &'static str, bytes: &[u8]) -> Result<String, PinProtoError> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Ok(text.to_owned()),
-        Err(_) => Err(PinProtoError::Field { field, reason: "it is not UTF-8".into() }),
+        Err(_) => Err(PinProtoError::Field { field, reason: "invalid UTF-8".into() }),
     }
 }
 
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_below_zero_survive() {
+    fn negative_numbers_round_trip() {
         for number in [-1, 0, 1, i32::MIN, i32::MAX] {
             assert_eq!(unzigzag(zigzag(number)), number);
         }

@@ -8,7 +8,7 @@ use multiaddr::Protocol;
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
-/// A parameter that cannot be read. The text is the reference's answer.
+/// A parameter that cannot be read. The text is the reference's response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct QueryError(pub String);
@@ -104,7 +104,7 @@ pub fn options_from_query(pairs: &[(String, String)], now: Timestamp) -> Result<
         replication_factor_min: min,
         replication_factor_max: max,
         name: query.text("name").to_owned(),
-        // As the reference: an unknown mode means the whole DAG.
+        // As in the reference: an unknown mode means the whole DAG.
         mode: if query.text("mode") == "direct" { PinMode::Direct } else { PinMode::Recursive },
         shard_size: query.read("shard-size", || "parameter shard_size is invalid".into())?.unwrap_or(0),
         user_allocations: user_allocations(query.text("user-allocations")),
@@ -234,7 +234,7 @@ pub fn kubo_add_params_from_query(pairs: &[(String, String)], now: Timestamp) ->
     Ok(params)
 }
 
-/// Blocks of up to so many bytes are put into their CIDs, if `inline` is set without a limit. As Kubo.
+/// Blocks of up to this many bytes are inlined into their CIDs, if `inline` is set without a limit. As in Kubo.
 const INLINE: usize = 32;
 
 /// Reads the parameters that only Kubo's `add` has, with Kubo's names and values.
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn silent_rules_are_those_of_the_reference() {
+    fn implicit_rules_match_the_reference() {
         let options = read("mode=loud&user-allocations=bad,worse&meta-=x&meta-a=1&meta-a=2&replication=3&a=%zz&b;c=1");
         let options = options.expect("read");
         assert_eq!(options.mode, PinMode::Recursive);
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_counts_from_now() {
+    fn expire_in_counts_from_now() {
         assert_eq!(read("expire-in=1h").expect("read").expire_at, Timestamp::from_unix(NOW + 3600, 0));
     }
 
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_of_an_add_survive_the_way() {
+    fn add_parameters_round_trip() {
         let params = AddParams {
             chunker: "size-1024".into(),
             hash: "sha2-256".into(),
@@ -441,7 +441,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_survives_the_way(name in ".{0,20}", key in "[a-z]{1,5}", value in ".{0,20}") {
+        fn any_text_round_trips(name in ".{0,20}", key in "[a-z]{1,5}", value in ".{0,20}") {
             let options = PinOptions { name, metadata: Some(BTreeMap::from([(key, value)])), ..PinOptions::default() };
             prop_assert_eq!(read(&options_to_query(&options)), Ok(options));
         }
@@ -455,7 +455,7 @@ mod tests {
     /// Kubo's clients send parameters that the reference does not know. One of them, `mode`, has the same name as an
     /// option of a pin.
     #[test]
-    fn what_kubo_s_clients_ask_for_is_read_and_written() {
+    fn kubo_client_parameters_are_read_and_written() {
         let read = |query: &str| {
             add_params_from_query(&parse_query(query), Timestamp::from_unix(NOW, 0)).map(|params| params.beyond)
         };
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn kubo_s_own_words_for_an_add_are_read() {
+    fn kubo_names_for_add_parameters_are_accepted() {
         let read = |query: &str| kubo_add_params_from_query(&parse_query(query), Timestamp::ZERO).expect("read");
         let said = read("trickle=true&pin=false&pin-name=x&name=y");
         assert_eq!((said.layout, said.no_pin, said.pin.name.as_str()), (AddLayout::Trickle, true, "x"));

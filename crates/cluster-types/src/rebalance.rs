@@ -3,21 +3,21 @@
 use crate::{PeerId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// What a peer is asked to do about rebalancing.
+/// A rebalancing command for a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RebalanceOrder {
-    /// Only say what would be moved.
+    /// Only report what would be moved.
     DryRun,
-    /// Move copies. It goes on in the background.
+    /// Move copies in the background.
     Start,
-    /// Stop after the copies that are being moved.
+    /// Stop once the moves in progress have finished.
     Stop,
     /// Only report the progress.
     Report,
 }
 
-/// A plan to move copies, and how far it is carried out.
+/// A plan to move copies, and its progress.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rebalance {

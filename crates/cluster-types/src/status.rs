@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// The status of an item at a peer, or a filter for such statuses. These are bits, which can be combined with `|`.
+/// The status of a pin at a peer, or a filter for such statuses. These are bits, which can be combined with `|`.
 ///
 /// As a filter, [`TrackerStatus::UNDEFINED`] means everything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -36,7 +36,7 @@ impl TrackerStatus {
     pub const PIN_QUEUED: Self = Self(512);
     /// Waiting to be unpinned.
     pub const UNPIN_QUEUED: Self = Self(1024);
-    /// A sharded item. Its shards are pinned instead.
+    /// A sharded pin. Its shards are pinned instead.
     pub const SHARDED: Self = Self(2048);
     /// The daemon should have pinned it, but has not.
     pub const UNEXPECTEDLY_UNPINNED: Self = Self(4096);
@@ -45,7 +45,7 @@ impl TrackerStatus {
     /// Either of the two queues. Only for filters.
     pub const QUEUED: Self = Self(1536);
 
-    /// Whether an item with this status passes the filter.
+    /// Whether a pin with this status passes the filter.
     #[must_use]
     pub fn matches(self, filter: Self) -> bool {
         filter.0 == 0 || self.0 == 0 || self.0 & filter.0 != 0
@@ -124,10 +124,10 @@ impl std::ops::BitOr for TrackerStatus {
     }
 }
 
-/// The status of one item at one peer.
+/// The status of one pin at one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PinInfo {
-    /// The item.
+    /// The pin's CID.
     pub cid: Cid,
     /// The pin's name.
     pub name: String,
@@ -149,7 +149,7 @@ pub struct PinInfo {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PinInfoShort {
-    /// The peer's name. It is shared in memory, because lists of millions of items repeat it.
+    /// The peer's name. It is shared in memory, because lists of millions of pins repeat it.
     pub peername: Arc<str>,
     /// The peer ID of the peer's IPFS daemon.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -159,19 +159,19 @@ pub struct PinInfoShort {
     pub ipfs_peer_addresses: Arc<[Multiaddr]>,
     /// The status.
     pub status: TrackerStatus,
-    /// Since when the item has this status.
+    /// Since when the pin has this status.
     pub timestamp: Timestamp,
     /// The error, or empty.
     pub error: String,
-    /// How often it was tried.
+    /// The number of attempts.
     pub attempt_count: u32,
-    /// Whether the item is in the priority queue.
+    /// Whether the pin is in the priority queue.
     pub priority_pin: bool,
-    /// Progress of the daemon while it pins the item, if it reports any. For a pinned item this is its size, if the
+    /// Progress of the daemon while it pins the content, if it reports any. For pinned content this is its size, if the
     /// daemon reported bytes. The reference has no such field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<PinProgress>,
-    /// When a failed item is tried again. Only our peers send this to each other; clients see it only in explanations.
+    /// When a failed pin is retried. Only our peers send this to each other; clients see it only in explanations.
     #[serde(skip)]
     pub retry_at: Option<Timestamp>,
 }
@@ -190,11 +190,11 @@ pub struct PinProgress {
     pub bytes: u64,
 }
 
-/// The status of one item at all peers.
+/// The status of one pin at all peers.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GlobalPinInfo {
-    /// The item. `None` until a peer has reported something.
+    /// The pin's CID. `None` until a peer has reported something.
     pub cid: Option<Cid>,
     /// The pin's name.
     pub name: String,

@@ -27,7 +27,7 @@ pub enum Table {
     CrdtTombs,
     /// Tracker: sort key of a CID → status row.
     Status,
-    /// Tracker: what needs attention, in the order of the queue.
+    /// Tracker: pins that need attention, in the order of the queue.
     Attention,
     /// Embedded node: multihash of a block → segment, offset and length.
     BlockIndex,
@@ -41,7 +41,7 @@ pub enum Table {
     RaftMeta,
     /// The state `dsstate`, for a consensus that has no store of its own for pins: sort key of a CID → pin.
     Pins,
-    /// What this peer remembers about itself over restarts, such as whether it is draining.
+    /// This peer's own state that persists across restarts, such as whether it is draining.
     Peer,
     /// Tracker: the sort keys of the CIDs whose status is an error.
     Failed,
@@ -160,7 +160,7 @@ impl Batch {
     }
 }
 
-/// The answer of a visitor of [`DatastoreRead::scan`]: continue, or stop here.
+/// The result of a visitor of [`DatastoreRead::scan`]: continue, or stop here.
 pub type Visit = ControlFlow<()>;
 
 /// A row as [`DatastoreReadExt::page`] returns it: key and value.
@@ -333,7 +333,7 @@ impl fmt::Debug for dyn Datastore {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// No space left on the device. Nothing was written: free some space and try again.
+    /// No space left on the device. Nothing was written: free some space and retry.
     #[error("the datastore's device is full: {0}")]
     Full(String),
     /// The device or the operating system failed.

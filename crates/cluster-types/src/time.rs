@@ -108,7 +108,7 @@ impl fmt::Display for Timestamp {
 
 impl Timestamp {
     /// Appends the text form: RFC 3339 in UTC, without trailing zeros in the fraction. Years have four digits there, so
-    /// later times are written as the last one that has.
+    /// later times are written as the end of the year 9999.
     pub fn write_text(&self, out: &mut Vec<u8>) {
         if self.secs > LAST_SECOND {
             return out.extend_from_slice(b"9999-12-31T23:59:59Z");
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn text_is_what_go_writes() {
-        // Clients write "never" so. Five digits of a year made lists unreadable.
+        // Clients use this value for "never". A five-digit year would make lists unparsable.
         let never: Timestamp = "9999-12-31T23:59:59-05:00".parse().expect("a time");
         assert_eq!(never.to_string(), "9999-12-31T23:59:59Z");
         assert_eq!(Timestamp::from_unix(LAST_SECOND, 0).to_string(), "9999-12-31T23:59:59Z");

@@ -108,13 +108,13 @@ macro_rules! by_its_bytes {
 
         impl Unpack for $type {
             fn unpack(input: &mut Reader<'_>) -> Result<Self, Malformed> {
-                Option::<Self>::unpack(input)?.ok_or(Malformed::new(concat!("there is no ", $what)))
+                Option::<Self>::unpack(input)?.ok_or(Malformed::new(concat!("missing ", $what)))
             }
         }
 
         impl Unpack for Option<$type> {
             fn unpack(input: &mut Reader<'_>) -> Result<Self, Malformed> {
-                raw_as(input, concat!("it is no ", $what), |$bytes| $read)
+                raw_as(input, concat!("invalid ", $what), |$bytes| $read)
             }
         }
     )* };
@@ -127,7 +127,7 @@ by_its_bytes! {
 }
 
 /// Implements the traits for types that only peers of this program exchange: they travel as JSON, so that a peer can read
-/// what a newer one has added fields to.
+/// values to which a newer version has added fields.
 macro_rules! as_json {
     ($($type:ty, $what:literal;)*) => { $(
         impl Pack for $type {
@@ -139,17 +139,17 @@ macro_rules! as_json {
         impl Unpack for $type {
             fn unpack(input: &mut Reader<'_>) -> Result<Self, Malformed> {
                 let json = input.raw()?.unwrap_or_default();
-                serde_json::from_slice(json).map_err(|_| Malformed::new(concat!("it is no ", $what)))
+                serde_json::from_slice(json).map_err(|_| Malformed::new(concat!("invalid ", $what)))
             }
         }
     )* };
 }
 
 as_json! {
-    DrainRequest, "request to drain";
-    DrainProgress, "progress of a drain";
-    Holding, "status of an item";
-    PinsetReport, "report about a pinset";
+    DrainRequest, "drain request";
+    DrainProgress, "drain progress";
+    Holding, "pin status";
+    PinsetReport, "pinset report";
 }
 
 impl Pack for TrackerStatus {
@@ -160,7 +160,7 @@ impl Pack for TrackerStatus {
 
 impl Unpack for TrackerStatus {
     fn unpack(input: &mut Reader<'_>) -> Result<Self, Malformed> {
-        u16::try_from(input.int()?).map(Self).map_err(|_| Malformed::new("it is no status"))
+        u16::try_from(input.int()?).map(Self).map_err(|_| Malformed::new("invalid status"))
     }
 }
 
@@ -411,7 +411,7 @@ impl Pack for Block {
         let mut fields = Fields::default();
         fields.always("d", |out| self.data.pack(out));
         fields.always("c", |out| self.cid.pack(out));
-        // The reference counts in what the block links to. Nobody reads it.
+        // The reference includes the size of linked blocks here. The field is never read.
         fields.uint("s", self.data.len() as u64);
         fields.finish(out);
     }
@@ -504,7 +504,7 @@ impl Unpack for RepoGc {
             }
             Ok(Known::Yes)
         })?;
-        Ok(Self { peer: peer.ok_or(Malformed::new("the collection has no peer"))?, peername, keys, error })
+        Ok(Self { peer: peer.ok_or(Malformed::new("the GC result has no peer"))?, peername, keys, error })
     }
 }
 

@@ -42,6 +42,6 @@ pub trait Unpack: Sized {
     fn from_msgpack(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut input = Reader::new(bytes);
         let value = Self::unpack(&mut input)?;
-        if input.is_empty() { Ok(value) } else { Err(Malformed::new("bytes follow the value")) }
+        if input.is_empty() { Ok(value) } else { Err(Malformed::new("trailing bytes after the value")) }
     }
 }

@@ -1,9 +1,9 @@
-//! Reads msgpack. A length is checked against the bytes that are there before memory is allocated for it.
+//! Reads msgpack. A length is checked against the available bytes before memory is allocated for it.
 
 use crate::Timestamp;
 use rmp::Marker;
 
-/// Most levels of nested values. The types that peers send need five.
+/// The maximum number of levels of nested values. The types that peers send need five.
 const DEPTH_MAX: usize = 16;
 
 /// The bytes are not valid.
@@ -19,7 +19,7 @@ impl Malformed {
     }
 }
 
-const SHORT: Malformed = Malformed("the value is cut short");
+const SHORT: Malformed = Malformed("the value is truncated");
 
 /// Returns the length of the first value in bytes, or `None` if the value is not complete yet.
 ///
@@ -103,7 +103,7 @@ impl<'a> Reader<'a> {
             Marker::FixMap(length) => Ok(usize::from(length)),
             Marker::Map16 => self.length(2),
             Marker::Map32 => self.length(4),
-            _ => Err(Malformed("it is no map")),
+            _ => Err(Malformed("expected a map")),
         }
     }
 
@@ -134,7 +134,7 @@ impl<'a> Reader<'a> {
             Marker::FixArray(length) => Ok(usize::from(length)),
             Marker::Array16 => self.length(2),
             Marker::Array32 => self.length(4),
-            _ => Err(Malformed("it is no list")),
+            _ => Err(Malformed("expected a list")),
         }
     }
 
@@ -149,7 +149,7 @@ impl<'a> Reader<'a> {
             Marker::Str8 | Marker::Bin8 => self.length(1)?,
             Marker::Str16 | Marker::Bin16 => self.length(2)?,
             Marker::Str32 | Marker::Bin32 => self.length(4)?,
-            _ => return Err(Malformed("it is neither text nor bytes")),
+            _ => return Err(Malformed("expected a string or bytes")),
         };
         self.take(length).map(Some)
     }
@@ -180,7 +180,7 @@ impl<'a> Reader<'a> {
             Marker::U16 => signed(self.number(2)?),
             Marker::U32 => signed(self.number(4)?),
             Marker::U64 => signed(self.number(8)?),
-            _ => Err(Malformed("it is no number")),
+            _ => Err(Malformed("expected an integer")),
         }
     }
 
@@ -204,7 +204,7 @@ impl<'a> Reader<'a> {
         match self.marker()? {
             Marker::True => Ok(true),
             Marker::False | Marker::Null => Ok(false),
-            _ => Err(Malformed("it is neither true nor false")),
+            _ => Err(Malformed("expected a boolean")),
         }
     }
 
@@ -223,7 +223,7 @@ impl<'a> Reader<'a> {
             None => self.raw()?.unwrap_or_default(),
             Some((head, length)) => {
                 if self.take(head)?.last() != Some(&0xff) {
-                    return Err(Malformed("it is no time"));
+                    return Err(Malformed("invalid timestamp"));
                 }
                 self.take(length)?
             }
@@ -240,7 +240,7 @@ impl<'a> Reader<'a> {
                 let nanos = inner.number(4)? as u32;
                 Ok(Timestamp::from_unix(inner.number(8)? as i64, nanos))
             }
-            _ => Err(Malformed("it is no time")),
+            _ => Err(Malformed("invalid timestamp")),
         }
     }
 
@@ -260,7 +260,7 @@ impl<'a> Reader<'a> {
             let inside = self.skip_one()?;
             if inside > 0 {
                 if waiting.len() > DEPTH_MAX {
-                    return Err(Malformed("it is nested too deep"));
+                    return Err(Malformed("the value is nested too deeply"));
                 }
                 waiting.push(inside);
             }
@@ -293,7 +293,7 @@ impl<'a> Reader<'a> {
             Marker::FixMap(length) => return Ok(usize::from(length) * 2),
             Marker::Map16 => return Ok(self.length(2)?.saturating_mul(2)),
             Marker::Map32 => return Ok(self.length(4)?.saturating_mul(2)),
-            Marker::Reserved => return Err(Malformed("it begins no value")),
+            Marker::Reserved => return Err(Malformed("reserved marker byte")),
         };
         self.take(bytes).map(|_| 0)
     }

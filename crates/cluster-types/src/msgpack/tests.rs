@@ -54,7 +54,7 @@ const OTHERWISE: [(&str, &str); 14] = [
 ];
 
 #[test]
-fn what_the_reference_writes_is_read_and_written_alike() {
+fn values_written_by_the_reference_round_trip() {
     let recorded: Vec<serde_json::Value> =
         serde_json::from_str(include_str!("../../tests/data/msgpack_types.json")).expect("JSON");
     let (mut equal, mut otherwise) = (0, 0);
@@ -66,7 +66,7 @@ fn what_the_reference_writes_is_read_and_written_alike() {
             None => {}
             Some(written) if OTHERWISE.contains(&(kind, note)) => {
                 let same = written.as_ref().ok().and_then(|written| again(kind, written));
-                assert!(same.is_none_or(|same| same == written), "{kind} {note}: what was written is read alike");
+                assert!(same.is_none_or(|same| same == written), "{kind} {note}: the value round-trips");
                 otherwise += usize::from(written != Ok(bytes));
             }
             Some(written) => {
@@ -78,7 +78,7 @@ fn what_the_reference_writes_is_read_and_written_alike() {
     assert!(equal >= 20, "{equal} equal, {otherwise} otherwise");
 }
 
-/// What the reference's decoder accepts but ours refuses: forms that nobody writes, and values without a meaning.
+/// Input that the reference's decoder accepts but ours refuses: forms that nobody writes, and values without a meaning.
 const REFUSED: [&str; 7] = [
     "peer.ID as array of ints",
     "peer.ID nil",
@@ -91,7 +91,7 @@ const REFUSED: [&str; 7] = [
 
 /// Other versions of the reference may write a value in another form than today's.
 #[test]
-fn what_the_reference_reads_is_read_alike() {
+fn alternative_encodings_are_decoded_as_in_the_reference() {
     let recorded: Vec<serde_json::Value> =
         serde_json::from_str(include_str!("../../tests/data/go_decoder_leniency.json")).expect("JSON");
     let (mut read, mut wrong) = (0, Vec::new());
@@ -124,7 +124,7 @@ fn what_the_reference_reads_is_read_alike() {
 
 /// The reference leaves out `nil`, but writes lists, maps and texts that are empty.
 #[test]
-fn what_is_empty_is_read_like_what_is_absent() {
+fn empty_fields_are_read_like_absent_ones() {
     let bytes = |hex: &str| hex::decode(hex).expect("hex");
     // The options are a part of a pin.
     let pin = |fields: u8, options: &str, reference: &str| {
@@ -178,7 +178,7 @@ fn times_are_written_in_their_shortest_form_and_read_in_every_one() {
 }
 
 #[test]
-fn a_value_is_measured_without_believing_its_lengths() {
+fn a_value_is_measured_without_trusting_its_lengths() {
     assert_eq!(measure(&[0x92, 1]), Ok(None));
     assert_eq!(measure(&[0x92, 1, 2, 3]), Ok(Some(3)));
     assert_eq!(measure(&[0xdd, 0xff, 0xff, 0xff, 0xff, 1]), Ok(None));
@@ -189,7 +189,7 @@ fn a_value_is_measured_without_believing_its_lengths() {
 
 proptest! {
     #[test]
-    fn nonsense_is_refused_and_never_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn random_bytes_never_cause_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         for kind in ["api.Pin", "api.PinInfo", "api.ID", "api.RepoGC", "api.Metric", "struct{}", "[]peer.ID"] {
             let _either = again(kind, &bytes);
         }
@@ -197,7 +197,7 @@ proptest! {
     }
 
     #[test]
-    fn whole_numbers_come_back(number in any::<i64>(), unsigned in any::<u64>()) {
+    fn integers_round_trip(number in any::<i64>(), unsigned in any::<u64>()) {
         let mut out = Writer::default();
         out.int(number);
         out.uint(unsigned);

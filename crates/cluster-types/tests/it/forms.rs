@@ -68,7 +68,7 @@ proptest! {
     }
 
     #[test]
-    fn what_peers_say_of_themselves_is_read_back(info in peer_info(), gc in repo_gc(), size in any::<(u64, u64)>()) {
+    fn peer_reports_round_trip(info in peer_info(), gc in repo_gc(), size in any::<(u64, u64)>()) {
         prop_assert_eq!(json(&info), Ok(info.clone()));
         prop_assert_eq!(packed(&info), Ok(info.clone()));
         prop_assert_eq!(json(&gc), Ok(gc.clone()));
@@ -89,7 +89,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_almost_a_value_is_no_panic(
+    fn corrupted_values_do_not_cause_a_panic(
         pin in pin(), info in pin_info(), peer in peer_info(), gc in repo_gc(), metric in metric(),
         at in any::<usize>(), byte in any::<u8>(), end in any::<usize>(),
     ) {

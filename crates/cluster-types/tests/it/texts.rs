@@ -31,7 +31,7 @@ proptest! {
         prop_assert_eq!(GoDuration(nanos).to_string().parse(), Ok(GoDuration(nanos)));
     }
 
-    /// All names of statuses. The name of a combined status stands for both.
+    /// All names of statuses. The name of a combined status covers its parts.
     #[test]
     fn filters_are_read_back(status in status()) {
         prop_assert_eq!(TrackerStatus::parse_filter(&status.to_string()), status);
@@ -64,7 +64,7 @@ proptest! {
 
     /// One character of a valid text is changed.
     #[test]
-    fn texts_that_are_almost_right_are_no_panic(
+    fn corrupted_text_does_not_cause_a_panic(
         cid in cid(), peer in peer(), address in address(), time in time(), nanos in any::<i64>(),
         at in any::<usize>(), byte in 0x20..0x7f_u8, end in any::<usize>(),
     ) {

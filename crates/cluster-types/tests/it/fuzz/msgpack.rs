@@ -15,7 +15,7 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
 pub(crate) fn check(bytes: &[u8]) {
     if let Ok(Some(length)) = measure(bytes) {
         assert_eq!(measure(&bytes[..length]), Ok(Some(length)));
-        assert_eq!(measure(&bytes[..length - 1]), Ok(None), "a part of it is all of it");
+        assert_eq!(measure(&bytes[..length - 1]), Ok(None), "a truncated value counts as complete");
     }
     again::<Cid>(bytes);
     again::<Vec<PeerId>>(bytes);
