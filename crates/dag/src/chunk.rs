@@ -35,7 +35,7 @@ impl Splitter {
         }
     }
 
-    /// Returns where the current piece ends, or `None` if it needs more bytes. `piece` has all bytes behind the
+    /// Returns where the current piece ends, or `None` if it needs more bytes. `piece` has all bytes after the
     /// previous end. After an end was returned, the next call is about the next piece.
     pub(crate) fn end(&mut self, piece: &[u8]) -> Option<usize> {
         match self {
@@ -61,7 +61,7 @@ pub(crate) struct Rabin {
 
 const WINDOW: usize = 16;
 
-/// Irreducible over GF(2), of degree 53. As Kubo.
+/// Irreducible over GF(2), of degree 53. As in Kubo.
 const POLYNOMIAL: u64 = 17_437_180_132_763_653;
 const DEGREE: u32 = 53;
 
@@ -107,7 +107,7 @@ impl Rabin {
         rabin
     }
 
-    /// As Kubo: a window begins with a byte of 1, so that zeros in the content do not look like an end.
+    /// As in Kubo: a window begins with a byte of 1, so that zeros in the content do not look like an end.
     fn restart(&mut self) {
         (self.window, self.at, self.digest, self.seen) = ([0; WINDOW], 0, 0, 0);
         self.slide(1);

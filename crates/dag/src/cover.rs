@@ -24,7 +24,8 @@ use std::collections::BTreeMap;
 /// The code of the identity hash: the "hash" is the data itself.
 const IDENTITY: u64 = 0;
 
-/// The most bytes that Kubo accepts in an identity hash. A root has 96, or more if the shard's node has an unusual hash.
+/// The maximum number of bytes that Kubo accepts in an identity hash. A root has 96, or more if the shard's node has an
+/// unusual hash.
 const ROOT_MAX: usize = 128;
 
 /// The DAG that keeps a shard.
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cover_leads_to_the_blocks_of_a_shard_and_no_further() {
+    fn a_cover_reaches_only_the_blocks_of_its_shard() {
         let (shard, blocks) = shard();
         let cover = Cover::of(&shard).expect("a shard");
 

@@ -9,7 +9,7 @@ use ipld_core::ipld::Ipld;
 pub struct DataError(String);
 
 fn wrong(codec: &str, error: impl std::fmt::Display) -> DataError {
-    DataError(format!("it is no {codec} data: {error}"))
+    DataError(format!("invalid {codec} data: {error}"))
 }
 
 /// Converts dag-json to dag-cbor.
@@ -39,14 +39,14 @@ mod tests {
     const CID_OF_KUBO: &str = "bafyreih5xlofm75sa3ux26ujwh4prjs7zztagi4vnqdco6tmiayyoagqpm";
 
     #[test]
-    fn data_is_what_kubo_makes_of_it() {
+    fn converted_data_matches_kubo() {
         let json = br#"{"to":{"/":"bafkreicqr267qanuuq4klr2am4ejgaecopfx4244u4kwiyukz2bemffrby"},"a":[1,null,"x"]}"#;
         let cbor = cbor_of_json(json).expect("dag-json");
         let naming = Naming { version_1: true, ..Naming::default() };
         assert_eq!(naming.cid(crate::links::DAG_CBOR, &cbor).to_string(), CID_OF_KUBO);
         let back = json_of_cbor(&cbor).expect("dag-cbor");
         assert_eq!(cbor_of_json(&back), Ok(cbor));
-        assert!(cbor_of_json(b"{").expect_err("cut").to_string().starts_with("it is no dag-json data: "));
+        assert!(cbor_of_json(b"{").expect_err("cut").to_string().starts_with("invalid dag-json data: "));
         assert!(json_of_cbor(b"\xff").is_err());
         let deep = "[".repeat(100_000);
         assert!(cbor_of_json(deep.as_bytes()).is_err());

@@ -125,7 +125,7 @@ mod tests {
     use crate::hash::Naming;
 
     #[test]
-    fn entries_come_back_as_they_went_in() {
+    fn entries_round_trip() {
         let mut entries = Entries::default();
         let entry = |at: usize| {
             let naming = Naming { version_1: at.is_multiple_of(2), ..Naming::default() };

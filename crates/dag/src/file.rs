@@ -13,7 +13,7 @@ use crate::{Block, DAG_PB};
 use bytes::{Bytes, BytesMut};
 use cid::Cid;
 
-/// The default number of links in a node. As Kubo: `helpers.DefaultLinksPerBlock`.
+/// The default number of links in a node. As in Kubo: `helpers.DefaultLinksPerBlock`.
 pub(crate) const LINKS_MAX: usize = 174;
 
 /// How blocks are made from files.
@@ -27,7 +27,7 @@ pub struct Options {
     pub naming: Naming,
     /// How the leaves are arranged below the root.
     pub layout: Layout,
-    /// The most links in a node: two or more. Default: 174.
+    /// The maximum number of links in a node: two or more. Default: 174.
     pub links_max: usize,
     /// The mode and the modification time that the root records. A raw leaf cannot record them: `raw_leaves` must be
     /// off if they are set.
@@ -117,7 +117,7 @@ impl FileBuilder {
             let piece = self.chunk.get(self.room..).unwrap_or_default();
             if let Some(end) = self.splitter.end(piece) {
                 let end = self.room + end;
-                // The whole buffer is taken if possible: it has room for what is written behind the bytes.
+                // The whole buffer is taken if possible: it has room for what is written after the bytes.
                 let whole = self.chunk.len() == end;
                 let chunk = if whole { std::mem::take(&mut self.chunk) } else { self.chunk.split_to(end) };
                 self.begun = true;

@@ -15,7 +15,7 @@ const MURMUR3: u64 = 0x22;
 /// The number of bits in the hash of a name.
 const HASH_BITS: u32 = 64;
 
-/// The most links that one node of a large directory has. Default: 256.
+/// The maximum number of links that one node of a large directory has. Default: 256.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Width(u64);
 
@@ -32,7 +32,7 @@ impl Width {
         (fanout.is_power_of_two() && (8..=1024).contains(&fanout)).then_some(Self(fanout))
     }
 
-    /// The width that this node declares, or `None` if it is not valid. As Kubo: a power of two from 8 to 1024.
+    /// The width that this node declares, or `None` if it is not valid. As in Kubo: a power of two from 8 to 1024.
     pub(crate) fn of(unixfs: &UnixFs) -> Option<Self> {
         if unixfs.hash_type == Some(MURMUR3) { Self::new(unixfs.fanout?) } else { None }
     }
@@ -90,7 +90,7 @@ struct Ahead<I> {
 }
 
 impl<I: Iterator<Item = Result<Named, TreeError>>> Ahead<I> {
-    /// The hash of the next entry (`at` is 0), or of the one behind it (1).
+    /// The hash of the next entry (`at` is 0), or of the one after it (1).
     fn hash(&mut self, at: usize) -> Result<Option<u64>, TreeError> {
         while self.seen.len() <= at {
             match self.rest.next() {
@@ -129,7 +129,7 @@ impl Trie<'_> {
         while let Some(hash) =
             entries.hash(0)?.filter(|hash| first.is_some_and(|first| width.are_alike(first, *hash, level)))
         {
-            // If the hashes have no more bits, the names have the same hash and cannot be told apart.
+            // If the hashes have no more bits, the names have the same hash and cannot be distinguished.
             let place = width.place(hash, level).ok_or_else(|| TreeError::SameHash(self.path.to_owned()))?;
             let from_end = bits.len() - 1 - place as usize / 8;
             bits[from_end] |= 1 << (place % 8);
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_taken_from_the_front_of_the_hash() {
+    fn positions_come_from_the_leading_bits_of_the_hash() {
         let hash = 0xab_cd_ef_01_23_45_67_89;
         assert_eq!(
             (Width(256).place(hash, 0), Width(256).place(hash, 7), Width(256).place(hash, 8)),

@@ -139,7 +139,7 @@ fn double_sha2_256(data: &[u8]) -> Multihash<64> {
 /// The multicodec of `dbl-sha2-256`.
 const DOUBLE_SHA2_256: u64 = 0x56;
 
-/// The most bytes of content that a CID can contain itself.
+/// The maximum number of bytes of content that a CID can contain itself.
 pub const INLINE_MAX: usize = 64;
 
 /// How many blocks of the same length [`Naming::cids`] should get at a time to be fastest on this machine.
@@ -225,7 +225,7 @@ mod tests {
 
     /// All lengths around the block size of SHA2-256, and a mix of lengths.
     #[test]
-    fn many_have_the_names_that_each_has_alone() {
+    fn batch_hashing_gives_the_same_cids_as_single_hashing() {
         let bytes: Vec<u8> = (0..1_000_u32).map(|at| (at % 251) as u8).collect();
         let mut blocks: Vec<&[u8]> = Vec::new();
         for length in (0..=130).chain([500, 501]) {

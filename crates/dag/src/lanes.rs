@@ -104,7 +104,7 @@ pub(crate) fn sha2_256(messages: &[&[u8]; LANES]) -> Option<[[u8; 32]; LANES]> {
 #[target_feature(enable = "avx2")]
 fn digests(messages: &[&[u8]; LANES]) -> [[u8; 32]; LANES] {
     let length = messages[0].len();
-    assert!(messages.iter().all(|message| message.len() == length), "messages have one length");
+    assert!(messages.iter().all(|message| message.len() == length), "messages have the same length");
     let mut state = START.map(|word| all(word));
     let whole = length - length % BLOCK;
     for at in (0..whole).step_by(BLOCK) {

@@ -9,19 +9,19 @@ use bytes::{BufMut, Bytes, BytesMut};
 use cid::Cid;
 use unsigned_varint::encode;
 
-/// The most bytes that a node needs before the content: two keys with lengths, and the kind.
+/// The maximum number of bytes that a node needs before the content: two keys with lengths, and the kind.
 pub(crate) const ROOM: usize = 2 * (1 + LENGTH) + 2;
 
-/// The most bytes that a node needs behind the content: a key and a length.
+/// The maximum number of bytes that a node needs after the content: a key and a length.
 pub(crate) const TAIL: usize = 1 + LENGTH;
 
-/// The most bytes of an encoded length below 2³⁵. No leaf is nearly that long.
+/// The maximum number of bytes of an encoded length below 2³⁵. No leaf is nearly that long.
 const LENGTH: usize = 5;
 
 /// A piece of a file that is not a leaf yet. Making leaves takes most of the time of an add.
 #[derive(Debug)]
 pub struct Chunk {
-    /// The content, behind `room` free bytes.
+    /// The content, after `room` free bytes.
     bytes: BytesMut,
     room: usize,
     options: Options,
@@ -74,7 +74,7 @@ impl Chunk {
         if self.options.raw_leaves {
             return self.bytes.freeze();
         }
-        // As Kubo: in the balanced layout leaves have the kind `File`, because a leaf can be a file by itself.
+        // As in Kubo: in the balanced layout leaves have the kind `File`, because a leaf can be a file by itself.
         let kind = if self.options.layout == Layout::Balanced { Kind::File } else { Kind::Raw };
         if self.room > 0 { wrapped(kind, self.bytes) } else { around(kind, &self.bytes) }
     }
@@ -124,7 +124,7 @@ mod tests {
     use crate::pb::{Node, UnixFs};
 
     #[test]
-    fn a_leaf_is_the_node_that_is_written_piece_by_piece() {
+    fn a_leaf_matches_the_generic_node_encoding() {
         for length in [0, 1, 111, 120, 127, 128, 16_383, 16_384, 262_144, 2 << 20] {
             for kind in [Kind::File, Kind::Raw] {
                 let data = Bytes::from(vec![7; length]);

@@ -22,8 +22,8 @@ pub const CBOR: u64 = 0x51;
 /// The codec of plain JSON data, which has no links.
 pub const JSON: u64 = 0x0200;
 
-/// The most links that may wait to be followed in a walk. They take 1.5 GB, and are as many as a block of 2 MiB has at
-/// each of 250 levels.
+/// The maximum number of links that may wait to be followed in a walk. They take 1.5 GB, and are as many as a block of
+/// 2 MiB has at each of 250 levels.
 const WAITING_MAX: usize = 16 << 20;
 
 /// Why links cannot be found or followed.
@@ -31,10 +31,10 @@ const WAITING_MAX: usize = 16 << 20;
 #[non_exhaustive]
 pub enum LinksError {
     /// The bytes are not valid data of the codec in the CID.
-    #[error("{0} is not the {1} node that its CID says")]
+    #[error("{0} is not a valid {1} node")]
     Damaged(Cid, &'static str),
     /// The codec is not known, so its links cannot be found.
-    #[error("the codec 0x{1:x} of {0} is not known here: dag-pb, dag-cbor, dag-json, cbor, json and raw are")]
+    #[error("unsupported codec 0x{1:x} in {0} (supported: dag-pb, dag-cbor, dag-json, cbor, json, raw)")]
     UnknownCodec(Cid, u64),
     /// More links wait to be followed than a walk may remember.
     #[error("the DAG below {0} is too wide to walk")]
@@ -65,7 +65,7 @@ pub fn links_of(cid: &Cid, data: &Bytes) -> Result<Vec<Cid>, LinksError> {
     }
 }
 
-/// The number of blocks that a walk remembers at a time, besides those with links: about 2 MB.
+/// The number of blocks that a walk remembers at a time, in addition to those with links: about 2 MB.
 const LEAVES_MAX: usize = 1 << 16;
 
 /// A walk over a DAG. It returns which block it needs next, and the caller supplies it.
@@ -165,8 +165,8 @@ impl Walk {
         self.seen.as_mut().is_none_or(|seen| seen.is_new(cid))
     }
 
-    /// Whether a block was not met before with as many levels left below it. If so, more of what is below it belongs to
-    /// the walk.
+    /// Whether a block is reached with more levels left than on any earlier visit. If so, more of its descendants
+    /// belong to the walk.
     fn is_higher(&mut self, cid: &Cid, levels: u32) -> bool {
         let Some(known) = &mut self.levels else { return true };
         let name = short(cid);
@@ -260,7 +260,7 @@ mod tests {
     /// The node `low` is below `middle`, and also directly below the top. Only the second way leaves a level for its
     /// leaf.
     #[test]
-    fn a_walk_to_a_depth_ends_there_whichever_way_leads_to_a_block() {
+    fn a_depth_limit_applies_to_the_shortest_path_to_a_block() {
         let leaf = Naming { version_1: true, ..Naming::default() }.cid(RAW, b"leaf");
         let low = node(&[leaf]);
         let middle = node(&[low.0]);

@@ -29,7 +29,7 @@ pub enum Layout {
 }
 
 /// The largest piece in bytes. Every peer accepts blocks of up to 2 MiB, and a leaf may need some bytes for the node
-/// around its data. As Kubo.
+/// around its data. As in Kubo.
 const SIZE_MAX: usize = (2 << 20) - 256;
 
 /// The number of bytes that a Rabin fingerprint covers. No piece can be smaller.
@@ -43,12 +43,10 @@ pub enum ChunkerError {
     #[error("unrecognized chunker option: {0}")]
     Unknown(String),
     /// The text is not a valid `rabin` chunker.
-    #[error(
-        "the chunker {0} is none: write rabin, rabin-AVERAGE or rabin-MIN-AVERAGE-MAX, with 16 ≤ MIN < AVERAGE < MAX"
-    )]
+    #[error("invalid chunker {0}: use rabin, rabin-AVERAGE or rabin-MIN-AVERAGE-MAX, with 16 ≤ MIN < AVERAGE < MAX")]
     Rabin(String),
     /// Pieces would be empty, or larger than a block may be.
-    #[error("the chunker {0} cuts pieces of no size between 1 and {SIZE_MAX} bytes")]
+    #[error("invalid chunker {0}: the chunk size must be between 1 and {SIZE_MAX} bytes")]
     Size(String),
 }
 
@@ -85,7 +83,7 @@ impl Chunker {
     fn rabin(text: &str) -> Result<Self, ChunkerError> {
         let wrong = || ChunkerError::Rabin(text.to_owned());
         let number = |part: &str, label: &str| {
-            // As Kubo: numbers may have labels, as in rabin-min:16-avg:1024-max:8192.
+            // As in Kubo: numbers may have labels, as in rabin-min:16-avg:1024-max:8192.
             let digits = part.strip_prefix(label).and_then(|rest| rest.strip_prefix(':')).unwrap_or(part);
             digits.parse::<usize>().map_err(|_| wrong())
         };
@@ -112,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunkers_are_read_and_bad_ones_told() {
+    fn chunkers_are_parsed_and_invalid_ones_are_rejected() {
         let rabin = |min, average, max| Ok(Chunker::Rabin { min, average, max });
         assert_eq!(Chunker::parse("rabin"), rabin(87_381, 262_144, 393_216));
         assert_eq!(Chunker::parse("rabin-300"), rabin(100, 300, 450));

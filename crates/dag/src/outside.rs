@@ -108,7 +108,7 @@ impl Scratch for Memory {
 /// Reads a run.
 struct Reader<'a> {
     run: &'a Run,
-    /// The position behind the bytes that were read.
+    /// The position after the bytes that were read.
     at: u64,
     read: Vec<u8>,
     /// How many of these bytes were used already.

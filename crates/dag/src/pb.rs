@@ -27,7 +27,7 @@ pub struct Node {
 
 /// The bytes are not a dag-pb node, or not UnixFS data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the block is no dag-pb node")]
+#[error("the block is not a dag-pb node")]
 pub struct NotDagPb;
 
 /// The type of a UnixFS node.
@@ -98,7 +98,7 @@ impl UnixFs {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(self.data.len() + 16 + self.block_sizes.len() * 5);
         number(&mut out, 1, self.kind as u64);
-        // As Kubo: the target of a symbolic link is written even if it is empty.
+        // As in Kubo: the target of a symbolic link is written even if it is empty.
         if !self.data.is_empty() || self.kind == Kind::Symlink {
             field(&mut out, 2, &self.data);
         }

@@ -1,4 +1,4 @@
-//! Reads UnixFS: paths, directories, and ranges of files. Each reader is a state machine that tells the caller which
+//! Reads UnixFS: paths, directories, and ranges of files. Each reader is a state machine that reports which
 //! block it needs, and gets this block from the caller. So it does not matter where blocks come from.
 
 use crate::hamt::{self, Width};
@@ -11,7 +11,7 @@ use ipld_core::ipld::Ipld;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// The most levels below the root of a file or directory. No honest DAG has nearly as many.
+/// The maximum number of levels below the root of a file or directory. No honest DAG has nearly as many.
 const DEPTH_MAX: usize = 64;
 
 /// How many blocks of a file may be known and not yet visited. This takes 16 MiB. Files have some hundred links in a
@@ -23,7 +23,7 @@ const WAITING_MAX: usize = 131_072;
 #[non_exhaustive]
 pub enum ReadError {
     /// A block is not the UnixFS node that it should be.
-    #[error("{0} is no UnixFS node")]
+    #[error("{0} is not a UnixFS node")]
     NotUnixFs(Cid),
     /// A directory has no entry with this name.
     #[error("no link named {name:?} under {parent}")]
@@ -37,20 +37,20 @@ pub enum ReadError {
     #[error("{0} is a directory")]
     IsDirectory(Cid),
     /// The entries of a directory were requested, but this is not one.
-    #[error("{0} is no directory")]
+    #[error("{0} is not a directory")]
     NotADirectory(Cid),
     /// A block is not the dag-cbor or dag-json data that its CID declares.
-    #[error("{0} is not the data that its name says")]
+    #[error("{0} is not valid data for its codec")]
     NotData(Cid),
     /// A path ends at a value inside a block.
-    #[error("the path ends within the data of {0}: only paths to whole blocks can be followed")]
+    #[error("the path ends within the data of {0}: only paths to whole blocks can be resolved")]
     WithinBlock(Cid),
     /// The DAG is nested deeper than this crate reads.
     #[error("the DAG below {0} is nested too deep, or has too many links")]
     TooDeep(Cid),
 }
 
-/// What a node is.
+/// The kind of a node.
 #[derive(Debug, Clone)]
 pub enum Content {
     /// A file. Its content is in this block or below it.

@@ -9,7 +9,7 @@ use cid::Cid;
 use ipld_core::ipld::Ipld;
 use std::collections::BTreeMap;
 
-/// The most links of a node, which then has about 270 KiB. As the reference: `MaxLinks`.
+/// The maximum number of links of a node, which then has about 270 KiB. As in the reference: `MaxLinks`.
 pub const LINKS_MAX: usize = 5_984;
 
 /// Makes a node that links to these blocks.
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn links_come_back_in_order() {
+    fn links_are_read_back_in_order() {
         let leaves: Vec<Cid> = (0..LINKS_MAX).map(leaf).collect();
 
         let made = node(&leaves);
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_node_is_refused() {
+    fn an_invalid_node_is_rejected() {
         let file = Block { cid: leaf(1), data: Bytes::from_static(b"1") };
         assert!(links(&file).is_err());
         let named = serde_ipld_dagcbor::to_vec(&BTreeMap::from([("x", Ipld::Link(leaf(1)))])).expect("CBOR");

@@ -13,11 +13,11 @@ use cid::Cid;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// A directory is cut into shards if its names and CIDs take more bytes than this. As Kubo: `HAMTShardingSize`.
+/// A directory is sharded if its names and CIDs take more bytes than this. As in Kubo: `HAMTShardingSize`.
 const SHARDING_BYTES: usize = 256 << 10;
 
-/// The most nested directories. Trees are read, written and dropped recursively, which must fit the stack of a thread;
-/// a test checks that it does.
+/// The maximum number of nested directories. Trees are read, written and dropped recursively, which must fit the stack
+/// of a thread; a test checks that it does.
 const DEPTH_MAX: usize = 256;
 
 /// A finished file, directory or symbolic link.
@@ -37,7 +37,7 @@ pub enum TreeError {
     #[error("{0} is a file and cannot hold other entries")]
     NotADirectory(String),
     /// The path has too many nested directories.
-    #[error("a path has {0} directories in each other: {DEPTH_MAX} are taken")]
+    #[error("a path has {0} nested directories: the limit is {DEPTH_MAX}")]
     TooDeep(usize),
     /// Two names in a large directory have the same hash, so it cannot contain both.
     #[error("two names in the large directory {0:?} have the same 64-bit hash: rename one of them")]
@@ -56,16 +56,16 @@ fn below(path: &str, name: &str) -> String {
 pub struct Form {
     /// The form of the CIDs.
     pub naming: Naming,
-    /// The most entries of a directory that is not cut into shards, whatever its size in bytes. Default: no limit.
+    /// The maximum number of entries of a directory that is not sharded, whatever its size in bytes. Default: no limit.
     pub links_max: Option<usize>,
-    /// The width of the nodes of a directory that is cut into shards.
+    /// The width of the nodes of a directory that is sharded.
     pub width: Width,
     /// Whether empty directories are left out, except the top one.
     pub skip_empty: bool,
 }
 
 impl Form {
-    /// Whether a directory must be cut into shards. `bytes` is the size of its names and CIDs, `count` the number of
+    /// Whether a directory must be sharded. `bytes` is the size of its names and CIDs, `count` the number of
     /// its entries.
     fn is_large(&self, bytes: usize, count: usize) -> bool {
         bytes > SHARDING_BYTES || self.links_max.is_some_and(|most| count > most)
@@ -302,7 +302,7 @@ fn node(node: Node, naming: Naming, out: &mut dyn FnMut(Block)) -> Entry {
     Entry { cid, tsize }
 }
 
-/// Makes a symbolic link. As Kubo: it records a modification time, but no mode.
+/// Makes a symbolic link. As in Kubo: it records a modification time, but no mode.
 pub fn symlink(target: &str, mtime: Option<(i64, u32)>, naming: Naming, out: &mut dyn FnMut(Block)) -> Entry {
     let (data, attributes) = (Bytes::copy_from_slice(target.as_bytes()), Attributes { mode: 0, mtime });
     let unixfs = UnixFs { data, attributes, ..UnixFs::new(Kind::Symlink) };
@@ -314,9 +314,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deep_paths_are_taken_as_far_as_the_stack_bears_them() {
+    fn paths_up_to_the_depth_limit_are_accepted_and_fit_the_stack() {
         let mut tree = Directory::default();
-        tree.make(&"d/".repeat(DEPTH_MAX)).expect("as deep as may be");
+        tree.make(&"d/".repeat(DEPTH_MAX)).expect("within the limit");
         let mut directories = 0;
         tree.finish("", Naming::default(), &mut |_| {}, &mut |_, _| directories += 1).expect("made");
         assert_eq!(directories, DEPTH_MAX + 1);
@@ -324,7 +324,7 @@ mod tests {
         let mut tree = Directory::default();
         let refused = tree.make(&"d/".repeat(1_000_000)).map(drop);
         assert_eq!(refused, Err(TreeError::TooDeep(1_000_000)));
-        assert!(tree.directories.is_empty(), "what is refused leaves nothing");
+        assert!(tree.directories.is_empty(), "a rejected path creates no directories");
     }
 
     fn entry(text: &str) -> Entry {
@@ -335,9 +335,9 @@ mod tests {
         tree.finish("", Naming::default(), &mut |_| {}, &mut |_, _| {})
     }
 
-    /// One directory is small, and the other large enough to be cut into shards.
+    /// One directory is small, and the other large enough to be sharded.
     #[test]
-    fn what_comes_last_has_the_name_and_order_does_not_matter() {
+    fn the_last_entry_with_a_name_wins_and_order_does_not_matter() {
         for count in [10, 10_000] {
             let (mut once, mut again) = (Directory::default(), Directory::default());
             for number in 0..count {

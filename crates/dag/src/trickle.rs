@@ -6,14 +6,14 @@ use crate::file::{FileRoot, gathered};
 use crate::hash::Naming;
 use crate::pb::Attributes;
 
-/// The number of subtrees of each depth. As Kubo: `depthRepeat`.
+/// The number of subtrees of each depth. As in Kubo: `depthRepeat`.
 const SUBTREES: usize = 4;
 
 /// The unfinished nodes, from the root down to the node that gets the next leaf.
 #[derive(Debug)]
 pub(crate) struct Trickle {
     open: Vec<Open>,
-    /// The most leaves that a node has directly below it.
+    /// The maximum number of leaves that a node has directly below it.
     leaves_max: usize,
 }
 

@@ -42,7 +42,7 @@ pub enum CarError {
     #[error("invalid car version: {0}")]
     Version(i128),
     /// A header or a block is too long.
-    #[error("{0} of {1} bytes is longer than the {2} bytes that it may have")]
+    #[error("{0} of {1} bytes exceeds the limit of {2} bytes")]
     TooLong(&'static str, usize, usize),
     /// A block has no valid CID.
     #[error("invalid cid: {0}")]
@@ -70,7 +70,7 @@ enum State {
     /// This many bytes must be skipped before the inner file begins.
     Skip(u64),
     Blocks,
-    /// Behind the inner file: the rest is an index, which is ignored.
+    /// After the inner file: the rest is an index, which is ignored.
     Index,
 }
 
@@ -131,9 +131,9 @@ impl Reader {
                 let (begins, length) = (self.held.get_u64_le(), self.held.get_u64_le());
                 self.held.advance(8); // The position of the index: not needed.
                 let before = PRAGMA_2 + HEADER_2 as u64;
-                let skip = begins.checked_sub(before).ok_or_else(|| {
-                    CarError::Header(format!("its data begins at byte {begins}, which is within the headers"))
-                })?;
+                let skip = begins
+                    .checked_sub(before)
+                    .ok_or_else(|| CarError::Header(format!("the data offset {begins} is inside the headers")))?;
                 (self.left, self.state) = (Some(length), State::Skip(skip));
             }
             State::Skip(0) => self.state = State::Header(true),
@@ -158,7 +158,7 @@ impl Reader {
 
     /// Reads a section: a length, followed by that many bytes.
     fn section(&mut self, what: &'static str, most: usize) -> Result<Option<Bytes>, CarError> {
-        // In version 2, the bytes behind the inner file do not belong to it.
+        // In version 2, the bytes after the inner file do not belong to it.
         let held = self.held.len();
         let here = self.left.map_or(held, |left| held.min(usize::try_from(left).unwrap_or(usize::MAX)));
         let (length, behind) = match decode::usize(&self.held[..here]) {
@@ -192,7 +192,7 @@ impl Reader {
         let wrong = |text: &str| CarError::Header(text.to_owned());
         let header: Ipld =
             serde_ipld_dagcbor::from_slice(header).map_err(|error| CarError::Header(error.to_string()))?;
-        let Ipld::Map(header) = header else { return Err(wrong("it is no map")) };
+        let Ipld::Map(header) = header else { return Err(wrong("not a map")) };
         match header.get("version") {
             Some(Ipld::Integer(1)) => {}
             Some(Ipld::Integer(2)) if !within => {
@@ -200,12 +200,12 @@ impl Reader {
                 return Ok(());
             }
             Some(Ipld::Integer(version)) => return Err(CarError::Version(*version)),
-            _ => return Err(wrong("it has no version")),
+            _ => return Err(wrong("missing version")),
         }
-        let Some(Ipld::List(listed)) = header.get("roots") else { return Err(wrong("it has no list of roots")) };
+        let Some(Ipld::List(listed)) = header.get("roots") else { return Err(wrong("missing list of roots")) };
         let root = |root: &Ipld| match root {
             Ipld::Link(cid) => Ok(*cid),
-            _ => Err(wrong("a root is no CID")),
+            _ => Err(wrong("a root is not a CID")),
         };
         out(Item::Roots(listed.iter().map(root).collect::<Result<_, _>>()?));
         self.state = State::Blocks;
@@ -231,7 +231,7 @@ fn block(mut section: Bytes, out: &mut dyn FnMut(Item)) -> Result<(), CarError> 
         return Err(CarError::TooLong("a block", section.len(), BLOCK_MAX));
     }
     if !verify(&cid, &section) {
-        let is = named_as(&cid, &section).map_or_else(|| "a hash that is not known".into(), |cid| cid.to_string());
+        let is = named_as(&cid, &section).map_or_else(|| "unknown hash function".into(), |cid| cid.to_string());
         return Err(CarError::WrongHash(cid, is));
     }
     out(Item::Block(Block { cid, data: section }));

@@ -20,7 +20,7 @@ pub(crate) fn options(case: &Value) -> Option<Options> {
     let text = |key: &str| case["options"][key].as_str();
     let version_1 = text("cid-version") == Some("1");
     let hash = HashFunction::by_name(text("hash").unwrap_or(""))?;
-    // As Kubo: any hash function but the default needs version 1.
+    // As in Kubo: any hash function but the default needs version 1.
     let version_1 = version_1 || hash != HashFunction::Sha2_256;
     let limit = text("inline-limit").map_or(32, |text| text.parse().expect("a number"));
     let inline = (text("inline") == Some("true")).then_some(limit);
@@ -80,7 +80,7 @@ pub(crate) fn add(input: &Value, path: &str, options: Options, root: &mut Direct
 /// not support, and two parts with the same name, where Kubo stops at the second but here the second counts. Modes and
 /// modification times are up to the adder, whose tests run these cases too.
 #[test]
-fn roots_and_sizes_are_kubo_s() {
+fn roots_and_sizes_match_kubo() {
     let cases: Vec<Value> = serde_json::from_str(include_str!("../data/add_cids.json")).expect("cases");
     let (mut equal, mut skipped) = (0, Vec::new());
     for case in &cases {
@@ -116,7 +116,7 @@ fn roots_and_sizes_are_kubo_s() {
         assert_eq!(Some(root.tsize), case["size"].as_u64(), "{name}");
         equal += 1;
     }
-    println!("{equal} recorded adds are equal; out of reach: {skipped:?}");
+    println!("{equal} recorded adds match; skipped: {skipped:?}");
     assert_eq!((equal, skipped.len()), (303, 40));
 }
 
@@ -164,7 +164,7 @@ fn add_with_attributes(input: &Value, path: &str, case: &Value, root: &mut Direc
 
 /// Recorded from Kubo 0.44: blocks inside CIDs, widths of nodes, more hash functions, modes and modification times.
 #[test]
-fn what_the_reference_does_not_know_is_kubo_s_too() {
+fn options_that_the_reference_lacks_match_kubo() {
     let cases: Vec<Value> = serde_json::from_str(include_str!("../data/beyond.json")).expect("cases");
     for case in &cases {
         let form = form(case, options(case).expect("options").naming);
@@ -183,7 +183,7 @@ fn what_the_reference_does_not_know_is_kubo_s_too() {
 }
 
 #[test]
-fn chunkers_are_taken_and_refused_as_by_kubo() {
+fn chunkers_are_accepted_and_rejected_as_in_kubo() {
     let cases: Vec<Value> = serde_json::from_str(include_str!("../data/chunkers.json")).expect("cases");
     for case in &cases {
         let chunker = Chunker::parse(case["chunker"].as_str().expect("a chunker"));
@@ -193,7 +193,7 @@ fn chunkers_are_taken_and_refused_as_by_kubo() {
 }
 
 #[test]
-fn pieces_end_where_kubo_ends_them() {
+fn chunk_boundaries_match_kubo() {
     let cases: Vec<Value> = serde_json::from_str(include_str!("../data/chunks.json")).expect("cases");
     for case in &cases {
         let chunker = case["chunker"].as_str().expect("a chunker");

@@ -45,7 +45,7 @@ fn written(root: Cid, blocks: &HashMap<Cid, Bytes>) -> Vec<u8> {
 }
 
 #[test]
-fn files_are_those_of_kubo() {
+fn car_files_match_kubo() {
     for file in [
         include_bytes!("../data/car/dir_nested_v1.car").as_slice(),
         include_bytes!("../data/car/hamt_small.car"),
@@ -61,7 +61,7 @@ fn files_are_those_of_kubo() {
 }
 
 #[test]
-fn what_has_unknown_links_is_not_walked() {
+fn a_block_with_unreadable_links_is_not_walked() {
     let cid = Naming { version_1: true, ..Naming::default() }.cid(0x012a, b"{}");
     let mut walk = Walk::new(cid);
     assert_eq!(walk.next(), Some(cid));
@@ -109,7 +109,7 @@ fn files_of_every_kind_are_read_or_refused() {
     for truncated in [file!("truncated_block"), file!("truncated_header"), file!("truncated_in_varint_or_cid")] {
         assert_eq!(truncated, refused("unexpected EOF"));
     }
-    let wrong = file!("wrong_hash").expect_err("a lie");
+    let wrong = file!("wrong_hash").expect_err("wrong hash");
     assert!(wrong.starts_with("mismatch in content integrity, name: bafkreibkndny6z"), "{wrong}");
     assert!(wrong.ends_with("data: bafkreif2kmx7me6x35mzczmj4op4nxe5y4nwdp372ffczggbfqrcu3h5he"), "{wrong}");
     assert_eq!(file!("version_3"), refused("invalid car version: 3"));
@@ -118,10 +118,10 @@ fn files_of_every_kind_are_read_or_refused() {
     }
 }
 
-/// The inner file of version 2 ends in the middle of a length. When the index arrived in the same piece, it was once
-/// read as the rest of that length.
+/// The inner file of version 2 ends in the middle of a length. An index that arrives in the same piece must not be read
+/// as the rest of that length.
 #[test]
-fn what_is_behind_the_file_within_is_no_part_of_it() {
+fn bytes_after_the_inner_file_are_not_part_of_it() {
     let numbers = [51_u64, 1, 52]; // Start of the inner file, its length, start of the index.
     let numbers = numbers.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<_>>();
     let cut = [&b"\x0a\xa1\x67version\x02"[..], &[0; 16], &numbers, &[0x80], &[0xff; 10]].concat();
@@ -135,7 +135,7 @@ fn what_is_behind_the_file_within_is_no_part_of_it() {
 fn no_file_makes_the_reader_panic() {
     let files: [&[u8]; 2] =
         [include_bytes!("../data/car/carv2_index_sorted.car"), include_bytes!("../data/car/multi_root.car")];
-    // Changes every byte of the headers and the first blocks, and cuts the file behind each of them.
+    // Changes every byte of the headers and the first blocks, and cuts the file after each of them.
     for file in files {
         for at in 0..400 {
             for bit in 0..8 {
@@ -144,7 +144,7 @@ fn no_file_makes_the_reader_panic() {
                 let _refused_or_not = read(&changed, 777);
             }
             let cut = read(&file[..at], 777);
-            // Version 2 records its length. A file of version 1 may end behind any block.
+            // Version 2 records its length. A file of version 1 may end after any block.
             assert!(cut.is_err() || file == files[1], "it ends after {at} bytes");
         }
     }

@@ -65,7 +65,9 @@ fn every_recorded_file_is_read_back() {
 
         let length = bytes.len() as u64;
         assert_eq!(read(root, &blocks, 0..u64::MAX).expect("whole"), bytes, "{}", case["id"]);
-        let Ok(Content::File { size }) = content_of(&root, &blocks[&root]) else { panic!("{} is no file", case["id"]) };
+        let Ok(Content::File { size }) = content_of(&root, &blocks[&root]) else {
+            panic!("{} is not a file", case["id"])
+        };
         assert_eq!(size, length);
         files += 1;
     }
@@ -93,12 +95,12 @@ fn large_directories_list_and_resolve_every_name() {
         assert_eq!(read(found.here(), &blocks, 0..100).expect("read"), text.as_bytes());
         assert_eq!(found.passed(), [root.cid, found.here()]);
     }
-    let error = resolve(root.cid, "none", &blocks).expect_err("not there");
+    let error = resolve(root.cid, "none", &blocks).expect_err("missing");
     assert!(error.to_string().starts_with("no link named \"none\" under "), "{error}");
 }
 
 #[test]
-fn narrow_tries_of_others_are_read() {
+fn narrow_hamts_from_other_implementations_are_read() {
     let (root, blocks) = open(include_bytes!("../data/car/hamt_small.car"));
     assert_eq!(list(root, &blocks).len(), 40);
     for i in 0..40 {
@@ -108,7 +110,7 @@ fn narrow_tries_of_others_are_read() {
 }
 
 #[test]
-fn paths_lead_through_data() {
+fn paths_resolve_through_ipld_data() {
     let (root, blocks) = open(include_bytes!("../data/car/dag_cbor.car"));
     let ipld: ipld_core::ipld::Ipld = serde_ipld_dagcbor::from_slice(&blocks[&root]).expect("data");
     let ipld_core::ipld::Ipld::Map(map) = ipld else { panic!("no map") };
@@ -131,7 +133,7 @@ fn paths_lead_through_data() {
 }
 
 #[test]
-fn the_layout_of_others_is_read() {
+fn layouts_from_other_implementations_are_read() {
     let (root, blocks) = open(include_bytes!("../data/car/trickle.car"));
     let bytes = content(&serde_json::json!({ "kind": "xorshift", "seed": 1, "len": 20_000 }));
     assert!(read(root, &blocks, 0..u64::MAX).expect("whole") == bytes);
@@ -139,7 +141,7 @@ fn the_layout_of_others_is_read() {
 }
 
 #[test]
-fn a_file_whose_pieces_are_not_as_long_as_it_says_is_refused() {
+fn a_file_with_wrong_declared_chunk_sizes_is_rejected() {
     let (root, mut blocks) = open(include_bytes!("../data/car/trickle.car"));
     let leaf = *blocks.keys().find(|cid| cid.codec() == dag::RAW).expect("a leaf");
     blocks.insert(leaf, Bytes::from_static(b"short"));
@@ -148,7 +150,7 @@ fn a_file_whose_pieces_are_not_as_long_as_it_says_is_refused() {
 
 /// Ten links to one block, which has ten links to the next, and so on: following all of them would never end.
 #[test]
-fn pieces_of_a_file_without_bytes_are_not_asked_for() {
+fn empty_chunks_of_a_file_are_not_requested() {
     let naming = Naming::default();
     let link = Link { cid: naming.cid(dag::DAG_PB, b"not here"), name: String::new(), tsize: 0 };
     let unixfs = UnixFs { data: Bytes::from_static(b"x"), block_sizes: vec![0; 10], ..UnixFs::new(Kind::File) };
@@ -158,9 +160,9 @@ fn pieces_of_a_file_without_bytes_are_not_asked_for() {
     assert_eq!(read(root, &HashMap::from([(root, block)]), 0..u64::MAX), Ok(b"x".to_vec()));
 }
 
-/// As the reference: a name can be any bytes.
+/// As in the reference: a name can be any bytes.
 #[test]
-fn a_directory_with_a_name_that_is_no_text_is_read() {
+fn a_directory_with_a_non_utf8_name_is_read() {
     let naming = Naming::default();
     let target = naming.cid(dag::DAG_PB, b"a file");
     let link = Link { cid: target, name: "caf_.txt".into(), tsize: 6 };
@@ -178,7 +180,7 @@ fn a_directory_with_a_name_that_is_no_text_is_read() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn ranges_are_cut_where_they_should_be(length in 0_usize..60_000, chunk in 1_usize..400, a in 0_u64..70_000, b in 0_u64..70_000) {
+    fn a_range_returns_exactly_its_bytes(length in 0_usize..60_000, chunk in 1_usize..400, a in 0_u64..70_000, b in 0_u64..70_000) {
         let input = serde_json::json!({ "kind": "xorshift", "seed": 7, "len": length });
         let case = serde_json::json!({ "options": { "chunker": format!("size-{chunk}"), "raw-leaves": "true" } });
         let mut blocks = HashMap::new();

@@ -1,4 +1,4 @@
-//! What must be true of the readers of dag-pb, UnixFS and links for any input. The programs in `fuzz/` use this file
+//! Invariants of the readers of dag-pb, UnixFS and links for any input. The programs in `fuzz/` use this file
 //! too.
 
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! What must be true of the reader of CAR files for any input. The programs in `fuzz/` use this file too.
+//! Invariants of the reader of CAR files for any input. The programs in `fuzz/` use this file too.
 
 use dag::car::read::{Item, Reader};
 use dag::hash::verify;
@@ -18,7 +18,7 @@ pub(crate) fn samples() -> Vec<&'static [u8]> {
 /// Panics if the reader is wrong about this file.
 pub(crate) fn check(file: &[u8]) {
     let read = items(file, 100);
-    assert_eq!(read, items(file, file.len().max(1)), "in other pieces it is another file");
+    assert_eq!(read, items(file, file.len().max(1)), "the result depends on how the input is split");
     let mut bytes = 0;
     for item in &read.0 {
         if let Item::Block(block) = item {
