@@ -70,7 +70,7 @@ impl Announcements {
                 }
                 Ok(()) => self.fresh.store(false, Ordering::Relaxed),
                 Err(error) => {
-                    tracing::debug!(%error, "heads could not be announced: they are tried again");
+                    tracing::debug!(%error, "cannot announce heads; retrying");
                     self.add(heads, |_| true);
                     sleep(&*clock, AGAIN).await;
                 }
@@ -106,7 +106,7 @@ mod tests {
         }
 
         fn subscribe(&self, _: &Topic, _: Accepts) -> BoxStream<'static, Message> {
-            unreachable!("nothing is heard here")
+            unreachable!("these tests do not subscribe")
         }
     }
 
@@ -144,9 +144,9 @@ mod tests {
         }
     }
 
-    /// When the network was slow, the end of a burst was lost, and other peers lacked pins for two minutes.
+    /// A slow network must not lose the end of a burst, or other peers lack pins until the next regular announcement.
     #[tokio::test]
-    async fn the_newest_head_is_told_however_far_the_network_is_behind() {
+    async fn the_newest_head_is_announced_however_slow_the_network_is() {
         let mut world = World::new();
         world.announcements.add(vec![head(0)], |_| true);
         let (first, taken) = world.said.recv().await.expect("said");
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_last_heads_are_told_once_more_and_what_is_refused_again() {
+    async fn the_last_heads_are_announced_twice_and_failed_announcements_are_retried() {
         let mut world = World::new();
         world.announcements.add(vec![head(1), head(2)], |_| true);
         assert_eq!(world.next(Err(NetError::Closed("full".into()))).await, [head(1), head(2)]);

@@ -12,7 +12,7 @@ use std::sync::Arc;
 const NUMBER: usize = 8;
 
 /// The blocks of the replica in a store.
-#[allow(missing_debug_implementations)] // A store need not show itself.
+#[allow(missing_debug_implementations)] // A store does not implement `Debug`.
 pub struct ReplicaBlocks(pub Arc<dyn Datastore>);
 
 impl ReplicaBlocks {
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_below_comes_in_order_and_within_bounds() {
+    fn descendants_are_returned_in_order_and_within_limits() {
         let (store, heads) = written(9);
         let blocks = ReplicaBlocks(store);
         let below = |most, known: &[Cid]| Below { most, known: known.to_vec() };

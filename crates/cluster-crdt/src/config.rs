@@ -11,13 +11,13 @@ const DEFAULT_QUEUE: i64 = 50_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CrdtConfig {
-    /// The name of the cluster. Peers with different names do not hear of each other's changes. Default `ipfs-cluster`.
+    /// The name of the cluster. Peers with different names do not receive each other's changes. Default `ipfs-cluster`.
     pub cluster_name: String,
     /// The peers whose changes are accepted; `*`: all peers. Default in new files `["*"]`; if the key is missing, only
     /// this peer.
     #[serde(default)]
     pub trusted_peers: Vec<String>,
-    /// How changes are grouped.
+    /// How changes are batched.
     pub batching: Batching,
     /// How often missing blocks of the pinset's history are searched for; 0: never. Default `1h`.
     pub repair_interval: GoDuration,
@@ -27,18 +27,18 @@ pub struct CrdtConfig {
     /// The metric by which a peer counts as a member of the cluster. Default `ping`.
     #[serde(skip_serializing_if = "is_ping")]
     pub peerset_metric: String,
-    /// Has no effect here: the prefix of the reference's keys in its datastore.
+    /// Ignored. In the Go implementation, the prefix of the datastore keys.
     #[serde(skip_serializing_if = "is_default_namespace")]
     pub datastore_namespace: String,
 }
 
-/// How changes are grouped. Changes that wait for the same sync are grouped in any case.
+/// How changes are batched. Changes that wait for the same sync are always batched.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Batching {
-    /// Changes are grouped, and a group is written when it has this many changes. 0: no grouping. Default 0.
+    /// A batch is committed when it has this many changes. 0: no batching. Default 0.
     pub max_batch_size: i64,
-    /// The longest time until a group is written. 0: no grouping. Default `0s`.
+    /// A batch is committed when it reaches this age. 0: no batching. Default `0s`.
     pub max_batch_age: GoDuration,
     /// The most changes that may wait to be written. Default 50000.
     #[serde(skip_serializing_if = "is_default_queue")]

@@ -35,7 +35,7 @@ const CHANGES_BEHIND_MAX: usize = 4_096;
 /// The most orders that may wait for the writer, whatever the configuration says.
 const QUEUE_MAX: usize = 1_000_000;
 
-/// How long a peer that stops goes on to serve its last changes.
+/// How long a stopping peer keeps serving its last changes.
 const HANDING_OVER: Duration = Duration::from_secs(1);
 
 /// The most untrusted peers that are logged. A public cluster has many followers.
@@ -45,7 +45,7 @@ const UNTRUSTED_TOLD_MAX: usize = 256;
 pub type Members = Arc<dyn Fn() -> BTreeSet<PeerId> + Send + Sync>;
 
 /// What the component needs to run.
-#[allow(missing_debug_implementations)] // Its parts are traits that need not show themselves.
+#[allow(missing_debug_implementations)] // Its parts are traits that do not implement `Debug`.
 pub struct Parts {
     /// The ID of this peer.
     pub me: PeerId,
@@ -79,7 +79,7 @@ pub struct CrdtConsensus {
 
 struct Running {
     orders: Orders,
-    /// Receives a message when the writer has ended in order.
+    /// Receives a message when the writer has stopped cleanly.
     end: oneshot::Receiver<()>,
     announcements: Arc<Announcements>,
 }
@@ -149,7 +149,7 @@ impl CrdtConsensus {
                 if let Err(error) = notes.hear(&message.data)
                     && complaint.may_log()
                 {
-                    tracing::warn!(peer = %message.from, %error, "what a peer says of members was not taken");
+                    tracing::warn!(peer = %message.from, %error, "cannot apply a membership update from a peer");
                 }
             }
         });
@@ -218,7 +218,7 @@ impl CrdtConsensus {
                     // If the queue is full, this is dropped: heads are announced again later.
                     Ok(heads) => drop(inbound.try_send(Order::Event(Event::Heads(heads)))),
                     Err(error) if complaint.may_log() => {
-                        tracing::warn!(peer = %message.from, %error, "an announcement makes no sense");
+                        tracing::warn!(peer = %message.from, %error, "ignoring an invalid announcement");
                     }
                     Err(_) => {}
                 }
@@ -242,10 +242,10 @@ fn topic_of(cluster_name: &str) -> Topic {
     Topic(bs58::encode(hash.to_bytes()).into_string())
 }
 
-/// Logs, once for each peer, that its changes are ignored here. At that peer itself everything looks well.
+/// Logs, once for each peer, that its changes are ignored here. That peer itself sees no error.
 fn tell_of_untrusted(told: &mut BTreeSet<PeerId>, peer: &PeerId) {
     if told.len() < UNTRUSTED_TOLD_MAX && told.insert(*peer) {
-        tracing::info!(%peer, "its changes of the pinset are not taken here: it is not in trusted_peers");
+        tracing::info!(%peer, "ignoring pinset changes from a peer that is not in trusted_peers");
     }
 }
 
@@ -288,7 +288,9 @@ impl Component for CrdtConsensus {
             writer.run().await;
             let _nobody_waits = ended.send(());
         };
-        tasks.spawn_thread("crdt-writer", writing).map_err(|e| failed(format!("its thread cannot be started: {e}")))?;
+        tasks
+            .spawn_thread("crdt-writer", writing)
+            .map_err(|e| failed(format!("cannot start the writer thread: {e}")))?;
         let orders = Orders { queue, metrics: Arc::clone(&self.parts.metrics) };
         self.start_upkeep(&orders, tasks);
         self.start_network(&orders, Arc::clone(&announcements), wants, tasks);
@@ -304,7 +306,7 @@ impl Component for CrdtConsensus {
         let Some(running) = running else { return };
         let _ended_already = running.orders.queue.send(Order::Stop).await;
         if running.end.await.is_err() {
-            tracing::error!("the writer of the pinset did not end in order");
+            tracing::error!("the pinset writer did not stop cleanly");
         }
         if running.announcements.are_fresh() && !(self.parts.members)().is_empty() {
             sleep(&*self.parts.clock, HANDING_OVER).await;
@@ -338,7 +340,7 @@ impl Consensus for CrdtConsensus {
         PinsetChange::follow(&self.changes)
     }
 
-    /// As the reference: every peer that publishes the metric `peerset_metric` is a member. Ours differs in one point:
+    /// As in the reference: every peer that publishes the metric `peerset_metric` is a member. One difference:
     /// a peer that was removed is not a member until it is added again.
     async fn peers(&self) -> Result<BTreeSet<PeerId>, ConsensusError> {
         let mut peers = (self.parts.members)();
@@ -432,7 +434,7 @@ mod tests {
 
     /// Cluster names, and the topics that the reference makes of them.
     #[test]
-    fn the_topic_is_the_references() {
+    fn the_topic_matches_the_reference() {
         for (name, topic) in [
             ("ipfs-cluster", "fzhnp2UwTBkgNabrJi1VanzwgN"),
             ("test", "fzhnJ2vw7NBkaLbPXVHuw1r59o"),

@@ -1,6 +1,5 @@
 //! Fetches the blocks that the replica wants, a limited number at a time. A block that no peer sends is requested again
-//! later. Other blocks are fetched meanwhile, so that those that are lost for good, or that never existed, do not hold them
-//! up.
+//! later. Other blocks are fetched meanwhile, so that lost or nonexistent blocks do not delay them.
 
 use crate::blocks::ReplicaBlocks;
 use crate::writer::{Order, Orders};
@@ -28,7 +27,8 @@ const ASKED_MAX: usize = 2_000;
 const AGAIN: Duration = Duration::from_secs(1);
 const DOUBLED_MAX: u32 = 6;
 
-/// How often a block is requested again before the replica is told that it is missing. That takes about five minutes,
+/// How often a block is requested again before the replica is notified that it is missing. That takes about five
+/// minutes,
 /// and the time for the requests. As go-ds-crdt.
 const TRIES_MAX: u32 = 10;
 
@@ -132,7 +132,7 @@ impl Fetching {
                 Ok(())
             }
             Err(error) => {
-                tracing::debug!(%cid, %error, "a block of the pinset was not found; asking again");
+                tracing::debug!(%cid, %error, "pinset block not found; retrying");
                 Err(want)
             }
         }
@@ -189,7 +189,7 @@ mod tests {
 
     /// After each failure of the store, the writer wants everything again.
     #[tokio::test]
-    async fn what_is_told_twice_is_asked_for_once() {
+    async fn a_block_that_is_wanted_twice_is_requested_once() {
         let (first, second) = (cid_of(b"first"), cid_of(b"second"));
         let (told, wants) = tokio::sync::mpsc::unbounded_channel();
         for cid in [first, first, second] {
@@ -210,9 +210,9 @@ mod tests {
         }
     }
 
-    /// Somebody announced thousands of heads that did not exist. For hours, no pin of other peers arrived.
+    /// Thousands of announced heads that do not exist must not delay the pins of other peers.
     #[tokio::test]
-    async fn what_is_never_answered_makes_room() {
+    async fn unanswered_requests_make_room_for_new_ones() {
         let (told, wants) = tokio::sync::mpsc::unbounded_channel();
         let want = |cid| told.send(Want::new(Wanted { cid, most: 1 }, Vec::new())).expect("taken");
         (0..4 * AT_ONCE).for_each(|number| want(cid_of(&number.to_be_bytes())));
@@ -240,10 +240,9 @@ mod tests {
         }
     }
 
-    /// Once as many blocks were lost as are requested at a time, no other block was fetched, for as long as the peer
-    /// ran.
+    /// This must hold even if there are as many lost blocks as concurrent requests.
     #[tokio::test]
-    async fn blocks_that_nobody_has_keep_back_no_others() {
+    async fn unavailable_blocks_do_not_delay_other_blocks() {
         let there = Bytes::from_static(b"there");
         let (queue, mut orders) = channel(16);
         let (told, wants) = tokio::sync::mpsc::unbounded_channel();
@@ -263,7 +262,7 @@ mod tests {
             () = fetching.run(wants) => unreachable!("more may be wanted"),
             came = came => match came.expect("in time") {
                 Some(Order::Event(Event::Blocks(blocks))) => assert_eq!(blocks, [(cid_of(&there), there)]),
-                _ => panic!("it did not come"),
+                _ => panic!("the block did not arrive"),
             },
         }
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most heads that are measured at a time. Further heads are fetched all the same, but not measured.
+/// The most heads that are measured at a time. Further heads are fetched anyway, but not measured.
 const HEADS_MAX: usize = 1_024;
 
 /// How often the progress is logged while this peer is behind.
@@ -86,7 +86,7 @@ impl Following {
         let Some(since) = self.heads.values().min() else {
             if self.told.take().is_some() {
                 self.metrics.note_catching_up(None);
-                tracing::info!(pins, "all that the other peers have is here");
+                tracing::info!(pins, "the pinset is in sync with the other peers");
             }
             return;
         };
@@ -94,7 +94,7 @@ impl Following {
         let now = self.clock.now().mono;
         if now >= last + TELL_EVERY && had != pins {
             self.told = Some((now, pins));
-            tracing::info!(pins, "taking in what the other peers have");
+            tracing::info!(pins, "syncing the pinset from the other peers");
         }
     }
 
@@ -122,7 +122,7 @@ mod tests {
 
         following.heard(&[], |_| true);
         following.report(0);
-        assert!(!metrics.is_catching_up(now) && !following.heard, "nobody has said anything");
+        assert!(!metrics.is_catching_up(now) && !following.heard, "no peer has announced heads");
         following.heard(&[head], |_| true);
         following.look(|| BTreeSet::from([head]));
         following.report(0);
@@ -135,6 +135,6 @@ mod tests {
         assert_eq!((metrics.lag(now), metrics.convergence.get().count), (Duration::ZERO, 1));
         following.heard(&[head], |_| true);
         following.received();
-        assert!(!metrics.is_catching_up(now), "later news do not count");
+        assert!(!metrics.is_catching_up(now), "later announcements do not count");
     }
 }

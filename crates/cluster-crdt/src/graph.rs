@@ -21,7 +21,7 @@ pub enum GraphError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// A block is missing or damaged.
-    #[error("the block {0} of the CRDT-DAG is missing or damaged: start the peer, it fetches what is missing")]
+    #[error("block {0} of the CRDT-DAG is missing or damaged (start the peer to fetch missing blocks)")]
     Block(Cid),
 }
 

@@ -4,7 +4,7 @@
 //! Each peer keeps notes, one for each peer that was ever removed, and publishes them to the others. Of two notes about
 //! the same peer, the later one counts. Peers of the reference neither receive nor keep these notes.
 //!
-//! A peer can also leave by itself, and then come back by itself, unless others have removed it since.
+//! A peer can also leave by itself, and then rejoin by itself, unless others have removed it since.
 
 use bytes::Bytes;
 use cluster_component::ports::{PubSub, Topic};
@@ -30,7 +30,7 @@ struct Note {
 /// A message or a stored note is invalid, or the store failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotesError {
-    #[error("a note on a member is cut or too long")]
+    #[error("a membership record is truncated or too long")]
     Malformed,
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -67,7 +67,7 @@ impl Notes {
     }
 
     /// Makes a note that is later than the existing one about this peer, even if that says the same: a peer that has
-    /// left by itself and is then removed must not come back. Durable when this returns.
+    /// left by itself and is then removed must not rejoin. Durable when this returns.
     pub(crate) fn set(&self, peer: PeerId, removed: bool, now: Timestamp) -> Result<(), StoreError> {
         let at = self.time_after(&peer, now);
         self.take(BTreeMap::from([(peer, Note { at, removed })]))
@@ -88,7 +88,8 @@ impl Notes {
     pub(crate) fn come_back(&self, me: PeerId) -> Result<(), StoreError> {
         let left = self.store.get(Table::CrdtMeta, KEY_LEFT)?;
         if left.is_none() {
-            // Earlier versions did not tell the two apart: at the first start after them, this peer comes back anyway.
+            // Data from earlier versions does not distinguish leaving from removal, so the first start with it always
+            // rejoins.
             self.mark_as_left(0)?;
         }
         let note = self.notes().get(&me).copied();
@@ -96,7 +97,7 @@ impl Notes {
         if left.is_some_and(|left| left[..] != at.to_be_bytes()) {
             return Ok(());
         }
-        // Not the present time: this takes back only that the peer has left, and no removal that it has yet to hear of.
+        // Not the current time: this must undo only the leaving, not a removal that this peer has yet to learn of.
         self.take(BTreeMap::from([(me, Note { at: at.saturating_add(1), removed: false })]))
     }
 
@@ -113,7 +114,7 @@ impl Notes {
         earlier.map_or(now.unix_nanos(), |note| now.unix_nanos().max(note.at.saturating_add(1)))
     }
 
-    /// Takes in the notes of another peer, as far as they are later than ours.
+    /// Merges the notes of another peer that are later than ours.
     pub(crate) fn hear(&self, message: &[u8]) -> Result<(), NotesError> {
         let heard = decode(message)?;
         Ok(self.take(heard)?)
@@ -151,7 +152,7 @@ impl Notes {
             return;
         }
         if let Err(error) = pubsub.publish(topic, Bytes::from(message)).await {
-            tracing::debug!(%error, "notes on members could not be told; they will be again");
+            tracing::debug!(%error, "cannot publish membership updates; retrying later");
         }
     }
 }
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_that_tell_each_other_come_to_the_same() {
+    fn peers_that_exchange_notes_converge() {
         let ((one, _), (other, _), peer) = (notes(), notes(), PeerId::random());
         one.set(peer, true, at(10)).expect("noted");
         other.set(peer, true, at(8)).expect("noted");
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_left_comes_back_unless_it_was_removed_before_or_since() {
+    fn a_peer_that_left_rejoins_unless_it_was_removed() {
         type Happens<'a> = &'a dyn Fn(&Notes, &Notes);
 
         let (me, nobody) = (PeerId::random(), |_: &Notes, _: &Notes| {});
@@ -265,9 +266,9 @@ mod tests {
         }
     }
 
-    /// The update would have put out every peer that leaves when it stops.
+    /// Otherwise an upgrade would remove every peer that leaves on shutdown.
     #[test]
-    fn who_left_with_an_earlier_version_comes_back_once() {
+    fn a_peer_that_left_with_an_earlier_version_rejoins_once() {
         let ((notes, _), me) = (notes(), PeerId::random());
         for (number, comes_back) in [(10, true), (20, false)] {
             notes.set(me, true, at(number)).expect("noted");
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_and_notes_are_bounded() {
+    fn invalid_notes_are_rejected_and_notes_are_bounded() {
         let (notes, _) = notes();
         assert_eq!(notes.hear(&[1; 11]), Err(NotesError::Malformed));
         assert_eq!(notes.hear(&[1; 5]), Err(NotesError::Malformed));

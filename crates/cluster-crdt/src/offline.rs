@@ -14,7 +14,7 @@ use std::thread;
 const TABLES: [Table; 5] =
     [Table::CrdtNodes, Table::CrdtIndex, Table::CrdtBlocks, Table::CrdtElements, Table::CrdtTombs];
 
-/// The rows of how many nodes may wait for each of the threads that write.
+/// The maximum number of nodes whose rows are queued for each writer thread.
 const WRITES_AHEAD: usize = 1;
 
 /// Replaces the whole replica by these pins, given in their stored form. They are written as large deltas. Returns the
@@ -142,9 +142,9 @@ mod tests {
     use cluster_core::crdt::delta::cid_of;
     use cluster_datastore::MemoryStore;
 
-    /// Half of a pinset was accepted as if it were complete, and nothing repaired it.
+    /// A partial pinset must not be accepted as complete, since nothing would repair it.
     #[test]
-    fn what_an_interrupted_removal_leaves_is_refused_until_it_is_done_again() {
+    fn the_replica_is_rejected_until_an_interrupted_cleanup_is_repeated() {
         let memory = MemoryStore::new();
         let pins = [b"one", b"two"].map(|item| Ok::<_, ReplicaError>((cid_of(item), Vec::new())));
         import(&memory, pins.into_iter(), false).expect("imported");
@@ -167,9 +167,9 @@ mod tests {
         }
     }
 
-    /// A peer took the half that was there for the whole pinset, and unpinned the rest.
+    /// Otherwise the peer would treat a partial pinset as complete, and unpin the rest.
     #[test]
-    fn what_an_interrupted_import_leaves_is_refused_until_it_is_done_again() {
+    fn the_replica_is_rejected_until_an_interrupted_import_is_repeated() {
         let memory = MemoryStore::new();
         let pins = |items: [&[u8]; 2]| items.map(|item| Ok::<_, ReplicaError>((cid_of(item), Vec::new()))).into_iter();
         import(&memory, pins([b"one", b"two"]), false).expect("imported");

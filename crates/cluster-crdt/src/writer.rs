@@ -31,7 +31,7 @@ const SETTLE_AFTER: Duration = Duration::from_millis(50);
 /// If this many changes of other peers wait for a sync, they are synced at once.
 const PENDING_MAX: usize = 20_000;
 
-/// The wait before a failed store is tried again, unless a local change tries it earlier. It doubles with each failure,
+/// The wait before a failed store is retried, unless a local change tries it earlier. It doubles with each failure,
 /// up to the maximum.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -68,7 +68,7 @@ impl Orders {
     }
 }
 
-/// Where the writer sends what is for the network.
+/// The writer's outputs to the network.
 #[derive(Clone)]
 pub(crate) struct Outbound {
     /// Heads to announce.
@@ -106,7 +106,7 @@ pub(crate) struct Writer {
     /// The changes of the pinset that are not synced yet. They are published after the sync: daemons act on them, and a
     /// crash of this peer does not undo what a daemon has done.
     unsynced_changes: Vec<Change>,
-    /// When a failed store is tried again, unless a local change tries it earlier; `None` if it works. Until it works
+    /// When a failed store is retried, unless a local change tries it earlier; `None` if it works. Until it works
     /// again, events of other peers are ignored, and the replica in memory may be ahead of the store.
     retry_at: Option<Duration>,
     /// The wait after the next failure.
@@ -115,7 +115,7 @@ pub(crate) struct Writer {
     following: Following,
     /// Limits the log lines about heads that nobody has.
     tells_of_missing: Rarely,
-    /// Limits the log lines about blocks that make no sense.
+    /// Limits the log lines about invalid blocks.
     tells_of_refused: Rarely,
     /// Whether the store is marked dirty: blocks may be missing below the heads. The mark is removed once none is
     /// missing.
@@ -212,7 +212,7 @@ impl Writer {
             _ => first.since,
         };
         // When the store has failed, a caller who waits for an answer is to get the error at once. Changes that are
-        // acknowledged already wait until the store is tried again.
+        // acknowledged already wait until the store is retried.
         Some(self.retry_at.filter(|_| first.answer.is_none()).map_or(closes, |retry_at| closes.max(retry_at)))
     }
 
@@ -235,13 +235,13 @@ impl Writer {
         if !self.dirty {
             return;
         }
-        tracing::info!("the pinset is marked dirty: looking for blocks that are missing");
+        tracing::info!("the pinset is marked dirty: checking for missing blocks");
         match self.step(Event::Repair) {
             Ok(effects) => {
                 self.carry_out(effects);
                 self.mark_clean_if_whole();
             }
-            Err(error) => tracing::error!(%error, "the pinset could not be looked through"),
+            Err(error) => tracing::error!(%error, "cannot check the pinset for missing blocks"),
         }
     }
 
@@ -254,10 +254,10 @@ impl Writer {
         match self.sync().and_then(|()| graph::mark(&*self.store, false)) {
             Ok(()) => {
                 self.dirty = false;
-                tracing::info!("no block of the pinset is missing: it is marked clean");
+                tracing::info!("no blocks are missing: marking the pinset clean");
             }
             Err(error) => {
-                tracing::error!(%error, "the pinset could not be marked clean");
+                tracing::error!(%error, "cannot mark the pinset clean");
                 self.note_failure();
             }
         }
@@ -288,7 +288,7 @@ impl Writer {
     /// Syncs the store, so that the changes of other peers are durable, and publishes them.
     fn settle(&mut self) {
         if let Err(error) = self.reload_after_failure().and_then(|()| self.sync()) {
-            tracing::error!(%error, "changes of other peers could not be made durable");
+            tracing::error!(%error, "cannot persist changes from other peers");
             self.note_failure();
             return;
         }
@@ -328,7 +328,7 @@ impl Writer {
         let count = changes.len();
         let done = if changes.is_empty() { Ok(Vec::new()) } else { self.step(Event::Local(changes)) };
         if let Err(error) = &done {
-            tracing::error!(%error, pins = answers.len(), "changes could not be made durable");
+            tracing::error!(%error, pins = answers.len(), "cannot persist pinset changes");
             let since = self.now();
             self.group = promised.into_iter().map(|change| Waiting { since, change, answer: None }).collect();
         } else if self.grouping.is_some() && count > 0 {
@@ -365,7 +365,7 @@ impl Writer {
         });
         let answers: Vec<_> = self.group[new..].iter_mut().filter_map(|waiting| waiting.answer.take()).collect();
         if let Err(error) = &written {
-            tracing::error!(%error, pins = answers.len(), "changes could not be made durable");
+            tracing::error!(%error, pins = answers.len(), "cannot persist pinset changes");
             self.group.truncate(new);
             self.note_failure();
         }
@@ -374,7 +374,7 @@ impl Writer {
 
     /// Passes an event from another peer or from the clock to the replica.
     fn apply(&mut self, event: Event) {
-        // The other peers will still have their blocks later, so a failed store is not tried again for each of them.
+        // The other peers will still have their blocks later, so a failed store is not retried for each of them.
         if self.retry_at.is_some_and(|retry_at| retry_at > self.now()) {
             return;
         }
@@ -392,13 +392,13 @@ impl Writer {
                 }
                 if let Some(head) = missing.filter(|cid| !self.replica.wants(cid)) {
                     if self.tells_of_missing.may_log() {
-                        tracing::warn!(%head, "nobody has a head that was announced: it is not waited for any longer");
+                        tracing::warn!(%head, "giving up on an announced head that no peer provides");
                     }
                     self.following.forget(&head);
                 }
                 self.carry_out(effects);
             }
-            Err(error) => tracing::error!(%error, "a change of another peer could not be merged"),
+            Err(error) => tracing::error!(%error, "cannot merge a change from another peer"),
         }
     }
 
@@ -413,7 +413,7 @@ impl Writer {
         done.map(|()| effects)
     }
 
-    /// Notes that the store failed, and when to try it again.
+    /// Notes that the store failed, and when to retry it.
     fn note_failure(&mut self) {
         self.retry_at = Some(self.now() + self.retry_wait);
         self.retry_wait = (self.retry_wait * 2).min(RETRY_MAX);
@@ -485,7 +485,7 @@ impl Writer {
                     let _peer_is_alone = self.outbound.fetch.send(Want::new(wanted, known));
                 }
                 Effect::Refused(cid, reason) if self.tells_of_refused.may_log() => {
-                    tracing::warn!(%cid, reason, "a block of the pinset makes no sense");
+                    tracing::warn!(%cid, reason, "ignoring an invalid pinset block");
                 }
                 Effect::Write(_) | Effect::Changed(_) | Effect::Refused(..) => {}
             }
@@ -520,7 +520,7 @@ fn pinset_change(change: Change) -> Option<PinsetChange> {
         Change::Put(cid, value) => match Pin::from_proto(&value, Some(cid)) {
             Ok(pin) => Some(PinsetChange::Pinned(Arc::new(pin))),
             Err(error) => {
-                tracing::warn!(%cid, %error, "a pin makes no sense and is left out");
+                tracing::warn!(%cid, %error, "skipping an invalid pin");
                 None
             }
         },

@@ -22,10 +22,9 @@ fn writer(store: &Arc<dyn Datastore>) -> (Writer, mpsc::Sender<Order>, mpsc::Unb
     (writer.expect("opened"), queue, fetched)
 }
 
-/// A block that arrived while the disk was full was not requested again, so everything below it was missing until a
-/// restart.
+/// Otherwise everything below a block that arrives while the disk is full would be missing until a restart.
 #[test]
-fn what_came_while_the_store_failed_is_asked_for_again_once_it_works() {
+fn blocks_received_during_a_store_failure_are_requested_again() {
     let memory = Arc::new(MemoryStore::new());
     let (mut writer, _queue, mut fetched) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
     let block = Node { delta: Delta { priority: 1, ..Delta::default() }, links: Vec::new() }.encode();
@@ -43,9 +42,9 @@ fn what_came_while_the_store_failed_is_asked_for_again_once_it_works() {
     assert!(writer.replica.wants(&head) && writer.replica.heads().is_empty());
 }
 
-/// The thread used a whole processor for as long as the disk was full.
+/// The thread must not spin while the disk is full.
 #[test]
-fn a_store_that_fails_is_left_alone_for_longer_each_time() {
+fn a_failing_store_is_retried_with_backoff() {
     let memory = Arc::new(MemoryStore::new());
     let (mut writer, _queue, _fetched) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
     writer.apply(Event::Heads(vec![delta::cid_of(b"a head")]));
@@ -88,10 +87,10 @@ fn order(change: LocalChange) -> (Order, oneshot::Receiver<Result<(), ConsensusE
     (Order::Change(change, answer), answered)
 }
 
-/// Changes of other peers were merged only when the group closed. From peers that send one block at a time, that
-/// was one block a minute.
+/// Changes of other peers are merged at once. Otherwise peers that send one block at a time could deliver only one
+/// block per group.
 #[test]
-fn an_open_group_keeps_back_nothing_but_its_changes() {
+fn an_open_group_delays_only_its_own_changes() {
     let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
     let (mut writer, queue, mut fetched) = writer(&store);
     writer.grouping = Some(LONG);
@@ -104,8 +103,7 @@ fn an_open_group_keeps_back_nothing_but_its_changes() {
     assert!(writer.replica.heads().is_empty(), "the group is open");
 }
 
-/// Each change was answered only when its group closed. A client that makes one pin after the other could make one
-/// a minute.
+/// Otherwise a client that pins sequentially could add only one pin per group.
 #[test]
 fn changes_are_acknowledged_while_their_group_is_open_and_survive_a_crash() {
     let memory = Arc::new(MemoryStore::new());
@@ -132,7 +130,7 @@ fn changes_are_acknowledged_while_their_group_is_open_and_survive_a_crash() {
 }
 
 #[test]
-fn what_is_acknowledged_outlives_a_store_that_fails_when_the_group_closes() {
+fn acknowledged_changes_survive_a_store_failure_when_the_group_closes() {
     let memory = Arc::new(MemoryStore::new());
     let (mut writer, ..) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
     writer.grouping = Some(LONG);
@@ -154,9 +152,8 @@ fn what_is_acknowledged_outlives_a_store_that_fails_when_the_group_closes() {
     assert_eq!(left.len(), 1, "the one that was acknowledged");
 }
 
-/// The mark was written, but never read.
 #[test]
-fn a_store_that_is_marked_dirty_is_looked_through_at_the_start_and_marked_clean_when_nothing_is_missing() {
+fn a_dirty_store_is_checked_at_startup_and_marked_clean_when_complete() {
     let whole: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
     let cid: Cid = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN".parse().expect("a CID");
     let (mut first, _queue, _fetched) = writer(&whole);
