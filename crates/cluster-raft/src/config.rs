@@ -5,14 +5,15 @@ use cluster_types::{GoDuration, Multiaddr, PeerId, address, peer_id};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::time::Duration;
 
-/// How a peer takes part.
+/// The Raft settings of this peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RaftConfig {
-    /// Has no effect here: the folder of the reference's log and snapshots, which are in the datastore here.
+    /// Ignored: the log and snapshots are in the datastore. In the Go implementation, their folder.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub data_folder: String,
-    /// The first members of a new cluster, besides this peer: their peer IDs, or addresses that end in `/p2p/<id>`. Has no
+    /// The initial members of a new cluster, in addition to this peer: their peer IDs, or addresses that end in
+    /// `/p2p/<id>`. Has no
     /// effect once there is a log.
     pub init_peerset: Vec<String>,
     /// How long to wait for a leader. Default `15s`.
@@ -21,11 +22,11 @@ pub struct RaftConfig {
     /// How long another peer may take to answer. Default `10s`.
     #[serde(deserialize_with = "or_network")]
     pub network_timeout: GoDuration,
-    /// A failed change is tried again until `wait_for_leader_timeout` is over, and at least this many times. Default 1; if
-    /// the key is missing, 0, as the reference.
+    /// A failed change is retried until `wait_for_leader_timeout` is over, and at least this many times. Default 1; if
+    /// the key is missing, 0, as in the Go implementation.
     #[serde(default)]
     pub commit_retries: i64,
-    /// The wait before a failed change is tried again. Default `200ms`.
+    /// The wait before a failed change is retried. Default `200ms`.
     #[serde(deserialize_with = "or_retry")]
     pub commit_retry_delay: GoDuration,
     /// How many backups of earlier pinsets are kept. Default 6.
@@ -37,7 +38,7 @@ pub struct RaftConfig {
     /// An election that takes longer than this is repeated. Default `1s`.
     #[serde(deserialize_with = "or_second")]
     pub election_timeout: GoDuration,
-    /// Has no effect here: followers learn of commits with the next message.
+    /// Ignored: followers learn of commits with the next message.
     #[serde(deserialize_with = "or_commit")]
     pub commit_timeout: GoDuration,
     /// The most log entries in one message. Default 64.
@@ -46,13 +47,13 @@ pub struct RaftConfig {
     /// How many log entries are kept after a snapshot, for peers that are a little behind. Default 10240.
     #[serde(deserialize_with = "or_trailing")]
     pub trailing_logs: u64,
-    /// Has no effect here: see `snapshot_threshold`.
+    /// Ignored: see `snapshot_threshold`.
     #[serde(deserialize_with = "or_snapshot_interval")]
     pub snapshot_interval: GoDuration,
-    /// After how many log entries a snapshot is made. Default 8192.
+    /// The number of log entries between snapshots. Default 8192.
     #[serde(deserialize_with = "or_threshold")]
     pub snapshot_threshold: u64,
-    /// Has no effect here: a leader that no majority answers acknowledges nothing.
+    /// Ignored: a leader that cannot reach a majority never acknowledges changes.
     #[serde(deserialize_with = "or_lease")]
     pub leader_lease_timeout: GoDuration,
 }
@@ -85,7 +86,7 @@ impl Default for RaftConfig {
 
 macro_rules! zero_means_default {
     ($($name:ident: $type:ty = $field:ident),* $(,)?) => { $(
-        /// As the reference: 0 means the default.
+        /// As in the reference: 0 means the default.
         fn $name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<$type, D::Error> {
             let value = <$type>::deserialize(deserializer)?;
             Ok(if value == <$type>::default() { RaftConfig::default().$field } else { value })
@@ -152,10 +153,10 @@ impl ComponentConfig for RaftConfig {
 
     fn validate(&self) -> Result<(), ConfigError> {
         const MILLI: i64 = 1_000_000;
-        // If one were passed over, this peer would found a cluster without it.
+        // Skipping an invalid entry would make this peer found a cluster without that member.
         let is_odd = |text: &&String| !text.trim().is_empty() && peer_in(text).is_none();
         if let Some(text) = self.init_peerset.iter().find(is_odd) {
-            let text = format!("\"{text}\" is not the ID of a peer, and no address that ends in /p2p/ and the ID");
+            let text = format!("\"{text}\" is neither a peer ID nor an address that ends in /p2p/<peer ID>");
             return Err(ConfigError::new("raft.init_peerset", text));
         }
         let (heartbeat, election) = (self.heartbeat_timeout, self.election_timeout);
@@ -195,9 +196,9 @@ impl ComponentConfig for RaftConfig {
 mod tests {
     use super::*;
 
-    /// Two peers that had each other's addresses here founded a cluster each.
+    /// If addresses were ignored, two peers that list each other by address would each found a cluster.
     #[test]
-    fn first_members_are_named_by_id_or_address_and_nothing_else() {
+    fn init_peerset_accepts_only_peer_ids_and_addresses() {
         let peer = PeerId::random();
         let with = |text: &str| RaftConfig { init_peerset: vec![text.to_owned()], ..RaftConfig::default() };
         for (text, addresses) in [(format!("{peer}"), 0), (format!("/dns4/a.example/tcp/9096/p2p/{peer}"), 1)] {

@@ -1,4 +1,4 @@
-//! Waits for a disk that is full or fails. openraft ends for good at the first error of its storage, so writes are retried
+//! Waits for a disk that is full or fails. openraft stops at the first error of its storage, so writes are retried
 //! until they succeed. Meanwhile the member serves reads, refuses changes and messages, and sends no heartbeats, so that
 //! another one takes the lead.
 //!

@@ -75,12 +75,13 @@ pub(crate) fn plan(said: &[(Member, Said)]) -> Plan {
             Said::Nothing(reason) => Some(format!("{member} ({reason})")),
             _ => None,
         });
-        return Plan::Wait(format!("no answer of {}", reasons.collect::<Vec<_>>().join(", ")));
+        return Plan::Wait(format!("no answer from {}", reasons.collect::<Vec<_>>().join(", ")));
     }
     if who(|said| *said == Said::New).count() + 1 < majority {
         let others = names(said, &Said::Elsewhere);
         return Plan::Wait(format!(
-            "{}: in a cluster without this peer, which joins it by daemon --bootstrap with the address of a member",
+            "{}: already in a cluster without this peer (to join it, run daemon --bootstrap with the address of \
+             a member)",
             others.join(", ")
         ));
     }
@@ -93,59 +94,59 @@ fn names(said: &[(Member, Said)], this: &Said) -> Vec<String> {
 }
 
 /// Advice for users: how a peer that has a pinset joins a cluster.
-const REJOIN: &str = "state cleanup, which keeps a backup, then daemon --bootstrap with the address of a member";
+const REJOIN: &str = "run state cleanup, which keeps a backup, then daemon --bootstrap with the address of a member";
 
-/// Tells the user why this peer is not in a cluster yet.
+/// Explains why this peer is not in a cluster yet.
 pub(crate) fn waiting(reason: &str) -> String {
     format!(
-        "{reason}. A peer without anything asks those that consensus.raft.init_peerset names before it begins a cluster, since \
-         it may have been one of them: they must run, have the same cluster.secret and reach each other. To begin without \
-         one of them, take it out of init_peerset"
+        "{reason}. A peer without raft state contacts the peers in consensus.raft.init_peerset before it creates \
+         a cluster, because it may already be a member of theirs: they must be running, have the same \
+         cluster.secret and reach each other. To start without one of them, remove it from init_peerset"
     )
 }
 
 /// The same, for a peer that the others know as a member.
 pub(crate) fn lost(reason: &str) -> String {
     format!(
-        "this peer is a member of a cluster and has nothing any more. The others take it in anew once a majority of the \
-         members runs without it: {reason}"
+        "this peer is a cluster member but has lost its raft state. The others will add it again once a majority \
+         of the members is running, not counting this peer: {reason}"
     )
 }
 
-/// Tells the user of a former member why the leader does not serve it.
+/// Explains why the leader does not serve a former member.
 pub(crate) fn without(member: &str) -> String {
-    format!("{member} is no member of its cluster any more, which goes on without it. To join it again: {REJOIN}")
+    format!("{member} is no longer a member of its cluster. To rejoin: {REJOIN}")
 }
 
-/// Tells the user which members are in another cluster, so that nobody begins a further one without need.
+/// Lists the members that are in another cluster, so that the user does not needlessly create yet another one.
 pub(crate) fn elsewhere(said: &[(Member, Said)]) -> String {
     let mut text = String::new();
     for (kind, advice) in [
-        (Said::Elsewhere, format!("To join that one: {REJOIN}")),
+        (Said::Elsewhere, format!("To join that cluster: {REJOIN}")),
         // Such a member may have lost everything. Then this peer has the last copy of the pinset.
         (
             Said::Foreign,
-            "To get it back into this one: there, state cleanup and daemon --bootstrap with the address of this \
-         peer"
+            "To move such a member back: on that member, run state cleanup, then daemon --bootstrap with the \
+             address of this peer"
                 .to_owned(),
         ),
     ] {
         let others = names(said, &kind);
         if !others.is_empty() {
-            text.push_str(&format!("In another cluster by now: {}. {advice}. ", others.join(", ")));
+            text.push_str(&format!("Now in another cluster: {}. {advice}. ", others.join(", ")));
         }
     }
     text
 }
 
-/// Tells the user why a former member finds no leader. Returns `None` unless most of the other members are in a cluster
+/// Explains why a former member finds no leader. Returns `None` unless most of the other members are in a cluster
 /// without this peer.
 pub(crate) fn put_out(said: &[(Member, Said)]) -> Option<String> {
     let without = names(said, &Said::Elsewhere);
     (without.len() * 2 > said.len()).then(|| {
         format!(
-            "this peer is no member of its cluster any more: it left, or was put out while it did not run, and the cluster \
-             goes on without it ({}). To join it again: {REJOIN}",
+            "this peer is no longer a member of its cluster: it left, or was removed while it was down, and the \
+             cluster continues without it ({}). To rejoin: {REJOIN}",
             without.join(", ")
         )
     })
@@ -160,33 +161,33 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_begins_where_nobody_can_have_what_was_acknowledged() {
+    fn a_cluster_is_founded_only_if_no_peer_can_have_acknowledged_changes() {
         let silent = || Said::Nothing("gone".into());
         let found = |words: &[Said]| plan(&said(words)) == Plan::Found;
 
         assert!(found(&[Said::New]) && found(&[Said::New, Said::New]));
         assert!(!found(&[silent()]) && !found(&[Said::New, silent()]), "the silent one and this one were a majority");
-        assert!(found(&[Said::New, Said::New, Said::New, silent()]), "of five, two are none");
+        assert!(found(&[Said::New, Said::New, Said::New, silent()]), "two of five are not a majority");
         assert!(!found(&[Said::New, Said::New, silent(), silent()]));
         assert!(found(&[Said::New, Said::Elsewhere]), "two of three are enough to begin");
         assert!(!found(&[Said::Elsewhere, Said::Elsewhere]));
     }
 
     #[test]
-    fn who_is_known_as_a_member_is_taken_in_whatever_others_say() {
+    fn a_known_member_asks_to_be_added_whatever_the_others_answer() {
         let words = said(&[Said::New, Said::Member, Said::Nothing("gone".into())]);
         assert_eq!(plan(&words), Plan::BeTakenIn(vec![Member::from(3)]));
     }
 
     #[test]
-    fn the_other_one_of_two_needs_the_vote() {
+    fn a_member_of_a_two_peer_cluster_listens_to_its_partner() {
         assert_eq!(plan(&said(&[Said::Partner])), Plan::Listen);
     }
 
     /// If a single other member began a new cluster by mistake, the user must not be advised to remove what may be the
     /// last copy of the pinset.
     #[test]
-    fn a_peer_was_put_out_when_most_of_the_others_say_so() {
+    fn a_peer_counts_as_removed_when_most_of_the_others_say_so() {
         let silent = || Said::Nothing("gone".into());
         let is_out = |words: &[Said]| put_out(&said(words)).is_some();
 
@@ -196,17 +197,17 @@ mod tests {
         assert!(!is_out(&[]) && !is_out(&[Said::New]));
     }
 
-    /// The other one of two had lost its disk, and had founded a cluster. This peer was told to remove the last copy.
+    /// If the only other member loses its disk and founds a cluster, the advice must not be to remove the last copy.
     #[test]
-    fn who_began_another_cluster_has_put_out_nobody() {
+    fn a_member_in_another_cluster_does_not_imply_that_this_peer_was_removed() {
         let words = said(&[Said::Foreign]);
         assert_eq!(put_out(&words), None);
         let advice = elsewhere(&words);
-        assert!(advice.contains("there, state cleanup") && !advice.contains("join"), "{advice}");
+        assert!(advice.contains("on that member, run state cleanup") && !advice.contains("join"), "{advice}");
     }
 
     #[test]
-    fn others_are_new_until_something_happened() {
+    fn other_peers_count_as_new_until_their_log_is_in_use() {
         let (me, other, third) = (Member::from(1), Member::from(2), Member::from(3));
         let of = |members: &[Member], begun| {
             let members = members.iter().copied().collect();

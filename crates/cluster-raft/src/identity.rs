@@ -40,12 +40,12 @@ pub(crate) fn naming_group() -> Group {
 /// The most peers of other clusters that the log names.
 const TOLD_MAX: usize = 100;
 
-/// The peers of other clusters that the user was told of.
+/// The peers of other clusters that were already logged.
 #[derive(Debug, Default)]
 pub(crate) struct Told(Mutex<BTreeSet<Member>>);
 
 impl Told {
-    /// Notes that the user is told of this peer. Returns whether this is the first time.
+    /// Records that this peer is logged. Returns whether this is the first time.
     pub(crate) fn is_first(&self, peer: Member) -> bool {
         let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         told.len() < TOLD_MAX && told.insert(peer)

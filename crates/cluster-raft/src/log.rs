@@ -45,7 +45,7 @@ pub(crate) enum LogError {
     Store(#[from] StoreError),
     #[error("{what} of the raft log: {error}")]
     Damaged { what: String, error: FormError },
-    #[error("the removal or the import of the pinset was interrupted: run `state cleanup` or `state import` again")]
+    #[error("a cleanup or import of the pinset was interrupted: run `state cleanup` or `state import` again")]
     Interrupted,
 }
 
@@ -369,9 +369,9 @@ mod tests {
     use cluster_datastore::MemoryStore;
     use openraft::{CommittedLeaderId, EntryPayload};
 
-    /// Over a slow link the same megabyte was sent again and again, and timed out each time.
+    /// Otherwise the same megabyte would time out on a slow link forever.
     #[tokio::test]
-    async fn a_message_that_does_not_arrive_in_time_is_sent_again_with_less() {
+    async fn a_message_that_times_out_is_retried_with_fewer_entries() {
         let mut log = LogStore::new(Arc::new(MemoryStore::new()));
         let me = Member::from(1);
         let entry = |index| {

@@ -32,7 +32,7 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
-    /// Moves the mark behind these entries. Returns their changes, without those that took effect before.
+    /// Moves the mark past these entries. Returns their changes, without those that took effect before.
     fn pass(&mut self, entries: impl IntoIterator<Item = Entry<TypeConfig>>) -> Vec<PinsetChange> {
         let mut changes = Vec::new();
         for entry in entries {
@@ -66,7 +66,7 @@ pub(crate) enum MachineError {
     Snapshot(#[from] SnapshotError),
     #[error(transparent)]
     Log(#[from] LogError),
-    #[error("the mark of the pinset: {0}")]
+    #[error("the applied log position of the pinset: {0}")]
     Mark(#[from] FormError),
 }
 
@@ -149,7 +149,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Returns the changes of the entries that are not applied, and the mark behind them.
+    /// Returns the changes of the entries that are not applied, and the mark after them.
     pub(crate) fn rest(&self, log: &LogStore) -> Result<(Mark, Vec<PinsetChange>), MachineError> {
         let mut mark = self.mark();
         let next = mark.applied.map_or(0, |id| id.index + 1);
@@ -179,14 +179,14 @@ impl Machine {
         Ok(())
     }
 
-    /// Returns the current snapshot. If it was damaged on the disk, it is built anew from the pinset, which has
+    /// Returns the current snapshot. If it was damaged on the disk, it is rebuilt from the pinset, which has
     /// everything that was in it.
     fn current_snapshot(&self) -> Result<Option<Snapshot<TypeConfig>>, MachineError> {
         let Some((meta, file)) = self.snapshots.current() else { return Ok(None) };
         match file.check() {
             Ok(()) => Ok(Some(Snapshot { meta, snapshot: Box::new(file) })),
             Err(error @ SnapshotError::Damaged { .. }) => {
-                tracing::error!(%error, "a snapshot is damaged and made anew from the pinset: look after the disk");
+                tracing::error!(%error, "rebuilding a damaged snapshot from the pinset: check the disk");
                 self.snapshot().map(Some)
             }
             Err(error) => Err(error.into()),
@@ -338,8 +338,8 @@ mod tests {
         }
     }
 
-    /// A leader that was just elected did not know the identity that the one before had written. Members that had applied
-    /// only the first one would have refused the messages of all others.
+    /// A new leader may not know the identity that its predecessor wrote. If the second identity counted, members that
+    /// have applied only the first would refuse the messages of all others.
     #[test]
     fn the_first_identity_in_the_log_stays() {
         let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
@@ -354,7 +354,7 @@ mod tests {
         assert!(first.is_some() && machine.cluster() == first);
     }
 
-    /// A snapshot was removed once a newer one was there, so that a member on a slow link got none.
+    /// If a newer snapshot removed it, a member on a slow link would never receive a complete one.
     #[test]
     fn a_snapshot_stays_as_long_as_it_is_being_sent() {
         let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
@@ -388,7 +388,7 @@ mod tests {
     /// The leader gives up on a new member that makes no progress, and a large pinset takes longer to install than the
     /// leader waits. So there must be progress meanwhile.
     #[test]
-    fn each_piece_that_is_checked_and_taken_up_shows() {
+    fn each_checked_or_installed_piece_counts_as_progress() {
         let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
         let ahead = open(&store, Arc::new(MapState::new()));
         let name = "n".repeat(2_000);
@@ -405,7 +405,7 @@ mod tests {
         assert_eq!(handled(), 2 * pieces);
         let mut pins = file.pins();
         pins.next().expect("a pin").expect("whole");
-        assert_eq!(handled(), 2 * pieces + 1, "while it goes on, not at its end");
+        assert_eq!(handled(), 2 * pieces + 1, "progress is reported per piece, not at the end");
         assert_eq!(pins.count(), 399);
         assert_eq!(handled(), 3 * pieces);
     }
@@ -456,7 +456,7 @@ mod tests {
     /// Wherever a crash interrupts the installation of a snapshot, the pinset is the old one or the new one, never a
     /// part.
     #[test]
-    fn a_snapshot_whose_taking_up_a_crash_cut_is_all_or_nothing() {
+    fn installing_a_snapshot_is_atomic_across_a_crash() {
         let other: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
         let ahead = open(&other, Arc::new(MapState::new()));
         let entries = (1..=50).map(|n| entry(n, group(2, n, &Change::Put(pin(n, "p").to_proto()))));
@@ -488,6 +488,6 @@ mod tests {
             }
             cut += 1;
         }
-        assert_eq!(seen, [Some(1), Some(50)].into(), "both were to be seen");
+        assert_eq!(seen, [Some(1), Some(50)].into(), "both outcomes must occur");
     }
 }

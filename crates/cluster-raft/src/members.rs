@@ -25,41 +25,42 @@ const LOOK: Duration = Duration::from_millis(100);
 /// Why the members were not changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MemberError {
-    #[error("{0} cannot be reached, and was not taken in: {1}")]
+    #[error("cannot add {0}: it cannot be reached: {1}")]
     Unreachable(Member, AskError),
     #[error(
-        "{peer} is a member of another cluster ({members}), and was not taken in. To move it here: run \
-         ipfs-cluster-service state cleanup at that peer, then start it with daemon --bootstrap and the address of a member"
+        "cannot add {peer}: it is a member of another cluster ({members}). To move it here: run \
+         ipfs-cluster-service state cleanup on that peer, then start it with daemon --bootstrap and the address \
+         of a member"
     )]
     Foreign { peer: Member, members: String },
-    #[error("not taken in: {0}")]
+    #[error("cannot add the peer: {0}")]
     Other(AskError),
     #[error(
-        "{0} was a member, and has lost what it had confirmed; the others could not put it out first: {1}. Start more of \
-         them, and try again"
+        "member {0} has lost its raft state and must be removed before it is added again, but the removal \
+         failed: {1}. Start more of the other members and retry"
     )]
     Lost(Member, Box<MemberError>),
-    #[error("{0} stopped taking in what there is, and was not taken in")]
+    #[error("cannot add {0}: it stopped making progress while catching up")]
     Stuck(Member),
-    #[error("{0} is the last member: a cluster cannot be without any")]
+    #[error("cannot remove {0}: it is the last member of the cluster")]
     Last(Member),
-    #[error("the members could not be changed: {0}")]
+    #[error("cannot change the membership: {0}")]
     Engine(String),
-    #[error("no majority of the members confirmed the change of the members in time; it may be made yet")]
+    #[error("no majority of the members confirmed the membership change in time; it may still take effect")]
     NoMajority,
 }
 
-/// A change of the members.
+/// A membership change.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum MemberChange {
     Add(Member),
     Remove(Member),
 }
 
-/// A change of the members, and where to send its result.
+/// A membership change, and where to send its result.
 pub(crate) type ChangeOfMembers = (MemberChange, oneshot::Sender<Answer>);
 
-/// The most changes of the members that may wait while another one is made.
+/// The most membership changes that may wait while another one is made.
 pub(crate) const CHANGES_OF_MEMBERS_MAX: usize = 64;
 
 /// Changes members, one change at a time.
@@ -85,7 +86,7 @@ impl Members {
         let _alone = self.one_at_a_time.lock().await;
         let hello = self.hello(member).await;
         if self.voters().contains(&member) {
-            // A member that does not answer is a member all the same.
+            // A member that does not answer is a member anyway.
             return match hello {
                 Ok(hello) if hello.members.is_empty() => self.replace(member).await,
                 Ok(hello) if self.is_elsewhere(&hello) => Err(foreign(member, &hello)),
@@ -107,7 +108,7 @@ impl Members {
     /// Therefore a majority that does not include it must remove it first. In a cluster of two this is not needed: the
     /// other member has everything that was ever confirmed.
     async fn replace(&self, member: Member) -> Result<(), MemberError> {
-        tracing::warn!(%member, "a member has nothing any more, and is taken in anew");
+        tracing::warn!(%member, "a member has lost its raft state: adding it again");
         if self.voters().len() > 2 {
             let put_out = self.change(ChangeMembers::RemoveVoters([member].into()), false).await;
             put_out.map_err(|error| MemberError::Lost(member, Box::new(error)))?;
@@ -120,7 +121,7 @@ impl Members {
     async fn welcome(&self, member: Member) -> Result<(), MemberError> {
         match ask(&*self.courier, member, &Message::Welcome, self.patience.network).await {
             Ok(Answer::Done) => Ok(()),
-            Ok(_) => Err(MemberError::Engine(format!("{member} answered something else than it was asked"))),
+            Ok(_) => Err(MemberError::Engine(format!("{member} sent an unexpected response"))),
             Err(error) => Err(MemberError::Unreachable(member, error)),
         }
     }
@@ -133,7 +134,7 @@ impl Members {
             // If this fails too, the peer stays a learner: that costs messages, but it has no vote.
             let removed = self.change(ChangeMembers::RemoveNodes([member].into()), true).await;
             if let Err(error) = removed {
-                tracing::warn!(%member, %error, "a learner that is not in step stays a learner");
+                tracing::warn!(%member, %error, "cannot remove a learner that did not catch up; it remains a learner");
             }
             return Err(error);
         }
@@ -144,7 +145,7 @@ impl Members {
         match ask(&*self.courier, member, &Message::Hello, self.patience.network).await {
             Ok(Answer::Hello(hello)) => Ok(hello),
             Ok(Answer::Refused(reason)) => Err(MemberError::Engine(format!("{member}: {reason}"))),
-            Ok(_) => Err(MemberError::Engine(format!("{member} answered something else than it was asked"))),
+            Ok(_) => Err(MemberError::Engine(format!("{member} sent an unexpected response"))),
             Err(error @ AskError::Other { .. }) => Err(MemberError::Other(error)),
             Err(error) => Err(MemberError::Unreachable(member, error)),
         }
@@ -218,12 +219,12 @@ impl Members {
         let out: Vec<Member> = membership.voter_ids().filter(|member| !goal.contains(member)).collect();
         match self.change(ChangeMembers::ReplaceAllVoters(goal), false).await {
             Ok(()) => {
-                tracing::info!("a change of the members that was cut short is finished");
+                tracing::info!("completed an interrupted membership change");
                 for member in out.into_iter().filter(|member| *member != self.me) {
                     self.tell_removed(member).await;
                 }
             }
-            Err(error) => tracing::warn!(%error, "a change of the members is not finished yet"),
+            Err(error) => tracing::warn!(%error, "cannot complete an interrupted membership change yet"),
         }
     }
 

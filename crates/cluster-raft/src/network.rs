@@ -77,7 +77,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 /// An answer that does not fit the request.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} answered something else than it was asked: {1}")]
+#[error("{0} sent an unexpected response: {1}")]
 struct Odd(Member, String);
 
 impl Link {
@@ -173,7 +173,7 @@ impl Link {
                 Err(error @ AskError::OtherCluster(_)) => return Err(unreachable(error)),
                 Err(error) if Instant::now() >= until => return Err(unreachable(error)),
                 Err(error) => {
-                    tracing::debug!(%error, snapshot = number, piece, "a piece of a snapshot is sent again");
+                    tracing::debug!(%error, snapshot = number, piece, "resending a snapshot piece");
                     sleep(PIECE_AGAIN).await;
                 }
             }
@@ -199,7 +199,7 @@ fn unreachable(error: AskError) -> SendError {
 }
 
 /// Converts an error of reading a snapshot. If the snapshot was replaced in the meantime, or is damaged, the result is
-/// a network error, so that the engine asks for the snapshot again. A damaged one is then built anew.
+/// a network error, so that the engine asks for the snapshot again. A damaged one is then rebuilt.
 fn reading(error: SnapshotError) -> SendError {
     match error {
         SnapshotError::Replaced(_) | SnapshotError::Damaged { .. } => NetworkError::new(&error).into(),

@@ -19,9 +19,9 @@ use std::sync::Arc;
 use tokio::sync::broadcast;
 
 /// Advice for users: what to do with a peer whose disk returned other data than was written.
-pub const ADVICE: &str = "While a majority of the members runs without this one: state cleanup here, then daemon \
-                          --bootstrap with the address of another. Where it does not, or another is damaged too, remove \
-                          nothing: see docs/raft.md";
+pub const ADVICE: &str = "If a majority of the members is running without this peer: run state cleanup here, \
+ then daemon --bootstrap with the address of another member. If not, or if another member is damaged too, do not \
+ remove anything: see docs/raft.md";
 
 /// Why an operation of this module failed.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +37,7 @@ pub enum OfflineError {
     #[error("{0}. {advice}", advice = ADVICE)]
     Damaged(String),
     /// A backup could not be written.
-    #[error("the backup could not be written: {0}")]
+    #[error("cannot write the backup: {0}")]
     Backup(#[from] io::Error),
 }
 
@@ -72,7 +72,7 @@ fn damaged(error: impl std::error::Error) -> OfflineError {
 }
 
 /// The pinset of a peer that is not running.
-#[allow(missing_debug_implementations)] // The state is a trait that need not show itself.
+#[allow(missing_debug_implementations)] // The state is a trait that does not implement `Debug`.
 pub struct Pinset {
     state: Arc<dyn StateRead>,
     /// What changes after that, by the sort keys of the CIDs. `None`: the pin is removed.
@@ -148,7 +148,7 @@ impl Pinset {
     }
 }
 
-/// How far above the old terms a peer begins that goes on alone.
+/// How many terms a peer skips when it continues alone.
 const TERMS_AHEAD: u64 = 1 << 20;
 
 /// Replaces all data of this peer by these pins. They become the pinset of a cluster with these members and an empty
@@ -168,7 +168,7 @@ pub fn import(
     pins: &mut dyn Iterator<Item = Result<Pin, StateError>>,
 ) -> Result<u64, OfflineError> {
     let log = LogStore::new(Arc::clone(store));
-    // What cannot be read is being replaced anyway.
+    // Unreadable data is being replaced anyway.
     let term = if members.len() == 1 { log.last_term().unwrap_or(0) + TERMS_AHEAD } else { 1 };
     log::begin_anew(&**store)?;
     // The leader of this entry is nobody, so that it is the same at every member that imports the pins.
@@ -253,7 +253,7 @@ mod tests {
     use cluster_testkit::contract::{cid, pin};
 
     #[test]
-    fn the_end_of_the_log_changes_the_pinset_in_its_place() {
+    fn unapplied_log_entries_are_merged_into_the_pinset_in_order() {
         let state = Arc::new(MapState::new());
         state.replace(&mut [1, 3, 5, 7].map(|number| Ok(pin(number, "old"))).into_iter(), None).expect("written");
         let mut pinset = Pinset::stored(state);
@@ -272,9 +272,9 @@ mod tests {
         assert_eq!(pins.map(|pin| (pin.cid, pin.options.name)).collect::<Vec<_>>(), expected);
     }
 
-    /// A member that was believed lost came back, and was elected by the members of the new cluster.
+    /// A member that was believed lost must not be elected by the members of the new cluster.
     #[test]
-    fn who_goes_on_alone_begins_behind_all_terms_that_others_can_have() {
+    fn a_peer_that_continues_alone_starts_above_the_terms_of_former_members() {
         let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
         let (state, log): (Arc<dyn State>, _) = (Arc::new(MapState::new()), LogStore::new(Arc::clone(&store)));
         log.begin_behind(LogId::new(CommittedLeaderId::new(70, Member::default()), 9)).expect("written");

@@ -213,7 +213,7 @@ impl Proposer {
             Ok(Answer::Index(index)) => Ok(index),
             Ok(Answer::NotLeader(_)) => Err(Failed::NotLeader),
             Ok(Answer::Refused(reason)) => Err(Failed::Other(reason)),
-            Ok(_) => Err(Failed::Other(format!("{leader} answered something else than it was asked"))),
+            Ok(_) => Err(Failed::Other(format!("{leader} sent an unexpected response"))),
             Err(error) => Err(Failed::Other(error.to_string())),
         }
     }
@@ -236,7 +236,7 @@ fn answer(waiting: Waiting, result: &Result<(), ConsensusError>) {
 async fn see(engine: &Engine, index: Option<LogId>, within: Duration) {
     let index = index.map(|id| id.index);
     if let Err(error) = engine.wait(Some(within)).applied_index_at_least(index, "its own change").await {
-        tracing::warn!(%error, "a change is made, and does not show here yet");
+        tracing::warn!(%error, "a change is committed but not yet applied on this peer");
     }
 }
 
@@ -245,7 +245,7 @@ async fn see(engine: &Engine, index: Option<LogId>, within: Duration) {
 enum Failed {
     #[error("the leader changed")]
     NotLeader,
-    #[error("no majority of the members confirmed the change in time; it may be made yet")]
+    #[error("no majority of the members confirmed the change in time; it may still take effect")]
     NoMajority,
     #[error("raft is stopped")]
     Stopped,

@@ -33,7 +33,7 @@ pub(crate) enum SnapshotError {
     State(#[from] StateError),
     #[error("{what} of raft snapshot {number}: {error}")]
     Damaged { number: u64, what: String, error: FormError },
-    #[error("raft snapshot {0} was replaced by a newer one meanwhile")]
+    #[error("raft snapshot {0} has been replaced by a newer one")]
     Replaced(u64),
 }
 
@@ -168,7 +168,7 @@ fn pins_of(data: &[u8], number: u64, piece: u32) -> Vec<Result<Pin, StateError>>
     let (mut rest, mut pins) = (data, Vec::new());
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         let Some((bytes, after)) = after.split_at_checked(u32::from_be_bytes(*length) as usize) else {
-            pins.push(Err(unreadable(number, piece, "it is cut short")));
+            pins.push(Err(unreadable(number, piece, "it is truncated")));
             break;
         };
         pins.push(Pin::from_proto(bytes, None).map_err(|e| unreadable(number, piece, &e.to_string())));

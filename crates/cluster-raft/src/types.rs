@@ -141,7 +141,7 @@ impl Group {
             };
             match change {
                 Ok(change) => changes.push(change),
-                Err(error) => tracing::warn!(from = %self.from, error, "a change makes no sense and is left out"),
+                Err(error) => tracing::warn!(from = %self.from, error, "skipping an invalid change"),
             }
         }
         changes
@@ -204,10 +204,11 @@ fn body_of(bytes: &[u8]) -> Result<&[u8], FormError> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FormError {
     #[error(
-        "it is of format {0}, and this version reads format {FORMAT}: export the pinset with the version that wrote it"
+        "it has format {0}, but this version reads format {FORMAT}: export the pinset with the version that \
+         wrote it"
     )]
     Version(u8),
-    #[error("it is cut short")]
+    #[error("it is truncated")]
     Cut,
     #[error("its checksum is wrong")]
     Checksum,
@@ -227,7 +228,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn what_is_written_is_read_back_and_damage_is_noticed() {
+    fn values_round_trip_and_damage_is_detected() {
         let mut changes = BytesMut::new();
         Group::write(&mut changes, &Change::Put(pin(1, "one").to_proto()));
         Group::write(&mut changes, &Change::Remove(cid(2)));
@@ -248,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_keys_of_maps_and_nobody_is_one() {
+    fn members_including_the_default_can_be_map_keys() {
         let map = std::collections::BTreeMap::from([(Member::default(), ()), (Member::new(PeerId::random()), ())]);
         assert_eq!(decode::<std::collections::BTreeMap<Member, ()>>(&encode(&map).expect("written")), Ok(map));
     }
@@ -275,7 +276,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_proposal_is_read_back_and_any_bit_that_turns_is_noticed((proposal, changes) in proposal(), bit in any::<usize>()) {
+        fn proposals_round_trip_and_bit_flips_are_detected((proposal, changes) in proposal(), bit in any::<usize>()) {
             let bytes = encode(&proposal).expect("written");
             prop_assert_eq!(decode::<Proposal>(&bytes), Ok(proposal.clone()));
             for (group, changes) in proposal.groups.iter().zip(changes) {

@@ -23,7 +23,7 @@ pub trait Courier: Send + Sync + 'static {
     /// arrived.
     ///
     /// # Errors
-    /// When no answer came. The message may have arrived all the same.
+    /// When no answer came. The message may have arrived anyway.
     async fn ask(&self, peer: &PeerId, message: Bytes) -> Result<Bytes, NetError>;
 }
 
@@ -164,22 +164,22 @@ pub(crate) enum AskError {
     #[error(transparent)]
     Net(NetError),
     #[error(
-        "{peer} {} as the cluster, raft of this version: {answer}. Give all its peers the same section `consensus` of \
-         service.json, and move pins by state export and state import",
+        "{peer} {} as the cluster (raft of this version): {answer}. Use the same `consensus` section in \
+         service.json on all peers, and move pins with state export and state import",
         OTHER_CONSENSUS
     )]
     Other { peer: Member, answer: NetError },
     #[error("{0} did not answer in time")]
     Late(Member),
-    #[error("the answer of {0}: {1}")]
+    #[error("invalid raft message to or from {0}: {1}")]
     Form(Member, FormError),
-    #[error("{0} is nobody's name")]
+    #[error("{0} is not a peer ID")]
     Nobody(Member),
     #[error(
-        "{0} is a member of another cluster now, and takes nothing from this one. To bring it back: at {0}, state export, state \
-         cleanup and daemon --bootstrap with the address of a member of this cluster. To do without it: ipfs-cluster-ctl \
-         peers rm {0}. To move this peer there: state cleanup, \
-         which keeps a backup, then daemon --bootstrap with the address of {0}"
+        "{0} is a member of another cluster now and rejects messages from this one. To move it back: on {0}, run \
+         state export, state cleanup and daemon --bootstrap with the address of a member of this cluster. To \
+         remove it: run ipfs-cluster-ctl peers rm {0}. To move this peer there: run state cleanup, which keeps a \
+         backup, then daemon --bootstrap with the address of {0}"
     )]
     OtherCluster(Member),
 }

@@ -63,7 +63,7 @@ impl RaftConsensus {
                     // This peer was restarted in between, or another leader sends a snapshot too.
                     give_up(&file);
                     return Ok(refused(&format!(
-                        "of {pieces} pieces of snapshot {snapshot}, {} are here",
+                        "snapshot {snapshot} is incomplete: received {} of {pieces} pieces",
                         file.pieces
                     )));
                 }
@@ -72,7 +72,7 @@ impl RaftConsensus {
                 )
             }
             Message::Propose { from, number, changes, cluster } => {
-                // Either this peer leads since a moment ago and has not applied the identity yet, or it has lost its data
+                // Either this peer has just been elected and has not applied the identity yet, or it has lost its data
                 // and founded another cluster, which has none yet. There the changes would be lost.
                 if cluster.is_some() && cluster != running.machine.cluster() {
                     return Ok(Answer::NotLeader(None));
@@ -81,7 +81,7 @@ impl RaftConsensus {
                 let (answer, answered) = oneshot::channel();
                 match running.orders.try_send(Order::Forwarded(group, answer)) {
                     Ok(()) => answered.await.unwrap_or(Answer::NotLeader(None)),
-                    Err(_) => refused(&"too many changes wait at the leader"),
+                    Err(_) => refused(&"too many changes are queued at the leader"),
                 }
             }
             Message::AddPeer(member) if leader(&running.engine) == Some(self.me()) => {
@@ -91,7 +91,7 @@ impl RaftConsensus {
                 change_members(&running, MemberChange::Remove(member)).await
             }
             Message::ReadIndex(member) if leader(&running.engine) == Some(self.me()) => {
-                // A former member can know this leader, but gets no entries. So it never sees what is new.
+                // A former member can know this leader, but gets no entries. So it never sees new changes.
                 if !is_member(&running, member) {
                     return Ok(Answer::Refused(founding::without(&member.to_string())));
                 }
@@ -125,18 +125,19 @@ impl RaftConsensus {
             },
             // The piece was sent again, because our answer was lost.
             Some(receiving) if receiving.next > piece => Answer::Done,
-            _ => Answer::Refused(format!("piece {piece} of snapshot {snapshot} does not follow what is here")),
+            _ => Answer::Refused(format!("piece {piece} of snapshot {snapshot} is out of order")),
         }
     }
 
-    /// Tells the user once that a peer of another cluster takes this one for a member of its own.
+    /// Logs once that a peer of another cluster treats this peer as a member.
     fn tell_of_stranger(&self, sender: Option<Member>) {
         // A piece of a snapshot does not name its sender. The leader sends other messages too.
         if let Some(sender) = sender.filter(|sender| self.told.is_first(*sender)) {
             tracing::error!(
-                "{sender} takes this peer for a member of its cluster, which it is not: it is one of another cluster, which \
-                 goes on as it was. To move this peer there: state export, state cleanup, daemon --bootstrap with the address \
-                 of {sender}, and add the pins that were exported. To leave it here: ipfs-cluster-ctl peers rm {}, at {sender}",
+                "{sender} treats this peer as a member of its cluster, but this peer belongs to another cluster, \
+                 which is unaffected. To move this peer there: run state export, state cleanup and daemon \
+                 --bootstrap with the address of {sender}, then add the exported pins. To keep it here: run \
+                 ipfs-cluster-ctl peers rm {} on {sender}",
                 self.parts.me
             );
         }
@@ -147,13 +148,13 @@ impl RaftConsensus {
     fn objection(&self, running: &Running, message: &Message) -> Option<String> {
         let is_alone = || running.engine.metrics().borrow().membership_config.voter_ids().eq([self.me()]);
         match message {
-            // The last member of a cluster cannot be put out of it.
+            // The last member of a cluster cannot be removed.
             Message::Removed => return is_alone().then(|| "this peer is the only member of another cluster".into()),
             Message::Append { .. } | Message::Vote { .. } | Message::Install { .. } | Message::Piece { .. } => {}
             _ => return None,
         }
         if self.waits.load(Ordering::SeqCst) {
-            return Some("this peer has nothing, and waits to be taken in".into());
+            return Some("this peer has no raft state and is waiting to be added".into());
         }
         let contradicts = || match message {
             Message::Append { prev_log_id, entries, .. } => {
@@ -167,14 +168,14 @@ impl RaftConsensus {
         }
         let sender = message.sender().0.map_or_else(|| "a peer".to_owned(), |sender| sender.to_string());
         let mut reason = format!(
-            "{sender} takes this peer for a member of its cluster, which it is not: it is one of another cluster, whose \
-             pins it keeps"
+            "{sender} treats this peer as a member of its cluster, but this peer belongs to another cluster and \
+             keeps that cluster's pins"
         );
-        // Who only wants a vote may have been put out of this cluster, and lead none.
+        // A candidate may have been removed from this cluster, and may not lead any cluster.
         if !matches!(message, Message::Vote { .. }) {
             reason.push_str(
-                ". To move it there: state export, state cleanup, daemon --bootstrap with the address of a member, and add the \
-                 pins that were exported",
+                ". To move this peer there: run state export, state cleanup and daemon --bootstrap with the \
+                 address of a member, then add the exported pins",
             );
         }
         if self.foreign.lock().unwrap_or_else(PoisonError::into_inner).is_to_be_told(Instant::now()) {
@@ -184,7 +185,7 @@ impl RaftConsensus {
     }
 }
 
-/// When peers of other clusters took this one for a member of theirs.
+/// When peers of other clusters treated this peer as a member.
 #[derive(Debug, Default)]
 pub(super) struct Foreign {
     /// The first and the last time, without a longer pause in between.
@@ -193,7 +194,7 @@ pub(super) struct Foreign {
 }
 
 impl Foreign {
-    /// Notes that it happens now. Returns whether the user must be told: once, and only if it goes on. A member that is
+    /// Records an occurrence. Returns whether to log it: once, and only if it goes on. A member that is
     /// leaving does this for a moment.
     fn is_to_be_told(&mut self, now: Instant) -> bool {
         const PAUSE: Duration = Duration::from_secs(10);
@@ -217,7 +218,7 @@ fn contradicts(running: &Running, ids: impl Iterator<Item = LogId>) -> bool {
 /// Removes the received pieces of a snapshot that will not be installed.
 fn give_up(file: &SnapshotFile) {
     if let Err(error) = file.remove() {
-        tracing::warn!(%error, "pieces of a snapshot that was given up stay on the disk until the next start");
+        tracing::warn!(%error, "cannot remove an abandoned snapshot; it stays on disk until the next start");
     }
 }
 
@@ -311,7 +312,7 @@ mod tests {
     /// This peer was restarted after it had received the last piece, and before it was asked to install the snapshot.
     /// It must not replace all pins with an empty snapshot.
     #[tokio::test(start_paused = true)]
-    async fn a_snapshot_whose_pieces_are_not_here_is_not_taken_up() {
+    async fn a_snapshot_with_missing_pieces_is_not_installed() {
         let consensus = member();
         let tasks = TaskScope::new(Arc::new(TokioSpawn));
         let mark = encode(&crate::machine::Mark::default()).expect("written");
@@ -320,15 +321,15 @@ mod tests {
 
         let answer = consensus.answer(install(7, 3)).await.expect("answered");
 
-        assert!(matches!(&answer, Answer::Refused(text) if text.contains("of 3 pieces of snapshot 7, 0 are here")));
+        assert!(matches!(&answer, Answer::Refused(text) if text.contains("snapshot 7 is incomplete: received 0 of 3")));
         assert_eq!(consensus.state().contains(&cid(1)), Ok(true));
         consensus.shutdown().await;
         tasks.stop().await;
     }
 
-    /// When a connection broke again and again, each attempt left the pieces that had arrived on the disk.
+    /// A connection that breaks repeatedly must not leave the pieces of each attempt on the disk.
     #[tokio::test(start_paused = true)]
-    async fn a_snapshot_that_is_given_up_leaves_nothing_on_the_disk() {
+    async fn an_abandoned_snapshot_leaves_nothing_on_the_disk() {
         let consensus = member();
         let tasks = TaskScope::new(Arc::new(TokioSpawn));
         start(&consensus, &tasks).await;

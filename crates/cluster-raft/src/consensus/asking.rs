@@ -65,7 +65,7 @@ impl RaftConsensus {
                     told = leader;
                 }
                 Answer::Refused(reason) => return Err(ConsensusError::Busy(reason)),
-                _ => said = format!("{asked} answered something else than it was asked"),
+                _ => said = format!("{asked} sent an unexpected response"),
             }
             sleep(patience.retry_delay).await;
         }
@@ -114,7 +114,7 @@ pub(super) async fn change_members(running: &Running, change: MemberChange) -> A
     let (answer, answered) = oneshot::channel();
     match running.changes_of_members.try_send((change, answer)) {
         Ok(()) => answered.await.unwrap_or(Answer::NotLeader(None)),
-        Err(_) => Answer::Refused("too many changes of the members wait: try again".into()),
+        Err(_) => Answer::Refused("too many membership changes are queued: retry later".into()),
     }
 }
 

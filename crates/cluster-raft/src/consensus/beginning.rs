@@ -46,7 +46,7 @@ impl RaftConsensus {
                     break;
                 }
                 Plan::BeTakenIn(knowing) => {
-                    tracing::warn!("this peer is a member of a cluster, and has nothing: it is taken in anew");
+                    tracing::warn!("this peer is a cluster member but has no raft state: asking to be added again");
                     self.note_not_founded(founding::lost("no leader was found"));
                     let knowing: Vec<PeerId> = knowing.iter().filter_map(Member::peer).collect();
                     if let Err(error) = self.at_leader(MemberChange::Add(self.me()), &knowing).await {
@@ -66,8 +66,8 @@ impl RaftConsensus {
         self.not_founded.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    /// Lets this peer, which is to join these members and has nothing, vote for one of them if the two are a cluster. That
-    /// one cannot become the leader without it, and take it in.
+    /// Lets this peer, which has no data and is joining these members, vote for one of them if the two form a cluster.
+    /// Without that vote, the other member cannot become the leader and add this peer.
     pub(super) async fn listen_to_partner(self: Arc<Self>, others: Vec<Member>) {
         while self.waits.load(Ordering::SeqCst) {
             if plan(&self.ask_all(&others).await) == Plan::Listen {
@@ -79,7 +79,7 @@ impl RaftConsensus {
     }
 
     fn listen(&self) {
-        tracing::warn!("this peer is one of two members, and has nothing: it takes what the other one has");
+        tracing::warn!("this peer is one of two members and has no raft state: copying it from the other member");
         self.waits.store(false, Ordering::SeqCst);
     }
 
@@ -95,7 +95,7 @@ impl RaftConsensus {
         let asked = others.iter().map(|other| async move {
             let said = match ask(&*self.parts.courier, *other, &Message::Hello, within).await {
                 Ok(Answer::Hello(hello)) => Said::of(self.me(), cluster, &hello),
-                Ok(_) => Said::Nothing("it answered something else than it was asked".into()),
+                Ok(_) => Said::Nothing("it sent an unexpected response".into()),
                 Err(error) => Said::Nothing(error.to_string()),
             };
             (*other, said)
@@ -130,6 +130,6 @@ impl RaftConsensus {
 /// Founds a cluster with these members.
 pub(super) async fn found(engine: &Engine, members: impl Iterator<Item = Member>) -> Result<(), String> {
     let members: BTreeMap<Member, ()> = members.map(|member| (member, ())).collect();
-    tracing::info!(members = ?members.keys().collect::<Vec<_>>(), "a new cluster begins with these members");
+    tracing::info!(members = ?members.keys().collect::<Vec<_>>(), "creating a new cluster");
     engine.initialize(members).await.map_err(|e| e.to_string())
 }

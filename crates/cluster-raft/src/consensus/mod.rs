@@ -47,7 +47,7 @@ const CHANGES_BEHIND_MAX: usize = 4_096;
 const UPKEEP: Duration = Duration::from_secs(1);
 
 /// What the component needs to run.
-#[allow(missing_debug_implementations)] // Its parts are traits that need not show themselves.
+#[allow(missing_debug_implementations)] // Its parts are traits that do not implement `Debug`.
 pub struct Parts {
     /// The ID of this peer.
     pub me: PeerId,
@@ -176,7 +176,7 @@ impl RaftConsensus {
         log.disk.check()?;
         orders.try_send(Order::Own(change, answer)).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
-                ConsensusError::Busy(format!("{QUEUE_MAX} changes wait to be confirmed already: try again"))
+                ConsensusError::Busy(format!("{QUEUE_MAX} changes are already waiting to be committed: retry later"))
             }
             mpsc::error::TrySendError::Closed(_) => ConsensusError::NotRunning,
         })?;
@@ -195,10 +195,11 @@ impl RaftConsensus {
         self.ask_all(&others).await
     }
 
-    /// Returns as soon as a peer that was a member at its start learns that it is none any more. Without this question
+    /// Returns as soon as a peer that was a member at its start learns that it was removed. Without this check
     /// it would wait for entries that nobody sends.
     async fn until_put_out(&self, running: &Running) -> String {
-        // One that is no member by its own log is being added, unless it was stopped between its removal and its end.
+        // A peer that its own log does not list is being added, unless it was stopped between its removal and its
+        // shutdown.
         if !members(running).contains(&self.me()) && (!self.parts.join.is_empty() || running.restored.is_none()) {
             return std::future::pending().await;
         }
@@ -210,8 +211,8 @@ impl RaftConsensus {
         }
     }
 
-    /// Tells the user if this peer has no leader any more because it was put out. It may not have been told, for example
-    /// while it was suspended.
+    /// Logs when this peer has no leader because it was removed. It may have missed the notification, for example while
+    /// it was suspended.
     async fn tell_if_put_out(self: Arc<Self>) {
         let Ok(running) = self.running() else { return };
         let is_led = || running.engine.metrics().borrow().current_leader.is_some();
@@ -243,7 +244,7 @@ impl RaftConsensus {
         let mut metrics = running.engine.metrics();
         let voter = metrics.wait_for(|now| now.membership_config.voter_ids().any(|voter| voter == me));
         if running.while_it_moves(within, voter).await.is_none() {
-            let text = "error waiting to become a Voter: this peer was not taken in, and the members sent nothing";
+            let text = "error waiting to become a Voter: this peer was not added, and the members sent nothing";
             return Err(ConsensusError::NoLeader(format!("{text} for {within:?}")));
         }
         // The leader that is known may date from before the start. By now it may be gone, with no new one elected.
@@ -268,7 +269,7 @@ impl RaftConsensus {
         applied.map(drop).map_err(|error| ConsensusError::Busy(format!("error waiting for consensus updates: {error}")))
     }
 
-    /// Tells the user why there is no leader, and what to do.
+    /// Explains why there is no leader, and what to do.
     async fn no_leader(&self, running: &Running) -> String {
         let said = self.ask_members(running).await;
         if let Some(why) = founding::put_out(&said) {
@@ -282,14 +283,12 @@ impl RaftConsensus {
         if let Some(why) = not_founded {
             format!("not in a cluster within {within}: {why}")
         } else if voters.is_empty() {
-            format!(
-                "this peer waits to be taken in by a cluster, and was not within {within}: start it with --bootstrap"
-            )
+            format!("this peer was not added to a cluster within {within}: start it with --bootstrap")
         } else {
             format!(
-                "no leader was elected within {within}: {needed} of the members {} must run, have the same \
-                 cluster.secret and reach each other. {}If they are lost for good: state export, then state import --alone, \
-                 at one of those that are left",
+                "no leader was elected within {within}: {needed} of the members {} must be running, have the \
+                 same cluster.secret and reach each other. {}If they are permanently lost: run state export, \
+                 then state import --alone, on one of the remaining peers",
                 voters.join(", "),
                 founding::elsewhere(&said)
             )
@@ -307,7 +306,7 @@ fn why_ended(state: &Result<(), Fatal<Member>>) -> Option<String> {
     match state {
         Ok(()) | Err(Fatal::Stopped) => None,
         Err(Fatal::StorageError(error)) => Some(format!("{error}. {}", offline::ADVICE)),
-        Err(Fatal::Panicked) => Some("raft ended by a fault of this program: start it again".into()),
+        Err(Fatal::Panicked) => Some("raft stopped because of an internal error: restart the peer".into()),
     }
 }
 
@@ -325,7 +324,7 @@ impl Component for RaftConsensus {
         let Some(running) = running else { return };
         running.log.disk.stop_retrying();
         if let Err(error) = running.runtime.enter(running.engine.shutdown()).await {
-            tracing::error!(%error, "raft did not end in order");
+            tracing::error!(%error, "raft did not stop cleanly");
         }
     }
 }
@@ -398,7 +397,7 @@ impl Consensus for RaftConsensus {
         }
     }
 
-    /// As the reference: all peers that the network lets in are trusted.
+    /// As in the reference: all peers that the network lets in are trusted.
     fn trusts(&self, _: &PeerId) -> bool {
         true
     }
@@ -421,7 +420,7 @@ impl Consensus for RaftConsensus {
         offline::clean(&*self.parts.store, &*self.parts.state).map_err(failed)
     }
 
-    /// Returns when the engine has ended for good: the disk returned other data than was written, or this
+    /// Returns when the engine has ended permanently: the disk returned other data than was written, or this
     /// program has a fault.
     async fn broken(&self) -> String {
         let Ok(running) = self.running() else { return std::future::pending().await };
@@ -447,7 +446,7 @@ impl Consensus for RaftConsensus {
 /// The longest time that this peer may take to catch up, even with a snapshot of millions of pins.
 const SYNC_MAX: Duration = Duration::from_secs(600);
 
-/// How often a peer that waits to be in step asks the members whether it is still one of them.
+/// How often a peer that is catching up asks the members whether it is still one of them.
 const ASK_MEMBERS_EVERY: Duration = Duration::from_secs(5);
 
 /// The longest time without visible progress, while a snapshot is checked at the sender or at the receiver.

@@ -114,7 +114,7 @@ async fn tell_of_leaders(engine: Engine) {
         if leader != last {
             match leader {
                 Some(leader) => tracing::info!(%leader, term, "raft has a leader"),
-                None => tracing::warn!(term, "raft has no leader: nothing can be changed until one is elected"),
+                None => tracing::warn!(term, "raft has no leader: changes are not possible until one is elected"),
             }
             last = leader;
         }

@@ -20,7 +20,7 @@ pub(crate) async fn pin_all(world: &World, at: usize, numbers: std::ops::Range<u
 }
 
 pub(crate) async fn has_all(world: &World, at: usize, numbers: std::ops::Range<u64>) {
-    world.at(at).wait_for_sync().await.expect("in step");
+    world.at(at).wait_for_sync().await.expect("in sync");
     let state = world.at(at).state();
     for number in numbers {
         assert_eq!(state.contains(&cid(number)), Ok(true), "peer {at} lost {number}");
@@ -36,13 +36,13 @@ async fn one_peer_keeps_the_contract_with_either_state() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_peer_takes_orders_and_sees_them_at_once() {
+async fn any_peer_accepts_changes_and_reads_its_own_writes() {
     let mut world = World::started(2, 3, Kind::Disk).await;
     for at in 0..3u64 {
         let consensus = world.at(at as usize);
         let mut changes = consensus.changes();
         consensus.log_pin(pin(at, "p")).await.expect("pinned");
-        assert_eq!(consensus.state().contains(&cid(at)), Ok(true), "what it ordered shows at the peer that ordered it");
+        assert_eq!(consensus.state().contains(&cid(at)), Ok(true), "a peer reads its own writes");
         assert!(matches!(changes.next().now_or_never(), Some(Some(PinsetChange::Pinned(_)))));
     }
     for at in 0..3 {
@@ -53,7 +53,7 @@ async fn any_peer_takes_orders_and_sees_them_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_orders_share_entries_and_syncs() {
+async fn concurrent_changes_share_entries_and_syncs() {
     let mut world = World::started(3, 3, Kind::Disk).await;
     let leader = world.leader().await;
     let before = world.peers[leader].store.syncs();
@@ -73,9 +73,9 @@ async fn until_it_has(world: &World, at: usize, number: u64) {
 }
 
 /// A follower learns at once that its change is committed, but it applies the change only after the next message from
-/// the leader. The caller has to wait for that. Later changes waited for it too, before they were even sent.
+/// the leader. The caller has to wait for that. Later changes must be sent without waiting for it.
 #[tokio::test(start_paused = true)]
-async fn the_next_order_of_a_follower_does_not_wait_until_the_one_before_shows() {
+async fn a_follower_forwards_the_next_change_before_the_previous_one_is_applied() {
     let mut world = World::started(4, 3, Kind::Disk).await;
     let leader = world.leader().await;
     let follower = (leader + 1) % 3;
@@ -89,12 +89,12 @@ async fn the_next_order_of_a_follower_does_not_wait_until_the_one_before_shows()
     until_it_has(&world, leader, 1).await;
     let second = order(2);
     until_it_has(&world, leader, 2).await;
-    assert!(!first.is_finished() && !second.is_finished(), "neither shows where it was ordered");
+    assert!(!first.is_finished() && !second.is_finished(), "neither is applied at the follower");
 
     *world.lan.deaf.lock().expect("no panic") = None;
     for (number, order) in [(1, first), (2, second)] {
         order.await.expect("no panic").expect("pinned");
-        assert_eq!(world.at(follower).state().contains(&cid(number)), Ok(true), "what it ordered shows");
+        assert_eq!(world.at(follower).state().contains(&cid(number)), Ok(true), "a peer reads its own writes");
     }
     world.stop_all().await;
 }
@@ -112,7 +112,7 @@ async fn a_leader_that_dies_is_replaced_within_three_seconds_and_nothing_is_lost
         pin_all(&world, other, 50..60).await;
         assert!(died.elapsed() < Duration::from_secs(3), "writes again after {:?}", died.elapsed());
 
-        world.start(leader).await.expect("started again");
+        world.start(leader).await.expect("restarted");
         for at in 0..3 {
             has_all(&world, at, 0..60).await;
         }
@@ -129,7 +129,7 @@ async fn a_leader_without_a_majority_acknowledges_nothing_and_gives_way() {
 
     let refused = world.at(old).log_pin(pin(1, "alone")).await;
     assert!(matches!(&refused, Err(ConsensusError::Busy(_) | ConsensusError::NoLeader(_))), "{refused:?}");
-    assert!(world.at(old).wait_for_sync().await.is_err(), "it may not read what others may have changed");
+    assert!(world.at(old).wait_for_sync().await.is_err(), "it must not serve stale reads");
     assert_eq!(world.at(old).leadership(), Leadership::Electing);
     let new = world.leader_of(&others).await;
     assert_ne!(new, old);
@@ -145,7 +145,7 @@ async fn a_leader_without_a_majority_acknowledges_nothing_and_gives_way() {
 
 /// Each attempt takes `network_timeout`, which is 10 s, and all of them at least `wait_for_leader_timeout`, which is 15 s.
 #[tokio::test(start_paused = true)]
-async fn a_change_is_tried_again_at_least_as_often_as_configured() {
+async fn a_change_is_retried_at_least_as_often_as_configured() {
     for (retries, least, most) in [(0, 15, 60), (5, 60, 120)] {
         let mut world = World::new(23, 3, Kind::Memory);
         world.config.commit_retries = retries;
@@ -165,7 +165,7 @@ async fn a_change_is_tried_again_at_least_as_often_as_configured() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_is_parted_is_missed_by_nobody_and_catches_up() {
+async fn a_partitioned_peer_does_not_block_the_others_and_catches_up() {
     let mut world = World::started(21, 3, Kind::Memory).await;
     let leader = world.leader().await;
     let alone = (leader + 1) % 3;
@@ -184,7 +184,7 @@ async fn a_peer_that_is_parted_is_missed_by_nobody_and_catches_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_acknowledged_survives_the_loss_of_power_everywhere() {
+async fn acknowledged_changes_survive_power_loss_on_all_peers() {
     for kind in [Kind::Disk, Kind::Memory] {
         let mut world = World::new(30, 3, kind);
         world.config.snapshot_threshold = 5;
@@ -201,7 +201,7 @@ async fn what_was_acknowledged_survives_the_loss_of_power_everywhere() {
                 world.crash(at).await;
             }
             for at in 0..3 {
-                world.start(at).await.expect("started again");
+                world.start(at).await.expect("restarted");
             }
             for at in 0..3 {
                 world.at(at).ready().await.expect("ready");
@@ -239,9 +239,9 @@ async fn a_peer_that_is_far_behind_catches_up_by_snapshot() {
         while let Some(Some(change)) = changes.next().now_or_never() {
             told |= change == PinsetChange::Resync;
         }
-        assert!(told, "{kind:?}: a snapshot was taken up, and those who listen compare everything");
+        assert!(told, "{kind:?}: subscribers get a resync after a snapshot is installed");
         world.crash(behind).await;
-        world.start(behind).await.expect("started again");
+        world.start(behind).await.expect("restarted");
         has_all(&world, behind, 0..3_000).await;
         world.stop_all().await;
     }
@@ -249,7 +249,7 @@ async fn a_peer_that_is_far_behind_catches_up_by_snapshot() {
 
 /// If one answer is lost, only that piece of the snapshot is sent again, and not the pieces that the peer has already.
 #[tokio::test(start_paused = true)]
-async fn a_piece_of_a_snapshot_whose_answer_is_lost_is_sent_again_alone() {
+async fn only_the_unanswered_snapshot_piece_is_resent() {
     let mut world = World::new(41, 3, Kind::Disk);
     world.config.snapshot_threshold = 700;
     world.config.trailing_logs = 0;
@@ -268,12 +268,12 @@ async fn a_piece_of_a_snapshot_whose_answer_is_lost_is_sent_again_alone() {
     has_all(&world, behind, 0..750).await;
     let sent = world.lan.pieces.lock().expect("no panic").clone();
     let after = sent.iter().skip_while(|piece| **piece != 3).nth(1);
-    assert_eq!(after, Some(&3), "it did not begin anew: {sent:?}");
+    assert_eq!(after, Some(&3), "the transfer did not restart: {sent:?}");
     world.stop_all().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn peers_are_taken_in_and_put_out() {
+async fn peers_are_added_and_removed() {
     let mut world = World::new(50, 1, Kind::Disk);
     world.config.snapshot_threshold = 10;
     world.config.trailing_logs = 0;
@@ -288,17 +288,17 @@ async fn peers_are_taken_in_and_put_out() {
         let new = world.stage(number).await;
         // Any member forwards the request to the leader.
         let through = usize::from(number) - 2;
-        world.at(through).add_peer(peer(number)).await.expect("taken in");
+        world.at(through).add_peer(peer(number)).await.expect("added");
         world.at(new).ready().await.expect("ready");
         has_all(&world, new, 0..520).await;
     }
     assert_eq!(world.at(0).peers().await.expect("members"), (1..=4).map(peer).collect());
-    world.at(3).add_peer(peer(2)).await.expect("taking in a member again changes nothing");
+    world.at(3).add_peer(peer(2)).await.expect("adding a member again changes nothing");
 
     let leader = world.leader().await;
     let id = world.peers[leader].id;
     let other = (leader + 1) % 4;
-    world.at(other).remove_peer(&id).await.expect("the leader can be put out");
+    world.at(other).remove_peer(&id).await.expect("the leader can be removed");
     let left: Vec<usize> = (0..4).filter(|at| *at != leader).collect();
     world.leader_of(&left).await;
     pin_all(&world, other, 600..610).await;
@@ -306,22 +306,25 @@ async fn peers_are_taken_in_and_put_out() {
         has_all(&world, *at, 0..520).await;
         assert!(!world.at(*at).peers().await.expect("members").contains(&id));
     }
-    assert!(!world.at(leader).peers().await.expect("members").contains(&id), "it knows that it is no member any more");
+    assert!(
+        !world.at(leader).peers().await.expect("members").contains(&id),
+        "it knows that it is not a member any more"
+    );
 
     // Another one has not stopped yet when it is added again.
     let leader = world.leader_of(&left).await;
     let gone = left.into_iter().find(|at| *at != leader).expect("a follower");
     let id = world.peers[gone].id;
-    world.at(leader).remove_peer(&id).await.expect("put out");
+    world.at(leader).remove_peer(&id).await.expect("removed");
     assert!(!world.at(gone).peers().await.expect("members").contains(&id));
-    world.at(leader).add_peer(id).await.expect("taken in");
+    world.at(leader).add_peer(id).await.expect("added");
     assert!(world.at(gone).peers().await.expect("members").contains(&id), "it knows that it is a member again");
     world.stop_all().await;
 }
 
 /// While both sets of members are in force, changes need a majority of each, also of the old one.
 #[tokio::test(start_paused = true)]
-async fn a_change_of_the_members_whose_leader_dies_half_way_is_finished_by_the_next() {
+async fn the_next_leader_completes_an_interrupted_membership_change() {
     let mut world = World::started(51, 4, Kind::Disk).await;
     let leader = world.leader().await;
     let others: Vec<usize> = (0..4).filter(|at| *at != leader).collect();
@@ -348,7 +351,7 @@ async fn a_change_of_the_members_whose_leader_dies_half_way_is_finished_by_the_n
 /// A large pinset takes longer to arrive than the timeout for a leader. So a new peer waits as long as something
 /// arrives, and gives up only if nothing does.
 #[tokio::test(start_paused = true)]
-async fn a_new_peer_waits_while_the_pinset_comes_and_not_when_nothing_comes() {
+async fn a_new_peer_waits_only_while_the_pinset_is_arriving() {
     let mut world = World::new(59, 1, Kind::Disk);
     world.config.snapshot_threshold = 700;
     world.config.trailing_logs = 0;
@@ -364,7 +367,7 @@ async fn a_new_peer_waits_while_the_pinset_comes_and_not_when_nothing_comes() {
     let new = world.stage(2).await;
     let (old, joining) = (world.at(0), world.at(new));
     let (taken_in, ready) = tokio::join!(old.add_peer(peer(2)), joining.ready());
-    taken_in.expect("taken in");
+    taken_in.expect("added");
     ready.expect("ready");
     assert!(began.elapsed() > Duration::from_secs(4), "it took only {:?}", began.elapsed());
     has_all(&world, new, 0..750).await;
@@ -385,22 +388,22 @@ async fn a_peer_that_starts_while_the_leader_it_knew_is_dead_waits_for_another()
     world.crash(other).await;
     world.crash(leader).await;
 
-    world.start(other).await.expect("started again");
+    world.start(other).await.expect("restarted");
     world.at(other).ready().await.expect("ready, with another leader");
     has_all(&world, other, 0..10).await;
     let left = (leader + 2) % 3;
-    world.at(other).remove_peer(&world.peers[leader].id).await.expect("the dead one is put out");
+    world.at(other).remove_peer(&world.peers[leader].id).await.expect("the dead one is removed");
     assert_eq!(world.at(left).peers().await.expect("members").len(), 2);
     world.stop_all().await;
 }
 
-/// A peer that knows no leader asks the members that it was told to join by. These need not be the leader.
+/// A peer that knows no leader asks its bootstrap peers. These need not be the leader.
 #[tokio::test(start_paused = true)]
-async fn a_peer_asks_to_be_taken_in_by_itself() {
+async fn a_peer_asks_to_be_added_by_itself() {
     let mut world = World::started(57, 3, Kind::Memory).await;
     pin_all(&world, 0, 0..20).await;
     let new = world.stage(4).await;
-    world.at(new).add_peer(peer(4)).await.expect("taken in");
+    world.at(new).add_peer(peer(4)).await.expect("added");
     world.at(new).ready().await.expect("ready");
     has_all(&world, new, 0..20).await;
     assert_eq!(world.at(0).peers().await.expect("members"), (1..=4).map(peer).collect());
@@ -408,7 +411,7 @@ async fn a_peer_asks_to_be_taken_in_by_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn taking_in_a_peer_that_is_not_there_costs_nothing() {
+async fn adding_an_unreachable_peer_does_no_harm() {
     let mut world = World::started(51, 1, Kind::Disk).await;
     let refused = world.at(0).add_peer(peer(9)).await;
     assert!(matches!(&refused, Err(ConsensusError::Busy(text)) if text.contains("cannot be reached")), "{refused:?}");
@@ -419,7 +422,7 @@ async fn taking_in_a_peer_that_is_not_there_costs_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_falls_silent_while_it_is_taken_in_gets_no_vote() {
+async fn a_peer_that_falls_silent_while_it_is_added_gets_no_vote() {
     let mut world = World::new(52, 1, Kind::Disk);
     world.config.snapshot_threshold = 10;
     world.config.trailing_logs = 0;
@@ -441,9 +444,9 @@ async fn a_peer_that_falls_silent_while_it_is_taken_in_gets_no_vote() {
     world.stop_all().await;
 }
 
-/// A new peer is restarted at any moment while it is taken in, and asks again.
+/// A new peer is restarted at any moment while it is added, and asks again.
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_was_not_taken_in_to_the_end_goes_on_with_what_it_has() {
+async fn an_interrupted_join_resumes_with_the_existing_state() {
     for millis in [0, 1, 2, 3, 4, 6, 10, 20, 50, 100, 200] {
         let mut world = World::new(53, 1, Kind::Disk);
         world.config.snapshot_threshold = 10;
@@ -460,8 +463,8 @@ async fn a_peer_that_was_not_taken_in_to_the_end_goes_on_with_what_it_has() {
         world.crash(new).await;
         let _either = adding.await;
 
-        world.start_as(new, vec![peer(1)]).await.expect("started again");
-        world.at(new).add_peer(peer(2)).await.expect("taken in");
+        world.start_as(new, vec![peer(1)]).await.expect("restarted");
+        world.at(new).add_peer(peer(2)).await.expect("added");
         world.at(new).ready().await.expect("ready");
 
         has_all(&world, new, 0..50).await;
@@ -470,9 +473,9 @@ async fn a_peer_that_was_not_taken_in_to_the_end_goes_on_with_what_it_has() {
     }
 }
 
-/// The other one needs its vote to become the leader, and only a leader takes peers in. So both waited for ever.
+/// The other member needs this peer's vote to become the leader, and only a leader adds peers. They must not deadlock.
 #[tokio::test(start_paused = true)]
-async fn a_leader_of_two_that_lost_everything_joins_the_other_one_again() {
+async fn the_leader_of_two_peers_rejoins_after_losing_its_state() {
     let mut world = World::started(55, 2, Kind::Disk).await;
     pin_all(&world, 0, 0..20).await;
     let lost = world.leader().await;
@@ -480,8 +483,8 @@ async fn a_leader_of_two_that_lost_everything_joins_the_other_one_again() {
     world.lose(lost).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
 
-    world.start_as(lost, vec![other]).await.expect("started again");
-    world.at(lost).add_peer(id).await.expect("taken in");
+    world.start_as(lost, vec![other]).await.expect("restarted");
+    world.at(lost).add_peer(id).await.expect("added");
     world.at(lost).ready().await.expect("ready");
 
     has_all(&world, lost, 0..20).await;
@@ -490,17 +493,17 @@ async fn a_leader_of_two_that_lost_everything_joins_the_other_one_again() {
 
 /// It left, and was killed before it had removed its state.
 #[tokio::test(start_paused = true)]
-async fn a_former_member_joins_again_with_what_it_has() {
+async fn a_former_member_rejoins_with_its_existing_state() {
     let mut world = World::started(54, 3, Kind::Disk).await;
     pin_all(&world, 0, 0..50).await;
     let leader = world.leader().await;
     let (gone, id) = ((leader + 1) % 3, world.peers[(leader + 1) % 3].id);
-    world.at(leader).remove_peer(&id).await.expect("put out");
+    world.at(leader).remove_peer(&id).await.expect("removed");
     world.crash(gone).await;
     pin_all(&world, leader, 50..60).await;
 
-    world.start_as(gone, vec![world.peers[leader].id]).await.expect("started again");
-    world.at(gone).add_peer(id).await.expect("taken in");
+    world.start_as(gone, vec![world.peers[leader].id]).await.expect("restarted");
+    world.at(gone).add_peer(id).await.expect("added");
     world.at(gone).ready().await.expect("ready");
 
     has_all(&world, gone, 0..60).await;
@@ -509,7 +512,7 @@ async fn a_former_member_joins_again_with_what_it_has() {
 
 /// The peer was once started alone, before its configuration listed the others. So it has a cluster of its own.
 #[tokio::test(start_paused = true)]
-async fn what_another_cluster_says_changes_nothing_at_a_peer_that_it_takes_for_a_member() {
+async fn a_peer_ignores_another_cluster_that_lists_it_as_a_member() {
     let mut world = World::new(59, 3, Kind::Disk);
     let members = std::mem::take(&mut world.config.init_peerset);
     world.start(0).await.expect("started");
@@ -528,12 +531,12 @@ async fn what_another_cluster_says_changes_nothing_at_a_peer_that_it_takes_for_a
         }
     }
 
-    world.at(0).ready().await.expect("it goes on as it was");
+    world.at(0).ready().await.expect("its cluster is unaffected");
     has_all(&world, 0, 0..20).await;
     assert_eq!(world.at(0).state().len(), Ok(20));
     pin_all(&world, 0, 20..25).await;
     world.stop(0).await;
-    world.start(0).await.expect("started again");
+    world.start(0).await.expect("restarted");
     world.at(0).ready().await.expect("ready");
     has_all(&world, 0, 0..25).await;
     assert_eq!(world.at(0).state().len(), Ok(25));
@@ -559,7 +562,7 @@ async fn sim_a_vote_that_is_split_is_decided_soon_and_nothing_is_lost() {
             let began = Instant::now();
             pin_all(&world, left[0], round * 10..round * 10 + 10).await;
             assert!(began.elapsed() < Duration::from_secs(5), "seed {seed}: decided after {:?}", began.elapsed());
-            world.start(leader).await.expect("started again");
+            world.start(leader).await.expect("restarted");
             for at in 0..3 {
                 has_all(&world, at, 0..round * 10 + 10).await;
             }
@@ -570,7 +573,7 @@ async fn sim_a_vote_that_is_split_is_decided_soon_and_nothing_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_of_another_cluster_is_not_taken_in() {
+async fn a_peer_of_another_cluster_is_not_added() {
     let mut world = World::started(53, 1, Kind::Disk).await;
     world.config.init_peerset.clear();
     world.peers.push(crate::world::Peer::new(9));
@@ -585,7 +588,7 @@ async fn a_peer_of_another_cluster_is_not_taken_in() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_member_cannot_be_put_out() {
+async fn the_last_member_cannot_be_removed() {
     let mut world = World::started(54, 1, Kind::Disk).await;
     assert!(matches!(world.at(0).remove_peer(&peer(1)).await, Err(ConsensusError::Busy(_))));
     pin_all(&world, 0, 0..3).await;
@@ -608,10 +611,10 @@ async fn a_start_without_a_majority_ends_in_a_clear_error() {
     world.stop_all().await;
 }
 
-/// The log of a peer that was removed while it did not run still lists it as a member. The error message used to give
-/// advice that made a second cluster.
+/// The log of a peer that was removed while it was down still lists it as a member. The advice in the error must not
+/// lead to a second cluster.
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_was_put_out_while_it_was_down_is_told_so() {
+async fn a_peer_that_was_removed_while_down_reports_it() {
     for count in [2, 3] {
         let mut world = World::started(61, count, Kind::Disk).await;
         pin_all(&world, 0, 0..10).await;
@@ -620,17 +623,17 @@ async fn a_peer_that_was_put_out_while_it_was_down_is_told_so() {
         let gone = world.peers[out].id;
         if count == 2 {
             // In a cluster of two, the remaining member cannot change anything alone, so both must run.
-            world.at(leader).remove_peer(&gone).await.expect("put out");
+            world.at(leader).remove_peer(&gone).await.expect("removed");
             world.stop(out).await;
         } else {
             world.stop(out).await;
-            world.at(leader).remove_peer(&gone).await.expect("put out");
+            world.at(leader).remove_peer(&gone).await.expect("removed");
         }
 
-        world.start(out).await.expect("started again");
+        world.start(out).await.expect("restarted");
         let began = Instant::now();
-        let error = world.at(out).ready().await.expect_err("it is no member").to_string();
-        assert!(error.contains("no member of its cluster any more") && error.contains("--bootstrap"), "{error}");
+        let error = world.at(out).ready().await.expect_err("it is not a member").to_string();
+        assert!(error.contains("no longer a member of its cluster") && error.contains("--bootstrap"), "{error}");
         assert!(!error.contains("--alone"), "{error}");
         assert!(began.elapsed() < Duration::from_secs(20), "after {:?}", began.elapsed());
         pin_all(&world, leader, 10..20).await;
@@ -640,7 +643,7 @@ async fn a_peer_that_was_put_out_while_it_was_down_is_told_so() {
 
 /// The peers cannot know yet whether the missing one is in a cluster that they were members of.
 #[tokio::test(start_paused = true)]
-async fn a_new_cluster_waits_for_those_that_could_have_had_one_and_says_who_is_missing() {
+async fn a_new_cluster_waits_for_initial_members_and_reports_the_missing_ones() {
     let mut world = World::new(60, 3, Kind::Disk);
     for at in [0, 1] {
         world.start(at).await.expect("started");

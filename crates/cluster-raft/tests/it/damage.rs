@@ -45,13 +45,13 @@ async fn with_snapshots(seed: u64, kind: Kind) -> World {
         world.at(0).log_pin(pin(number, "p")).await.expect("pinned");
     }
     for at in 0..3 {
-        world.at(at).wait_for_sync().await.expect("in step");
+        world.at(at).wait_for_sync().await.expect("in sync");
     }
     world
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_log_is_named_and_nothing_is_changed() {
+async fn a_damaged_log_is_reported_and_nothing_is_changed() {
     let mut world = World::started(56, 1, Kind::Memory).await;
     pin_all(&world, 0, 0..10).await;
     world.stop(0).await;
@@ -71,13 +71,13 @@ async fn a_damaged_log_is_named_and_nothing_is_changed() {
     let mut batch = Batch::new();
     batch.put(Table::RaftLog, key, [&[7], &row[1..]].concat());
     store.write(batch).expect("written");
-    let error = world.start(0).await.expect_err("the format is another");
-    assert!(error.reason.contains("it is of format 7"), "{}", error.reason);
+    let error = world.start(0).await.expect_err("the format is unsupported");
+    assert!(error.reason.contains("it has format 7"), "{}", error.reason);
 }
 
 /// Otherwise nobody would notice the damage until another peer needs this entry, and then the leader would stop.
 #[tokio::test(start_paused = true)]
-async fn an_entry_in_the_midst_of_the_log_that_is_damaged_or_missing_is_named_at_the_start() {
+async fn a_damaged_or_missing_entry_within_the_log_is_reported_at_startup() {
     for missing in [false, true] {
         let mut world = World::started(80, 1, Kind::Disk).await;
         for number in 0..10 {
@@ -102,7 +102,7 @@ async fn an_entry_in_the_midst_of_the_log_that_is_damaged_or_missing_is_named_at
 
 /// Acknowledged changes are missing at the end of the log. The peer must not start as if they had never been made.
 #[tokio::test(start_paused = true)]
-async fn a_log_that_lacks_what_is_known_to_be_committed_is_named_at_the_start() {
+async fn missing_committed_entries_are_reported_at_startup() {
     let mut world = World::started(81, 1, Kind::Memory).await;
     for number in 0..10 {
         world.at(0).log_pin(pin(number, "p")).await.expect("pinned");
@@ -122,7 +122,7 @@ async fn a_log_that_lacks_what_is_known_to_be_committed_is_named_at_the_start() 
 
 /// The pinset has everything that was in the snapshot.
 #[tokio::test(start_paused = true)]
-async fn a_damaged_snapshot_is_made_anew_where_the_pinset_is_whole() {
+async fn a_damaged_snapshot_is_rebuilt_from_an_intact_pinset() {
     let mut world = with_snapshots(82, Kind::Disk).await;
     let leader = world.leader().await;
     spoil_snapshots(&world.peers[leader].store);
@@ -130,7 +130,7 @@ async fn a_damaged_snapshot_is_made_anew_where_the_pinset_is_whole() {
 
     let at_leader = world.at(leader);
     let adding = tokio::time::timeout(Duration::from_secs(60), at_leader.add_peer(peer(4)));
-    adding.await.expect("in time").expect("taken in");
+    adding.await.expect("in time").expect("added");
     world.at(new).ready().await.expect("ready");
     has_all(&world, new, 0..150).await;
     assert_eq!(world.leader().await, leader, "it goes on");
@@ -143,7 +143,7 @@ async fn a_damaged_snapshot_is_made_anew_where_the_pinset_is_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_snapshot_that_the_pinset_is_made_from_is_named_and_nothing_is_changed() {
+async fn a_damaged_snapshot_that_the_pinset_needs_is_reported_and_nothing_is_changed() {
     let mut world = with_snapshots(83, Kind::Memory).await;
     world.stop_all().await;
     spoil_snapshots(&world.peers[1].store);
@@ -181,7 +181,7 @@ async fn a_pinset_is_not_removed_for_a_damaged_snapshot() {
 
 /// The peer must report the damage, instead of answering every request with the error that it is shut down.
 #[tokio::test(start_paused = true)]
-async fn a_log_that_is_found_damaged_while_it_is_used_ends_the_peer_and_not_the_cluster() {
+async fn log_damage_found_at_runtime_stops_the_peer_but_not_the_cluster() {
     let mut world = World::started(86, 3, Kind::Disk).await;
     let leader = world.leader().await;
     let behind = (leader + 1) % 3;
@@ -209,7 +209,7 @@ async fn a_log_that_is_found_damaged_while_it_is_used_ends_the_peer_and_not_the_
 
 /// The member no longer knows what it had confirmed. It must not vote until the others no longer count on that.
 #[tokio::test(start_paused = true)]
-async fn a_member_that_lost_everything_has_no_vote_before_it_is_taken_in_anew() {
+async fn a_member_that_lost_its_state_cannot_vote_until_it_is_added_again() {
     let mut world = World::started(87, 3, Kind::Disk).await;
     let leader = world.leader().await;
     let (lost, late) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -223,11 +223,11 @@ async fn a_member_that_lost_everything_has_no_vote_before_it_is_taken_in_anew() 
 
     // These two are a majority, but neither has the acknowledged changes.
     assert!(world.at(late).log_pin(pin(99, "p")).await.is_err(), "nobody may lead here");
-    assert!(world.at(lost).add_peer(id).await.is_err(), "nor take it in");
+    assert!(world.at(lost).add_peer(id).await.is_err(), "no peer can add it");
 
-    world.start(leader).await.expect("started again");
+    world.start(leader).await.expect("restarted");
     world.leader_of(&[leader, late]).await;
-    world.at(lost).add_peer(id).await.expect("taken in");
+    world.at(lost).add_peer(id).await.expect("added");
     for at in 0..3 {
         has_all(&world, at, 0..20).await;
         assert_eq!(world.at(at).peers().await.expect("members").len(), 3);
@@ -239,7 +239,7 @@ async fn a_member_that_lost_everything_has_no_vote_before_it_is_taken_in_anew() 
 /// The leader remembers how much of the log each member had. When a member suddenly has less, the leader must not stop,
 /// nor believe that the member still has it.
 #[tokio::test(start_paused = true)]
-async fn a_member_that_lost_everything_is_taken_in_anew_while_the_others_go_on() {
+async fn a_member_that_lost_its_state_is_added_again_without_disturbing_the_others() {
     for count in [2u8, 3, 5] {
         let mut world = World::started(88, count, Kind::Disk).await;
         pin_all(&world, 0, 0..20).await;
@@ -250,7 +250,7 @@ async fn a_member_that_lost_everything_is_taken_in_anew_while_the_others_go_on()
         let began = Instant::now();
         let id = world.peers[lost].id;
 
-        world.at(lost).add_peer(id).await.expect("taken in");
+        world.at(lost).add_peer(id).await.expect("added");
         world.at(lost).ready().await.expect("ready");
         assert!(began.elapsed() < Duration::from_secs(20), "{count} peers: {:?}", began.elapsed());
         assert_eq!(world.leader().await, leader, "{count} peers: nobody else had to lead");
@@ -261,10 +261,9 @@ async fn a_member_that_lost_everything_is_taken_in_anew_while_the_others_go_on()
     }
 }
 
-/// The peer was started without `--bootstrap`, as on the first day. It would have founded the cluster again, with a
-/// vote.
+/// The peer starts without `--bootstrap`, as it did the first time. It must not found the cluster again, with a vote.
 #[tokio::test(start_paused = true)]
-async fn a_member_that_lost_everything_founds_nothing_and_is_taken_in_anew() {
+async fn a_member_that_lost_its_state_rejoins_instead_of_founding_a_cluster() {
     for count in [2u8, 3, 5] {
         let mut world = World::started(89, count, Kind::Disk).await;
         let leader = world.leader().await;
@@ -280,13 +279,13 @@ async fn a_member_that_lost_everything_founds_nothing_and_is_taken_in_anew() {
         if count < 5 {
             // With three members, these two are a majority, but neither has the acknowledged changes.
             let error = world.at(lost).ready().await.expect_err("the one that has it does not run").to_string();
-            let why = if count == 2 { "init_peerset" } else { "take it in anew" };
+            let why = if count == 2 { "init_peerset" } else { "add it again" };
             assert!(error.contains("not in a cluster") && error.contains(why), "{error}");
             assert_eq!(world.at(lost).state().is_empty(), Ok(true));
         }
 
-        world.start(leader).await.expect("started again");
-        world.at(lost).ready().await.expect("taken in");
+        world.start(leader).await.expect("restarted");
+        world.at(lost).ready().await.expect("added");
         for at in 0..usize::from(count) {
             has_all(&world, at, 0..20).await;
             assert_eq!(world.at(at).peers().await.expect("members").len(), usize::from(count));
@@ -298,7 +297,7 @@ async fn a_member_that_lost_everything_founds_nothing_and_is_taken_in_anew() {
 
 /// The member that kept its data was not the leader, and cannot become the leader with its own vote alone.
 #[tokio::test(start_paused = true)]
-async fn of_two_the_one_that_kept_everything_leads_where_the_leader_lost_it() {
+async fn the_follower_of_two_peers_takes_over_when_the_leader_loses_its_state() {
     let mut world = World::started(90, 2, Kind::Disk).await;
     let lost = world.leader().await;
     pin_all(&world, lost, 0..20).await;

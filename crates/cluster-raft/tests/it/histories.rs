@@ -94,7 +94,7 @@ async fn run(seed: u64, kind: Kind, planted: Planted) -> History {
         }
         for at in 0..3 {
             if !world.is_running(at) {
-                world.start(at).await.expect("started again");
+                world.start(at).await.expect("restarted");
             }
         }
         world.heal();
@@ -102,7 +102,7 @@ async fn run(seed: u64, kind: Kind, planted: Planted) -> History {
     world.leader().await;
     let mut last = Vec::new();
     for at in 0..3 {
-        world.at(at).wait_for_sync().await.expect("in step");
+        world.at(at).wait_for_sync().await.expect("in sync");
         let pins = world.at(at).state().page(None, 100).expect("a page");
         last.push(pins.into_iter().map(|pin| (pin.cid, pin.options.name)).collect::<Vec<_>>());
     }

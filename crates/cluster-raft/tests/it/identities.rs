@@ -36,13 +36,13 @@ async fn all_members_have_the_identity_of_their_cluster_and_no_other_cluster_has
             world.at(1).log_pin(pin(number, "p")).await.expect("pinned");
         }
         let new = world.stage(4).await;
-        world.at(0).add_peer(peer(4)).await.expect("taken in");
+        world.at(0).add_peer(peer(4)).await.expect("added");
         world.at(new).ready().await.expect("ready");
         for at in 0..4 {
             world.crash(at).await;
         }
         for at in 0..4 {
-            world.start(at).await.expect("started again");
+            world.start(at).await.expect("restarted");
         }
         for at in 0..4 {
             has_all(&world, at, 0..30).await;
@@ -79,7 +79,7 @@ async fn a_member_that_founded_another_cluster_is_not_taken_back_and_neither_clu
     world.start(gone).await.expect("started");
     world.at(gone).ready().await.expect("a cluster of its own");
     let new = world.stage(4).await;
-    world.at(gone).add_peer(peer(4)).await.expect("taken in");
+    world.at(gone).add_peer(peer(4)).await.expect("added");
     world.at(new).ready().await.expect("ready");
     pin_all(&world, new, 100..110).await;
     let led = world.at(gone).leadership();
@@ -93,9 +93,9 @@ async fn a_member_that_founded_another_cluster_is_not_taken_back_and_neither_clu
     }
     let refused = world.at(leader).add_peer(id).await;
     assert!(matches!(&refused, Err(ConsensusError::Busy(text)) if text.contains("another cluster")), "{refused:?}");
-    world.at(leader).remove_peer(&id).await.expect("put out of the old cluster");
+    world.at(leader).remove_peer(&id).await.expect("removed from the old cluster");
 
-    assert_eq!(world.at(gone).peers().await.expect("members"), [id, peer(4)].into(), "not out of the new one");
+    assert_eq!(world.at(gone).peers().await.expect("members"), [id, peer(4)].into(), "still in the new cluster");
     for (at, numbers) in [(leader, 0..80), ((leader + 2) % 3, 0..80), (gone, 100..140), (new, 100..140)] {
         let count = numbers.end - numbers.start;
         has_all(&world, at, numbers).await;
@@ -104,7 +104,7 @@ async fn a_member_that_founded_another_cluster_is_not_taken_back_and_neither_clu
     world.stop_all().await;
 }
 
-/// The others still took it for the leader, and it acknowledged their changes in its new cluster.
+/// The others still treat it as the leader. It must not commit their changes in its new cluster.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_founded_another_cluster_acknowledges_nothing_for_the_others() {
     let mut world = World::started(102, 3, Kind::Disk).await;

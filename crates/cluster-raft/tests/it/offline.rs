@@ -31,7 +31,7 @@ fn pins(numbers: std::ops::Range<u64>) -> impl Iterator<Item = Result<Pin, State
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_acknowledged_is_there_without_a_running_peer() {
+async fn acknowledged_changes_can_be_read_offline() {
     for kind in [Kind::Disk, Kind::Memory] {
         let mut world = World::new(60, 1, kind);
         world.config.snapshot_threshold = 20;
@@ -51,7 +51,7 @@ async fn what_was_acknowledged_is_there_without_a_running_peer() {
 
 /// A follower learns only with the next message that its last entry is committed.
 #[tokio::test(start_paused = true)]
-async fn what_was_acknowledged_is_at_a_majority_when_all_lose_power_at_once() {
+async fn a_majority_keeps_acknowledged_changes_when_all_peers_lose_power() {
     for kind in [Kind::Disk, Kind::Memory] {
         let mut world = World::started(65, 3, kind).await;
         let leader = world.leader().await;
@@ -67,9 +67,9 @@ async fn what_was_acknowledged_is_at_a_majority_when_all_lose_power_at_once() {
     }
 }
 
-/// After a change from `mapstate` to `dsstate`, a pinset from before a removal or an import was there again.
+/// Switching from `mapstate` to `dsstate` must not restore a pinset from before a cleanup or an import.
 #[tokio::test(start_paused = true)]
-async fn what_was_removed_or_replaced_does_not_come_back_with_another_kind_of_state() {
+async fn a_removed_or_replaced_pinset_does_not_reappear_with_another_kind_of_state() {
     type Change = fn(&Arc<dyn Datastore>, &Arc<dyn State>) -> Result<(), offline::OfflineError>;
     let import: Change = |store, state| offline::import(store, state, &[peer(1)].into(), &mut pins(50..53)).map(drop);
     let clean: Change = |store, state| offline::clean(&**store, &**state);
@@ -88,7 +88,7 @@ async fn what_was_removed_or_replaced_does_not_come_back_with_another_kind_of_st
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_that_take_in_the_same_pinset_are_one_cluster() {
+async fn members_that_import_the_same_pinset_form_one_cluster() {
     for kind in [Kind::Disk, Kind::Memory] {
         let mut world = World::new(61, 3, kind);
         let members: BTreeSet<_> = (1..=3).map(peer).collect();
@@ -106,7 +106,7 @@ async fn members_that_take_in_the_same_pinset_are_one_cluster() {
         }
         world.at(1).log_pin(pin(100, "later")).await.expect("pinned");
         let new = world.stage(4).await;
-        world.at(0).add_peer(peer(4)).await.expect("taken in");
+        world.at(0).add_peer(peer(4)).await.expect("added");
         world.at(new).ready().await.expect("ready");
         assert_eq!(world.at(new).state().len(), Ok(41), "{kind:?}: a peer without any of it gets all of it");
         world.stop_all().await;
@@ -118,7 +118,7 @@ async fn members_that_take_in_the_same_pinset_are_one_cluster() {
 /// This is how a cluster moves from the reference to this program. The configurations that come with it list all
 /// members.
 #[tokio::test(start_paused = true)]
-async fn a_pinset_that_one_peer_takes_in_alone_comes_to_all_that_join_it() {
+async fn a_pinset_imported_alone_is_replicated_to_peers_that_join() {
     for kind in [Kind::Disk, Kind::Memory] {
         let mut world = World::new(63, 3, kind);
         let store: Arc<dyn Datastore> = world.peers[0].store.clone();
@@ -128,7 +128,7 @@ async fn a_pinset_that_one_peer_takes_in_alone_comes_to_all_that_join_it() {
 
         for at in 1..3 {
             world.start_as(at, vec![peer(1)]).await.expect("started");
-            world.at(at).add_peer(world.peers[at].id).await.expect("taken in");
+            world.at(at).add_peer(world.peers[at].id).await.expect("added");
             world.at(at).ready().await.expect("ready");
             assert_eq!(world.at(at).state().len(), Ok(40), "{kind:?}");
         }
@@ -140,7 +140,7 @@ async fn a_pinset_that_one_peer_takes_in_alone_comes_to_all_that_join_it() {
 /// The peer with the pinset needs the votes of members that have no data yet, and may have confirmed something else
 /// before.
 #[tokio::test(start_paused = true)]
-async fn a_pinset_that_one_peer_takes_in_for_all_waits_for_the_others_to_take_it_in_too() {
+async fn a_peer_that_imports_for_all_members_waits_for_the_others_to_import_too() {
     let mut world = World::new(64, 3, Kind::Disk);
     let members: BTreeSet<_> = (1..=3).map(peer).collect();
     let take_in = |world: &World, at: usize| {
@@ -154,34 +154,34 @@ async fn a_pinset_that_one_peer_takes_in_for_all_waits_for_the_others_to_take_it
     let (with, without) = (world.at(0), world.at(1));
     let (with, without) = tokio::join!(with.ready(), without.ready());
     let said = [with, without].map(|refused| refused.expect_err("nobody is elected").to_string());
-    assert!(said[0].contains("no leader was elected") && said[1].contains("has nothing any more"), "{said:?}");
+    assert!(said[0].contains("no leader was elected") && said[1].contains("has lost its raft state"), "{said:?}");
 
     world.stop(1).await;
     take_in(&world, 1);
-    world.start(1).await.expect("started again");
+    world.start(1).await.expect("restarted");
     for at in 0..3 {
-        world.at(at).ready().await.expect("ready: two of three are a majority, and take in the third");
+        world.at(at).ready().await.expect("ready: two of three are a majority, and add the third");
         assert_eq!(world.at(at).state().len(), Ok(40), "peer {at}");
     }
     world.stop_all().await;
 }
 
-/// Two of three peers are lost for good. The one that is left goes on alone with the whole pinset, and adds new
+/// Two of three peers are lost permanently. The one that is left goes on alone with the whole pinset, and adds new
 /// members.
 #[tokio::test(start_paused = true)]
-async fn one_peer_that_is_left_begins_anew_with_everything() {
+async fn the_last_surviving_peer_starts_a_new_cluster_with_the_whole_pinset() {
     let mut world = World::started(62, 3, Kind::Disk).await;
     // The old cluster has had some elections.
     for _ in 0..3 {
         let leader = world.leader().await;
         world.stop(leader).await;
         world.leader().await;
-        world.start(leader).await.expect("started again");
+        world.start(leader).await.expect("restarted");
     }
     for number in 0..30 {
         world.at(0).log_pin(pin(number, "p")).await.expect("pinned");
     }
-    world.at(2).wait_for_sync().await.expect("in step");
+    world.at(2).wait_for_sync().await.expect("in sync");
     world.stop_all().await;
 
     let store: Arc<dyn Datastore> = world.peers[2].store.clone();
@@ -195,12 +195,12 @@ async fn one_peer_that_is_left_begins_anew_with_everything() {
     world.at(2).ready().await.expect("ready, alone");
     assert_eq!(world.at(2).peers().await.expect("members"), [peer(3)].into());
     let new = world.stage(5).await;
-    world.at(2).add_peer(peer(5)).await.expect("taken in");
+    world.at(2).add_peer(peer(5)).await.expect("added");
     world.at(new).ready().await.expect("ready");
     assert_eq!(world.at(new).state().len(), Ok(30));
 
-    // One of the others was not lost after all, and has a longer log. It was elected by the members of the new cluster,
-    // and lacked what they had acknowledged.
+    // One of the others was not lost after all, and has a longer log. The members of the new cluster must not elect it,
+    // since it lacks the changes that they acknowledged.
     for number in 30..40 {
         world.at(new).log_pin(pin(number, "p")).await.expect("pinned");
     }
@@ -209,19 +209,19 @@ async fn one_peer_that_is_left_begins_anew_with_everything() {
     for at in [0, 2, new] {
         world.start(at).await.expect("started");
     }
-    let error = world.at(0).ready().await.expect_err("it is no member").to_string();
-    assert!(error.contains(&format!("In another cluster by now: {}", peer(3))), "{error}");
+    let error = world.at(0).ready().await.expect_err("it is not a member").to_string();
+    assert!(error.contains(&format!("Now in another cluster: {}", peer(3))), "{error}");
     for number in 40..50 {
         world.at(new).log_pin(pin(number, "p")).await.expect("pinned");
     }
-    world.at(2).wait_for_sync().await.expect("in step");
+    world.at(2).wait_for_sync().await.expect("in sync");
     assert_eq!((world.at(2).state().len(), world.at(0).state().len()), (Ok(50), Ok(30)));
     world.stop_all().await;
 }
 
 /// Otherwise a part of a pinset, or an empty one, would be taken for the whole, and the rest unpinned.
 #[test]
-fn what_an_interruption_leaves_is_refused_until_it_is_done_again() {
+fn the_state_is_rejected_until_an_interrupted_operation_is_repeated() {
     type Again = fn(&Arc<dyn Datastore>, &Arc<dyn State>) -> Result<(), offline::OfflineError>;
     let import: Again = |store, state| offline::import(store, state, &[peer(1)].into(), &mut pins(0..100)).map(drop);
     let clean: Again = |store, state| offline::clean(&**store, &**state);
@@ -243,7 +243,7 @@ fn what_an_interruption_leaves_is_refused_until_it_is_done_again() {
 }
 
 #[test]
-fn an_import_that_a_crash_cut_can_be_done_again() {
+fn an_import_can_be_repeated_after_a_crash() {
     for kept in 0..6 {
         let memory = Arc::new(cluster_datastore::MemoryStore::new());
         let store: Arc<dyn Datastore> = memory.clone();
@@ -258,7 +258,7 @@ fn an_import_that_a_crash_cut_can_be_done_again() {
 }
 
 #[test]
-fn backups_are_whole_and_so_many() {
+fn backups_are_complete_and_rotated() {
     let folder = tempfile::tempdir().expect("a folder");
     let state = Arc::new(MapState::new());
     let pinset = Pinset::stored(Arc::clone(&state) as _);

@@ -39,11 +39,11 @@ pub(crate) struct Lan {
     pub(crate) deaf: Mutex<Option<PeerId>>,
     /// Requests for votes that are held back until two peers want to lead in the same term.
     pub(crate) split: SplitVote,
-    /// Holds back the second step of a change of the members.
+    /// Holds back the second step of a membership change.
     pub(crate) half_change: HalfChange,
 }
 
-/// Holds back the entries with which a leader ends a change of the members.
+/// Holds back the entries with which a leader ends a membership change.
 #[derive(Default)]
 pub(crate) struct HalfChange {
     leader: Mutex<Option<PeerId>>,
