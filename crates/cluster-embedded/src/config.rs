@@ -6,25 +6,25 @@ use cluster_component::config::{ComponentConfig, ConfigError, Section};
 use cluster_types::{GoDuration, Multiaddr};
 use serde::{Deserialize, Serialize};
 
-/// How the embedded node serves, and how much it keeps.
+/// The gateway, storage and network settings of the embedded node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EmbeddedConfig {
     /// The address of the gateway, which serves content over HTTP. Empty: no gateway. Default
     /// `/ip4/127.0.0.1/tcp/8080`.
     pub gateway_multiaddress: String,
-    /// The most disk space for blocks: a size such as `10GB` or `500GiB`, or a part of the file system such as `90%`.
+    /// The most disk space for blocks: a size such as `10GB` or `500GiB`, or a share of the file system such as `90%`.
     /// Default `90%`.
     pub storage_max: String,
     /// The disk space that must stay free, written in the same way; `0`: none. Default `1%`.
     pub storage_reserved: String,
     /// The percentage of `storage_max` above which garbage is collected automatically; 0: never. Default 90.
     pub gc_watermark: u64,
-    /// How long a pin may wait for a block that is not here. Default `2m`.
+    /// How long a pin waits for a missing block. Default `2m`.
     pub pin_timeout: GoDuration,
-    /// How long other requests may wait for a block that is not here. Default `5m`.
+    /// How long other requests wait for a missing block. Default `5m`.
     pub ipfs_request_timeout: GoDuration,
-    /// Whether nothing is ever unpinned. Default `false`.
+    /// Whether unpinning is disabled. Default `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unpin_disable: bool,
     /// Whether and how the node takes part in the IPFS network. Default: it does not.
@@ -80,7 +80,7 @@ impl ComponentConfig for EmbeddedConfig {
             return wrong("storage_reserved", text);
         }
         if self.gc_watermark > 100 {
-            let text = format!("embedded.gc_watermark is a part in a hundred, not {}", self.gc_watermark);
+            let text = format!("embedded.gc_watermark must be a percentage from 0 to 100, not {}", self.gc_watermark);
             return wrong("gc_watermark", text);
         }
         for (key, span) in [("pin_timeout", &self.pin_timeout), ("ipfs_request_timeout", &self.ipfs_request_timeout)] {
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_as_people_write_them() {
+    fn human_readable_sizes_are_parsed() {
         let cases = [
             ("10GB", Some(Size::Bytes(10_000_000_000))),
             ("1.5 GiB", Some(Size::Bytes(1_610_612_736))),
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named_with_their_key() {
+    fn validation_errors_name_the_key() {
         assert_eq!(EmbeddedConfig::default().validate(), Ok(()));
         let wrong = |change: fn(&mut EmbeddedConfig)| {
             let mut config = EmbeddedConfig::default();

@@ -135,7 +135,7 @@ impl Embedded {
         let Some(host) = &self.node.sources.outside else { return };
         let connect = |origin: Multiaddr| async move {
             if let Err(error) = host.connect_to_origin(&origin).await {
-                tracing::debug!(%origin, %error, "an origin was not connected to");
+                tracing::debug!(%origin, %error, "cannot connect to an origin");
                 refused.lock().unwrap_or_else(PoisonError::into_inner).push(error.to_string());
             }
         };
@@ -177,7 +177,7 @@ impl Component for Embedded {
     async fn shutdown(&self) {
         let node = Arc::clone(&self.node);
         if let Err(error) = blocking(move || node.store.close()).await {
-            tracing::warn!(%error, "the embedded IPFS node was not closed in order; the next start takes longer");
+            tracing::warn!(%error, "the embedded IPFS node did not close cleanly; the next start will take longer");
         }
     }
 }
@@ -244,7 +244,7 @@ impl IpfsConnector for Embedded {
         // As a daemon that is asked for one type of pin: other types do not count.
         let as_wanted = held.filter(|held| held.satisfies(pin.max_depth));
         Ok(match as_wanted {
-            // It must be pinned anew. But what is left of it may be the only copy, so it does not count as unpinned.
+            // It must be pinned again. But what is left of it may be the only copy, so it does not count as unpinned.
             Some(_) if self.node.pins.is_incomplete(&pin.cid) => IpfsPinStatus::Unknown,
             Some(held) => held.status,
             None => IpfsPinStatus::Unpinned,
@@ -264,7 +264,7 @@ impl IpfsConnector for Embedded {
     async fn resolve(&self, path: &str) -> Result<Cid, ConnectorError> {
         let path = IpfsPath::parse_lenient(path).map_err(|e| ConnectorError::Invalid(e.to_string()))?;
         let Some(root) = path.root() else {
-            let text = format!("{path} cannot be followed: the embedded IPFS node resolves /ipfs/ paths only");
+            let text = format!("cannot resolve {path}: the embedded IPFS node resolves /ipfs/ paths only");
             return Err(ConnectorError::Invalid(text));
         };
         let names: Vec<&str> = path.segments().skip(2).collect();
@@ -288,7 +288,7 @@ impl IpfsConnector for Embedded {
             collected
         });
         let collected = collected.await?;
-        tracing::info!(blocks = collected.removed.len(), bytes = collected.freed_bytes, "garbage was collected");
+        tracing::info!(blocks = collected.removed.len(), bytes = collected.freed_bytes, "garbage collection finished");
         let removed = collected.removed.into_iter().map(|cid| RepoGcKey { key: Some(Cid(cid)), error: String::new() });
         let failed = collected.failures.into_iter().map(|error| RepoGcKey { key: None, error });
         Ok(removed.take(GC_ROWS_MAX).chain(failed).collect())
@@ -298,7 +298,7 @@ impl IpfsConnector for Embedded {
         let Some(host) = &self.node.sources.outside else { return Ok(()) };
         let connect = |address: Multiaddr| async move {
             if let Err(error) = host.connect(&address).await {
-                tracing::debug!(%address, %error, "the embedded IPFS node did not connect");
+                tracing::debug!(%address, %error, "the embedded IPFS node cannot connect to a peer");
             }
         };
         stream::iter(addresses.to_vec()).for_each_concurrent(CONNECTS_AT_ONCE, connect).await;
@@ -346,7 +346,7 @@ impl Wanted {
     fn roots(&self, root: Tell<'_>) -> Result<(), BlockError> {
         let mut after = None;
         loop {
-            let unreadable = |e| StoreError::Io(format!("the pinset cannot be read, and nothing was removed: {e}"));
+            let unreadable = |e| StoreError::Io(format!("cannot read the pinset, so nothing was removed: {e}"));
             let page = self.pinset.page(after.as_ref(), ROOTS).map_err(unreadable)?;
             let last = page.len() < ROOTS;
             after = page.last().map(|pin| pin.cid);

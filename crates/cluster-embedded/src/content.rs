@@ -279,7 +279,7 @@ mod tests {
 
     /// Ten links to one block, which has ten links to the next, and so on. In a CAR file each block occurs only once.
     #[tokio::test]
-    async fn a_file_that_repeats_itself_does_not_keep_a_thread() {
+    async fn a_file_with_repeated_blocks_does_not_monopolize_a_thread() {
         let folder = tempfile::tempdir().expect("a folder");
         let parts = Parts {
             folder: folder.path().to_path_buf(),

@@ -1,6 +1,6 @@
 //! Protects blocks that another peer has sent to this node, until the pin that they were sent for is done. Peers that
-//! add content here send all blocks first, and then pin the root. If garbage was collected in between, the blocks were
-//! lost.
+//! add content here send all blocks first, and then pin the root. A garbage collection in between must not remove the
+//! blocks.
 
 use crate::store::Lease;
 use cid::Cid;
@@ -35,7 +35,7 @@ impl Delivered {
         }
     }
 
-    /// Drops the lease of an item that is pinned now, or unpinned.
+    /// Drops the lease of a root that is pinned now, or unpinned.
     pub(crate) fn release(&self, root: &Cid) {
         self.leases().remove(root);
     }
@@ -61,7 +61,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn sent_blocks_stay_until_they_are_pinned_or_some_minutes_are_over() {
+    fn uploaded_blocks_are_protected_until_pinned_or_expired() {
         let folder = tempfile::tempdir().expect("a folder");
         let store = Blockstore::open(folder.path(), Arc::new(MemoryStore::new()), Limits::NONE).expect("opened");
         let (delivered, at) = (Delivered::default(), Duration::from_secs);

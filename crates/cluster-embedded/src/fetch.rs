@@ -154,12 +154,12 @@ impl Node {
 
     fn stalled(&self, root: Cid, cid: Cid, span: Duration) -> ConnectorError {
         let why = if self.sources.is_empty() {
-            "this node has no connection to others: add the content here"
+            "this node is not connected to other nodes: add the content to this node"
         } else {
             "no peer that was asked has it"
         };
         let secs = span.as_secs();
-        ConnectorError::Stalled(format!("{root} cannot be pinned: block {cid} did not come within {secs} s ({why})"))
+        ConnectorError::Stalled(format!("cannot pin {root}: block {cid} did not come within {secs} s ({why})"))
     }
 
     /// Returns a block if it is stored here.

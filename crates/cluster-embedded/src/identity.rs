@@ -14,7 +14,10 @@ use std::path::Path;
 pub fn load_or_make(path: &Path) -> io::Result<Keypair> {
     match std::fs::read(path) {
         Ok(bytes) => Keypair::from_protobuf_encoding(&bytes).map_err(|e| {
-            let text = format!("{} holds no key ({e}): restore it, or remove it for a new identity", path.display());
+            let text = format!(
+                "{} does not contain a valid key ({e}): restore it, or remove it to create a new identity",
+                path.display()
+            );
             io::Error::new(io::ErrorKind::InvalidData, text)
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => make(path),
@@ -45,6 +48,6 @@ mod tests {
         assert_eq!(load_or_make(&path).expect("read").public(), first);
 
         std::fs::write(&path, b"nonsense").expect("written");
-        assert!(load_or_make(&path).expect_err("no key").to_string().contains("holds no key"));
+        assert!(load_or_make(&path).expect_err("no key").to_string().contains("does not contain a valid key"));
     }
 }

@@ -12,7 +12,7 @@ pub(crate) struct Pins {
     /// The pins in progress. This lock is held while a row of one of them is written or removed.
     coming: Arc<Mutex<Coming>>,
     /// Pinned roots with a missing block, as far as that was noticed. They do not count as pinned until they are pinned
-    /// anew, but their rows still protect what is left of them.
+    /// again, but their rows still protect what is left of them.
     incomplete: Arc<Mutex<BTreeSet<Cid>>>,
 }
 
@@ -52,7 +52,7 @@ impl Drop for ComingPin {
     }
 }
 
-/// A pinned item.
+/// A pinned root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Held {
     pub(crate) cid: Cid,
@@ -70,7 +70,7 @@ impl Held {
     }
 }
 
-/// How many levels of links below its root a pin of this depth includes. `None`: all. Shards of large items are pinned
+/// How many levels of links below its root a pin of this depth includes. `None`: all. Shards of large DAGs are pinned
 /// to a depth of 1, because what is deeper belongs to other shards.
 pub(crate) fn depth_of(max_depth: i32) -> Option<u32> {
     u32::try_from(max_depth).ok()
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_tell_how_deep_an_item_is_held() {
+    fn rows_record_the_depth_of_a_pin() {
         let cid = "bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy".parse().expect("a CID");
         let wanted = [-1, 0, 1, 2];
         let satisfies = |row: &[u8]| wanted.map(|max_depth| read(cid, row).satisfies(max_depth));

@@ -43,7 +43,7 @@ impl Repository {
         Ok(Self { store: blocks.map_err(|e| failed(e.to_string()))?, pins: Pins::new(store) })
     }
 
-    /// Whether the item is already pinned in this way, or pinned recursively although a direct pin would be enough.
+    /// Whether the root is already pinned in this way, or pinned recursively although a direct pin would be enough.
     ///
     /// # Errors
     /// When the pins cannot be read.
@@ -123,16 +123,15 @@ fn depth_of(pin: &IpfsPin) -> i32 {
 
 fn unreadable(error: &CarError) -> ConnectorError {
     ConnectorError::Invalid(match error {
-        CarError::Empty => "it is empty, and no CAR file".into(),
-        CarError::Truncated => "it ends too early, or is no CAR file (unexpected EOF): copy or export it again".into(),
-        CarError::WrongHash(..) => format!("{error}: a block of it is damaged, export it again"),
-        other => format!("it cannot be read as a CAR file of version 1 or 2: {other}"),
+        CarError::Empty => "not a CAR file: it is empty".into(),
+        CarError::Truncated => "truncated, or not a CAR file (unexpected EOF): copy or export it again".into(),
+        CarError::WrongHash(..) => format!("{error}: a block in the file is damaged, export it again"),
+        other => format!("not a valid CAR file of version 1 or 2: {other}"),
     })
 }
 
 fn not_whole(root: &cid::Cid, missing: &cid::Cid) -> ConnectorError {
-    let text =
-        format!("the DAG of {root} is not whole: block {missing} was not among what came, nor is it here already");
+    let text = format!("the DAG of {root} is incomplete: block {missing} is neither in the import nor already stored");
     ConnectorError::NotFound(text)
 }
 

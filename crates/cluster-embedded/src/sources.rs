@@ -79,7 +79,7 @@ where
             Ok(block) => return block,
             Err(error) => error,
         };
-        tracing::debug!(%cid, %error, "a block did not come; it is asked for again");
+        tracing::debug!(%cid, %error, "cannot fetch a block; retrying");
         sleep(clock, ASK_AGAIN).await;
     }
 }

@@ -50,7 +50,7 @@ impl Embedded {
                 Ok(Some(now)) => left = Some(now),
                 Ok(None) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "the embedded IPFS node is nearly full, and garbage was not collected")
+                    tracing::warn!(%error, "the embedded IPFS node is nearly full, and garbage collection failed")
                 }
             }
         }
@@ -61,7 +61,7 @@ impl Embedded {
         let now = || self.node.clock.now().mono;
         let most = self.node.store.bytes_max()?;
         let is_high = u128::from(held) * 100 > u128::from(most) * u128::from(self.node.config.gc_watermark);
-        // An add that fills the node protects its blocks until it fails. Then nothing but the refusal tells of them.
+        // An add that fills the node protects its blocks until it fails. Then only the refusal indicates new garbage.
         let refused = |left: &Left| left.refusals != refusals && now() >= left.at + left.pause;
         let changed = |left: &Left| left.unpins != unpins || held > left.bytes + most / GROWN_PART;
         let rested = |left: &Left| now() >= left.at + left.took * REST_FACTOR;
@@ -69,7 +69,7 @@ impl Embedded {
         if !is_high || !is_new {
             return Ok(None);
         }
-        tracing::info!(bytes = held, of = most, "the embedded IPFS node is nearly full: garbage is collected");
+        tracing::info!(bytes = held, of = most, "the embedded IPFS node is nearly full: collecting garbage");
         let begun = now();
         self.repo_gc().await?;
         let bytes = self.node.store.bytes();

@@ -59,7 +59,7 @@ impl Blockstore {
     ) -> Result<Collected, BlockError> {
         let _one_at_a_time = match self.collecting.try_lock() {
             Err(TryLockError::WouldBlock) => {
-                return Err(BlockError::Busy("garbage is being collected already: wait for its end".into()));
+                return Err(BlockError::Busy("a garbage collection is already running: wait until it finishes".into()));
             }
             held => held,
         };
@@ -74,7 +74,7 @@ impl Blockstore {
         kept.must_be_complete()?;
         brought.into_iter().try_for_each(|root| kept.add(Root::Wanted(root, None)))?;
         let live_bytes = self.sweep(&kept.live, &mut kept.swept)?;
-        // Both steps may have taken minutes. What was pinned in the meantime is put back, as far as it was here.
+        // Both steps may have taken minutes. Swept blocks of roots that were pinned in the meantime are restored.
         if let Err(error) = roots(&mut |root| kept.add(root.as_far_as_stored())) {
             self.index.put(&kept.swept)?;
             return Err(error);
@@ -85,7 +85,7 @@ impl Blockstore {
         let mut collected = Collected { removed, ..Collected::default() };
         let before = self.bytes();
         if let Err(error) = self.compact(&live_bytes, &mut collected.failures) {
-            collected.failures.push(format!("not all space was given back: {error}"));
+            collected.failures.push(format!("cannot reclaim all space: {error}"));
         }
         collected.freed_bytes = before.saturating_sub(self.bytes());
         Ok(collected)
@@ -143,10 +143,11 @@ impl Blockstore {
             // An incomplete copy would take space without freeing any.
             if live > 0 && self.room.on_device()? < live + ROOM_SPARE {
                 let needed = live + ROOM_SPARE;
-                let text = format!("the device is too full to write a segment anew: {needed} bytes of room are needed");
+                let text =
+                    format!("the device is too full to rewrite a segment: {needed} bytes of free space are needed");
                 return Err(BlockError::Full(text));
             }
-            // One segment that cannot be read does not keep the space of the others.
+            // An unreadable segment must not prevent reclaiming the space of the others.
             failures.extend(self.rewrite(number).unwrap_or_else(|error| Some(error.to_string())));
         }
         Ok(())
@@ -181,7 +182,7 @@ impl Blockstore {
             self.index.sync()?;
         }
         self.remove_segment(number, &path)?;
-        let text = "blocks in it that were needed are damaged, and missing now: look after the disk";
+        let text = "blocks that are still needed are damaged and now count as missing: check the disk";
         Ok((damaged > 0).then(|| format!("{}: {damaged} {text}", path.display())))
     }
 
@@ -203,7 +204,7 @@ impl Blockstore {
             }
         }
         copy.write(self)?;
-        tracing::error!(segment = %path.display(), offset, damaged, "a segment of blocks is damaged: look after the disk");
+        tracing::error!(segment = %path.display(), offset, damaged, "a segment of blocks is damaged: check the disk");
         Ok(damaged)
     }
 
@@ -246,7 +247,7 @@ impl Copy {
 }
 
 impl Root {
-    /// The same root, but missing blocks are no error.
+    /// The same root, but missing blocks are not an error.
     fn as_far_as_stored(self) -> Self {
         match self {
             Self::Pinned(cid, depth) => Self::Wanted(cid, depth),
@@ -291,8 +292,8 @@ impl Kept<'_> {
             others => format!(" The same is true for {others} more."),
         };
         let text = format!(
-            "nothing was removed: {block}, a part of the pinned {root}, is missing, so that it is not known what belongs to \
-             it. It is pinned anew by itself; if nobody has the block, unpin {root}.{others}"
+            "nothing was removed: block {block} of the pinned {root} is missing, so the blocks below it are \
+             unknown. The pin is retried automatically; if no peer has the block, unpin {root}.{others}"
         );
         Err(BlockError::Incomplete(self.incomplete.keys().copied().collect(), text))
     }

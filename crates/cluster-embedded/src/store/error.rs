@@ -14,10 +14,10 @@ pub enum BlockError {
     #[error("{0}")]
     Full(String),
     /// The device or the operating system failed.
-    #[error("the blocks of the embedded IPFS node cannot be used: {0}")]
+    #[error("the block store of the embedded IPFS node failed: {0}")]
     Io(String),
     /// The stored data of a block is damaged.
-    #[error("the stored block {0} is damaged, and missing now: it must be fetched or added again")]
+    #[error("the stored block {0} is damaged and now counts as missing: it must be fetched or added again")]
     Damaged(Cid),
     /// A new block does not match its CID, or is too large.
     #[error("{0}")]
@@ -25,7 +25,7 @@ pub enum BlockError {
     /// Blocks of the DAGs below these pinned roots are missing, so that it is not known what belongs to them.
     #[error("{1}")]
     Incomplete(Vec<Cid>, String),
-    /// Another operation must finish first. Try again later.
+    /// Another operation must finish first. Retry later.
     #[error("{0}")]
     Busy(String),
     /// The index failed.
@@ -38,7 +38,7 @@ impl BlockError {
         let text = format!("{}: {error}", what.display());
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                Self::Full(format!("no room is left on the device: {text} (free some, or unpin and run gc)"))
+                Self::Full(format!("no room is left on the device: {text} (free some space, or unpin and run gc)"))
             }
             _ => Self::Io(text),
         }

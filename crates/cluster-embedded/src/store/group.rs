@@ -52,7 +52,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     #[test]
-    fn a_ticket_that_is_covered_is_not_synced_again_and_a_failure_is_told_to_those_it_met() {
+    fn a_covered_ticket_is_not_synced_again_and_a_failure_reaches_the_affected_callers() {
         let (group, syncs) = (Group::default(), AtomicU64::new(0));
         let sync = |upto: u64, result: Result<(), BlockError>| {
             syncs.fetch_add(1, Ordering::Relaxed);

@@ -108,6 +108,6 @@ fn hex(bytes: &[u8]) -> String {
 
 fn other_version() -> StoreError {
     StoreError::Corrupt(
-        "the block index was written by another version: run that, or remove the embedded folder".into(),
+        "the block index was written by another version: run that version, or remove the embedded folder".into(),
     )
 }

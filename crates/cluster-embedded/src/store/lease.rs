@@ -200,7 +200,7 @@ mod tests {
     const END: Position = (3, 100);
 
     #[test]
-    fn what_is_touched_is_covered_until_every_lease_of_that_time_is_dropped() {
+    fn a_block_that_was_looked_up_is_protected_until_all_earlier_leases_are_dropped() {
         let leases = Leases::default();
         leases.lock().touch(&key(b"before"));
         let first = leases.begin(END);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_put_since_a_lease_began_is_covered_and_not_remembered() {
+    fn blocks_stored_under_a_lease_are_protected_without_being_tracked() {
         let leases = Leases::default();
         let lease = leases.begin(END);
         let covered = |segment, offset| leases.lock().covers(&key(b"new"), Location { segment, offset, ..OLD });
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_root_is_held_as_long_as_anybody_brings_it() {
+    fn a_root_is_protected_while_any_caller_fetches_it() {
         let leases = Leases::default();
         let root = dag::hash::Naming::default().cid(dag::DAG_PB, b"root");
         let (one, other) = (leases.begin_below(root), leases.begin_below(root));

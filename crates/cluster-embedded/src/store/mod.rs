@@ -72,7 +72,7 @@ pub struct Blockstore {
     collecting: Mutex<()>,
     arrived: AtomicU64,
     /// The blocks that the device could not read the last time. They count as missing, so that they are fetched and stored
-    /// anew. Their rows stay: the device may only have been away.
+    /// again. Their rows stay: the device may have failed only temporarily.
     unreadable: Mutex<HashSet<Key>>,
     /// For each block that somebody waits for: a sender that is dropped when the block is stored.
     awaited: Mutex<HashMap<Key, watch::Sender<()>>>,
@@ -186,7 +186,7 @@ impl Blockstore {
         if blocks >= WAITING_BLOCKS_MAX || bytes >= WAITING_BYTES_MAX { self.sync() } else { Ok(()) }
     }
 
-    /// Tells those who wait for any of these blocks that it can be read.
+    /// Notifies the callers that wait for any of these blocks.
     fn tell_arrival<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) {
         self.arrived.fetch_add(1, Ordering::Release);
         let mut awaited = lock(&self.awaited);
@@ -221,7 +221,7 @@ impl Blockstore {
         self.sync()?;
         // Blocks that seemed to be stored already may come from another caller whose sync has failed.
         if lease.saw_failure() {
-            let text = "the device refused to store blocks meanwhile: put them again";
+            let text = "a sync to the device failed and blocks may be lost: add them again";
             return Err(BlockError::Io(text.into()));
         }
         Ok(())
@@ -343,12 +343,12 @@ impl Blockstore {
                 io::ErrorKind::NotFound if moves < MOVES_MAX => moves += 1,
                 io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof => {
                     let segment = segment::path(&self.folder, location.segment);
-                    tracing::error!(%cid, segment = %segment.display(), "a stored block is damaged: look after the disk");
+                    tracing::error!(%cid, segment = %segment.display(), "a stored block is damaged: check the disk");
                     return self.give_up(cid.hash(), location).map(|()| None);
                 }
                 _ if error.raw_os_error() == Some(Errno::IO.raw_os_error()) => {
                     let segment = segment::path(&self.folder, location.segment);
-                    tracing::error!(%cid, segment = %segment.display(), "a stored block cannot be read: look after the disk");
+                    tracing::error!(%cid, segment = %segment.display(), "cannot read a stored block: check the disk");
                     let mut unreadable = lock(&self.unreadable);
                     if unreadable.len() < UNREADABLE_MAX {
                         unreadable.insert(*cid.hash());
@@ -387,9 +387,7 @@ fn check_name(cid: &Cid, data: &Bytes) -> Result<(), BlockError> {
     if dag::hash::verify(cid, data) {
         return Ok(());
     }
-    Err(BlockError::Invalid(format!(
-        "the block {cid} is not what its name says, or its hash function is not known here"
-    )))
+    Err(BlockError::Invalid(format!("the block {cid} does not match its CID, or its hash function is unsupported")))
 }
 
 /// The flag is only valid for dag-pb, but the same bytes may be requested with another codec.

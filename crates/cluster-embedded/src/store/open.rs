@@ -142,15 +142,15 @@ fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Resu
             let kept = scan.offset();
             let rest = *size - kept;
             if Some(number) != last {
-                tracing::warn!(segment = %path.display(), kept, rest, "the end of a segment is not whole");
+                tracing::warn!(segment = %path.display(), kept, rest, "the end of a segment is incomplete");
             } else if index.behind(number, kept)?.is_empty() {
-                tracing::warn!(segment = %path.display(), kept, cut = rest, "the end of a segment was not whole");
+                tracing::warn!(segment = %path.display(), kept, cut = rest, "truncating an incomplete segment");
                 cut(&path, kept).map_err(refused)?;
                 *size = kept;
             } else {
                 // The index has rows for what lies behind this place, so it was synced once. This is not an incomplete
                 // write, but damage.
-                tracing::error!(segment = %path.display(), at = kept, "a segment of blocks is damaged: look after the disk");
+                tracing::error!(segment = %path.display(), at = kept, "a segment of blocks is damaged: check the disk");
                 end = End::Damaged;
             }
         }

@@ -115,8 +115,8 @@ impl Room {
         }
         let Some(left) = free.saturating_sub(reserved).checked_sub(coming) else {
             return Err(BlockError::Full(format!(
-                "no room is left on the device, but for {reserved} bytes that the embedded IPFS node leaves free: free \
-                 some, unpin and run gc, or lower ipfs_connector.embedded.storage_reserved"
+                "no room is left on the device, except for the {reserved} bytes that the embedded IPFS node keeps \
+                 free: free some space, unpin and run gc, or lower ipfs_connector.embedded.storage_reserved"
             )));
         };
         self.most.store(most, Ordering::Relaxed);
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_reserved_stays_free() {
+    fn reserved_space_stays_free() {
         let folder = tempfile::tempdir().expect("a folder");
         let free = Room::new(folder.path(), Limits::NONE).on_device().expect("a device");
         let room = |reserved| Room::new(folder.path(), Limits { reserved: Size::Bytes(reserved), ..Limits::NONE });
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_take_of_the_device_is_noticed() {
+    fn space_used_by_other_programs_is_noticed() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut room = Room::new(folder.path(), Limits::NONE);
         room.check(0, 1).expect("room");

@@ -177,7 +177,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_record_with_any_bit_turned_is_damaged() {
+    fn a_record_with_any_bit_flipped_is_damaged() {
         let key = dag::hash::Naming::default().cid(dag::DAG_PB, b"data").hash().to_bytes();
         let mut bytes = Vec::new();
         write_record_head(&mut bytes, &key, LEAF, b"data");
@@ -201,7 +201,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_record_and_place_is_read_back(
+        fn records_and_locations_round_trip(
             data in proptest::collection::vec(any::<u8>(), 0..200), flags in any::<u8>(), place in any::<(u32, u32, u32)>(),
             bit in any::<usize>(), end in any::<usize>(),
         ) {
@@ -225,7 +225,7 @@ mod tests {
 
         /// The checksum is correct, so that the rest of the record is parsed too.
         #[test]
-        fn bytes_of_any_kind_are_no_panic(mut bytes in proptest::collection::vec(any::<u8>(), 10..120), fits in any::<bool>()) {
+        fn arbitrary_bytes_do_not_panic(mut bytes in proptest::collection::vec(any::<u8>(), 10..120), fits in any::<bool>()) {
             if fits {
                 let hash_len = usize::from(bytes[8]) % (bytes.len() - 9);
                 bytes[8] = hash_len as u8;

@@ -20,7 +20,7 @@ const PENDING_MAX: u32 = 64;
 /// How often a peer is pinged, and the timeout for its answer.
 const PING_EVERY: Duration = Duration::from_secs(15);
 
-/// The protocol version that other peers see. As Kubo.
+/// The protocol version that other peers see. As in Kubo.
 const PROTOCOL_VERSION: &str = "ipfs/0.1.0";
 
 /// The protocols that the swarm runs. To add one, add a field here, a line in [`new`](Self::new), and a line in the

@@ -6,22 +6,22 @@ use cluster_types::{GoDuration, Multiaddr, Networks, PeerId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What part the node has in the table of who has what (the DHT).
+/// The node's role in the DHT, which records which peers provide which content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Dht {
-    /// It asks; it answers too if an address that it listens on or announces can be reached from everywhere.
+    /// A server if it listens on or announces a public address, otherwise a client.
     #[default]
     Auto,
-    /// It asks and does not answer.
+    /// Sends queries, but does not answer them.
     Client,
-    /// It asks and answers.
+    /// Sends and answers queries.
     Server,
-    /// None: only who is connected is asked for blocks, and nobody is told what is here.
+    /// No DHT: blocks are requested only from connected peers, and no content is announced.
     Off,
 }
 
-/// How the node takes part in the IPFS network. It does not unless that is asked for.
+/// How the node takes part in the IPFS network. Disabled by default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SwarmConfig {
@@ -46,9 +46,9 @@ pub struct SwarmConfig {
     pub connections_max: u32,
     /// Private networks such as `10.0.0.0/8` in which the origins of pins may be. Public addresses are always allowed.
     pub origin_networks: Vec<String>,
-    /// The most bytes of blocks that are fetched from the IPFS network a second, such as `10MB`. Empty: no limit.
+    /// The most bytes of blocks that are fetched from the IPFS network per second, such as `10MB`. Empty: no limit.
     pub download_max: String,
-    /// The most bytes of blocks that are sent to the IPFS network a second. Empty: no limit.
+    /// The most bytes of blocks that are sent to the IPFS network per second. Empty: no limit.
     pub upload_max: String,
 }
 
@@ -82,13 +82,16 @@ impl SwarmConfig {
         ];
         for (key, list) in lists {
             if let Some(text) = list.iter().find(|text| text.parse::<Multiaddr>().is_err()) {
-                return wrong(key, format!("holds no address: {text:?} (such as /ip4/0.0.0.0/tcp/4001)"));
+                return wrong(
+                    key,
+                    format!("contains an invalid address: {text:?} (expected one such as /ip4/0.0.0.0/tcp/4001)"),
+                );
             }
         }
         for (key, list) in [("peers", &self.peers), ("bootstrap", &self.bootstrap)] {
             if let Some(text) = list.iter().find(|text| named(text).is_none()) {
                 let form = "/ip4/192.0.2.1/tcp/4001/p2p/<id>, over TCP or WebSocket";
-                return wrong(key, format!("holds no address of a peer: {text:?} (such as {form})"));
+                return wrong(key, format!("contains an invalid peer address: {text:?} (expected one such as {form})"));
             }
         }
         if self.reprovide_interval.0 < 0 {
@@ -145,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mistakes_are_named_with_their_key() {
+    fn validation_errors_name_the_key() {
         assert_eq!(SwarmConfig::default().validate(), Ok(()));
         let wrong = |change: fn(&mut SwarmConfig)| {
             let mut config = SwarmConfig::default();

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 /// The protocol of the public DHT.
 pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/ipfs/kad/1.0.0");
 
-/// How many peers a query asks at a time. As Kubo.
+/// How many peers a query asks at a time. As in Kubo.
 const ASKED_AT_A_TIME: NonZeroUsize = NonZeroUsize::new(10).expect("ten is not zero");
 
 /// The largest message in bytes. The library's default of 16 KiB is too small for Kubo's answers.
@@ -27,7 +27,7 @@ const MESSAGE_MAX: usize = 1 << 20;
 /// The timeout of a query.
 const QUERY_MAX: Duration = Duration::from_secs(60);
 
-/// How long the announcements of other peers are stored. As Kubo.
+/// How long the announcements of other peers are stored. As in Kubo.
 const RECORD_FOR: Duration = Duration::from_secs(48 * 3_600);
 
 /// How many blocks are searched for at a time, and how many of them for readers, who may ask for many that nobody has.
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_can_be_reached_answers_unless_it_is_told_to() {
+    fn by_default_only_a_publicly_reachable_node_is_a_server() {
         let (near, far) = (addresses(&["/ip4/10.0.0.1/tcp/1"]), addresses(&["/ip4/1.2.3.4/tcp/1"]));
         assert_eq!(mode(Dht::Auto, &near), Mode::Client);
         assert_eq!(mode(Dht::Auto, &far), Mode::Server);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_a_nearer_kind_than_the_connection_are_not_noted() {
+    fn addresses_more_local_than_the_connection_are_ignored() {
         let told = addresses(&[
             "/ip4/127.0.0.1/tcp/1",
             "/ip4/10.0.0.1/tcp/1",

@@ -196,7 +196,7 @@ impl Driver {
                 .build();
             match self.gate.through(|| self.swarm.dial(options)) {
                 Ok(()) | Err(DialError::DialPeerConditionFalse(_)) => {}
-                Err(error) => tracing::debug!(%peer, %error, "not dialed"),
+                Err(error) => tracing::debug!(%peer, %error, "cannot dial"),
             }
         }
     }
@@ -228,7 +228,7 @@ impl Driver {
             SwarmEvent::NewListenAddr { .. } | SwarmEvent::ExpiredListenAddr { .. } => self.tell_addresses(),
             SwarmEvent::ListenerClosed { addresses, reason, .. } => {
                 if let Err(error) = reason {
-                    tracing::error!(?addresses, %error, "the embedded IPFS node no longer listens there");
+                    tracing::error!(?addresses, %error, "a listener of the embedded IPFS node has closed");
                 }
                 self.tell_addresses();
             }
@@ -272,7 +272,7 @@ impl Driver {
             free.map(|(peer, standing)| (givers.contains(peer), standing.since, *peer)).collect();
         free.sort();
         for (_, _, peer) in free.into_iter().take(excess) {
-            tracing::debug!(%peer, "disconnected: too many are connected");
+            tracing::debug!(%peer, "disconnecting a peer: too many connections");
             // It must not be dialed again, even if it has sent blocks.
             if let Some(standing) = self.standing.get_mut(&peer) {
                 standing.listens.clear();
@@ -309,7 +309,7 @@ impl Driver {
     /// Serves a stream. If there are too many, it is dropped, which resets it.
     fn serve(&self, Inbound { peer, stream, .. }: Inbound, tasks: &TaskScope) {
         let Some(share) = self.shares.enter(peer) else {
-            tracing::debug!(%peer, "too many streams are open: one more was reset");
+            tracing::debug!(%peer, "resetting a stream: too many are open");
             return;
         };
         let served = Arc::clone(&self.bitswap).serve(peer, self.paces.keep(stream));

@@ -94,7 +94,7 @@ mod tests {
     use libp2p_identity::Keypair;
 
     #[test]
-    fn a_public_address_or_a_public_way_in_makes_a_node_public() {
+    fn a_public_address_or_bootstrap_peer_makes_a_node_public() {
         let is_public = |external: &str, bootstrap: &str| {
             super::is_public(&[external.parse().expect(external)], [bootstrap.parse().expect(bootstrap)].iter())
         };
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_strangers_tell_of_private_networks_is_not_dialed() {
+    async fn private_addresses_announced_by_strangers_are_not_dialed() {
         let key = Keypair::generate_ed25519();
         let connections = cluster_transport::build(&key, &cluster_transport::Options::default(), None);
         let gate = Arc::<Gate>::default();

@@ -189,7 +189,7 @@ impl Host {
     pub(crate) async fn start(&self, tasks: &TaskScope) -> Result<(), StartError> {
         let failed = |reason: String| StartError { component: "embedded", reason };
         let Some(Unstarted { commands, provider, paces }) = lock(&self.unstarted).take() else {
-            return Err(failed("it was started before".into()));
+            return Err(failed("it was already started".into()));
         };
         let driver = Driver::bind(&self.key, &self.config, Arc::clone(&self.shared), commands, (&self.bitswap, paces));
         tasks.spawn("ipfs swarm", driver.await.map_err(failed)?.run(tasks.clone()));
@@ -260,7 +260,7 @@ impl Host {
 
 fn whose(address: &Multiaddr) -> Result<(Multiaddr, PeerId), NetError> {
     let (rest, peer) = cluster_transport::split(address);
-    let unnamed = || NetError::Closed(format!("{address} does not say which peer it is: it must end with /p2p/<id>"));
+    let unnamed = || NetError::Closed(format!("{address} has no peer ID: it must end with /p2p/<id>"));
     Ok((rest, peer.ok_or_else(unnamed)?))
 }
 
@@ -272,7 +272,7 @@ impl Host {
     /// Fetches a block from any peer that is connected or found. It waits if too many blocks are requested already.
     ///
     /// # Errors
-    /// When no peer has sent it in time. The caller may try again later.
+    /// When no peer has sent it in time. The caller may retry later.
     pub(crate) async fn get(&self, cid: &Cid, purpose: Purpose) -> Result<Block, NetError> {
         let turns = match purpose {
             Purpose::Pin => &self.pins,

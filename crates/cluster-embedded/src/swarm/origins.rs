@@ -35,7 +35,7 @@ impl Origins {
             addresses.into_iter().filter(|address| self.networks.allow(address)).take(ADDRESSES_MAX).collect();
         if allowed.is_empty() {
             return Err(format!(
-                "the origin {origin} is in no network that ipfs_connector.embedded.swarm.origin_networks allows"
+                "the origin {origin} is not in a network that ipfs_connector.embedded.swarm.origin_networks allows"
             ));
         }
         Ok(allowed)
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn private_networks_are_reached_where_the_operator_says_so() {
+    fn only_configured_private_networks_are_allowed() {
         for origin in ["/ip4/10.1.2.3/tcp/1", "/ip4/127.0.0.1/tcp/1", "/ip6/::1/tcp/1", "/ip6/::ffff:10.1.2.3/tcp/1"] {
             let refused = reachable(&[], origin).expect_err(origin);
             assert!(refused.contains(origin) && refused.contains("swarm.origin_networks"), "{refused}");

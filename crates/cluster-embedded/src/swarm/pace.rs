@@ -122,7 +122,7 @@ mod tests {
     const RATE: u64 = 100_000;
 
     #[tokio::test(start_paused = true)]
-    async fn streams_together_keep_to_the_limit_and_each_has_its_turns() {
+    async fn streams_share_the_limit_fairly() {
         let paces = Paces { coming: Some(Arc::new(Pace::new(RATE))), going: None };
         let begun = Instant::now();
         let read = async || {
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_limit_of_what_goes_is_none_of_what_comes() {
+    async fn the_upload_limit_does_not_apply_to_downloads() {
         let paces = Paces { coming: None, going: Some(Arc::new(Pace::new(RATE))) };
         let begun = Instant::now();
         let mut stream = paces.keep(Cursor::new(vec![1; 1_000_000]));

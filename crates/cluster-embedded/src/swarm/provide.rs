@@ -67,7 +67,7 @@ impl Provider {
             let page = match page {
                 Ok(Ok(page)) => page,
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, "the pins could not be read: what is held here is told of later");
+                    tracing::warn!(%error, "cannot read the pins to announce them in the DHT; retrying later");
                     return false;
                 }
                 Err(_) => return false, // The process is ending.
@@ -79,7 +79,7 @@ impl Provider {
             told += failures.0;
             self.tell_fresh(None).await;
             if last {
-                tracing::info!(roots = told, failed, "the IPFS network was told what is held here");
+                tracing::info!(roots = told, failed, "announced the pinned roots in the DHT");
                 return told > 0 || failed == 0;
             }
         }
@@ -103,7 +103,7 @@ impl Provider {
             let sent = self.orders.send(order).await.is_ok();
             let outcome = if sent { answer.await.ok() } else { None };
             if let Some(Err(error)) = &outcome {
-                tracing::debug!(%cid, %error, "others were not told that it is held here");
+                tracing::debug!(%cid, %error, "cannot announce a root in the DHT");
             }
             matches!(outcome, Some(Ok(())))
         };
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_roots_are_told_of_again_and_again_and_new_ones_at_once() {
+    async fn all_roots_are_announced_periodically_and_new_ones_at_once() {
         let (orders, mut told) = mpsc::channel(4);
         let (fresh, new) = mpsc::channel(4);
         let (is_known, known) = watch::channel(false);
@@ -148,7 +148,7 @@ mod tests {
                 tokio::select! {
                     biased;
                     Some(order) = told.recv() => {
-                        let Command::Provide { cid, reply } = order else { panic!("another order") };
+                        let Command::Provide { cid, reply } = order else { panic!("unexpected command") };
                         *seen.lock().expect("whole").entry(cid).or_default() += 1;
                         waiting.push(reply);
                         let mut most = at_once.lock().expect("whole");
@@ -170,13 +170,13 @@ mod tests {
 
         let test = async {
             cluster_testkit::until_idle().await;
-            assert!(counts.lock().expect("whole").is_empty(), "nobody could be told");
+            assert!(counts.lock().expect("whole").is_empty(), "no DHT peers are known");
             is_known.send_replace(true);
-            eventually("all were told of", all(1)).await;
+            eventually("all roots were announced", all(1)).await;
             fresh.send(cid(count)).await.expect("taken");
-            eventually("the new one was told of", || counts.lock().expect("whole").contains_key(&cid(count))).await;
+            eventually("the new root was announced", || counts.lock().expect("whole").contains_key(&cid(count))).await;
             clock.advance(interval);
-            eventually("they were told of again", || {
+            eventually("the roots were announced again", || {
                 let counts = counts.lock().expect("whole");
                 (0..count).all(|number| counts[&cid(number)] == 2) && counts[&cid(count)] == 1
             })

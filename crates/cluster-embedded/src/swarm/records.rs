@@ -13,10 +13,10 @@ use std::collections::{HashMap, VecDeque};
 /// The most records of other peers: about 20 MB with their addresses.
 const RECORDS_MAX: usize = 20_000;
 
-/// The most records for one key. As the specification.
+/// The most records for one key. As in the specification.
 const PER_KEY_MAX: usize = 20;
 
-/// The longest key in bytes. As Kubo: a hash is shorter.
+/// The longest key in bytes. As in Kubo: a hash is shorter.
 const KEY_BYTES_MAX: usize = 80;
 
 /// The most addresses of a record, and the longest address in bytes.
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_makes_room_and_ours_is_never_refused() {
+    fn the_oldest_record_is_evicted_and_our_own_are_never_refused() {
         let (me, other) = (PeerId::random(), PeerId::random());
         let mut records = Records { records_max: 3, ..Records::new(me) };
 
@@ -167,7 +167,7 @@ mod tests {
         assert_eq!(records.providers(&key(4))[0].addresses.len(), ADDRESSES_MAX);
         assert!(records.providers(&key(4))[0].addresses.capacity() <= ADDRESSES_MAX);
         let long = ProviderRecord::new(vec![0; KEY_BYTES_MAX + 1], other, Vec::new());
-        records.add_provider(long).expect("passed over");
+        records.add_provider(long).expect("ignored");
         assert_eq!(records.count, 3);
         records.remove_provider(&key(9), &me);
         records.remove_provider(&key(4), &other);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_and_goes_takes_no_room_and_a_key_has_so_many() {
+    fn removed_records_take_no_space_and_records_per_key_are_bounded() {
         let me = PeerId::random();
         let mut records = Records { records_max: 30, ..Records::new(me) };
 

@@ -9,7 +9,7 @@ use libp2p::swarm::DialError;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use tokio::sync::oneshot;
 
-/// Returns the key of a block in the DHT. As Kubo: it does not depend on the codec of the CID.
+/// Returns the key of a block in the DHT. As in Kubo: it does not depend on the codec of the CID.
 fn key(cid: &Cid) -> RecordKey {
     RecordKey::new(&cid.hash().to_bytes())
 }
@@ -57,9 +57,9 @@ impl Driver {
     pub(super) fn provide(&mut self, cid: Cid, reply: oneshot::Sender<Result<(), String>>) {
         let begun = if self.is_in_table() {
             let begun = self.table().map(|table| table.start_providing(key(&cid)).map_err(|error| error.to_string()));
-            begun.unwrap_or_else(|| Err("the node has no part in the DHT".into()))
+            begun.unwrap_or_else(|| Err("the DHT is disabled".into()))
         } else {
-            Err("nobody is known who could be told".into())
+            Err("no DHT peers are known".into())
         };
         match begun {
             Ok(id) => drop(self.questions.provides.insert(id, reply)),

@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_is_a_connector() {
+async fn the_node_passes_the_connector_contract() {
     contract::connector::run(|| async {
         let made = node();
         (Arc::clone(&made.node) as Arc<dyn IpfsConnector>, made)
@@ -32,7 +32,7 @@ async fn it_is_a_connector() {
 }
 
 #[tokio::test]
-async fn a_pin_whose_blocks_never_come_ends_after_its_time_and_can_be_tried_again() {
+async fn a_pin_with_missing_blocks_times_out_and_can_be_retried() {
     let Made { node, clock, folder: _folder, .. } = node();
     let (root, blocks) = file(&bytes(1, 10_000));
     put(&node, &blocks[1..]).await;
@@ -47,21 +47,21 @@ async fn a_pin_whose_blocks_never_come_ends_after_its_time_and_can_be_tried_agai
         }
     };
     let error =
-        tokio::select! { done = work => done, () = error => unreachable!("it has no end") }.expect_err("too late");
+        tokio::select! { done = work => done, () = error => unreachable!("it never ends") }.expect_err("too late");
 
     let missing = blocks[0].cid;
     assert!(matches!(error, ConnectorError::Stalled(_)) && error.is_retryable(), "{error:?}");
-    let text = format!("{root} cannot be pinned: block {missing} did not come within 120 s");
+    let text = format!("cannot pin {root}: block {missing} did not come within 120 s");
     assert!(error.to_string().starts_with(&text), "{error}");
     assert_eq!(node.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Unpinned));
 
     put(&node, &blocks[..1]).await;
-    node.pin(&pin, None).await.expect("all is here");
+    node.pin(&pin, None).await.expect("all blocks are stored");
     assert_eq!(node.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Recursive));
 }
 
 #[tokio::test]
-async fn a_pin_that_waits_goes_on_when_its_blocks_are_put() {
+async fn a_waiting_pin_continues_when_its_blocks_are_stored() {
     let Made { node, folder: _folder, .. } = node();
     let (root, blocks) = file(&bytes(2, 20_000));
     let pin = recursive(root);
@@ -84,9 +84,9 @@ impl BlockExchange for Peer {
     }
 }
 
-/// `ipfs --offline cat` and `cat?timeout=2s` waited for five minutes.
+/// `ipfs --offline cat` and `cat?timeout=2s` must not wait for the default of five minutes.
 #[tokio::test]
-async fn a_reader_waits_for_a_missing_block_no_longer_than_it_wants() {
+async fn a_reader_waits_for_a_missing_block_only_until_its_own_timeout() {
     let peer = Arc::new(Peer(BTreeMap::new()));
     let Made { node, clock, folder: _folder, .. } = node_with(EmbeddedConfig::default(), Some(peer), None);
     let (root, _) = file(&bytes(4, 10));
@@ -107,7 +107,7 @@ async fn a_reader_waits_for_a_missing_block_no_longer_than_it_wants() {
 }
 
 #[tokio::test]
-async fn what_is_not_here_is_fetched_and_told() {
+async fn missing_blocks_are_fetched_and_progress_is_reported() {
     let (root, blocks) = file(&bytes(3, 300_000));
     let peer = Peer(blocks.iter().map(|block| (block.cid, block.clone())).collect());
     let Made { node, store, folder: _folder, .. } = node_with(EmbeddedConfig::default(), Some(Arc::new(peer)), None);
@@ -126,9 +126,9 @@ async fn what_is_not_here_is_fetched_and_told() {
     assert_eq!(rows, blocks.len());
 }
 
-/// The progress that was reported when the item was pinned recursively must not remain.
+/// The progress that was reported when the root was pinned recursively must not remain.
 #[tokio::test]
-async fn a_direct_pin_is_told_as_one_block() {
+async fn a_direct_pin_is_reported_as_one_block() {
     let (root, blocks) = file(&bytes(3, 300_000));
     let peer = Peer(blocks.iter().map(|block| (block.cid, block.clone())).collect());
     let root_bytes = peer.0[&root].data.len() as u64;
@@ -143,9 +143,9 @@ async fn a_direct_pin_is_told_as_one_block() {
 }
 
 /// The shard with the inner nodes of a file links to all of the file's leaves, but these are in other shards, at other
-/// peers. They were once fetched anyway.
+/// peers. They must not be fetched.
 #[tokio::test]
-async fn a_shard_is_held_without_what_is_below_its_blocks() {
+async fn a_shard_is_pinned_without_the_descendants_of_its_blocks() {
     let (_, blocks) = file(&bytes(14, 300_000));
     let is_inner = |block: &&Block| !dag::links::links_of(&block.cid, &block.data).expect("a node").is_empty();
     let (inner, leaves): (Vec<Block>, Vec<Block>) = blocks.iter().cloned().partition(|block| is_inner(&block));
@@ -167,9 +167,9 @@ async fn a_shard_is_held_without_what_is_below_its_blocks() {
     assert_eq!(made.node.block_get(&inner[0].cid).await, Ok(inner[0].data.clone()));
 }
 
-/// Another peer sends all blocks of an add before it pins the root. They were garbage until then.
+/// Another peer sends all blocks of an add before it pins the root.
 #[tokio::test]
-async fn what_another_peer_has_sent_is_no_garbage_before_it_is_pinned() {
+async fn blocks_sent_by_another_peer_are_not_collected_before_they_are_pinned() {
     let (root, blocks) = file(&bytes(16, 300_000));
     let Made { node, folder: _folder, .. } = node_with(EmbeddedConfig::default(), None, None);
     node.block_put(stream_of(&blocks)).await.expect("stored");
@@ -181,10 +181,10 @@ async fn what_another_peer_has_sent_is_no_garbage_before_it_is_pinned() {
     assert_eq!(node.repo_gc().await.expect("collected").len(), blocks.len());
 }
 
-/// The last step of a pin continues even if the pin is cancelled. It once wrote the pin after an unpin, which had found
+/// The last step of a pin continues even if the pin is cancelled. It must not write the pin after an unpin that found
 /// nothing to remove.
 #[test]
-fn what_is_unpinned_in_the_last_step_of_its_pin_stays_unpinned() {
+fn an_unpin_during_the_last_step_of_a_pin_wins() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let (at_last_step, last_step) = tokio::sync::oneshot::channel();
     let (go_on, held) = std::sync::mpsc::channel::<()>();
@@ -215,14 +215,14 @@ fn what_is_unpinned_in_the_last_step_of_its_pin_stays_unpinned() {
 }
 
 #[tokio::test]
-async fn a_block_that_is_not_what_it_is_called_is_not_taken() {
+async fn a_block_that_does_not_match_its_cid_is_rejected() {
     let (root, blocks) = file(&bytes(4, 500));
     let mut lie = blocks[0].clone();
     lie.data = bytes::Bytes::from_static(b"lie");
     let peer = Peer(BTreeMap::from([(root, lie)]));
     let Made { node, folder: _folder, .. } = node_with(EmbeddedConfig::default(), Some(Arc::new(peer)), None);
 
-    let error = node.pin(&recursive(root), None).await.expect_err("a lie");
+    let error = node.pin(&recursive(root), None).await.expect_err("a wrong block");
     assert!(matches!(error, ConnectorError::Invalid(_)), "{error:?}");
 }
 
@@ -234,7 +234,7 @@ async fn blocks_of_others_are_hashed_before_they_are_stored() {
     let sent = Block::verified(root, bytes::Bytes::from_static(b"lie")).to_msgpack();
     let came = Block::from_msgpack(&sent).expect("a block");
 
-    let error = node.block_put(stream_of(&[blocks[0].clone(), came])).await.expect_err("a lie");
+    let error = node.block_put(stream_of(&[blocks[0].clone(), came])).await.expect_err("a wrong block");
     assert!(matches!(error, ConnectorError::Invalid(_)), "{error:?}");
 
     // Blocks that were already hashed here are not hashed again: that is the purpose of the flag.
@@ -243,7 +243,7 @@ async fn blocks_of_others_are_hashed_before_they_are_stored() {
 }
 
 #[tokio::test]
-async fn a_collection_gives_the_space_back_and_touches_nothing_that_is_held() {
+async fn a_collection_reclaims_space_and_keeps_pinned_content() {
     let made = node();
     let node = &made.node;
     let (kept, kept_blocks) = file(&bytes(5, 200_000));
@@ -267,7 +267,7 @@ async fn a_collection_gives_the_space_back_and_touches_nothing_that_is_held() {
 }
 
 #[tokio::test]
-async fn what_is_leased_is_not_collected_even_if_it_was_here_before() {
+async fn leased_blocks_are_not_collected_even_if_they_predate_the_lease() {
     let made = node();
     let (root, blocks) = file(&bytes(7, 5_000));
     put(&made.node, &blocks).await;
@@ -314,7 +314,7 @@ where
 }
 
 #[tokio::test]
-async fn what_the_pinset_wants_here_is_not_collected_before_it_is_pinned() {
+async fn content_allocated_to_this_peer_is_not_collected_before_it_is_pinned() {
     let (root, blocks) = file(&bytes(8, 5_000));
     let me = PeerId::random();
     let collected = |allocations: Vec<PeerId>| {
@@ -358,7 +358,7 @@ async fn adds_and_collections_at_the_same_time_lose_nothing() {
 }
 
 #[tokio::test]
-async fn a_full_node_says_so_and_takes_nothing() {
+async fn a_full_node_returns_an_error_and_stores_nothing() {
     let config = EmbeddedConfig { storage_max: "100kB".into(), ..EmbeddedConfig::default() };
     let Made { node, folder: _folder, .. } = node_with(config, None, None);
     let (root, blocks) = file(&bytes(9, 200_000));
@@ -372,7 +372,7 @@ async fn a_full_node_says_so_and_takes_nothing() {
 }
 
 #[tokio::test]
-async fn garbage_is_collected_unasked_when_the_node_is_nearly_full() {
+async fn garbage_is_collected_automatically_when_the_node_is_nearly_full() {
     let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
     let Made { node, clock, folder: _folder, .. } = node_with(config, None, None);
     let (root, kept) = file(&bytes(20, 500_000));
@@ -399,10 +399,9 @@ async fn garbage_is_collected_unasked_when_the_node_is_nearly_full() {
     tasks.stop().await;
 }
 
-/// The collections of a node with one damaged block failed for ever, and it could not be pinned anew: it still counted as
-/// pinned.
+/// If a root with a damaged block still counted as pinned, it would never be repaired, and every collection would fail.
 #[tokio::test]
-async fn what_a_collection_finds_incomplete_is_pinned_anew_and_then_garbage_is_collected() {
+async fn a_collection_succeeds_after_an_incomplete_pin_is_repaired() {
     let Made { node, folder, .. } = node();
     let (root, blocks) = file(&bytes(24, 20_000));
     put(&node, &blocks).await;
@@ -419,14 +418,14 @@ async fn what_a_collection_finds_incomplete_is_pinned_anew_and_then_garbage_is_c
     assert_eq!(node.pin_ls_cid(&recursive(root)).await, Ok(IpfsPinStatus::Unknown));
 
     put(&node, &blocks).await;
-    node.pin(&recursive(root), None).await.expect("pinned anew");
+    node.pin(&recursive(root), None).await.expect("pinned again");
     assert_eq!(node.pin_ls_cid(&recursive(root)).await, Ok(IpfsPinStatus::Recursive));
     assert_eq!(node.repo_gc().await, Ok(Vec::new()));
 }
 
-/// When one pinned block was damaged, all of them were once read every ten seconds.
+/// One damaged block must not cause all pinned blocks to be read every ten seconds.
 #[tokio::test]
-async fn a_collection_that_fails_is_tried_again_more_and_more_rarely() {
+async fn a_failing_collection_is_retried_with_backoff() {
     let (tell, mut tries) = tokio::sync::mpsc::unbounded_channel();
     let broken = Pinset(move |_: Option<&Cid>| {
         tell.send(()).expect("counted");
@@ -456,7 +455,7 @@ async fn a_collection_that_fails_is_tried_again_more_and_more_rarely() {
 }
 
 #[tokio::test]
-async fn an_item_counts_as_one_pin_however_often_it_is_pinned() {
+async fn a_root_counts_as_one_pin_however_often_it_is_pinned() {
     let Made { node, metrics, folder: _folder, .. } = node();
     let (root, blocks) = file(&bytes(10, 10_000));
     put(&node, &blocks).await;
@@ -472,7 +471,7 @@ async fn an_item_counts_as_one_pin_however_often_it_is_pinned() {
 }
 
 #[tokio::test]
-async fn parts_of_what_is_pinned_are_listed_as_indirect() {
+async fn blocks_below_a_pin_are_listed_as_indirect() {
     let Made { node, folder: _folder, .. } = node();
     let (root, blocks) = file(&bytes(10, 10_000));
     put(&node, &blocks).await;
@@ -490,7 +489,7 @@ async fn parts_of_what_is_pinned_are_listed_as_indirect() {
 }
 
 #[tokio::test]
-async fn pins_and_blocks_are_there_after_power_was_lost() {
+async fn pins_and_blocks_survive_power_loss() {
     let Made { node, folder, store, .. } = node();
     let (root, blocks) = file(&bytes(11, 50_000));
     put(&node, &blocks).await;
@@ -506,9 +505,9 @@ async fn pins_and_blocks_are_there_after_power_was_lost() {
     assert_eq!(again.node.id().await.expect("an id"), id);
 }
 
-/// A follower that is started with less space than before gives items up only if it learns that it has too many.
+/// A follower that is started with less space than before drops pins only if it learns that it has too many.
 #[tokio::test]
-async fn what_goes_beyond_the_limit_counts_as_used() {
+async fn space_above_the_limit_counts_as_used() {
     let Made { node, folder, store, .. } = node();
     put(&node, &file(&bytes(24, 500_000)).1).await;
     drop(node);
@@ -521,7 +520,7 @@ async fn what_goes_beyond_the_limit_counts_as_used() {
 }
 
 #[tokio::test]
-async fn a_collection_waits_for_no_pin_and_a_pin_for_no_collection() {
+async fn collections_and_pins_do_not_block_each_other() {
     let Made { node, folder: _folder, .. } = node();
     let (root, blocks) = file(&bytes(12, 10_000));
     put(&node, &blocks[..3]).await;

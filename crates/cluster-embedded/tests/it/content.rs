@@ -47,13 +47,13 @@ async fn paths_listings_and_ranges_are_read() {
 }
 
 #[tokio::test]
-async fn a_car_file_has_the_way_and_the_dag_each_block_once() {
+async fn a_car_file_contains_each_block_of_the_path_and_the_dag_once() {
     let made = node();
     let (top, root, content) = with_directory(&made, &bytes(2, 5_000)).await;
     let car = |names: &str, scope| all(Arc::clone(&content).car(top, names.into(), scope, Duplicates::LeftOut));
 
     let whole = car("", CarScope::All).await.expect("whole");
-    let file = car("sub/f", CarScope::All).await.expect("with the way");
+    let file = car("sub/f", CarScope::All).await.expect("with the path");
     let block = car("", CarScope::Block).await.expect("one block");
     let entity = car("", CarScope::Entity(None)).await.expect("the directory alone");
 
@@ -69,7 +69,7 @@ async fn a_car_file_has_the_way_and_the_dag_each_block_once() {
 }
 
 #[tokio::test]
-async fn what_is_missing_is_named() {
+async fn the_error_names_the_missing_block() {
     let made = node();
     let (root, blocks) = file(&bytes(3, 5_000));
     put(&made.node, &blocks[1..]).await;

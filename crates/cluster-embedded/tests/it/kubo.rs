@@ -27,7 +27,7 @@ async fn read(member: &Member, root: Cid) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn content_of_a_kubo_is_pinned_here() {
+async fn the_node_pins_content_from_kubo() {
     let Some(kubo) = RealKubo::start("none") else { return };
     let content = bytes(21, 5_000_000);
     let root = kubo.add(&[], &content);
@@ -52,7 +52,7 @@ async fn content_of_a_kubo_is_pinned_here() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_kubo_reads_what_is_here() {
+async fn kubo_reads_content_from_the_node() {
     let Some(kubo) = RealKubo::start("none") else { return };
     let content = bytes(22, 5_000_000);
     let (root, blocks) = large_file(&content);
@@ -69,14 +69,14 @@ async fn a_kubo_reads_what_is_here() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_kubo_is_asked_who_has_it() {
+async fn providers_are_found_through_kubo() {
     let Some(kubo) = RealKubo::start("dhtserver") else { return };
     let bootstrap = vec![kubo.address().to_string()];
     let knowing = || SwarmConfig { bootstrap: bootstrap.clone(), ..open_to_others() };
     let (holder, wanter) = (Member::start(knowing()).await, Member::start(knowing()).await);
     let (root, blocks) = large_file(&bytes(23, 1_000_000));
     crate::support::put(&holder.made.node, &blocks).await;
-    holder.pin(&recursive(root)).await.expect("all is here");
+    holder.pin(&recursive(root)).await.expect("all blocks are stored");
 
     wanter.pin(&recursive(root)).await.expect("found and fetched");
 

@@ -40,9 +40,9 @@ fn first_segment(folder: &Path) -> std::path::PathBuf {
     folder.join("00000000.seg")
 }
 
-/// Everyone who waited for a block once looked for it again whenever any block was stored.
+/// Storing a block must not wake the callers that wait for other blocks.
 #[test]
-fn who_waits_for_a_block_hears_of_that_one_alone() {
+fn a_waiter_is_notified_only_of_its_own_block() {
     let folder = tempfile::tempdir().expect("temp folder");
     let store = open(folder.path(), &Arc::new(MemoryStore::new()));
     let ((_, others), (root, awaited)) = (blocks(1, 3_000), blocks(2, 3_000));
@@ -56,7 +56,7 @@ fn who_waits_for_a_block_hears_of_that_one_alone() {
 }
 
 #[test]
-fn a_torn_end_is_cut_wherever_it_was_torn() {
+fn a_torn_write_is_truncated_at_any_offset() {
     let (_, kept) = blocks(1, 3_000);
     let (_, torn) = blocks(2, 900);
     for cut in [1, 5, 11, 40, 100, 900] {
@@ -81,7 +81,7 @@ fn a_torn_end_is_cut_wherever_it_was_torn() {
 }
 
 #[test]
-fn a_lost_index_is_made_anew_from_the_segments() {
+fn a_lost_index_is_rebuilt_from_the_segments() {
     let folder = tempfile::tempdir().expect("temp folder");
     let (_, all) = blocks(3, 100_000);
     let store = open(folder.path(), &Arc::new(MemoryStore::new()));
@@ -95,7 +95,7 @@ fn a_lost_index_is_made_anew_from_the_segments() {
 }
 
 #[test]
-fn nothing_is_in_the_index_that_is_not_synced() {
+fn only_synced_blocks_are_indexed() {
     let folder = tempfile::tempdir().expect("temp folder");
     let memory = Arc::new(MemoryStore::new());
     let (_, all) = blocks(4, 5_000);
@@ -137,7 +137,7 @@ fn a_damaged_block_counts_as_missing_and_can_be_stored_again() {
     assert!(has_all(&store, &all));
 }
 
-/// A block in a bad sector was neither fetched nor stored anew, although adding it seemed to succeed.
+/// Otherwise adding a block that is in a bad sector would seem to succeed without storing it.
 #[test]
 fn a_block_that_the_device_cannot_read_counts_as_missing_and_can_be_stored_again() {
     let folder = tempfile::tempdir().expect("temp folder");
@@ -161,9 +161,9 @@ fn a_block_that_the_device_cannot_read_counts_as_missing_and_can_be_stored_again
 }
 
 /// When a segment is read from its beginning, a damaged block looks like the end of the segment. The blocks behind it
-/// were once lost when the segment was removed.
+/// must not be lost when the segment is removed.
 #[test]
-fn a_collection_keeps_what_lies_behind_a_damaged_block() {
+fn a_collection_keeps_the_blocks_after_a_damaged_one() {
     for damaged_is_needed in [false, true] {
         let folder = tempfile::tempdir().expect("temp folder");
         let memory = Arc::new(MemoryStore::new());
@@ -196,7 +196,7 @@ fn a_collection_keeps_what_lies_behind_a_damaged_block() {
 
 /// A block that is in the index was synced, so a crash cannot have left it incomplete.
 #[test]
-fn the_last_segment_is_not_cut_at_a_damaged_block_that_others_lie_behind() {
+fn the_last_segment_is_not_truncated_at_a_damaged_block_followed_by_others() {
     let folder = tempfile::tempdir().expect("temp folder");
     let memory = Arc::new(MemoryStore::new());
     let store = open(folder.path(), &memory);
@@ -232,12 +232,12 @@ fn a_block_is_stored_once_and_checked() {
     put(&store, &all);
     assert_eq!(store.bytes(), size);
 
-    let error = store.put(&[(all[0].0, Bytes::from_static(b"something else"))]).expect_err("a lie");
+    let error = store.put(&[(all[0].0, Bytes::from_static(b"something else"))]).expect_err("a wrong block");
     assert!(error.to_string().contains(&all[0].0.to_string()), "{error}");
 }
 
 #[test]
-fn a_block_in_its_own_name_is_always_there() {
+fn a_block_with_an_identity_cid_is_always_present() {
     let folder = tempfile::tempdir().expect("temp folder");
     let store = open(folder.path(), &Arc::new(MemoryStore::new()));
     let cid: Cid = "bafkqabdbmjrwi".parse().expect("an identity CID");
@@ -246,7 +246,7 @@ fn a_block_in_its_own_name_is_always_there() {
 }
 
 #[test]
-fn a_pinned_dag_with_a_hole_ends_a_collection_before_anything_is_removed() {
+fn an_incomplete_pinned_dag_aborts_a_collection_before_anything_is_removed() {
     let folder = tempfile::tempdir().expect("temp folder");
     let store = open(folder.path(), &Arc::new(MemoryStore::new()));
     let (root, all) = blocks(7, 5_000);
@@ -257,7 +257,7 @@ fn a_pinned_dag_with_a_hole_ends_a_collection_before_anything_is_removed() {
 
     assert!(error.to_string().contains(&all[0].0.to_string()), "{error}");
     assert!(has_all(&store, &without_first));
-    // While it is pinned anew, its root is also one below which blocks are brought, and those may be incomplete.
+    // While it is pinned again, its root is also one that is being fetched, and those may be incomplete.
     let (other, rest) = blocks(8, 5_000);
     put(&store, &rest[1..].to_vec());
     let lease = store.lease_below(root);
@@ -266,7 +266,7 @@ fn a_pinned_dag_with_a_hole_ends_a_collection_before_anything_is_removed() {
     roots.sort_unstable();
     let mut wanted = vec![root, other];
     wanted.sort_unstable();
-    assert_eq!(roots, wanted, "all are told at once, so that all can be pinned anew");
+    assert_eq!(roots, wanted, "all are reported at once, so that all can be pinned again");
     assert!(has_all(&store, &without_first));
     drop(lease);
     // A DAG that is only wanted may be incomplete.
@@ -277,7 +277,7 @@ fn a_pinned_dag_with_a_hole_ends_a_collection_before_anything_is_removed() {
 }
 
 #[test]
-fn what_was_moved_is_found_after_a_crash_at_any_moment_of_the_move() {
+fn moved_blocks_survive_a_crash_at_any_step_of_the_move() {
     let folder = tempfile::tempdir().expect("temp folder");
     let memory = Arc::new(MemoryStore::new());
     let (root, kept) = blocks(8, 100_000);
@@ -350,10 +350,10 @@ impl Datastore for Interrupted {
     }
 }
 
-/// An add syncs everything, including the copies that a collection has made. If that sync failed, the collection's own
-/// sync once did not notice, and the original segment was removed.
+/// An add syncs everything, including the copies that a collection has made. If that sync fails, the collection must
+/// notice, although its own sync succeeds.
 #[test]
-fn a_segment_stays_whose_copies_were_lost_with_the_sync_of_somebody_else() {
+fn a_segment_is_kept_if_another_caller_fails_to_sync_its_copies() {
     let folder = tempfile::tempdir().expect("temp folder");
     let memory = Arc::new(MemoryStore::new());
     let index = Arc::new(Interrupted { store: Arc::clone(&memory), before: Mutex::default() });
@@ -405,9 +405,9 @@ fn a_lease_that_is_dropped_during_a_collection_counts_to_its_end() {
     assert!(has_all(&store, &all));
 }
 
-/// What is pinned while a collection reads the roots was lost.
+/// Content that is pinned while a collection reads the roots must not be lost.
 #[test]
-fn what_becomes_a_root_during_a_collection_is_put_back() {
+fn a_root_added_during_a_collection_is_restored() {
     let folder = tempfile::tempdir().expect("temp folder");
     let memory = Arc::new(MemoryStore::new());
     let store = open(folder.path(), &memory);
@@ -423,7 +423,7 @@ fn what_becomes_a_root_during_a_collection_is_put_back() {
         assert_eq!(store.get(&root), Ok(None));
         let coming = store.coming(&root);
         tell(Root::Pinned(root, None))?;
-        assert!(coming.now_or_never().is_some(), "who waits for it hears of it");
+        assert!(coming.now_or_never().is_some(), "the waiter is notified");
         tell(Root::Single(single))
     });
 
@@ -437,10 +437,9 @@ fn what_becomes_a_root_during_a_collection_is_put_back() {
     check(&open(folder.path(), &Arc::new(memory.crash())));
 }
 
-/// After a power failure a new segment can begin with zeros. The peer did not start then, and no collection freed
-/// anything while there was an old segment like this.
+/// After a power failure a new segment can begin with zeros.
 #[test]
-fn a_segment_that_begins_with_zeros_is_in_nobodys_way() {
+fn a_segment_that_begins_with_zeros_prevents_neither_startup_nor_collection() {
     let folder = tempfile::tempdir().expect("temp folder");
     let memory = Arc::new(MemoryStore::new());
     let (_, all) = blocks(14, 5_000);
@@ -485,7 +484,7 @@ fn blocks_behind_removed_segments_survive_a_crash() {
 }
 
 #[test]
-fn what_is_below_a_root_that_is_brought_stays() {
+fn blocks_below_a_root_that_is_being_fetched_are_kept() {
     let folder = tempfile::tempdir().expect("temp folder");
     let store = open(folder.path(), &Arc::new(MemoryStore::new()));
     let ((root, all), (_, other)) = (blocks(30, 600_000), blocks(31, 5_000));

@@ -47,7 +47,7 @@ impl Member {
     }
 
     pub(crate) async fn id(&self) -> PeerId {
-        self.made.node.id().await.expect("told").id.expect("a name")
+        self.made.node.id().await.expect("an answer").id.expect("a name")
     }
 
     pub(crate) async fn address(&self) -> Multiaddr {
@@ -58,10 +58,10 @@ impl Member {
         self.made.node.swarm_peers().await.expect("told")
     }
 
-    /// Pins an item, with a timeout in real time, because the node's own clock stands still.
+    /// Pins content, with a timeout in real time, because the node's own clock stands still.
     pub(crate) async fn pin(&self, pin: &Pin) -> Result<(), ConnectorError> {
         let work = self.made.node.pin(pin, None);
-        tokio::time::timeout(Duration::from_secs(60), work).await.expect("it has an end")
+        tokio::time::timeout(Duration::from_secs(60), work).await.expect("in time")
     }
 
     pub(crate) async fn connect(&self, address: Multiaddr) {
@@ -76,7 +76,7 @@ impl Member {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_setting_it_is_alone() {
+async fn the_swarm_is_disabled_by_default() {
     let alone = Member::start(SwarmConfig::default()).await;
     let other = Member::start(open_to_others()).await;
 
@@ -89,7 +89,7 @@ async fn without_the_setting_it_is_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_connected_node_holds_is_fetched_from_it() {
+async fn content_is_fetched_from_a_connected_node() {
     let (holder, wanter) = (Member::start(open_to_others()).await, Member::start(open_to_others()).await);
     let content = bytes(3, 400_000);
     let (root, blocks) = file(&content);
@@ -106,7 +106,7 @@ async fn what_a_connected_node_holds_is_fetched_from_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn origins_of_a_pin_are_connected_to_where_the_operator_lets_them() {
+async fn origins_of_a_pin_are_dialed_only_in_allowed_networks() {
     let origin_networks = vec!["127.0.0.0/8".into()];
     let wanter = Member::start(SwarmConfig { origin_networks, ..open_to_others() }).await;
     let holder = Member::start(open_to_others()).await;
@@ -125,8 +125,8 @@ async fn origins_of_a_pin_are_connected_to_where_the_operator_lets_them() {
             tokio::task::yield_now().await;
         }
     };
-    let refused = tokio::select! { done = outsider.pin(&pin) => done, () = time => unreachable!("it has no end") };
-    let refused = refused.expect_err("it may not go there").to_string();
+    let refused = tokio::select! { done = outsider.pin(&pin) => done, () = time => unreachable!("it never ends") };
+    let refused = refused.expect_err("the origin is not allowed").to_string();
     assert!(refused.contains("/ip4/127.0.0.1/tcp/") && refused.contains("swarm.origin_networks"), "{refused}");
     assert_eq!(outsider.peers().await, []);
     for member in [outsider, wanter, holder] {
@@ -135,7 +135,7 @@ async fn origins_of_a_pin_are_connected_to_where_the_operator_lets_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn peers_of_the_configuration_are_connected_to() {
+async fn configured_peers_are_dialed() {
     let holder = Member::start(open_to_others()).await;
     let peers = vec![holder.address().await.to_string()];
     let wanter = Member::start(SwarmConfig { peers, listen_multiaddresses: Vec::new(), ..open_to_others() }).await;
@@ -151,7 +151,7 @@ async fn peers_of_the_configuration_are_connected_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_promises_everything_and_gives_nothing_holds_nobody_up() {
+async fn a_peer_that_claims_blocks_but_never_sends_them_does_not_stall_a_pin() {
     let (holder, wanter) = (Member::start(open_to_others()).await, Member::start(open_to_others()).await);
     let (root, blocks) = file(&bytes(6, 100_000));
     put(&holder.made.node, &blocks).await;
@@ -167,7 +167,10 @@ async fn who_promises_everything_and_gives_nothing_holds_nobody_up() {
         () = eventually("both were asked", || promises.asked() > 0 && deaf.asked() > 0) => {}
     }
     wanter.connect(holder.address().await).await;
-    tokio::time::timeout(Duration::from_secs(60), work).await.expect("it has an end").expect("fetched from who has it");
+    tokio::time::timeout(Duration::from_secs(60), work)
+        .await
+        .expect("in time")
+        .expect("fetched from the real provider");
 
     promises.stop();
     deaf.stop();
@@ -199,7 +202,7 @@ async fn a_pin_that_nobody_has_does_not_keep_others_waiting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_oldest_of_too_many_connections_is_ended() {
+async fn the_oldest_connection_is_closed_when_there_are_too_many() {
     let few = Member::start(SwarmConfig { connections_max: 2, ..open_to_others() }).await;
     let mut others = Vec::new();
     for _ in 0..3 {
@@ -257,7 +260,7 @@ async fn members_of_the_cluster_come_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_that_another_has_is_named() {
+async fn a_port_in_use_is_reported() {
     let first = Member::start(open_to_others()).await;
     let taken = cluster_transport::split(&first.address().await).0.to_string();
     let swarm = SwarmConfig { listen_multiaddresses: vec![taken.clone()], ..open_to_others() };
@@ -280,12 +283,12 @@ async fn table_of_three() -> (Member, Member, Member) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_has_it_is_found_by_way_of_others() {
+async fn providers_are_found_through_the_dht() {
     let (server, holder, wanter) = table_of_three().await;
     let content = bytes(14, 50_000);
     let (root, blocks) = file(&content);
     put(&holder.made.node, &blocks).await;
-    holder.pin(&recursive(root)).await.expect("all is here");
+    holder.pin(&recursive(root)).await.expect("all blocks are stored");
 
     wanter.pin(&recursive(root)).await.expect("found and fetched");
 
@@ -297,11 +300,11 @@ async fn who_has_it_is_found_by_way_of_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_pinned_before_the_start_is_found_too() {
+async fn content_pinned_before_startup_is_announced_too() {
     let (root, blocks) = file(&bytes(15, 5_000));
     let before = node_with(EmbeddedConfig::default(), None, None);
     put(&before.node, &blocks).await;
-    before.node.pin(&recursive(root), None).await.expect("all is here");
+    before.node.pin(&recursive(root), None).await.expect("all blocks are stored");
     before.node.shutdown().await;
     let Made { folder, store, .. } = before;
     let server = Member::start(SwarmConfig { dht: Dht::Server, ..open_to_others() }).await;
@@ -318,7 +321,7 @@ async fn what_was_pinned_before_the_start_is_found_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_gave_blocks_and_went_away_is_sought_again() {
+async fn a_disconnected_peer_that_sent_blocks_is_redialed() {
     let (holder, wanter) = (Member::start(open_to_others()).await, Member::start(open_to_others()).await);
     let (first, blocks) = file(&bytes(16, 5_000));
     put(&holder.made.node, &blocks).await;
@@ -338,13 +341,13 @@ async fn who_gave_blocks_and_went_away_is_sought_again() {
     };
     let (pinned, holder) = tokio::join!(work, back);
 
-    pinned.expect("fetched from who came back");
+    pinned.expect("fetched after reconnecting");
     wanter.stop().await;
     holder.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_of_what_nobody_has_do_not_keep_pins_waiting() {
+async fn reads_of_unavailable_content_do_not_delay_pins() {
     let (holder, wanter) = (Member::start(open_to_others()).await, Member::start(open_to_others()).await);
     let (root, blocks) = file(&bytes(18, 20_000));
     put(&holder.made.node, &blocks).await;
@@ -366,9 +369,9 @@ async fn readers_of_what_nobody_has_do_not_keep_pins_waiting() {
     holder.stop().await;
 }
 
-/// A few dead links at the gateway delayed all others by half a minute.
+/// A few dead links at the gateway must not delay other requests.
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_of_what_nobody_has_do_not_keep_other_readers_waiting() {
+async fn reads_of_unavailable_content_do_not_delay_other_reads() {
     let (holder, wanter) = (Member::start(open_to_others()).await, Member::start(open_to_others()).await);
     let (root, blocks) = file(&bytes(19, 20_000));
     put(&holder.made.node, &blocks).await;
@@ -391,7 +394,7 @@ async fn readers_of_what_nobody_has_do_not_keep_other_readers_waiting() {
 /// The node has a public address, so the addresses of strangers must be public too, but those of the operator need not
 /// be.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_public_node_connects_to_whom_its_operator_names_wherever_that_is() {
+async fn a_public_node_dials_configured_peers_at_private_addresses() {
     let (holder, other) = (Member::start(open_to_others()).await, Member::start(open_to_others()).await);
     let announce_multiaddresses = vec!["/ip4/192.0.2.1/tcp/4001".to_owned()];
     let peers = vec![other.address().await.to_string()];
