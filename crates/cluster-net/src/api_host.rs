@@ -80,7 +80,7 @@ impl ApiHost {
 impl Component for ApiHost {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
         let Some((mut callee, serve)) = self.take() else {
-            return Err(StartError { component: "libp2p host of an API", reason: "it was started before".into() });
+            return Err(StartError { component: "libp2p host of an API", reason: "it was already started".into() });
         };
         let inner = tasks.clone();
         tasks.spawn_until_stopped("libp2p host of an API", async move {

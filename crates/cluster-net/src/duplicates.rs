@@ -61,7 +61,7 @@ struct Sign {
     /// The time of this sign, in nanoseconds since 1970.
     #[prost(fixed64, tag = "2")]
     time: u64,
-    /// Where the peer listens, for people.
+    /// Where the peer listens, for log messages.
     #[prost(string, tag = "3")]
     addresses: String,
     #[prost(bytes = "vec", tag = "4")]
@@ -211,7 +211,7 @@ impl Duplicates {
             send(&mut stream, answer).await
         };
         if let Ok(Err(error)) = timeout(ANSWER_MAX, served).await {
-            tracing::debug!(%peer, %error, "a sign of life was not answered");
+            tracing::debug!(%peer, %error, "cannot answer a duplicate identity check");
         }
     }
 
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_peer_that_goes_on_with_the_same_key_is_a_duplicate() {
+    fn only_a_running_peer_with_the_same_key_is_a_duplicate() {
         let (key, other) = (Keypair::generate_ed25519(), Keypair::generate_ed25519());
         let earlier = running(&key);
         let last_sign = sign(&earlier);

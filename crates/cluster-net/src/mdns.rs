@@ -71,7 +71,7 @@ impl Mdns {
     /// Starts mDNS if `wanted`. If the system does not allow it, this is logged, and the peer works without it.
     pub(crate) fn new(wanted: bool, me: PeerId) -> Self {
         let running = wanted.then(Running::start).and_then(|started| {
-            started.map_err(|error| tracing::warn!(%error, "peers on the local network cannot be looked for")).ok()
+            started.map_err(|error| tracing::warn!(%error, "cannot start mDNS discovery on the local network")).ok()
         });
         Self { me, running }
     }
@@ -89,7 +89,7 @@ impl Mdns {
         for address in wanted.iter().filter(|address| !running.told.contains_key(address)).cloned().collect::<Vec<_>>()
         {
             if let Err(error) = running.tell(&address, self.me) {
-                tracing::debug!(%address, %error, "the local network cannot be told of this address");
+                tracing::debug!(%address, %error, "cannot announce an address by mDNS");
             }
         }
     }
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_and_the_numbers_beside_it_say_where_a_peer_is() {
+    fn a_txt_entry_is_combined_with_the_ip_addresses_of_its_instance() {
         let peer = PeerId::random();
         let text = format!("/ip4/127.0.0.1/tcp/9096/p2p/{peer}");
         let numbers: [IpAddr; 2] = ["127.0.0.1".parse().expect("ip"), "192.168.1.7".parse().expect("ip")];
@@ -173,14 +173,14 @@ mod tests {
     }
 
     #[test]
-    fn a_text_without_a_peer_that_can_be_dialed_is_passed_over() {
+    fn a_txt_entry_without_a_dialable_peer_is_skipped() {
         for text in ["", "/ip4/1.2.3.4/tcp/1", &format!("/ip4/1.2.3.4/udp/1/quic-v1/p2p/{}", PeerId::random())] {
             assert_eq!(found(text, std::iter::empty()), None, "{text}");
         }
     }
 
     #[test]
-    fn loopback_and_names_are_not_told_to_the_local_network() {
+    fn loopback_and_dns_addresses_are_not_announced() {
         let all = ["/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.1/tcp/1", "/dns4/example.org/tcp/1"].map(parse);
         assert_eq!(worth_telling(&all), all[1..2]);
     }

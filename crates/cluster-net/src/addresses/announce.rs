@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_announced_takes_the_place_of_everything_else() {
+    fn configured_announce_addresses_replace_all_others() {
         let instead = addresses(&["/dns4/example.org/tcp/1", "/ip4/10.0.0.1/tcp/1"]);
         let announce = Announce::new(&instead, &addresses(&["/ip4/10.0.0.0/ipcidr/8"]));
         assert_eq!(announce.choose(addresses(&["/ip4/1.2.3.4/tcp/1"])), instead[..1]);

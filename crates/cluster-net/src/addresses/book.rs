@@ -39,7 +39,7 @@ struct Entry {
     addresses: Vec<(Multiaddr, Option<Instant>)>,
     /// Peers with a lower number are dialed first. 0: the peer is in the configuration.
     priority: Option<u32>,
-    /// Whether the peer is more than a rumour: it was connected, or is in the configuration or in the file of known
+    /// Whether the peer is known first-hand: it was connected, or is in the configuration or in the file of known
     /// peers.
     seen: bool,
 }
@@ -157,7 +157,7 @@ impl Book {
         }
     }
 
-    /// Whether we know about a peer from more than what others told us.
+    /// Whether a peer is known first-hand, and not only from other peers.
     pub(crate) fn is_seen(&self, peer: &PeerId) -> bool {
         self.peers.get(peer).is_some_and(|entry| entry.seen)
     }
@@ -168,7 +168,7 @@ impl Book {
     }
 
     /// Returns the peers to write to the file, with their addresses, in the order of
-    /// [`by_priority`](Self::by_priority). Rumours are left out.
+    /// [`by_priority`](Self::by_priority). Peers that are known only from others are left out.
     pub(crate) fn worth_remembering(&self, now: Instant) -> Vec<(PeerId, Vec<Multiaddr>)> {
         self.by_priority(now).into_iter().filter(|(peer, _)| self.is_seen(peer)).collect()
     }
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn rumours_are_forgotten_and_what_was_written_down_is_not() {
+    fn learned_addresses_expire_and_configured_ones_do_not() {
         let (mut book, now, peer) = (Book::default(), Instant::now(), PeerId::random());
         book.add(peer, address(1), Lasting::Always, now);
         book.add(peer, address(2), Lasting::Rumour, now);
@@ -207,7 +207,7 @@ mod tests {
         assert_eq!(book.addresses(&peer, now), [address(1)]);
     }
 
-    /// Such an address stayed for a month, and could keep the right one out of the file.
+    /// Otherwise such an address would stay for a month, and could keep the right one out of the file.
     #[test]
     fn an_address_of_another_peer_is_forgotten() {
         let (mut book, now, peer) = (Book::default(), Instant::now(), PeerId::random());
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_of_a_connected_peer_lasts_a_month_longer() {
+    fn addresses_of_a_peer_are_kept_for_a_month_after_it_disconnects() {
         let (mut book, now, peer) = (Book::default(), Instant::now(), PeerId::random());
         book.add(peer, address(1), Lasting::Rumour, now);
         assert_eq!(book.worth_remembering(now), []);
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_names_pushes_out_rumours_only() {
+    fn a_flood_of_peer_ids_evicts_only_unconfirmed_peers() {
         let (mut book, now, known) = (Book::default(), Instant::now(), PeerId::random());
         book.add(known, address(1), Lasting::Always, now);
         for n in 0..PEERS_MAX + 10 {
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_who_come_and_go_push_each_other_out() {
+    fn transient_strangers_evict_each_other() {
         let (mut book, now) = (Book::default(), Instant::now());
         for _ in 0..PEERS_MAX + 10 {
             let peer = PeerId::random();

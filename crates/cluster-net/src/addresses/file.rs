@@ -48,7 +48,7 @@ impl Peerstore {
 
 fn write_or_warn(path: &Path, peers: &[(PeerId, Vec<Multiaddr>)]) {
     if let Err(error) = write(path, peers) {
-        tracing::warn!(file = %path.display(), %error, "the addresses of peers could not be written down");
+        tracing::warn!(file = %path.display(), %error, "cannot write the peerstore file");
     }
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn read(path: &Path, book: &mut Book, now: Instant) -> io::Result<()>
         Err(error) => return Err(error),
     };
     if bytes > BYTES_MAX {
-        tracing::warn!(file = %path.display(), bytes, "the file of peers is not read: more than {BYTES_MAX} bytes");
+        tracing::warn!(file = %path.display(), bytes, "ignoring the peerstore file: larger than {BYTES_MAX} bytes");
         return Ok(());
     }
     let text = std::fs::read_to_string(path)?;
@@ -77,7 +77,10 @@ pub(crate) fn read(path: &Path, book: &mut Book, now: Instant) -> io::Result<()>
                 book.add(peer, address, Lasting::Seen, now);
                 book.set_priority(peer, priority);
             }
-            _ => tracing::warn!(line, "passed over in the file of peers: no address that ends with /p2p/<id>"),
+            _ => tracing::warn!(
+                line,
+                "skipping an invalid line in the peerstore file: expected an address that ends with /p2p/<id>"
+            ),
         }
     }
     Ok(())
@@ -124,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back_in_its_order() {
+    fn addresses_round_trip_in_order() {
         let temp = tempfile::tempdir().expect("temp folder");
         let path = temp.path().join("peerstore");
         let [one, two] = [PeerId::random(), PeerId::random()];
@@ -142,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_and_lines_without_sense_are_passed_over() {
+    fn a_missing_file_and_invalid_lines_are_ignored() {
         let temp = tempfile::tempdir().expect("temp folder");
         let path = temp.path().join("peerstore");
         let mut book = Book::default();
@@ -154,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_too_large_is_neither_written_nor_in_the_way() {
+    fn an_oversized_file_is_never_written_and_is_ignored_when_read() {
         let temp = tempfile::tempdir().expect("temp folder");
         let path = temp.path().join("peerstore");
         let (peer, now) = (PeerId::random(), Instant::now());
@@ -167,7 +170,7 @@ mod tests {
 
         std::fs::File::create(&path).and_then(|file| file.set_len(BYTES_MAX + 1)).expect("written");
         let mut book = Book::default();
-        read(&path, &mut book, now).expect("passed over");
+        read(&path, &mut book, now).expect("ignored");
         assert_eq!(book.by_priority(now), []);
     }
 
@@ -175,7 +178,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(32))]
 
         #[test]
-        fn any_book_is_read_back_and_any_text_is_read(
+        fn any_book_round_trips_and_any_text_is_accepted(
             peers in proptest::collection::vec(proptest::collection::btree_set(any::<(u32, u16)>(), 1..4), 0..5),
             text in "(/|/ip4/1[.]2[.]3[.]4/tcp/[0-9]{1,6}|/p2p/Qm[A-Za-z0-9]{0,44}|\\PC|\n){0,12}",
         ) {
@@ -197,7 +200,7 @@ mod tests {
             prop_assert_eq!(sorted(book.by_priority(now)), sorted(given));
 
             std::fs::write(&path, text).expect("written");
-            read(&path, &mut Book::default(), now).expect("lines without sense are passed over");
+            read(&path, &mut Book::default(), now).expect("invalid lines are skipped");
         }
     }
 }

@@ -53,9 +53,9 @@ mod tests {
         format!("/ip4/203.0.113.{host}/tcp/{port}").parse().expect("an address")
     }
 
-    /// If the internet provider assigned a new address each day, addresses after the eighth were never announced.
+    /// If the internet provider assigns a new address each day, addresses after the eighth must still be announced.
     #[test]
-    fn a_new_address_takes_the_place_of_one_that_nobody_sees_any_more() {
+    fn a_new_address_replaces_one_that_is_no_longer_observed() {
         let (mut observed, mut now) = (Observed::default(), Instant::now());
         for day in 0..30 {
             assert!(observed.add(address(day, 9096), now), "day {day}");

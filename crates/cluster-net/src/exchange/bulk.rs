@@ -173,7 +173,7 @@ impl Bulk {
             Ok(Ok(blocks)) if !blocks.is_empty() => (Standing::Gave, blocks),
             Ok(Err(AskError::Mute)) => (Standing::Mute, Vec::new()),
             Ok(Err(AskError::Failed(error))) => {
-                tracing::debug!(%peer, %cid, %error, "blocks were not answered");
+                tracing::debug!(%peer, %cid, %error, "a block request failed");
                 (Standing::Silent, Vec::new())
             }
             Ok(Ok(_)) | Err(_) => (Standing::Silent, Vec::new()),
@@ -213,8 +213,8 @@ impl Bulk {
         let (Ok(_own), Ok(_turn)) = (turns.acquire().await, self.answers.acquire().await) else { return };
         match timeout(ANSWER_WAIT, answer(&mut stream, question, served)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(%peer, %error, "a question for blocks was not answered"),
-            Err(_) => tracing::debug!(%peer, "a peer did not take its answer in time"),
+            Ok(Err(error)) => tracing::debug!(%peer, %error, "cannot answer a block request"),
+            Err(_) => tracing::debug!(%peer, "a peer did not read its response in time"),
         }
     }
 }
@@ -251,12 +251,12 @@ fn verified(cid: &Cid, answer: Answer) -> Result<Vec<Block>, String> {
         if bitswap::is_named(&cid.0, &data) {
             Ok(Block::verified(cid, data))
         } else {
-            Err(format!("{cid} has other bytes"))
+            Err(format!("the data of block {cid} does not match its CID"))
         }
     };
     let blocks: Vec<Block> = answer.blocks.into_iter().map(block).collect::<Result<_, String>>()?;
     match blocks.first() {
-        Some(first) if first.cid != *cid => Err(format!("{} came instead of {cid}", first.cid)),
+        Some(first) if first.cid != *cid => Err(format!("received {} instead of {cid}", first.cid)),
         _ => Ok(blocks),
     }
 }
@@ -291,7 +291,7 @@ async fn read(stream: &mut (impl AsyncRead + Unpin), most: usize) -> io::Result<
     stream.read_exact(&mut length).await?;
     let length = u32::from_be_bytes(length) as usize;
     if length > most {
-        return Err(io::Error::other(format!("{length} bytes are announced, more than {most}")));
+        return Err(io::Error::other(format!("the announced length of {length} bytes exceeds the limit of {most}")));
     }
     let mut bytes = Vec::new();
     while bytes.len() < length {
@@ -306,12 +306,12 @@ async fn read(stream: &mut (impl AsyncRead + Unpin), most: usize) -> io::Result<
 mod tests {
     use super::*;
 
-    /// On slow lines no answer arrived in time, however often it was requested.
+    /// On a slow link, a full-size answer would time out on every retry.
     #[test]
-    fn after_a_late_answer_little_is_asked_for_and_then_more_and_more() {
+    fn requests_shrink_after_a_late_answer_and_then_grow_again() {
         let pace = Pace(AtomicU32::new(BLOCKS_MAX));
         pace.in_time(5);
-        assert_eq!(pace.most(), BLOCKS_MAX, "little was there");
+        assert_eq!(pace.most(), BLOCKS_MAX, "a short answer does not lower the limit");
 
         pace.late();
         let mut asked = Vec::new();

@@ -46,7 +46,7 @@ impl Driver {
     }
 
     pub(super) fn on_identify(&mut self, event: identify::Event) {
-        // `Pushed` is what we have told the peer.
+        // `Pushed` contains the information that we sent to the peer.
         let identify::Event::Received { peer_id, info, .. } = event else { return };
         tracing::debug!(peer = %peer_id, agent = info.agent_version, "identified");
         self.observed.host_seen(&info.observed_addr, Instant::now());
@@ -100,9 +100,9 @@ mod tests {
         assert_eq!(lock(&host.shared.announced).len(), before.len() + 1);
     }
 
-    /// Each peer took its own addresses for those of its neighbors, and told them to whoever searched for these.
+    /// Otherwise a peer would record its own addresses as its neighbors', and return them in searches.
     #[tokio::test]
-    async fn what_we_tell_a_peer_is_not_taken_for_its_answer() {
+    async fn our_identify_push_is_not_mistaken_for_the_peers_answer() {
         let (host, mut driver) = bound().await;
         let (peer_id, address): (PeerId, Multiaddr) = (PeerId::random(), "/ip4/1.2.3.4/tcp/1".parse().expect("valid"));
         let (connection_id, info) = (

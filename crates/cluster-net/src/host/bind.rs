@@ -34,7 +34,7 @@ pub(super) async fn bind(
     if let Some(path) = &options.peerstore
         && let Err(error) = read_peerstore(path, &mut lock(&book), Instant::now())
     {
-        tracing::warn!(file = %path.display(), %error, "the addresses of peers that were written down cannot be read");
+        tracing::warn!(file = %path.display(), %error, "cannot read the peerstore file");
     }
     let announced: Arc<Mutex<Vec<Multiaddr>>> = Arc::default();
     let duplicates = Arc::new(Duplicates::new(options.key.clone(), options.secret, options.duplicates_every));
@@ -75,7 +75,9 @@ fn note_peers(book: &SharedBook, peers: &[&Multiaddr]) {
                 book.set_priority(peer, 0);
             }
             _ if is_unnamed(address) => {}
-            _ => tracing::warn!(%address, "passed over in cluster.peer_addresses: not TCP, or without /p2p/<id>"),
+            _ => {
+                tracing::warn!(%address, "skipping an entry of cluster.peer_addresses: not TCP, or no /p2p/<id>")
+            }
         }
     }
 }

@@ -55,7 +55,7 @@ impl Dials {
         dial.tried.extend(tried);
     }
 
-    /// Tells all callers that the peer is connected.
+    /// Notifies all callers that the peer is connected.
     pub(super) fn connected(&mut self, peer: &PeerId) {
         self.tell(peer, Ok(()));
     }
@@ -125,7 +125,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     #[test]
-    fn everybody_is_told_when_the_last_dial_failed_and_nobody_knows_more() {
+    fn all_callers_get_the_error_when_the_last_dial_and_search_fail() {
         let (mut dials, peer) = (Dials::default(), PeerId::random());
         let ids = [ConnectionId::new_unchecked(0), ConnectionId::new_unchecked(1)];
         let answers: Vec<_> = ids

@@ -1,6 +1,6 @@
 //! The task that drives the swarm: one loop, which only ever waits for the next event.
 //!
-//! The handling of the events is in the files beside this one, one for each topic.
+//! The handling of the events is in the files next to this one, one for each topic.
 
 use super::bandwidth::LOOK_EVERY;
 use super::command::Command;
@@ -185,9 +185,9 @@ impl Driver {
             SwarmEvent::NewExternalAddrCandidate { address } => self.on_observed(address),
             SwarmEvent::ListenerClosed { listener_id, reason, addresses } => {
                 if let Some(peer) = self.relays.remove(&listener_id) {
-                    tracing::debug!(%peer, ?reason, "it no longer relays for this peer");
+                    tracing::debug!(%peer, ?reason, "a relay no longer serves this peer");
                 } else if let Err(error) = reason {
-                    tracing::error!(?addresses, %error, "no longer listened on");
+                    tracing::error!(?addresses, %error, "a listener has closed");
                 }
                 self.tell_addresses();
             }
@@ -208,7 +208,7 @@ impl Driver {
             BehaviourEvent::Dcutr(event) => self.on_hole_punch(&event),
             BehaviourEvent::Ping(event) => {
                 if self.silences.note(&event) {
-                    tracing::info!(peer = %event.peer, "it no longer answers: the connection is ended");
+                    tracing::info!(peer = %event.peer, "closing the connection to a peer that no longer answers pings");
                     self.swarm.close_connection(event.connection);
                 }
             }
@@ -252,11 +252,11 @@ impl Driver {
             let host: Multiaddr = address.iter().take(1).collect();
             self.tell_of_stranger(&host.to_string(), &cluster_transport::WrongSecret.to_string(), false);
         } else {
-            tracing::debug!(%address, error = %cluster_transport::root_cause(error), "a connection came to nothing");
+            tracing::debug!(%address, error = %cluster_transport::root_cause(error), "an incoming connection failed");
         }
     }
 
-    /// Logs that a peer has another secret, once for each peer. It is only a warning if the peer should belong to our
+    /// Logs that a peer has a different secret, once per peer. It is only a warning if the peer should belong to our
     /// cluster; other clusters on the same network are normal.
     pub(super) fn tell_of_stranger(&mut self, who: &str, reason: &str, is_ours: bool) {
         if !self.strangers.note(who, Instant::now()) {

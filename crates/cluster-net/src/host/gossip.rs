@@ -10,9 +10,9 @@ impl Driver {
     /// Publishes a message to all other subscribers.
     pub(super) fn publish(&mut self, topic: String, data: Bytes) -> Result<(), String> {
         match self.swarm.behaviour_mut().gossipsub.publish(IdentTopic::new(topic), data) {
-            // It is no error if nobody else has subscribed yet.
+            // It is not an error if nobody else has subscribed yet.
             Ok(_) | Err(PublishError::NoPeersSubscribedToTopic | PublishError::Duplicate) => Ok(()),
-            Err(error) => Err(format!("the message could not be sent: {error}")),
+            Err(error) => Err(format!("cannot publish the message: {error}")),
         }
     }
 
@@ -27,7 +27,7 @@ impl Driver {
             let topic = IdentTopic::new(name);
             match gossipsub.subscribe(&topic) {
                 Ok(_) => drop(self.topics.insert(name.clone(), topic)),
-                Err(error) => tracing::error!(topic = name, %error, "the topic cannot be listened to"),
+                Err(error) => tracing::error!(topic = name, %error, "cannot subscribe to the topic"),
             }
         }
         self.topics.retain(|name, topic| wanted.contains(name) || !gossipsub.unsubscribe(topic));
@@ -52,7 +52,7 @@ impl Driver {
                 self.shared.arrivals.fetch_add(1, Ordering::Relaxed);
             }
             gossipsub::Event::SlowPeer { peer_id, .. } => {
-                tracing::debug!(peer = %peer_id, "it does not take messages in time");
+                tracing::debug!(peer = %peer_id, "a peer reads pubsub messages too slowly");
             }
             _ => {}
         }

@@ -13,7 +13,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 const PER_PEER_MAX: usize = 512;
 
 /// How many streams of all protected peers together are served at the same time, and how many of all others. So peers that
-/// are not trusted cannot keep those away that are.
+/// are not trusted cannot crowd out trusted ones.
 const ALL_MAX: usize = 4_096;
 
 /// Serves incoming streams, and ends them when it is dropped. It must be dropped after the swarm: if an answer is cut
@@ -41,7 +41,7 @@ impl Served {
         let Some(serve) = self.protocols.get(protocol.as_ref()) else { return };
         let shares = if lock(&self.protected).contains(&peer) { &self.of_protected } else { &self.of_others };
         let Some(out) = shares.enter(peer) else {
-            tracing::debug!(%peer, %protocol, "too many streams are open: one more was turned away");
+            tracing::debug!(%peer, %protocol, "refusing a stream: too many are open");
             if protocol.as_ref() == RPC_PROTOCOL {
                 turn_away(Box::new(stream));
             }

@@ -65,7 +65,7 @@ impl Driver {
         for address in self.unnamed.iter().filter(|(_, peer)| !is_connected(peer)).map(|(address, _)| address) {
             let options = DialOpts::unknown_peer_id().address(address.clone()).build();
             if let Err(error) = self.swarm.dial(options) {
-                tracing::debug!(%address, %error, "not dialed");
+                tracing::debug!(%address, %error, "cannot dial");
             }
         }
         // Each time it goes on with the next ones, so that none is left out when many are offline.
@@ -90,7 +90,7 @@ impl Driver {
             chosen(peers, &protected, self.connections, Instant::now())
         };
         for peer in leaving {
-            tracing::debug!(%peer, "its connections are ended: there are too many");
+            tracing::debug!(%peer, "disconnecting a peer: too many connections");
             let _ended_by_itself = self.swarm.disconnect_peer_id(peer);
         }
     }
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_useful_go_first_and_none_that_is_young_or_protected() {
+    fn the_least_useful_connections_are_closed_first_and_young_or_protected_ones_never() {
         let now = Instant::now() + Duration::from_secs(3600);
         let direct = "/ip4/1.2.3.4/tcp/1";
         let relayed = format!("/ip4/1.2.3.4/tcp/1/p2p/{}/p2p-circuit", PeerId::random());
@@ -168,9 +168,9 @@ mod tests {
         assert_eq!(leaving, [through.0, stranger.0, old.0, leaving[3]]);
     }
 
-    /// Such peers were the first to be disconnected when there were too many.
+    /// Otherwise such peers would be the first to be disconnected when there are too many.
     #[test]
-    fn who_was_found_through_a_relay_counts_as_others_once_there_is_a_direct_way() {
+    fn a_peer_no_longer_counts_as_relayed_once_it_is_connected_directly() {
         let relayed = format!("/ip4/1.2.3.4/tcp/1/p2p/{}/p2p-circuit", PeerId::random());
         let (_, mut standing) = peer(Instant::now(), 0, &relayed, true);
         for address in ["/ip4/5.6.7.8/tcp/1", &relayed] {
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_those_who_were_written_down_is_always_wanted() {
+    fn one_configured_peer_is_always_dialed_if_none_is_connected() {
         let now = Instant::now() + Duration::from_secs(3600);
         let (stranger, one, other) = (PeerId::random(), PeerId::random(), PeerId::random());
         let connected = |id| BTreeMap::from([(id, peer(now, 1, "/ip4/1.2.3.4/tcp/1", true).1)]);
@@ -190,9 +190,9 @@ mod tests {
         assert_eq!(missed(&[], &connected(stranger), 1), None);
     }
 
-    /// Followers in one home that found each other before they reached the internet never looked for their cluster again.
+    /// Followers on one LAN that find each other before they reach the internet must still look for their cluster.
     #[tokio::test]
-    async fn who_is_behind_a_name_is_wanted_although_others_are_connected() {
+    async fn an_address_without_a_peer_id_is_dialed_although_others_are_connected() {
         let (one, two) = (Host::on_loopback(None).await, Arc::new(Host::on_loopback(None).await));
         let tasks = TaskScope::new(Arc::new(TokioSpawn));
         Arc::clone(&two).start(&tasks).await.expect("it starts");
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_leaves_below_the_high_mark() {
+    fn no_peer_is_disconnected_below_high_water() {
         let now = Instant::now() + Duration::from_secs(3600);
         let all: Vec<_> = (0..4).map(|_| peer(now, 100, "/ip4/1.2.3.4/tcp/1", true)).collect();
         assert_eq!(chosen(all, &BTreeSet::new(), MARKS, now), []);

@@ -146,7 +146,7 @@ impl Host {
         match opening.await? {
             Ok((stream, protocol)) => Ok((Box::new(stream), protocol)),
             Err(OpenError::Unsupported(names)) => Err(NetError::Unsupported { peer, names }),
-            Err(error) => Err(NetError::Closed(format!("no stream could be opened to {peer}: {error}"))),
+            Err(error) => Err(NetError::Closed(format!("cannot open a stream to {peer}: {error}"))),
         }
     }
 
@@ -193,7 +193,7 @@ fn stopped() -> NetError {
 impl Component for Host {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
         let Some(driver) = lock(&self.driver).take() else {
-            return Err(StartError { component: "libp2p host", reason: "it was started before".into() });
+            return Err(StartError { component: "libp2p host", reason: "it was already started".into() });
         };
         tasks.spawn("libp2p", driver.run(tasks.clone()));
         tasks.spawn_until_stopped("duplicates", async move { self.shared.duplicates.watch(&self).await });
@@ -250,9 +250,7 @@ impl Network for Host {
     async fn connect(&self, address: &Multiaddr) -> Result<PeerId, NetError> {
         let (rest, peer) = split(address);
         let Some(peer) = peer else {
-            return Err(NetError::Closed(format!(
-                "{address} does not say which peer it is: it must end with /p2p/<id>"
-            )));
+            return Err(NetError::Closed(format!("{address} has no peer ID: it must end with /p2p/<id>")));
         };
         let addresses = if rest.is_empty() { Vec::new() } else { vec![rest] };
         self.dial(peer, addresses).await?;

@@ -1,4 +1,4 @@
-//! Handles from where we can be reached. If we can be reached from everywhere, we answer searches and relay connections
+//! Handles our reachability. If we can be reached from everywhere, we answer searches and relay connections
 //! for others. If not, we ask others to relay for us.
 
 use super::driver::Driver;
@@ -14,7 +14,7 @@ use libp2p::{dcutr, relay};
 /// How many peers relay for us at the same time, as in the reference.
 const RELAYS_MAX: usize = 2;
 
-/// Returns the address of what a relay relays, given its own address.
+/// Returns the circuit address of a relay, given its own address.
 pub(super) fn through(address: &Multiaddr, relay: PeerId) -> Multiaddr {
     split(address).0.with(Protocol::P2p(relay)).with(Protocol::P2pCircuit)
 }
@@ -27,7 +27,7 @@ impl Driver {
             NatStatus::Private => Reachability::Private,
             NatStatus::Unknown => return,
         };
-        tracing::info!(?reachability, "others say from where this peer can be reached");
+        tracing::info!(?reachability, "other peers have probed the reachability of this peer");
         // If the options say from where we can be reached, that is not changed.
         if !self.reachability_is_forced {
             self.set_reachability(reachability);
@@ -62,20 +62,20 @@ impl Driver {
         }
         match self.swarm.listen_on(through(&standing.address, peer)) {
             Ok(listener) => drop(self.relays.insert(listener, peer)),
-            Err(error) => tracing::debug!(%peer, %error, "it does not relay for this peer"),
+            Err(error) => tracing::debug!(%peer, %error, "cannot use a peer as a relay"),
         }
     }
 
     pub(super) fn on_relay(&self, event: &relay::client::Event) {
         match event {
             relay::client::Event::ReservationReqAccepted { relay_peer_id, renewal: false, .. } => {
-                tracing::info!(peer = %relay_peer_id, "it relays for this peer");
+                tracing::info!(peer = %relay_peer_id, "a relay now serves this peer");
             }
             event => tracing::debug!(?event, "relayed"),
         }
     }
 
-    /// Notes an address for hole punching: one at which a peer really sees us. Others are told only of addresses with our
+    /// Notes an address for hole punching: one at which a peer really sees us. Others learn only of addresses with our
     /// own ports, and only if we do not announce them already. But routers can change the port, and behind a firewall the
     /// address is known from the start.
     pub(super) fn note_for_hole_punching(&mut self, seen: &Multiaddr) {

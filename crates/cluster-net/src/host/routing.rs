@@ -56,7 +56,7 @@ impl Driver {
 
     pub(super) fn dial_failed(&mut self, peer: PeerId, id: ConnectionId, error: &DialError) {
         let reason = cluster_transport::dial_reason(error);
-        tracing::debug!(%peer, reason, "not reached");
+        tracing::debug!(%peer, reason, "cannot reach a peer");
         if let DialError::WrongPeerId { address, .. } | DialError::LocalPeerId { address } = error {
             lock(&self.shared.book).disprove(&peer, address);
         }

@@ -41,18 +41,18 @@ impl Strangers {
 mod tests {
     use super::*;
 
-    /// Everybody who connects to an open port on the internet counts as a stranger. After the first thousand, no
-    /// further ones were logged, not even a member with a wrong secret.
+    /// Everybody who connects to an open port on the internet counts as a stranger. A member with a wrong secret must
+    /// still be logged after a thousand of them.
     #[test]
-    fn each_is_told_of_once_and_those_of_long_ago_make_room() {
+    fn each_stranger_is_logged_once_and_old_ones_are_evicted() {
         let (mut strangers, begun) = (Strangers::default(), Instant::now());
         for number in 0..STRANGERS_MAX {
             assert!(strangers.note(&number.to_string(), begun));
         }
-        assert!(!strangers.note("new", begun), "so many at a time are told of");
+        assert!(!strangers.note("new", begun), "the number of logged strangers is limited");
 
         let later = begun + STRANGER_FOR;
-        assert!(!strangers.note("0", later), "it was told of");
+        assert!(!strangers.note("0", later), "it was already logged");
         assert!(strangers.note("new", later));
         assert!(strangers.has("0", later) && !strangers.has("1", later));
     }

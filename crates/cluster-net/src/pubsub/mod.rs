@@ -78,7 +78,7 @@ mod tests {
 
     /// The test data are messages that the reference signed with Ed25519 and RSA keys.
     #[test]
-    fn the_id_of_a_message_is_the_references() {
+    fn message_ids_match_the_reference() {
         let vectors: Vec<serde_json::Value> =
             serde_json::from_str(include_str!("../../tests/data/messages.json")).expect("vectors");
         for vector in &vectors {

@@ -257,7 +257,8 @@ mod tests {
     use libp2p::swarm::dummy;
     use std::convert::Infallible;
 
-    /// Counts how often it is told about the first connection of a peer. The library would send our subscriptions then.
+    /// Counts how often it is notified of the first connection of a peer. The library would send our subscriptions
+    /// then.
     #[derive(Default)]
     struct Greeter {
         greeted: usize,
@@ -303,7 +304,7 @@ mod tests {
         }
     }
 
-    /// When a stream had broken, new messages waited for the next ping. The library drops them earlier.
+    /// After a stream breaks, new messages must not wait for the next ping: the library drops them before that.
     #[tokio::test(start_paused = true)]
     async fn a_connection_looks_for_messages_even_if_its_stream_may_have_broken() {
         let (turns, peer, id) = (Turns::default(), PeerId::random(), ConnectionId::new_unchecked(1));
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_came_back_before_it_had_gone_is_greeted_again() {
+    fn subscriptions_are_resent_to_a_peer_that_reconnects_before_its_old_connection_closes() {
         let (mut single, peer) = (Single::new(Greeter::default()), PeerId::random());
         let endpoint = ConnectedPoint::Listener { local_addr: Multiaddr::empty(), send_back_addr: Multiaddr::empty() };
         let mut close = |id, remaining_established| {

@@ -114,7 +114,7 @@ mod tests {
     use futures::{FutureExt, StreamExt};
 
     #[test]
-    fn authors_are_heard_by_those_who_accept_them() {
+    fn messages_are_delivered_to_subscribers_that_accept_their_author() {
         let (topics, friend) = (Topics::default(), PeerId::random());
         let mut heard = topics.subscribe(&Topic("t".into()), Arc::new(move |peer| *peer == friend));
 
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_nobody_listens_to_any_more_is_left() {
+    fn a_topic_without_subscribers_is_left() {
         let topics = Topics::default();
         let one = topics.subscribe(&Topic("t".into()), Arc::new(|_| true));
         let two = topics.subscribe(&Topic("t".into()), Arc::new(|_| true));

@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_connection_speaks_and_the_next_one_is_woken_when_it_ends() {
+    fn the_oldest_connection_sends_and_the_next_one_is_woken_when_it_closes() {
         let (turns, peer, rung) = (Turns::default(), PeerId::random(), Arc::new(Rung::default()));
         let [one, two] = [1, 2].map(ConnectionId::new_unchecked);
         turns.enter(peer, one);

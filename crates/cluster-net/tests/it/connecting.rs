@@ -17,7 +17,7 @@ async fn peers_connect_and_know_of_each_other() {
     })
     .await;
     // The peer that was dialed learns the addresses of the other from it.
-    eventually("addresses were told", || two.host.addresses_of(&one.id()) == one.host.addresses()).await;
+    eventually("addresses were exchanged", || two.host.addresses_of(&one.id()) == one.host.addresses()).await;
 }
 
 #[tokio::test]
@@ -60,7 +60,7 @@ async fn old_identities_connect() {
 }
 
 #[tokio::test]
-async fn another_secret_is_refused_and_named() {
+async fn a_different_secret_is_refused_and_reported() {
     for theirs in [Some([8; 32]), None] {
         let (one, two) = (Peer::start(options()).await, Peer::start(Options { secret: theirs, ..options() }).await);
 
@@ -83,7 +83,7 @@ async fn a_dial_that_cannot_succeed_says_why() {
     let stranger = libp2p_identity::PeerId::random();
     let elsewhere = two.address().to_string().replace(&two.id().to_string(), &stranger.to_string());
     let error = text(elsewhere).await;
-    assert!(error.contains(&format!("another peer answers there: {}", two.id())), "{error}");
+    assert!(error.contains(&format!("another peer answers at this address: {}", two.id())), "{error}");
 
     let closed = std::net::TcpListener::bind("127.0.0.1:0").expect("port").local_addr().expect("port").port();
     let error = text(format!("/ip4/127.0.0.1/tcp/{closed}/p2p/{stranger}")).await;
@@ -93,18 +93,18 @@ async fn a_dial_that_cannot_succeed_says_why() {
     assert!(error.contains("must end with /p2p/"), "{error}");
 
     let error = one.host.open(&stranger).await.err().expect("fails").to_string();
-    assert!(error.contains("it is not known where it is"), "{error}");
+    assert!(error.contains("no addresses are known"), "{error}");
 }
 
 #[tokio::test]
-async fn a_peer_that_was_written_down_is_dialed_at_start() {
+async fn a_configured_peer_is_dialed_at_startup() {
     let two = Peer::start(options()).await;
     let one = Peer::start(Options { peers: vec![two.address()], ..options() }).await;
     eventually("they are connected", || one.host.connected().contains(&two.id())).await;
 }
 
 #[tokio::test]
-async fn who_is_forgotten_is_no_longer_connected_nor_known() {
+async fn a_forgotten_peer_is_disconnected_and_its_addresses_are_removed() {
     let (one, two) = (Peer::start(options()).await, Peer::start(options()).await);
     one.connect(&two).await;
 
@@ -115,7 +115,7 @@ async fn who_is_forgotten_is_no_longer_connected_nor_known() {
 }
 
 #[tokio::test]
-async fn quic_is_passed_over_unless_nothing_else_is_there() {
+async fn quic_addresses_are_skipped_and_fail_only_if_there_are_no_others() {
     let quic: cluster_types::Multiaddr = "/ip4/127.0.0.1/udp/0/quic".parse().expect("address");
     let mut both = options();
     both.listen.push(quic.clone());
@@ -127,7 +127,7 @@ async fn quic_is_passed_over_unless_nothing_else_is_there() {
 }
 
 #[tokio::test]
-async fn a_port_that_is_taken_is_named() {
+async fn a_port_in_use_is_reported() {
     let one = Peer::start(options()).await;
     let taken = Options { listen: one.host.addresses(), ..options() };
     let error = Host::bind(&taken, Protocols::new()).await.expect_err("taken");
@@ -135,7 +135,7 @@ async fn a_port_that_is_taken_is_named() {
 }
 
 #[tokio::test]
-async fn others_are_told_what_the_operator_wants() {
+async fn the_configured_addresses_are_announced() {
     let announce = vec!["/dns4/example.org/tcp/9096".parse().expect("address")];
     let one = Peer::start(options()).await;
     let two = Peer::start(Options { announce: announce.clone(), ..options() }).await;
@@ -145,12 +145,12 @@ async fn others_are_told_what_the_operator_wants() {
     two.connect(&one).await;
     three.connect(&one).await;
 
-    eventually("the address was told", || one.host.addresses_of(&two.id()) == announce).await;
+    eventually("the address was announced", || one.host.addresses_of(&two.id()) == announce).await;
     assert_eq!((two.host.addresses(), three.host.addresses()), (announce, vec![]));
 }
 
 #[tokio::test]
-async fn what_passes_is_counted_by_protocol() {
+async fn traffic_is_counted_by_protocol() {
     let (one, two) = (Peer::start(options()).await, Peer::start(options()).await);
     one.connect(&two).await;
 

@@ -75,7 +75,7 @@ fn chain(length: u32) -> Vec<Block> {
 }
 
 #[tokio::test]
-async fn bitswap_brings_blocks_of_either_end() {
+async fn bitswap_fetches_blocks_in_both_directions() {
     let (one, two) = (Member::with(chain(50), None).await, Member::with(vec![block(b"of two")], None).await);
     join(&one, &two).await;
 
@@ -90,7 +90,7 @@ async fn bitswap_brings_blocks_of_either_end() {
 }
 
 #[tokio::test]
-async fn bulk_brings_what_is_below_down_to_what_is_known() {
+async fn bulk_fetches_descendants_down_to_the_known_heads() {
     let (one, two) = (Member::whole(chain(50)).await, Member::whole(Vec::new()).await);
     join(&one, &two).await;
     let wanted = chain(50);
@@ -104,7 +104,7 @@ async fn bulk_brings_what_is_below_down_to_what_is_known() {
 }
 
 #[tokio::test]
-async fn who_does_not_speak_bulk_is_asked_by_bitswap() {
+async fn bitswap_is_the_fallback_for_peers_without_bulk() {
     let (one, two) = (Member::with(chain(3), None).await, Member::whole(Vec::new()).await);
     join(&one, &two).await;
     let wanted = chain(3);
@@ -115,9 +115,9 @@ async fn who_does_not_speak_bulk_is_asked_by_bitswap() {
     assert_eq!(got.expect("got"), wanted[..1]);
 }
 
-/// When the connections to some peers were dead and nobody had noticed, other peers that had the block were not asked.
+/// Undetected dead connections must not prevent asking other peers that have the block.
 #[tokio::test]
-async fn who_never_answers_keeps_nobody_waiting_long() {
+async fn silent_peers_delay_a_fetch_only_briefly() {
     let deaf: Serve = Arc::new(|_, stream| {
         async move {
             let _held = stream;
@@ -146,9 +146,9 @@ async fn who_never_answers_keeps_nobody_waiting_long() {
     assert!(begun.elapsed() < Duration::from_secs(15), "each of the silent may take 10 s, and is not waited for");
 }
 
-/// Streams without a request used up the places of real requests, each for a minute.
+/// Streams without a request must not use up the slots of real requests.
 #[tokio::test]
-async fn who_never_asks_keeps_nobody_waiting() {
+async fn streams_without_a_request_do_not_block_others() {
     let (giving, asking) = (Member::whole(chain(3)).await, Member::whole(Vec::new()).await);
     join(&giving, &asking).await;
     let open = |_| asking.peer.host.open_stream(giving.peer.id(), BULK_PROTOCOL);
@@ -157,12 +157,12 @@ async fn who_never_asks_keeps_nobody_waiting() {
     let below = Below { most: 9, known: Vec::new() };
     let got = within("they came", asking.exchange.get_below(&chain(3)[0].cid, &below)).await;
 
-    assert_eq!(got.expect("got"), chain(3), "one alone comes by bitswap");
+    assert_eq!(got.expect("got"), chain(3), "bitswap would return only one block");
 }
 
-/// A peer that sent many requests and read no answer used up all places, each for ten seconds.
+/// A peer that sends many requests and reads no answer must not use up all slots.
 #[tokio::test]
-async fn who_takes_no_answer_keeps_nobody_else_waiting() {
+async fn a_peer_that_reads_no_answers_does_not_block_others() {
     let large = block(&[7; 2 << 20]);
     let giving = Member::whole([vec![large.clone()], chain(3)].concat()).await;
     let (greedy, asking) = (Member::whole(Vec::new()).await, Member::whole(Vec::new()).await);
@@ -182,12 +182,12 @@ async fn who_takes_no_answer_keeps_nobody_else_waiting() {
     let below = Below { most: 9, known: Vec::new() };
     let got = within("they came", asking.exchange.get_below(&chain(3)[0].cid, &below)).await;
 
-    assert_eq!(got.expect("got"), chain(3), "one alone comes by bitswap");
+    assert_eq!(got.expect("got"), chain(3), "bitswap would return only one block");
 }
 
-/// The lies are: a block whose data do not match its CID, random bytes, a wrong length, and no answer at all.
+/// The cases are: a block whose data do not match its CID, random bytes, a wrong length, and no answer at all.
 #[tokio::test]
-async fn lies_are_not_believed() {
+async fn invalid_answers_are_rejected() {
     let truth = block(b"truth");
     let mut answer = vec![0x0a, 2 + 36 + 2 + 3, 0x0a, 36];
     answer.extend(truth.cid.to_bytes());

@@ -8,7 +8,7 @@ use libp2p_identity::Keypair;
 
 /// `one` knows `two`, and `two` knows `three`: `one` finds `three` by asking `two`.
 #[tokio::test]
-async fn a_peer_that_is_known_by_name_alone_is_found() {
+async fn a_peer_is_found_by_its_id_alone() {
     let [one, two, three] = [Peer::start(options()).await, Peer::start(options()).await, Peer::start(options()).await];
     three.connect(&two).await;
     one.connect(&two).await;
@@ -35,7 +35,7 @@ async fn finds(one: &Peer, two: &Peer, three: &Peer) {
         loop {
             match one.host.open(&three.id()).await {
                 Ok(stream) => return stream,
-                Err(error) => assert!(error.to_string().contains("not known where it is"), "{error}"),
+                Err(error) => assert!(error.to_string().contains("no addresses are known"), "{error}"),
             }
         }
     })
@@ -45,18 +45,18 @@ async fn finds(one: &Peer, two: &Peer, three: &Peer) {
 }
 
 #[tokio::test]
-async fn who_is_nowhere_is_not_found() {
+async fn the_search_for_an_unknown_peer_fails() {
     let (one, two) = (Peer::start(options()).await, Peer::start(options()).await);
     one.connect(&two).await;
-    eventually("addresses were told", || !two.host.addresses_of(&one.id()).is_empty()).await;
+    eventually("addresses were exchanged", || !two.host.addresses_of(&one.id()).is_empty()).await;
 
     let nobody = libp2p_identity::PeerId::random();
     let error = within("the search ended", one.host.open(&nobody)).await.err().expect("nobody");
-    assert!(error.to_string().contains("not known where it is"), "{error}");
+    assert!(error.to_string().contains("no addresses are known"), "{error}");
 }
 
 #[tokio::test]
-async fn peers_of_the_last_time_are_dialed_again() {
+async fn peers_of_the_previous_run_are_dialed_again() {
     let temp = tempfile::tempdir().expect("temp folder");
     let peerstore = Some(temp.path().join("peerstore"));
     let with = Options { peerstore: peerstore.clone(), key: Keypair::generate_ed25519(), ..options() };
@@ -71,9 +71,9 @@ async fn peers_of_the_last_time_are_dialed_again() {
     eventually("they are connected again", || again.host.connected().contains(&two.id())).await;
 }
 
-/// The file was written only by an orderly stop, so that a cluster did not find itself again after a power failure.
+/// Otherwise the members would not find each other after a power failure.
 #[tokio::test]
-async fn the_file_of_peers_need_not_wait_for_an_orderly_stop() {
+async fn the_peerstore_file_is_written_while_the_peer_runs() {
     let temp = tempfile::tempdir().expect("temp folder");
     let path = temp.path().join("peerstore");
     let one = Peer::start(Options { peerstore: Some(path.clone()), ..options() }).await;
@@ -81,10 +81,10 @@ async fn the_file_of_peers_need_not_wait_for_an_orderly_stop() {
     one.connect(&two).await;
 
     let expected = format!("{}\n", two.address());
-    eventually("it is written down", || std::fs::read_to_string(&path).is_ok_and(|text| text == expected)).await;
+    eventually("the file is written", || std::fs::read_to_string(&path).is_ok_and(|text| text == expected)).await;
 }
 
-/// Only eight addresses were dialed at a time, and the time limit of all of them ran from the start.
+/// An address must not use up its timeout while it waits for dials to other addresses.
 #[tokio::test]
 async fn silent_addresses_do_not_hide_the_right_one() {
     let temp = tempfile::tempdir().expect("temp folder");
@@ -101,10 +101,9 @@ async fn silent_addresses_do_not_hide_the_right_one() {
     eventually("they are connected", || one.host.connected().contains(&two.id())).await;
 }
 
-/// The file only contains hints, so the peer can start without it. But when there was a folder with its name, the peer
-/// did not start.
+/// The file only contains hints, so the peer must start even if a folder has its name.
 #[tokio::test]
-async fn without_its_file_of_peers_a_peer_starts_all_the_same() {
+async fn a_peer_starts_with_an_unreadable_peerstore_file() {
     let temp = tempfile::tempdir().expect("temp folder");
     let one = Peer::start(Options { peerstore: Some(temp.path().into()), ..options() }).await;
     let two = Peer::start(options()).await;
@@ -114,7 +113,7 @@ async fn without_its_file_of_peers_a_peer_starts_all_the_same() {
 /// Blocks are only fetched over direct connections. So all members should connect to each other, although each knows
 /// only one address at first.
 #[tokio::test]
-async fn a_cluster_grows_together() {
+async fn all_members_connect_to_each_other() {
     let first = Peer::start(options()).await;
     let mut others = Vec::new();
     for _ in 0..5 {

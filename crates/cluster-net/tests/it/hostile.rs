@@ -19,11 +19,11 @@ fn shout(port: u16, bytes: &[u8]) {
     socket.set_read_timeout(Some(crate::peer::DEADLINE)).expect("a timeout");
     let mut answer = Vec::new();
     let _reset_or_closed = socket.read_to_end(&mut answer);
-    assert!(answer.len() < 1024, "{} bytes were said to a stranger", answer.len());
+    assert!(answer.len() < 1024, "{} bytes were sent to a stranger", answer.len());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn noise_ends_a_connection_and_nothing_else() {
+async fn garbage_closes_only_its_own_connection() {
     let (one, two) = (Peer::start(options()).await, Peer::start(options()).await);
     one.connect(&two).await;
     let port = port(&one);
@@ -51,7 +51,7 @@ async fn silent_sockets_do_not_keep_others_out() {
 /// One peer opens 600 streams that never end. 512 of them are served, which is the limit for one peer, and the others
 /// are refused. Another peer is not affected.
 #[tokio::test]
-async fn a_peer_that_opens_too_many_streams_is_turned_away() {
+async fn streams_above_the_limit_per_peer_are_refused() {
     let [one, greedy, other] =
         [Peer::start(options()).await, Peer::start(options()).await, Peer::start(options()).await];
     greedy.connect(&one).await;
@@ -82,7 +82,7 @@ async fn a_peer_that_opens_too_many_streams_is_turned_away() {
 /// The list contains the protocols that the reference announces in a capture of its identify message. Bitswap has its
 /// own crate, so it is missing here.
 #[tokio::test]
-async fn the_protocols_of_the_reference_are_spoken() {
+async fn the_protocols_of_the_reference_are_supported() {
     let one = Peer::start(options()).await;
     for protocol in [
         "/floodsub/1.0.0",

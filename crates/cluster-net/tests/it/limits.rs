@@ -7,7 +7,7 @@ use cluster_testkit::tasks::eventually;
 use std::time::Duration;
 
 #[tokio::test]
-async fn connections_are_ended_when_there_are_too_many_but_not_protected_ones() {
+async fn excess_connections_are_closed_unless_they_are_protected() {
     let connections = Connections { high_water: 2, low_water: 1, grace: Duration::ZERO };
     let one = Peer::start(Options { connections, ..options() }).await;
     let others = [Peer::start(options()).await, Peer::start(options()).await, Peer::start(options()).await];
@@ -32,7 +32,7 @@ async fn no_more_connections_than_resources_allow() {
     assert_eq!(one.host.connected(), [others[0].id()].into());
 }
 
-/// As the reference. With little memory, a peer refused members of its cluster.
+/// As in the reference, a minimum number of connections is allowed with any memory limit.
 #[tokio::test]
 async fn little_memory_does_not_keep_members_out() {
     let resources = Some(Resources { memory_bytes: 1 << 20, descriptors: 100 });

@@ -83,7 +83,7 @@ async fn a_message_that_is_too_large_is_an_error() {
 
 /// The peers are connected in a row: what `two` does not accept, `three` never receives.
 #[tokio::test]
-async fn an_author_who_is_not_accepted_is_neither_heard_nor_passed_on() {
+async fn messages_of_an_unaccepted_author_are_neither_delivered_nor_forwarded() {
     // `one` and `three` do not listen, so they cannot connect to each other.
     let outer = || Options { listen: Vec::new(), ..options() };
     let [one, two, three] = [Peer::start(outer()).await, Peer::start(options()).await, Peer::start(outer()).await];
@@ -111,7 +111,7 @@ async fn an_author_who_is_not_accepted_is_neither_heard_nor_passed_on() {
 /// The largest control message of the reference contains 10,000 message IDs. With its default limit, the library would
 /// refuse it.
 #[tokio::test]
-async fn many_messages_do_not_end_the_conversation() {
+async fn many_messages_do_not_close_the_stream() {
     let pubsub = PubSubOptions { history_length: 100, history_gossip: 100, ..options().pubsub };
     let with = || Options { pubsub, ..options() };
     let (one, two) = (Peer::start(with()).await, Peer::start(with()).await);
@@ -170,7 +170,7 @@ fn padded(frame: &[u8], padding: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn recorded_messages_are_heard_and_not_if_a_bit_is_changed() {
+async fn recorded_messages_are_delivered_unless_a_bit_is_flipped() {
     let (one, two) = (Peer::start(options()).await, Peer::start(options()).await);
     two.connect(&one).await;
     // A new stream takes the place of the one before. So the host's own stream has to be there first.

@@ -38,15 +38,15 @@ async fn a_peer_that_listens_nowhere_is_reached_through_a_relay() {
     assert_eq!(answer, b"through the relay");
 }
 
-/// Hole punching needs routers to show itself: the tests of the peer have them.
+/// Testing hole punching needs routers: the tests of the peer have them.
 #[tokio::test]
-async fn who_was_reached_through_a_relay_is_reached_directly_without_it() {
+async fn a_relayed_peer_is_reached_directly_after_the_relay_stops() {
     let (relay, hidden, address) = behind_a_relay(options().listen).await;
     let one = Peer::start(options()).await;
     assert_eq!(one.host.connect(&address).await, Ok(hidden.id()));
 
     // When the relay has stopped, a stream can only use a direct connection, old or new.
-    eventually("the direct addresses were told", || one.host.addresses_of(&hidden.id()).len() > 1).await;
+    eventually("the direct addresses were exchanged", || one.host.addresses_of(&hidden.id()).len() > 1).await;
     relay.tasks.stop().await;
     let mut stream = within("a stream was opened", async {
         loop {

@@ -56,10 +56,10 @@ async fn a_burst_of_streams_is_served() {
     within("all were served", futures::future::join_all((0..200).map(ask))).await;
 }
 
-/// A refused stream looked like a normal end if the caller had finished its own half. So lists were empty, and blocks
-/// counted as stored.
+/// A refused stream must not look like a normal end to a caller that has closed its own half. Otherwise lists would
+/// seem empty, and blocks would count as stored.
 #[tokio::test]
-async fn a_peer_that_answers_too_many_calls_says_so() {
+async fn a_peer_that_serves_too_many_calls_returns_an_error() {
     let (one, two) = (Peer::start(options()).await, Peer::start(options()).await);
     one.connect(&two).await;
     let open = |_| one.host.open_stream(two.id(), RPC_PROTOCOL);
@@ -88,7 +88,7 @@ async fn a_stream_connects_first() {
     let two = Peer::start(options()).await;
     let one = Peer::start(options()).await;
     one.connect(&two).await;
-    eventually("addresses were told", || !two.host.addresses_of(&one.id()).is_empty()).await;
+    eventually("addresses were exchanged", || !two.host.addresses_of(&one.id()).is_empty()).await;
     let address = one.host.addresses_of(&two.id());
     one.host.forget(&two.id()).await;
     eventually("the connection ended", || two.host.connected().is_empty() && one.host.connected().is_empty()).await;
@@ -99,7 +99,7 @@ async fn a_stream_connects_first() {
 }
 
 #[tokio::test]
-async fn a_peer_that_does_not_speak_the_protocol_is_named() {
+async fn an_unsupported_protocol_is_reported() {
     let one = Peer::start(options()).await;
     let silent = Arc::new(Host::bind(&options(), Protocols::new()).await.expect("it listens"));
     let tasks = one.tasks.clone();
@@ -108,12 +108,12 @@ async fn a_peer_that_does_not_speak_the_protocol_is_named() {
     one.host.connect(&address).await.expect("connected");
 
     let error = one.host.open(&silent.me()).await.err().expect("refused").to_string();
-    assert!(error.contains("does not speak /ipfscluster/1.0/rpc"), "{error}");
+    assert!(error.contains("does not support /ipfscluster/1.0/rpc"), "{error}");
 }
 
 /// When a peer accepts connections but never answers, the caller only waits until the deadline.
 #[tokio::test]
-async fn a_peer_that_never_answers_is_given_up() {
+async fn a_dial_to_a_silent_peer_times_out() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("port");
     let port = listener.local_addr().expect("port").port();
     let one = Peer::start(Options { dial_timeout: std::time::Duration::from_millis(200), ..options() }).await;
@@ -126,7 +126,7 @@ async fn a_peer_that_never_answers_is_given_up() {
 /// The bytes sent before the stop are not the whole answer. Without an error, the caller would take a part of a list
 /// for the whole list.
 #[tokio::test]
-async fn answers_break_off_when_the_host_stops() {
+async fn incomplete_answers_fail_when_the_host_stops() {
     let mut protocols = Protocols::new();
     let begin = |mut stream: Duplex| async move {
         let mut asked = Vec::new();
