@@ -56,7 +56,7 @@ fn main() -> Result<(), StoreError> {
     let began = Instant::now();
     store.close()?;
     drop(store);
-    report("close in order", began, 1);
+    report("clean close", began, 1);
 
     let began = Instant::now();
     let store = FjallStore::open(&folder, options)?;

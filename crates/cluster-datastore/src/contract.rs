@@ -53,20 +53,20 @@ pub fn run(make: &mut dyn FnMut() -> Box<dyn Subject>) {
     let checks: &[(&str, Check)] = &[
         ("rows are sorted by the bytes of their keys", rows_are_sorted),
         ("bounds include and exclude", bounds_include_and_exclude),
-        ("a prefix ends where it ends", prefixes_end_where_they_end),
-        ("tables are apart", tables_are_apart),
+        ("a prefix scan returns exactly the keys with that prefix", prefixes_end_where_they_end),
+        ("tables are independent", tables_are_apart),
         ("empty values, long keys and big values are kept, impossible keys refused", odd_rows_are_kept),
-        ("of two changes of a row the later counts", later_change_counts),
-        ("deletes remove, also what is not there", deletes_remove),
+        ("the later of two changes to a row wins", later_change_counts),
+        ("deletes remove rows and ignore missing ones", deletes_remove),
         ("a range is removed however many rows it has", ranges_are_removed),
         ("loaded rows are as if they were written in batches", loaded_rows_are_like_others),
-        ("a scan sees one moment", scan_sees_one_moment),
+        ("a scan sees a snapshot", scan_sees_one_moment),
         ("a batch is seen whole or not at all", batch_is_seen_whole),
         ("a store agrees with a sorted map", agrees_with_a_map),
         ("an orderly close keeps everything", close_keeps_everything),
         ("a crash keeps what was synced and a prefix of the rest", crash_keeps_a_prefix),
         ("loaded rows do not become durable before earlier changes", loaded_rows_are_no_earlier),
-        ("a full disk refuses writes by name, and serves reads", full_disk_serves_reads),
+        ("a full disk refuses writes with a specific error, and serves reads", full_disk_serves_reads),
         ("a sync that succeeds covers what a failed one did not", failed_sync_loses_nothing),
     ];
     for (name, check) in checks {
@@ -223,7 +223,7 @@ fn deletes_remove(mut subject: Box<dyn Subject>) {
     batch.delete(T, "never there");
     batch.delete(Table::RaftLog, "no such table yet");
     subject.store().write(batch).expect("write");
-    subject.store().write(Batch::new()).expect("an empty batch is no fault");
+    subject.store().write(Batch::new()).expect("an empty batch is valid");
 
     for _ in 0..2 {
         assert_eq!(subject.store().get(T, b"a").expect("get"), None);
@@ -271,7 +271,7 @@ fn loaded_rows_are_like_others(mut subject: Box<dyn Subject>) {
         subject.reopen();
     }
     let store = subject.store();
-    store.load(Table::Status, &mut std::iter::empty()).expect("nothing is no fault");
+    store.load(Table::Status, &mut std::iter::empty()).expect("an empty load is valid");
     assert_eq!(store.last(Table::Status).expect("last"), None);
     assert!(store.load(T, &mut [(Bytes::new(), old)].into_iter()).is_err(), "an impossible key is refused");
 }
@@ -313,7 +313,8 @@ fn scan_sees_one_moment(subject: Box<dyn Subject>) {
     assert_eq!(keys(&*store, Unbounded, Unbounded), ["a", "b", "d"]);
 }
 
-/// A reader beside a writer must find the same count in all rows of a table, however often it reads.
+/// A reader that runs concurrently with a writer must find the same count in all rows of a table, however often it
+/// reads.
 fn batch_is_seen_whole(subject: Box<dyn Subject>) {
     const ROWS: u32 = 200;
     let store = subject.store();

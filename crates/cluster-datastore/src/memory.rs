@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn crash_keeps_the_synced_and_as_many_unsynced_as_asked() {
+    fn crash_keeps_synced_batches_and_the_requested_number_of_unsynced_ones() {
         let store = MemoryStore::new();
         store.write(put("a", "1")).expect("write");
         store.sync().expect("sync");
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn crashed_store_takes_nothing_more() {
+    fn crashed_store_refuses_further_calls() {
         let store = MemoryStore::new();
         let _next = store.crash();
 

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// If this many memtables of a table wait to be written to files, writers wait too. The engine itself makes writers
-/// wait from four on. But it checks only every 100 ms, and waits for ever if the device fails meanwhile. So we wait
+/// wait from four on. But it checks only every 100 ms, and waits forever if the device fails meanwhile. So we wait
 /// before it does.
 const SEALED_MAX: usize = 2;
 
@@ -203,7 +203,8 @@ impl Engine {
     }
 }
 
-/// Tells for each change whether it is the last one of its row; only these are written. The engine gives all rows of a
+/// Returns for each change whether it is the last one of its row; only these are written. The engine gives all rows of
+/// a
 /// batch the same sequence number, and if two of them have the same key, it may find either.
 fn last_of_each_row(batch: &Batch) -> Vec<bool> {
     if batch.len() < 2 {

@@ -35,7 +35,8 @@ pub(super) fn from_engine(error: &fjall::Error, path: &Path) -> StoreError {
             StoreError::Closed(format!("{path} was written by another version; use the version that wrote it"))
         }
         fjall::Error::Poisoned => StoreError::Closed(format!(
-            "{path} could not be written in the background; see the log, mend the device, and it goes on"
+            "a background write to {path} failed; check the log and repair the device, then the datastore \
+             recovers automatically"
         )),
         other => StoreError::Corrupt(format!("{path}: {other}")),
     }

@@ -31,7 +31,7 @@ pub(super) fn prepare(path: &Path, options: &FjallOptions) -> Result<(), StoreEr
                 create(path, options)
             } else {
                 Err(StoreError::Closed(format!(
-                    "{} holds something else than a datastore of this program (it has no file {MARKER}); \
+                    "{} is not a datastore of this program (it has no file {MARKER}); \
                      move it away or configure another folder",
                     path.display()
                 )))

@@ -73,7 +73,10 @@ pub(super) fn check(store: &Path, options: &FjallOptions, refused_from: Option<S
         let copy = store.join(CUT);
         let copy =
             write_new(&copy, &rest).map_or_else(|error| format!("none ({error})"), |()| copy.display().to_string());
-        tracing::warn!(journal = %path.display(), at, bytes = rest.len(), copy, "cutting the last, incomplete writes of the datastore");
+        tracing::warn!(
+            journal = %path.display(), at, bytes = rest.len(), copy,
+            "truncating incomplete writes at the end of the datastore journal"
+        );
         cut(&path, at).map_err(io)?;
     }
     Ok(Checked { journals, _lock: Some(lock) })
@@ -182,7 +185,7 @@ fn flushed(store: &Path, options: &FjallOptions) -> BTreeMap<u64, SeqNo> {
         Ok(flushed)
     };
     let _not_there = fs::remove_dir_all(&view);
-    let flushed = read().inspect_err(|error| tracing::debug!(%error, "the whole journal is replayed"));
+    let flushed = read().inspect_err(|error| tracing::debug!(%error, "replaying the whole journal"));
     let _removed_next_time = fs::remove_dir_all(&view);
     flushed.unwrap_or_default()
 }

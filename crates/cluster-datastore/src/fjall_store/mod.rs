@@ -53,7 +53,7 @@ struct Writing {
 /// The state of the engine.
 enum Slot {
     Open(Arc<Engine>),
-    /// The engine could not be opened again after a failure of the device. The next write, sync or rest tries it again.
+    /// The engine could not be opened again after a failure of the device. The next write, sync or rest retries.
     Broken(StoreError),
     Closed,
 }
@@ -172,7 +172,7 @@ impl FjallStore {
 impl Drop for FjallStore {
     fn drop(&mut self) {
         if let Err(error) = self.close() {
-            tracing::warn!(%error, "the datastore was not closed in order; the next start takes longer");
+            tracing::warn!(%error, "the datastore did not close cleanly; the next start will take longer");
         }
     }
 }

@@ -37,7 +37,7 @@ fn closed(outcome: Result<FjallStore, StoreError>) -> String {
 }
 
 #[test]
-fn second_opener_is_told_who_holds_what() {
+fn opening_a_folder_twice_reports_that_it_is_in_use() {
     let folder = tempfile::tempdir().expect("folder");
     let path = folder.path().join("store");
     let first = open(&path).expect("open");
@@ -75,7 +75,7 @@ fn folder_of_another_format_is_refused() {
 }
 
 #[test]
-fn folder_of_somebody_else_is_refused_and_left_alone() {
+fn foreign_folder_is_refused_and_left_unchanged() {
     let folder = tempfile::tempdir().expect("folder");
     let path = folder.path().join("pebble");
     fs::create_dir(&path).expect("create");
@@ -87,7 +87,7 @@ fn folder_of_somebody_else_is_refused_and_left_alone() {
 }
 
 #[test]
-fn creation_that_was_interrupted_is_begun_again() {
+fn interrupted_creation_is_restarted() {
     let folder = tempfile::tempdir().expect("folder");
     let path = folder.path().join("store");
     fs::create_dir_all(folder.path().join("store.new/keyspaces")).expect("create");
@@ -98,14 +98,14 @@ fn creation_that_was_interrupted_is_begun_again() {
 }
 
 #[test]
-fn store_closed_in_order_says_so_to_late_callers() {
+fn closed_store_returns_an_error_to_late_callers() {
     let folder = tempfile::tempdir().expect("folder");
     let store = open(&folder.path().join("store")).expect("open");
     put(&store, 1, b"x");
     assert!(store.disk_bytes() > 0);
 
     store.close().expect("close");
-    store.close().expect("closing twice is no fault");
+    store.close().expect("closing twice is allowed");
 
     assert!(matches!(store.get(Table::Pins, b""), Err(StoreError::Closed(_))));
     assert!(matches!(store.write(Batch::new()), Err(StoreError::Closed(_))));
@@ -208,7 +208,7 @@ fn table_files(store: &Path) -> PathBuf {
     store.join(format!("keyspaces/{}/tables", first + Table::Pins as u32))
 }
 
-/// The next start read all of it again.
+/// Otherwise the next start would replay all of it.
 #[test]
 fn an_orderly_stop_leaves_nothing_in_the_journal() {
     let folder = tempfile::tempdir().expect("folder");
@@ -241,7 +241,7 @@ fn write_much(store: &FjallStore, from: u32) -> Result<u32, StoreError> {
 
 /// Memtables are written to files when only few writes come, and nothing is lost by that.
 #[test]
-fn store_at_rest_gives_memory_back() {
+fn idle_store_releases_memory() {
     let folder = tempfile::tempdir().expect("folder");
     let store = open(folder.path()).expect("open");
     let files = || fs::read_dir(table_files(folder.path())).expect("read").count();
@@ -273,7 +273,7 @@ fn store_outlives_a_failure_of_the_device() {
     fs::write(table_files(&path), "no folder").expect("write");
     let refused = write_much(&store, 1000).expect_err("the engine cannot write files");
     assert!(matches!(refused, StoreError::Closed(_) | StoreError::Io(_)), "{refused}");
-    assert!(store.sync().is_err(), "and says so as long as it is so");
+    assert!(store.sync().is_err(), "syncs fail as long as the device does");
     assert!(store.sync().is_err());
 
     fs::remove_file(table_files(&path)).expect("remove");
@@ -283,7 +283,7 @@ fn store_outlives_a_failure_of_the_device() {
     assert_eq!(store.get(Table::Pins, &1_u32.to_be_bytes()).expect("read").as_deref(), Some(&b"before"[..]));
     put(&store, 2, b"after");
     store.sync().expect("sync");
-    write_much(&store, 2000).expect("and it goes on");
+    write_much(&store, 2000).expect("writes work again");
     drop(store);
 
     let store = FjallStore::open(&path, options).expect("open");

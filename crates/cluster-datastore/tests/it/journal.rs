@@ -81,7 +81,7 @@ fn a_journal_that_is_followed_by_another_is_never_cut() {
 
 /// The process before may have ended after a failed sync.
 #[test]
-fn what_a_start_finds_in_the_journal_is_stored_again() {
+fn the_journal_is_rewritten_at_startup() {
     let folder = killed_with(3);
     let lost = LostPages::of(&journal(folder.path()), 0);
     let store = open(folder.path()).expect("open");
