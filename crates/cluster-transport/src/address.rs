@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quic_is_not_supported_and_what_goes_over_tcp_is() {
+    fn tcp_based_addresses_are_supported_and_quic_is_not() {
         let supported = |text: &str| is_supported(&text.parse().expect(text));
         for text in ["/ip4/0.0.0.0/udp/9096/quic", "/ip4/1.2.3.4/udp/1/quic-v1/webtransport", "/ip4/1.2.3.4"] {
             assert!(!supported(text), "{text}");
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_at_the_end_is_taken_off() {
+    fn a_trailing_peer_id_is_split_off() {
         let peer = PeerId::random();
         let (address, name) = split(&format!("/ip4/1.2.3.4/tcp/5/p2p/{peer}").parse().expect("address"));
         assert_eq!((address.to_string().as_str(), name), ("/ip4/1.2.3.4/tcp/5", Some(peer)));

@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_to_a_silent_peer_is_closed_in_time_and_nobody_reads_for_ever() {
+    async fn closing_a_connection_to_a_silent_peer_times_out_and_wakes_its_readers() {
         let mut muxer = Metered::new(Box::pin(Gone::Silent), Meter::default());
         let mut stream = poll_fn(|cx| muxer.poll_outbound_unpin(cx)).await.expect("a stream");
         let mut byte = [0];
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_whose_connection_was_lost_has_not_ended() {
+    async fn a_lost_connection_is_an_error_and_not_the_end_of_the_stream() {
         let mut muxer = Metered::new(Box::pin(Gone::Lost), Meter::default());
         let mut stream = poll_fn(|cx| muxer.poll_outbound_unpin(cx)).await.expect("a stream");
         let mut byte = [0];
@@ -403,14 +403,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_negotiation_is_given_up() {
+    fn the_search_stops_at_an_invalid_negotiation() {
         assert_eq!(search(&[0xff; 400], 7), None);
         assert_eq!(search(&[0; 400], 7), None);
         assert_eq!(search(&line("na").repeat(LINES_MAX + 1), 9), None);
     }
 
     #[test]
-    fn protocols_that_nobody_speaks_do_not_fill_the_memory() {
+    fn the_number_of_counted_protocols_is_bounded() {
         let meter = Meter::default();
         for n in 0..PROTOCOLS_MAX * 2 {
             meter.counter(&format!("/p/{n}"));

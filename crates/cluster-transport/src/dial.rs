@@ -13,12 +13,12 @@ const TOLD_MAX: usize = 8;
 #[must_use]
 pub fn dial_reason(error: &DialError) -> String {
     match error {
-        DialError::NoAddresses => "it is not known where it is".into(),
+        DialError::NoAddresses => "no addresses are known for it".into(),
         DialError::LocalPeerId { .. } => "it is this peer".into(),
-        DialError::WrongPeerId { obtained, .. } => format!("another peer answers there: {obtained}"),
+        DialError::WrongPeerId { obtained, .. } => format!("another peer answers at this address: {obtained}"),
         DialError::Aborted => "the dial was aborted".into(),
-        DialError::DialPeerConditionFalse(_) => "it is being dialed".into(),
-        DialError::Denied { cause } => format!("refused here: {}", crate::root_cause(cause)),
+        DialError::DialPeerConditionFalse(_) => "a dial is already in progress".into(),
+        DialError::Denied { cause } => format!("refused by this peer: {}", crate::root_cause(cause)),
         DialError::Transport(tried) => {
             // Relays are often only a guess. Their errors matter if there is no other way.
             let is_direct = |(address, _): &&(Multiaddr, _)| !crate::is_relayed(address);
@@ -36,12 +36,12 @@ pub fn dial_reason(error: &DialError) -> String {
 
 fn one_address((address, error): &(Multiaddr, TransportError<io::Error>)) -> String {
     match error {
-        TransportError::MultiaddrNotSupported(_) => format!("[{address}] there is no transport for it"),
+        TransportError::MultiaddrNotSupported(_) => format!("[{address}] unsupported transport"),
         TransportError::Other(error) => format!("[{address}] {}", crate::root_cause(error)),
     }
 }
 
-/// Whether the other side has another secret, or closed the connection as a peer with another secret does.
+/// Whether the other side has a different secret, or closed the connection as a peer with another secret does.
 #[must_use]
 pub fn is_stranger(error: &DialError) -> bool {
     let DialError::Transport(tried) = error else { return false };
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_of_relays_are_told_if_there_is_no_other_way() {
+    fn relay_errors_are_reported_only_without_a_direct_address() {
         let failed = |address: &str, reason: &str| {
             (address.parse().expect("an address"), TransportError::Other(io::Error::other(reason.to_owned())))
         };

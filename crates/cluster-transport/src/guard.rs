@@ -1,4 +1,4 @@
-//! Finds out whether a connection failed because the peer has another secret.
+//! Finds out whether a connection failed because the peer has a different secret.
 //!
 //! Private networks have no handshake that could fail: with the wrong secret, all received data are random bytes. But
 //! the first bytes of every connection are known, so the wrong secret is recognised at once, and not by some strange
@@ -15,13 +15,13 @@ const GREETING: &[u8; 20] = b"\x13/multistream/1.0.0\n";
 
 /// The other side does not have our secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the other peer has another secret, or none: cluster.secret must be the same on all peers")]
+#[error("the other peer has a different secret, or none: cluster.secret must be the same on all peers")]
 pub struct WrongSecret;
 
 /// The other side closed the connection before it had sent its greeting. Peers with another secret do this when they
 /// receive random bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the other peer hung up at once: is cluster.secret the same on both peers?")]
+#[error("the other peer closed the connection immediately: is cluster.secret the same on both peers?")]
 pub struct HungUp;
 
 /// Whether an error, or any error that it wraps, is a [`WrongSecret`].
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn an_early_end_is_no_wrong_secret() {
+    fn an_early_close_is_not_a_wrong_secret() {
         for end in [0, 7] {
             let error = read(&GREETING[..end]).expect_err("ended");
             assert!(is_hung_up(&error) && !is_wrong_secret(&error));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn noise_is_a_wrong_secret_also_when_wrapped() {
+    fn random_bytes_mean_a_wrong_secret_even_in_a_wrapped_error() {
         let error = read(b"\x13/multistreaX/1.0.0\n").expect_err("refused");
         assert!(is_wrong_secret(&error));
         assert!(is_wrong_secret(&io::Error::other(io::Error::other(error))));

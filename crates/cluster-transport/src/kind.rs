@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_say_from_where_they_can_be_reached() {
+    fn addresses_are_classified_by_reachability() {
         for (text, expected) in [
             ("/ip4/127.0.0.1/tcp/1", Kind::Loopback),
             ("/ip6/::1/tcp/1", Kind::Loopback),

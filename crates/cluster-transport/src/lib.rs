@@ -94,7 +94,7 @@ impl std::fmt::Debug for Options {
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
     /// The DNS settings of the system could not be read.
-    #[error("the settings of the name resolver could not be read: {0}")]
+    #[error("cannot read the DNS resolver settings: {0}")]
     Dns(#[from] io::Error),
     /// The key cannot be used.
     #[error(transparent)]

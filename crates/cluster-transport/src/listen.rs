@@ -38,7 +38,7 @@ pub async fn listen<B: NetworkBehaviour>(
     }
     for address in &places {
         if !is_supported(address) {
-            tracing::info!(%address, "not listened on: there is no such transport here");
+            tracing::info!(%address, "skipping a listen address: unsupported transport");
             continue;
         }
         if let Err(error) = is_free(address) {
@@ -52,14 +52,14 @@ pub async fn listen<B: NetworkBehaviour>(
     }
     let told = tokio::time::timeout(LISTEN_MAX, wait_for(swarm, &mut waiting, &mut failed)).await;
     if told.is_err() {
-        failed.push(format!("the system did not say within {LISTEN_MAX:?} where it listens"));
+        failed.push(format!("the system did not report the listen addresses within {LISTEN_MAX:?}"));
     }
     if swarm.listeners().next().is_none() && !addresses.is_empty() {
-        let text = if failed.is_empty() { "none is of a kind that is supported".to_owned() } else { failed.join("; ") };
+        let text = if failed.is_empty() { "none uses a supported transport".to_owned() } else { failed.join("; ") };
         return Err(format!("failed to listen on any address of {setting}: {text}"));
     }
     for failure in failed {
-        tracing::warn!("not listened on: {failure}");
+        tracing::warn!("cannot listen: {failure}");
     }
     Ok(())
 }
@@ -120,9 +120,9 @@ async fn wait_for<B: NetworkBehaviour>(swarm: &mut Swarm<B>, waiting: &mut BTree
 mod tests {
     use super::*;
 
-    /// The port was "already in use" if `/ip4/0.0.0.0` came first.
+    /// The port must not count as "already in use" if `/ip4/0.0.0.0` comes first.
     #[tokio::test]
-    async fn both_kinds_of_ip_can_have_the_same_port() {
+    async fn ipv4_and_ipv6_can_use_the_same_port() {
         let four = bind(([0; 4], 0).into()).and_then(|socket| socket.listen(1)).expect("bound");
         let port = four.local_addr().expect("an address").port();
 

@@ -24,7 +24,7 @@ const RECORDS_MAX: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// The DNS settings of the system could not be read.
-    #[error("the settings of the name resolver could not be read: {0}")]
+    #[error("cannot read the DNS resolver settings: {0}")]
     Settings(String),
     /// The DNS lookup failed.
     #[error("lookup {name}: {reason}")]
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_stands_for_the_peers_in_its_records() {
+    async fn a_dnsaddr_resolves_to_the_peers_in_its_records() {
         let (one, two) = (PeerId::random(), PeerId::random());
         let (first, second) = (format!("/ip4/1.2.3.4/tcp/1/p2p/{one}"), format!("/ip6/::1/tcp/2/p2p/{two}"));
         let top = [text("/dnsaddr/deep.example"), "v=spf1".into(), text(&first), text("/ip4/1.2.3.4/tcp/3")];
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn names_that_stand_for_nothing_end() {
+    async fn looping_and_missing_names_return_errors() {
         let names = names(&[("loop.example", &[text("/dnsaddr/loop.example")])]).await;
 
         let looped = ask(&names, "/dnsaddr/loop.example").await.expect_err("no peer");

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_has_another_secret_is_told_of_it() {
+    async fn a_wrong_secret_is_reported_to_the_caller() {
         for (theirs, ours) in [(Some(SECRET), None), (Some(SECRET), Some([8; 32])), (None, Some(SECRET))] {
             let error = ask(&caller(ours), echo(theirs).await).await.expect_err("refused");
             assert!(error.to_string().contains("secret"), "{error}");
@@ -127,14 +127,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn another_peer_at_the_address_is_not_talked_to() {
+    async fn a_different_peer_at_the_address_is_rejected() {
         let (_, addresses) = echo(None).await;
         let error = ask(&caller(None), (PeerId::random(), addresses)).await.expect_err("somebody else");
         assert!(matches!(&error, CallError::Unreachable(reason) if reason.contains("another peer")), "{error}");
     }
 
     #[tokio::test]
-    async fn a_protocol_that_the_server_does_not_speak_is_named() {
+    async fn an_unsupported_protocol_is_reported() {
         let (peer, addresses) = echo(None).await;
         let error = caller(None).open(peer, addresses, "/other/1").await.expect_err("unsupported");
         assert_eq!(error, CallError::Unsupported("/other/1".into()));

@@ -66,7 +66,7 @@ impl Transport for Reached {
     }
 }
 
-/// Returns an address with the place that it leads to instead of the DNS name.
+/// Returns the address with the resolved IP address instead of the DNS name.
 fn without_name(address: &Multiaddr, reached: SocketAddr) -> Multiaddr {
     let place = Multiaddr::from(reached.ip()).with(Protocol::Tcp(reached.port()));
     let rest = address.iter().skip(1).filter(|part| !matches!(part, Protocol::Tcp(_)));
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_place_replaces_the_name_and_nothing_else() {
+    fn the_ip_address_replaces_only_the_dns_name() {
         let peer = PeerId::random();
         for (address, expected) in [
             ("/dns4/a.example/tcp/1".to_owned(), "/ip4/10.0.0.1/tcp/1".to_owned()),

@@ -30,7 +30,7 @@ pub enum SecurityError {
     #[error("tls: {0}")]
     Tls(#[from] tls::UpgradeError),
     /// No certificate could be made for the key.
-    #[error("no certificate could be made for the key of this peer: {0}")]
+    #[error("cannot create a certificate for the key of this peer: {0}")]
     Certificate(#[from] tls::certificate::GenError),
 }
 

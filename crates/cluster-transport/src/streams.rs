@@ -32,7 +32,7 @@ pub enum OpenError {
     #[error("there is no connection")]
     NotConnected,
     /// The peer supports none of these protocols.
-    #[error("the peer does not speak {0}")]
+    #[error("the peer does not support {0}")]
     Unsupported(String),
     /// The connection failed, for this reason.
     #[error("{0}")]
@@ -250,7 +250,7 @@ impl ConnectionHandler for Handler {
 fn failed(protocol: String, error: StreamUpgradeError<Infallible>) -> OpenError {
     match error {
         StreamUpgradeError::NegotiationFailed => OpenError::Unsupported(protocol),
-        StreamUpgradeError::Timeout => OpenError::Io(format!("timed out while agreeing on {protocol}")),
+        StreamUpgradeError::Timeout => OpenError::Io(format!("timed out while negotiating {protocol}")),
         StreamUpgradeError::Io(error) => OpenError::Io(error.to_string()),
         StreamUpgradeError::Apply(never) => match never {},
     }
@@ -307,7 +307,7 @@ mod tests {
 
         let Some(ToSwarm::NotifyHandler { handler: NotifyHandler::One(taken), .. }) = behaviour.events.pop_front()
         else {
-            panic!("a connection is told");
+            panic!("expected a notification for a connection");
         };
         assert_eq!(taken, ConnectionId::new_unchecked(2));
     }

@@ -42,7 +42,7 @@ fn trusted_by_system() -> Vec<CertificateDer<'static>> {
         found.certs.extend(folder.certs);
     }
     for error in &found.errors {
-        tracing::debug!(%error, "certificates of authorities could not be read");
+        tracing::debug!(%error, "cannot read CA certificates");
     }
     found.certs
 }
@@ -138,9 +138,9 @@ mod tests {
         verifier.verify_server_cert(certificate, &[], &name, &[], now).map(|_| ())
     }
 
-    /// Such a certificate was refused, because it is also one of an authority: `CaUsedAsEndEntity`.
+    /// Such a certificate is also a CA certificate, which the default verifier refuses: `CaUsedAsEndEntity`.
     #[test]
-    fn a_certificate_that_is_trusted_by_itself_is_taken_for_its_own_name_and_time() {
+    fn a_directly_trusted_certificate_is_accepted_for_its_name_and_validity_period() {
         let (own, stranger) = (made_by_openssl("peer.example"), made_by_openssl("peer.example"));
         let verifier = Verifier::new(vec![own.clone()]).expect("somebody is trusted");
 

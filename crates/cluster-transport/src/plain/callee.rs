@@ -81,15 +81,15 @@ impl Callee {
                 SwarmEvent::Behaviour(BehaviourEvent::Streams(Inbound { peer, stream, .. })) => {
                     match self.shares.enter(peer) {
                         Some(share) => return (peer, stream, share),
-                        None => tracing::debug!(%peer, "too many streams are open: one more was reset"),
+                        None => tracing::debug!(%peer, "resetting a stream: too many are open"),
                     }
                 }
                 SwarmEvent::IncomingConnectionError { send_back_addr, error, .. } => {
                     let error = crate::root_cause(&error);
-                    tracing::debug!(address = %send_back_addr, error, "a connection came to nothing");
+                    tracing::debug!(address = %send_back_addr, error, "an incoming connection failed");
                 }
                 SwarmEvent::ListenerClosed { addresses, reason: Err(error), .. } => {
-                    tracing::error!(?addresses, %error, "no longer listened on");
+                    tracing::error!(?addresses, %error, "a listener has closed");
                 }
                 _ => {}
             }

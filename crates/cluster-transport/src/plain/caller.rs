@@ -33,10 +33,10 @@ pub enum CallError {
     /// The peer cannot be reached, for this reason.
     #[error("{0}")]
     Unreachable(String),
-    /// The peer answers, but it has another secret, or none.
+    /// The peer answers, but it has a different secret, or none.
     #[error(
-        "failed to negotiate security protocol: the peer has another secret, or none: give its cluster.secret, or none \
-             if its API has a libp2p host of its own ({0})"
+        "failed to negotiate security protocol: the peer has a different secret, or none: use its \
+         cluster.secret, or no secret if its API has its own libp2p host ({0})"
     )]
     OtherSecret(String),
     /// The peer does not support this protocol.
