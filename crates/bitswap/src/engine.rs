@@ -81,7 +81,7 @@ pub trait Blocks: Send + Sync + 'static {
 
 /// Too many blocks are wanted already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{WANTS_MAX} blocks are being fetched already: try again later")]
+#[error("{WANTS_MAX} blocks are already being fetched: retry later")]
 pub struct Busy;
 
 /// Exchanges blocks with all connected peers.
@@ -232,7 +232,7 @@ impl Bitswap {
                 Ok(Some(message)) => self.take(peer, message).await,
                 Ok(None) => return,
                 Err(error) => {
-                    tracing::debug!(%peer, %error, "a stream of bitswap ended");
+                    tracing::debug!(%peer, %error, "a bitswap stream ended");
                     return;
                 }
             }
@@ -373,7 +373,7 @@ impl Bitswap {
                 continue;
             }
             if let Err(error) = self.send(peer, &mut stream, &message).await {
-                tracing::debug!(%peer, %error, "a message of bitswap was not sent");
+                tracing::debug!(%peer, %error, "cannot send a bitswap message");
                 return self.give_up(peer);
             }
         }

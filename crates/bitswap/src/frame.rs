@@ -7,7 +7,7 @@ use futures::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use std::io;
 use std::time::Duration;
 
-/// The largest message in bytes. As the reference.
+/// The largest message in bytes. As in the reference.
 pub const MESSAGE_MAX: usize = 4 << 20;
 
 /// The buffer grows in steps of this size while bytes arrive, so that a peer cannot make us allocate memory by only
@@ -25,10 +25,10 @@ const PIECE_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The stream failed, or ended in the middle of a message.
-    #[error("the stream of messages broke: {0}")]
+    #[error("the bitswap stream failed: {0}")]
     Io(#[from] io::Error),
     /// The message is larger than [`MESSAGE_MAX`].
-    #[error("a message of {0} bytes, more than {MESSAGE_MAX}")]
+    #[error("a message of {0} bytes exceeds the limit of {MESSAGE_MAX}")]
     TooLarge(u64),
     /// The message is not valid.
     #[error(transparent)]
@@ -70,7 +70,7 @@ pub(crate) async fn read_length(stream: &mut (impl AsyncRead + Unpin)) -> Result
             return Ok(Some(length.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?.0));
         }
     }
-    Err(io::Error::new(io::ErrorKind::InvalidData, "a length of more than ten bytes").into())
+    Err(io::Error::new(io::ErrorKind::InvalidData, "the length prefix has more than ten bytes").into())
 }
 
 /// Writes a message, and flushes the stream.
@@ -101,7 +101,7 @@ mod tests {
     use futures::executor::block_on;
 
     #[tokio::test]
-    async fn messages_come_one_after_the_other_and_the_end_is_told() {
+    async fn messages_are_read_in_order_until_the_stream_ends() {
         let message = Message { full: true, ..Message::default() };
         let mut bytes = Vec::new();
         for _ in 0..2 {
@@ -116,12 +116,12 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_lie_are_refused() {
+    fn invalid_lengths_are_refused() {
         for (bytes, told) in [
             (&b"\x81\x80\x80\x02"[..], "a message of 4194305 bytes"),
-            (&b"\x05\x0a"[..], "broke"),
-            (&b"\x80"[..], "broke"),
-            (&b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"[..], "broke"),
+            (&b"\x05\x0a"[..], "stream failed"),
+            (&b"\x80"[..], "stream failed"),
+            (&b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"[..], "stream failed"),
         ] {
             let error = block_on(read_message(&mut { bytes })).expect_err("refused").to_string();
             assert!(error.contains(told), "{error}");

@@ -4,7 +4,7 @@ use crate::message::{Entry, Message, Presence, Want};
 use cid::Cid;
 use std::collections::BTreeMap;
 
-/// The most wants of one peer that are remembered until we have the block. As the reference. Further wants are answered
+/// The most wants of one peer that are kept until we have the block. As in the reference. Further wants are answered
 /// once, and then forgotten.
 const UNMET_MAX: usize = 1_024;
 
@@ -12,7 +12,7 @@ const UNMET_MAX: usize = 1_024;
 const OWED_MAX: usize = 4_096;
 
 /// If a peer asks only whether we have a block, and the block has at most this many bytes, we send the block itself.
-/// This saves a round trip. As the reference.
+/// This saves a round trip. As in the reference.
 const SMALL: usize = 1_024;
 
 /// What one peer wants, and what we still have to send to it.
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn small_blocks_are_sent_at_once_and_large_ones_are_told_of() {
+    fn small_blocks_are_sent_at_once_and_large_ones_get_a_have() {
         let mut ledger = Ledger::default();
         let (small, large) = (entry("small", Want::Have, false), entry("large", Want::Have, false));
 
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_told_if_that_is_asked_for_and_met_later() {
+    fn a_missing_block_gets_a_dont_have_on_request_and_is_sent_later() {
         let mut ledger = Ledger::default();
         let (loud, quiet) = (entry("loud", Want::Block, true), entry("quiet", Want::Have, false));
 
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn cancellations_and_full_lists_take_back() {
+    fn cancellations_and_full_wantlists_remove_wants() {
         let mut ledger = Ledger::default();
         let (one, two) = (entry("one", Want::Block, true), entry("two", Want::Block, true));
         ledger.take(&message(vec![one, two]), |cid| (*cid == one.cid).then_some(10));
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_are_sent_in_the_order_in_which_they_were_asked_for_each_once() {
+    fn blocks_are_sent_once_in_request_order() {
         let mut ledger = Ledger::default();
         let wants = ["c", "a", "d", "b", "a"].map(|name| entry(name, Want::Block, true));
         let [c, a, d, b, _] = wants.map(|entry| entry.cid);

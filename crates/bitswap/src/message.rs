@@ -38,7 +38,7 @@ pub struct Entry {
     pub cid: Cid,
     /// Higher is more urgent.
     pub priority: i32,
-    /// Whether this takes back an earlier want.
+    /// Whether this cancels an earlier want.
     pub cancel: bool,
     /// What is wanted.
     pub want: Want,
@@ -73,7 +73,7 @@ pub struct Message {
 
 /// The bytes are not a valid message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("this is no message of bitswap: {0}")]
+#[error("invalid bitswap message: {0}")]
 pub struct Malformed(String);
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -177,7 +177,7 @@ impl Message {
         let wantlist = wire.wantlist.unwrap_or_default();
         let lines = wantlist.entries.len() + wire.presences.len();
         if lines > LINES_MAX {
-            return Err(Malformed(format!("{lines} lines, more than {LINES_MAX}")));
+            return Err(Malformed(format!("{lines} wants and presences, more than {LINES_MAX}")));
         }
         let blocks = wire.blocks.len() + wire.payload.len();
         if blocks > BLOCKS_MAX {
@@ -203,7 +203,7 @@ impl WireEntry {
         let want = match self.want {
             0 => Want::Block,
             1 => Want::Have,
-            other => return Err(Malformed(format!("a want of the unknown kind {other}"))),
+            other => return Err(Malformed(format!("unknown want type {other}"))),
         };
         let (cancel, send_dont_have) = (self.cancel, self.send_dont_have);
         Ok(Entry { cid: cid(&self.cid)?, priority: self.priority, cancel, want, send_dont_have })
@@ -215,7 +215,7 @@ impl Presence {
         match number {
             0 => Ok(Self::Have),
             1 => Ok(Self::DontHave),
-            other => Err(Malformed(format!("a presence of the unknown kind {other}"))),
+            other => Err(Malformed(format!("unknown presence type {other}"))),
         }
     }
 }
@@ -236,7 +236,7 @@ fn hash(function: Code, data: &[u8]) -> Multihash<64> {
 }
 
 fn cid(bytes: &[u8]) -> Result<Cid, Malformed> {
-    Cid::try_from(bytes).map_err(|error| Malformed(format!("a CID that is none: {error}")))
+    Cid::try_from(bytes).map_err(|error| Malformed(format!("invalid CID: {error}")))
 }
 
 /// The CID without its digest: version, codec, hash function and length of the digest.
@@ -260,13 +260,13 @@ impl Kind {
         let mut numbers = [0_u64; 4];
         let mut rest = prefix;
         for number in &mut numbers {
-            (*number, rest) =
-                unsigned_varint::decode::u64(rest).map_err(|error| Malformed(format!("a block's prefix: {error}")))?;
+            (*number, rest) = unsigned_varint::decode::u64(rest)
+                .map_err(|error| Malformed(format!("invalid block prefix: {error}")))?;
         }
         match numbers {
             [0, DAG_PB, SHA2_256, 32] => Ok(Self::V0),
             [1, codec, hash, _] => Ok(Self::V1 { codec, hash }),
-            [version, ..] => Err(Malformed(format!("a block of the unknown CID version {version}"))),
+            [version, ..] => Err(Malformed(format!("unknown CID version {version} in a block prefix"))),
         }
     }
 }
@@ -278,8 +278,7 @@ fn block(kind: Kind, data: Bytes) -> Result<(Cid, Bytes), Malformed> {
     let cid = match kind {
         Kind::V0 => Cid::new_v0(hash(Code::Sha2_256, &data)).map_err(|error| Malformed(error.to_string()))?,
         Kind::V1 { codec, hash: code } => {
-            let function =
-                Code::try_from(code).map_err(|_| Malformed(format!("the unknown hash function {code:#x}")))?;
+            let function = Code::try_from(code).map_err(|_| Malformed(format!("unknown hash function {code:#x}")))?;
             Cid::new_v1(codec, hash(function, &data))
         }
     };

@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_is_asked_and_who_has_it_is_asked_for_it() {
+    fn all_peers_are_queried_and_the_block_is_requested_from_one_that_has_it() {
         let (mut wants, mut asks) = wants_of(&[1, 2, 3]);
         let (first, second) = (cid("first"), cid("second"));
 
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_asked_when_those_who_gave_blocks_do_not_have_the_next() {
+    fn other_peers_are_asked_when_recent_senders_lack_the_next_block() {
         let (mut wants, mut asks) = wants_of(&[1, 2, 3, 4]);
         for (giver, text) in [(1, "one"), (2, "two")] {
             wants.want(cid(text), NOW, &mut asks);
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn who_refuses_or_is_slow_or_goes_away_is_replaced() {
+    fn a_peer_that_refuses_is_slow_or_disconnects_is_replaced() {
         let (mut wants, mut asks) = wants_of(&[1, 2, 3, 4]);
         let wanted = cid("wanted");
         wants.want(wanted, NOW, &mut asks);
@@ -385,9 +385,9 @@ mod tests {
         assert_eq!(told(&mut asks), [(1, 'h'), (2, 'h'), (4, 'h')]);
     }
 
-    /// When a connection was full, all peers that had the blocks sent the same ones at the same time.
+    /// When a connection is saturated, the peers that have the blocks must not all send the same ones at the same time.
     #[test]
-    fn who_goes_on_giving_is_relieved_of_the_blocks_that_it_would_send_last() {
+    fn the_last_blocks_of_a_busy_peer_are_requested_from_another() {
         let (mut wants, mut asks) = wants_of(&[1, 2]);
         let wanted = ["a", "b", "c", "d", "e"].map(cid);
         for cid in &wanted {
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_later_is_asked_too_and_who_was_not_asked_is_not_believed() {
+    fn new_peers_are_asked_too_and_unsolicited_answers_are_ignored() {
         let (mut wants, mut asks) = wants_of(&[]);
         let wanted = cid("wanted");
         wants.want(wanted, NOW, &mut asks);
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_than_so_many_are_asked_and_who_comes_later_is() {
+    fn the_number_of_asked_peers_is_bounded_but_new_peers_are_still_asked() {
         let (mut wants, mut asks) = (Wants::<usize>::default(), Vec::new());
         wants.connected((0..ASKED_MAX + 50).collect(), NOW, &mut asks);
 

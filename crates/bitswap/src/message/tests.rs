@@ -19,7 +19,7 @@ fn entry(want: Want, cancel: bool, priority: i32, send_dont_have: bool) -> Entry
 
 /// Each message is as the reference sends it, without the length in front.
 #[test]
-fn messages_are_the_references_byte_for_byte() {
+fn messages_match_the_reference_byte_for_byte() {
     let cid = "0a24 01701220 c3c4733ec8affd06cf9e9ff50ffc6bcd2ec85a6170004bb709669c31de94391a";
     let wants = |wants: Vec<Entry>| Message { wants, ..Message::default() };
     let tells = |presence| Message { presences: vec![(recorded_cid(), presence)], ..Message::default() };
@@ -37,7 +37,7 @@ fn messages_are_the_references_byte_for_byte() {
 }
 
 #[test]
-fn blocks_are_named_by_their_own_bytes() {
+fn cids_of_blocks_are_computed_from_their_bytes() {
     let data = Bytes::from_static(b"some bytes");
     let cid = Cid::new_v1(DAG_PB, Code::Sha2_256.digest(&data));
     let message = Message { blocks: vec![(recorded_cid(), data.clone())], ..Message::default() };
@@ -52,7 +52,7 @@ fn blocks_are_named_by_their_own_bytes() {
 }
 
 #[test]
-fn older_peers_are_asked_in_words_that_they_know() {
+fn wants_are_downgraded_for_older_peers() {
     let message = Message {
         wants: vec![entry(Want::Have, false, 5, true)],
         presences: vec![(recorded_cid(), Presence::Have)],
@@ -66,12 +66,12 @@ fn older_peers_are_asked_in_words_that_they_know() {
 }
 
 #[test]
-fn nonsense_is_refused_with_a_reason() {
+fn invalid_messages_are_refused_with_a_reason() {
     let large = Message { blocks: vec![(recorded_cid(), vec![0; BLOCK_MAX + 1].into())], ..Message::default() };
     let many = Message { wants: vec![entry(Want::Block, true, 0, false); LINES_MAX + 1], ..Message::default() };
     for (bytes, told) in [
-        (bytes("ff"), "no message"),
-        (bytes("0a08 0a06 0a04 01020304"), "a CID that is none"),
+        (bytes("ff"), "invalid bitswap message"),
+        (bytes("0a08 0a06 0a04 01020304"), "invalid CID"),
         (bytes("1a06 0a04 02701220"), "unknown CID version 2"),
         (bytes("1a07 0a05 0170ff7e20"), "unknown hash function"),
         (bytes("1a04 0a02 0170"), "prefix"),
@@ -83,7 +83,7 @@ fn nonsense_is_refused_with_a_reason() {
     }
 }
 
-/// A message of four megabytes could have two million of them, which took 350 MB of memory.
+/// A message of four megabytes could have two million of them, which would take 350 MB of memory.
 #[test]
 fn a_message_with_countless_empty_blocks_is_refused() {
     let wire = |count| WireMessage { blocks: vec![Bytes::new(); count], ..WireMessage::default() }.encode_to_vec();

@@ -221,7 +221,7 @@ async fn a_block_that_comes_later_is_sent_then() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_connects_later_is_asked_then() {
+async fn a_peer_that_connects_later_is_asked_too() {
     let (one, other) = (Peer::new(), Peer::new());
     let cid = other.store.put(&[5; 3_000]);
 
@@ -235,7 +235,7 @@ async fn who_connects_later_is_asked_then() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_nobody_wants_any_more_is_taken_back() {
+async fn a_want_without_callers_is_cancelled() {
     let peer = Peer::new();
     let mut other = Played::at(&peer, Version::V1_2_0);
     let cid = Cid::new_v1(0x55, Code::Sha2_256.digest(b"never"));
@@ -252,7 +252,7 @@ async fn what_nobody_wants_any_more_is_taken_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_one_is_asked_when_the_first_goes_away() {
+async fn another_peer_is_asked_when_the_first_disconnects() {
     let peer = Peer::new();
     let data = Bytes::from_static(b"of the second");
     let cid = Cid::new_v1(0x55, Code::Sha2_256.digest(&data));
@@ -275,9 +275,9 @@ async fn another_one_is_asked_when_the_first_goes_away() {
     assert_eq!(got, data);
 }
 
-/// A second reader of a file once waited forever: the block had arrived already, so no peer was asked for it any more.
+/// No peer is asked for a block that has already arrived, so a second reader would otherwise wait forever.
 #[tokio::test(start_paused = true)]
-async fn who_wants_a_block_that_came_a_moment_ago_gets_it_too() {
+async fn a_second_caller_gets_a_block_that_has_just_arrived() {
     let peer = Peer::new();
     let mut other = Played::at(&peer, Version::V1_2_0);
     let data = Bytes::from_static(b"for both");
@@ -314,7 +314,7 @@ async fn a_block_that_was_not_wanted_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_is_told_what_is_here_and_what_is_not() {
+async fn queries_are_answered_for_present_and_missing_blocks() {
     let peer = Peer::new();
     let mut other = Played::at(&peer, Version::V1_2_0);
     let (small, large) = (peer.store.put(b"small"), peer.store.put(&[1; 5_000]));
@@ -329,9 +329,9 @@ async fn who_asks_is_told_what_is_here_and_what_is_not() {
     assert_eq!(presences, [(large, bitswap::Presence::Have), (missing, bitswap::Presence::DontHave)].into());
 }
 
-/// Hundreds of peers that waited for missing blocks once kept a part of a core busy.
+/// Hundreds of peers that wait for missing blocks must not cost CPU time while nothing is stored.
 #[tokio::test(start_paused = true)]
-async fn what_is_not_here_is_looked_for_again_once_blocks_have_come() {
+async fn missing_blocks_are_looked_up_again_only_after_blocks_arrive() {
     let store = Arc::new(Store::default());
     let counting = Arc::new(Counting { store: Arc::clone(&store), looks: AtomicUsize::new(0) });
     let peer = Peer::reading(Arc::clone(&counting) as Arc<dyn Blocks>, store);
@@ -348,7 +348,7 @@ async fn what_is_not_here_is_looked_for_again_once_blocks_have_come() {
     assert_eq!(other.hears().await.blocks, [(cid, Bytes::from_static(b"later"))]);
 }
 
-/// A tick once waited for a permit to read, and meanwhile the senders that held the permits were not polled.
+/// While a tick waits for a permit to read, the senders that hold the permits must still be polled.
 #[tokio::test(start_paused = true)]
 async fn peers_that_read_at_once_do_not_stop_the_exchange() {
     const READERS: usize = 16;
@@ -400,14 +400,14 @@ async fn wants_have_a_bound() {
 
 /// An unfinished message takes memory, an idle stream does not.
 #[tokio::test(start_paused = true)]
-async fn a_message_that_does_not_come_to_an_end_ends_the_stream_and_silence_does_not() {
+async fn an_unfinished_message_times_out_but_an_idle_stream_does_not() {
     use tokio::io::AsyncWriteExt;
     let peer = Peer::new();
     let (near, mut far) = tokio::io::duplex(1 << 20);
     let mut serving = tokio::spawn(Arc::clone(&peer.bitswap).serve(PeerId::random(), near.compat()));
 
     let silent = timeout(Duration::from_secs(3_600), &mut serving).await;
-    assert!(silent.is_err(), "it was given up while nothing was said");
+    assert!(silent.is_err(), "an idle stream was closed");
     far.write_all(&[0x80, 0x80, 0x04, 1, 2, 3]).await.expect("taken");
 
     timeout(Duration::from_secs(700), serving).await.expect("given up").expect("no panic");

@@ -45,7 +45,7 @@ proptest! {
 
     /// The older versions cannot express whether a peer has a block.
     #[test]
-    fn older_versions_say_what_they_can(message in message()) {
+    fn older_versions_encode_the_fields_that_they_support(message in message()) {
         for version in [Version::V1_0_0, Version::V1_1_0] {
             let read = Message::decode(message.encode(version).into()).expect("a message");
             prop_assert_eq!(&read.presences, &[]);
@@ -55,7 +55,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_of_any_kind_are_no_panic(bytes in vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_do_not_panic(bytes in vec(any::<u8>(), 0..200)) {
         let _either = Message::decode(bytes.into());
     }
 }
