@@ -146,7 +146,7 @@ fn a_truncated_list_is_an_error() {
     follower.join().expect("asked once");
     assert_eq!(text(&output.stdout), format!("{:<20}  first\n", "pinned"));
     assert_eq!(output.status.code(), Some(1));
-    assert!(text(&output.stderr).contains("the answer was cut short"), "{}", text(&output.stderr));
+    assert!(text(&output.stderr).contains("the response was truncated"), "{}", text(&output.stderr));
 }
 
 #[test]

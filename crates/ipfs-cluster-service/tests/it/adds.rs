@@ -265,7 +265,7 @@ fn proc_paths_that_escape_the_tree_or_nest_too_deeply_do_no_harm() {
     assert!(told.contains("\"name\":\"etc/passwd\"") && !told.contains(".."), "{told}");
     // Each directory needs space on the stack of code that walks through the tree.
     let told = add(&"d/".repeat(20_000));
-    assert!(told.contains("directories in each other: 256 are taken"), "{}", &told[..told.len().min(500)]);
+    assert!(told.contains("nested directories: the limit is 256"), "{}", &told[..told.len().min(500)]);
     nothing_is_left(&peer, home.path());
 }
 

@@ -45,7 +45,7 @@ fn explained_error(peer: &Peer, cid: &Cid) -> String {
     let begun = Instant::now();
     loop {
         let run = peer.ctl(&["explain", &cid.to_string()]);
-        if run.stdout.contains("Tried again at ") {
+        if run.stdout.contains("Next retry at ") {
             return run.stdout;
         }
         assert!(begun.elapsed() < DEADLINE, "the output does not show when {cid} is retried: {run:?}");
@@ -118,7 +118,7 @@ async fn a_daemon_error_is_shown_verbatim_and_the_pin_is_retried() {
     let error = until(&client, &cid, TrackerStatus::PIN_ERROR).await;
     assert!(error.ends_with("Code: 500. Message: no room left"), "{error}");
     let explained = explained_error(&peer, &cid);
-    for words in ["Message: no room left (attempts: ", "`ipfs-cluster-ctl recover` tries at once"] {
+    for words in ["Message: no room left (attempts: ", "`ipfs-cluster-ctl recover` to retry now"] {
         assert!(explained.contains(words), "{explained}");
     }
 

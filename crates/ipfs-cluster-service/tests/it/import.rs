@@ -122,18 +122,18 @@ fn proc_invalid_car_files_are_reported_with_the_reason_and_pin_nothing() {
     let not_there = home.path().join("not-there.car").to_str().expect("a path").to_owned();
 
     for (file, reason) in [
-        (&without_root, format!("the DAG of {root} is not whole: block {root} was not among")),
-        (&foreign, format!("the DAG of {root} is not whole: block {root} was not among")),
+        (&without_root, format!("the DAG of {root} is incomplete: block {root} is neither in the import")),
+        (&foreign, format!("the DAG of {root} is incomplete: block {root} is neither in the import")),
         (&lies, "mismatch in content integrity".to_owned()),
         (&recorded("wrong_hash"), "mismatch in content integrity".to_owned()),
-        (&recorded("truncated_block"), "it ends too early, or is no CAR file (unexpected EOF)".to_owned()),
+        (&recorded("truncated_block"), "truncated, or not a CAR file (unexpected EOF)".to_owned()),
         (&recorded("no_roots"), "the file has no roots".to_owned()),
-        (&recorded("header_only"), "is not whole: block".to_owned()),
+        (&recorded("header_only"), "is incomplete: block".to_owned()),
         (
             &recorded("version_3"),
-            "it cannot be read as a CAR file of version 1 or 2: invalid car version: 3".to_owned(),
+            "not a valid CAR file of version 1 or 2: invalid car version: 3".to_owned(),
         ),
-        (&recorded("garbage"), "it ends too early, or is no CAR file".to_owned()),
+        (&recorded("garbage"), "truncated, or not a CAR file".to_owned()),
         (&empty, "it is empty".to_owned()),
         (&not_there, "no such file".to_owned()),
     ] {
@@ -252,7 +252,7 @@ fn proc_pins_of_a_kubo_are_imported_and_failures_are_reported() {
         roots
     };
     assert_eq!(sorted(run.roots), sorted(vec![good.clone(), direct.clone()]));
-    assert!(run.stderr.contains(&format!("{lied} was not imported: the DAG of {lied} is not whole")), "{}", run.stderr);
+    assert!(run.stderr.contains(&format!("{lied} was not imported: the DAG of {lied} is incomplete")), "{}", run.stderr);
     assert!(run.stderr.contains(&format!("{gone} was not imported: ")), "{}", run.stderr);
     assert!(run.stderr.contains("2 pins could not be imported"), "{}", run.stderr);
 

@@ -45,7 +45,7 @@ async fn proc_peers_behind_routers_and_firewalls_connect_directly() {
 
     // Each learns from the first peer that it cannot be reached, and asks it to relay.
     for peer in &peers {
-        peer.hear("it relays for this peer");
+        peer.hear("a relay now serves this peer");
     }
     for peer in &peers {
         until(peer, &["peers", "ls"], |answer| answer.matches("Sees 3 other peers").count() == 4);

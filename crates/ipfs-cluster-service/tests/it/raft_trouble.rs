@@ -151,7 +151,7 @@ async fn proc_a_member_of_another_raft_cluster_is_refused_and_both_keep_working(
 
     assert_ne!(refused.code, 0, "{refused:?}");
     let said = format!("{}{}", refused.stdout, refused.stderr);
-    assert!(said.contains("is a member of another cluster") && said.contains("state cleanup at that peer"), "{said}");
+    assert!(said.contains("is a member of another cluster") && said.contains("state cleanup on that peer"), "{said}");
     assert!(said.contains("--bootstrap"), "without it, the peer founds a cluster again: {said}");
     for peer in &mut peers {
         peer.client().pin(&cid(100), &named("later")).await.expect("it goes on alone");
@@ -177,7 +177,7 @@ async fn proc_a_raft_member_that_founded_another_cluster_stays_there_until_moved
     let mut friend = Peer::start_with(friend.path(), &["--bootstrap", &places[2].address]);
     pin_until(&friend, 100, ELECTION).await;
     pin_until(&peers[0], 5, ELECTION).await;
-    let (begun, refuses) = (Instant::now(), "takes this peer for a member of its cluster, which it is not");
+    let (begun, refuses) = (Instant::now(), "treats this peer as a member of its cluster");
     while peers[2].last_said(|line| line.contains(refuses)).is_none() {
         assert!(begun.elapsed() < DEADLINE, "it does not say that it refuses the others");
         std::thread::yield_now();
@@ -217,7 +217,7 @@ async fn proc_a_raft_peer_with_a_damaged_log_fails_and_rejoins_while_the_others_
     // An older or newer version could have written the entry in this format.
     assert_eq!(spoil(&places[2], Table::RaftLog, |key| key == last, |row| row[0] += 6), 1);
     let said = ends(damaged, &["daemon"]);
-    assert!(said.contains("it is of format 7, and this version reads format 1"), "{said}");
+    assert!(said.contains("it has format 7, but this version reads format 1"), "{said}");
     assert!(said.contains("export the pinset with the version that wrote it"), "{said}");
 
     spoil(&places[2], Table::RaftLog, |key| key == last, |row| row[0] -= 6);
