@@ -70,7 +70,7 @@ pub(crate) fn ci() -> Result<()> {
     for (name, time) in times {
         println!("  {name:<14} {:>5} s", time.as_secs());
     }
-    clients.tell_left_out();
+    clients.print_skipped();
     let skipped = std::fs::read_to_string(skipped)?;
     let skipped: BTreeSet<&str> = skipped.lines().collect();
     println!("\n{} of the tests that are counted as passed above were skipped", skipped.len());

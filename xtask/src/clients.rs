@@ -28,7 +28,7 @@ pub(crate) struct Clients {
 
 impl Clients {
     /// Prints what was not tested. This should be the last output, so that people read it.
-    pub(crate) fn tell_left_out(&self) {
+    pub(crate) fn print_skipped(&self) {
         for left_out in &self.left_out {
             println!("\nNOT TESTED: {left_out}");
         }
@@ -41,7 +41,7 @@ pub(crate) fn test() -> Result<()> {
     cargo(&["build", "--workspace", "--locked", "--bins"], &[])?;
     let args = ["test", "--workspace", "--locked", "--test", "it", "clients::", "--", "--nocapture"];
     cargo(&args, &[(VARIABLE, &clients.folder.display().to_string())])?;
-    clients.tell_left_out();
+    clients.print_skipped();
     Ok(())
 }
 

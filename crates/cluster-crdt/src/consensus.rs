@@ -39,7 +39,7 @@ const QUEUE_MAX: usize = 1_000_000;
 const HANDING_OVER: Duration = Duration::from_secs(1);
 
 /// The most untrusted peers that are logged. A public cluster has many followers.
-const UNTRUSTED_TOLD_MAX: usize = 256;
+const UNTRUSTED_LOGGED_MAX: usize = 256;
 
 /// Returns the members that are known, without this peer.
 pub type Members = Arc<dyn Fn() -> BTreeSet<PeerId> + Send + Sync>;
@@ -164,7 +164,7 @@ impl CrdtConsensus {
         });
     }
 
-    async fn tell_notes(&self) {
+    async fn publish_notes(&self) {
         self.notes.tell(&*self.parts.pubsub, &self.notes_topic()).await;
     }
 
@@ -202,7 +202,7 @@ impl CrdtConsensus {
         let accepts = move |peer: &PeerId| {
             let accepted = *peer == me || trusts(&trust, peer);
             if !accepted {
-                tell_of_untrusted(&mut told.lock().unwrap_or_else(PoisonError::into_inner), peer);
+                log_untrusted(&mut told.lock().unwrap_or_else(PoisonError::into_inner), peer);
             }
             accepted
         };
@@ -243,8 +243,8 @@ fn topic_of(cluster_name: &str) -> Topic {
 }
 
 /// Logs, once for each peer, that its changes are ignored here. That peer itself sees no error.
-fn tell_of_untrusted(told: &mut BTreeSet<PeerId>, peer: &PeerId) {
-    if told.len() < UNTRUSTED_TOLD_MAX && told.insert(*peer) {
+fn log_untrusted(told: &mut BTreeSet<PeerId>, peer: &PeerId) {
+    if told.len() < UNTRUSTED_LOGGED_MAX && told.insert(*peer) {
         tracing::info!(%peer, "ignoring pinset changes from a peer that is not in trusted_peers");
     }
 }
@@ -364,26 +364,26 @@ impl Consensus for CrdtConsensus {
     async fn add_peer(&self, peer: PeerId) -> Result<(), ConsensusError> {
         if self.notes.is_removed(&peer) {
             self.notes.set(peer, false, self.parts.clock.now().wall)?;
-            self.tell_notes().await;
+            self.publish_notes().await;
         }
         Ok(())
     }
 
     async fn remove_peer(&self, peer: &PeerId) -> Result<(), ConsensusError> {
         self.notes.set(*peer, true, self.parts.clock.now().wall)?;
-        self.tell_notes().await;
+        self.publish_notes().await;
         Ok(())
     }
 
     async fn leave(&self, me: &PeerId) -> Result<(), ConsensusError> {
         self.notes.leave(*me, self.parts.clock.now().wall)?;
-        self.tell_notes().await;
+        self.publish_notes().await;
         Ok(())
     }
 
     async fn come_back(&self, me: &PeerId) -> Result<(), ConsensusError> {
         self.notes.come_back(*me)?;
-        self.tell_notes().await;
+        self.publish_notes().await;
         Ok(())
     }
 

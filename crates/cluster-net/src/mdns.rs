@@ -21,7 +21,7 @@ const TEXT: &str = "dnsaddr";
 const PORT: u16 = 4001;
 
 /// How many addresses are announced or read at most.
-const TOLD_MAX: usize = 8;
+const REPORTED_MAX: usize = 8;
 
 /// A peer on the local network, and its addresses.
 #[derive(Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl Mdns {
     /// Announces our present addresses on the local network.
     pub(crate) fn announce(&mut self, addresses: &[Multiaddr]) {
         let Some(running) = &mut self.running else { return };
-        let wanted = worth_telling(addresses);
+        let wanted = worth_reporting(addresses);
         let gone: Vec<Multiaddr> = running.told.keys().filter(|told| !wanted.contains(told)).cloned().collect();
         for address in gone {
             if let Some(name) = running.told.remove(&address) {
@@ -128,9 +128,9 @@ fn ip(address: &Multiaddr) -> Option<IpAddr> {
 }
 
 /// Returns the addresses that other machines on the local network can use.
-fn worth_telling(addresses: &[Multiaddr]) -> Vec<Multiaddr> {
+fn worth_reporting(addresses: &[Multiaddr]) -> Vec<Multiaddr> {
     let direct = addresses.iter().filter(|address| !is_relayed(address) && ip(address).is_some());
-    direct.filter(|address| kind(address) != Kind::Loopback).take(TOLD_MAX).cloned().collect()
+    direct.filter(|address| kind(address) != Kind::Loopback).take(REPORTED_MAX).cloned().collect()
 }
 
 fn read(service: &ResolvedService) -> Option<Found> {
@@ -146,7 +146,7 @@ fn found(text: &str, numbers: impl Iterator<Item = IpAddr>) -> Option<Found> {
     let peer = peer.filter(|_| is_supported(&address))?;
     let at = |number: IpAddr| address.replace(0, |_| Some(number.into()));
     let mut addresses = vec![address.clone()];
-    for other in numbers.filter(|_| ip(&address).is_some()).filter_map(at).take(TOLD_MAX) {
+    for other in numbers.filter(|_| ip(&address).is_some()).filter_map(at).take(REPORTED_MAX) {
         if !addresses.contains(&other) {
             addresses.push(other);
         }
@@ -182,6 +182,6 @@ mod tests {
     #[test]
     fn loopback_and_dns_addresses_are_not_announced() {
         let all = ["/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.1/tcp/1", "/dns4/example.org/tcp/1"].map(parse);
-        assert_eq!(worth_telling(&all), all[1..2]);
+        assert_eq!(worth_reporting(&all), all[1..2]);
     }
 }

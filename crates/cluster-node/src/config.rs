@@ -137,7 +137,7 @@ impl Configuration {
             text.clear();
         }
         needs_cluster(&document)?;
-        tell_what_is_not_here(&document);
+        log_unsupported(&document);
         for Finding { line, key, text, .. } in unknown_names(&document, &text) {
             let line = line.map(|line| format!("service.json, line {line}: ")).unwrap_or_default();
             tracing::warn!("{line}{key}: {text}");
@@ -319,7 +319,7 @@ pub(crate) fn needs_cluster(document: &Document) -> Result<(), ConfigError> {
     Err(ConfigError::new("cluster", text))
 }
 
-fn tell_what_is_not_here(document: &Document) {
+fn log_unsupported(document: &Document) {
     for store in OTHER_STORES.iter().filter(|store| document.has(Section::Datastore, store)) {
         tracing::info!(
             "datastore.{store} in service.json is ignored: the pinset is stored in fjall. It is synced from the other \

@@ -16,13 +16,13 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 pub enum Trouble {
     /// It can never join the cluster that it was asked to join, for this reason.
     #[error("{0}")]
-    NotTakenIn(String),
+    NotAdmitted(String),
     /// The pinset can no longer be used, for this reason.
     #[error("{0}")]
     Unusable(String),
     /// A third signal came before the peer had stopped.
     #[error("exiting cluster NOW")]
-    Impatience,
+    ForcedStop,
 }
 
 /// Starts a peer. If a signal arrives first, the process ends at once: nothing is lost by that, and a start that hangs can
@@ -60,7 +60,7 @@ async fn unless_stopped<T>(work: impl Future<Output = T>, signals: &mut Signals)
 /// # Errors
 /// As [`Trouble`] says.
 pub async fn until_it_ends(node: Node, signals: &mut Signals) -> Result<(), Trouble> {
-    let not_taken_in = Mutex::new(None);
+    let not_admitted = Mutex::new(None);
     let manager = Manager::of_process();
     let ended = {
         let joining = async {
@@ -69,7 +69,7 @@ pub async fn until_it_ends(node: Node, signals: &mut Signals) -> Result<(), Trou
                 return reason;
             }
             // The peer goes on: another member may still add it.
-            *not_taken_in.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+            *not_admitted.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
             std::future::pending().await
         };
         let becoming_ready = async {
@@ -85,14 +85,14 @@ pub async fn until_it_ends(node: Node, signals: &mut Signals) -> Result<(), Trou
             reason = joining => {
                 tracing::info!("shutting down");
                 stop(node.stop(), signals).await?;
-                return Err(Trouble::NotTakenIn(reason));
+                return Err(Trouble::NotAdmitted(reason));
             }
             never = becoming_ready => match never {},
         }
     };
     manager.tell("STOPPING=1");
     tracing::info!("shutting down");
-    let why_not = not_taken_in.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let why_not = not_admitted.into_inner().unwrap_or_else(PoisonError::into_inner);
     match ended {
         Some(Ended::Failed(reason)) if why_not.is_some() => {
             stop(node.stop(), signals).await?;
@@ -117,7 +117,7 @@ async fn stop(stopped: impl Future<Output = ()>, signals: &mut Signals) -> Resul
             () = &mut stopped => return Ok(()),
             () = signals.next() => {
                 if warned {
-                    return Err(Trouble::Impatience);
+                    return Err(Trouble::ForcedStop);
                 }
                 warned = true;
                 let bar = "!".repeat(73);

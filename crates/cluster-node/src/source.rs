@@ -57,7 +57,7 @@ pub enum SourceError {
     },
     /// The answer is not a valid configuration.
     #[error("{0}")]
-    Nonsense(String),
+    Unparsable(String),
 }
 
 impl From<SourceError> for ConfigError {
@@ -123,15 +123,15 @@ fn fetch(url: &str, answer_max: Duration) -> Result<Document, SourceError> {
             }
         })
     });
-    let gone = |_| SourceError::Nonsense("the thread that fetches configurations ended".into());
+    let gone = |_| SourceError::Unparsable("the thread that fetches configurations ended".into());
     let (status, body) = fetched.join().map_err(gone)??;
     let text = String::from_utf8_lossy(&body).into_owned();
     if status.as_u16() >= 300 {
         return Err(SourceError::Refused { code: status.as_u16(), body: text });
     }
-    let document = Document::parse(&text).map_err(|e| SourceError::Nonsense(e.message))?;
+    let document = Document::parse(&text).map_err(|e| SourceError::Unparsable(e.message))?;
     if document.source().is_some() {
-        return Err(SourceError::Nonsense("a sourced configuration cannot point to another source".into()));
+        return Err(SourceError::Unparsable("a sourced configuration cannot point to another source".into()));
     }
     Ok(document)
 }

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// After how many written pins the progress is reported.
-const TOLD_EVERY: u64 = 1_000;
+const REPORTED_EVERY: u64 = 1_000;
 
 /// Why an operation on the state failed. Nothing was changed unless the text says so.
 #[derive(Debug, thiserror::Error)]
@@ -228,14 +228,14 @@ impl Offline {
         let (mut done, all, sorted) = (0, checked.count, checked.is_sorted());
         let pins = checked.into_rows()?.inspect(|_| {
             done += 1;
-            if done % TOLD_EVERY == 0 {
+            if done % REPORTED_EVERY == 0 {
                 written(done, all);
             }
         });
         let imported = match &self.raft {
             None => offline::import(&*self.store, pins, sorted)?,
             Some(raft) => {
-                self.back_up_what_can_be(raft);
+                self.back_up_best_effort(raft);
                 let damaged = |reason: String| StateError::Damaged { cid: "(import)".into(), reason };
                 let mut pins = pins.map(|row| {
                     let (_, pin) = row.map_err(|e| damaged(e.to_string()))?;
@@ -278,7 +278,7 @@ impl Offline {
     /// When the store fails.
     pub fn clean(&self) -> Result<(), OfflineError> {
         if let Some(raft) = &self.raft {
-            self.back_up_what_can_be(raft);
+            self.back_up_best_effort(raft);
         }
         self.remove()
     }
@@ -305,7 +305,7 @@ impl Offline {
 
     /// Makes as complete a backup as possible. A damaged pinset can still be removed, because the user asked for it. If
     /// the raft log cannot be read, the backup contains the pins that are known without it.
-    fn back_up_what_can_be(&self, raft: &RaftState) {
+    fn back_up_best_effort(&self, raft: &RaftState) {
         let pinset = self.pinset().unwrap_or_else(|error| {
             tracing::warn!(%error, "the backup is missing changes that are only in the raft log");
             Pinset::stored(Arc::clone(&raft.state) as _)

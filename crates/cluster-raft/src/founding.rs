@@ -48,7 +48,7 @@ pub(crate) enum Plan {
     /// Found a cluster with the others.
     Found,
     /// Ask one of these members to add this peer.
-    BeTakenIn(Vec<Member>),
+    WaitToBeAdded(Vec<Member>),
     /// Accept messages from the only other member, and copy its data. It may need this peer's vote to become the
     /// leader.
     Listen,
@@ -61,7 +61,7 @@ pub(crate) fn plan(said: &[(Member, Said)]) -> Plan {
     let who = |which: fn(&Said) -> bool| said.iter().filter(move |(_, said)| which(said)).map(|(member, _)| *member);
     let knowing: Vec<Member> = who(|said| *said == Said::Member).collect();
     if !knowing.is_empty() {
-        return Plan::BeTakenIn(knowing);
+        return Plan::WaitToBeAdded(knowing);
     }
     if who(|said| *said == Said::Partner).next().is_some() {
         return Plan::Listen;
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn a_known_member_asks_to_be_added_whatever_the_others_answer() {
         let words = said(&[Said::New, Said::Member, Said::Nothing("gone".into())]);
-        assert_eq!(plan(&words), Plan::BeTakenIn(vec![Member::from(3)]));
+        assert_eq!(plan(&words), Plan::WaitToBeAdded(vec![Member::from(3)]));
     }
 
     #[test]

@@ -38,7 +38,7 @@ pub(crate) fn naming_group() -> Group {
 }
 
 /// The most peers of other clusters that the log names.
-const TOLD_MAX: usize = 100;
+const REPORTED_MAX: usize = 100;
 
 /// The peers of other clusters that were already logged.
 #[derive(Debug, Default)]
@@ -48,6 +48,6 @@ impl Told {
     /// Records that this peer is logged. Returns whether this is the first time.
     pub(crate) fn is_first(&self, peer: Member) -> bool {
         let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        told.len() < TOLD_MAX && told.insert(peer)
+        told.len() < REPORTED_MAX && told.insert(peer)
     }
 }

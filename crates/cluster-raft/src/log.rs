@@ -261,9 +261,9 @@ impl LogStore {
 const ANEW: &[u8] = b"anew";
 
 /// Removes the log, the votes, the snapshots and the pinset on disk. That pinset can be there even if the state is in memory:
-/// if the configuration was changed, it would come back with the next change. The peer does not start until [`begun_anew`]
+/// if the configuration was changed, it would come back with the next change. The peer does not start until [`started_over`]
 /// is called.
-pub(crate) fn begin_anew(store: &dyn Datastore) -> Result<(), StoreError> {
+pub(crate) fn start_over(store: &dyn Datastore) -> Result<(), StoreError> {
     let mut batch = Batch::new();
     batch.put(Table::RaftMeta, ANEW, Bytes::new());
     store.write(batch)?;
@@ -273,8 +273,8 @@ pub(crate) fn begin_anew(store: &dyn Datastore) -> Result<(), StoreError> {
     store.sync()
 }
 
-/// Ends what [`begin_anew`] began. Durable when this returns.
-pub(crate) fn begun_anew(store: &dyn Datastore) -> Result<(), StoreError> {
+/// Ends what [`start_over`] began. Durable when this returns.
+pub(crate) fn started_over(store: &dyn Datastore) -> Result<(), StoreError> {
     let mut batch = Batch::new();
     batch.delete(Table::RaftMeta, ANEW);
     store.write(batch)?;

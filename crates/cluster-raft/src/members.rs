@@ -192,14 +192,14 @@ impl Members {
             self.change(ChangeMembers::RemoveNodes([member].into()), true).await?;
         }
         if member != self.me {
-            self.tell_removed(member).await;
+            self.notify_removed(member).await;
         }
         Ok(())
     }
 
     /// Without this, a member may never learn that it was removed, since nobody sends it entries any more. A peer that is
     /// in another cluster by now stays there.
-    async fn tell_removed(&self, member: Member) {
+    async fn notify_removed(&self, member: Member) {
         if !self.hello(member).await.is_ok_and(|hello| !self.is_elsewhere(&hello)) {
             return;
         }
@@ -221,7 +221,7 @@ impl Members {
             Ok(()) => {
                 tracing::info!("completed an interrupted membership change");
                 for member in out.into_iter().filter(|member| *member != self.me) {
-                    self.tell_removed(member).await;
+                    self.notify_removed(member).await;
                 }
             }
             Err(error) => tracing::warn!(%error, "cannot complete an interrupted membership change yet"),

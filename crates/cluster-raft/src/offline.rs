@@ -170,7 +170,7 @@ pub fn import(
     let log = LogStore::new(Arc::clone(store));
     // Unreadable data is being replaced anyway.
     let term = if members.len() == 1 { log.last_term().unwrap_or(0) + TERMS_AHEAD } else { 1 };
-    log::begin_anew(&**store)?;
+    log::start_over(&**store)?;
     // The leader of this entry is nobody, so that it is the same at every member that imports the pins.
     let id = LogId::new(CommittedLeaderId::new(term, Member::default()), 1);
     let voters: BTreeSet<Member> = members.iter().copied().map(Member::new).collect();
@@ -182,7 +182,7 @@ pub fn import(
     let machine = Machine::open(store, Arc::clone(state), changes).map_err(damaged)?;
     machine.snapshot().map_err(damaged)?;
     log.begin_behind(id).map_err(damaged)?;
-    log::begun_anew(&**store)?;
+    log::started_over(&**store)?;
     Ok(state.len()?)
 }
 
@@ -192,9 +192,9 @@ pub fn import(
 /// # Errors
 /// When the store fails.
 pub fn clean(store: &dyn Datastore, state: &dyn State) -> Result<(), OfflineError> {
-    log::begin_anew(store)?;
+    log::start_over(store)?;
     state.replace(&mut std::iter::empty(), None)?;
-    Ok(log::begun_anew(store)?)
+    Ok(log::started_over(store)?)
 }
 
 fn backup_path(folder: &Path, number: usize) -> PathBuf {

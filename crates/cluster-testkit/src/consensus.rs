@@ -52,7 +52,7 @@ impl<S: State> FakeConsensus<S> {
     }
 
     /// Sends a `Resync` to all subscribers, as if they had been too slow.
-    pub fn tell_to_compare(&self) {
+    pub fn request_resync(&self) {
         let _nobody_listens = self.changes.send(PinsetChange::Resync);
     }
 

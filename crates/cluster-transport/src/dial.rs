@@ -7,7 +7,7 @@ use std::error::Error;
 use std::io;
 
 /// How many addresses are listed when all of them have failed.
-const TOLD_MAX: usize = 8;
+const REPORTED_MAX: usize = 8;
 
 /// Returns the reason why a dial failed.
 #[must_use]
@@ -23,12 +23,12 @@ pub fn dial_reason(error: &DialError) -> String {
             // Relays are often only a guess. Their errors matter if there is no other way.
             let is_direct = |(address, _): &&(Multiaddr, _)| !crate::is_relayed(address);
             let any_direct = tried.iter().any(|tried| is_direct(&tried));
-            let worth_telling = tried.iter().filter(|tried| !any_direct || is_direct(tried));
-            let mut told: Vec<String> = worth_telling.map(one_address).collect();
+            let worth_reporting = tried.iter().filter(|tried| !any_direct || is_direct(tried));
+            let mut told: Vec<String> = worth_reporting.map(one_address).collect();
             // The same address can be known from several sources.
             told.sort();
             told.dedup();
-            told.truncate(TOLD_MAX);
+            told.truncate(REPORTED_MAX);
             format!("all dials failed: {}", told.join("; "))
         }
     }

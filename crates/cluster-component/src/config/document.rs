@@ -39,7 +39,7 @@ impl Document {
     /// When it is not a JSON object. The message contains the line and the column.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         match serde_json::from_str(text) {
-            Ok(Value::Object(root)) => match misshapen(&root) {
+            Ok(Value::Object(root)) => match wrong_type(&root) {
                 Some(error) => Err(error),
                 None => Ok(Self { root }),
             },
@@ -138,7 +138,7 @@ impl Document {
 }
 
 /// Returns an error for the first part of the file that has the wrong type.
-fn misshapen(root: &Map<String, Value>) -> Option<ConfigError> {
+fn wrong_type(root: &Map<String, Value>) -> Option<ConfigError> {
     for section in Section::ALL {
         let name = section.name();
         if find(root, name).is_some_and(|value| !value.is_object() && !value.is_null()) {

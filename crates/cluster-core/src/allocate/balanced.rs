@@ -17,7 +17,7 @@ pub fn order(by: &[MetricName], metrics: &Metrics, holders: &[&Metrics], lot: im
     peers.sort_by_cached_key(lot);
     let mut tree = Node::divide(first, rest, &peers, metrics);
     for holders in holders {
-        holders.get(first).into_iter().flatten().for_each(|(holder, _)| tree.pass_over(by, holder, holders));
+        holders.get(first).into_iter().flatten().for_each(|(holder, _)| tree.skip_over(by, holder, holders));
     }
     let mut order = Vec::with_capacity(peers.len());
     while let Some(peer) = tree.take() {
@@ -82,13 +82,13 @@ impl Node {
     }
 
     /// Lets the groups to which a holder belongs miss a turn.
-    fn pass_over(&mut self, by: &[MetricName], holder: &PeerId, metrics: &Metrics) {
+    fn skip_over(&mut self, by: &[MetricName], holder: &PeerId, metrics: &Metrics) {
         let Some((first, rest)) = by.split_first() else { return };
         let metric = metrics.get(first).and_then(|m| m.get(holder)).filter(|metric| metric.partitionable);
         let part = metric.and_then(|metric| self.parts.iter_mut().find(|part| part.value == metric.value));
         if let Some(part) = part {
             part.passes += 1;
-            part.below.iter_mut().for_each(|below| below.pass_over(rest, holder, metrics));
+            part.below.iter_mut().for_each(|below| below.skip_over(rest, holder, metrics));
         }
     }
 

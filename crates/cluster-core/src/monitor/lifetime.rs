@@ -22,7 +22,7 @@ const BELIEVED_MAX: Duration = Duration::from_secs(600);
 const LIFETIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// From how many metrics a clock is read.
-const TOLD_MIN: usize = 3;
+const REPORTED_MIN: usize = 3;
 
 /// Renewals that must have been seen before a clock is considered wrong. Peers that start send several in a row.
 const RENEWALS_MIN: usize = 4;
@@ -82,15 +82,15 @@ pub fn of(earlier: &[Arrival], arrival: Arrival) -> Reading {
     }
     if let Some(sent) = arrival.sent {
         let lifetime = Duration::from_nanos(u64::try_from(nanos_between(sent, arrival.expire)).unwrap_or(0));
-        let latest = earlier.iter().chain([&arrival]).rev().take(TOLD_MIN);
+        let latest = earlier.iter().chain([&arrival]).rev().take(REPORTED_MIN);
         let ahead: Vec<i64> = latest.filter_map(Arrival::ahead).collect();
-        let ahead_nanos = ahead.iter().max().copied().filter(|_| ahead.len() == TOLD_MIN);
+        let ahead_nanos = ahead.iter().max().copied().filter(|_| ahead.len() == REPORTED_MIN);
         return Reading { lifetime: lifetime.min(LIFETIME_MAX), differs: true, ahead_nanos };
     }
     let renewals = renewals(earlier, arrival);
     let regular = regular(&renewals);
     // A message that was delayed looks as if its clock were behind.
-    let sent = earlier.iter().filter(|earlier| earlier.clock == ClockOf::Sender).rev().take(TOLD_MIN - 1);
+    let sent = earlier.iter().filter(|earlier| earlier.clock == ClockOf::Sender).rev().take(REPORTED_MIN - 1);
     let most = sent.map(Arrival::remaining).fold(remaining, i64::max);
     let ahead_nanos = regular.map(|regular| most.saturating_sub(regular.saturating_mul(2)));
     if renewals.iter().any(|renewal| fits(*renewal, remaining)) {

@@ -37,7 +37,7 @@ const CLOCK_METRIC: &str = "ping";
 const DELAY_MAX: Duration = Duration::from_secs(120);
 
 /// Smaller differences between clocks are not reported (nanoseconds): messages take time, and clocks are never exact.
-const SKEW_TOLD_FROM: i64 = 2_000_000_000;
+const SKEW_LOGGED_FROM: i64 = 2_000_000_000;
 
 /// The latest metric of a name and peer.
 #[derive(Debug, Clone)]
@@ -131,7 +131,7 @@ impl Metrics {
     }
 
     fn note_skew(&mut self, peer: PeerId, ahead_nanos: i64, until: Duration) -> Option<Skew> {
-        if ahead_nanos.abs() < SKEW_TOLD_FROM {
+        if ahead_nanos.abs() < SKEW_LOGGED_FROM {
             self.skews.remove(&peer);
             return None;
         }

@@ -115,7 +115,7 @@ impl Blockstore {
     /// Puts back the row of a block that was swept. Its record is still in the segment.
     fn put_back(&self, row: (Key, Location)) -> Result<(), BlockError> {
         self.index.put(&[row])?;
-        self.tell_arrival([&row.0]);
+        self.report_arrival([&row.0]);
         Ok(())
     }
 

@@ -182,12 +182,12 @@ impl Blockstore {
         self.append(&mut log, &new)?;
         let (blocks, bytes) = log.waiting();
         drop(log);
-        self.tell_arrival(new.iter().map(|entry| &entry.key));
+        self.report_arrival(new.iter().map(|entry| &entry.key));
         if blocks >= WAITING_BLOCKS_MAX || bytes >= WAITING_BYTES_MAX { self.sync() } else { Ok(()) }
     }
 
     /// Notifies the callers that wait for any of these blocks.
-    fn tell_arrival<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) {
+    fn report_arrival<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) {
         self.arrived.fetch_add(1, Ordering::Release);
         let mut awaited = lock(&self.awaited);
         if !awaited.is_empty() {

@@ -119,7 +119,7 @@ impl Driver {
             lost: BTreeMap::new(),
             silences: Silences::default(),
         };
-        driver.tell_addresses();
+        driver.report_addresses();
         Ok(driver)
     }
 
@@ -225,12 +225,12 @@ impl Driver {
                     let _caller_is_gone = reply.send(Err(error.to_string()));
                 }
             }
-            SwarmEvent::NewListenAddr { .. } | SwarmEvent::ExpiredListenAddr { .. } => self.tell_addresses(),
+            SwarmEvent::NewListenAddr { .. } | SwarmEvent::ExpiredListenAddr { .. } => self.report_addresses(),
             SwarmEvent::ListenerClosed { addresses, reason, .. } => {
                 if let Err(error) = reason {
                     tracing::error!(?addresses, %error, "a listener of the embedded IPFS node has closed");
                 }
-                self.tell_addresses();
+                self.report_addresses();
             }
             _ => {}
         }
@@ -320,7 +320,7 @@ impl Driver {
     }
 
     /// Updates the addresses of this host, and its mode in the DHT, which depends on them.
-    fn tell_addresses(&mut self) {
+    fn report_addresses(&mut self) {
         let all: Vec<Multiaddr> = self.announced.iter().chain(self.swarm.listeners()).cloned().collect();
         // Only public addresses are announced to the DHT. If there are none, this is a private network, and all
         // addresses are announced.

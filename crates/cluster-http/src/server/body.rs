@@ -121,7 +121,7 @@ const LEFT_WITHIN: Duration = Duration::from_secs(1);
 
 /// Discards the unread rest of a body. Returns whether the connection can be reused. A client that waits for `100
 /// Continue` (`asks_first`) must not be asked for a body that is not needed.
-pub(super) async fn pass_over(mut left: Incoming, asks_first: bool) -> bool {
+pub(super) async fn skip_over(mut left: Incoming, asks_first: bool) -> bool {
     if left.is_end_stream() || asks_first {
         return left.is_end_stream();
     }

@@ -1,6 +1,6 @@
 //! Connections: accepts a limited number of them, serves them with hyper, and closes them when they stall.
 
-use super::body::{Guarded, RequestBody, ResponseBody, pass_over};
+use super::body::{Guarded, RequestBody, ResponseBody, skip_over};
 use super::listener::{BoundListener, Connection};
 use super::target::Target;
 use super::tls::{Replayed, Tls};
@@ -236,7 +236,7 @@ async fn converse<I: Cut, H: Handler>(
             let mut response = handler.handle(from, request).await;
             // If the handler has dropped the body, nobody reads the rest.
             if let Some(left) = Arc::into_inner(body)
-                && !pass_over(left.into_inner().unwrap_or_else(PoisonError::into_inner), asks_first).await
+                && !skip_over(left.into_inner().unwrap_or_else(PoisonError::into_inner), asks_first).await
             {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }

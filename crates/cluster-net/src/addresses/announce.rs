@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 /// How many addresses are announced at most; the library does not keep more. There can be more if this machine has many
 /// network interfaces, or if peers see us at unusual addresses.
-const TOLD_MAX: usize = 20;
+const REPORTED_MAX: usize = 20;
 
 /// What the configuration says about the addresses to announce.
 #[derive(Debug, Clone, Default)]
@@ -74,7 +74,7 @@ impl Announce {
         let mut told = Vec::new();
         for address in self.instead.iter().cloned().chain(own) {
             let wanted = !self.never.iter().any(|never| never.matches(&address));
-            if wanted && !told.contains(&address) && told.len() < TOLD_MAX {
+            if wanted && !told.contains(&address) && told.len() < REPORTED_MAX {
                 told.push(address);
             }
         }

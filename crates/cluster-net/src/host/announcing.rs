@@ -10,7 +10,7 @@ use std::time::Instant;
 
 impl Driver {
     /// Announces our present addresses, if they have changed: to connected peers and on the local network.
-    pub(super) fn tell_addresses(&mut self) {
+    pub(super) fn report_addresses(&mut self) {
         // Relayed addresses come with our peer ID.
         let own = self.swarm.listeners().chain(self.observed.all()).map(|address| split(address).0).collect();
         let wanted = self.announce.choose(without_useless_relays(own));
@@ -41,7 +41,7 @@ impl Driver {
             && (is_listened_on() || !is_of_this_machine(&address))
             && self.observed.add(address, Instant::now())
         {
-            self.tell_addresses();
+            self.report_addresses();
         }
     }
 

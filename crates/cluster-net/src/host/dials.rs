@@ -71,7 +71,7 @@ impl Dials {
             None => Next::Search,
             Some(searches) => {
                 if searches.is_empty() {
-                    self.tell_reason(peer);
+                    self.report_reason(peer);
                 }
                 Next::Nothing
             }
@@ -106,7 +106,7 @@ impl Dials {
     }
 
     /// Gives all callers the error of the last dial, because nothing is left to try.
-    pub(super) fn tell_reason(&mut self, peer: &PeerId) {
+    pub(super) fn report_reason(&mut self, peer: &PeerId) {
         let reason = self.0.get(peer).map(|dial| dial.reason.clone()).unwrap_or_default();
         self.tell(peer, Err(reason));
     }

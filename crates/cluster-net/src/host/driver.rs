@@ -97,7 +97,7 @@ impl Driver {
             observed: Observed::default(),
             strangers: Strangers::default(),
         };
-        driver.tell_addresses();
+        driver.report_addresses();
         if let Some(reachability) = options.reachability {
             driver.set_reachability(reachability);
         }
@@ -181,7 +181,7 @@ impl Driver {
             SwarmEvent::IncomingConnectionError { send_back_addr, error, .. } => {
                 self.on_refused(&send_back_addr, &error);
             }
-            SwarmEvent::NewListenAddr { .. } | SwarmEvent::ExpiredListenAddr { .. } => self.tell_addresses(),
+            SwarmEvent::NewListenAddr { .. } | SwarmEvent::ExpiredListenAddr { .. } => self.report_addresses(),
             SwarmEvent::NewExternalAddrCandidate { address } => self.on_observed(address),
             SwarmEvent::ListenerClosed { listener_id, reason, addresses } => {
                 if let Some(peer) = self.relays.remove(&listener_id) {
@@ -189,7 +189,7 @@ impl Driver {
                 } else if let Err(error) = reason {
                     tracing::error!(?addresses, %error, "a listener has closed");
                 }
-                self.tell_addresses();
+                self.report_addresses();
             }
             _ => {}
         }
@@ -250,7 +250,7 @@ impl Driver {
         if cluster_transport::is_wrong_secret(error) {
             // Without the right secret we cannot learn the peer ID, so the IP address is used.
             let host: Multiaddr = address.iter().take(1).collect();
-            self.tell_of_stranger(&host.to_string(), &cluster_transport::WrongSecret.to_string(), false);
+            self.log_unknown_peer(&host.to_string(), &cluster_transport::WrongSecret.to_string(), false);
         } else {
             tracing::debug!(%address, error = %cluster_transport::root_cause(error), "an incoming connection failed");
         }
@@ -258,7 +258,7 @@ impl Driver {
 
     /// Logs that a peer has a different secret, once per peer. It is only a warning if the peer should belong to our
     /// cluster; other clusters on the same network are normal.
-    pub(super) fn tell_of_stranger(&mut self, who: &str, reason: &str, is_ours: bool) {
+    pub(super) fn log_unknown_peer(&mut self, who: &str, reason: &str, is_ours: bool) {
         if !self.strangers.note(who, Instant::now()) {
             return;
         }

@@ -65,7 +65,7 @@ impl Driver {
         }
         if cluster_transport::is_stranger(error) {
             let is_ours = lock(&self.shared.book).is_seen(&peer) || self.dials.is_awaited(&peer);
-            self.tell_of_stranger(&peer.to_string(), &reason, is_ours);
+            self.log_unknown_peer(&peer.to_string(), &reason, is_ours);
         }
         if self.dials.failed(&peer, id, &reason) == Next::Search {
             self.search(peer);
@@ -90,7 +90,7 @@ impl Driver {
         if !untried.is_empty() {
             self.dial(peer, untried);
         } else if nobody_to_ask {
-            self.dials.tell_reason(&peer);
+            self.dials.report_reason(&peer);
         }
     }
 
@@ -121,7 +121,7 @@ impl Driver {
         if step.last
             && let Some(peer) = self.dials.search_ended((table, id))
         {
-            self.dials.tell_reason(&peer);
+            self.dials.report_reason(&peer);
         }
     }
 

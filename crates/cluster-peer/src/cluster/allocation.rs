@@ -65,7 +65,7 @@ impl MainCluster {
                     sleep(&*self.parts.clock, LOOKED_FOR_EVERY).await;
                     continue;
                 }
-                self.tell_who_is_left_out(&choice);
+                self.log_excluded_peers(&choice);
             }
             return chosen;
         }
@@ -94,7 +94,7 @@ impl MainCluster {
     }
 
     /// Logs which members cannot get a pin, and why. The error for the client refers to the log.
-    fn tell_who_is_left_out(&self, choice: &Choice) {
+    fn log_excluded_peers(&self, choice: &Choice) {
         let why = |member: &PeerId| {
             if !self.is_allowed(member) {
                 return Some("excluded by pin_only_on_trusted_peers or pin_only_on_untrusted_peers".to_owned());

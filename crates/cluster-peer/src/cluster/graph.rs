@@ -25,7 +25,7 @@ impl MainCluster {
     /// Asks every member which peers it is connected to. A member that does not answer is in the graph without links.
     pub(super) async fn draw_graph(&self) -> Result<ConnectGraph, ClusterError> {
         let members = self.parts.consensus.peers().await?;
-        let asked = members.into_iter().map(|member| async move { (member, self.ask_whom_it_sees(member).await) });
+        let asked = members.into_iter().map(|member| async move { (member, self.ask_for_connections(member).await) });
         let answers: Vec<_> = futures::stream::iter(asked).buffer_unordered(ASKED_AT_ONCE).collect().await;
         let mut graph = ConnectGraph {
             cluster_id: self.parts.rpc.me(),
@@ -48,7 +48,7 @@ impl MainCluster {
         Ok(graph)
     }
 
-    async fn ask_whom_it_sees(&self, member: PeerId) -> Result<Seen, RpcError> {
+    async fn ask_for_connections(&self, member: PeerId) -> Result<Seen, RpcError> {
         let asked = async {
             let mut pages = self.parts.rpc.stream::<ClusterRpc::Peers>(Target::Peer(member), ());
             let mut peers = Vec::new();

@@ -27,7 +27,7 @@ impl Component for MainCluster {
         self.resume_drain().map_err(|error| StartError { component: "cluster", reason: error.to_string() })?;
         let _first_start = self.tasks.set(tasks.clone());
         self.expect_metrics();
-        self.tell_addresses();
+        self.report_addresses();
         tasks.spawn_until_stopped("cluster-ready", Arc::clone(&self).become_ready());
         tasks.spawn_until_stopped("cluster-consensus", Arc::clone(&self).watch_consensus());
         tasks.spawn_until_stopped("cluster-ping", Arc::clone(&self).keep_pinging());
@@ -96,7 +96,7 @@ impl Cluster for MainCluster {
     }
 
     async fn pin_path(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
-        self.pin_what_path_leads_to(path, options).await
+        self.resolve_and_pin(path, options).await
     }
 
     async fn unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {

@@ -70,7 +70,7 @@ impl MainCluster {
     }
 
     /// Logs the addresses of this peer, so that the operator can use them to bootstrap the next peer.
-    pub(super) fn tell_addresses(&self) {
+    pub(super) fn report_addresses(&self) {
         let lines: String = self.own_addresses().iter().map(|address| format!("        {address}\n")).collect();
         tracing::info!("IPFS Cluster v{VERSION} listening on:\n{lines}");
     }
@@ -128,7 +128,7 @@ impl MainCluster {
 
 /// Whether other peers can use this address of a daemon. True for domain names, and for the IP addresses that Go calls
 /// global unicast (private addresses are among them).
-pub(super) fn is_of_use_to_others(address: &Multiaddr) -> bool {
+pub(super) fn is_reachable_by_others(address: &Multiaddr) -> bool {
     match address.iter().next() {
         _ if is_name(address) => true,
         Some(Protocol::Ip4(ip)) => {
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn only_usable_addresses_are_announced_to_other_peers() {
-        let told = |text: &str| is_of_use_to_others(&text.parse().expect("an address"));
+        let told = |text: &str| is_reachable_by_others(&text.parse().expect("an address"));
         assert!(told("/ip4/10.9.9.9/tcp/4001") && told("/dns4/host/tcp/1") && told("/ip6/fc00::1/tcp/1"));
         assert!(!told("/ip4/127.0.0.1/tcp/4001") && !told("/ip6/fe80::1/tcp/1") && !told("/ip4/0.0.0.0/tcp/1"));
     }

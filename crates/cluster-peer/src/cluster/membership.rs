@@ -150,19 +150,19 @@ impl MainCluster {
     /// Moves the pins of a peer to others, removes it, and asks it to leave. Does not wait until others have the
     /// content.
     pub(super) async fn remove_at_once(&self, peer: PeerId, is_gone: bool) -> Result<(), ClusterError> {
-        let mut moved = self.vacate(peer, is_gone).await?;
+        let mut moved = self.reallocate_from(peer, is_gone).await?;
         self.parts.consensus.remove_peer(&peer).await?;
         if peer != self.parts.rpc.me() {
             // Until it was removed, the peer could get new pins: move those too. (If this peer has removed itself, it
             // cannot change the pinset any more.)
-            moved += self.vacate(peer, true).await?;
+            moved += self.reallocate_from(peer, true).await?;
         }
         tracing::info!(%peer, pins = moved, "a peer was removed");
         // A leader notifies the peer itself. Also, the peer may be in another cluster by now, and this call would
         // remove it from that one.
         let is_told = self.parts.consensus.leadership() != Leadership::EveryPeer;
         if peer != self.parts.rpc.me() && !is_gone && !is_told {
-            self.tell_to_leave(peer).await;
+            self.ask_to_leave(peer).await;
         }
         self.parts.network.protect(&peer, false);
         Ok(())
@@ -174,7 +174,7 @@ impl MainCluster {
         if !self.answers(&peer).await {
             return Ok(false);
         }
-        self.check_vacate(peer).await?;
+        self.check_reallocation(peer).await?;
         match self.drain_member(peer, Some(DrainOrder::Remove)).await {
             Ok(_) => {}
             Err(DrainRefused::Cannot) => {
@@ -194,7 +194,7 @@ impl MainCluster {
 
     /// Notifies a removed peer that it was removed. It also learns that from the other peers; a peer of the reference
     /// ignores this call.
-    async fn tell_to_leave(&self, peer: PeerId) {
+    async fn ask_to_leave(&self, peer: PeerId) {
         let telling = self.parts.rpc.call::<ConsensusRpc::RmPeer>(Target::Peer(peer), peer);
         match in_time(&*self.parts.clock, ANSWER_MAX, telling).await {
             Some(Ok(())) => {}

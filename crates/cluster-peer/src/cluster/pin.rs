@@ -93,7 +93,7 @@ impl MainCluster {
         self.allocate(&pin).await
     }
 
-    pub(super) async fn pin_what_path_leads_to(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
+    pub(super) async fn resolve_and_pin(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
         self.refuse_if_follower()?;
         let cid = self.parts.connector.resolve(path).await?;
         self.log_pin(Pin::new(cid, options)).await

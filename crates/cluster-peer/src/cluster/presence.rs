@@ -73,7 +73,7 @@ impl MainCluster {
             if self.parts.consensus.leadership() == Leadership::EveryPeer {
                 self.parts.consensus.remove_peer(&peer).await?;
             }
-            let moved = self.vacate(peer, true).await?;
+            let moved = self.reallocate_from(peer, true).await?;
             self.parts.network.protect(&peer, false);
             self.forget_removal(&peer);
             tracing::info!(%peer, late_pins = moved, "a peer was removed after draining");

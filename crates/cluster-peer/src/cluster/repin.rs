@@ -100,9 +100,9 @@ impl MainCluster {
 
     /// Moves every pin of a peer to others. Returns how many were moved. Unless the peer is gone already, nothing is
     /// changed if any pin would be left with fewer peers than its minimum.
-    pub(super) async fn vacate(&self, peer: PeerId, is_gone: bool) -> Result<usize, ClusterError> {
+    pub(super) async fn reallocate_from(&self, peer: PeerId, is_gone: bool) -> Result<usize, ClusterError> {
         if !is_gone {
-            self.check_vacate(peer).await?;
+            self.check_reallocation(peer).await?;
         }
         let mut choice = self.choice().await?;
         choice.members.remove(&peer);
@@ -131,7 +131,7 @@ impl MainCluster {
     ///
     /// # Errors
     /// How many pins would be held by fewer peers than their minimum.
-    pub(super) async fn check_vacate(&self, peer: PeerId) -> Result<(), ClusterError> {
+    pub(super) async fn check_reallocation(&self, peer: PeerId) -> Result<(), ClusterError> {
         let mut choice = self.choice().await?;
         choice.members.remove(&peer);
         let gone = BTreeSet::from([peer]);

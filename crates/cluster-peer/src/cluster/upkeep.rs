@@ -2,7 +2,7 @@
 //! failed pins.
 
 use super::MainCluster;
-use super::members::is_of_use_to_others;
+use super::members::is_reachable_by_others;
 use cluster_component::component::Informer;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
@@ -72,7 +72,7 @@ impl MainCluster {
         PingValue {
             peer_name: self.config.peername.clone(),
             ipfs_id: daemon.id,
-            ipfs_addresses: daemon.addresses.into_iter().filter(is_of_use_to_others).collect(),
+            ipfs_addresses: daemon.addresses.into_iter().filter(is_reachable_by_others).collect(),
         }
     }
 

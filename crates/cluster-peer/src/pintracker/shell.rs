@@ -463,7 +463,7 @@ impl TrackerShell {
 
     /// Whether there are pins but no rows at all. This happens after the pinset was imported, or if another
     /// implementation ran here until now. In the second case the daemon already has all the CIDs.
-    fn begins_anew(&self) -> bool {
+    fn starts_over(&self) -> bool {
         self.has_no_rows() && self.state.page(None, 1).is_ok_and(|pins| !pins.is_empty())
     }
 
@@ -478,7 +478,7 @@ impl TrackerShell {
     }
 
     async fn keep_comparing(self: Arc<Self>) {
-        if self.memory == Memory::Lost || self.begins_anew() {
+        if self.memory == Memory::Lost || self.starts_over() {
             self.take_over_what_is_held().await;
         }
         let mut is_compared = false;
@@ -510,7 +510,7 @@ impl TrackerShell {
         }
         // Until the daemon has listed its pins, it may have CIDs without a row, even CIDs that leave the pinset in the
         // meantime.
-        let lacks_rows = self.begins_anew();
+        let lacks_rows = self.starts_over();
         self.driven().machine.set_lacks_rows(lacks_rows);
         tasks.spawn_until_stopped("tracker-changes", Arc::clone(&self).follow_changes());
         tasks.spawn_until_stopped("tracker-tick", Arc::clone(&self).tick());

@@ -347,7 +347,7 @@ async fn a_pin_that_cannot_be_read_does_not_keep_others_from_being_compared() {
     garbage.put(Table::Pins, cid(1).sort_key(), vec![0xff]);
     world.store.write(garbage).expect("written");
     state.apply(&[PinsetChange::Pinned(Arc::new(pin(2, "p")))], Bytes::new()).expect("pinned");
-    consensus.tell_to_compare();
+    consensus.request_resync();
 
     let is_found = || {
         world.clock.advance(Duration::from_millis(100));

@@ -31,7 +31,7 @@ impl RaftConsensus {
         let refused = |error: &dyn fmt::Display| Answer::Refused(error.to_string());
         let (sender, cluster) = message.sender();
         if ClusterId::differ(cluster, running.machine.cluster()) {
-            self.tell_of_stranger(sender);
+            self.log_unknown_peer(sender);
             return Ok(Answer::OtherCluster);
         }
         if let Some(reason) = self.objection(&running, &message) {
@@ -130,7 +130,7 @@ impl RaftConsensus {
     }
 
     /// Logs once that a peer of another cluster treats this peer as a member.
-    fn tell_of_stranger(&self, sender: Option<Member>) {
+    fn log_unknown_peer(&self, sender: Option<Member>) {
         // A piece of a snapshot does not name its sender. The leader sends other messages too.
         if let Some(sender) = sender.filter(|sender| self.told.is_first(*sender)) {
             tracing::error!(

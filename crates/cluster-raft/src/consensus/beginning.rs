@@ -45,7 +45,7 @@ impl RaftConsensus {
                     self.listen();
                     break;
                 }
-                Plan::BeTakenIn(knowing) => {
+                Plan::WaitToBeAdded(knowing) => {
                     tracing::warn!("this peer is a cluster member but has no raft state: asking to be added again");
                     self.note_not_founded(founding::lost("no leader was found"));
                     let knowing: Vec<PeerId> = knowing.iter().filter_map(Member::peer).collect();

@@ -197,7 +197,7 @@ impl RaftConsensus {
 
     /// Returns as soon as a peer that was a member at its start learns that it was removed. Without this check
     /// it would wait for entries that nobody sends.
-    async fn until_put_out(&self, running: &Running) -> String {
+    async fn until_removed(&self, running: &Running) -> String {
         // A peer that its own log does not list is being added, unless it was stopped between its removal and its
         // shutdown.
         if !members(running).contains(&self.me()) && (!self.parts.join.is_empty() || running.restored.is_none()) {
@@ -213,7 +213,7 @@ impl RaftConsensus {
 
     /// Logs when this peer has no leader because it was removed. It may have missed the notification, for example while
     /// it was suspended.
-    async fn tell_if_put_out(self: Arc<Self>) {
+    async fn notify_if_removed(self: Arc<Self>) {
         let Ok(running) = self.running() else { return };
         let is_led = || running.engine.metrics().borrow().current_leader.is_some();
         loop {
@@ -341,7 +341,7 @@ impl Consensus for RaftConsensus {
         tokio::select! {
             biased;
             in_step = running.runtime.enter(self.until_in_step(&running)) => in_step,
-            why = running.runtime.enter(self.until_put_out(&running)) => Err(ConsensusError::NoLeader(why)),
+            why = running.runtime.enter(self.until_removed(&running)) => Err(ConsensusError::NoLeader(why)),
         }
     }
 

@@ -84,14 +84,14 @@ impl RaftConsensus {
         });
         let (changes_of_members, waiting) = mpsc::channel(CHANGES_OF_MEMBERS_MAX);
         spawn("raft-members", make_changes(members, waiting));
-        spawn("raft-leader", tell_of_leaders(engine.clone()));
+        spawn("raft-leader", log_leaders(engine.clone()));
         let words = ["pin committed to global state", "unpin committed to global state"];
         let write = |line: fmt::Arguments<'_>| tracing::info!("{line}");
         let logged = log_changes(Arc::clone(&self.parts.clock), self.changes.subscribe(), words, write);
         spawn("raft-log", logged);
         let running = Running { runtime, engine, log, machine, orders, changes_of_members, restored };
         *self.running.lock().unwrap_or_else(PoisonError::into_inner) = Some(running);
-        spawn("raft-put-out", Arc::clone(&self).tell_if_put_out());
+        spawn("raft-put-out", Arc::clone(&self).notify_if_removed());
         spawn("raft-identity", Arc::clone(&self).give_identity());
         if !founded && founds {
             spawn("raft-founding", self.found_with(others.into_iter().collect()));
@@ -104,7 +104,7 @@ impl RaftConsensus {
 }
 
 /// Logs who leads, whenever that changes.
-async fn tell_of_leaders(engine: Engine) {
+async fn log_leaders(engine: Engine) {
     let (mut metrics, mut last) = (engine.metrics(), None);
     loop {
         let (leader, term) = {

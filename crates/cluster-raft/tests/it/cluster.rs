@@ -366,8 +366,8 @@ async fn a_new_peer_waits_only_while_the_pinset_is_arriving() {
     let began = Instant::now();
     let new = world.stage(2).await;
     let (old, joining) = (world.at(0), world.at(new));
-    let (taken_in, ready) = tokio::join!(old.add_peer(peer(2)), joining.ready());
-    taken_in.expect("added");
+    let (admitted, ready) = tokio::join!(old.add_peer(peer(2)), joining.ready());
+    admitted.expect("added");
     ready.expect("ready");
     assert!(began.elapsed() > Duration::from_secs(4), "it took only {:?}", began.elapsed());
     has_all(&world, new, 0..750).await;

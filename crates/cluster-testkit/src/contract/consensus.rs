@@ -35,7 +35,7 @@ pub async fn run(subject: &Subject) {
     assert_ne!(consensus.leadership(), Leadership::Electing, "ready means that changes can be ordered");
 
     trust_can_change(&**consensus);
-    changes_are_visible_and_told(&**consensus).await;
+    changes_are_visible_and_published(&**consensus).await;
     many_at_once_are_all_there(consensus).await;
     consensus.wait_for_sync().await.expect("in sync");
 
@@ -56,7 +56,7 @@ fn trust_can_change(consensus: &dyn Consensus) {
     );
 }
 
-async fn changes_are_visible_and_told(consensus: &dyn Consensus) {
+async fn changes_are_visible_and_published(consensus: &dyn Consensus) {
     let mut changes = consensus.changes();
 
     consensus.log_pin(pin(1, "one")).await.expect("pinned");

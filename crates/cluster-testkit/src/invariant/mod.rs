@@ -73,7 +73,7 @@ impl WorldView {
     pub fn check_safety(&self) -> Result<(), String> {
         let checks = [
             pinset::same_heads_same_pins,
-            pinset::digests_tell_pinsets_apart,
+            pinset::digests_distinguish_pinsets,
             acknowledged::at_its_peer,
             allocations::at_most,
             queue::counters,

@@ -24,7 +24,7 @@ pub fn same_heads_same_pins(world: &WorldView) -> Result<(), String> {
 ///
 /// # Errors
 /// Which peers' digests are wrong.
-pub fn digests_tell_pinsets_apart(world: &WorldView) -> Result<(), String> {
+pub fn digests_distinguish_pinsets(world: &WorldView) -> Result<(), String> {
     for (peer, view) in &world.peers {
         for (other, seen) in &world.peers {
             let (same_digest, same_pins) = (view.digest == seen.digest, view.pins == seen.pins);
@@ -77,15 +77,15 @@ mod tests {
     #[test]
     fn a_digest_that_does_not_match_its_pins_is_detected() {
         let (mut world, one, other) = healthy();
-        assert_eq!(digests_tell_pinsets_apart(&world), Ok(()));
+        assert_eq!(digests_distinguish_pinsets(&world), Ok(()));
 
         // A change that was not counted, and one that was counted and not made.
         world.peers.entry(other).or_default().pins.clear();
-        assert!(digests_tell_pinsets_apart(&world).is_err());
+        assert!(digests_distinguish_pinsets(&world).is_err());
         let pins = world.peers.entry(one).or_default().pins.clone();
         let view = world.peers.entry(other).or_default();
         (view.pins, view.digest) = (pins, PinsetDigest::from_bytes(&[1; 32]));
-        assert!(digests_tell_pinsets_apart(&world).is_err());
+        assert!(digests_distinguish_pinsets(&world).is_err());
     }
 
     #[test]

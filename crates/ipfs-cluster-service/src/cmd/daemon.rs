@@ -69,9 +69,9 @@ pub(super) fn run_then(folder: &Folder, joining: &Joining, started: impl AsyncFn
         let node = run::start(configuration, identity, folder.clone(), &mut signals).await.map_err(not_started)?;
         started(&node).await;
         run::until_it_ends(node, &mut signals).await.map_err(|ended| match ended {
-            Trouble::NotTakenIn(reason) => Failure::new("joining the cluster", reason),
+            Trouble::NotAdmitted(reason) => Failure::new("joining the cluster", reason),
             Trouble::Unusable(reason) => Failure::new("waiting for the pinset", reason),
-            Trouble::Impatience => Failure::new("shutting down cluster", "exiting cluster NOW"),
+            Trouble::ForcedStop => Failure::new("shutting down cluster", "exiting cluster NOW"),
         })
     })
 }

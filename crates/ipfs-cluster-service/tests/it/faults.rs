@@ -71,7 +71,7 @@ async fn survive(consensus: &'static str) {
     while !wish.is_over(figures.rounds, began) {
         let plan = Plan::draw(&chance, wish.peers, cluster.leader());
         if let Err(trouble) = round(&mut cluster, &crowd, &plan, &mut figures).await {
-            cluster.tell_last_words();
+            cluster.report_final_error();
             panic!("seed {}, round {}, {plan}: {trouble}\n{figures}", wish.seed, figures.rounds);
         }
         eprintln!("{:5.0} s  {plan}: {}", began.elapsed().as_secs_f64(), figures.of_round());

@@ -3,7 +3,7 @@
 
 use crate::content::add;
 use crate::embedded::disk_bytes;
-use crate::peer::{DEADLINE, Peer, ctl, program_beside};
+use crate::peer::{DEADLINE, Peer, ctl, sibling_program};
 use crate::pins::{cid, named};
 use crate::place::{Place, read};
 use crate::raft_cluster::{has_all, start_all, three};
@@ -19,7 +19,7 @@ use std::time::Instant;
 
 /// The follower program.
 fn follow() -> Command {
-    let mut command = Command::new(program_beside("ipfs-cluster-follow"));
+    let mut command = Command::new(sibling_program("ipfs-cluster-follow"));
     command.env_clear().env("CLUSTER_MDNSINTERVAL", "0s").env("CLUSTER_LISTENMULTIADDRESS", "/ip4/127.0.0.1/tcp/0");
     command
 }

@@ -129,10 +129,7 @@ fn proc_invalid_car_files_are_reported_with_the_reason_and_pin_nothing() {
         (&recorded("truncated_block"), "truncated, or not a CAR file (unexpected EOF)".to_owned()),
         (&recorded("no_roots"), "the file has no roots".to_owned()),
         (&recorded("header_only"), "is incomplete: block".to_owned()),
-        (
-            &recorded("version_3"),
-            "not a valid CAR file of version 1 or 2: invalid car version: 3".to_owned(),
-        ),
+        (&recorded("version_3"), "not a valid CAR file of version 1 or 2: invalid car version: 3".to_owned()),
         (&recorded("garbage"), "truncated, or not a CAR file".to_owned()),
         (&empty, "it is empty".to_owned()),
         (&not_there, "no such file".to_owned()),
@@ -252,7 +249,11 @@ fn proc_pins_of_a_kubo_are_imported_and_failures_are_reported() {
         roots
     };
     assert_eq!(sorted(run.roots), sorted(vec![good.clone(), direct.clone()]));
-    assert!(run.stderr.contains(&format!("{lied} was not imported: the DAG of {lied} is incomplete")), "{}", run.stderr);
+    assert!(
+        run.stderr.contains(&format!("{lied} was not imported: the DAG of {lied} is incomplete")),
+        "{}",
+        run.stderr
+    );
     assert!(run.stderr.contains(&format!("{gone} was not imported: ")), "{}", run.stderr);
     assert!(run.stderr.contains("2 pins could not be imported"), "{}", run.stderr);
 

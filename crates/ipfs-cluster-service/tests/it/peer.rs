@@ -52,7 +52,7 @@ pub(crate) fn run_by(mut outer: Command, program: &Command) -> Command {
 
 /// The command-line tool `ipfs-cluster-ctl`.
 pub(crate) fn ctl() -> Command {
-    let mut command = Command::new(program_beside("ipfs-cluster-ctl"));
+    let mut command = Command::new(sibling_program("ipfs-cluster-ctl"));
     command.env_clear();
     command
 }
@@ -60,7 +60,7 @@ pub(crate) fn ctl() -> Command {
 /// Returns the path of another program of the workspace, and builds it if necessary. This builds all programs at once,
 /// as for the tests. A single one would use different features of its dependencies, so that all of these would be
 /// compiled again.
-pub(crate) fn program_beside(name: &str) -> PathBuf {
+pub(crate) fn sibling_program(name: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_BIN_EXE_ipfs-cluster-service")).with_file_name(name);
     if !path.exists() {
         let built = Command::new(env!("CARGO")).args(["build", "--locked", "--workspace", "--bins"]).status();

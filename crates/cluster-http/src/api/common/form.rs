@@ -68,7 +68,7 @@ impl Form {
     /// skipped.
     pub(super) async fn next_part(&mut self) -> Result<Option<HeaderMap>, FormError> {
         let is_first = self.at == At::Preamble;
-        self.pass_over().await?;
+        self.skip_over().await?;
         if self.at == At::End {
             return Ok(None);
         }
@@ -97,7 +97,7 @@ impl Form {
         Ok(Some(head))
     }
 
-    async fn pass_over(&mut self) -> Result<(), FormError> {
+    async fn skip_over(&mut self) -> Result<(), FormError> {
         let mut passed = 0;
         while let Some(bytes) = self.content().await? {
             passed += bytes.len();

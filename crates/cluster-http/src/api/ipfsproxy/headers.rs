@@ -80,7 +80,7 @@ impl Extracted {
 /// [`Extracted::of`] returned for the request. This check is necessary because browsers send such requests anyway, and
 /// only hide the response from the page. Requests for links and images have no `Origin`, and without TLS they carry no
 /// other sign of their source. In that case browsers are rejected, as in Kubo.
-pub(super) fn is_of_strange_page(asked: &HeaderMap, allowed: &HeaderMap) -> bool {
+pub(super) fn is_cross_origin(asked: &HeaderMap, allowed: &HeaderMap) -> bool {
     let is_elsewhere = |value: &HeaderValue| value == "cross-site" || value == "same-site";
     let is_browser = |agent: &HeaderValue| agent.as_bytes().starts_with(b"Mozilla/");
     let is_of_page = asked.contains_key(ORIGIN)
@@ -139,9 +139,9 @@ mod tests {
         let agent = ("user-agent", "Mozilla/5.0 (X11; Linux x86_64)");
         let (typed, silent) = (headers(&[("sec-fetch-site", "none"), agent]), headers(&[agent]));
 
-        assert!(is_of_strange_page(&page, &nothing) && is_of_strange_page(&picture, &nothing));
-        assert!(is_of_strange_page(&silent, &nothing), "an image from a server without TLS");
-        assert!(!is_of_strange_page(&page, &allowed));
-        assert!(!is_of_strange_page(&typed, &nothing) && !is_of_strange_page(&nothing, &nothing));
+        assert!(is_cross_origin(&page, &nothing) && is_cross_origin(&picture, &nothing));
+        assert!(is_cross_origin(&silent, &nothing), "an image from a server without TLS");
+        assert!(!is_cross_origin(&page, &allowed));
+        assert!(!is_cross_origin(&typed, &nothing) && !is_cross_origin(&nothing, &nothing));
     }
 }

@@ -4,7 +4,7 @@
 use super::config::IpfsProxyConfig;
 use super::dial::Dialer;
 use super::forward::Upstream;
-use super::headers::{Extracted, is_of_strange_page};
+use super::headers::{Extracted, is_cross_origin};
 use super::{content, node, outlast, pins, repo};
 use crate::api::common::query;
 use crate::server::{
@@ -336,7 +336,7 @@ impl Proxy {
                 let headers = extracted.of(&parts, upstream).await;
                 let request = ProxyRequest { parts, query: pairs, in_path: None, headers };
                 match ours {
-                    _ if is_of_strange_page(&request.parts.headers, &request.headers) => {
+                    _ if is_cross_origin(&request.parts.headers, &request.headers) => {
                         // The daemon refuses such pages too, when requests are passed on to it.
                         let text = "this origin is not allowed: see API.HTTPHeaders in the IPFS daemon's configuration";
                         request.error(StatusCode::FORBIDDEN, text)

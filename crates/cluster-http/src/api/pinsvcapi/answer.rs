@@ -39,7 +39,7 @@ pub(super) fn bad_request(details: impl Into<String>) -> Answer {
 /// The response for a failed call.
 pub(super) fn failure(failed: &RpcError) -> Answer {
     let status = match failed.kind {
-        _ if is_not_there(failed) => StatusCode::NOT_FOUND,
+        _ if is_not_found(failed) => StatusCode::NOT_FOUND,
         RpcErrorKind::Invalid => StatusCode::BAD_REQUEST,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
@@ -47,6 +47,6 @@ pub(super) fn failure(failed: &RpcError) -> Answer {
 }
 
 /// Whether the call failed because the pin does not exist.
-pub(super) fn is_not_there(failed: &RpcError) -> bool {
+pub(super) fn is_not_found(failed: &RpcError) -> bool {
     failed.kind == RpcErrorKind::NotFound || failed.is_not_pinned()
 }

@@ -56,7 +56,7 @@ async fn pick<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
         match rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
             Ok(pin) if query.time_of(&pin).is_none() => Ok(None),
             Ok(pin) => Ok(Some((pin, rpc.call::<Cluster::Status>(Target::Local, cid).await?))),
-            Err(error) if answer::is_not_there(&error) => Ok(None),
+            Err(error) if answer::is_not_found(&error) => Ok(None),
             Err(error) => Err(error),
         }
     });

@@ -48,7 +48,7 @@ async fn find(rpc: &Rpc, id: &str, when_gone: &str) -> Result<Pin, Answer> {
     match rpc.call::<Cluster::PinGet>(Target::Local, id.cid).await {
         Ok(pin) if pin.kind == PinType::Data && id.means(&pin) => Ok(pin),
         Ok(_) => Err(gone()),
-        Err(failed) if answer::is_not_there(&failed) => Err(gone()),
+        Err(failed) if answer::is_not_found(&failed) => Err(gone()),
         Err(failed) => Err(answer::failure(&failed)),
     }
 }
@@ -89,7 +89,7 @@ async fn put_in_place(rpc: &Rpc, old: &Pin, wanted: &Wanted) -> Result<Pin, RpcE
         // The new pin is safe now. If this fails, both pins exist, and the client gets an error.
         match rpc.call::<Cluster::Unpin>(Target::Local, old.cid).await {
             Ok(_) => {}
-            Err(error) if answer::is_not_there(&error) => {}
+            Err(error) if answer::is_not_found(&error) => {}
             Err(error) => return Err(error),
         }
     }

@@ -224,7 +224,8 @@ impl World {
                 peer.setup.join.clear(); // Later starts need no `--bootstrap`.
             }
             let failure = self.cluster.peers[number].failure();
-            let is_no_member = failure.as_ref().is_some_and(|reason| reason.contains("is no longer a member of its cluster"));
+            let is_no_member =
+                failure.as_ref().is_some_and(|reason| reason.contains("is no longer a member of its cluster"));
             if self.cluster.is_removed(number) || is_no_member {
                 self.note(format!("{number} has left: its disk is wiped"));
                 self.cluster.change(number, Peer::stop);

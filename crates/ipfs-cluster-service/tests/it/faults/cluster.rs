@@ -83,7 +83,7 @@ impl Cluster {
     }
 
     /// Prints the latest log lines of all peers.
-    pub(super) fn tell_last_words(&mut self) {
+    pub(super) fn report_final_error(&mut self) {
         self.listen();
         for (at, lines) in self.said.iter().enumerate() {
             lines.iter().for_each(|line| eprintln!("peer{}: {line}", at + 1));
