@@ -4,8 +4,9 @@
 use crate::component::PinsetChange;
 use crate::ports::Clock;
 use cluster_types::Time;
+use parking_lot::Mutex;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
@@ -41,7 +42,7 @@ impl Burst {
 
     /// Counts a line. Returns how many were left out in the second that has just ended, and whether to write this one.
     fn count(&self, now: Time) -> (u64, bool) {
-        let mut second = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut second = self.0.lock();
         let mut left_out = 0;
         if now.mono.saturating_sub(second.began) >= Duration::from_secs(1) {
             left_out = second.lines.saturating_sub(LINES_MAX);

@@ -17,6 +17,7 @@ pub mod metrics;
 pub mod ports;
 pub mod rpc;
 pub mod tasks;
+pub mod text;
 pub mod trace;
 
 use futures::stream::BoxStream;

@@ -2,9 +2,10 @@
 //!
 //! (The metrics that peers exchange, such as free space, are separate: `cluster_types::Metric`.)
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// A peer that receives nothing for this long does not count as catching up any more.
@@ -194,13 +195,13 @@ impl Observed {
 
     /// Adds a size.
     pub fn saw(&self, size: u64) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).observe(size);
+        self.0.lock().observe(size);
     }
 
     /// The histogram so far.
     #[must_use]
     pub fn get(&self) -> Distribution {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 
@@ -351,7 +352,7 @@ impl Default for Metrics {
 impl Metrics {
     /// Counts an answered request.
     pub fn request(&self, kind: RequestKind, took: Duration) {
-        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut requests = self.requests.lock();
         if requests.len() < KINDS_MAX || requests.contains_key(&kind) {
             requests.entry(kind).or_insert_with(|| Distribution::of(&TIMES)).observe(micros(took));
         }
@@ -364,7 +365,7 @@ impl Metrics {
             sent: Distribution::of(&SIZES),
             received: Distribution::of(&SIZES),
         };
-        let mut calls = self.daemon.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.daemon.lock();
         let of_status = calls.entry(call.status).or_insert_with(none);
         of_status.times.observe(micros(call.took));
         of_status.sent.observe(call.sent);
@@ -374,19 +375,19 @@ impl Metrics {
     /// All requests to the IPFS daemon so far, by the status of their answers.
     #[must_use]
     pub fn daemon_calls(&self) -> BTreeMap<u16, DaemonCalls> {
-        self.daemon.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.daemon.lock().clone()
     }
 
     /// Counts a call between this peer and another.
     pub fn call(&self, kind: CallKind, took: Duration) {
-        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.calls.lock();
         calls.entry(kind).or_insert_with(|| Distribution::of(&SHORT_TIMES)).observe(micros(took));
     }
 
     /// Counts the bytes of a call that this peer answered. The method is the name of a row of the RPC table.
     pub fn call_bytes(&self, method: &'static str, received: u64, sent: u64) {
         let none = || CallBytes { received: Distribution::of(&SIZES), sent: Distribution::of(&SIZES) };
-        let mut bytes = self.bytes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bytes = self.bytes.lock();
         let of_method = bytes.entry(method).or_insert_with(none);
         of_method.received.observe(received);
         of_method.sent.observe(sent);
@@ -394,45 +395,45 @@ impl Metrics {
 
     /// Records since when this peer has been fetching changes from other peers; `None`: it has all announced changes.
     pub fn follows_since(&self, since: Option<Duration>) {
-        *self.following_since.lock().unwrap_or_else(PoisonError::into_inner) = since;
+        *self.following_since.lock() = since;
     }
 
     /// For how long this peer has been behind the others; zero: it is not. `now` is the monotonic time of its clock.
     #[must_use]
     pub fn lag(&self, now: Duration) -> Duration {
-        let since = *self.following_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let since = *self.following_since.lock();
         since.map(|since| now.saturating_sub(since).max(Duration::from_nanos(1))).unwrap_or_default()
     }
 
     /// Records when changes from other peers last arrived; `None`: the initial sync is complete.
     pub fn note_catching_up(&self, received_at: Option<Duration>) {
-        *self.received_at.lock().unwrap_or_else(PoisonError::into_inner) = received_at;
+        *self.received_at.lock() = received_at;
     }
 
     /// Whether this peer's initial sync with the others is still running. If nothing has arrived for a minute, the rest
     /// may be lost, and callers should not wait for it.
     #[must_use]
     pub fn is_catching_up(&self, now: Duration) -> bool {
-        let received_at = *self.received_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let received_at = *self.received_at.lock();
         received_at.is_some_and(|at| now < at + RECEIVES_NO_MORE)
     }
 
     /// Bytes of answered calls so far, by method.
     #[must_use]
     pub fn bytes(&self) -> BTreeMap<&'static str, CallBytes> {
-        self.bytes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.bytes.lock().clone()
     }
 
     /// All calls so far.
     #[must_use]
     pub fn calls(&self) -> BTreeMap<CallKind, Distribution> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.calls.lock().clone()
     }
 
     /// All requests so far.
     #[must_use]
     pub fn requests(&self) -> BTreeMap<RequestKind, Distribution> {
-        self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.requests.lock().clone()
     }
 }
 

@@ -1,12 +1,13 @@
 //! Starts the tasks of components, and waits for their end.
 
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use pin_project_lite::pin_project;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Notify, oneshot};
@@ -46,7 +47,7 @@ pub fn blocking<T>(work: impl FnOnce() -> T) -> T {
 
 /// Locks a mutex whose holder may be waiting for the disk. Other tasks go on meanwhile, as with [`blocking`].
 pub fn lock_blocking<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.try_lock().ok().unwrap_or_else(|| blocking(|| mutex.lock().unwrap_or_else(PoisonError::into_inner)))
+    mutex.try_lock().unwrap_or_else(|| blocking(|| mutex.lock()))
 }
 
 /// A group of tasks that are stopped together. The caller can wait for their end.

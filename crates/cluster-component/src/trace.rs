@@ -10,11 +10,12 @@
 
 use crate::ports::Clock;
 use cluster_types::{Cid, Pin, Timestamp};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::fmt;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// Maximum number of spans of calls that are kept for one request. This is enough for a call to each member of a large
 /// cluster. Further ones are not reported.
@@ -233,7 +234,7 @@ impl Tracer {
     pub fn answered(&self, request: &Request, told: Answered) {
         let Some(inner) = &self.0 else { return };
         let trace = request.trace();
-        let calls = request.calls.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or_default();
+        let calls = request.calls.lock().take().unwrap_or_default();
         if !inner.recorder.wants(&trace) {
             return;
         }
@@ -336,7 +337,7 @@ impl Request {
 
     /// Keeps a span until the request is answered. If it has been answered already, returns the span for reporting.
     fn keep(&self, span: Span) -> Option<Span> {
-        match self.calls.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
+        match self.calls.lock().as_mut() {
             None => return Some(Span { trace: self.trace(), ..span }),
             Some(calls) if calls.len() < CALLS_MAX => calls.push(span),
             Some(_) => {}
@@ -400,7 +401,7 @@ pub fn parse_traceparent(text: &str) -> Option<(TraceId, SpanId)> {
 mod tests {
     use super::*;
     use cluster_types::{PeerId, PinOptions, Time};
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
     use std::time::Duration;
 
     struct Fixed;
@@ -423,7 +424,7 @@ mod tests {
         }
 
         fn record(&self, span: Span) {
-            self.0.lock().expect("kept").push(span);
+            self.0.lock().push(span);
         }
     }
 
@@ -455,7 +456,7 @@ mod tests {
         .await;
         tracer.answered(&request, Answered { name: "POST Pin".into(), ..Answered::default() });
 
-        let spans = kept.0.lock().expect("kept");
+        let spans = kept.0.lock();
         let told: Vec<_> = spans.iter().map(|span| (span.name.as_str(), span.trace, span.parent)).collect();
         let expected = [
             ("consensus/LogPin", trace, Some(trace.root())),
@@ -487,7 +488,7 @@ mod tests {
         late.end(&Err::<(), _>("gone"));
         begin("alone").end(&ok);
 
-        let spans = kept.0.lock().expect("kept");
+        let spans = kept.0.lock();
         let of = |name: &str| spans.iter().filter(|span| span.name == name).collect::<Vec<_>>();
         for name in ["before", "late"] {
             assert_eq!((of(name)[0].trace, of(name)[0].parent), (trace, Some(request.id)), "{name}");

@@ -5,8 +5,9 @@ use bytes::Bytes;
 use cluster_component::ports::{Clock, PubSub, Topic, in_time, sleep};
 use cluster_core::crdt::delta::encode_heads;
 use cluster_types::Cid;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -34,7 +35,7 @@ pub(crate) struct Announcements {
 impl Announcements {
     /// Adds heads. Of those that wait already, only the ones that are still heads are kept.
     pub(crate) fn add(&self, heads: Vec<Cid>, is_head: impl Fn(&Cid) -> bool) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         waiting.retain(|head| is_head(head) && !heads.contains(head));
         waiting.extend(heads);
         self.fresh.store(true, Ordering::Relaxed);
@@ -48,7 +49,7 @@ impl Announcements {
 
     async fn next(&self) -> Vec<Cid> {
         loop {
-            let heads = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+            let heads = std::mem::take(&mut *self.waiting.lock());
             if !heads.is_empty() {
                 return heads;
             }

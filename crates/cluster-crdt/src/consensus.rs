@@ -21,9 +21,10 @@ use cluster_types::{Cid, PeerId, Pin};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use md5::{Digest, Md5};
+use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
@@ -104,7 +105,7 @@ impl CrdtConsensus {
     }
 
     fn orders(&self) -> Result<Orders, ConsensusError> {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = self.running.lock();
         running.as_ref().map(|r| r.orders.clone()).ok_or(ConsensusError::NotRunning)
     }
 
@@ -202,7 +203,7 @@ impl CrdtConsensus {
         let accepts = move |peer: &PeerId| {
             let accepted = *peer == me || trusts(&trust, peer);
             if !accepted {
-                log_untrusted(&mut told.lock().unwrap_or_else(PoisonError::into_inner), peer);
+                log_untrusted(&mut told.lock(), peer);
             }
             accepted
         };
@@ -250,7 +251,7 @@ fn log_untrusted(told: &mut BTreeSet<PeerId>, peer: &PeerId) {
 }
 
 fn trusts(trust: &RwLock<Trust>, peer: &PeerId) -> bool {
-    match &*trust.read().unwrap_or_else(PoisonError::into_inner) {
+    match &*trust.read() {
         Trust::All => true,
         Trust::These(peers) => peers.contains(peer),
     }
@@ -276,7 +277,7 @@ impl Component for CrdtConsensus {
             metrics: Arc::clone(&self.parts.metrics),
         });
         let writer = writer.map_err(|e| failed(e.to_string()))?;
-        if *self.trust.read().unwrap_or_else(PoisonError::into_inner) == Trust::All {
+        if *self.trust.read() == Trust::All {
             tracing::info!("'trust all' mode enabled. Any peer in the cluster can modify the pinset.");
         }
         let words = ["new pin added", "pin removed"];
@@ -295,14 +296,14 @@ impl Component for CrdtConsensus {
         self.start_upkeep(&orders, tasks);
         self.start_network(&orders, Arc::clone(&announcements), wants, tasks);
         self.start_notes(tasks);
-        *self.running.lock().unwrap_or_else(PoisonError::into_inner) = Some(Running { orders, end, announcements });
+        *self.running.lock() = Some(Running { orders, end, announcements });
         Ok(())
     }
 
     /// Changes that were requested before this are written and acknowledged, and the other members get some time to fetch
     /// them: this peer may never come back. Later ones are refused.
     async fn shutdown(&self) {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let running = self.running.lock().take();
         let Some(running) = running else { return };
         let _ended_already = running.orders.queue.send(Order::Stop).await;
         if running.end.await.is_err() {
@@ -396,13 +397,13 @@ impl Consensus for CrdtConsensus {
     }
 
     fn trust(&self, peer: PeerId) {
-        if let Trust::These(peers) = &mut *self.trust.write().unwrap_or_else(PoisonError::into_inner) {
+        if let Trust::These(peers) = &mut *self.trust.write() {
             peers.insert(peer);
         }
     }
 
     fn distrust(&self, peer: &PeerId) {
-        if let Trust::These(peers) = &mut *self.trust.write().unwrap_or_else(PoisonError::into_inner) {
+        if let Trust::These(peers) = &mut *self.trust.write() {
             peers.remove(peer);
         }
     }

@@ -12,9 +12,10 @@ use cluster_component::tasks::lock_blocking;
 use cluster_core::crdt::keys::{KEY_LEFT, PREFIX_MEMBER};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{PeerId, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 /// The most notes that are kept. If a cluster removes more peers, the oldest notes are forgotten.
 const NOTES_MAX: usize = 1_000;

@@ -3,11 +3,12 @@
 
 use bytes::Bytes;
 use cluster_types::store::{Batch, Change, Datastore, DatastoreRead, Row, StoreError, Table, Visit, is_empty_range};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 type Rows = BTreeMap<Bytes, Bytes>;
 type Tables = BTreeMap<Table, Arc<Rows>>;
@@ -105,7 +106,7 @@ impl MemoryStore {
 
     /// Runs this function during the next sync, as other threads run while a real store waits for the disk.
     pub fn during_next_sync(&self, meanwhile: impl FnOnce() + Send + 'static) {
-        *self.meanwhile.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(meanwhile));
+        *self.meanwhile.lock() = Some(Box::new(meanwhile));
     }
 
     /// The number of batches that were written so far.
@@ -126,13 +127,12 @@ impl MemoryStore {
         self.read_lock().unsynced.len()
     }
 
-    // If another test thread panics while it holds the lock, that test fails anyway. This one goes on.
     fn read_lock(&self) -> RwLockReadGuard<'_, Inner> {
-        self.inner.read().unwrap_or_else(PoisonError::into_inner)
+        self.inner.read()
     }
 
     fn write_lock(&self) -> RwLockWriteGuard<'_, Inner> {
-        self.inner.write().unwrap_or_else(PoisonError::into_inner)
+        self.inner.write()
     }
 
     /// The rows of a table at this moment.
@@ -210,7 +210,7 @@ impl Datastore for MemoryStore {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        let meanwhile = self.meanwhile.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let meanwhile = self.meanwhile.lock().take();
         if let Some(meanwhile) = meanwhile {
             meanwhile();
         }

@@ -22,10 +22,11 @@ use cluster_component::tasks::TaskScope;
 use cluster_types::store::{Datastore, StoreError};
 use cluster_types::{Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// The number of pins that are read from the pinset at a time.
 const ROOTS: usize = 1_000;
@@ -136,7 +137,7 @@ impl Embedded {
         let connect = |origin: Multiaddr| async move {
             if let Err(error) = host.connect_to_origin(&origin).await {
                 tracing::debug!(%origin, %error, "cannot connect to an origin");
-                refused.lock().unwrap_or_else(PoisonError::into_inner).push(error.to_string());
+                refused.lock().push(error.to_string());
             }
         };
         stream::iter(origins.to_vec()).for_each_concurrent(CONNECTS_AT_ONCE, connect).await;
@@ -217,7 +218,7 @@ impl IpfsConnector for Embedded {
             self.metrics.ipfs_pins.add(i64::from(is_new));
             self.delivered.release(&pin.cid);
         }
-        let refused = refused.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let refused = refused.into_inner();
         match pinned {
             Err(ConnectorError::Stalled(text)) if !refused.is_empty() => {
                 Err(ConnectorError::Stalled(format!("{text}; {}", refused.join("; "))))

@@ -5,8 +5,8 @@
 use crate::store::Lease;
 use cid::Cid;
 use cluster_component::ports::{Clock, sleep};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// How long blocks are protected if no pin arrives. It takes seconds, or longer if the cluster is busy.
@@ -24,7 +24,7 @@ pub(crate) struct Delivered(Mutex<HashMap<Cid, (Duration, Lease)>>);
 
 impl Delivered {
     fn leases(&self) -> MutexGuard<'_, HashMap<Cid, (Duration, Lease)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Keeps the lease of an upload that has just ended.

@@ -2,9 +2,10 @@
 
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, IpfsPinStatus};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Pins {
@@ -105,7 +106,7 @@ impl Pins {
     }
 
     fn coming(&self) -> MutexGuard<'_, Coming> {
-        self.coming.lock().unwrap_or_else(PoisonError::into_inner)
+        self.coming.lock()
     }
 
     /// Remembers that a block of this pinned root is missing.
@@ -118,7 +119,7 @@ impl Pins {
     }
 
     fn incomplete(&self) -> MutexGuard<'_, BTreeSet<Cid>> {
-        self.incomplete.lock().unwrap_or_else(PoisonError::into_inner)
+        self.incomplete.lock()
     }
 
     /// Begins a pin, before its blocks are stored.

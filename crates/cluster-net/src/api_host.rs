@@ -9,8 +9,9 @@ use cluster_component::tasks::TaskScope;
 use cluster_transport::{Callee, CalleeOptions};
 use cluster_types::{Multiaddr, PeerId};
 use libp2p_identity::Keypair;
+use parking_lot::Mutex;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The options of an [`ApiHost`].
 pub struct ApiHostOptions {
@@ -72,7 +73,7 @@ impl ApiHost {
     }
 
     fn take(&self) -> Option<(Callee, Serve)> {
-        self.unstarted.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.unstarted.lock().take()
     }
 }
 

@@ -11,6 +11,8 @@
 //! * A peer that is not running: [`state`] (export and import of its pinset), [`repository`] (the blocks and pins of an
 //!   embedded IPFS node), [`probe`] (asks a daemon or other peers something).
 
+#[cfg(feature = "jemalloc")]
+mod allocator;
 mod apis;
 pub mod choice;
 pub mod config;

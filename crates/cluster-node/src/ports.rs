@@ -5,9 +5,9 @@ use cluster_component::ports::{Clock, Entropy};
 use cluster_component::tasks::Spawn;
 use cluster_types::{Time, Timestamp};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The clock of the operating system. It waits with the timers of the tokio runtime.
@@ -90,6 +90,6 @@ impl Default for SystemEntropy {
 
 impl Entropy for SystemEntropy {
     fn next_u64(&self) -> u64 {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).next_u64()
+        self.0.lock().next_u64()
     }
 }

@@ -6,9 +6,9 @@ use crate::identity::Identity;
 use crate::node::{Ended, Node, NotJoined};
 use crate::notify::Manager;
 use cluster_component::errors::StartError;
+use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::future::Future;
-use std::sync::{Mutex, PoisonError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Why a peer did not end normally.
@@ -69,7 +69,7 @@ pub async fn until_it_ends(node: Node, signals: &mut Signals) -> Result<(), Trou
                 return reason;
             }
             // The peer goes on: another member may still add it.
-            *not_admitted.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+            *not_admitted.lock() = Some(error);
             std::future::pending().await
         };
         let becoming_ready = async {
@@ -92,7 +92,7 @@ pub async fn until_it_ends(node: Node, signals: &mut Signals) -> Result<(), Trou
     };
     manager.tell("STOPPING=1");
     tracing::info!("shutting down");
-    let why_not = not_admitted.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let why_not = not_admitted.into_inner();
     match ended {
         Some(Ended::Failed(reason)) if why_not.is_some() => {
             stop(node.stop(), signals).await?;

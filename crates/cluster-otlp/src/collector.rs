@@ -11,9 +11,10 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use opentelemetry_http::{HttpClient, HttpError};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
+use parking_lot::Mutex;
 use prost::Message;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The largest answer that is accepted, in bytes. It is empty unless spans were rejected.
@@ -53,7 +54,7 @@ impl Collector {
 
     /// The outcome of the last request.
     pub(crate) fn take_outcome(&self) -> Outcome {
-        std::mem::take(&mut *self.last.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.last.lock())
     }
 
     async fn ask(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
@@ -69,7 +70,7 @@ impl HttpClient for Collector {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let late = |_| Err(format!("no response within {REQUEST_MAX:?}").into());
         let answer = tokio::time::timeout(REQUEST_MAX, self.ask(request)).await.unwrap_or_else(late);
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = match &answer {
+        *self.last.lock() = match &answer {
             Ok(answer) if answer.status().is_success() => {
                 let body = ExportTraceServiceResponse::decode(&answer.body()[..]).unwrap_or_default();
                 let partial = body.partial_success.unwrap_or_default();

@@ -13,9 +13,10 @@ use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithHttpConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SpanExporter as _;
+use parking_lot::Mutex;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -157,7 +158,7 @@ impl Recorder for Traces {
 #[async_trait]
 impl Component for Traces {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
-        let Some(sender) = self.sender.lock().unwrap_or_else(PoisonError::into_inner).take() else {
+        let Some(sender) = self.sender.lock().take() else {
             return Err(StartError { component: "tracing", reason: "already started".into() });
         };
         tracing::info!(target: "observations", "tracing enabled: spans are sent to {}", sender.url);
@@ -167,7 +168,7 @@ impl Component for Traces {
 
     async fn shutdown(&self) {
         // The task sends the remaining spans when its scope ends. A task that was never started is dropped here.
-        drop(self.sender.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.sender.lock().take());
     }
 }
 

@@ -12,9 +12,9 @@
 use crate::runtime::random;
 use crate::types::{Group, Member};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 
 /// Tells clusters apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ pub(crate) struct Told(Mutex<BTreeSet<Member>>);
 impl Told {
     /// Records that this peer is logged. Returns whether this is the first time.
     pub(crate) fn is_first(&self, peer: Member) -> bool {
-        let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.0.lock();
         told.len() < REPORTED_MAX && told.insert(peer)
     }
 }

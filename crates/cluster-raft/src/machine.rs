@@ -14,11 +14,12 @@ use openraft::storage::RaftStateMachine;
 use openraft::{
     AnyError, Entry, EntryPayload, OptionalSend, RaftLogId, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError,
 };
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::ready;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::broadcast;
 
 /// How much of the log the pinset has applied.
@@ -117,17 +118,17 @@ impl Machine {
     }
 
     pub(crate) fn mark(&self) -> Mark {
-        self.mark.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.mark.lock().clone()
     }
 
     /// The number of the last group of a peer that was applied.
     pub(crate) fn last_group(&self, of: Member) -> u64 {
-        self.mark.lock().unwrap_or_else(PoisonError::into_inner).groups.get(&of).copied().unwrap_or(0)
+        self.mark.lock().groups.get(&of).copied().unwrap_or(0)
     }
 
     /// The identity of the cluster, if it has one yet.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
-        ClusterId::of(&self.mark.lock().unwrap_or_else(PoisonError::into_inner).groups)
+        ClusterId::of(&self.mark.lock().groups)
     }
 
     pub(crate) fn snapshots(&self) -> &Snapshots {
@@ -161,7 +162,7 @@ impl Machine {
         let (mut mark, mut count) = (self.mark(), 0);
         let changes = mark.pass(entries.into_iter().inspect(|_| count += 1));
         self.state.apply(&changes, encode(&mark)?)?;
-        *self.mark.lock().unwrap_or_else(PoisonError::into_inner) = mark;
+        *self.mark.lock() = mark;
         for change in changes {
             let _nobody_listens = self.changes.send(change); // Changes are hints; the state is the truth.
         }
@@ -174,7 +175,7 @@ impl Machine {
         // The snapshot comes first: after a crash, the pinset is restored from it.
         self.snapshots.take_up(meta.clone(), &file)?;
         let mark = restore(&*self.state, meta, &file)?;
-        *self.mark.lock().unwrap_or_else(PoisonError::into_inner) = mark;
+        *self.mark.lock() = mark;
         let _nobody_listens = self.changes.send(PinsetChange::Resync);
         Ok(())
     }

@@ -13,11 +13,12 @@ use cluster_component::errors::StateError;
 use cluster_types::Pin;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use openraft::SnapshotMeta;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// The approximate size of a piece, in bytes.
 const PIECE_BYTES: usize = 256 << 10;
@@ -232,7 +233,7 @@ impl Snapshots {
 
     /// The current snapshot.
     pub(crate) fn current(&self) -> Option<(SnapshotMeta<Member, ()>, SnapshotFile)> {
-        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.lock();
         current.as_ref().map(|(pointer, file)| (pointer.meta.clone(), file.clone()))
     }
 
@@ -260,7 +261,7 @@ impl Snapshots {
     pub(crate) fn take_up(&self, meta: SnapshotMeta<Member, ()>, file: &SnapshotFile) -> Result<(), SnapshotError> {
         // The pieces must be durable before the row that refers to them.
         self.store.sync()?;
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         if current.as_ref().is_some_and(|(pointer, _)| pointer.meta.last_log_id > meta.last_log_id) {
             return Ok(file.remove()?);
         }
@@ -278,13 +279,13 @@ impl Snapshots {
 
     /// Marks a snapshot to be removed once nobody uses it.
     fn retire(&self, file: SnapshotFile) {
-        self.lent.lock().unwrap_or_else(PoisonError::into_inner).insert(file.number, file);
+        self.lent.lock().insert(file.number, file);
     }
 
     fn remove_unused(&self) -> Result<(), StoreError> {
         let mut removed = Ok(());
         // A member on a slow link would never get a snapshot if each new one removed the one that is being sent.
-        self.lent.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, file| {
+        self.lent.lock().retain(|_, file| {
             Arc::strong_count(&file.users) > 1 || file.remove().map_err(|error| removed = Err(error)).is_err()
         });
         removed

@@ -1,7 +1,7 @@
 //! Random numbers from a seed: the same seed gives the same numbers.
 
 use cluster_component::ports::Entropy;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 /// A random number generator (SplitMix64). It is behind a lock, so that it can be shared.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ impl Chance {
 
     /// The next number.
     pub fn next(&self) -> u64 {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = *state;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -7,10 +7,11 @@ use cluster_component::errors::{ConsensusError, StartError, StateError};
 use cluster_component::tasks::TaskScope;
 use cluster_types::{Cid, PeerId, Pin};
 use futures::stream::BoxStream;
+use parking_lot::RwLock;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::broadcast;
 
 /// How many changes a subscriber may be behind. A slower one gets a `Resync`.
@@ -115,15 +116,15 @@ impl<S: State> Consensus for FakeConsensus<S> {
     }
 
     fn trusts(&self, peer: &PeerId) -> bool {
-        !self.distrusted.read().unwrap_or_else(PoisonError::into_inner).contains(peer)
+        !self.distrusted.read().contains(peer)
     }
 
     fn trust(&self, peer: PeerId) {
-        self.distrusted.write().unwrap_or_else(PoisonError::into_inner).remove(&peer);
+        self.distrusted.write().remove(&peer);
     }
 
     fn distrust(&self, peer: &PeerId) {
-        self.distrusted.write().unwrap_or_else(PoisonError::into_inner).insert(*peer);
+        self.distrusted.write().insert(*peer);
     }
 
     async fn wait_for_sync(&self) -> Result<(), ConsensusError> {

@@ -11,10 +11,11 @@ use cluster_types::{
     Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, PinProgress, RepoGcKey, RepoStat,
 };
 use futures::{StreamExt, stream};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -111,7 +112,7 @@ impl Drop for Lease {
 impl FakeConnector {
     /// The content of the daemon, to read and to change.
     pub fn world(&self) -> MutexGuard<'_, World> {
-        self.world.lock().unwrap_or_else(PoisonError::into_inner)
+        self.world.lock()
     }
 
     /// Makes every call fail from now on, or none.
@@ -136,7 +137,7 @@ impl FakeConnector {
 
     /// Sets how long pinning takes from now on.
     pub fn set_pace(&self, clock: Arc<dyn Clock>, span: Duration) {
-        *self.pace.lock().unwrap_or_else(PoisonError::into_inner) = Some((clock, span));
+        *self.pace.lock() = Some((clock, span));
     }
 
     /// Makes `id`, `repo_stat` and `repo_gc` wait from now on, or lets them answer.
@@ -147,11 +148,11 @@ impl FakeConnector {
     /// From now on, this daemon can pin only content that it has or can fetch. `World::blocks` has a row for each such
     /// CID. Unpinned content is removed at once, as if garbage were collected all the time.
     pub fn set_source(&self, source: Source) {
-        *self.source.lock().unwrap_or_else(PoisonError::into_inner) = Some(source);
+        *self.source.lock() = Some(source);
     }
 
     fn source(&self) -> Option<Source> {
-        self.source.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.source.lock().clone()
     }
 
     /// Fetches content, unless the daemon has it.
@@ -165,7 +166,7 @@ impl FakeConnector {
                 self.called(format!("fetched {cid}"))?.blocks.insert(*cid, Bytes::new());
                 return Ok(());
             }
-            let clock = self.pace.lock().unwrap_or_else(PoisonError::into_inner).clone().map(|(clock, _)| clock);
+            let clock = self.pace.lock().clone().map(|(clock, _)| clock);
             match clock {
                 Some(clock) => sleep(&*clock, LOOK_EVERY).await,
                 None => tokio::task::yield_now().await,
@@ -181,7 +182,7 @@ impl FakeConnector {
     }
 
     async fn take_its_time(&self) {
-        let pace = self.pace.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let pace = self.pace.lock().clone();
         if let Some((clock, span)) = pace {
             sleep(&*clock, span).await;
         }

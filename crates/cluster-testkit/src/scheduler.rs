@@ -8,10 +8,11 @@ use cluster_component::ports::Clock;
 use cluster_component::tasks::Spawn;
 use cluster_types::Time;
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
@@ -92,7 +93,7 @@ struct TaskWaker {
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner).insert(self.id);
+        self.ready.lock().insert(self.id);
     }
 }
 
@@ -105,7 +106,7 @@ impl Scheduler {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     /// The simulated time since the beginning.
@@ -249,7 +250,7 @@ impl Scheduler {
     }
 
     fn pick(&self) -> Option<u64> {
-        let mut ready = self.0.ready.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ready = self.0.ready.lock();
         if ready.is_empty() {
             return None;
         }
@@ -293,7 +294,7 @@ impl Spawn for GroupSpawn {
         let waker = Waker::from(Arc::new(TaskWaker { id, ready: Arc::clone(&self.scheduler.0.ready) }));
         let task = Task { group: self.group, name, future: Some((task, waker)) };
         self.scheduler.state().tasks.insert(id, task);
-        self.scheduler.0.ready.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
+        self.scheduler.0.ready.lock().insert(id);
     }
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
@@ -394,14 +395,14 @@ mod tests {
             let task = async move {
                 for round in 0..10 {
                     sleep(&*clock, Duration::from_millis(10)).await;
-                    said.lock().expect("lock").push(number);
+                    said.lock().push(number);
                     world_too.note(|| format!("{number} in round {round}"));
                 }
             };
             world.spawner(number).spawn("talker", Box::pin(task));
         }
         world.run_until(Duration::from_secs(1));
-        let said = said.lock().expect("lock").clone();
+        let said = said.lock().clone();
         (world.mark(), said)
     }
 
@@ -421,7 +422,7 @@ mod tests {
             let task = async move {
                 loop {
                     sleep(&*clock, Duration::from_secs(1)).await;
-                    *ticks.lock().expect("lock").entry(group).or_default() += 1;
+                    *ticks.lock().entry(group).or_default() += 1;
                 }
             };
             world.spawner(group).spawn("ticker", Box::pin(task));
@@ -430,7 +431,7 @@ mod tests {
         world.crash(1);
         world.run_for(Duration::from_secs(5));
 
-        assert_eq!(*ticks.lock().expect("lock"), BTreeMap::from([(1, 5), (2, 10)]));
+        assert_eq!(*ticks.lock(), BTreeMap::from([(1, 5), (2, 10)]));
     }
 
     #[test]

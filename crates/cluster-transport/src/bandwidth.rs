@@ -8,12 +8,13 @@
 use crate::cancellation::Cancellation;
 use futures::io::{AsyncRead, AsyncWrite, IoSlice, IoSliceMut};
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Sleep, sleep};
@@ -62,7 +63,7 @@ impl Meter {
     /// Returns the totals of each protocol.
     #[must_use]
     pub fn totals(&self) -> BTreeMap<String, Totals> {
-        let counters = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let counters = self.0.lock();
         let totals = |counter: &Counter| Totals {
             received: counter.received.load(Ordering::Relaxed),
             sent: counter.sent.load(Ordering::Relaxed),
@@ -71,7 +72,7 @@ impl Meter {
     }
 
     fn counter(&self, protocol: &str) -> Arc<Counter> {
-        let mut counters = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counters = self.0.lock();
         let known = counters.contains_key(protocol) || counters.len() < PROTOCOLS_MAX;
         let protocol = if known { protocol } else { "" };
         Arc::clone(counters.entry(protocol.to_owned()).or_default())

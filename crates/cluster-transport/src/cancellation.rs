@@ -6,9 +6,10 @@
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::{FusedFuture, Shared};
+use parking_lot::{Mutex, MutexGuard};
 use std::convert::Infallible;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 /// The state that a connection and its streams share. All clones refer to the same connection.
@@ -27,7 +28,7 @@ impl Cancellation {
     }
 
     fn connection(&self) -> MutexGuard<'_, Option<oneshot::Sender<Infallible>>> {
-        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
+        self.connection.lock()
     }
 
     pub(crate) fn cancel(&self) {

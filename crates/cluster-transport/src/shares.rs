@@ -1,9 +1,10 @@
 //! Limits how many streams are served at the same time, for each peer and for all peers together.
 
 use libp2p::PeerId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 #[derive(Debug, Default)]
 struct Open {
@@ -32,7 +33,7 @@ pub struct Share {
 }
 
 fn lock(open: &Mutex<Open>) -> MutexGuard<'_, Open> {
-    open.lock().unwrap_or_else(PoisonError::into_inner)
+    open.lock()
 }
 
 impl Drop for Share {

@@ -4,11 +4,12 @@
 use crate::entries::{Entries, Packed};
 use crate::hamt::{self, Named};
 use crate::tree::TreeError;
+use parking_lot::RwLock;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fmt::Debug;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 /// The bytes of a run that are read at a time. A directory of 10 million entries has about 60 runs.
 const READ_BYTES: usize = 64 << 10;
@@ -93,12 +94,12 @@ pub(crate) struct Memory(RwLock<Vec<u8>>);
 
 impl Scratch for Memory {
     fn write(&self, _at: u64, bytes: &[u8]) -> io::Result<()> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner).extend_from_slice(bytes);
+        self.0.write().extend_from_slice(bytes);
         Ok(())
     }
 
     fn read(&self, at: u64, bytes: &mut [u8]) -> io::Result<()> {
-        let held = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let held = self.0.read();
         let wanted = held.get(at as usize..at as usize + bytes.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
         bytes.copy_from_slice(wanted);
         Ok(())

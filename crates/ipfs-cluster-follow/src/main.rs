@@ -11,11 +11,6 @@ mod shell;
 use args::Order;
 use std::process::ExitCode;
 
-/// This takes a sixth less time per pin than the system's allocator, and returns memory sooner. `.cargo/config.toml`
-/// configures it.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
 fn main() -> ExitCode {
     cluster_cli::pipe::end_without_readers();
     cluster_node::limits::raise_open_files();

@@ -6,10 +6,11 @@ use cid::Cid;
 use futures::future::BoxFuture;
 use libp2p_identity::PeerId;
 use multihash_codetable::{Code, MultihashDigest};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
@@ -22,14 +23,14 @@ struct Store(Mutex<BTreeMap<Cid, Bytes>>);
 impl Store {
     fn put(&self, data: &[u8]) -> Cid {
         let cid = Cid::new_v1(0x55, Code::Sha2_256.digest(data));
-        self.0.lock().expect("unpoisoned").insert(cid, Bytes::copy_from_slice(data));
+        self.0.lock().insert(cid, Bytes::copy_from_slice(data));
         cid
     }
 }
 
 impl Blocks for Store {
     fn get(&self, cid: &Cid) -> Option<Bytes> {
-        self.0.lock().expect("unpoisoned").get(cid).cloned()
+        self.0.lock().get(cid).cloned()
     }
 }
 
@@ -44,7 +45,7 @@ struct SlowDisk {
 impl Blocks for SlowDisk {
     fn get(&self, cid: &Cid) -> Option<Bytes> {
         let _nobody_listens = self.begun.send(());
-        let _closed = self.held.lock().expect("unpoisoned").recv();
+        let _closed = self.held.lock().recv();
         self.store.get(cid)
     }
 
@@ -70,7 +71,7 @@ impl Blocks for Counting {
     }
 
     fn arrivals(&self) -> Option<u64> {
-        Some(self.store.0.lock().expect("unpoisoned").len() as u64)
+        Some(self.store.0.lock().len() as u64)
     }
 }
 
@@ -89,22 +90,22 @@ impl Wires {
 
     fn connect(&self, peer: PeerId, version: Version) -> mpsc::UnboundedReceiver<Side> {
         let (streams, opened) = mpsc::unbounded_channel();
-        self.peers.lock().expect("unpoisoned").insert(peer, (version, streams));
+        self.peers.lock().insert(peer, (version, streams));
         opened
     }
 
     fn disconnect(&self, peer: &PeerId) {
-        self.peers.lock().expect("unpoisoned").remove(peer);
+        self.peers.lock().remove(peer);
     }
 }
 
 impl Network for Wires {
     fn peers(&self) -> BTreeSet<PeerId> {
-        self.peers.lock().expect("unpoisoned").keys().copied().collect()
+        self.peers.lock().keys().copied().collect()
     }
 
     fn open(&self, peer: PeerId) -> BoxFuture<'static, io::Result<(Box<dyn Link>, Version)>> {
-        let to = self.peers.lock().expect("unpoisoned").get(&peer).cloned();
+        let to = self.peers.lock().get(&peer).cloned();
         Box::pin(async move {
             let (version, streams) = to.ok_or(io::ErrorKind::NotConnected)?;
             let (ours, theirs) = tokio::io::duplex(1 << 20);

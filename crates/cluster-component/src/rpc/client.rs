@@ -12,9 +12,10 @@ use crate::trace::{self, Begun, Tracer, Value};
 use cluster_types::PeerId;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{self, BoxStream, StreamExt};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The one row whose calls are counted and not traced: Raft's own messages, of which there are many a second.
@@ -208,7 +209,7 @@ impl Rpc {
 
     /// Counts calls from and to other peers from now on.
     pub fn count(&self, metrics: Arc<Metrics>) {
-        *self.0.metrics.write().unwrap_or_else(PoisonError::into_inner) = Some(metrics);
+        *self.0.metrics.write() = Some(metrics);
     }
 
     /// Does the work of a call, and measures how long it takes. Work that is dropped is not counted.
@@ -261,29 +262,29 @@ impl Rpc {
     }
 
     pub(super) fn metrics(&self) -> Option<Arc<Metrics>> {
-        self.0.metrics.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.metrics.read().clone()
     }
 
     /// Reaches other peers by this network from now on, and measures timeouts by this clock.
     pub fn connect(&self, wire: Arc<dyn Wire>, clock: Arc<dyn Clock>) {
-        *self.0.wire.write().unwrap_or_else(PoisonError::into_inner) = Some((wire, clock));
+        *self.0.wire.write() = Some((wire, clock));
     }
 
     pub(super) fn wire(&self) -> Option<Outside> {
-        self.0.wire.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.wire.read().clone()
     }
 
     pub(super) fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.0.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.kept.lock()
     }
 
     /// Refuses this method to all other peers from now on, whatever the table says.
     pub fn close<M: Method>(&self) {
-        self.0.closed.write().unwrap_or_else(PoisonError::into_inner).insert(M::INFO.name);
+        self.0.closed.write().insert(M::INFO.name);
     }
 
     pub(super) fn is_closed(&self, method: &MethodInfo) -> bool {
-        self.0.closed.read().unwrap_or_else(PoisonError::into_inner).contains(method.name)
+        self.0.closed.read().contains(method.name)
     }
 
     /// The ID of this peer.
@@ -294,15 +295,15 @@ impl Rpc {
 
     /// Answers calls with these components from now on.
     pub fn bind(&self, components: Components) {
-        *self.0.components.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(components));
+        *self.0.components.write() = Some(Arc::new(components));
     }
 
     /// Undoes [`bind`](Self::bind) and [`connect`](Self::connect): no call is answered or made any more, and the
     /// components can be dropped.
     pub fn unbind(&self) {
-        *self.0.wire.write().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.0.wire.write() = None;
         *self.kept() = Kept::default();
-        *self.0.components.write().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.0.components.write() = None;
     }
 
     /// This peer's components, while they are bound.
@@ -310,7 +311,7 @@ impl Rpc {
     /// # Errors
     /// When the peer is starting or stopping.
     pub fn local(&self) -> Result<Arc<Components>, RpcError> {
-        let bound = self.0.components.read().unwrap_or_else(PoisonError::into_inner);
+        let bound = self.0.components.read();
         bound.clone().ok_or_else(|| RpcError::new(RpcErrorKind::NotReady, "the peer is starting or stopping"))
     }
 

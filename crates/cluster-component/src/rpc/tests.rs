@@ -14,10 +14,11 @@ use cluster_types::msgpack::{Pack, Unpack, measure};
 use cluster_types::{PeerId, PinInfo, TrackerStatus};
 use futures::StreamExt;
 use futures::executor::block_on;
+use parking_lot::Mutex;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 #[test]
@@ -113,7 +114,7 @@ impl futures::io::AsyncRead for Recording {
 
 impl futures::io::AsyncWrite for Recording {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, buf: &[u8]) -> Poll<std::io::Result<usize>> {
-        self.sent.lock().expect("no panic").extend_from_slice(buf);
+        self.sent.lock().extend_from_slice(buf);
         Poll::Ready(Ok(buf.len()))
     }
 
@@ -229,7 +230,7 @@ fn requests<M: Method>(question: &[u8]) -> Vec<M::Req> {
 fn ask<M: UnaryMethod>(call: &RecordedCall) -> (bool, Vec<u8>) {
     let (rpc, sent) = among_recordings(call.answer.clone());
     let is_answered = block_on(rpc.call::<M>(other(), requests::<M>(&call.question).remove(0))).is_ok();
-    (is_answered, sent.lock().expect("no panic").clone())
+    (is_answered, sent.lock().clone())
 }
 
 fn ask_stream<M: StreamMethod<Req: Default>>(call: &RecordedCall) -> (bool, Vec<u8>) {
@@ -237,7 +238,7 @@ fn ask_stream<M: StreamMethod<Req: Default>>(call: &RecordedCall) -> (bool, Vec<
     let request = requests::<M>(&call.question).pop();
     let is_empty = request.is_none();
     let pages = block_on(rpc.stream::<M>(other(), request.unwrap_or_default()).collect::<Vec<_>>());
-    let mut sent = sent.lock().expect("no panic").clone();
+    let mut sent = sent.lock().clone();
     if is_empty {
         // We write the empty value. The reference reads it, and ignores it.
         assert_eq!(sent.pop(), Some(0x80));
@@ -253,7 +254,7 @@ fn send_blocks(call: &RecordedCall) -> (bool, Vec<u8>) {
         // This refusal was there before anything was sent.
         return (false, call.question.clone());
     }
-    let sent = sent.lock().expect("no panic").clone();
+    let sent = sent.lock().clone();
     // The reference adds the sizes of linked blocks to the size of a block. Nobody reads it.
     let is_same = requests::<IPFSConnector::BlockStream>(&sent) == blocks && sent.len() == call.question.len();
     (true, if is_same { call.question.clone() } else { sent })
@@ -338,7 +339,7 @@ impl Recorder for Kept {
     }
 
     fn record(&self, span: Span) {
-        self.0.lock().expect("no panic").push(span);
+        self.0.lock().push(span);
     }
 }
 
@@ -366,7 +367,7 @@ fn outgoing_calls_are_traced_with_peer_and_result() {
     let _not_bound = block_on(ask("Cluster.ID", "").call::<Cluster::ID>(Target::Local, ()));
     let _message = block_on(ask("Cluster.ID", "").call::<Consensus::Message>(Target::Peer(peer), Default::default()));
 
-    let spans = kept.0.lock().expect("no panic");
+    let spans = kept.0.lock();
     let value = |span: &Span, key: &str| {
         let found = span.attributes.iter().find(|(name, _)| *name == key);
         found.map(|(_, value)| value.clone())
@@ -454,7 +455,7 @@ fn closed_methods_are_not_sent_to_other_peers() {
     let (rpc, sent) = among_recordings(Vec::new());
     let error = block_on(rpc.call::<Cluster::Alerts>(other(), ())).expect_err("closed");
     assert_eq!(error.kind, RpcErrorKind::Unauthorized);
-    assert!(sent.lock().expect("no panic").is_empty());
+    assert!(sent.lock().is_empty());
 }
 
 proptest! {

@@ -5,10 +5,11 @@ use super::journal::Active;
 use super::options::FjallOptions;
 use cluster_types::store::{Batch, Change, Row, Table};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode, SeqNo};
+use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long `flush` waits until the memtables are written to files. The rest stays in the journal, so nothing is lost.
@@ -162,7 +163,7 @@ impl Engine {
     /// Makes everything that was written before durable.
     pub(super) fn sync(&self) -> fjall::Result<()> {
         // Each batch was handed to the operating system when it was written (`PersistMode::Buffer`).
-        self.journal.lock().unwrap_or_else(PoisonError::into_inner).sync()?;
+        self.journal.lock().sync()?;
         self.healthy()
     }
 

@@ -19,10 +19,11 @@ use self::unsynced::Unsynced;
 use bytes::Bytes;
 use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, Visit};
 use fjall::Readable;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::fmt;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Instant;
 
 /// A datastore on disk. Dropping it closes it, as [`close`](Self::close) does.
@@ -76,7 +77,7 @@ impl FjallStore {
             writing: Mutex::default(),
         };
         let engine = store.open_engine(&mut store.writing(), None)?;
-        *store.engine.write().unwrap_or_else(PoisonError::into_inner) = Slot::Open(engine);
+        *store.engine.write() = Slot::Open(engine);
         Ok(store)
     }
 
@@ -89,7 +90,7 @@ impl FjallStore {
         let synced = self.sync();
         let mut writing = self.writing();
         writing.is_closed = true;
-        let mut slot = self.engine.write().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.engine.write();
         match std::mem::replace(&mut *slot, Slot::Closed) {
             Slot::Open(_) if synced.is_err() => synced,
             Slot::Open(engine) => match Arc::try_unwrap(engine) {
@@ -119,7 +120,7 @@ impl FjallStore {
         self.writing().retry_at = None;
         self.sync()?;
         // This lock is held until the end, so that the folder is released when `close` returns.
-        let rested = match &*self.engine.read().unwrap_or_else(PoisonError::into_inner) {
+        let rested = match &*self.engine.read() {
             Slot::Open(engine) => engine.rest(),
             Slot::Broken(_) | Slot::Closed => Ok(()),
         };
@@ -130,18 +131,18 @@ impl FjallStore {
     /// writer. This function does not wait either.
     #[must_use]
     pub fn writes_at_once(&self, batch: &Batch) -> bool {
-        let Ok(writing) = self.writing.try_lock() else { return false };
+        let Some(writing) = self.writing.try_lock() else { return false };
         writing.failure.is_none()
             && writing.unsynced.has_room_for(batch)
             && self.engine().is_ok_and(|engine| !engine.is_flushing())
     }
 
     fn writing(&self) -> MutexGuard<'_, Writing> {
-        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writing.lock()
     }
 
     fn engine(&self) -> Result<Arc<Engine>, StoreError> {
-        match &*self.engine.read().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.engine.read() {
             Slot::Open(engine) => Ok(Arc::clone(engine)),
             Slot::Broken(error) => Err(error.clone()),
             Slot::Closed => Err(self.closed()),
@@ -235,7 +236,7 @@ impl Datastore for FjallStore {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        let _one_at_a_time = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.syncing.lock();
         let mut writing = self.writing();
         // While this function holds the engine, it is not replaced, and nobody else removes batches.
         let engine = self.working_engine(&mut writing)?;

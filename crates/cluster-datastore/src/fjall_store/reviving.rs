@@ -5,7 +5,7 @@ use super::engine::Engine;
 use super::{FjallStore, Slot, Writing, folder, journal};
 use cluster_types::store::StoreError;
 use fjall::SeqNo;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long running reads may take to end, before the engine is replaced. New ones wait meanwhile.
@@ -55,7 +55,7 @@ impl FjallStore {
     }
 
     fn replace_engine(&self, writing: &mut Writing) {
-        let mut slot = self.engine.write().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.engine.write();
         let until = Instant::now() + READS_END_WITHIN;
         // The folder is locked until nobody uses the old engine.
         while matches!(&*slot, Slot::Open(engine) if Arc::strong_count(engine) > 1) {

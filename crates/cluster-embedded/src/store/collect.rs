@@ -11,7 +11,6 @@ use dag::links::Walk;
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::path::Path;
-use std::sync::TryLockError;
 
 /// A segment is rewritten if more than this part of it (one twentieth) is garbage.
 const GARBAGE_PART: u64 = 20;
@@ -57,12 +56,8 @@ impl Blockstore {
         &self,
         mut roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
     ) -> Result<Collected, BlockError> {
-        let _one_at_a_time = match self.collecting.try_lock() {
-            Err(TryLockError::WouldBlock) => {
-                return Err(BlockError::Busy("a garbage collection is already running: wait until it finishes".into()));
-            }
-            held => held,
-        };
+        let busy = || BlockError::Busy("a garbage collection is already running: wait until it finishes".into());
+        let _one_at_a_time = self.collecting.try_lock().ok_or_else(busy)?;
         let _lease = self.leases.begin_with_all(self.end());
         self.sync()?;
         let mut kept =

@@ -1,11 +1,12 @@
 //! Keeps a limited number of segment files open. The least recently used one is closed first.
 
 use super::segment::path;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The most files that are kept open: a quarter of what systems commonly allow for a process.
 const OPEN_MAX: usize = 256;
@@ -28,7 +29,7 @@ impl Files {
 
     /// Returns the file of a segment for reading.
     pub(super) fn get(&self, segment: u32) -> io::Result<Arc<File>> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         open.uses += 1;
         let now = open.uses;
         if let Some((file, used)) = open.files.get_mut(&segment) {
@@ -46,6 +47,6 @@ impl Files {
 
     /// Closes the file of a segment that is being removed.
     pub(super) fn close(&self, segment: u32) {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).files.remove(&segment);
+        self.open.lock().files.remove(&segment);
     }
 }

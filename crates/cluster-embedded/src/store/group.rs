@@ -1,7 +1,7 @@
 //! Lets several callers share one sync.
 
 use super::error::BlockError;
-use std::sync::{Condvar, Mutex, PoisonError};
+use parking_lot::{Condvar, Mutex};
 
 #[derive(Default)]
 pub(super) struct Group {
@@ -22,16 +22,16 @@ impl Group {
     /// Returns when the ticket is synced. If no sync is running, this calls `sync`, which returns the last ticket that
     /// it covered, and its result.
     pub(super) fn wait(&self, ticket: u64, sync: impl Fn() -> (u64, Result<(), BlockError>)) -> Result<(), BlockError> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         while state.done < ticket {
             if state.running {
-                state = self.ended.wait(state).unwrap_or_else(PoisonError::into_inner);
+                self.ended.wait(&mut state);
                 continue;
             }
             state.running = true;
             drop(state);
             let (upto, result) = sync();
-            state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            state = self.state.lock();
             if let Err(error) = result {
                 state.failed = Some((state.done, upto, error));
             }

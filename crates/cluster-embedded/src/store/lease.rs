@@ -6,9 +6,10 @@
 
 use super::segment::{Key, Location};
 use cid::Cid;
+use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// A position in the segments: the number of the segment, and the offset in it.
 pub(super) type Position = (u32, u64);
@@ -84,7 +85,7 @@ impl Lease {
 
 impl Leases {
     pub(super) fn lock(&self) -> MutexGuard<'_, Touched> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Begins a lease. `end` is the present end of the segments: new blocks are stored behind it.

@@ -31,6 +31,7 @@ use group::Group;
 use index::Index;
 use lease::{Leases, Position};
 use log::{Entry, Log, Unsynced, bytes_of};
+use parking_lot::{Mutex, RwLock};
 use room::Room;
 use rustix::io::Errno;
 use segment::{Key, LEAF, Location, Record, record_len};
@@ -40,7 +41,6 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock};
 use tokio::sync::watch;
 
 /// When this many blocks wait for a sync, one is made automatically. They take about 5 MB of memory.
@@ -204,7 +204,7 @@ impl Blockstore {
     fn append(&self, log: &mut Log, entries: &[Entry<'_>]) -> Result<(), BlockError> {
         let placed = log.append(entries)?;
         *lock(&self.end) = log.end();
-        self.fresh.write().unwrap_or_else(PoisonError::into_inner).extend(placed);
+        self.fresh.write().extend(placed);
         // Only now, so that nobody reads such a block at its old place meanwhile and takes it for unreadable again.
         let mut unreadable = lock(&self.unreadable);
         for entry in entries {
@@ -243,7 +243,7 @@ impl Blockstore {
         }
         // If the sync failed, these blocks get no row in the index, and so no longer exist. The callers that stored
         // them get the error, and can store them again.
-        let mut fresh = self.fresh.write().unwrap_or_else(PoisonError::into_inner);
+        let mut fresh = self.fresh.write();
         if synced.is_err() {
             // While `fresh` is locked, no new lease finds these blocks without knowing of the failure.
             self.leases.lock().fail();
@@ -311,7 +311,7 @@ impl Blockstore {
 
     /// Returns where a block is, whether it can be read or not.
     fn row(&self, key: &Key) -> Result<Option<Location>, BlockError> {
-        let fresh = self.fresh.read().unwrap_or_else(PoisonError::into_inner).get(key).copied();
+        let fresh = self.fresh.read().get(key).copied();
         match fresh {
             Some(location) => Ok(Some(location)),
             None => Ok(self.index.get(key)?),

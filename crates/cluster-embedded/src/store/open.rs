@@ -10,13 +10,14 @@ use super::room::{Limits, Room};
 use super::segment::{Location, MAGIC, Scan, number_of, path};
 use super::{Blockstore, lock};
 use cluster_types::store::Datastore;
+use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, RwLock};
 
 /// The number of rows that are written at a time.
 const ROWS: usize = 10_000;

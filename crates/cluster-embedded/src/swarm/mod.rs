@@ -34,11 +34,12 @@ use libp2p::swarm::{Stream, StreamProtocol};
 use libp2p_identity::Keypair;
 use origins::Origins;
 use pace::{Pace, Paces};
+use parking_lot::{Mutex, MutexGuard};
 use provide::Provider;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -115,7 +116,7 @@ struct Shared {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// The host.

@@ -1,10 +1,11 @@
 //! Limits the bandwidth of streams that share one limit in bytes per second.
 
 use futures::io::{AsyncRead, AsyncWrite};
+use parking_lot::Mutex;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -28,7 +29,7 @@ impl Pace {
     /// Counts transferred bytes. Returns when the same stream may continue.
     fn passed(&self, bytes: usize) -> Instant {
         let takes = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
-        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free_at = self.free_at.lock();
         *free_at = Instant::now().max(*free_at) + takes;
         *free_at
     }

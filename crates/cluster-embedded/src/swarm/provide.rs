@@ -118,8 +118,8 @@ mod tests {
     use super::*;
     use cluster_datastore::MemoryStore;
     use cluster_testkit::{ManualClock, eventually};
+    use parking_lot::Mutex;
     use std::collections::BTreeMap;
-    use std::sync::Mutex;
 
     fn cid(number: u32) -> Cid {
         use sha2::Digest;
@@ -149,9 +149,9 @@ mod tests {
                     biased;
                     Some(order) = told.recv() => {
                         let Command::Provide { cid, reply } = order else { panic!("unexpected command") };
-                        *seen.lock().expect("whole").entry(cid).or_default() += 1;
+                        *seen.lock().entry(cid).or_default() += 1;
                         waiting.push(reply);
-                        let mut most = at_once.lock().expect("whole");
+                        let mut most = at_once.lock();
                         *most = waiting.len().max(*most);
                     }
                     () = tokio::task::yield_now(), if !waiting.is_empty() => {
@@ -163,21 +163,21 @@ mod tests {
         let all = |times: usize| {
             let counts = Arc::clone(&counts);
             move || {
-                let counts = counts.lock().expect("whole");
+                let counts = counts.lock();
                 counts.len() >= count as usize && counts.values().all(|seen| *seen == times)
             }
         };
 
         let test = async {
             cluster_testkit::until_idle().await;
-            assert!(counts.lock().expect("whole").is_empty(), "no DHT peers are known");
+            assert!(counts.lock().is_empty(), "no DHT peers are known");
             is_known.send_replace(true);
             eventually("all roots were announced", all(1)).await;
             fresh.send(cid(count)).await.expect("taken");
-            eventually("the new root was announced", || counts.lock().expect("whole").contains_key(&cid(count))).await;
+            eventually("the new root was announced", || counts.lock().contains_key(&cid(count))).await;
             clock.advance(interval);
             eventually("the roots were announced again", || {
-                let counts = counts.lock().expect("whole");
+                let counts = counts.lock();
                 (0..count).all(|number| counts[&cid(number)] == 2) && counts[&cid(count)] == 1
             })
             .await;
@@ -187,6 +187,6 @@ mod tests {
             () = network => {}
             () = test => {}
         }
-        assert!((2..=AT_ONCE).contains(&*most.lock().expect("whole")), "{most:?}");
+        assert!((2..=AT_ONCE).contains(&*most.lock()), "{most:?}");
     }
 }

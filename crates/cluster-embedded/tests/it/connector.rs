@@ -15,11 +15,12 @@ use cluster_types::msgpack::{Pack, Unpack};
 use cluster_types::store::{DatastoreReadExt, Table};
 use cluster_types::{Cid, GoDuration, IpfsPinStatus, PeerId, Pin, PinProgress, PinsetDigest};
 use futures::{FutureExt, StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::ops::Bound;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,11 +115,11 @@ async fn missing_blocks_are_fetched_and_progress_is_reported() {
     let told = Arc::new(Mutex::new(Vec::new()));
     let sink = Arc::clone(&told);
 
-    let progress: cluster_component::component::ProgressSink = Arc::new(move |p| sink.lock().expect("told").push(p));
+    let progress: cluster_component::component::ProgressSink = Arc::new(move |p| sink.lock().push(p));
     node.pin(&recursive(root), Some(progress)).await.expect("fetched");
 
     assert_eq!(read(&node, root).await, bytes(3, 300_000));
-    let told = told.lock().expect("told");
+    let told = told.lock();
     assert!(told.windows(2).all(|pair| pair[0].blocks <= pair[1].blocks));
     assert_eq!(told.last().expect("progress").blocks, blocks.len() as u64);
     // A block gets a row in the index once it is synced.
@@ -136,10 +137,10 @@ async fn a_direct_pin_is_reported_as_one_block() {
     let told = Arc::new(Mutex::new(Vec::new()));
     let sink = Arc::clone(&told);
 
-    let progress: cluster_component::component::ProgressSink = Arc::new(move |p| sink.lock().expect("told").push(p));
+    let progress: cluster_component::component::ProgressSink = Arc::new(move |p| sink.lock().push(p));
     node.pin(&Pin { max_depth: 0, ..recursive(root) }, Some(progress)).await.expect("fetched");
 
-    assert_eq!(*told.lock().expect("told"), [PinProgress { blocks: 1, bytes: root_bytes }]);
+    assert_eq!(*told.lock(), [PinProgress { blocks: 1, bytes: root_bytes }]);
 }
 
 /// The shard with the inner nodes of a file links to all of the file's leaves, but these are in other shards, at other

@@ -8,12 +8,13 @@ use cluster_embedded::store::{BlockError, Blockstore, Limits, Root};
 use cluster_testkit::disk::{Disk, DiskFault, LostPages};
 use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, Visit};
 use futures::FutureExt;
+use parking_lot::Mutex;
 use std::fs::OpenOptions;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::ops::Bound;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 type Blocks = Vec<(Cid, Bytes)>;
 
@@ -314,7 +315,7 @@ struct Interrupted {
 
 impl DatastoreRead for Interrupted {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let before = self.before.lock().expect("unpoisoned").take_if(|(row, _)| row.as_slice() == key);
+        let before = self.before.lock().take_if(|(row, _)| row.as_slice() == key);
         if let Some((_, interrupt)) = before {
             interrupt();
         }
@@ -374,7 +375,7 @@ fn a_segment_is_kept_if_another_caller_fails_to_sync_its_copies() {
         adder.commit(&lease).expect_err("refused");
         memory.break_writes(None);
     };
-    *index.before.lock().expect("unpoisoned") = Some((second.hash().to_bytes(), Box::new(failing_sync)));
+    *index.before.lock() = Some((second.hash().to_bytes(), Box::new(failing_sync)));
 
     let collected = store.collect(|tell| {
         tell(Root::Single(first))?;

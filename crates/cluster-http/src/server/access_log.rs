@@ -5,11 +5,12 @@ use bytes::Bytes;
 use cluster_component::metrics::{Held, Metrics};
 use http::{Method, Request, Response, Version};
 use http_body::{Body, Frame, SizeHint};
+use parking_lot::Mutex;
 use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Instant;
 use time::OffsetDateTime;
@@ -150,7 +151,7 @@ impl Drop for Entry {
             },
             Some(file) => {
                 let line = common_log_line(self, OffsetDateTime::now_utc());
-                let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut file = file.lock();
                 if let Err(error) = file.write_all(line.as_bytes()) {
                     tracing::error!(%error, "cannot write to the access log");
                 }
@@ -209,7 +210,7 @@ mod tests {
 
     impl<S: Subscriber> Layer<S> for Targets {
         fn on_event(&self, event: &Event<'_>, _: Within<'_, S>) {
-            self.0.lock().expect("not poisoned").push(event.metadata().target());
+            self.0.lock().push(event.metadata().target());
         }
     }
 
@@ -224,7 +225,7 @@ mod tests {
             }
         });
 
-        let heard = heard.0.lock().expect("not poisoned");
+        let heard = heard.0.lock();
         assert_eq!(*heard, ["restapilog", "pinsvcapilog", "ipfsproxylog", "gatewaylog"]);
     }
 

@@ -14,11 +14,12 @@ use hyper::body::Incoming;
 use hyper::rt::{Read, ReadBuf, Write};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -236,7 +237,7 @@ async fn converse<I: Cut, H: Handler>(
             let mut response = handler.handle(from, request).await;
             // If the handler has dropped the body, nobody reads the rest.
             if let Some(left) = Arc::into_inner(body)
-                && !skip_over(left.into_inner().unwrap_or_else(PoisonError::into_inner), asks_first).await
+                && !skip_over(left.into_inner(), asks_first).await
             {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }

@@ -3,12 +3,12 @@
 use cluster_transport::bind;
 use cluster_types::Multiaddr;
 use multiaddr::Protocol;
+use parking_lot::Mutex;
 use rustix::net::sockopt::set_tcp_keepidle;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::FileTypeExt;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::{TcpListener, UnixListener};
 
@@ -87,7 +87,7 @@ impl Listeners {
     /// Returns the listeners, and keeps none. The caller serves them, or drops them to close them. Those that were
     /// taken earlier are closed when their scope ends.
     pub fn take(&self) -> Vec<BoundListener> {
-        std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.waiting.lock())
     }
 }
 

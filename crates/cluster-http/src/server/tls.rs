@@ -1,5 +1,6 @@
 //! TLS for listeners: reads a certificate and its key from files, and reads them again when they are renewed.
 
+use parking_lot::Mutex;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, crypto};
@@ -7,7 +8,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -61,7 +62,7 @@ impl Tls {
 
     /// Returns the current certificate. If new files cannot be used, the previous certificate stays in use.
     fn config(&self) -> Arc<ServerConfig> {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.loaded.lock();
         if loaded.looked.elapsed() >= LOOK {
             loaded.looked = Instant::now();
             let of = [modified(&self.certificate), modified(&self.key)];
@@ -214,7 +215,7 @@ mod tests {
         let listener = BoundListener::bind(&"/ip4/127.0.0.1/tcp/0".parse().expect("address")).await.expect("bound");
         let address = listener.address().to_string().replace("/ip4/", "").replace("/tcp/", ":");
         serve_tls(listener, Some(Arc::clone(&tls)), Limits::default(), Arc::new(Hello), &tasks);
-        let look_now = || tls.loaded.lock().expect("unpoisoned").looked = Instant::now() - 2 * LOOK;
+        let look_now = || tls.loaded.lock().looked = Instant::now() - 2 * LOOK;
         assert!(get(&address, &first).await.expect("served").ends_with("hello"));
 
         std::fs::write(&cert, "garbage").expect("written");

@@ -3,9 +3,10 @@
 use super::connection::Limits;
 use super::target::Target;
 use hyper::rt::{Read, ReadBufCursor, Write};
+use parking_lot::Mutex;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -43,7 +44,7 @@ impl Watch {
 
     /// Begins a phase and its timeout. Only `Sending` has no timeout of its own: that of `Answering` continues.
     pub(super) fn enter(&self, phase: Phase) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let span = match phase {
             Phase::Sending => return state.0 = phase,
             Phase::Idle => self.limits.idle,
@@ -56,7 +57,7 @@ impl Watch {
     }
 
     fn state(&self) -> (Phase, Option<Instant>) {
-        *self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.state.lock()
     }
 
     fn on_read(&self) {
@@ -64,7 +65,7 @@ impl Watch {
             self.enter(Phase::Headers);
         }
         // Many clients read nothing of the response before they have sent the whole request.
-        let mut blocked = self.blocked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut blocked = self.blocked.lock();
         *blocked = blocked.map(|_| Instant::now() + self.limits.stall);
     }
 
@@ -77,7 +78,7 @@ impl Watch {
 
     /// A write has made progress, or it waits for the client.
     fn on_write<T>(&self, written: &Poll<T>) {
-        let mut blocked = self.blocked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut blocked = self.blocked.lock();
         *blocked = match written {
             Poll::Ready(_) => None,
             Poll::Pending if self.limits.stall.is_zero() => None,
@@ -87,7 +88,7 @@ impl Watch {
 
     /// The deadline of the current wait, if there is one.
     fn until(&self) -> Option<Instant> {
-        let blocked = *self.blocked.lock().unwrap_or_else(PoisonError::into_inner);
+        let blocked = *self.blocked.lock();
         [self.state().1, blocked].into_iter().flatten().min()
     }
 

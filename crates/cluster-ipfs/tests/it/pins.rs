@@ -13,7 +13,8 @@ use cluster_testkit::ManualClock;
 use cluster_testkit::kubo::FakeKubo;
 use cluster_types::{IpfsPinStatus, PeerId, Pin, PinOptions};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -88,11 +89,11 @@ async fn a_direct_pin_is_reported_as_one_block() {
     let (connector, _tasks) = connector(&kubo).await;
     let told = Arc::new(Mutex::new(Vec::new()));
     let sink = Arc::clone(&told);
-    let progress: ProgressSink = Arc::new(move |progress| sink.lock().expect("told").push(progress));
+    let progress: ProgressSink = Arc::new(move |progress| sink.lock().push(progress));
 
     connector.pin(&item(0), Some(progress)).await.expect("it is pinned");
 
-    assert_eq!(*told.lock().expect("told"), [PinProgress { blocks: 1, bytes: 0 }]);
+    assert_eq!(*told.lock(), [PinProgress { blocks: 1, bytes: 0 }]);
 }
 
 /// A connector that is not started, for a daemon at a port of this machine.

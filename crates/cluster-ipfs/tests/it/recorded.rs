@@ -16,13 +16,14 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body, Frame, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::net::TcpListener;
 
 /// The number of recorded exchanges. Each is played, or has a reason why not.
@@ -221,7 +222,7 @@ async fn serve(exchange: &Exchange, recording: &Recording) -> (SocketAddr, Arc<M
     let noted = Arc::clone(&requests);
     let answer = Arc::new(move |asked: Asked| {
         if asked.path == exchange.request.path {
-            noted.lock().expect("requests").push(asked);
+            noted.lock().push(asked);
             return exchange.response.response();
         }
         // Before it pins, the connector asks whether the CID is pinned already; before an update, whether the old CID
@@ -295,12 +296,12 @@ async fn ask(exchange: &Exchange, address: SocketAddr) -> Result<Option<Vec<Valu
             let told = Arc::<Mutex<Vec<Value>>>::default();
             let rows = Arc::clone(&told);
             let sink: ProgressSink = Arc::new(move |PinProgress { blocks, bytes }| {
-                rows.lock().expect("rows").push(json!({ "Progress": blocks, "Bytes": bytes }));
+                rows.lock().push(json!({ "Progress": blocks, "Bytes": bytes }));
             });
             let max_depth = if asked.has("recursive", "false") { 0 } else { -1 };
             let pin = Pin { max_depth, ..Pin::new(cid(item), PinOptions::default()) };
             connector.pin(&pin, Some(sink)).await?;
-            Ok(Some(told.lock().expect("rows").clone()))
+            Ok(Some(told.lock().clone()))
         }
         ("pin/update", [from, to]) => {
             let options = PinOptions { pin_update: Some(cid(from)), ..PinOptions::default() };
@@ -365,7 +366,7 @@ async fn play(exchange: &Exchange, recording: &Recording) -> Result<(), String> 
     if !is_understood {
         return Err(format!("{}: the daemon said {told:?}, the connector {made:?}", exchange.id));
     }
-    let requests = requests.lock().expect("requests");
+    let requests = requests.lock();
     let recorded = exchange.essence(&exchange.request);
     match &requests[..] {
         [request] if exchange.essence(request) == recorded => Ok(()),

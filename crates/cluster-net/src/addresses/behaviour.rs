@@ -9,8 +9,8 @@ use libp2p::swarm::{
     THandlerOutEvent, ToSwarm, dummy,
 };
 use libp2p::{Multiaddr, PeerId};
+use parking_lot::MutexGuard;
 use std::collections::VecDeque;
-use std::sync::{MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Instant;
 
@@ -33,7 +33,7 @@ impl Behaviour {
     }
 
     fn book(&self) -> MutexGuard<'_, super::Book> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.book.lock()
     }
 }
 

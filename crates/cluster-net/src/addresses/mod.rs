@@ -15,7 +15,8 @@ pub(crate) use observed::Observed;
 
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// An address book that several parts of the host share.
 pub(crate) type SharedBook = Arc<Mutex<Book>>;

@@ -14,11 +14,12 @@ use cluster_types::{Cid, PeerId};
 use futures::StreamExt;
 use futures::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use prost::Message as _;
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -185,7 +186,7 @@ impl Bulk {
     /// Returns the peers to ask, the most promising first. Forgets peers that are no longer connected.
     fn order(&self, host: &Host) -> Vec<PeerId> {
         let connected = host.connected();
-        let mut standings = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut standings = self.peers.lock();
         standings.retain(|peer, _| connected.contains(peer));
         let standing = |peer: &PeerId| standings.get(peer).copied().unwrap_or(Standing::Unknown);
         let mut peers: Vec<_> = connected.iter().map(|peer| (standing(peer), *peer)).collect();
@@ -195,11 +196,11 @@ impl Bulk {
     }
 
     fn note(&self, peer: PeerId, standing: Standing) {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, standing);
+        self.peers.lock().insert(peer, standing);
     }
 
     fn turns_of(&self, peer: PeerId) -> Arc<Semaphore> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = self.turns.lock();
         turns.retain(|_, turns| Arc::strong_count(turns) > 1);
         Arc::clone(turns.entry(peer).or_insert_with(|| Arc::new(Semaphore::new(ANSWERS_EACH))))
     }

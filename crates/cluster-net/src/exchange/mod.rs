@@ -16,10 +16,11 @@ use cluster_component::tasks::TaskScope;
 use cluster_types::{Cid, PeerId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::RwLock;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use bulk::PROTOCOL as BULK_PROTOCOL;
@@ -70,7 +71,7 @@ impl Exchange {
 
     /// Adds a source of blocks that are served to other peers.
     pub fn add(&self, blocks: Arc<dyn LocalBlocks>) {
-        self.served.0.write().unwrap_or_else(PoisonError::into_inner).push(blocks);
+        self.served.0.write().push(blocks);
     }
 
     /// Sets the host whose connections are used. Call this once, before the host is started.
@@ -116,7 +117,7 @@ struct Served(RwLock<Vec<Arc<dyn LocalBlocks>>>);
 
 impl Served {
     fn all(&self) -> Vec<Arc<dyn LocalBlocks>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().clone()
     }
 }
 

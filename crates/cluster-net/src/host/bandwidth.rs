@@ -2,8 +2,8 @@
 
 use cluster_transport::{Meter, Totals};
 use cluster_types::{BandwidthByProtocol, ProtocolBandwidth};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How often the driver updates the rates.
@@ -33,7 +33,7 @@ impl Rates {
 
     /// Updates the rates from the meter.
     pub(super) fn look(&self, now: Instant) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let passed = now.saturating_duration_since(state.looked).as_secs_f64();
         if passed <= 0.0 {
             return;
@@ -58,7 +58,7 @@ impl Rates {
 
     /// Returns the present totals, with the rates of the last update.
     pub(super) fn now(&self) -> BandwidthByProtocol {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.lock();
         let totals = self.meter.totals().into_iter();
         let number = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let bandwidth = |(protocol, totals): (String, Totals)| {

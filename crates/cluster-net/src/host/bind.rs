@@ -13,7 +13,8 @@ use cluster_transport::Meter;
 use cluster_types::Multiaddr;
 use libp2p::swarm::StreamProtocol;
 use libp2p::{Swarm, relay};
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::mpsc;
 

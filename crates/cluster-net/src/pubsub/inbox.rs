@@ -3,8 +3,9 @@
 use cluster_component::ports::Message;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// How many messages may wait.
@@ -30,7 +31,7 @@ struct Queue {
 impl Inbox {
     /// Adds a message.
     pub(crate) fn push(&self, message: Message) {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.queue.lock();
         queue.bytes += message.data.len();
         queue.messages.push_back(message);
         while queue.messages.len() > MESSAGES_MAX || queue.bytes > BYTES_MAX {
@@ -42,7 +43,7 @@ impl Inbox {
     }
 
     fn pop(&self) -> Option<Message> {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.queue.lock();
         let message = queue.messages.pop_front()?;
         queue.bytes -= message.data.len();
         Some(message)
@@ -95,6 +96,6 @@ mod tests {
             inbox.push(message(Bytes::from(vec![0; 1 << 20])));
         }
         assert_eq!(std::iter::from_fn(|| inbox.pop()).count(), 16);
-        assert_eq!(inbox.queue.lock().expect("lock").bytes, 0);
+        assert_eq!(inbox.queue.lock().bytes, 0);
     }
 }

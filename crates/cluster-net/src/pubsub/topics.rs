@@ -4,8 +4,9 @@ use super::inbox::Inbox;
 use cluster_component::ports::{Accepts, Message, Topic};
 use cluster_types::PeerId;
 use futures::stream::BoxStream;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// What to do with a message of another peer.
@@ -61,7 +62,7 @@ impl Drop for Leave {
 
 impl Topics {
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Subscribes to a topic. `accepts` decides whose messages are delivered.

@@ -2,8 +2,9 @@
 
 use libp2p::PeerId;
 use libp2p::swarm::ConnectionId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 
 /// A connection, and the waker of its task if it waits for its turn.
@@ -15,7 +16,7 @@ pub(super) struct Turns(Arc<Mutex<BTreeMap<PeerId, Vec<Waiting>>>>);
 
 impl Turns {
     fn peers(&self) -> MutexGuard<'_, BTreeMap<PeerId, Vec<Waiting>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds a new connection.

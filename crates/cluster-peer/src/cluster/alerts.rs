@@ -5,7 +5,7 @@ use super::{ALERTS_MAX, MainCluster};
 use cluster_component::ports::sleep;
 use cluster_types::Alert;
 use futures::StreamExt;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The wait after the first attempt that could not move all pins. It doubles after each further one, up to the interval
@@ -27,7 +27,7 @@ impl MainCluster {
             if alert.metric.name == "ping" {
                 self.lost.notify_one();
             }
-            let mut kept = self.alerts.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut kept = self.alerts.lock();
             if kept.len() == ALERTS_MAX {
                 kept.pop_back();
             }
@@ -36,7 +36,7 @@ impl MainCluster {
     }
 
     pub(super) fn kept_alerts(&self) -> Vec<Alert> {
-        self.alerts.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        self.alerts.lock().iter().cloned().collect()
     }
 
     /// Moves the pins of draining and lost peers to other peers: when one begins to drain or is lost, and also at regular

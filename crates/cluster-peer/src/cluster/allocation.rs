@@ -9,7 +9,6 @@ use cluster_core::allocate::request::Metrics;
 use cluster_core::allocate::{Peers, Shortage, Wanted, classify, conclude, wanted};
 use cluster_types::{Cid, PeerId, Pin};
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 /// For this time after a start, and after a peer has arrived, metrics can be on their way: a client that is refused
@@ -38,12 +37,12 @@ impl MainCluster {
     /// Records that this peer or another one has just arrived.
     pub(super) fn expect_metrics(&self) {
         let until = self.parts.clock.now().mono.saturating_add(HEARD_WITHIN);
-        *self.unheard_until.lock().unwrap_or_else(PoisonError::into_inner) = until;
+        *self.unheard_until.lock() = until;
     }
 
     /// Whether metrics of a peer that could take pins are on their way.
     fn are_metrics_coming(&self, choice: &Choice) -> Result<bool, ClusterError> {
-        if self.parts.clock.now().mono >= *self.unheard_until.lock().unwrap_or_else(PoisonError::into_inner) {
+        if self.parts.clock.now().mono >= *self.unheard_until.lock() {
             return Ok(false);
         }
         let mut others = self.missing(&choice.members)?;

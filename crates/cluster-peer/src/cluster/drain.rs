@@ -19,10 +19,11 @@ use cluster_types::{
     DrainOrder, DrainProgress, DrainRequest, DrainState, PeerId, PingNotes, Placement, Timestamp, Waiting,
 };
 use futures::StreamExt;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -85,20 +86,20 @@ pub(super) struct Upload {
 
 impl Uploads {
     pub(super) fn begin(&self, clock: Arc<dyn Clock>) -> Upload {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).0 += 1;
+        self.0.lock().0 += 1;
         Upload { uploads: self.clone(), clock }
     }
 
     /// Whether an upload has not ended, or has only just ended.
     fn are_going_on(&self, now: Duration) -> bool {
-        let (count, ended) = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (count, ended) = *self.0.lock();
         count > 0 || now < ended
     }
 }
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        let mut uploads = self.uploads.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut uploads = self.uploads.0.lock();
         *uploads = (uploads.0 - 1, self.clock.now().mono + PINNED_AFTER);
     }
 }
@@ -221,7 +222,7 @@ impl MainCluster {
 
     fn drain_progress(&self) -> DrainProgress {
         let drain = *self.own_drain.drain.borrow();
-        let known = self.own_drain.progress.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let known = self.own_drain.progress.lock().clone();
         let (peer, peername) = (Some(self.parts.rpc.me()), self.config.peername.clone());
         match drain {
             None => DrainProgress { peer, peername, answers: true, ..DrainProgress::default() },
@@ -317,7 +318,7 @@ impl MainCluster {
                 }
                 let _next = orders.changed().await;
             }
-            *self.own_drain.progress.lock().unwrap_or_else(PoisonError::into_inner) = DrainProgress::default();
+            *self.own_drain.progress.lock() = DrainProgress::default();
         }
     }
 
@@ -357,7 +358,7 @@ impl MainCluster {
     fn note_progress(&self, drain: Drain, pace: &Pace, measured: Measured, elapsed: Duration, is_drained: bool) {
         let (left, done) = (measured.left, pace.done());
         let state = if is_drained { DrainState::Drained } else { DrainState::Draining };
-        let mut progress = self.own_drain.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut progress = self.own_drain.progress.lock();
         if is_drained && progress.state != DrainState::Drained {
             tracing::info!(pins = done.pins, bytes = done.bytes, "drained: other peers hold all content of this peer");
         }
@@ -471,7 +472,7 @@ impl MainCluster {
         self.announce().await;
         tracing::info!(limit = %self.config.leave_timeout, "draining this peer before leaving the cluster");
         self.hand_over(drain, Some(limit)).await;
-        let progress = self.own_drain.progress.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let progress = self.own_drain.progress.lock().clone();
         if progress.pins_left > 0 {
             let waiting: Vec<String> = progress
                 .waiting

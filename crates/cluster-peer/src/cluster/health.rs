@@ -15,7 +15,7 @@ use cluster_types::{
 use futures::StreamExt;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The timeout for a member's report.
@@ -93,7 +93,7 @@ impl MainCluster {
     /// The time that the missing copies will take, from the pace since there were none.
     fn measure_repairs(&self, copying: Copying) -> Option<u64> {
         let now = self.parts.clock.now().mono;
-        let mut repairs = self.repairs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut repairs = self.repairs.lock();
         if copying.copies == 0 || repairs.since.is_zero() {
             *repairs = Repairs { pace: Pace::default(), since: now };
         }
@@ -130,7 +130,7 @@ impl MainCluster {
     /// Peers that are not present, although they were members since this peer has started, or have pins. Those that were
     /// removed or have left are not among them.
     pub(super) fn missing(&self, present: &BTreeSet<PeerId>) -> Result<BTreeSet<PeerId>, ClusterError> {
-        let mut missing = self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut missing = self.seen.lock().clone();
         missing.extend(self.state.placements()?.into_keys().flat_map(|placement| placement.peers));
         missing.retain(|peer| !present.contains(peer) && !self.parts.consensus.has_left(peer));
         Ok(missing)

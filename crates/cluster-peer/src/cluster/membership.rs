@@ -12,7 +12,7 @@ use cluster_types::{DrainOrder, Multiaddr, PeerId, PeerInfo};
 use futures::StreamExt;
 use multiaddr::Protocol;
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often this peer checks whether there are new peers.
@@ -186,7 +186,7 @@ impl MainCluster {
         }
         if peer != self.parts.rpc.me() {
             let now = self.parts.clock.now().mono;
-            self.removals.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, now);
+            self.removals.lock().insert(peer, now);
         }
         tracing::info!(%peer, "draining a peer before removing it");
         Ok(true)

@@ -42,11 +42,12 @@ use cluster_types::store::Datastore;
 use cluster_types::{Alert, PeerId};
 use drain::OwnDrain;
 use health::Repairs;
+use parking_lot::Mutex;
 use replacing::Replaced;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 

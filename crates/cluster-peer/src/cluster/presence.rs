@@ -6,7 +6,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_types::{PeerId, PingNotes};
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// If a peer does not report that it is draining after this time, its removal was cancelled.
@@ -27,8 +27,8 @@ impl MainCluster {
                 known = draining;
             }
             let Ok(present) = self.members_present().await else { continue };
-            self.seen.lock().unwrap_or_else(PoisonError::into_inner).extend(&present);
-            self.absences.lock().unwrap_or_else(PoisonError::into_inner).retain(|peer, _| !present.contains(peer));
+            self.seen.lock().extend(&present);
+            self.absences.lock().retain(|peer, _| !present.contains(peer));
             if let Err(error) = self.finish_removals(&known).await {
                 tracing::warn!(%error, "a removal could not be finished yet");
             }
@@ -38,7 +38,7 @@ impl MainCluster {
     /// How long a silent member has been absent, as far as this peer knows.
     pub(super) fn absent_for(&self, peer: &PeerId) -> Duration {
         let now = self.parts.clock.now().mono;
-        let mut absences = self.absences.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut absences = self.absences.lock();
         now.saturating_sub(*absences.entry(*peer).or_insert(now))
     }
 
@@ -55,7 +55,7 @@ impl MainCluster {
     /// After a peer that was asked to leave has left: removes it here, too, since some members may trust only this
     /// peer, and moves the pins that it was given in its last moments.
     async fn finish_removals(&self, draining: &BTreeSet<PeerId>) -> Result<(), ClusterError> {
-        let removals = self.removals.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let removals = self.removals.lock().clone();
         if removals.is_empty() {
             return Ok(());
         }
@@ -82,6 +82,6 @@ impl MainCluster {
     }
 
     fn forget_removal(&self, peer: &PeerId) {
-        self.removals.lock().unwrap_or_else(PoisonError::into_inner).remove(peer);
+        self.removals.lock().remove(peer);
     }
 }

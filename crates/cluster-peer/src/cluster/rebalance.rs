@@ -11,7 +11,7 @@ use cluster_types::rebalance::{Rebalance, RebalanceOrder, Rebalanced};
 use cluster_types::{Cid, PeerId, Pin, TrackerStatus};
 use futures::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The metric by which free space is known.
@@ -62,8 +62,8 @@ impl MainCluster {
         Ok(self.rebalance().clone())
     }
 
-    fn rebalance(&self) -> std::sync::MutexGuard<'_, Rebalance> {
-        self.rebalance.lock().unwrap_or_else(PoisonError::into_inner)
+    fn rebalance(&self) -> parking_lot::MutexGuard<'_, Rebalance> {
+        self.rebalance.lock()
     }
 
     /// The peers that can take part: present members that can get pins, and report their free space. Copies stay within a

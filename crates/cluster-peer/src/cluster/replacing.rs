@@ -13,8 +13,9 @@ use cluster_core::pinset::leaving::may_leave;
 use cluster_types::drain::count_waiting;
 use cluster_types::{Cid, DrainProgress, DrainState, PeerId, Pin, TrackerStatus, Waiting};
 use futures::StreamExt;
+use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The wait between two rounds.
@@ -46,7 +47,7 @@ impl MainCluster {
     }
 
     fn replaced_peers(&self) -> MutexGuard<'_, Replaced> {
-        self.replaced_peers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.replaced_peers.lock()
     }
 
     /// The progress of such a removal, if there is one.

@@ -15,11 +15,12 @@ use cluster_core::monitor::{ClockOf, Metrics, Skew};
 use cluster_types::{Alert, GoDuration, Metric, MetricName, PeerId, Time};
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::ready;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast;
 
@@ -99,7 +100,7 @@ impl PubsubMonitor {
     }
 
     fn metrics(&self) -> MutexGuard<'_, Metrics> {
-        self.metrics.lock().unwrap_or_else(PoisonError::into_inner)
+        self.metrics.lock()
     }
 
     async fn check(self: Arc<Self>) {

@@ -6,7 +6,8 @@ use super::recent::Recent;
 use cluster_component::component::StateRead;
 use cluster_component::errors::StateError;
 use cluster_types::{Cid, Pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 
 /// The size of one generation of the cache, in pins of a few hundred bytes each. There are two generations.
 const GENERATION_MAX: usize = 4_096;
@@ -51,7 +52,7 @@ impl AtHand {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Adds a pin that has just changed, since work on it may begin soon.

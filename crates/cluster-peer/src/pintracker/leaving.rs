@@ -14,10 +14,11 @@ use cluster_types::drain::count_waiting;
 use cluster_types::store::Table;
 use cluster_types::{Cid, PeerId, Pin, Surplus, Timestamp, TrackerStatus};
 use futures::StreamExt;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -64,7 +65,7 @@ pub(super) struct Confirmations {
 
 impl Confirmations {
     fn confirmed(&self) -> MutexGuard<'_, BTreeMap<Cid, (Vec<PeerId>, Timestamp)>> {
-        self.confirmed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.confirmed.lock()
     }
 
     /// Call this after the results of attempts were recorded.
@@ -75,18 +76,18 @@ impl Confirmations {
     }
 
     fn fetched(&self) -> MutexGuard<'_, BTreeMap<Cid, u64>> {
-        self.fetched.lock().unwrap_or_else(PoisonError::into_inner)
+        self.fetched.lock()
     }
 
     fn is_silent(&self, peer: &PeerId, now: Timestamp) -> bool {
-        let silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        let silent = self.silent.lock();
         // After the clock was set back, a peer must not count as silent forever.
         silent.get(peer).is_some_and(|since| *since <= now && now < since.saturating_add(SILENCE))
     }
 
     /// Remembers a peer that did not answer, and forgets those that may be asked again.
     fn note(&self, peer: PeerId, is_silent: bool, now: Timestamp) {
-        let mut silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut silent = self.silent.lock();
         silent.retain(|_, since| now < since.saturating_add(SILENCE));
         if is_silent {
             silent.insert(peer, now);

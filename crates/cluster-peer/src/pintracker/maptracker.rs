@@ -7,9 +7,10 @@ use super::config::MapTrackerConfig;
 use super::shell::{Memory, Parts, TrackerComponent};
 use bytes::Bytes;
 use cluster_types::store::{Batch, Change, Datastore, DatastoreRead, Row, StoreError, Table, Visit, is_empty_range};
+use parking_lot::{RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
 /// Creates the tracker. It does nothing until it is started. `parts.store` is not used.
 #[must_use]
@@ -30,7 +31,7 @@ struct StatusMap {
 
 impl StatusMap {
     fn read(&self) -> RwLockReadGuard<'_, BTreeMap<Table, Rows>> {
-        self.tables.read().unwrap_or_else(PoisonError::into_inner)
+        self.tables.read()
     }
 }
 
@@ -64,7 +65,7 @@ impl DatastoreRead for StatusMap {
 
 impl Datastore for StatusMap {
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+        let mut tables = self.tables.write();
         for change in batch.changes {
             let rows = tables.entry(change.table()).or_default();
             match change {

@@ -3,8 +3,9 @@
 
 use cluster_component::component::ProgressSink;
 use cluster_types::{Cid, PinProgress};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The progress of each pin in flight.
 #[derive(Debug, Default)]
@@ -16,7 +17,7 @@ pub(super) struct Followed(Arc<Progresses>, Cid);
 
 impl Progresses {
     fn entries(&self) -> MutexGuard<'_, BTreeMap<Cid, PinProgress>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The progress of a pin. `None` if it is not in flight, or if the daemon has not reported any.

@@ -8,8 +8,9 @@ use cluster_component::ports::sleep;
 use cluster_core::pinset::share::{Ranks, Reach, Room, Share};
 use cluster_types::{IpfsPinStatus, PeerId, Pin};
 use futures::StreamExt;
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// How often this peer checks whether more pins fit.
@@ -32,7 +33,7 @@ impl OwnShare {
     }
 
     fn lock(&self) -> MutexGuard<'_, Share> {
-        self.share.lock().unwrap_or_else(PoisonError::into_inner)
+        self.share.lock()
     }
 
     pub(super) fn has(&self, pin: &Pin) -> bool {

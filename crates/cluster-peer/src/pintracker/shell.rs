@@ -28,11 +28,12 @@ use cluster_types::{
     Cid, IpfsId, IpfsPinStatus, PeerId, Pin, PinInfo, PinProgress, PinType, Surplus, Timestamp, TrackerStatus,
 };
 use futures::{FutureExt, StreamExt};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_util::sync::CancellationToken;
@@ -238,7 +239,7 @@ impl TrackerShell {
             match (effect, &durable) {
                 (Effect::Sync, _) => durable = self.parts.store.sync(),
                 (Effect::Start(op, ..), Err(error)) => {
-                    self.aborts.lock().unwrap_or_else(PoisonError::into_inner).remove(&op);
+                    self.aborts.lock().remove(&op);
                     let message = format!("not started: cannot sync the status index: {error}");
                     failed.push(Event::Done(op, Err(failure(message))));
                 }
@@ -256,7 +257,7 @@ impl TrackerShell {
     /// Creates the cancellation tokens of work before it starts, because another task may already cancel that work
     /// while these effects are carried out.
     fn expect_work(&self, effects: &[Effect]) {
-        let mut aborts = self.aborts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut aborts = self.aborts.lock();
         for effect in effects {
             if let Effect::Start(op, ..) = effect {
                 aborts.insert(*op, CancellationToken::new());
@@ -265,19 +266,19 @@ impl TrackerShell {
     }
 
     fn is_running(&self) -> bool {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.tasks.lock().is_some()
     }
 
     /// The scope in which the tracker's tasks run. `None` if it is not running.
     pub(super) fn tasks(&self) -> Option<TaskScope> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.tasks.lock().clone()
     }
 
     fn carry_out(self: &Arc<Self>, effect: Effect) {
         match effect {
             Effect::Record(_) | Effect::Sync => {}
             Effect::Abort(op) => {
-                if let Some(token) = self.aborts.lock().unwrap_or_else(PoisonError::into_inner).remove(&op) {
+                if let Some(token) = self.aborts.lock().remove(&op) {
                     token.cancel();
                 }
             }
@@ -286,12 +287,12 @@ impl TrackerShell {
     }
 
     fn begin_work(self: &Arc<Self>, op: OpId, kind: Kind, cid: Cid) {
-        let token = self.aborts.lock().unwrap_or_else(PoisonError::into_inner).get(&op).cloned();
+        let token = self.aborts.lock().get(&op).cloned();
         let Some(token) = token else { return }; // It was cancelled in the meantime.
         let this = Arc::clone(self);
         let work = async move {
             let Some(result) = token.run_until_cancelled(this.work(kind, &cid)).await else { return };
-            this.aborts.lock().unwrap_or_else(PoisonError::into_inner).remove(&op);
+            this.aborts.lock().remove(&op);
             if let Err(failure) = &result {
                 tracing::warn!(%cid, ?kind, error = failure.message, "pin or unpin failed: will retry later");
             }
@@ -497,8 +498,8 @@ impl TrackerShell {
     }
 
     async fn start(self: Arc<Self>, tasks: &TaskScope) {
-        *self.tasks.lock().unwrap_or_else(PoisonError::into_inner) = Some(tasks.clone());
-        if let Some(ended) = self.ended.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        *self.tasks.lock() = Some(tasks.clone());
+        if let Some(ended) = self.ended.lock().take() {
             tasks.spawn_until_stopped("tracker-work", Arc::clone(&self).follow_work(ended));
         }
         if let Some(share) = &self.share {
@@ -520,8 +521,8 @@ impl TrackerShell {
 
     fn shutdown(&self) {
         // Work in flight ends with the task scope. Its rows stay, so that it begins again after the next start.
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let aborts = std::mem::take(&mut *self.aborts.lock().unwrap_or_else(PoisonError::into_inner));
+        self.tasks.lock().take();
+        let aborts = std::mem::take(&mut *self.aborts.lock());
         aborts.values().for_each(CancellationToken::cancel);
     }
 }

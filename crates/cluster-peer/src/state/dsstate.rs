@@ -12,11 +12,12 @@ use cluster_component::errors::StateError;
 use cluster_core::pinset::totals::{Changed, Totals};
 use cluster_types::store::{Batch, Datastore, StoreError, Table};
 use cluster_types::{Cid, Pin, PinsetDigest, Placement};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Section `state.dsstate`: it has no keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -66,11 +67,11 @@ impl DsState {
     }
 
     fn totals(&self) -> MutexGuard<'_, Totals> {
-        self.totals.lock().unwrap_or_else(PoisonError::into_inner)
+        self.totals.lock()
     }
 
     fn write_alone(&self) -> MutexGuard<'_, ()> {
-        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writing.lock()
     }
 
     /// Writes these pins, and removes all others. As long as the pins come in the order of their keys, a pin that is in

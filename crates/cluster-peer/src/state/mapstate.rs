@@ -9,10 +9,11 @@ use cluster_component::errors::StateError;
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_core::pinset::totals::{Changed, Totals};
 use cluster_types::{Cid, Pin, PinsetDigest, Placement};
+use parking_lot::{RwLock, RwLockReadGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
 /// Section `state.mapstate`: it has no keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -50,7 +51,7 @@ impl MapState {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Inner> {
-        self.inner.read().unwrap_or_else(PoisonError::into_inner)
+        self.inner.read()
     }
 }
 
@@ -103,7 +104,7 @@ impl StateRead for MapState {
 
 impl State for MapState {
     fn apply(&self, changes: &[PinsetChange], mark: Bytes) -> Result<(), StateError> {
-        let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.write();
         let mut changed = Changed::default();
         let pins = Arc::make_mut(&mut inner.pins);
         for change in changes {
@@ -132,12 +133,12 @@ impl State for MapState {
         pins: &mut dyn Iterator<Item = Result<Pin, StateError>>,
         mark: Option<Bytes>,
     ) -> Result<(), StateError> {
-        self.inner.write().unwrap_or_else(PoisonError::into_inner).mark = None;
+        self.inner.write().mark = None;
         let stored = pins.map(|pin| pin.map(|pin| (pin.cid.sort_key(), Bytes::from(pin.to_proto()))));
         let pins = stored.collect::<Result<BTreeMap<_, _>, _>>()?;
         let mut totals = Totals::default();
         pins.iter().for_each(|(key, stored)| totals.add(key, stored));
-        let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.write();
         *inner = Inner { pins: Arc::new(pins), totals, mark };
         Ok(())
     }

@@ -10,8 +10,9 @@ use cluster_component::rpc::{Cluster, Consensus, IPFSConnector, Rpc, RpcErrorKin
 use cluster_types::PeerId;
 use futures::future::{Either, select};
 use futures::{AsyncReadExt as _, AsyncWriteExt as _, StreamExt, poll, stream};
+use parking_lot::Mutex;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinHandle;
@@ -31,7 +32,7 @@ impl Wire for Line {
         let (here, there) = tokio::io::duplex(1 << 16);
         let (to, from) = (self.to.clone(), self.from);
         let answering = tokio::spawn(async move { to.serve(from, Box::new(there.compat())).await });
-        self.answering.lock().expect("no panic").push(answering);
+        self.answering.lock().push(answering);
         Ok(Box::new(here.compat()))
     }
 }
@@ -59,7 +60,7 @@ impl Pair {
     }
 
     fn opened(&self) -> usize {
-        self.line.answering.lock().expect("no panic").len()
+        self.line.answering.lock().len()
     }
 }
 
@@ -84,7 +85,7 @@ async fn messages_of_the_consensus_share_a_stream_and_other_calls_have_their_own
 async fn a_call_succeeds_after_its_kept_stream_was_closed() {
     let pair = Pair::new();
     pair.say("one").await;
-    let answering = pair.line.answering.lock().expect("no panic").remove(0);
+    let answering = pair.line.answering.lock().remove(0);
     answering.abort();
     assert!(answering.await.expect_err("ended").is_cancelled());
 
@@ -135,7 +136,7 @@ struct ByHand(Mutex<Option<Duplex>>);
 impl Wire for ByHand {
     async fn open(&self, _: &PeerId) -> Result<Duplex, NetError> {
         let (here, there) = tokio::io::duplex(128);
-        *self.0.lock().expect("no panic") = Some(Box::new(there.compat()));
+        *self.0.lock() = Some(Box::new(there.compat()));
         Ok(Box::new(here.compat()))
     }
 }
@@ -147,7 +148,7 @@ async fn streams_may_pause_for_as_long_as_clients_may_stall() {
     here.rpc.connect(Arc::clone(&wire) as Arc<dyn Wire>, here.clock());
     there.rpc.connect(Arc::clone(&wire) as Arc<dyn Wire>, there.clock());
     let (from, to, stall) = (here.rpc.me(), Target::Peer(there.rpc.me()), Duration::from_secs(300));
-    let other_end = || wire.0.lock().expect("no panic").take().expect("a stream was opened");
+    let other_end = || wire.0.lock().take().expect("a stream was opened");
 
     let mut adding = pin!(here.rpc.upload::<IPFSConnector::BlockStream>(to, stream::pending().boxed()));
     assert!(poll!(&mut adding).is_pending());
@@ -178,7 +179,7 @@ async fn an_upload_ends_as_soon_as_the_other_side_refuses_it() {
     let to = Target::Peer(there.rpc.me());
     let mut adding = pin!(here.rpc.upload::<IPFSConnector::BlockStream>(to, blocks));
     assert!(poll!(&mut adding).is_pending());
-    let mut other_end = wire.0.lock().expect("no panic").take().expect("a stream was opened");
+    let mut other_end = wire.0.lock().take().expect("a stream was opened");
 
     let mut begin = [0; 100];
     other_end.read_exact(&mut begin).await.expect("the name of the method, at least");

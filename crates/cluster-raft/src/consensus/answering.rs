@@ -13,7 +13,6 @@ use crate::wire::{Answer, Hello, Message};
 use cluster_component::errors::ConsensusError;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use std::fmt;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -178,7 +177,7 @@ impl RaftConsensus {
                  address of a member, then add the exported pins",
             );
         }
-        if self.foreign.lock().unwrap_or_else(PoisonError::into_inner).is_to_be_told(Instant::now()) {
+        if self.foreign.lock().is_to_be_told(Instant::now()) {
             tracing::error!("{reason}");
         }
         Some(reason)

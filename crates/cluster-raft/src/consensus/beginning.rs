@@ -12,8 +12,8 @@ use crate::wire::{Answer, Message, ask};
 use cluster_component::component::Consensus;
 use cluster_types::PeerId;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -63,7 +63,7 @@ impl RaftConsensus {
                 sleep(again).await;
             }
         }
-        self.not_founded.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.not_founded.lock().take();
     }
 
     /// Lets this peer, which has no data and is joining these members, vote for one of them if the two form a cluster.
@@ -85,7 +85,7 @@ impl RaftConsensus {
 
     fn note_not_founded(&self, why: String) {
         tracing::debug!(why, "not in a cluster yet");
-        *self.not_founded.lock().unwrap_or_else(PoisonError::into_inner) = Some(why);
+        *self.not_founded.lock() = Some(why);
     }
 
     /// Asks these members who they are, all at the same time.

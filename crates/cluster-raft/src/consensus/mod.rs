@@ -29,12 +29,13 @@ use cluster_types::{Cid, PeerId, Pin};
 use futures::stream::BoxStream;
 use openraft::LogIdOptionExt;
 use openraft::error::Fatal;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::future::Future;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{broadcast, mpsc, oneshot};
 
@@ -153,7 +154,7 @@ impl RaftConsensus {
     }
 
     fn running(&self) -> Result<Running, ConsensusError> {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = self.running.lock();
         running.clone().ok_or(ConsensusError::NotRunning)
     }
 
@@ -279,7 +280,7 @@ impl RaftConsensus {
         let voters: Vec<String> = members.iter().map(ToString::to_string).collect();
         let needed = voters.len() / 2 + 1;
         let within = self.config.wait_for_leader_timeout;
-        let not_founded = self.not_founded.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let not_founded = self.not_founded.lock().clone();
         if let Some(why) = not_founded {
             format!("not in a cluster within {within}: {why}")
         } else if voters.is_empty() {
@@ -320,7 +321,7 @@ impl Component for RaftConsensus {
     }
 
     async fn shutdown(&self) {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let running = self.running.lock().take();
         let Some(running) = running else { return };
         running.log.disk.stop_retrying();
         if let Err(error) = running.runtime.enter(running.engine.shutdown()).await {

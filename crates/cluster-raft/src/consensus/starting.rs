@@ -14,8 +14,8 @@ use cluster_component::burst::log_changes;
 use cluster_component::errors::StartError;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use tokio::sync::mpsc;
 
 impl RaftConsensus {
@@ -90,7 +90,7 @@ impl RaftConsensus {
         let logged = log_changes(Arc::clone(&self.parts.clock), self.changes.subscribe(), words, write);
         spawn("raft-log", logged);
         let running = Running { runtime, engine, log, machine, orders, changes_of_members, restored };
-        *self.running.lock().unwrap_or_else(PoisonError::into_inner) = Some(running);
+        *self.running.lock() = Some(running);
         spawn("raft-put-out", Arc::clone(&self).notify_if_removed());
         spawn("raft-identity", Arc::clone(&self).give_identity());
         if !founded && founds {

@@ -83,7 +83,7 @@ async fn a_follower_forwards_the_next_change_before_the_previous_one_is_applied(
         let consensus = world.at(follower);
         tokio::spawn(async move { consensus.log_pin(pin(number, "p")).await })
     };
-    *world.lan.deaf.lock().expect("no panic") = Some(world.peers[follower].id);
+    *world.lan.deaf.lock() = Some(world.peers[follower].id);
 
     let first = order(1);
     until_it_has(&world, leader, 1).await;
@@ -91,7 +91,7 @@ async fn a_follower_forwards_the_next_change_before_the_previous_one_is_applied(
     until_it_has(&world, leader, 2).await;
     assert!(!first.is_finished() && !second.is_finished(), "neither is applied at the follower");
 
-    *world.lan.deaf.lock().expect("no panic") = None;
+    *world.lan.deaf.lock() = None;
     for (number, order) in [(1, first), (2, second)] {
         order.await.expect("no panic").expect("pinned");
         assert_eq!(world.at(follower).state().contains(&cid(number)), Ok(true), "a peer reads its own writes");
@@ -262,11 +262,11 @@ async fn only_the_unanswered_snapshot_piece_is_resent() {
     for number in 0..750 {
         world.at(leader).log_pin(pin(number, &"n".repeat(2_000))).await.expect("pinned");
     }
-    *world.lan.lost_piece.lock().expect("no panic") = Some(3);
+    *world.lan.lost_piece.lock() = Some(3);
     world.heal();
 
     has_all(&world, behind, 0..750).await;
-    let sent = world.lan.pieces.lock().expect("no panic").clone();
+    let sent = world.lan.pieces.lock().clone();
     let after = sent.iter().skip_while(|piece| **piece != 3).nth(1);
     assert_eq!(after, Some(&3), "the transfer did not restart: {sent:?}");
     world.stop_all().await;
@@ -361,7 +361,7 @@ async fn a_new_peer_waits_only_while_the_pinset_is_arriving() {
     for number in 0..750 {
         world.at(0).log_pin(pin(number, &"n".repeat(2_000))).await.expect("pinned");
     }
-    *world.lan.piece_travels.lock().expect("no panic") = Duration::from_millis(1_500);
+    *world.lan.piece_travels.lock() = Duration::from_millis(1_500);
 
     let began = Instant::now();
     let new = world.stage(2).await;

@@ -7,9 +7,10 @@ use cluster_raft::RaftConsensus;
 use cluster_testkit::Chance;
 use cluster_testkit::contract::{cid, pin};
 use cluster_testkit::history::{Event, Op, is_linearizable};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -59,7 +60,7 @@ impl Client {
             }
         };
         let answered = known.then(|| self.began.elapsed());
-        self.history.lock().expect("no panic").entry(item).or_default().push(Event { op, asked, answered });
+        self.history.lock().entry(item).or_default().push(Event { op, asked, answered });
     }
 }
 
@@ -112,7 +113,7 @@ async fn run(seed: u64, kind: Kind, planted: Planted) -> History {
         let asked = began().elapsed();
         let value = world.at(0).state().get(&cid(item)).expect("read").map(|pin| pin.options.name.parse().expect("n"));
         let event = Event { op: Op::Read(value), asked, answered: Some(asked) };
-        history.lock().expect("no panic").entry(item).or_default().push(event);
+        history.lock().entry(item).or_default().push(event);
     }
     world.stop_all().await;
     history
@@ -147,7 +148,7 @@ async fn fault(world: &mut World, chance: &Chance) {
 }
 
 fn first_that_is_not(history: &History) -> Option<(u64, Vec<Event>)> {
-    let history = history.lock().expect("no panic");
+    let history = history.lock();
     history.iter().find(|(_, events)| !is_linearizable(events)).map(|(item, events)| (*item, events.clone()))
 }
 

@@ -13,9 +13,10 @@ use cluster_raft::{Courier, Parts, RaftConfig, RaftConsensus};
 use cluster_testkit::{Chance, TokioClock, TokioSpawn};
 use cluster_types::PeerId;
 use cluster_types::store::Datastore;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -53,7 +54,7 @@ pub(crate) struct HalfChange {
 impl HalfChange {
     /// Makes this leader's next change stop after its first step.
     pub(crate) fn force(&self, leader: PeerId) {
-        *self.leader.lock().expect("no panic") = Some(leader);
+        *self.leader.lock() = Some(leader);
     }
 
     /// Waits until the first step is made: both sets of members are in force.
@@ -62,7 +63,7 @@ impl HalfChange {
     }
 
     async fn hold(&self, from: PeerId, message: &[u8]) {
-        if *self.leader.lock().expect("no panic") == Some(from) && ends_a_change(message) {
+        if *self.leader.lock() == Some(from) && ends_a_change(message) {
             self.begun.notify_one();
             std::future::pending::<()>().await;
         }
@@ -80,16 +81,16 @@ pub(crate) struct SplitVote {
 impl SplitVote {
     /// Makes the next vote a split one.
     pub(crate) fn force(&self) {
-        *self.held.lock().expect("no panic") = Some(BTreeMap::new());
+        *self.held.lock() = Some(BTreeMap::new());
     }
 
     /// Waits until two peers are candidates in the same term, and returns whether that happened. Their random election
     /// timeouts can always differ: after `patience` it gives up, and releases the requests.
     pub(crate) async fn happens_within(&self, patience: Duration) -> bool {
         let began = Instant::now();
-        while self.held.lock().expect("no panic").is_some() {
+        while self.held.lock().is_some() {
             if began.elapsed() > patience {
-                *self.held.lock().expect("no panic") = None;
+                *self.held.lock() = None;
                 self.released.notify_waiters();
                 return false;
             }
@@ -104,7 +105,7 @@ impl SplitVote {
         tokio::pin!(released);
         released.as_mut().enable();
         {
-            let mut held = self.held.lock().expect("no panic");
+            let mut held = self.held.lock();
             let Some(wanted) = held.as_mut() else { return };
             wanted.insert(from, term);
             if wanted.values().filter(|other| **other == term).count() > 1 {
@@ -159,7 +160,7 @@ struct Post {
 
 impl Lan {
     fn passes(&self, from: PeerId, to: PeerId) -> bool {
-        let cut = self.cut.lock().expect("no panic").contains(&(from.min(to), from.max(to)));
+        let cut = self.cut.lock().contains(&(from.min(to), from.max(to)));
         !cut && !self.chance.per_mille(self.loss.load(Ordering::Relaxed))
     }
 
@@ -177,25 +178,23 @@ impl Courier for Post {
     async fn ask(&self, peer: &PeerId, message: Bytes) -> Result<Bytes, NetError> {
         self.lan.split.hold(self.from, &message).await;
         self.lan.half_change.hold(self.from, &message).await;
-        if is(&message, "Append") && *self.lan.deaf.lock().expect("no panic") == Some(*peer) {
+        if is(&message, "Append") && *self.lan.deaf.lock() == Some(*peer) {
             std::future::pending::<()>().await;
         }
         let piece = piece_number(&message);
-        self.lan.pieces.lock().expect("no panic").extend(piece);
+        self.lan.pieces.lock().extend(piece);
         self.lan.travel(self.from, *peer).await;
         if piece.is_some() {
-            let more = *self.lan.piece_travels.lock().expect("no panic");
+            let more = *self.lan.piece_travels.lock();
             tokio::time::sleep(more).await;
         }
-        let to = self.lan.there.lock().expect("no panic").get(peer).cloned();
+        let to = self.lan.there.lock().get(peer).cloned();
         let refused = |reason: String| NetError::Unreachable { peer: *peer, reason };
         let to = to.ok_or_else(|| refused("connection refused".into()))?;
         // A message that has arrived is handled to its end, even if the sender stops waiting.
         let answer = tokio::spawn(async move { to.message(message).await });
         let answer = answer.await.map_err(|e| refused(e.to_string()))?.map_err(|e| refused(e.to_string()))?;
-        if piece.is_some()
-            && self.lan.lost_piece.lock().expect("no panic").take_if(|lost| Some(*lost) == piece).is_some()
-        {
+        if piece.is_some() && self.lan.lost_piece.lock().take_if(|lost| Some(*lost) == piece).is_some() {
             return Err(refused("the connection broke".into()));
         }
         self.lan.travel(*peer, self.from).await;
@@ -290,7 +289,7 @@ impl World {
         let consensus = Arc::new(RaftConsensus::new(self.config.clone(), parts));
         let tasks = TaskScope::new(Arc::new(TokioSpawn));
         Arc::clone(&consensus).start(&tasks).await?;
-        self.lan.there.lock().expect("no panic").insert(peer.id, Arc::clone(&consensus));
+        self.lan.there.lock().insert(peer.id, Arc::clone(&consensus));
         self.peers[at].running = Some((consensus, tasks));
         Ok(())
     }
@@ -325,7 +324,7 @@ impl World {
     /// Stops a peer in the regular way.
     pub(crate) async fn stop(&mut self, at: usize) {
         let Some((consensus, tasks)) = self.peers[at].running.take() else { return };
-        self.lan.there.lock().expect("no panic").remove(&self.peers[at].id);
+        self.lan.there.lock().remove(&self.peers[at].id);
         consensus.shutdown().await;
         tasks.stop().await;
     }
@@ -338,7 +337,7 @@ impl World {
 
     /// Cuts the connections between these peers and the others.
     pub(crate) fn part(&self, these: &[usize]) {
-        let mut cut = self.lan.cut.lock().expect("no panic");
+        let mut cut = self.lan.cut.lock();
         for (a, one) in self.peers.iter().enumerate() {
             for (b, other) in self.peers.iter().enumerate() {
                 if these.contains(&a) && !these.contains(&b) {
@@ -350,7 +349,7 @@ impl World {
 
     /// Restores all connections. No more messages are lost.
     pub(crate) fn heal(&self) {
-        self.lan.cut.lock().expect("no panic").clear();
+        self.lan.cut.lock().clear();
         self.lan.loss.store(0, Ordering::Relaxed);
     }
 

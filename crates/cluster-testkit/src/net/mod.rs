@@ -16,10 +16,11 @@ use cluster_types::{BandwidthByProtocol, Cid, Multiaddr, PeerId};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use multiaddr::Protocol;
+use parking_lot::{Mutex, MutexGuard};
 use pipe::Breaker;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast;
 
@@ -133,7 +134,7 @@ impl Net {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     /// Connects a peer. This replaces its earlier connection, if it had one.
@@ -481,7 +482,7 @@ mod tests {
             let (mut messages, heard) = (port.subscribe(&topic(), Arc::new(|_| true)), Arc::clone(&heard));
             let listen = async move {
                 while let Some(message) = messages.next().await {
-                    heard.lock().expect("lock").push((number, message.data));
+                    heard.lock().push((number, message.data));
                 }
             };
             scheduler.spawner(0).spawn("listen", Box::pin(listen));
@@ -522,7 +523,7 @@ mod tests {
         }
 
         fn heard(&self) -> Vec<(usize, Bytes)> {
-            let mut heard = std::mem::take(&mut *self.heard.lock().expect("lock"));
+            let mut heard = std::mem::take(&mut *self.heard.lock());
             heard.sort();
             heard
         }
@@ -570,7 +571,7 @@ mod tests {
         };
         world.scheduler.complete(Duration::from_secs(1), many).expect("it ends");
         world.scheduler.run_for(Duration::from_secs(2));
-        let heard: Vec<_> = std::mem::take(&mut *world.heard.lock().expect("lock"));
+        let heard: Vec<_> = std::mem::take(&mut *world.heard.lock());
         let order: Vec<u8> = heard.iter().filter(|(peer, _)| *peer == 1).map(|(_, data)| data[0]).collect();
         assert!(order.len() == 20 && !order.is_sorted(), "{order:?}");
     }

@@ -1,10 +1,11 @@
 //! A two-way stream of bytes in memory, which a test can break.
 
 use futures::io::{AsyncRead, AsyncWrite};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::io::{Error, ErrorKind, Result};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 /// The most bytes that may be written and not yet read.
@@ -37,7 +38,7 @@ impl Pipe {
 type Shared = Arc<Mutex<Pipe>>;
 
 fn lock(pipe: &Mutex<Pipe>) -> MutexGuard<'_, Pipe> {
-    pipe.lock().unwrap_or_else(PoisonError::into_inner)
+    pipe.lock()
 }
 
 /// One end of a stream.

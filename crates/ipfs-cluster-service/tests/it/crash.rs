@@ -5,8 +5,9 @@ use cluster_client::Client;
 use cluster_testkit::kubo::FakeKubo;
 use cluster_types::{Cid, PinOptions};
 use futures::StreamExt;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// How often the peer is killed. `CLUSTER_CRASH_ROUNDS` sets another number.
 const ROUNDS: u64 = 5;
@@ -32,12 +33,12 @@ struct Acknowledged {
 /// Pins one number after the other, and unpins every third of them, until the peer is gone.
 async fn hammer(client: Client, first: u64, known: Arc<Mutex<Acknowledged>>) {
     for number in (first..).step_by(CLIENTS as usize) {
-        known.lock().expect("lock").unknown.insert(number);
+        known.lock().unknown.insert(number);
         if client.pin(&cid(number), &PinOptions::default()).await.is_err() {
             return;
         }
         {
-            let mut known = known.lock().expect("lock");
+            let mut known = known.lock();
             known.unknown.remove(&number);
             known.pinned.insert(number);
         }
@@ -45,14 +46,14 @@ async fn hammer(client: Client, first: u64, known: Arc<Mutex<Acknowledged>>) {
             continue;
         }
         {
-            let mut known = known.lock().expect("lock");
+            let mut known = known.lock();
             known.pinned.remove(&number);
             known.unknown.insert(number);
         }
         if client.unpin(&cid(number)).await.is_err() {
             return;
         }
-        let mut known = known.lock().expect("lock");
+        let mut known = known.lock();
         known.unknown.remove(&number);
         known.unpinned.insert(number);
     }
@@ -75,7 +76,7 @@ async fn no_acknowledged_pin_or_unpin_is_lost_by_a_kill() {
         let wanted = acknowledged + 100 + (round * 37 % 200) as usize;
         loop {
             let so_far = {
-                let known = known.lock().expect("lock");
+                let known = known.lock();
                 known.pinned.len() + known.unpinned.len()
             };
             if so_far >= wanted {
@@ -87,7 +88,7 @@ async fn no_acknowledged_pin_or_unpin_is_lost_by_a_kill() {
         for task in work {
             task.await.expect("a client");
         }
-        let known = known.lock().expect("lock");
+        let known = known.lock();
         acknowledged = known.pinned.len() + known.unpinned.len();
     }
 
@@ -97,7 +98,7 @@ async fn no_acknowledged_pin_or_unpin_is_lost_by_a_kill() {
     while let Some(pin) = pins.next().await {
         stored.insert(pin.expect("pin").cid);
     }
-    let known = known.lock().expect("lock");
+    let known = known.lock();
     let lost: Vec<_> = known.pinned.iter().filter(|n| !stored.contains(&cid(**n))).collect();
     let back: Vec<_> = known.unpinned.iter().filter(|n| stored.contains(&cid(**n))).collect();
     assert!(lost.is_empty(), "{} of {} acknowledged pins are lost: {lost:?}", lost.len(), known.pinned.len());

@@ -93,7 +93,7 @@ impl Worker {
             }
         };
         let event = Event { op, asked, answered: answered.then(|| self.began.elapsed()) };
-        self.history.lock().expect("no panic").entry(item).or_default().push(event);
+        self.history.lock().entry(item).or_default().push(event);
         answered
     }
 }
@@ -172,7 +172,7 @@ async fn proc_histories_of_clients_of_partitioned_raft_peers_are_linearizable() 
             worker.await.expect("no panic");
         }
         let acknowledged = |event: &&Event| event.asked > fault_at && event.answered.is_some();
-        let meanwhile = history.lock().expect("no panic").values().flatten().filter(acknowledged).count();
+        let meanwhile = history.lock().values().flatten().filter(acknowledged).count();
         // On a busy machine, all clients may have given up before the others had elected a leader. It must be elected
         // anyway.
         let late = Instant::now();
@@ -208,5 +208,5 @@ async fn refuses(peer: &Peer, history: &History, began: Instant, item: u8, value
         ["no majority of the members", "timed out waiting for leader", "did not answer in time", "context deadline"];
     assert!(named.iter().any(|text| error.contains(text)), "{error}");
     let event = Event { op: Op::Write(Some(value)), asked, answered: None };
-    history.lock().expect("no panic").entry(item).or_default().push(event);
+    history.lock().entry(item).or_default().push(event);
 }

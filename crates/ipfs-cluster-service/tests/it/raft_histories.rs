@@ -8,9 +8,10 @@ use crate::raft_cluster::{start_all, three};
 use cluster_client::Client;
 use cluster_testkit::Chance;
 use cluster_testkit::history::{Event, Op, is_linearizable};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -59,7 +60,7 @@ impl Writer {
                 _ => false,
             };
             let answered = known.then(|| self.began.elapsed());
-            self.history.lock().expect("no panic").entry(item).or_default().push(Event { op, asked, answered });
+            self.history.lock().entry(item).or_default().push(Event { op, asked, answered });
             if !known {
                 return;
             }
@@ -79,14 +80,14 @@ pub(crate) async fn read(peer: &Peer, history: &History, began: Instant, barrier
         let asked = began.elapsed();
         let value = value_of(&client, &cid(item)).await.expect("an answer");
         let event = Event { op: Op::Read(value), asked, answered: Some(began.elapsed()) };
-        history.lock().expect("no panic").entry(item).or_default().push(event);
+        history.lock().entry(item).or_default().push(event);
     }
 }
 
 /// Checks that what all clients saw could have come from a single copy of the pinset. Also checks that an impossible
 /// event would be noticed.
 pub(crate) fn check(history: &History) {
-    let history = history.lock().expect("no panic").clone();
+    let history = history.lock().clone();
     for (item, events) in &history {
         assert!(is_linearizable(events), "CID {item}: {events:?}");
         let mut lost = events.clone();

@@ -7,11 +7,12 @@ use crate::place::Place;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
 use opentelemetry_proto::tonic::trace::v1::Span;
+use parking_lot::Mutex;
 use prost::Message;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
 /// The trace context of the client that pins.
@@ -46,7 +47,7 @@ impl Collector {
     }
 
     fn spans(&self) -> Vec<Told> {
-        self.told.lock().expect("told").clone()
+        self.told.lock().clone()
     }
 
     /// Waits until the received spans are right.
@@ -85,7 +86,7 @@ fn take(mut stream: &TcpStream, all: &Mutex<Vec<Told>>) -> Option<()> {
     for of_peer in request.resource_spans {
         let service = text(&of_peer.resource.expect("a resource").attributes, "service.name").expect("a name");
         let spans = of_peer.scope_spans.into_iter().flat_map(|scope| scope.spans);
-        all.lock().expect("told").extend(spans.map(|span| (service.clone(), span)));
+        all.lock().extend(spans.map(|span| (service.clone(), span)));
     }
     stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-type: application/x-protobuf\r\ncontent-length: 0\r\n\r\n").ok()
 }

@@ -19,9 +19,10 @@ use cluster_types::{
 use futures::executor::block_on;
 use futures::io::Cursor;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// All components of a peer. They return the values of one recorded answer.
 #[derive(Default)]
@@ -84,7 +85,7 @@ impl Played {
         let said = Cursor::new(call.question.clone());
         let caller = Recording { said, sent: Arc::clone(&sent), stays: !call.is_ended };
         block_on(rpc.serve(PeerId::random(), Box::new(caller)));
-        sent.lock().expect("no panic").clone()
+        sent.lock().clone()
     }
 }
 
@@ -118,7 +119,7 @@ fn recorded_blocks_are_stored() {
 
         let daemon = Arc::new(Played::default());
         assert_eq!(daemon.answer(&call), call.answer);
-        let stored = daemon.stored.lock().expect("no panic");
+        let stored = daemon.stored.lock();
         assert_eq!(stored.iter().take(2).map(|block| &block.data[..]).collect::<Vec<_>>(), blocks);
     }
 }
@@ -236,7 +237,7 @@ component! {
         }
         async fn block_put(&self, blocks: Blocks) -> Result<(), ConnectorError> {
             let blocks: Vec<Block> = blocks.try_collect().await.expect("all came");
-            self.stored.lock().expect("no panic").extend(blocks);
+            self.stored.lock().extend(blocks);
             Ok(())
         }
     }

@@ -10,7 +10,7 @@ use http::header::{
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
 use http_body_util::{BodyExt, Empty};
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
 const SERVED_BY: HeaderValue = HeaderValue::from_static(concat!("ipfs-cluster/ipfsproxy/", "1.1.6"));
@@ -50,7 +50,7 @@ impl Extracted {
     }
 
     async fn remembered(&self, upstream: &Upstream) -> HeaderMap {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let known = self.known.lock().clone();
         if let Some((since, headers)) = &known
             && self.ttl.is_none_or(|ttl| since.elapsed() < ttl)
         {
@@ -64,7 +64,7 @@ impl Extracted {
         match answer {
             Ok(answer) => {
                 let fresh = picked(answer.headers(), &self.names);
-                let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut known = self.known.lock();
                 *known = Some((Instant::now(), fresh.clone()));
                 fresh
             }

@@ -10,8 +10,9 @@ use cluster_component::component::Cluster as _;
 use cluster_testkit::net::Faults;
 use cluster_testkit::{Chance, FakeConnector};
 use cluster_types::{Cid, DrainOrder, PeerId, Pin, PinOptions};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a cluster may take until everything is as it should be.
@@ -29,7 +30,7 @@ struct Shelves(Arc<Mutex<BTreeMap<PeerId, Shelf>>>);
 
 impl Shelves {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, Shelf>> {
-        self.0.lock().expect("no panic holds it")
+        self.0.lock()
     }
 
     fn add(&self, peer: PeerId, daemon: &Arc<FakeConnector>) {

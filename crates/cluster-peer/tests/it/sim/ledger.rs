@@ -2,8 +2,9 @@
 
 use cluster_testkit::invariant::Expected;
 use cluster_types::{Cid, PeerId};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 /// The record of one CID. Only one peer changes it.
 struct Entry {
@@ -22,7 +23,7 @@ pub(super) struct Ledger(Arc<Mutex<BTreeMap<Cid, Entry>>>);
 
 impl Ledger {
     fn entries(&self) -> MutexGuard<'_, BTreeMap<Cid, Entry>> {
-        self.0.lock().expect("no panic holds it")
+        self.0.lock()
     }
 
     /// Records that a request is sent.

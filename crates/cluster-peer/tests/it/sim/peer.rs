@@ -30,9 +30,10 @@ use cluster_testkit::{Chance, FakeConnector, Net, Scheduler};
 use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, GoDuration, IpfsId, PeerId};
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// More than a start or a stop may take, in simulated time.
@@ -137,7 +138,7 @@ impl Directory {
     }
 
     fn listed(&self) -> MutexGuard<'_, Listed> {
-        self.0.lock().expect("no panic holds it")
+        self.0.lock()
     }
 
     /// Returns the calls that a peer has answered since the last time.

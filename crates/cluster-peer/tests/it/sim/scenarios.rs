@@ -11,8 +11,9 @@ use cluster_testkit::net::Faults;
 use cluster_types::store::StoreError;
 use cluster_types::{Alert, GlobalPinInfo, GoDuration, Multiaddr, PeerId, Pin, PinOptions, TrackerStatus};
 use futures::TryStreamExt;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// After this time, a peer that has crashed is no longer a member.
@@ -68,7 +69,7 @@ fn a_member_that_accepts_calls_but_never_responds_is_shown_as_unreachable() {
     cluster.run(5);
     cluster.crash(2);
     let open = Mutex::new(Vec::new());
-    let keep_open = move |_, stream| open.lock().expect("no panic").push(stream);
+    let keep_open = move |_, stream| open.lock().push(stream);
     cluster.net.join(cluster.id(2)).listen(Arc::new(keep_open));
 
     let all = cluster.status_all(0);

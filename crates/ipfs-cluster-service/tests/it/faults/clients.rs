@@ -10,8 +10,9 @@ use cluster_client::{Client, ClientError};
 use cluster_testkit::Chance;
 use cluster_testkit::history::{Event, Op};
 use cluster_types::{Cid, Pin, PinOptions};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -45,7 +46,7 @@ struct Shared {
 }
 
 fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
+    of.lock()
 }
 
 /// The result of a request.

@@ -13,12 +13,12 @@ mod world;
 
 use compare::Outcome;
 use flate2::read::GzDecoder;
+use parking_lot::Mutex;
 use regex::Regex;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
 fn data(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/golden").join(name)
@@ -37,7 +37,7 @@ fn text<'a>(value: &'a Value, key: &str) -> &'a str {
 /// The compiled pattern. Each is compiled once, because that takes milliseconds and there are thousands of cases.
 fn pattern(text: &str) -> Regex {
     static COMPILED: Mutex<BTreeMap<String, Regex>> = Mutex::new(BTreeMap::new());
-    let mut compiled = COMPILED.lock().expect("unpoisoned");
+    let mut compiled = COMPILED.lock();
     compiled.entry(text.to_owned()).or_insert_with(|| Regex::new(text).expect("a pattern")).clone()
 }
 
