@@ -16,8 +16,10 @@ use crate::ports::Block;
 use crate::tasks::TaskScope;
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster_types::event::{Event, FeedRequest};
 use cluster_types::health::BelowMinimum;
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
+use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::{
     AddParams, Added, Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress,
     GlobalPinInfo, GlobalRepoGc, Holding, IpfsId, IpfsPin, IpfsPinStatus, Metric, MetricName, Multiaddr, PeerId,
@@ -558,6 +560,32 @@ pub trait Cluster: Component {
 
     /// All pins in the listing order.
     fn pins(self: Arc<Self>) -> PageStream<Pin, ClusterError>;
+
+    /// The pins that match a query, in its order.
+    fn search(self: Arc<Self>, _query: PinQuery) -> PageStream<Pin, ClusterError> {
+        futures::stream::iter([Err(ClusterError::Invalid("this peer cannot search".into()))]).boxed()
+    }
+
+    /// The number of pins that match a query.
+    ///
+    /// # Errors
+    /// When the pinset cannot be read, or this implementation cannot search.
+    async fn count(&self, _query: PinQuery) -> Result<u64, ClusterError> {
+        Err(ClusterError::Invalid("this peer cannot search".into()))
+    }
+
+    /// The state of the search indexes.
+    ///
+    /// # Errors
+    /// When the datastore cannot be read.
+    fn indexes(&self) -> Result<IndexProgress, ClusterError> {
+        Ok(IndexProgress::Off)
+    }
+
+    /// The change feed. It begins with a heartbeat, and ends only with an error, such as [`ClusterError::Gone`].
+    fn changes(self: Arc<Self>, _request: FeedRequest) -> PageStream<Event, ClusterError> {
+        futures::stream::iter([Err(ClusterError::Invalid("this peer has no change feed".into()))]).boxed()
+    }
 
     /// Chooses the peers that are to store the blocks of an add with these options.
     ///

@@ -176,6 +176,12 @@ pub enum ClusterError {
     /// The peer is stopping.
     #[error("cluster is shutdown")]
     Shutdown,
+    /// The change feed cannot continue at this cursor, for this reason.
+    #[error("{0}. Open the feed without a cursor, and then list the pins again")]
+    Gone(&'static str),
+    /// The datastore failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
 }
 
 /// Why the network could not deliver a message.

@@ -289,6 +289,12 @@ pub struct Metrics {
     pub blocks_added: Counter,
     /// Bytes of these blocks.
     pub blocks_added_bytes: Counter,
+    /// Events that a webhook's receiver accepted.
+    pub webhooks_delivered: Counter,
+    /// Attempts that failed.
+    pub webhook_errors: Counter,
+    /// Events that were given up.
+    pub webhooks_skipped: Counter,
     /// Number of CIDs that the daemon has pinned, as far as this peer knows.
     pub ipfs_pins: Gauge,
     /// Bytes of the bodies of requests to APIs, proxy and gateway.
@@ -329,6 +335,9 @@ impl Default for Metrics {
             block_put_errors: Counter::default(),
             blocks_added: Counter::default(),
             blocks_added_bytes: Counter::default(),
+            webhooks_delivered: Counter::default(),
+            webhook_errors: Counter::default(),
+            webhooks_skipped: Counter::default(),
             ipfs_pins: Gauge::default(),
             request_bytes: Observed::of(&SIZES),
             response_bytes: Observed::of(&SIZES),

@@ -5,6 +5,8 @@
 
 pub mod allocate;
 pub mod crdt;
+pub mod feed;
 pub mod monitor;
 pub mod pinset;
+pub mod search;
 pub mod tracker;

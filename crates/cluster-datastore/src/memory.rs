@@ -1,5 +1,5 @@
-//! A store in memory, for tests and simulations. It can lose what was not synced, fail on request, and count its syncs.
-//! Do not run a peer on it: it keeps nothing after the process has ended.
+//! A store in memory, for `mapstate`, tests and simulations. It can lose what was not synced, fail on request, and count its
+//! syncs.
 
 use bytes::Bytes;
 use cluster_types::store::{Batch, Change, Datastore, DatastoreRead, Row, StoreError, Table, Visit, is_empty_range};
@@ -7,11 +7,12 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Bound;
-use std::sync::Arc;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
-type Rows = BTreeMap<Bytes, Bytes>;
-type Tables = BTreeMap<Table, Arc<Rows>>;
+/// Copies of this map share their rows, so a write during a scan copies only a small part of the table.
+type Rows = immutable_chunkmap::map::Map<Bytes, Bytes, 32>;
+type Tables = BTreeMap<Table, Rows>;
 
 /// A datastore in memory. A [`crash`](Self::crash) loses everything that was not synced.
 pub struct MemoryStore {
@@ -25,8 +26,7 @@ type Meanwhile = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 struct Inner {
-    /// The rows that readers see. Running scans share them, so that they see the store at one moment; a write during a
-    /// scan copies the table.
+    /// The rows that readers see.
     visible: Tables,
     /// What survives a crash.
     durable: Tables,
@@ -36,6 +36,7 @@ struct Inner {
     writes: u64,
     syncs: u64,
     crashed: bool,
+    is_volatile: bool,
 }
 
 #[derive(Default)]
@@ -50,6 +51,14 @@ impl MemoryStore {
     #[must_use]
     pub fn new() -> Self {
         Self::holding(Tables::new())
+    }
+
+    /// An empty store that keeps nothing for a [`crash`](Self::crash), and so needs no syncs to free memory.
+    #[must_use]
+    pub fn volatile() -> Self {
+        let store = Self::new();
+        store.write_lock().is_volatile = true;
+        store
     }
 
     fn holding(tables: Tables) -> Self {
@@ -136,7 +145,7 @@ impl MemoryStore {
     }
 
     /// The rows of a table at this moment.
-    fn rows(&self, table: Table) -> Result<Option<Arc<Rows>>, StoreError> {
+    fn rows(&self, table: Table) -> Result<Option<Rows>, StoreError> {
         let inner = self.read_lock();
         inner.usable(inner.faults.read.as_ref())?;
         Ok(inner.visible.get(&table).cloned())
@@ -156,11 +165,11 @@ fn apply(tables: &mut Tables, batch: &Batch) {
     for change in &batch.changes {
         match change {
             Change::Put { table, key, value } => {
-                Arc::make_mut(tables.entry(*table).or_default()).insert(key.clone(), value.clone());
+                tables.entry(*table).or_default().insert_cow(key.clone(), value.clone());
             }
             Change::Delete { table, key } => {
                 if let Some(rows) = tables.get_mut(table) {
-                    Arc::make_mut(rows).remove(key);
+                    rows.remove_cow(key);
                 }
             }
         }
@@ -194,7 +203,7 @@ impl DatastoreRead for MemoryStore {
 
     fn last(&self, table: Table) -> Result<Option<Row>, StoreError> {
         let rows = self.rows(table)?;
-        Ok(rows.and_then(|rows| rows.last_key_value().map(|(key, value)| (key.clone(), value.clone()))))
+        Ok(rows.and_then(|rows| (&rows).into_iter().next_back().map(|(key, value)| (key.clone(), value.clone()))))
     }
 }
 
@@ -204,7 +213,9 @@ impl Datastore for MemoryStore {
         let mut inner = self.write_lock();
         inner.usable(inner.faults.write.as_ref())?;
         apply(&mut inner.visible, &batch);
-        inner.unsynced.push(batch);
+        if !inner.is_volatile {
+            inner.unsynced.push(batch);
+        }
         inner.writes += 1;
         Ok(())
     }

@@ -7,13 +7,14 @@ use cluster_component::errors::{StartError, StateError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::LocalBlocks;
 use cluster_component::rpc::Rpc;
+use cluster_datastore::MemoryStore;
 use cluster_embedded::{Embedded, EmbeddedConfig};
 use cluster_ipfs::{IpfsHttp, IpfsHttpConfig};
 use cluster_peer::allocator::balanced::{BalancedAllocator, BalancedConfig};
 use cluster_peer::allocator::by_metric::{AscendConfig, DescendConfig, MetricAllocator};
 use cluster_peer::pintracker::{self, MapTrackerConfig, StatelessConfig, TrackerComponent, maptracker, stateless};
 use cluster_peer::state::dsstate::{DsState, DsStateConfig};
-use cluster_peer::state::mapstate::{MapState, MapStateConfig};
+use cluster_peer::state::mapstate::MapStateConfig;
 use cluster_types::Multiaddr;
 use cluster_types::store::Datastore;
 use std::sync::Arc;
@@ -230,7 +231,7 @@ impl StateChoice {
     pub(crate) fn build(self, store: &Arc<dyn Datastore>) -> Result<Arc<dyn State>, StateError> {
         Ok(match self {
             Self::Ds => Arc::new(DsState::open(Arc::clone(store))?),
-            Self::Map => Arc::new(MapState::new()),
+            Self::Map => Arc::new(DsState::empty(MemoryStore::volatile())),
         })
     }
 }

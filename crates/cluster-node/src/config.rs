@@ -26,6 +26,7 @@ pub use cluster_raft::RaftConfig;
 use cluster_transport::Names;
 pub use cluster_transport::is_dnsaddr;
 use cluster_types::{Multiaddr, PeerId};
+use cluster_webhooks::WebhooksConfig;
 use std::net::{IpAddr, TcpListener};
 
 /// A peer's configuration.
@@ -60,6 +61,8 @@ pub struct Configuration {
     pub metrics: MetricsConfig,
     /// The traces. Environment variables can turn them on in the same way.
     pub tracing: TracingConfig,
+    /// Section `notifications.webhooks`.
+    pub webhooks: WebhooksConfig,
     /// The store.
     pub datastore: FjallConfig,
     /// The members that are asked to let this peer join. Not part of the file.
@@ -90,6 +93,7 @@ impl Configuration {
             informers: Informers::default(),
             metrics: MetricsConfig::default(),
             tracing: TracingConfig::default(),
+            webhooks: WebhooksConfig::default(),
             datastore: FjallConfig::default(),
             bootstrap: Vec::new(),
             fills_space: false,
@@ -170,6 +174,7 @@ impl Configuration {
             informers: Informers::read(document, environment)?,
             metrics: document.load(environment)?.config,
             tracing: document.load(environment)?.config,
+            webhooks: document.load(environment)?.config,
             datastore: document.load(environment)?.config,
             bootstrap: Vec::new(),
             fills_space: false,
@@ -212,6 +217,7 @@ impl Configuration {
         document.store(&self.metrics);
         document.store(&self.tracing);
         document.store(&self.datastore);
+        store_if_some(&mut document, Some(&self.webhooks).filter(|webhooks| !webhooks.endpoints.is_empty()));
         document
     }
 

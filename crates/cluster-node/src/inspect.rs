@@ -30,6 +30,7 @@ use cluster_peer::pintracker::{MapTrackerConfig, StatelessConfig};
 use cluster_peer::state::dsstate::DsStateConfig;
 use cluster_peer::state::mapstate::MapStateConfig;
 use cluster_types::MetricName;
+use cluster_webhooks::WebhooksConfig;
 use std::fmt;
 
 /// How many errors of one section are reported at most.
@@ -63,6 +64,7 @@ pub fn each(visitor: &mut impl Visit) {
     visitor.section::<MetricsConfig>();
     visitor.section::<TracingConfig>();
     visitor.section::<FjallConfig>();
+    visitor.section::<WebhooksConfig>();
 }
 
 /// How serious a finding is.

@@ -7,6 +7,7 @@ use crate::import::Checked;
 use cluster_component::component::State;
 use cluster_component::errors::StateError;
 use cluster_core::crdt::ReplicaError;
+use cluster_core::pinset::derived;
 pub use cluster_crdt::graph::Info as CrdtInfo;
 use cluster_crdt::graph::{self, GraphError};
 use cluster_crdt::offline;
@@ -225,6 +226,7 @@ impl Offline {
             return Err(OfflineError::Empty);
         }
         forget_statuses(&*self.store)?;
+        self.store.write(derived::close())?;
         let (mut done, all, sorted) = (0, checked.count, checked.is_sorted());
         let pins = checked.into_rows()?.inspect(|_| {
             done += 1;
@@ -296,6 +298,7 @@ impl Offline {
         // A request to drain or to leave applies only to the cluster of this pinset.
         self.store.remove_range(Table::Peer, Bound::Unbounded, Bound::Unbounded)?;
         forget_statuses(&*self.store)?;
+        self.store.write(derived::close())?;
         match &self.raft {
             None => offline::clean(&*self.store)?,
             Some(raft) => cluster_raft::offline::clean(&*self.store, &*raft.state)?,

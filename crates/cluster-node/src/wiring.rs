@@ -35,6 +35,7 @@ use cluster_peer::state::replicastate::ReplicaState;
 use cluster_raft::{RaftConfig, RaftConsensus, RpcCourier};
 use cluster_types::store::{Datastore, Table};
 use cluster_types::{IpfsId, Multiaddr, PeerId};
+use cluster_webhooks::Webhooks;
 use std::fmt;
 use std::sync::Arc;
 
@@ -131,6 +132,10 @@ pub(crate) async fn build(
     let connector: Arc<dyn IpfsConnector> = Arc::new(Metered { inner: connector, metrics });
     let tracker = Arc::new(tracker(configuration, base, &consensus, &connector, &monitor));
     let cluster = Arc::new(main_component(configuration, base, &consensus, &connector, &monitor));
+    // Reads must work on a full disk, so the peer starts in any case.
+    if let Err(error) = cluster.open_feed(&SystemEntropy::new()) {
+        tracing::error!(%error, "the change feed and the search indexes are off until the next start");
+    }
     base.rpc.bind(Components {
         cluster: Arc::clone(&cluster) as Arc<dyn Cluster>,
         consensus: Arc::clone(&consensus),
@@ -150,8 +155,14 @@ pub(crate) async fn build(
     let traces = base.traces.clone().map(|traces| traces as Arc<dyn Component>);
     let network: [Arc<dyn Component>; 2] = [Arc::clone(&base.host) as _, Arc::clone(&base.exchange) as _];
     let api_hosts = std::mem::take(&mut apis.hosts);
-    let rest: [Arc<dyn Component>; 5] =
-        [Arc::clone(&consensus) as _, monitor, connector as _, tracker, Arc::clone(&cluster) as _];
+    let rest: [Arc<dyn Component>; 6] = [
+        Arc::clone(&consensus) as _,
+        monitor,
+        connector as _,
+        tracker,
+        Arc::clone(&cluster) as _,
+        Arc::new(webhooks(configuration, base)),
+    ];
     let components = traces.into_iter().chain(network).chain(api_hosts).chain(rest).collect();
     Ok(Wired { components, apis, cluster, consensus })
 }
@@ -203,6 +214,14 @@ fn protect_trusted(configuration: &Configuration, network: &dyn Network) {
     if let Ok(Trust::These(peers)) = configuration.crdt.trust() {
         peers.iter().for_each(|peer| network.protect(peer, true));
     }
+}
+
+fn webhooks(configuration: &Configuration, base: &Base) -> Webhooks {
+    let (store, clock, metrics) = (Arc::clone(&base.store), Arc::clone(&base.clock), Arc::clone(&base.metrics));
+    Webhooks::new(
+        configuration.webhooks.clone(),
+        cluster_webhooks::Parts { rpc: base.rpc.clone(), store, clock, metrics },
+    )
 }
 
 fn monitor(configuration: &Configuration, base: &Base) -> PubsubMonitor {

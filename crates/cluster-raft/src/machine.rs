@@ -289,7 +289,6 @@ mod tests {
     use cluster_component::component::StateRead;
     use cluster_datastore::MemoryStore;
     use cluster_peer::state::dsstate::DsState;
-    use cluster_peer::state::mapstate::MapState;
     use cluster_testkit::contract::{cid, pin};
     use cluster_types::store::{Batch, DatastoreRead, DatastoreReadExt, Row, Table, Visit};
     use openraft::CommittedLeaderId;
@@ -321,7 +320,7 @@ mod tests {
             let state = || -> Arc<dyn State> {
                 match on_disk {
                     true => Arc::new(DsState::open(Arc::clone(&store)).expect("opened")),
-                    false => Arc::new(MapState::new()),
+                    false => Arc::new(DsState::empty(MemoryStore::volatile())),
                 }
             };
             let mut machine = open(&store, state());
@@ -344,7 +343,7 @@ mod tests {
     #[test]
     fn the_first_identity_in_the_log_stays() {
         let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
-        let machine = open(&store, Arc::new(MapState::new()));
+        let machine = open(&store, Arc::new(DsState::empty(MemoryStore::volatile())));
         assert_eq!(machine.cluster(), None);
         let naming = |index, number| entry(index, Group { from: Member::default(), number, changes: Bytes::new() });
         machine.apply([naming(1, 5)]).expect("applied");
@@ -359,7 +358,7 @@ mod tests {
     #[test]
     fn a_snapshot_stays_as_long_as_it_is_being_sent() {
         let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
-        let machine = open(&store, Arc::new(MapState::new()));
+        let machine = open(&store, Arc::new(DsState::empty(MemoryStore::volatile())));
         let snapshot = |number| {
             let change = Change::Put(pin(number, "p").to_proto());
             machine.apply([entry(number, group(2, number, &change))]).expect("applied");
@@ -391,13 +390,13 @@ mod tests {
     #[test]
     fn each_checked_or_installed_piece_counts_as_progress() {
         let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
-        let ahead = open(&store, Arc::new(MapState::new()));
+        let ahead = open(&store, Arc::new(DsState::empty(MemoryStore::volatile())));
         let name = "n".repeat(2_000);
         ahead.apply((1..=400).map(|n| entry(n, group(2, n, &Change::Put(pin(n, &name).to_proto()))))).expect("applied");
         let snapshot = ahead.snapshot().expect("a snapshot");
         let pieces = u64::from(snapshot.snapshot.pieces);
         let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
-        let behind = open(&store, Arc::new(MapState::new()));
+        let behind = open(&store, Arc::new(DsState::empty(MemoryStore::volatile())));
         let file = behind.snapshots().adopt(*snapshot.snapshot).expect("it came in");
         let handled = || behind.snapshots().handled();
         assert!(pieces > 2 && handled() == pieces, "{pieces} pieces");
@@ -459,7 +458,7 @@ mod tests {
     #[test]
     fn installing_a_snapshot_is_atomic_across_a_crash() {
         let other: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
-        let ahead = open(&other, Arc::new(MapState::new()));
+        let ahead = open(&other, Arc::new(DsState::empty(MemoryStore::volatile())));
         let entries = (1..=50).map(|n| entry(n, group(2, n, &Change::Put(pin(n, "p").to_proto()))));
         ahead.apply(entries).expect("applied");
         let snapshot = ahead.snapshot().expect("a snapshot");

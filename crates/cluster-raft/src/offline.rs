@@ -249,12 +249,12 @@ fn write_pins(pinset: &Pinset, path: &Path) -> Result<(), OfflineError> {
 mod tests {
     use super::*;
     use cluster_datastore::MemoryStore;
-    use cluster_peer::state::mapstate::MapState;
+    use cluster_peer::state::dsstate::DsState;
     use cluster_testkit::contract::{cid, pin};
 
     #[test]
     fn unapplied_log_entries_are_merged_into_the_pinset_in_order() {
-        let state = Arc::new(MapState::new());
+        let state = Arc::new(DsState::empty(MemoryStore::volatile()));
         state.replace(&mut [1, 3, 5, 7].map(|number| Ok(pin(number, "old"))).into_iter(), None).expect("written");
         let mut pinset = Pinset::stored(state);
         for number in [0, 2, 3, 8] {
@@ -276,7 +276,8 @@ mod tests {
     #[test]
     fn a_peer_that_continues_alone_starts_above_the_terms_of_former_members() {
         let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
-        let (state, log): (Arc<dyn State>, _) = (Arc::new(MapState::new()), LogStore::new(Arc::clone(&store)));
+        let (state, log): (Arc<dyn State>, _) =
+            (Arc::new(DsState::empty(MemoryStore::volatile())), LogStore::new(Arc::clone(&store)));
         log.begin_behind(LogId::new(CommittedLeaderId::new(70, Member::default()), 9)).expect("written");
         let term_after = |members: &[PeerId]| {
             let members = members.iter().copied().collect();

@@ -7,7 +7,6 @@ use crate::types::{StorageError, TypeConfig};
 use cluster_component::component::State;
 use cluster_datastore::{FjallOptions, FjallStore, MemoryStore};
 use cluster_peer::state::dsstate::DsState;
-use cluster_peer::state::mapstate::MapState;
 use cluster_types::store::Datastore;
 use openraft::testing::{StoreBuilder, Suite};
 use std::sync::Arc;
@@ -20,7 +19,7 @@ fn on_disk(store: &Arc<dyn Datastore>) -> Arc<dyn State> {
 }
 
 fn in_memory(_: &Arc<dyn Datastore>) -> Arc<dyn State> {
-    Arc::new(MapState::new())
+    Arc::new(DsState::empty(MemoryStore::volatile()))
 }
 
 fn build(store: Arc<dyn Datastore>, state: MakeState) -> (LogStore, SharedMachine) {

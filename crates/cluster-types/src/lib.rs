@@ -7,14 +7,17 @@
 //! [`PinInfo`], [`GlobalPinInfo`]), metrics of peers ([`Metric`]), answers of the API, and finally the two things that
 //! every layer needs: [`time`] and the traits of the datastore ([`store`]).
 
+pub mod access;
 pub mod add;
 pub mod address;
 pub mod block;
+pub mod bulk;
 pub mod cid;
 pub mod digest;
 pub mod drain;
 pub mod duration;
 pub mod error;
+pub mod event;
 pub mod explain;
 pub mod graph_svg;
 pub mod health;
@@ -33,6 +36,7 @@ pub mod pin_proto;
 pub mod pin_query;
 pub mod placement;
 pub mod rebalance;
+pub mod search;
 pub mod status;
 pub mod store;
 mod text_map;

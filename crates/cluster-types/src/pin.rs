@@ -109,6 +109,9 @@ impl PinTypeFilter {
     /// Every type.
     pub const ALL: Self = Self(30);
 
+    /// Only [`PinType::Data`].
+    pub const DATA: Self = Self(2);
+
     /// Reads type names separated by commas. As in the reference, an empty name means all types, and unknown names are
     /// ignored.
     ///

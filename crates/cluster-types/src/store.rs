@@ -45,6 +45,10 @@ pub enum Table {
     Peer,
     /// Tracker: the sort keys of the CIDs whose status is an error.
     Failed,
+    /// The search indexes of the pinset.
+    Search,
+    /// The change feed, and the state of the rows that are derived from pins.
+    Feed,
 }
 
 impl Table {
@@ -66,6 +70,8 @@ impl Table {
         Table::Pins,
         Table::Peer,
         Table::Failed,
+        Table::Search,
+        Table::Feed,
     ];
 
     /// The name on disk. It must never change.
@@ -88,6 +94,8 @@ impl Table {
             Table::Pins => "pins",
             Table::Peer => "peer",
             Table::Failed => "failed",
+            Table::Search => "search",
+            Table::Feed => "feed",
         }
     }
 }
@@ -223,7 +231,7 @@ pub trait DatastoreReadExt: DatastoreRead {
         prefix: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
     ) -> Result<(), StoreError> {
-        let end = behind_prefix(prefix);
+        let end = end_of_prefix(prefix);
         let to = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         self.scan(table, Bound::Included(prefix), to, visit)
     }
@@ -231,7 +239,8 @@ pub trait DatastoreReadExt: DatastoreRead {
 
 /// The first key after all keys that begin with a prefix; `None` if there is none. With this bound, the store need not
 /// step over rows that were deleted after the range.
-fn behind_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
+#[must_use]
+pub fn end_of_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
     let mut end = prefix[..=last].to_vec();
     end[last] += 1;

@@ -4,6 +4,7 @@ use super::PinsetChange;
 use crate::errors::StateError;
 use crate::{PAGE_MAX, PageStream};
 use bytes::Bytes;
+use cluster_types::store::Datastore;
 use cluster_types::{Cid, Pin, PinsetDigest, Placement};
 use futures::StreamExt;
 use std::collections::BTreeMap;
@@ -72,6 +73,12 @@ pub trait StateRead: Send + Sync + 'static {
             }
             Err(error) => futures::stream::iter([Err(error)]).boxed(),
         }
+    }
+
+    /// The datastore to which the writer of the pins adds the rows that are derived from them (`pinset::derived` in
+    /// `cluster-core`). By default there is none: searches read all pins, and the peer has no change feed.
+    fn store(&self) -> Option<Arc<dyn Datastore>> {
+        None
     }
 }
 

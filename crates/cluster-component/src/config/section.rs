@@ -29,11 +29,13 @@ pub enum Section {
     Observations,
     /// Stores.
     Datastore,
+    /// Webhooks.
+    Notifications,
 }
 
 impl Section {
     /// All sections, in the order of the file.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Cluster,
         Self::Consensus,
         Self::Api,
@@ -45,6 +47,7 @@ impl Section {
         Self::Informer,
         Self::Observations,
         Self::Datastore,
+        Self::Notifications,
     ];
 
     /// The name of the section in the file.
@@ -62,6 +65,7 @@ impl Section {
             Section::Informer => "informer",
             Section::Observations => "observations",
             Section::Datastore => "datastore",
+            Section::Notifications => "notifications",
         }
     }
 }

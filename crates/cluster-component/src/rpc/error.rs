@@ -61,7 +61,9 @@ impl From<ClusterError> for RpcError {
     fn from(error: ClusterError) -> Self {
         let kind = match &error {
             ClusterError::Rpc(inner) => return inner.clone(),
-            ClusterError::NotPinned | ClusterError::Tracker(TrackerError::NotPinned) => RpcErrorKind::NotFound,
+            ClusterError::NotPinned | ClusterError::Gone(_) | ClusterError::Tracker(TrackerError::NotPinned) => {
+                RpcErrorKind::NotFound
+            }
             ClusterError::Invalid(_) | ClusterError::Body(_) => RpcErrorKind::Invalid,
             ClusterError::Shutdown | ClusterError::NotReady(_) => RpcErrorKind::NotReady,
             _ => RpcErrorKind::Failed,

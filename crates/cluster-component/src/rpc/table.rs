@@ -17,9 +17,11 @@ use crate::PageStream;
 use crate::component::{self, Leadership};
 use crate::errors::{ClusterError, OTHER_CLUSTER};
 use crate::ports::Block;
+use cluster_types::event::{Event, FeedRequest};
 use cluster_types::explain::explain;
 use cluster_types::health::BelowMinimum;
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
+use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::{
     Alert, BandwidthByProtocol as Traffic, Cid as CidOf, ClusterHealth, ConnectGraph as ConnectGraphOf, DrainOrder,
     DrainProgress, DrainRequest, Explanation, GlobalPinInfo, GlobalRepoGc, Holding, IpfsId, IpfsPin, IpfsPinStatus,
@@ -185,6 +187,14 @@ rpc_table! {
         Closed unary PinGet (CidOf) -> PinOf = |c, cid| c.cluster.pin_get(&cid);
         /// All pins.
         Closed stream Pins (()) -> PinOf = |c, ()| Arc::clone(&c.cluster).pins();
+        /// The pins that match a query.
+        Closed stream Search (PinQuery) -> PinOf = |c, query| Arc::clone(&c.cluster).search(query);
+        /// The number of pins that match a query.
+        Closed unary Count (PinQuery) -> u64 = |c, query| c.cluster.count(query);
+        /// The state of the search indexes.
+        Closed unary Indexes (()) -> IndexProgress = |c, ()| async move { c.cluster.indexes() };
+        /// The change feed.
+        Closed stream Changes (FeedRequest) -> Event = |c, request| Arc::clone(&c.cluster).changes(request);
         /// Chooses the peers that are to store the blocks of an add.
         Closed unary BlockAllocate (PinOf) -> Vec<PeerId> = |c, pin| c.cluster.block_allocate(pin);
         /// The status of one pin at all peers.

@@ -19,6 +19,7 @@ use super::keys::{
 };
 use super::set::{Merge, SetChange};
 use crate::pinset::PIN_BYTES_MAX;
+use crate::pinset::derived::Hook;
 use crate::pinset::totals::{self, Totals};
 use bytes::Bytes;
 use cluster_types::store::{Batch, DatastoreRead, DatastoreReadExt, StoreError, Table};
@@ -316,7 +317,7 @@ impl Replica {
         store: &dyn DatastoreRead,
         effects: &mut Vec<Effect>,
     ) -> Result<(), ReplicaError> {
-        let mut step = Step::begin(self, store);
+        let mut step = Step::begin(self, store, Hook::begin(store)?);
         match event {
             Event::Local(changes) => step.local(changes)?,
             Event::Heads(heads) => step.announced(&heads)?,
@@ -345,9 +346,9 @@ struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
-    fn begin(replica: &'a mut Replica, store: &'a dyn DatastoreRead) -> Self {
+    fn begin(replica: &'a mut Replica, store: &'a dyn DatastoreRead, hook: Hook) -> Self {
         let before = (replica.heads.clone(), replica.wanted.clone());
-        let merge = Merge::new(store, replica.next_number);
+        let merge = Merge::new(store, replica.next_number, hook);
         Self {
             replica,
             store,
@@ -637,11 +638,10 @@ impl<'a> Step<'a> {
         Ok(())
     }
 
-    fn end(mut self, effects: &mut Vec<Effect>) {
+    fn end(self, effects: &mut Vec<Effect>) {
         self.replica.next_number = self.merge.next_number();
-        let changed = std::mem::take(&mut self.merge.changed);
+        let (mut batch, changed) = self.merge.into_batch();
         self.replica.totals.apply(&changed);
-        let mut batch = self.merge.into_batch();
         if self.merged && !std::mem::replace(&mut self.replica.has_placements, true) {
             let stale = std::mem::take(&mut self.replica.stale);
             self.replica.put_all_totals(&mut batch, &stale);

@@ -8,6 +8,7 @@
 use super::delta::{Delta, Element, Node};
 use super::keys::{NodeNumber, ROW_KEY_BYTES_MAX, block_key};
 use super::keys::{Row, cid_of_row_key, is_pin, multihash_of_block_key, row_key, tomb_key};
+use crate::pinset::derived::Hook;
 use crate::pinset::totals::Changed;
 use cluster_types::Cid;
 use cluster_types::store::{Batch, DatastoreRead, StoreError, Table};
@@ -38,8 +39,9 @@ pub struct Merge<'a> {
     numbers: BTreeMap<Vec<u8>, (NodeNumber, bool)>,
     blocks: BTreeMap<NodeNumber, Vec<u8>>,
     next_number: NodeNumber,
-    /// The changes of what is derived from all pins.
-    pub changed: Changed,
+    hook: Hook,
+    /// The rows that the hook has derived so far.
+    derived: Batch,
 }
 
 impl std::fmt::Debug for Merge<'_> {
@@ -51,7 +53,7 @@ impl std::fmt::Debug for Merge<'_> {
 impl<'a> Merge<'a> {
     /// Begins a merge on top of what the store contains.
     #[must_use]
-    pub fn new(store: &'a dyn DatastoreRead, next_number: NodeNumber) -> Self {
+    pub fn new(store: &'a dyn DatastoreRead, next_number: NodeNumber, hook: Hook) -> Self {
         Self {
             store,
             rows: BTreeMap::new(),
@@ -59,7 +61,8 @@ impl<'a> Merge<'a> {
             numbers: BTreeMap::new(),
             blocks: BTreeMap::new(),
             next_number,
-            changed: Changed::default(),
+            hook,
+            derived: Batch::new(),
         }
     }
 
@@ -150,7 +153,7 @@ impl<'a> Merge<'a> {
 
     fn set_row(&mut self, key: Vec<u8>, before: Option<&[u8]>, row: Option<Row>) {
         if is_pin(&key) {
-            self.changed.pin(&key, before, row.as_ref().map(|row| row.value.as_slice()));
+            self.hook.changed(&key, before, row.as_ref().map(|row| row.value.as_slice()), &mut self.derived);
         }
         self.rows.insert(key, row);
     }
@@ -262,10 +265,11 @@ impl<'a> Merge<'a> {
         Ok(())
     }
 
-    /// All changes of this merge, as a batch.
+    /// All changes of this merge, as a batch, and the changes of the totals.
     #[must_use]
-    pub fn into_batch(self) -> Batch {
-        let mut batch = Batch::new();
+    pub fn into_batch(self) -> (Batch, Changed) {
+        let mut batch = self.derived;
+        let changed = self.hook.finish(&mut batch);
         for (multihash, (number, processed)) in self.numbers {
             put_number(&mut batch, multihash, number, processed);
         }
@@ -281,7 +285,7 @@ impl<'a> Merge<'a> {
         for tomb in self.tombs {
             batch.put(Table::CrdtTombs, tomb, Vec::new());
         }
-        batch
+        (batch, changed)
     }
 }
 

@@ -24,3 +24,13 @@ pub fn change(sort_key: &[u8], before: Option<&[u8]>, after: Option<&[u8]>) -> P
     }
     digest
 }
+
+/// A hash of several parts, for IDs and keys.
+pub(crate) fn short_hash(parts: &[&[u8]]) -> [u8; 12] {
+    let mut hash = Context::new(&SHA256);
+    for part in parts {
+        hash.update(&(part.len() as u64).to_be_bytes());
+        hash.update(part);
+    }
+    *hash.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes")
+}

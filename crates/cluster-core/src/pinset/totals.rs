@@ -1,6 +1,6 @@
 //! Totals derived from all pins of a pinset: their number, their digest, and how many have each placement.
 //!
-//! Everybody who writes pins passes each change to [`Changed::pin`], and stores the result together with the pins. So
+//! Everybody who writes pins passes each change to the [hook](super::derived), and stores the result together with the pins. So
 //! nobody has to read the whole pinset to know these.
 
 use super::digest;
@@ -29,7 +29,7 @@ pub struct Changed {
 impl Changed {
     /// Records that a pin, given by its sort key and its stored forms, was added (`before` is `None`), changed, or
     /// removed (`after` is `None`).
-    pub fn pin(&mut self, sort_key: &[u8], before: Option<&[u8]>, after: Option<&[u8]>) {
+    pub(super) fn pin(&mut self, sort_key: &[u8], before: Option<&[u8]>, after: Option<&[u8]>) {
         if before == after {
             return;
         }
@@ -40,6 +40,10 @@ impl Changed {
             before.into_iter().for_each(|placement| *self.placements.entry(placement).or_default() -= 1);
             after.into_iter().for_each(|placement| *self.placements.entry(placement).or_default() += 1);
         }
+    }
+
+    pub(super) fn digest(&self) -> PinsetDigest {
+        self.digest
     }
 
     /// The placements whose number of pins has changed.

@@ -5,10 +5,10 @@ use cluster_component::errors::NetError;
 use cluster_component::ports::{Clock, PubSub};
 use cluster_component::tasks::TaskScope;
 use cluster_crdt::{CrdtConfig, CrdtConsensus};
+use cluster_datastore::MemoryStore;
 use cluster_datastore::{FjallOptions, FjallStore};
 use cluster_node::ports::SystemClock;
 use cluster_peer::state::dsstate::DsState;
-use cluster_peer::state::mapstate::MapState;
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_raft::{Courier, RaftConfig, RaftConsensus};
 use cluster_testkit::contract::consensus::{Subject, run};
@@ -69,7 +69,7 @@ async fn the_crdt_meets_the_contract() {
 async fn raft_meets_the_contract_with_either_state() {
     let on_disk =
         |store: &Arc<dyn Datastore>| -> Arc<dyn State> { Arc::new(DsState::open(Arc::clone(store)).expect("opened")) };
-    let in_memory = |_: &Arc<dyn Datastore>| -> Arc<dyn State> { Arc::new(MapState::new()) };
+    let in_memory = |_: &Arc<dyn Datastore>| -> Arc<dyn State> { Arc::new(DsState::empty(MemoryStore::volatile())) };
     for state in [&on_disk as &dyn Fn(&Arc<dyn Datastore>) -> Arc<dyn State>, &in_memory] {
         let (folder, me) = (tempfile::tempdir().expect("a folder"), PeerId::random());
         let store = store(&folder);

@@ -69,6 +69,12 @@ pub struct ClusterConfig {
     /// new files `5m`; if the key is missing, `0s`.
     #[serde(default)]
     pub repinning_delay: GoDuration,
+    /// Whether to keep no search indexes. That saves disk space and time per pin, and searches read all pins.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub disable_search_indexes: bool,
+    /// How many events the change feed keeps for readers and webhooks that are behind. Default 250000.
+    #[serde(skip_serializing_if = "is_default_feed")]
+    pub feed_events: u64,
     /// Whether this peer only follows the pinset and never changes it. Default `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follower_mode: bool,
@@ -133,6 +139,13 @@ pub struct Pubsub {
 
 const LEAVE_TIMEOUT: GoDuration = GoDuration::from_secs(60);
 
+/// About 20 MB.
+const FEED_EVENTS: u64 = 250_000;
+
+fn is_default_feed(events: &u64) -> bool {
+    *events == FEED_EVENTS
+}
+
 fn is_default_timeout(timeout: &GoDuration) -> bool {
     *timeout == LEAVE_TIMEOUT
 }
@@ -196,6 +209,8 @@ impl Default for ClusterConfig {
             pin_only_on_untrusted_peers: false,
             disable_repinning: false,
             repinning_delay: GoDuration::from_secs(300),
+            disable_search_indexes: false,
+            feed_events: FEED_EVENTS,
             follower_mode: false,
             peerstore_file: String::new(),
             peer_addresses: Vec::new(),
@@ -246,8 +261,13 @@ impl ComponentConfig for ClusterConfig {
     const SECTION: Section = Section::Cluster;
     const KEY: &'static str = "cluster";
     const SECRETS: &'static [&'static str] = &["secret"];
-    const HIDDEN: &'static [(&'static str, &'static str)] =
-        &[("leave_timeout", "\"1m0s\""), ("follower_mode", "false"), ("peerstore_file", "\"\"")];
+    const HIDDEN: &'static [(&'static str, &'static str)] = &[
+        ("leave_timeout", "\"1m0s\""),
+        ("disable_search_indexes", "false"),
+        ("feed_events", "250000"),
+        ("follower_mode", "false"),
+        ("peerstore_file", "\"\""),
+    ];
 
     fn validate(&self) -> Result<(), ConfigError> {
         if self.listen_multiaddress.0.is_empty() {
@@ -272,6 +292,7 @@ impl ComponentConfig for ClusterConfig {
             (self.peer_watch_interval.0 <= 0, "peer_watch_interval", "is invalid"),
             (self.leave_timeout.0 < 0, "leave_timeout", "is negative"),
             (self.repinning_delay.0 < 0, "repinning_delay", "is negative"),
+            (self.feed_events == 0, "feed_events", "must be at least 1"),
         ];
         if let Some((_, key, what)) = wrong.into_iter().find(|(wrong, ..)| *wrong) {
             return Err(ConfigError::new(format!("cluster.{key}"), format!("cluster.{key} {what}")));

@@ -9,7 +9,7 @@ use super::MainCluster;
 use super::common::CommonPins;
 use super::membership::SAID_AFTER;
 use cluster_component::component::WantedPlacement;
-use cluster_component::errors::{ClusterError, OTHER_CLUSTER, StateError};
+use cluster_component::errors::{ClusterError, OTHER_CLUSTER};
 use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
 use cluster_core::pinset::handover::{Left, Pace};
@@ -71,6 +71,8 @@ pub(super) struct OwnDrain {
     /// Whether it was removed, after others had taken its content.
     pub(super) has_left: AtomicBool,
     progress: Mutex<DrainProgress>,
+    /// Held while an order is checked and stored, so that a cancellation is either in time or refused.
+    ordering: tokio::sync::Mutex<()>,
     pub(super) uploads: Uploads,
 }
 
@@ -174,14 +176,14 @@ impl MainCluster {
     }
 
     /// Stores whether this peer is draining. Durable when this returns.
-    fn store_drain(&self, drain: Option<Drain>) -> Result<(), StateError> {
+    fn store_drain(&self, drain: Option<Drain>) -> Result<(), StoreError> {
         let mut batch = Batch::new();
         match drain {
             Some(drain) => batch.put(Table::Peer, KEY, serde_json::to_vec(&drain).unwrap_or_default()),
             None => batch.delete(Table::Peer, KEY),
         }
         self.parts.store.write(batch)?;
-        Ok(self.parts.store.sync()?)
+        self.parts.store.sync()
     }
 
     /// Changes whether this peer is draining, and returns its progress.
@@ -189,6 +191,7 @@ impl MainCluster {
         if let Some(order) = order {
             self.refuse_if_follower()?;
             let is_last = self.parts.consensus.peers().await?.into_iter().eq([self.parts.rpc.me()]);
+            let ordering = self.own_drain.ordering.lock().await;
             let before = *self.own_drain.drain.borrow();
             // The last member cannot be removed, so its request has no effect.
             if before.is_some_and(|drain| drain.has_asked)
@@ -212,6 +215,7 @@ impl MainCluster {
             self.store_drain(after)?;
             if after != before {
                 self.own_drain.drain.send_replace(after);
+                drop(ordering);
                 tracing::info!(?order, "received a drain order");
                 // The other peers must learn at once whether they can allocate pins to this one.
                 self.announce().await;
@@ -433,6 +437,10 @@ impl MainCluster {
 
     /// Removes this peer from the cluster after it was drained, and signals that it should stop.
     async fn leave_for_good(&self, drain: Drain) -> Result<(), ClusterError> {
+        let ordering = self.own_drain.ordering.lock().await;
+        if *self.own_drain.drain.borrow() != Some(drain) {
+            return Ok(()); // A newer order has replaced this one.
+        }
         let asked = Some(Drain { has_asked: true, ..drain });
         self.store_drain(asked)?;
         // This is not a new order, so no task is woken.
@@ -440,6 +448,7 @@ impl MainCluster {
             *drain = asked;
             false
         });
+        drop(ordering);
         self.parts.consensus.remove_peer(&self.parts.rpc.me()).await?;
         self.forget_drain();
         tracing::info!("this peer was removed from its cluster after draining, and stops now");

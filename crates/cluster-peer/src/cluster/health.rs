@@ -173,7 +173,7 @@ impl MainCluster {
             return Ok(());
         }
         let members = present.clone();
-        let is_below = move |placement: &Placement| present_holders(placement, &members) < needed(placement);
+        let is_below = move |placement: &Placement| is_below_minimum(placement, &members);
         let (mut pages, mut examined) = (Arc::clone(&self.state).placed(Arc::new(is_below)), Vec::new());
         while let Some(page) = pages.next().await {
             for pin in page? {
@@ -267,6 +267,10 @@ impl MainCluster {
 
 fn pins(count: u64) -> String {
     if count == 1 { "1 pin".to_owned() } else { format!("{count} pins") }
+}
+
+pub(super) fn is_below_minimum(placement: &Placement, present: &BTreeSet<PeerId>) -> bool {
+    present_holders(placement, present) < needed(placement)
 }
 
 /// How many present peers a placement names. For pins that every member should hold: how many there are.

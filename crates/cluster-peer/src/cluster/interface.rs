@@ -8,8 +8,10 @@ use cluster_component::component::{BlockLease, Cluster, Component, Leadership};
 use cluster_component::errors::{ClusterError, StartError};
 use cluster_component::rpc::PinTracker as TrackerRpc;
 use cluster_component::tasks::TaskScope;
+use cluster_types::event::{Event, FeedRequest};
 use cluster_types::health::BelowMinimum;
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
+use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::{
     Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress, GlobalPinInfo,
     GlobalRepoGc, IpfsId, Multiaddr, PeerId, PeerInfo, Pin, PinInfo, PinOptions, RepoGc, TrackerStatus,
@@ -43,6 +45,8 @@ impl Component for MainCluster {
         tasks.spawn_until_stopped("cluster-newcomers", Arc::clone(&self).greet_newcomers());
         tasks.spawn_until_stopped("cluster-joined", Arc::clone(&self).settle_in());
         tasks.spawn_until_stopped("cluster-membership", Arc::clone(&self).watch_membership());
+        tasks.spawn_until_stopped("cluster-index", Arc::clone(&self).build_indexes());
+        self.start_feed(tasks);
         tasks.spawn_until_stopped("cluster-alerts", self.collect_alerts());
         Ok(())
     }
@@ -114,6 +118,22 @@ impl Cluster for MainCluster {
 
     fn pins(self: Arc<Self>) -> PageStream<Pin, ClusterError> {
         Arc::clone(&self.state).list().map(|page| Ok(page?)).boxed()
+    }
+
+    fn search(self: Arc<Self>, query: PinQuery) -> PageStream<Pin, ClusterError> {
+        self.find_pins(query)
+    }
+
+    async fn count(&self, query: PinQuery) -> Result<u64, ClusterError> {
+        self.count_pins(query).await
+    }
+
+    fn indexes(&self) -> Result<IndexProgress, ClusterError> {
+        Ok(self.index_progress()?)
+    }
+
+    fn changes(self: Arc<Self>, request: FeedRequest) -> PageStream<Event, ClusterError> {
+        self.read_feed(request)
     }
 
     async fn block_allocate(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {

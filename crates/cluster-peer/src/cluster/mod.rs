@@ -5,7 +5,8 @@
 //! (who they are), `membership` (adding and removing peers, joining, leaving), `presence`, `alerts` and `repin`
 //! (draining and lost peers, and their pins), `drain` with `common` (this peer moves its content to others),
 //! `replacing` (removing peers that cannot do that), `duplicate` (another peer with the same identity), `health`,
-//! `rebalance`, `expiry`, `gc`, `graph`, and `upkeep` (periodic work).
+//! `rebalance`, `search`,
+//! `feed` (events), `expiry`, `gc`, `graph`, and `upkeep` (periodic work).
 
 mod alerts;
 mod allocation;
@@ -14,6 +15,7 @@ pub mod config;
 mod drain;
 mod duplicate;
 mod expiry;
+mod feed;
 mod gc;
 mod graph;
 mod health;
@@ -26,6 +28,7 @@ mod presence;
 mod rebalance;
 mod repin;
 mod replacing;
+mod search;
 mod source;
 mod status;
 mod upkeep;
@@ -107,6 +110,9 @@ pub struct MainCluster {
     /// Notified when this peer has joined a cluster.
     joined: Notify,
     own_drain: OwnDrain,
+    feed: feed::Feed,
+    /// How far the build of the search indexes is.
+    pins_indexed: Mutex<u64>,
     /// Removals of peers that cannot drain themselves.
     replaced_peers: Mutex<Replaced>,
     /// Notified when there is a new one.
@@ -155,6 +161,8 @@ impl MainCluster {
             unpinning_shards: tokio::sync::Mutex::default(),
             joined: Notify::new(),
             own_drain: OwnDrain::default(),
+            feed: feed::Feed::default(),
+            pins_indexed: Mutex::default(),
             replaced_peers: Mutex::default(),
             replaces: Notify::new(),
             removals: Mutex::default(),

@@ -97,14 +97,15 @@ impl AtHand {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::mapstate::MapState;
+    use crate::state::dsstate::DsState;
     use bytes::Bytes;
     use cluster_component::component::{PinsetChange, State};
+    use cluster_datastore::MemoryStore;
     use cluster_testkit::contract::{cid, pin};
 
     /// A pinset, its CIDs in the listing order, and a cache for it.
-    fn pinset(count: u64) -> (Arc<MapState>, Vec<Cid>, AtHand) {
-        let state = Arc::new(MapState::new());
+    fn pinset(count: u64) -> (Arc<DsState>, Vec<Cid>, AtHand) {
+        let state = Arc::new(DsState::empty(MemoryStore::volatile()));
         let changes: Vec<PinsetChange> =
             (0..count).map(|number| PinsetChange::Pinned(Arc::new(pin(number, "")))).collect();
         state.apply(&changes, Bytes::new()).expect("applied");
@@ -113,7 +114,7 @@ mod tests {
         (state, cids, at_hand)
     }
 
-    fn unpin(state: &MapState, cid: Cid) {
+    fn unpin(state: &DsState, cid: Cid) {
         state.apply(&[PinsetChange::Unpinned(cid)], Bytes::new()).expect("applied");
     }
 

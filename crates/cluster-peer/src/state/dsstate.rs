@@ -9,7 +9,8 @@ use cluster_component::PageStream;
 use cluster_component::component::{PinsetChange, State, StateRead, VisitPin};
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
 use cluster_component::errors::StateError;
-use cluster_core::pinset::totals::{Changed, Totals};
+use cluster_core::pinset::derived::Hook;
+use cluster_core::pinset::totals::Totals;
 use cluster_types::store::{Batch, Datastore, StoreError, Table};
 use cluster_types::{Cid, Pin, PinsetDigest, Placement};
 use parking_lot::{Mutex, MutexGuard};
@@ -41,6 +42,9 @@ const PINS: &[u8] = b"\x01";
 /// The number of rows that are written or removed with one batch.
 const STEP: usize = 5_000;
 
+/// New stored forms by sort key; `None` removes the pin.
+type Rows = BTreeMap<Bytes, Option<Vec<u8>>>;
+
 /// The pinset in the table `Pins`.
 pub struct DsState {
     store: Arc<dyn Datastore>,
@@ -66,6 +70,30 @@ impl DsState {
         Ok(Self { store, totals, writing: Mutex::default() })
     }
 
+    /// The state in a store that is empty.
+    #[must_use]
+    pub fn empty(store: impl Datastore + 'static) -> Self {
+        Self { store: Arc::new(store), totals: Mutex::default(), writing: Mutex::default() }
+    }
+
+    /// Writes pins with their derived rows and, if there is one, the mark. The caller holds the lock of writers.
+    fn write(&self, rows: Rows, mark: Option<Bytes>) -> Result<(), StoreError> {
+        let (mut batch, mut hook) = (Batch::new(), Hook::begin(&*self.store)?);
+        for (key, row) in rows {
+            let before = self.store.get(Table::Pins, &key)?;
+            hook.changed(&key, before.as_deref(), row.as_deref(), &mut batch);
+            match row {
+                Some(row) => batch.put(Table::Pins, key, row),
+                None => batch.delete(Table::Pins, key),
+            }
+        }
+        let changed = hook.finish(&mut batch);
+        mark.into_iter().for_each(|mark| batch.put(Table::Pins, MARK, mark));
+        self.store.write(batch)?;
+        self.totals().apply(&changed);
+        Ok(())
+    }
+
     fn totals(&self) -> MutexGuard<'_, Totals> {
         self.totals.lock()
     }
@@ -77,7 +105,7 @@ impl DsState {
     /// Writes these pins, and removes all others. As long as the pins come in the order of their keys, a pin that is in
     /// both the old and the new pinset can be read all the time.
     fn replace_pins(&self, pins: &mut dyn Iterator<Item = Result<Pin, StateError>>) -> Result<(), StateError> {
-        let (mut batch, mut last) = (Batch::new(), Bytes::from_static(MARK));
+        let (mut batch, mut last) = (Rows::new(), Bytes::from_static(MARK));
         let mut before = Some(Before { store: &*self.store, ahead: VecDeque::new(), from: last.clone(), ended: false });
         for pin in pins {
             let pin = pin?;
@@ -87,29 +115,29 @@ impl DsState {
             }
             if let Some(before) = &mut before {
                 while let Some(gone) = before.next_up_to(&key)?.filter(|gone| *gone != key) {
-                    batch.delete(Table::Pins, gone);
+                    batch.insert(gone, None);
                     self.write_if_large(&mut batch)?;
                 }
             }
-            batch.put(Table::Pins, key.clone(), pin.to_proto());
+            batch.insert(key.clone(), Some(pin.to_proto()));
             self.write_if_large(&mut batch)?;
             last = key;
         }
         self.remove_rest(before, &mut batch)?;
-        if batch.is_empty() { Ok(()) } else { Ok(self.store.write(batch)?) }
+        if batch.is_empty() { Ok(()) } else { Ok(self.write(batch, None)?) }
     }
 
-    fn remove_rest(&self, before: Option<Before<'_>>, batch: &mut Batch) -> Result<(), StoreError> {
+    fn remove_rest(&self, before: Option<Before<'_>>, batch: &mut Rows) -> Result<(), StoreError> {
         let Some(mut before) = before else { return Ok(()) };
         while let Some(gone) = before.next()? {
-            batch.delete(Table::Pins, gone);
+            batch.insert(gone, None);
             self.write_if_large(batch)?;
         }
         Ok(())
     }
 
-    fn write_if_large(&self, batch: &mut Batch) -> Result<(), StoreError> {
-        if batch.len() < STEP { Ok(()) } else { self.store.write(std::mem::take(batch)) }
+    fn write_if_large(&self, batch: &mut Rows) -> Result<(), StoreError> {
+        if batch.len() < STEP { Ok(()) } else { self.write(std::mem::take(batch), None) }
     }
 }
 
@@ -204,33 +232,25 @@ impl StateRead for DsState {
     fn placements(&self) -> Result<BTreeMap<Placement, u64>, StateError> {
         Ok(self.totals().placements.clone())
     }
+
+    fn store(&self) -> Option<Arc<dyn Datastore>> {
+        Some(Arc::clone(&self.store))
+    }
 }
 
 impl State for DsState {
     fn apply(&self, changes: &[PinsetChange], mark: Bytes) -> Result<(), StateError> {
         let _alone = self.write_alone();
         // If a pin changes twice, only the last change counts. So each row is read only once.
-        let mut last: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
+        let mut last = Rows::new();
         for change in changes {
             match change {
-                PinsetChange::Pinned(pin) => drop(last.insert(pin.cid.sort_key(), Some(pin.to_proto()))),
-                PinsetChange::Unpinned(cid) => drop(last.insert(cid.sort_key(), None)),
+                PinsetChange::Pinned(pin) => drop(last.insert(pin.cid.sort_key().into(), Some(pin.to_proto()))),
+                PinsetChange::Unpinned(cid) => drop(last.insert(cid.sort_key().into(), None)),
                 PinsetChange::Resync => {}
             }
         }
-        let (mut batch, mut changed) = (Batch::new(), Changed::default());
-        for (key, row) in last {
-            let before = self.store.get(Table::Pins, &key)?;
-            changed.pin(&key, before.as_deref(), row.as_deref());
-            match row {
-                Some(row) => batch.put(Table::Pins, key, row),
-                None => batch.delete(Table::Pins, key),
-            }
-        }
-        batch.put(Table::Pins, MARK, mark);
-        self.store.write(batch)?;
-        self.totals().apply(&changed);
-        Ok(())
+        Ok(self.write(last, Some(mark))?)
     }
 
     fn mark(&self) -> Result<Option<Bytes>, StateError> {
@@ -248,10 +268,7 @@ impl State for DsState {
         self.store.write(unmarked)?;
         // While the mark is missing, it is known that the pinset is incomplete.
         self.store.sync()?;
-        let replaced = self.replace_pins(pins);
-        let totals = totals_of(&*self.store)?;
-        *self.totals() = totals;
-        replaced?;
+        self.replace_pins(pins)?;
         if let Some(mark) = mark {
             // The mark comes after the pins, in a batch of its own: a crash never keeps a later batch without the
             // earlier ones.

@@ -75,4 +75,8 @@ impl StateRead for ReplicaState {
             None => count_placements(self),
         }
     }
+
+    fn store(&self) -> Option<Arc<dyn Datastore>> {
+        Some(Arc::clone(&self.store))
+    }
 }

@@ -14,7 +14,7 @@ use cluster_peer::informer::pinqueue::{PinQueueConfig, PinQueueInformer};
 use cluster_peer::informer::tags::{TagsConfig, TagsInformer};
 use cluster_peer::monitor::pubsubmon::{self, PubsubMonitor, PubsubmonConfig};
 use cluster_peer::pintracker::{self, StatelessConfig, stateless};
-use cluster_peer::state::mapstate::MapState;
+use cluster_peer::state::dsstate::DsState;
 use cluster_testkit::{Chance, FakeConnector, FakeConsensus, ManualClock, Net, TokioSpawn, contract};
 use cluster_types::{IpfsId, IpfsPinStatus, PeerId, Pin, PinOptions, RepoStat};
 use futures::poll;
@@ -26,7 +26,7 @@ use std::time::Duration;
 pub(crate) struct World {
     pub(crate) rpc: Rpc,
     pub(crate) daemon: Arc<FakeConnector>,
-    pub(crate) consensus: Arc<FakeConsensus<MapState>>,
+    pub(crate) consensus: Arc<FakeConsensus<DsState>>,
     pub(crate) clock: Arc<ManualClock>,
 }
 
@@ -34,7 +34,7 @@ impl World {
     pub(crate) fn new() -> Self {
         let (me, clock) = (PeerId::random(), Arc::new(ManualClock::default()));
         let (rpc, daemon) = (Rpc::new(me), Arc::new(FakeConnector::default()));
-        let fake = Arc::new(FakeConsensus::new(me, Arc::new(MapState::new())));
+        let fake = Arc::new(FakeConsensus::new(me, Arc::new(DsState::empty(MemoryStore::volatile()))));
         let consensus = Arc::clone(&fake) as Arc<dyn Consensus>;
         let connector = Arc::clone(&daemon) as Arc<dyn IpfsConnector>;
         let port = Net::new(0, Arc::clone(&clock) as Arc<dyn Clock>, Arc::new(TokioSpawn)).join(me);

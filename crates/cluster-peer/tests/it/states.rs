@@ -5,7 +5,6 @@ use bytes::Bytes;
 use cluster_component::component::{PinsetChange, State, StateRead};
 use cluster_datastore::MemoryStore;
 use cluster_peer::state::dsstate::DsState;
-use cluster_peer::state::mapstate::MapState;
 use cluster_testkit::FakeConsensus;
 use cluster_testkit::contract::consensus::Subject;
 use cluster_testkit::contract::{self, cid, pin};
@@ -19,7 +18,7 @@ fn on_disk(store: &Arc<MemoryStore>) -> DsState {
 
 #[tokio::test]
 async fn the_state_in_memory_keeps_the_contract() {
-    contract::state::run(&mut || Arc::new(MapState::new())).await;
+    contract::state::run(&mut || Arc::new(DsState::empty(MemoryStore::volatile()))).await;
 }
 
 #[tokio::test]
@@ -31,7 +30,7 @@ async fn the_state_on_disk_keeps_the_contract() {
 async fn the_fake_consensus_keeps_the_contract_on_both_states() {
     let me = PeerId::random();
     let of = |state| Subject { consensus: Arc::new(FakeConsensus::new(me, state)), me };
-    contract::consensus::run(&of(Arc::new(MapState::new()))).await;
+    contract::consensus::run(&of(Arc::new(DsState::empty(MemoryStore::volatile())))).await;
     let of = |state| Subject { consensus: Arc::new(FakeConsensus::new(me, state)), me };
     contract::consensus::run(&of(Arc::new(on_disk(&Arc::new(MemoryStore::new()))))).await;
 }

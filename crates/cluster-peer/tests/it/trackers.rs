@@ -16,7 +16,6 @@ use cluster_peer::pintracker::{
     AskPeer, MapTrackerConfig, Parts, StatelessConfig, TrackerComponent, maptracker, stateless,
 };
 use cluster_peer::state::dsstate::DsState;
-use cluster_peer::state::mapstate::MapState;
 use cluster_testkit::contract::tracker::Subject;
 use cluster_testkit::contract::{self, cid, pin};
 use cluster_testkit::{FakeConnector, FakeConsensus, ManualClock, TokioSpawn, eventually, until_idle};
@@ -40,7 +39,7 @@ struct World {
     me: PeerId,
     store: Arc<MemoryStore>,
     daemon: Arc<FakeConnector>,
-    consensus: Arc<FakeConsensus<MapState>>,
+    consensus: Arc<FakeConsensus<DsState>>,
     clock: Arc<ManualClock>,
     /// What other peers report about pins.
     others: AskPeer,
@@ -53,7 +52,7 @@ impl World {
             me,
             store: Arc::new(MemoryStore::new()),
             daemon: Arc::new(FakeConnector::default()),
-            consensus: Arc::new(FakeConsensus::new(me, Arc::new(MapState::new()))),
+            consensus: Arc::new(FakeConsensus::new(me, Arc::new(DsState::empty(MemoryStore::volatile())))),
             clock: Arc::new(ManualClock::default()),
             others: Arc::new(|_, cids| std::future::ready(vec![Report::Holds; cids.len()]).boxed()),
         }
@@ -471,7 +470,7 @@ async fn a_pin_reallocated_before_it_is_pinned_is_pinned_here_until_others_hold_
 /// The pin can be allocated here again before the tracker receives that change. It must not be unpinned then.
 #[tokio::test]
 async fn a_pin_allocated_here_again_is_not_unpinned_before_the_tracker_is_notified() {
-    let (mut world, state) = (World::new(), Arc::new(MapState::new()));
+    let (mut world, state) = (World::new(), Arc::new(DsState::empty(MemoryStore::volatile())));
     world.consensus = Arc::new(FakeConsensus::new(world.me, Arc::clone(&state)));
     world.others = Arc::new(|_, cids| std::future::ready(vec![Report::Silent; cids.len()]).boxed());
     let (tracker, tasks) = world.start(on_disk).await;

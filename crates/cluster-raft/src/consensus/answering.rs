@@ -245,7 +245,7 @@ mod tests {
     use cluster_component::errors::NetError;
     use cluster_component::tasks::TaskScope;
     use cluster_datastore::MemoryStore;
-    use cluster_peer::state::mapstate::MapState;
+    use cluster_peer::state::dsstate::DsState;
     use cluster_testkit::contract::{cid, pin};
     use cluster_testkit::{Chance, TokioClock, TokioSpawn};
     use cluster_types::PeerId;
@@ -285,7 +285,7 @@ mod tests {
         let parts = Parts {
             me: Member::from(1).peer().expect("a peer"),
             store: Arc::new(MemoryStore::new()),
-            state: Arc::new(MapState::new()),
+            state: Arc::new(DsState::empty(MemoryStore::volatile())),
             courier: Arc::new(Other),
             clock: Arc::new(TokioClock::default()),
             entropy: Arc::new(Chance::new(1)),

@@ -4,8 +4,8 @@ use crate::identities::identities;
 use crate::world::{Kind, World, peer};
 use cluster_component::component::{Consensus, State};
 use cluster_component::errors::StateError;
+use cluster_datastore::MemoryStore;
 use cluster_peer::state::dsstate::DsState;
-use cluster_peer::state::mapstate::MapState;
 use cluster_raft::offline::{self, Pinset};
 use cluster_testkit::contract::{cid, pin};
 use cluster_types::store::Datastore;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub(crate) fn state_of(store: &Arc<dyn Datastore>, kind: Kind) -> Arc<dyn State> {
     match kind {
         Kind::Disk => Arc::new(DsState::open(Arc::clone(store)).expect("opened")),
-        Kind::Memory => Arc::new(MapState::new()),
+        Kind::Memory => Arc::new(DsState::empty(MemoryStore::volatile())),
     }
 }
 
@@ -260,7 +260,7 @@ fn an_import_can_be_repeated_after_a_crash() {
 #[test]
 fn backups_are_complete_and_rotated() {
     let folder = tempfile::tempdir().expect("a folder");
-    let state = Arc::new(MapState::new());
+    let state = Arc::new(DsState::empty(MemoryStore::volatile()));
     let pinset = Pinset::stored(Arc::clone(&state) as _);
     assert_eq!(offline::backup(&pinset, folder.path(), 3).expect("none"), None, "an empty pinset needs none");
     for round in 1..=5u64 {

@@ -8,7 +8,6 @@ use cluster_component::ports::Clock;
 use cluster_component::tasks::TaskScope;
 use cluster_datastore::MemoryStore;
 use cluster_peer::state::dsstate::DsState;
-use cluster_peer::state::mapstate::MapState;
 use cluster_raft::{Courier, Parts, RaftConfig, RaftConsensus};
 use cluster_testkit::{Chance, TokioClock, TokioSpawn};
 use cluster_types::PeerId;
@@ -266,7 +265,7 @@ impl World {
     fn state(&self, store: &Arc<MemoryStore>) -> Arc<dyn State> {
         match self.kind {
             Kind::Disk => Arc::new(DsState::open(Arc::clone(store) as Arc<dyn Datastore>).expect("opened")),
-            Kind::Memory => Arc::new(MapState::new()),
+            Kind::Memory => Arc::new(DsState::empty(MemoryStore::volatile())),
         }
     }
 

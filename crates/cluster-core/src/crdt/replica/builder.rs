@@ -5,6 +5,7 @@ use crate::crdt::delta::{Delta, Element, Node, cid_of};
 use crate::crdt::keys::{PREFIX_HEAD, Row, key_of_cid};
 use crate::crdt::set::put_number;
 use crate::pinset::PIN_BYTES_MAX;
+use crate::pinset::derived::Hook;
 use cluster_types::Cid;
 use cluster_types::store::{Batch, Table};
 use std::collections::BTreeMap;
@@ -61,11 +62,14 @@ impl Builder {
         let mut batch = Batch::new();
         put_number(&mut batch, head.hash().to_bytes(), number, true);
         batch.put(Table::CrdtBlocks, number.to_be_bytes().to_vec(), block);
+        // The indexes of an import are built at the next start.
+        let mut hook = Hook::default();
         for (cid, element) in cids.iter().zip(node.delta.elements) {
             let key = cid.sort_key();
-            totals.add(&key, &element.value);
+            hook.changed(&key, None, Some(&element.value), &mut batch);
             batch.put(Table::CrdtElements, key, Row { priority, adders: vec![number], value: element.value }.encode());
         }
+        totals.apply(&hook.finish(&mut batch));
         batch
     }
 }

@@ -213,6 +213,9 @@ impl Sources {
             ("blocks_added", "Total number of blocks added", &m.blocks_added),
             ("blocks_added_size", "Total size of blocks added in bytes", &m.blocks_added_bytes),
             ("blocks_put_errors", "Total number of block/put errors", &m.block_put_errors),
+            ("webhook_events_delivered", "Events that the receivers of webhooks accepted", &m.webhooks_delivered),
+            ("webhook_errors", "Failed attempts to deliver an event to a webhook", &m.webhook_errors),
+            ("webhook_events_skipped", "Events that were never delivered to a webhook", &m.webhooks_skipped),
         ] {
             page.single(&format!("ipfscluster_{name}"), "counter", help, counter.get());
         }

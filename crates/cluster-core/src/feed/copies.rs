@@ -1,0 +1,152 @@
+//! Decides which events the reports about a pin's copies cause.
+//!
+//! The ID of an event is made of the pin's version, the type, and how often the pin had such trouble. So it is the same at
+//! all peers that have noticed the same trouble.
+
+use super::Entry;
+use crate::pinset::digest::short_hash;
+use crate::pinset::leaving::Report;
+use cluster_types::event::EventKind;
+use cluster_types::{PeerId, Pin};
+
+/// What was reported about the copies of a pin. The default is that of a new pin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Watch {
+    version: [u8; 12],
+    is_replicated: bool,
+    is_failed: bool,
+    losses: u32,
+    failures: u32,
+}
+
+impl Watch {
+    /// For a pin that is assumed to have had its copies until now.
+    #[must_use]
+    pub fn of_replicated(pin: &Pin) -> Self {
+        Self { version: short_hash(&[&pin.to_proto()]), is_replicated: true, ..Self::default() }
+    }
+
+    /// Whether the pin needs no further checks.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.is_replicated && !self.is_failed
+    }
+
+    /// Whether later events depend on this state, so that it must be stored.
+    #[must_use]
+    pub fn is_needed(&self) -> bool {
+        !self.is_settled() || self.losses > 0 || self.failures > 0
+    }
+
+    /// Takes the reports of the present peers that should hold the pin, and returns the events.
+    pub fn update(&mut self, pin: &Pin, reports: &[(PeerId, Report)]) -> Vec<Entry> {
+        let version = short_hash(&[&pin.to_proto()]);
+        if version != self.version {
+            *self = Self { version, is_failed: self.is_failed, ..Self::default() };
+        }
+        let copies = reports.iter().filter(|(_, report)| *report == Report::Holds).count();
+        let is_complete = copies > 0 && !reports.iter().any(|(_, report)| matches!(report, Report::Lacks { .. }));
+        // A pin of every member is replicated when all have it, and stays so while one has it.
+        let minimum = usize::try_from(pin.options.replication_factor_min).unwrap_or(1).max(1);
+        let is_replicated = copies >= minimum && (is_complete || self.is_replicated || !pin.is_everywhere());
+        let entry = |kind, count: u32, peer, detail| {
+            let entry = Entry::new(kind, &[&[kind as u8], &version, &count.to_be_bytes()]);
+            Entry { cid: Some(pin.cid), peer, name: pin.options.name.clone(), detail, ..entry }
+        };
+        let mut events = Vec::new();
+        if let Some((peer, error)) = reports.iter().find_map(failure).filter(|_| !self.is_failed) {
+            (self.is_failed, self.failures) = (true, self.failures.wrapping_add(1));
+            events.push(entry(EventKind::PinFailed, self.failures, Some(peer), error.to_owned()));
+        } else if self.is_failed && copies > 0 && copies == reports.len() {
+            self.is_failed = false;
+            events.push(entry(EventKind::PinRecovered, self.failures, None, String::new()));
+        }
+        if is_replicated != self.is_replicated {
+            (self.is_replicated, self.losses) = (is_replicated, self.losses.wrapping_add((!is_replicated).into()));
+            let kind = if is_replicated { EventKind::PinReplicated } else { EventKind::PinDegraded };
+            events.push(entry(kind, self.losses, None, format!("copies: {copies}, minimum: {minimum}")));
+        }
+        events
+    }
+
+    /// The stored form.
+    #[must_use]
+    pub fn to_bytes(self) -> Vec<u8> {
+        let flags = [self.is_replicated.into(), self.is_failed.into()];
+        [&self.version[..], &self.losses.to_be_bytes(), &self.failures.to_be_bytes(), &flags].concat()
+    }
+
+    /// Reads the stored form. `None` if it is damaged.
+    #[must_use]
+    pub fn from_bytes(row: &[u8]) -> Option<Self> {
+        let (version, rest) = row.split_first_chunk()?;
+        let ([losses, failures], [is_replicated, is_failed]) = rest.as_chunks() else { return None };
+        let [losses, failures] = [*losses, *failures].map(u32::from_be_bytes);
+        Some(Self {
+            version: *version,
+            is_replicated: *is_replicated == 1,
+            is_failed: *is_failed == 1,
+            losses,
+            failures,
+        })
+    }
+}
+
+fn failure((peer, report): &(PeerId, Report)) -> Option<(PeerId, &str)> {
+    match report {
+        Report::Lacks { error, .. } if !error.is_empty() => Some((*peer, error)),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use EventKind::{PinDegraded, PinFailed, PinRecovered, PinReplicated};
+    use cluster_types::{Cid, PinOptions};
+    use std::collections::BTreeSet;
+
+    /// Each word is a round of reports: a peer `h`olds the pin, is `w`orking on it, has `f`ailed, or is `s`ilent.
+    fn events(minimum: i32, rounds: &str) -> Vec<(usize, Entry)> {
+        let options =
+            PinOptions { replication_factor_min: minimum, replication_factor_max: minimum, ..PinOptions::default() };
+        let (pin, mut watch) = (Pin::new(Cid(Default::default()), options), Watch::default());
+        let report = |letter| match letter {
+            'h' => Report::Holds,
+            's' => Report::Silent,
+            _ => Report::Lacks { error: if letter == 'f' { "full".into() } else { String::new() }, fetched: 0 },
+        };
+        let round = |(number, word): (usize, &str)| {
+            watch = Watch::from_bytes(&watch.to_bytes()).unwrap();
+            let reports: Vec<_> = word.chars().map(|letter| (PeerId::random(), report(letter))).collect();
+            watch.update(&pin, &reports).into_iter().map(move |entry| (number, entry))
+        };
+        rounds.split(' ').enumerate().flat_map(round).collect()
+    }
+
+    fn kinds(minimum: i32, rounds: &str) -> Vec<(usize, EventKind)> {
+        events(minimum, rounds).into_iter().map(|(round, entry)| (round, entry.kind)).collect()
+    }
+
+    #[test]
+    fn reaching_and_losing_the_minimum_is_reported_once() {
+        assert_eq!(kinds(2, "ww hw hh hh hs h hh"), [(2, PinReplicated), (4, PinDegraded), (6, PinReplicated)]);
+    }
+
+    #[test]
+    fn retries_and_silence_do_not_end_a_failure() {
+        assert_eq!(kinds(2, "hf hw hf hs hh"), [(0, PinFailed), (4, PinRecovered), (4, PinReplicated)]);
+    }
+
+    #[test]
+    fn a_pin_of_every_member_is_replicated_with_all_copies_and_degraded_with_none() {
+        assert_eq!(kinds(-1, "hw hh hw ww"), [(1, PinReplicated), (3, PinDegraded)]);
+    }
+
+    #[test]
+    fn ids_are_equal_at_two_peers_and_differ_when_trouble_repeats() {
+        let ids = |rounds| events(1, rounds).into_iter().map(|(_, entry)| entry.id).collect::<BTreeSet<_>>();
+        assert_eq!(ids("h f h f h"), ids("w h f f w h h f h"));
+        assert_eq!(ids("h f h f h").len(), 9);
+    }
+}

@@ -1,0 +1,41 @@
+//! The layout of the table `feed`. Numbers have 8 bytes, big-endian.
+//!
+//! ```text
+//! "H"                      → digest of the pinset │ number of the outbox's next row │ 1 if there are indexes, else 0
+//! "B"                      → how far the indexes are built; missing when they are complete
+//! "o" + number             → entries that wait for the log
+//! "L"                      → ID of the log │ number of its first event │ number of its next event
+//! "e" + last event number  → nanoseconds since 1970 │ entries
+//! "C"                      → number of the first event whose pin has not been checked
+//! "w" + CID                → what was reported about the copies of this pin
+//! "m" + peer ID            → what was reported about this peer
+//!
+//! entry:  type │ ID, 12 bytes │ CID, peer ID, name and detail, each after its length in one byte
+//! ```
+
+/// The state of the hook.
+pub const HEAD: &[u8] = b"H";
+/// The progress of the indexes.
+pub const BUILD: &[u8] = b"B";
+/// The prefix of the outbox.
+pub const OUTBOX: &[u8] = b"o";
+/// The bounds of the log.
+pub const LOG: &[u8] = b"L";
+/// The prefix of the log.
+pub const EVENTS: &[u8] = b"e";
+/// The position of the checks in the log.
+pub const CHECKED: &[u8] = b"C";
+/// The prefix of watched pins.
+pub const WATCHED: &[u8] = b"w";
+/// The prefix of peers.
+pub const MEMBERS: &[u8] = b"m";
+
+pub(super) fn numbered(prefix: &[u8], number: u64) -> Vec<u8> {
+    [prefix, &number.to_be_bytes()].concat()
+}
+
+/// The number at the end of a key or a value; 0 if there is none.
+#[must_use]
+pub fn number_in(bytes: &[u8]) -> u64 {
+    bytes.last_chunk().copied().map_or(0, u64::from_be_bytes)
+}

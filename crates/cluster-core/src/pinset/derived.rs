@@ -1,0 +1,128 @@
+//! The one hook for everything that is derived from pins: totals, search indexes and events.
+//!
+//! Every writer of pins passes each change to [`Hook::changed`], and writes the resulting rows in the same batch as the pins.
+//! The row `Head` records the digest of the pinset that the derived rows belong to. If the pinset has another one at a
+//! start, it was changed without the hook (by an import, or by an earlier version), and [`open`] starts over.
+
+use super::totals::Changed;
+use crate::feed::{Entry, keys, outbox};
+use crate::search::{Build, index};
+use cluster_types::event::EventKind;
+use cluster_types::store::{Batch, DatastoreRead, StoreError, Table};
+use cluster_types::{Cid, Pin, PinsetDigest};
+
+/// Collects what the changes of one batch cause. The default only counts totals.
+#[derive(Debug, Default)]
+pub struct Hook {
+    totals: Changed,
+    head: Option<Head>,
+    events: Vec<Entry>,
+}
+
+/// Which rows are derived, and from which pinset. A store without it has no derived rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Head {
+    digest: PinsetDigest,
+    /// The number of the outbox's next row.
+    next_row: u64,
+    /// Whether the search indexes are maintained.
+    has_indexes: bool,
+}
+
+impl Hook {
+    /// Begins a batch for this store. Its previous batch must be written already.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn begin(store: &dyn DatastoreRead) -> Result<Self, StoreError> {
+        Ok(Self { head: Head::load(store)?, ..Self::default() })
+    }
+
+    /// Records that a pin, given by its sort key and its stored forms, was added (`before` is `None`), changed, or removed
+    /// (`after` is `None`).
+    pub fn changed(&mut self, sort_key: &[u8], before: Option<&[u8]>, after: Option<&[u8]>, batch: &mut Batch) {
+        if before == after {
+            return;
+        }
+        self.totals.pin(sort_key, before, after);
+        let Some(head) = self.head else { return };
+        // Damaged pins are in no list, so they are not in the indexes and the feed either.
+        let Ok(cid) = Cid::from_sort_key(sort_key) else { return };
+        let [old, new] = [before, after].map(|stored| Pin::from_proto(stored?, Some(cid)).ok());
+        if head.has_indexes {
+            index::update(old.as_ref(), new.as_ref(), batch);
+        }
+        // With crdt, the same version of a pin can be new at one peer and a change at another. It has one ID at both.
+        let (kind, pin, tag, stored) = match (old, new) {
+            (None, Some(pin)) => (EventKind::PinAdded, pin, b"+", after),
+            (Some(_), Some(pin)) => (EventKind::PinChanged, pin, b"+", after),
+            (Some(pin), None) => (EventKind::PinRemoved, pin, b"-", before),
+            (None, None) => return,
+        };
+        let entry = Entry::new(kind, &[tag, sort_key, stored.unwrap_or_default()]);
+        self.events.push(Entry { cid: Some(cid), name: pin.options.name, ..entry });
+    }
+
+    /// Adds the remaining rows to the batch, and returns the changes of the totals.
+    pub fn finish(self, batch: &mut Batch) -> Changed {
+        let is_changed = !self.events.is_empty() || self.totals.digest() != PinsetDigest::default();
+        if let Some(mut head) = self.head.filter(|_| is_changed) {
+            head.digest = head.digest.and(self.totals.digest());
+            outbox::put(&mut head.next_row, &self.events, batch);
+            head.put(batch);
+        }
+        self.totals
+    }
+}
+
+impl Head {
+    fn load(store: &dyn DatastoreRead) -> Result<Option<Self>, StoreError> {
+        Ok(store.get(Table::Feed, keys::HEAD)?.and_then(|row| {
+            let (digest, rest) = row.split_first_chunk()?;
+            let (next_row, flag) = rest.split_first_chunk()?;
+            Some(Self {
+                digest: PinsetDigest::from_bytes(digest),
+                next_row: u64::from_be_bytes(*next_row),
+                has_indexes: flag == [1],
+            })
+        }))
+    }
+
+    fn put(self, batch: &mut Batch) {
+        let row = [&self.digest.to_bytes()[..], &self.next_row.to_be_bytes(), &[self.has_indexes.into()]].concat();
+        batch.put(Table::Feed, keys::HEAD, row);
+    }
+}
+
+/// Returns the batch that switches the hook on, for the pinset with this digest. Nobody must write pins meanwhile.
+/// `feed_end` identifies the position of the feed, if there is one whose readers can have missed changes.
+///
+/// # Errors
+/// When the store cannot be read.
+pub fn open(
+    store: &dyn DatastoreRead,
+    digest: PinsetDigest,
+    has_indexes: bool,
+    feed_end: Option<&[u8]>,
+) -> Result<Batch, StoreError> {
+    let (before, mut batch) = (Head::load(store)?, Batch::new());
+    let next_row = before.map_or_else(|| outbox::end(store), |head| Ok(head.next_row))?;
+    let mut head = Head { digest, next_row, has_indexes };
+    if before == Some(head) {
+        return Ok(batch);
+    }
+    if let Some(feed_end) = feed_end.filter(|_| before.is_none_or(|before| before.digest != digest)) {
+        outbox::put(&mut head.next_row, &[Entry::new(EventKind::PinsetReplaced, &[feed_end])], &mut batch);
+    }
+    Build::START.put(&mut batch);
+    head.put(&mut batch);
+    Ok(batch)
+}
+
+/// Returns the batch that switches the hook off until the next [`open`], before a whole pinset is replaced.
+#[must_use]
+pub fn close() -> Batch {
+    let mut batch = Batch::new();
+    batch.delete(Table::Feed, keys::HEAD);
+    batch
+}

@@ -1,0 +1,119 @@
+//! Builds the indexes of pins that exist already, while the hook maintains them for pins that change.
+//!
+//! The build takes no lock. A pin can change between being read and being indexed, so the pins of a step are read again
+//! after their rows were written, and corrected until they are stable. A crash in between restarts the build.
+
+use super::{Pins, index};
+use crate::feed::keys::BUILD;
+use cluster_types::store::{Batch, DatastoreRead, DatastoreReadExt, StoreError, Table};
+use cluster_types::{Cid, Pin};
+use std::ops::Bound;
+
+/// The pins, or old rows, of a step.
+const STEP: usize = 1_000;
+
+/// How far the indexes are built.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Build {
+    /// Old rows are being removed; those after this key remain.
+    Clearing(Vec<u8>),
+    /// So many pins are indexed, up to this one.
+    Filling(u64, Option<Cid>),
+    /// There is nothing to do.
+    Done,
+}
+
+impl Build {
+    pub(crate) const START: Self = Self::Clearing(Vec::new());
+
+    /// Reads the progress.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn load(store: &dyn DatastoreRead) -> Result<Self, StoreError> {
+        let Some(row) = store.get(Table::Feed, BUILD)? else { return Ok(Self::Done) };
+        Ok(match row.split_first_chunk() {
+            Some((done, last)) => Self::Filling(u64::from_be_bytes(*done), Cid::from_bytes(last).ok()),
+            None => Self::START,
+        })
+    }
+
+    /// Does one step, and returns the progress. Unless the indexes are `wanted`, it only removes them. After an error, the
+    /// progress must be loaded again.
+    ///
+    /// # Errors
+    /// When the store cannot be read, or `write` fails.
+    pub fn step<P: Pins>(
+        self,
+        pins: &P,
+        store: &dyn DatastoreRead,
+        wanted: bool,
+        write: &mut dyn FnMut(Batch) -> Result<(), StoreError>,
+    ) -> Result<Self, P::Error> {
+        let mut batch = Batch::new();
+        let next = match self {
+            Self::Clearing(after) => {
+                let from = if after.is_empty() { Bound::Unbounded } else { Bound::Excluded(&after[..]) };
+                let rows = store.page(Table::Search, from, STEP)?;
+                rows.iter().for_each(|(key, _)| batch.delete(Table::Search, key.clone()));
+                match rows.get(STEP - 1) {
+                    Some((last, _)) => Self::Clearing(last.to_vec()),
+                    None if wanted => Self::Filling(0, None),
+                    None => Self::Done,
+                }
+            }
+            Self::Filling(done, after) => match fill(pins, after, write)? {
+                Some(last) => Self::Filling(done + STEP as u64, Some(last)),
+                None => Self::Done,
+            },
+            Self::Done => Self::Done,
+        };
+        next.put(&mut batch);
+        write(batch)?;
+        Ok(next)
+    }
+
+    pub(crate) fn put(&self, batch: &mut Batch) {
+        match self {
+            Self::Clearing(_) => batch.put(Table::Feed, BUILD, Vec::new()),
+            Self::Filling(done, last) => {
+                batch.put(
+                    Table::Feed,
+                    BUILD,
+                    [done.to_be_bytes().into(), last.map(|cid| cid.to_bytes()).unwrap_or_default()].concat(),
+                );
+            }
+            Self::Done => batch.delete(Table::Feed, BUILD),
+        }
+    }
+}
+
+/// Indexes the next pins. Returns the last one, unless there are no more.
+fn fill<P: Pins>(
+    pins: &P,
+    after: Option<Cid>,
+    write: &mut dyn FnMut(Batch) -> Result<(), StoreError>,
+) -> Result<Option<Cid>, P::Error> {
+    let (page, mut batch) = (pins.page(after.as_ref(), STEP)?, Batch::new());
+    let last = page.get(STEP - 1).map(|pin| pin.cid);
+    page.iter().for_each(|pin| index::update(None, Some(pin), &mut batch));
+    Build::START.put(&mut batch);
+    write(batch)?;
+    if pins.page(after.as_ref(), STEP)? == page {
+        return Ok(last);
+    }
+    for pin in page {
+        let (cid, mut indexed): (_, Option<Pin>) = (pin.cid, Some(pin));
+        loop {
+            let current = pins.get(&cid)?;
+            if current == indexed {
+                break;
+            }
+            let mut batch = Batch::new();
+            index::update(indexed.as_ref(), current.as_ref(), &mut batch);
+            write(batch)?;
+            indexed = current;
+        }
+    }
+    Ok(last)
+}

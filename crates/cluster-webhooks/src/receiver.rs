@@ -1,0 +1,76 @@
+//! Posts one event, signed as the Standard Webhooks specification says.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use cluster_component::errors::root_cause;
+use cluster_component::ports::{Clock, in_time};
+use cluster_types::event::Event;
+use http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use http::{Request, Uri};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+use ring::hmac;
+use std::time::Duration;
+
+/// The body of an answer is read up to this size and time, only so that the connection can be reused.
+const BODY_MAX: (usize, Duration) = (64 << 10, Duration::from_secs(1));
+
+pub(crate) struct Receiver {
+    /// This client follows no redirects and uses no proxy, so requests go only to the configured address.
+    http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    url: Uri,
+    key: hmac::Key,
+    timeout: Duration,
+}
+
+/// Why an event was not accepted.
+pub(crate) struct Failure {
+    pub(crate) reason: String,
+    /// The pause that the receiver asked for.
+    pub(crate) retry_after: Duration,
+}
+
+impl Receiver {
+    pub(crate) fn new(url: Uri, key: &[u8], timeout: Duration) -> Self {
+        let https = HttpsConnectorBuilder::new().with_tls_config(cluster_transport::web_tls());
+        let http = Client::builder(TokioExecutor::new()).build(https.https_or_http().enable_http1().build());
+        Self { http, url, key: hmac::Key::new(hmac::HMAC_SHA256, key), timeout }
+    }
+
+    /// Its name in the log. The rest of a URL can be a secret.
+    pub(crate) fn host(&self) -> &str {
+        self.url.authority().map_or("", |authority| authority.as_str())
+    }
+
+    pub(crate) async fn post(&self, event: &Event, clock: &dyn Clock) -> Result<(), Failure> {
+        let failed = |reason| Failure { reason, retry_after: Duration::ZERO };
+        let body = serde_json::json!({ "type": event.kind, "timestamp": event.timestamp, "data": event }).to_string();
+        let now = clock.now().wall.unix_secs();
+        let signature = hmac::sign(&self.key, format!("{}.{now}.{body}", event.id).as_bytes());
+        let request = Request::post(&self.url)
+            .header(CONTENT_TYPE, "application/json")
+            .header(USER_AGENT, "ipfs-cluster")
+            .header("webhook-id", &event.id)
+            .header("webhook-timestamp", now)
+            .header("webhook-signature", format!("v1,{}", STANDARD.encode(signature)))
+            .body(Full::from(body))
+            .map_err(|error| failed(error.to_string()))?;
+        let answer = in_time(clock, self.timeout, self.http.request(request)).await;
+        let answer = answer.ok_or_else(|| failed(format!("no answer within {:?}", self.timeout)))?;
+        let (head, body) = answer.map_err(|error| failed(root_cause(&error)))?.into_parts();
+        in_time(clock, BODY_MAX.1, Limited::new(body, BODY_MAX.0).collect()).await;
+        if head.status.is_success() {
+            return Ok(());
+        }
+        let advice = if head.status.is_redirection() { " (redirects are not followed: correct the url)" } else { "" };
+        let seconds = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+        Err(Failure {
+            reason: format!("the answer was {}{advice}", head.status),
+            retry_after: Duration::from_secs(seconds.unwrap_or(0)),
+        })
+    }
+}
