@@ -1,9 +1,11 @@
 //! The calls of the client, one for each route.
 
-use crate::client::{Ask, Client, no_body};
+use crate::client::{Ask, Client};
 use crate::error::ClientError;
-use crate::stream::Values;
+use crate::stream::{Values, values_of};
 use crate::upload::Upload;
+use cluster_types::bulk::LineResult;
+use cluster_types::event::{Event, FeedRequest};
 use cluster_types::rebalance::Rebalance;
 use cluster_types::{
     AddParams, Added, Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainProgress, Explanation,
@@ -20,7 +22,7 @@ const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.'
 /// The characters that are not escaped in a path.
 const PATH: &AsciiSet = &QUERY.remove(b'/').remove(b':');
 
-fn escape(text: &str) -> String {
+pub(crate) fn escape(text: &str) -> String {
     utf8_percent_encode(text, QUERY).to_string()
 }
 
@@ -32,7 +34,8 @@ fn pins(path: &str) -> String {
 
 impl Client {
     async fn list<T: DeserializeOwned + Send + 'static>(&self, ask: Ask) -> Result<Values<T>, ClientError> {
-        self.stream(ask, &|| Box::pin(async { Ok(no_body()) })).await
+        let deadline = self.deadline();
+        values_of(self.send_whole(&ask).await?, deadline).await
     }
 
     /// Returns information about the peer itself.
@@ -321,6 +324,41 @@ impl Client {
         let values = self.stream(ask, &|| Box::pin(std::future::ready(upload.body()))).await;
         let values = values.map_err(|told| upload.cause(told))?;
         Ok(values.map(move |value| value.map_err(|told| upload.cause(told))).boxed())
+    }
+
+    /// Pins each line of a list: CIDs, CSV with a header, or JSON lines. Options in a line replace these.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. Errors of single lines are in their results.
+    pub async fn pin_list(&self, list: Vec<u8>, options: &PinOptions) -> Result<Values<LineResult>, ClientError> {
+        self.list(Ask { body: list.into(), ..Ask::post(format!("/pins?{}", pin_query::options_to_query(options))) })
+            .await
+    }
+
+    /// Unpins each line of a list.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. Errors of single lines are in their results.
+    pub async fn unpin_list(&self, list: Vec<u8>) -> Result<Values<LineResult>, ClientError> {
+        self.list(Ask { body: list.into(), ..Ask::new(Method::DELETE, "/pins") }).await
+    }
+
+    /// Follows the change feed. The first event is a heartbeat. The stream ends when the peer stops.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. The code is 410 if the cursor is too old, or another peer's.
+    pub async fn changes(&self, request: &FeedRequest) -> Result<Values<Event>, ClientError> {
+        let kinds: Vec<_> = request.kinds.iter().map(|kind| kind.as_str()).collect();
+        let (cursor, cid) = (
+            request.cursor.map(String::from).unwrap_or_default(),
+            request.cid.map(|cid| cid.to_string()).unwrap_or_default(),
+        );
+        self.list(Ask::get(format!(
+            "/changes?cursor={cursor}&last={}&events={}&cid={cid}",
+            request.last,
+            kinds.join(",")
+        )))
+        .await
     }
 }
 

@@ -40,7 +40,8 @@ impl fmt::Debug for Client {
 #[derive(Clone, Default)]
 pub struct ClientBuilder {
     hosts: Vec<Host>,
-    credentials: Option<(String, String)>,
+    /// The value of the `Authorization` header.
+    credentials: Option<String>,
     timeout: Option<Duration>,
     any_certificate: bool,
     secret: Option<[u8; 32]>,
@@ -63,7 +64,14 @@ impl ClientBuilder {
     /// Sets the user name and the password.
     #[must_use]
     pub fn basic_auth(mut self, user: &str, password: &str) -> Self {
-        self.credentials = Some((user.to_owned(), password.to_owned()));
+        self.credentials = Some(basic_auth(user, password));
+        self
+    }
+
+    /// Sets a token, instead of a user name and a password.
+    #[must_use]
+    pub fn token(mut self, token: &str) -> Self {
+        self.credentials = Some(format!("Bearer {token}"));
         self
     }
 
@@ -96,8 +104,7 @@ impl ClientBuilder {
         if self.hosts.is_empty() {
             return Err(ClientError::Local("no API host is configured".into()));
         }
-        let header = |(user, password): (String, String)| {
-            let value = basic_auth(&user, &password);
+        let header = |value: String| {
             HeaderValue::try_from(value).map_err(|e| ClientError::Local(format!("parsing credentials: {e}")))
         };
         Ok(Client {
@@ -191,6 +198,12 @@ impl Client {
         Err(last)
     }
 
+    /// As [`send`](Self::send), for a request whose body is in memory.
+    pub(crate) async fn send_whole(&self, ask: &Ask) -> Result<Response<Incoming>, ClientError> {
+        let body = || Full::new(ask.body.clone()).map_err(|never| match never {}).boxed_unsync();
+        self.send(ask, &|| Box::pin(std::future::ready(Ok(body())))).await
+    }
+
     fn request(&self, ask: &Ask, body: RequestBody) -> Result<Request<RequestBody>, ClientError> {
         let mut request = Request::builder().method(ask.method.clone()).uri(&ask.target);
         // A peer sends late errors in a trailer, but only to clients that accept trailers.
@@ -208,8 +221,7 @@ impl Client {
     /// there is no content.
     pub(crate) async fn call<T: DeserializeOwned>(&self, ask: Ask) -> Result<Option<T>, ClientError> {
         let deadline = self.deadline();
-        let body = || Full::new(ask.body.clone()).map_err(|never| match never {}).boxed_unsync();
-        let response = self.send(&ask, &|| Box::pin(std::future::ready(Ok(body())))).await?;
+        let response = self.send_whole(&ask).await?;
         let status = response.status();
         if status == StatusCode::NO_CONTENT || status == StatusCode::ACCEPTED {
             return Ok(None);
@@ -267,6 +279,12 @@ pub(crate) async fn until<T>(deadline: Option<Instant>, work: impl Future<Output
 pub(crate) fn api_error(status: StatusCode, body: &[u8]) -> ClientError {
     match serde_json::from_slice::<ErrorBody>(body) {
         Ok(error) => ClientError::Api { code: error.code, message: error.message },
+        Err(_) if body.trim_ascii_start().starts_with(b"<") => {
+            let message = format!(
+                "the server answered with a web page ({status}): this address is not the REST API of a running peer"
+            );
+            ClientError::Api { code: status.as_u16(), message }
+        }
         Err(_) => ClientError::Api { code: status.as_u16(), message: String::from_utf8_lossy(body).into_owned() },
     }
 }

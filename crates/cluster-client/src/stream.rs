@@ -4,7 +4,7 @@ use crate::client::{Ask, Client, MakeBody, api_error, until, whole};
 use crate::error::ClientError;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{BoxStream, StreamExt};
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
@@ -26,15 +26,23 @@ impl Client {
     ) -> Result<Values<T>, ClientError> {
         let deadline = self.deadline();
         let response = self.send(&ask, body).await?;
-        let status = response.status();
-        match status {
-            StatusCode::OK => Ok(values(response.into_body(), deadline)),
-            StatusCode::NO_CONTENT => Ok(futures::stream::empty().boxed()),
-            _ if status.is_client_error() || status.is_server_error() => {
-                Err(api_error(status, &whole(response, deadline).await?))
-            }
-            _ => Err(ClientError::Answer("expected streaming response with code 200/204".into())),
+        values_of(response, deadline).await
+    }
+}
+
+/// The values of a response, or its error.
+pub(crate) async fn values_of<T: DeserializeOwned + Send + 'static>(
+    response: Response<Incoming>,
+    deadline: Option<Instant>,
+) -> Result<Values<T>, ClientError> {
+    let status = response.status();
+    match status {
+        StatusCode::OK => Ok(values(response.into_body(), deadline)),
+        StatusCode::NO_CONTENT => Ok(futures::stream::empty().boxed()),
+        _ if status.is_client_error() || status.is_server_error() => {
+            Err(api_error(status, &whole(response, deadline).await?))
         }
+        _ => Err(ClientError::Answer("expected streaming response with code 200/204".into())),
     }
 }
 

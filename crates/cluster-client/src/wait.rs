@@ -2,13 +2,18 @@
 
 use crate::client::Client;
 use crate::error::ClientError;
+use cluster_types::event::{EventKind, FeedRequest};
 use cluster_types::{Cid, GlobalPinInfo, TrackerStatus};
+use futures::StreamExt;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a change takes to reach every peer, by the estimate of the reference. Until then, a peer may still report
 /// an earlier failure.
 const NEWS: Duration = Duration::from_secs(1);
+
+/// While the change feed is followed, the status is requested only this often, for its progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 /// What to wait for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,7 +25,7 @@ pub struct WaitFor {
     /// The number of peers that must have this status. 0 or less: all peers, but when waiting for `pinned` not those
     /// where the pin is `remote`.
     pub limit: i64,
-    /// The time between two requests.
+    /// The time between two requests, if the change feed cannot report the status.
     pub interval: Duration,
 }
 
@@ -85,14 +90,26 @@ impl Client {
         wait: &WaitFor,
         mut seen: impl FnMut(&GlobalPinInfo),
     ) -> Result<GlobalPinInfo, WaitError> {
-        let begun = Instant::now();
+        let (begun, mut feed) = (Instant::now(), None);
+        if wait.target == TrackerStatus::PINNED {
+            feed = self.changes(&FeedRequest { cid: Some(wait.cid), ..FeedRequest::default() }).await.ok();
+        }
         loop {
             let info = self.status(&wait.cid, false).await?;
             seen(&info);
             if wait.is_reached_after(begun.elapsed(), &info)? {
                 return Ok(info);
             }
-            tokio::time::sleep(wait.interval).await;
+            let Some(events) = &mut feed else {
+                tokio::time::sleep(wait.interval).await;
+                continue;
+            };
+            match tokio::time::timeout(PROGRESS_EVERY.max(wait.interval), events.next()).await {
+                Ok(Some(Ok(event))) if !matches!(event.kind, EventKind::PinReplicated | EventKind::PinFailed) => {}
+                // The feed has ended, or will report nothing more: it does not report copies above the minimum.
+                Ok(_) => feed = None,
+                Err(_) => {}
+            }
         }
     }
 }

@@ -59,7 +59,7 @@ impl Apis {
         }
         if let Some(config) = &configuration.restapi {
             let streams = apis.bind_host(config).await?.or_else(|| base.streams.clone());
-            let api = restapi::bind(config, folder, Arc::clone(&adder), with(streams)).await?;
+            let api = restapi::bind(config, folder, Arc::clone(&adder), apis.gateway.as_ref(), with(streams)).await?;
             apis.list.push(Arc::new(api));
         }
         if let Some(config) = &configuration.ipfsproxy {

@@ -3,6 +3,7 @@
 use crate::cli::Encoding;
 use cluster_client::{ClientError, WaitError};
 use std::fmt;
+use std::io::IsTerminal;
 
 /// A failed command.
 #[derive(Debug)]
@@ -30,10 +31,18 @@ impl Failure {
         match self {
             Self::Request(ClientError::Local(reason)) => {
                 eprintln!("error : {reason}");
+                advise(reason);
                 1
             }
             Self::Request(error @ ClientError::Answer(_)) => {
                 eprintln!("error : {error}");
+                1
+            }
+            Self::Request(error @ ClientError::Transport(text)) if let Some(address) = address_without_peer(text) => {
+                eprintln!("No peer at {address}. Start one with `ipfs-cluster-service up`, or name one with `--host`.");
+                if encoding == Encoding::Json {
+                    print_api_error(error, encoding);
+                }
                 1
             }
             Self::Request(error) => {
@@ -42,6 +51,7 @@ impl Failure {
             }
             Self::Local { doing, reason } => {
                 eprintln!("error {doing}: {reason}");
+                advise(reason);
                 1
             }
             Self::Timeout => {
@@ -50,6 +60,23 @@ impl Failure {
             }
             Self::Shown(code) => *code,
         }
+    }
+}
+
+/// The address in an error of the client, if nothing listens there.
+fn address_without_peer(text: &str) -> Option<&str> {
+    let (dialed, cause) = text.rsplit_once(": dial ")?.1.split_once(": connect: ")?;
+    matches!(cause, "connection refused" | "no such file or directory").then_some(dialed.split_once(' ')?.1)
+}
+
+/// On a terminal, explains errors whose texts are the reference's.
+fn advise(reason: &str) {
+    let known = [
+        ("Recursive option", "Use -r to add a directory."),
+        ("invalid cid", "A CID usually begins with Qm or baf. Check that it is complete."),
+    ];
+    if let Some((_, advice)) = known.iter().find(|(part, _)| reason.contains(part) && std::io::stderr().is_terminal()) {
+        eprintln!("{advice}");
     }
 }
 

@@ -17,11 +17,17 @@ use std::sync::Arc;
 /// The number of lines after the root's line in a sharded add: the last shard, and the list of shards.
 const AFTER_SHARDED: usize = 2;
 
-pub(super) async fn run(context: &Context, args: Add) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, mut args: Add) -> Result<(), Failure> {
+    super::options::resolve_names(&context.client, &mut args.options).await;
     let params = params(&args)?;
     let upload = Upload::new(entries(&args)?);
     let wanted = context.encoding != Encoding::Json && !args.quiet && !args.quieter;
-    let progress = Progress::new(upload.size(), wanted);
+    // Standard input, pipes and URLs have no known size.
+    let has_size = args
+        .paths
+        .iter()
+        .all(|path| path != "-" && std::fs::metadata(path).is_ok_and(|entry| entry.is_file() || entry.is_dir()));
+    let progress = if wanted && !has_size { Progress::without_end() } else { Progress::new(upload.size(), wanted) };
     let sent = progress.clone();
     let upload = upload.on_sent(Arc::new(move |bytes| sent.advance(bytes)));
     let last = receive(context, &args, upload, &params, &progress).await;

@@ -1,17 +1,21 @@
 //! The commands, one file for each group.
 
 mod add;
+mod bulk;
 mod health;
 mod options;
 mod peers;
 mod pin;
+mod search;
 mod status;
+mod token;
 mod wait;
+mod watch;
 
-use crate::cli::{Cli, Command, Encoding, Ipfs, State};
+use crate::cli::{self, Cli, Command, Encoding, Ipfs, State};
 use crate::failure::{Doing, Failure};
 use crate::format::Show;
-use clap::CommandFactory;
+use clap::{CommandFactory, Parser};
 use cluster_cli::terminal;
 use cluster_client::{Client, ClientError, Host};
 use futures::Stream;
@@ -39,6 +43,10 @@ pub(crate) async fn run(cli: Cli) -> ExitCode {
         Command::Commands => {
             list_commands(&Cli::command(), "");
             Ok(())
+        }
+        Command::H { command } => {
+            let help = Cli::try_parse_from([PROGRAM.to_owned(), "help".to_owned()].into_iter().chain(command));
+            return help.map_or_else(|shown| cli::refuse(&shown), |_| ExitCode::SUCCESS);
         }
         Command::Man { ref folder } => cluster_cli::pages::manual(folder, Cli::command()).doing("writing manual pages"),
         _ => match client(&cli) {
@@ -71,11 +79,13 @@ async fn command(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Pin(args) => pin::run(context, args).await?,
         Command::Status(args) => status::status(context, args).await?,
         Command::Recover(args) => status::recover(context, args).await?,
+        Command::Watch(args) => watch::run(context, args).await?,
+        Command::Token(args) => token::run(context, args).await?,
         Command::Health { command: None } => health::cluster(context).await?,
         Command::Health { command: Some(command) } => health::run(context, command).await?,
         Command::Explain { cid } => client.explain(&cid.parse().doing("parsing CID")?).await?.show(*encoding),
         Command::State(State::Digest) => client.state_digest().await?.show(*encoding),
-        Command::Completions { .. } | Command::Commands | Command::Man { .. } => {} // Done by `run`: they need no peer.
+        Command::Completions { .. } | Command::Commands | Command::H { .. } | Command::Man { .. } => {} // Done by `run`: they need no peer.
         Command::Ipfs(Ipfs::Gc { local }) => client.repo_gc(local).await?.show(*encoding),
     }
     Ok(())
@@ -105,8 +115,9 @@ fn secret(text: &str) -> Result<[u8; 32], Failure> {
 /// Creates the client from the global flags.
 fn client(cli: &Cli) -> Result<Client, Failure> {
     let credentials = cli.basic_auth.as_deref().filter(|text| !text.is_empty());
+    let token = cli.token.as_deref().filter(|text| !text.is_empty());
     // A password is sent only over HTTPS, unless the user allows plain HTTP.
-    let tls = cli.https || (credentials.is_some() && !cli.force_http);
+    let tls = cli.https || (credentials.or(token).is_some() && !cli.force_http);
     let mut builder = Client::builder();
     if let Some(text) = cli.secret.as_deref().filter(|text| !text.is_empty()) {
         builder = builder.secret(secret(text)?);
@@ -117,6 +128,8 @@ fn client(cli: &Cli) -> Result<Client, Failure> {
     if let Some(text) = credentials {
         let (user, password) = text.split_once(':').unwrap_or((text, ""));
         builder = builder.basic_auth(user, password);
+    } else if let Some(token) = token {
+        builder = builder.token(token.trim());
     }
     if cli.timeout > 0 {
         builder = builder.timeout(Duration::from_secs(cli.timeout));

@@ -1,7 +1,9 @@
 //! Reads pin options from flags.
 
+use super::peers;
 use crate::cli::Options;
 use crate::failure::{Doing, Failure};
+use cluster_client::Client;
 use cluster_types::{GoDuration, IpfsPath, PeerId, PinOptions, Timestamp};
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -23,6 +25,16 @@ pub(super) fn options(args: &Options, bad: BadAllocations) -> Result<PinOptions,
         metadata: metadata(&args.metadata)?,
         ..PinOptions::default()
     })
+}
+
+/// Replaces the names of peers in the allocations by their IDs. What is neither stays as it is.
+pub(super) async fn resolve_names(client: &Client, args: &mut Options) {
+    let mut ids = Vec::new();
+    for text in args.allocations.split(',').map(str::trim) {
+        let peer = if text.is_empty() { None } else { peers::find(client, text).await.ok() };
+        ids.push(peer.map_or_else(|| text.to_owned(), |peer| peer.to_string()));
+    }
+    args.allocations = ids.join(",");
 }
 
 fn allocations(text: &str, bad: BadAllocations) -> Result<Option<Vec<PeerId>>, Failure> {
@@ -47,7 +59,7 @@ pub(super) fn expiry(text: &str) -> Result<Timestamp, Failure> {
     Ok(Timestamp::from_unix_nanos(now.unix_nanos().saturating_add(span.0)))
 }
 
-fn metadata(pairs: &[String]) -> Result<Option<BTreeMap<String, String>>, Failure> {
+pub(super) fn metadata(pairs: &[String]) -> Result<Option<BTreeMap<String, String>>, Failure> {
     let pair = |text: &String| {
         let (key, value) = text.split_once('=').ok_or("metadata were not in the format key=value")?;
         Ok::<_, &str>((key.to_owned(), value.to_owned()))

@@ -2,7 +2,7 @@
 
 use super::options::{self, BadAllocations, expiry, path};
 use super::wait::{Goal, finish};
-use super::{Context, show_all};
+use super::{Context, bulk, search, show_all};
 use crate::cli::{Pin, PinAdd, PinLs, PinRm, PinUpdate};
 use crate::failure::{Doing, Failure};
 use crate::format::Show;
@@ -19,8 +19,8 @@ pub(super) async fn run(context: &Context, command: Pin) -> Result<(), Failure> 
     }
 }
 
-async fn add(context: &Context, args: PinAdd) -> Result<(), Failure> {
-    let path = path(&args.path)?;
+async fn add(context: &Context, mut args: PinAdd) -> Result<(), Failure> {
+    options::resolve_names(&context.client, &mut args.options).await;
     let mut options = options::options(&args.options, BadAllocations::Refuse)?;
     if args.replication != 0 {
         options.replication_factor_min = args.replication;
@@ -28,11 +28,17 @@ async fn add(context: &Context, args: PinAdd) -> Result<(), Failure> {
     }
     // As in the reference: an unknown mode means the whole DAG.
     options.mode = if args.mode == "direct" { PinMode::Direct } else { PinMode::Recursive };
-    let pin = context.client.pin_path(&path, &options).await?;
+    if let Some(file) = &args.file {
+        return bulk::run(context, file, Some(&options)).await;
+    }
+    let pin = context.client.pin_path(&path(&args.path)?, &options).await?;
     finish(context, &pin, &args.wait, Goal::Pinned).await
 }
 
 async fn remove(context: &Context, args: PinRm) -> Result<(), Failure> {
+    if let Some(file) = &args.file {
+        return bulk::run(context, file, None).await;
+    }
     let path = path(&args.path)?;
     let pin = context.client.unpin_path(&path).await?;
     finish(context, &pin, &args.wait, Goal::Unpinned).await
@@ -58,11 +64,22 @@ async fn list(context: &Context, args: PinLs) -> Result<(), Failure> {
     // As in the reference: unknown names are ignored, and if none remains, everything is listed.
     let known = args.filter.split(',').filter(|name| PinTypeFilter::parse(name).is_ok());
     let filter = known.collect::<Vec<_>>().join(",");
-    let Some(name) = args.name.filter(|name| !name.is_empty()) else {
+    let mut parameters = search::parameters(context, &args.search).await?;
+    parameters.extend(args.status.map(|status| ("status".to_owned(), status)));
+    // A search by name alone also works with peers that cannot search.
+    if args.search.count || parameters.iter().any(|(name, _)| name != "name" && name != "match") {
+        parameters.push(("filter".into(), filter));
+        if args.search.count {
+            return search::count(context, &parameters).await;
+        }
+        return search::show(context, context.client.search(&parameters).await?).await;
+    }
+    let how = args.search.how.unwrap_or_else(|| "exact".into());
+    let Some(name) = args.search.name.filter(|name| !name.is_empty()) else {
         return show_all(context.client.allocations(&filter).await?, context.encoding).await;
     };
-    let names = NameFilter::new(&name, &args.how).doing("reading --match")?;
-    let pins = context.client.allocations_named(&filter, &name, &args.how).await?;
+    let names = NameFilter::new(&name, &how).doing("reading --match")?;
+    let pins = context.client.allocations_named(&filter, &name, &how).await?;
     // A peer of the reference sends all pins.
     let pins = pins.try_filter(|pin| std::future::ready(names.matches(&pin.options.name)));
     show_all(pins, context.encoding).await

@@ -1,6 +1,6 @@
 //! The commands `status` and `recover`.
 
-use super::{Context, show_all};
+use super::{Context, search, show_all};
 use crate::cli::{Recover, Status};
 use crate::failure::{Doing, Failure};
 use crate::format::Show;
@@ -17,6 +17,15 @@ pub(super) async fn status(context: &Context, args: Status) -> Result<(), Failur
     }
     if !args.filter.is_empty() && TrackerStatus::parse_filter(&args.filter) == TrackerStatus::UNDEFINED {
         return Err(Failure::local("parsing filter flag", "invalid filter name"));
+    }
+    let mut parameters = search::parameters(context, &args.search).await?;
+    if args.search.count || !parameters.is_empty() {
+        parameters.push(("status".into(), args.filter));
+        parameters.extend(args.local.then(|| ("local".into(), "true".into())));
+        if args.search.count {
+            return search::count(context, &parameters).await;
+        }
+        return search::show(context, context.client.search_status(&parameters).await?).await;
     }
     if cids.is_empty() {
         return show_all(context.client.status_all(&args.filter, &[], args.local).await?, context.encoding).await;

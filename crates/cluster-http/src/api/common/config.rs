@@ -1,9 +1,12 @@
 //! The configuration section of an API. The REST API and the Pinning Service API have the same keys.
 
+use super::auth::Accounts;
+use super::password::Password;
 use crate::server::{ListenError, LogName, STALL, Tls, check_address};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cluster_component::config::{ComponentConfig, ConfigError, Section, Strings};
+use cluster_types::access::Role;
 use cluster_types::{GoDuration, Multiaddr};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use libp2p_identity::Keypair;
@@ -63,9 +66,15 @@ pub struct ApiConfig<K: Kind> {
     /// The private key of that libp2p host, in base64, as in `identity.json`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub private_key: String,
-    /// User names and their passwords. `null`: no authentication.
+    /// Names and plain passwords of users with the role `admin`. Without these and `users`, anybody can do everything.
     #[serde(deserialize_with = "credentials")]
     pub basic_auth_credentials: Option<BTreeMap<String, String>>,
+    /// Users by name: objects with `password` (plain, or an argon2 or bcrypt hash) and `role` (`read`, `pin` or `admin`).
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub users: BTreeMap<String, UserConfig>,
+    /// REST API only: the gateway in the dashboard's links, such as `https://ipfs.example.org`. Empty: that of this machine.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub gateway_url: String,
     /// How long a token from `POST /token` is valid; 0: forever, as in the reference. Default `24h`.
     #[serde(skip_serializing_if = "is_default_lifetime")]
     pub token_lifetime: GoDuration,
@@ -98,6 +107,16 @@ pub struct ApiConfig<K: Kind> {
     pub kind: PhantomData<K>,
 }
 
+/// A user of an API.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UserConfig {
+    /// The password, or its hash.
+    pub password: String,
+    /// What the user can do.
+    pub role: Role,
+}
+
 impl<K: Kind> Default for ApiConfig<K> {
     fn default() -> Self {
         let texts = |list: &[&str]| list.iter().map(|t| (*t).to_owned()).collect();
@@ -115,6 +134,8 @@ impl<K: Kind> Default for ApiConfig<K> {
             id: String::new(),
             private_key: String::new(),
             basic_auth_credentials: None,
+            users: BTreeMap::new(),
+            gateway_url: String::new(),
             token_lifetime: default_lifetime(),
             http_log_file: String::new(),
             headers: BTreeMap::new(),
@@ -213,6 +234,23 @@ impl<K: Kind> ApiConfig<K> {
             cluster_types::address::parse(text).map_err(wrong)
         };
         listed.0.iter().map(parse).collect()
+    }
+
+    /// All users, of both keys.
+    pub(super) fn accounts(&self) -> Result<Accounts, ConfigError> {
+        let admins = self.basic_auth_credentials.iter().flatten();
+        let mut accounts: Accounts =
+            admins.map(|(name, password)| (name.clone(), (Password::plain(password), Role::Admin))).collect();
+        for (name, user) in &self.users {
+            let invalid = |reason: &str| mistake::<K>("users", |key| format!("{key}, user {name:?}: {reason}"));
+            if name.is_empty() || name.contains(':') {
+                return Err(invalid("a name must not be empty or contain a colon"));
+            }
+            if accounts.insert(name.clone(), (Password::parse(&user.password).map_err(invalid)?, user.role)).is_some() {
+                return Err(invalid("basic_auth_credentials has the same user: remove one of the two"));
+            }
+        }
+        Ok(accounts)
     }
 
     fn check_durations(&self) -> Result<(), ConfigError> {
@@ -327,10 +365,12 @@ impl fmt::Debug for OwnHost {
 impl<K: Kind> ComponentConfig for ApiConfig<K> {
     const SECTION: Section = Section::Api;
     const KEY: &'static str = K::KEY;
-    const SECRETS: &'static [&'static str] = &["private_key", "basic_auth_credentials"];
+    const SECRETS: &'static [&'static str] = &["private_key", "basic_auth_credentials", "users"];
     const HIDDEN: &'static [(&'static str, &'static str)] = &[
         ("stall_timeout", "\"5m0s\""),
         ("token_lifetime", "\"24h0m0s\""),
+        ("users", "{}"),
+        ("gateway_url", "\"\""),
         ("ssl_cert_file", "\"\""),
         ("ssl_key_file", "\"\""),
         ("libp2p_listen_multiaddress", "[]"),
@@ -348,6 +388,12 @@ impl<K: Kind> ComponentConfig for ApiConfig<K> {
         if self.max_header_bytes != 0 && self.max_header_bytes < HEADER_BYTES_MIN {
             let text = |key: &str| format!("{key} must be not less then {HEADER_BYTES_MIN}");
             return Err(mistake::<K>("max_header_bytes", text));
+        }
+        self.accounts()?;
+        if !self.gateway_url.is_empty()
+            && !["http://", "https://"].iter().any(|start| self.gateway_url.starts_with(start))
+        {
+            return Err(mistake::<K>("gateway_url", |key| format!("{key} must begin with http:// or https://")));
         }
         self.own_host()?;
         self.check_listen_addresses()?;

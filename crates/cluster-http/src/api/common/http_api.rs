@@ -7,6 +7,7 @@ use super::config::{ApiConfig, Kind};
 use super::cors::Cors;
 use super::path::without_dots;
 use super::query;
+use super::token_store::TokenStore;
 use crate::server::{self, AccessLog, Handler, Journal, Limits, Listeners, RequestBody, Streams, Tls};
 use async_trait::async_trait;
 use cluster_component::component::{Api, Component};
@@ -16,22 +17,21 @@ use cluster_component::ports::Clock;
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
+use cluster_types::access::Role;
 use cluster_types::{Multiaddr, Timestamp};
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, LOCATION};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use percent_encoding::percent_decode_str;
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
-
-/// Paths that need no credentials, because the programs that check whether a process is alive have none.
-const PROBES: [&str; 2] = ["/health", "/health/ready"];
+use std::sync::{Arc, OnceLock};
+use tokio_util::sync::CancellationToken;
 
 /// The routes of one API, and how that API words its errors. Each API implements this once.
 #[async_trait]
 pub(in crate::api) trait Routes: Send + Sync + 'static {
-    /// The name of the route that this request belongs to, for metrics and traces.
-    fn route_name(&self, method: &Method, path: &str) -> &'static str;
+    /// The name of the request's route, for metrics and traces, and the role that it needs. `None`: there is no such route.
+    fn route(&self, method: &Method, path: &str) -> Option<(&'static str, Option<Role>)>;
 
     /// An error response in the format of this API.
     fn refusal(&self, status: StatusCode, text: &str) -> Answer;
@@ -84,7 +84,8 @@ pub struct HttpApi {
 /// The API's access control, and the headers that every response carries.
 pub(in crate::api) struct Access {
     clock: Arc<dyn Clock>,
-    credentials: Option<Credentials>,
+    pub(super) credentials: Option<Arc<Credentials>>,
+    stopping: OnceLock<CancellationToken>,
     cors: Cors,
     headers: HeaderMap,
 }
@@ -121,11 +122,16 @@ impl HttpApi {
         let addresses = config.listen_addresses().map_err(|e| failed(e.message))?;
         let listeners = Listeners::bind(&addresses).await.map_err(|e| failed(e.to_string()))?;
         let log = AccessLog::named(K::LOG, folder, &config.http_log_file).map_err(|e| failed(e.to_string()))?;
-        let users = config.basic_auth_credentials.clone();
+        let users = config.accounts().map_err(|e| failed(e.message))?;
+        let tokens = (!users.is_empty()).then(|| TokenStore::open(folder.join(format!("{}-tokens.json", K::KEY))));
         let Parts { clock, metrics, tracer, streams, .. } = parts;
         let access = Access {
             clock,
-            credentials: users.map(|users| Credentials::new(users, config.token_lifetime.get())),
+            credentials: tokens
+                .transpose()
+                .map_err(failed)?
+                .map(|tokens| Arc::new(Credentials::new(users, tokens, config.token_lifetime.get()))),
+            stopping: OnceLock::new(),
             cors: Cors::new(config),
             headers: config.extra_headers().map_err(|e| failed(e.message))?,
         };
@@ -157,6 +163,7 @@ fn limits<K: Kind>(config: &ApiConfig<K>) -> Limits {
 #[async_trait]
 impl Component for HttpApi {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
+        self.handler.access.stopping.get_or_init(|| tasks.stopping());
         let how = if self.handler.access.credentials.is_some() { "HTTP - authenticated" } else { "HTTP" };
         for listener in self.listeners.take() {
             self.handler.routes.log_listening(how, listener.address());
@@ -187,30 +194,21 @@ impl Handler for ApiHandler {
 
     async fn handle(self: Arc<Self>, from: Arc<str>, request: Request<RequestBody>) -> Answer {
         let path = percent_decode_str(request.uri().path()).decode_utf8_lossy().into_owned();
-        let route = self.routes.route_name(request.method(), &path);
-        self.journal.follow(from, route, request, |request| self.admit(&path, request)).await
+        let (route, role) = self.routes.route(request.method(), &path).unwrap_or(("none", Some(Role::Read)));
+        self.journal.follow(from, route, request, |request| self.admit(&path, role, request)).await
     }
 }
 
 impl ApiHandler {
     /// Authentication and CORS come before routing, so that an unauthorized client learns nothing about the routes.
-    async fn admit(&self, path: &str, request: Request<RequestBody>) -> Answer {
+    async fn admit(&self, path: &str, role: Option<Role>, request: Request<RequestBody>) -> Answer {
         if let Some(refusal) = without_host(&request) {
             return refusal;
         }
-        let open = request.method() == Method::OPTIONS
-            || (request.method() == Method::GET && PROBES.contains(&request.uri().path()));
-        let mut user = None;
-        if let (Some(credentials), false) = (&self.access.credentials, open) {
-            match credentials.check(request.headers(), self.access.now()) {
-                Ok(known) => user = Some(known),
-                Err(refused) => {
-                    let mut response = self.routes.refusal(StatusCode::UNAUTHORIZED, refused.message);
-                    refused.tell(response.headers_mut());
-                    return self.with_headers(response);
-                }
-            }
-        }
+        let user = match self.authorize(request.headers(), role.filter(|_| request.method() != Method::OPTIONS)).await {
+            Ok(user) => user,
+            Err(refusal) => return self.with_headers(refusal),
+        };
         if let Some(preflight) = self.access.cors.preflight(request.method(), request.headers()) {
             return preflight;
         }
@@ -224,6 +222,25 @@ impl ApiHandler {
         };
         self.access.cors.decorate(&method, origin.as_ref(), response.headers_mut());
         response
+    }
+
+    /// The user of a request that needs a role, if the API has users.
+    async fn authorize(&self, headers: &HeaderMap, role: Option<Role>) -> Result<Option<User>, Answer> {
+        let Some((credentials, role)) = self.access.credentials.as_ref().zip(role) else { return Ok(None) };
+        let user = credentials.check(headers, self.access.now()).await.map_err(|refused| {
+            let mut response = self.routes.refusal(StatusCode::UNAUTHORIZED, refused.message);
+            // A page with a login form of its own asks for this, because a challenge opens the browser's dialog.
+            if !headers.contains_key("x-login-form") {
+                refused.add_challenges(response.headers_mut());
+            }
+            response
+        })?;
+        if user.role < role {
+            let text =
+                format!("forbidden: this request needs the role {role}, and this login has the role {}", user.role);
+            return Err(self.routes.refusal(StatusCode::FORBIDDEN, &text));
+        }
+        Ok(Some(user))
     }
 
     async fn route(&self, path: &str, request: Request<RequestBody>, user: Option<User>) -> Answer {
@@ -259,9 +276,12 @@ impl Access {
         self.clock.now().wall
     }
 
-    /// Issues a token for this user. `None` if the API needs no credentials, since it has no users then.
-    pub(in crate::api) fn token(&self, user: Option<&User>) -> Option<String> {
-        self.credentials.as_ref().zip(user).and_then(|(credentials, user)| credentials.token(user, self.now()))
+    /// For answers without an end: the signal that the API stops, and a check whether the user's token is still valid.
+    pub(in crate::api) fn limits_of(&self, user: Option<User>) -> (CancellationToken, impl Fn() -> bool + use<>) {
+        let (login, clock) = (self.credentials.clone().zip(user), Arc::clone(&self.clock));
+        let is_valid =
+            move || login.as_ref().is_none_or(|(credentials, user)| credentials.is_still_valid(user, clock.now().wall));
+        (self.stopping.get().cloned().unwrap_or_default(), is_valid)
     }
 }
 

@@ -11,10 +11,13 @@ mod form;
 pub mod fuzzing;
 pub(in crate::api) mod http_api;
 pub(in crate::api) mod multipart;
+mod password;
 mod path;
 pub(in crate::api) mod query;
 pub(in crate::api) mod table;
 mod token;
+pub(in crate::api) mod token_routes;
+mod token_store;
 
 pub use config::{ApiConfig, Kind, OwnHost};
 pub use http_api::{HttpApi, Parts};

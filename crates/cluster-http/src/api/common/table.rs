@@ -1,6 +1,7 @@
 //! Tables of routes, written with [`routes!`], and the search for the route of a request, by the rules of the
 //! reference.
 
+use cluster_types::access::Role;
 use http::Method;
 
 /// A segment of a route's path.
@@ -16,13 +17,19 @@ pub(in crate::api) enum Part {
     Rest,
 }
 
+/// The role of routes that need no login: probes, and the files of the dashboard, which contain no data.
+pub(in crate::api) const ANYONE: Option<Role> = None;
+pub(in crate::api) const READ: Option<Role> = Some(Role::Read);
+pub(in crate::api) const PIN: Option<Role> = Some(Role::Pin);
+pub(in crate::api) const ADMIN: Option<Role> = Some(Role::Admin);
+
 /// A row of the table: the method, the path, and the route.
 pub(in crate::api) type Row<R> = (Method, &'static [Part], R);
 
-/// Declares the routes of an API, each as `Name: METHOD [parts of its path]`: the enum `Route`, and the table `ROUTES` in
+/// Declares the routes of an API, each as `Name: METHOD [parts of its path] ROLE`: the enum `Route`, and the table `ROUTES` in
 /// the same order.
 macro_rules! routes {
-    ($( $route:ident: $method:ident [$( $part:expr ),*], )*) => {
+    ($( $route:ident: $method:ident [$( $part:expr ),*] $role:ident, )*) => {
         /// The routes of this API.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(super) enum Route {
@@ -34,6 +41,13 @@ macro_rules! routes {
             pub(super) fn name(self) -> &'static str {
                 match self {
                     $( Self::$route => stringify!($route), )*
+                }
+            }
+
+            /// The role that it needs, if the API has users.
+            pub(super) fn role(self) -> Option<::cluster_types::access::Role> {
+                match self {
+                    $( Self::$route => $crate::api::common::table::$role, )*
                 }
             }
         }

@@ -1,14 +1,21 @@
 //! JSON Web Tokens. Each is signed with the password of its user (HMAC with SHA-2), and names the user as its issuer.
 
-use super::auth::User;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cluster_types::Timestamp;
+use ring::hmac;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256, Sha384, Sha512};
 
 /// The maximum length of a token. Longer ones are refused.
 const TOKEN_MAX: usize = 8 << 10;
+
+/// Whose a valid token is.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Holder {
+    pub(super) name: String,
+    /// When the token expires, in seconds since 1970.
+    pub(super) until: Option<i64>,
+}
 
 #[derive(Deserialize)]
 struct Header {
@@ -35,13 +42,17 @@ pub(super) fn issue(user: &str, password: &str, until: Option<i64>) -> String {
     let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
     let header = encode(br#"{"alg":"HS256","typ":"JWT"}"#);
     let signed = format!("{header}.{}", encode(claims.to_string().as_bytes()));
-    let signature = hmac::<Sha256>(password.as_bytes(), signed.as_bytes(), 64);
-    format!("{signed}.{}", encode(&signature))
+    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, password.as_bytes()), signed.as_bytes());
+    format!("{signed}.{}", encode(signature.as_ref()))
 }
 
 /// Returns the user of a token, if the signature is right and the token is valid at this time. `password_of` returns
 /// the password of a user. An empty password is never accepted, as with basic authentication.
-pub(super) fn user_of<'a>(token: &str, now: Timestamp, password_of: impl Fn(&str) -> Option<&'a str>) -> Option<User> {
+pub(super) fn user_of<'a>(
+    token: &str,
+    now: Timestamp,
+    password_of: impl Fn(&str) -> Option<&'a str>,
+) -> Option<Holder> {
     if token.len() > TOKEN_MAX {
         return None;
     }
@@ -53,30 +64,21 @@ pub(super) fn user_of<'a>(token: &str, now: Timestamp, password_of: impl Fn(&str
     // If the user is unknown, the signature is checked with an empty key, so that the check takes as long as for other
     // users. The token is refused in any case, because anybody can sign with an empty key.
     let password = password_of(&claims.iss).unwrap_or("");
-    let key = password.as_bytes();
-    let expected = match header.alg.as_str() {
-        "HS256" => hmac::<Sha256>(key, signed.as_bytes(), 64),
-        "HS384" => hmac::<Sha384>(key, signed.as_bytes(), 128),
-        "HS512" => hmac::<Sha512>(key, signed.as_bytes(), 128),
+    let algorithm = match header.alg.as_str() {
+        "HS256" => hmac::HMAC_SHA256,
+        "HS384" => hmac::HMAC_SHA384,
+        "HS512" => hmac::HMAC_SHA512,
         _ => return None,
     };
     #[allow(clippy::cast_precision_loss)] // The seconds since 1970 are far below 2^52.
     let seconds = now.unix_secs() as f64;
     let holds =
         claims.exp.is_none_or(|t| seconds < t) && [claims.nbf, claims.iat].iter().flatten().all(|t| *t <= seconds);
-    let signed = super::auth::equal(&expected, &decode(signature)?);
+    let signed =
+        hmac::verify(&hmac::Key::new(algorithm, password.as_bytes()), signed.as_bytes(), &decode(signature)?).is_ok();
     #[allow(clippy::cast_possible_truncation)] // Beyond the range of `i64`, a token never expires.
     let until = claims.exp.map(|t| t as i64);
-    (signed && holds && !password.is_empty()).then_some(User { name: claims.iss, until })
-}
-
-/// RFC 2104. `block` is the hash's block size in bytes.
-fn hmac<D: Digest>(key: &[u8], message: &[u8], block: usize) -> Vec<u8> {
-    let mut padded = if key.len() > block { D::digest(key).to_vec() } else { key.to_vec() };
-    padded.resize(block, 0);
-    let with = |byte: u8| padded.iter().map(|b| b ^ byte).collect::<Vec<u8>>();
-    let inner = D::new().chain_update(with(0x36)).chain_update(message).finalize();
-    D::new().chain_update(with(0x5c)).chain_update(inner).finalize().to_vec()
+    (signed && holds && !password.is_empty()).then_some(Holder { name: claims.iss, until })
 }
 
 #[cfg(test)]
@@ -125,13 +127,5 @@ mod tests {
         let users = |user: &str| (user == "nobody").then_some("");
         assert_eq!(user_of(&forged, Timestamp::from_unix(NOW, 0), users), None);
         assert_eq!(user_of(&forged, Timestamp::from_unix(NOW, 0), |_| None), None);
-    }
-
-    #[test]
-    fn hmac_matches_the_rfc_4231_vectors() {
-        let mac = hmac::<Sha512>(b"Jefe", b"what do ya want for nothing?", 128);
-        assert_eq!(mac[..8], [0x16, 0x4b, 0x7a, 0x7b, 0xfc, 0xf8, 0x19, 0xe2]);
-        let mac = hmac::<Sha256>(b"Jefe", b"what do ya want for nothing?", 64);
-        assert_eq!(mac[..8], [0x5b, 0xdc, 0xc1, 0x46, 0xbf, 0x60, 0x75, 0x4e]);
     }
 }

@@ -1,4 +1,4 @@
-//! Lists pins. Each pin of the pinset is read once, and only those of the requested page are kept in memory.
+//! Lists pins, with the search indexes. Only the pins of the requested page are kept in memory.
 //!
 //! The newest pins come first. To get the next page, a client sends the oldest time of this page as `before=`. It may
 //! have cut that time to milliseconds, as a `Date` of JavaScript does. So a page does not end between pins of the same
@@ -10,14 +10,18 @@ use super::query::Query;
 use crate::api::common::query::Pairs;
 use cluster_component::PageStream;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
+use cluster_types::search::{PinOrder, seconds};
 use cluster_types::{Cid, GlobalPinInfo, Pin, Timestamp, TrackerStatus};
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt};
 use http::StatusCode;
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 
 /// How many pins are requested at a time.
 const AT_ONCE: usize = 32;
+
+/// Up to this many pins, their statuses are requested one by one, instead of listing those of all pins.
+const PICKED_MAX: u64 = 200;
 
 #[derive(Serialize)]
 struct PinResults {
@@ -37,7 +41,16 @@ pub(super) async fn list(rpc: &Rpc, pairs: &Pairs) -> Answer {
 }
 
 async fn results(rpc: &Rpc, query: &Query) -> Result<PinResults, RpcError> {
-    let page = if query.cids.is_empty() { scan(rpc, query).await? } else { pick(rpc, query).await? };
+    let page = if !query.cids.is_empty() {
+        pick(rpc, query, query.cids.iter().copied().collect()).await?
+    } else if query.statuses.is_empty() {
+        newest(rpc, query).await?
+    } else if rpc.call::<Cluster::Count>(Target::Local, query.search()).await? <= PICKED_MAX {
+        let pins: Vec<Pin> = rpc.stream::<Cluster::Search>(Target::Local, query.search()).try_concat().await?;
+        pick(rpc, query, pins.iter().map(|pin| pin.cid).collect()).await?
+    } else {
+        scan(rpc, query).await?
+    };
     let count = page.count;
     let asked = futures::stream::iter(page.end()).map(|(pin, info)| async move {
         let info = match info {
@@ -50,9 +63,9 @@ async fn results(rpc: &Rpc, query: &Query) -> Result<PinResults, RpcError> {
     Ok(PinResults { count, results: results.into_iter().collect::<Result<_, _>>()? })
 }
 
-/// Returns the pins of the CIDs in the query. CIDs that are not pinned are left out.
-async fn pick<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
-    let found = futures::stream::iter(query.cids.clone()).map(|cid| async move {
+/// Returns the pins of these CIDs. CIDs that are not pinned are left out.
+async fn pick<'a>(rpc: &Rpc, query: &'a Query, cids: Vec<Cid>) -> Result<Page<'a>, RpcError> {
+    let found = futures::stream::iter(cids).map(|cid| async move {
         match rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
             Ok(pin) if query.time_of(&pin).is_none() => Ok(None),
             Ok(pin) => Ok(Some((pin, rpc.call::<Cluster::Status>(Target::Local, cid).await?))),
@@ -70,23 +83,41 @@ async fn pick<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
     Ok(page)
 }
 
-/// Reads all pins. If the query contains statuses, the statuses of all pins are read at the same time: both streams
-/// are in the listing order.
-async fn scan<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
-    let mut pins = rpc.stream::<Cluster::Pins>(Target::Local, ());
-    let mut states = (!query.statuses.is_empty())
-        .then(|| States::new(rpc.stream::<Cluster::StatusAll>(Target::Local, TrackerStatus::UNDEFINED)));
-    let mut page = Page::new(query);
-    while let Some(some) = pins.next().await {
-        for pin in some? {
-            match &mut states {
-                Some(states) => {
-                    let info = states.of(&pin.cid).await?.unwrap_or_default();
-                    let info = without_strangers(info, &pin);
-                    page.offer(pin, Some(info));
-                }
-                None => page.offer(pin, None),
+/// Reads the newest pins until the page is full, and counts the others. The indexes only know whole seconds, so the last
+/// second of the page and the second of `after` are read completely.
+async fn newest<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
+    let (mut page, mut search) = (Page::new(query), query.search());
+    search.order = PinOrder::Newest;
+    let (mut found, first, mut last) =
+        (rpc.stream::<Cluster::Search>(Target::Local, search.clone()), search.created.start, 0);
+    'page: loop {
+        let Some(pins) = found.try_next().await? else { return Ok(page) };
+        for pin in pins {
+            if page.newest.len() > query.limit && seconds(pin.timestamp) < last {
+                break 'page;
             }
+            last = seconds(pin.timestamp);
+            page.offer(pin, None);
+        }
+    }
+    search.created = first + 1..last;
+    page.count += rpc.call::<Cluster::Count>(Target::Local, search.clone()).await?;
+    search.created = first..first + 1;
+    let mut oldest = rpc.stream::<Cluster::Search>(Target::Local, search);
+    while let Some(pins) = oldest.try_next().await? {
+        pins.into_iter().for_each(|pin| page.offer(pin, None));
+    }
+    Ok(page)
+}
+
+/// Reads the matching pins next to the statuses of all pins: both streams are in the listing order.
+async fn scan<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
+    let (mut page, mut found) = (Page::new(query), rpc.stream::<Cluster::Search>(Target::Local, query.search()));
+    let mut states = States::new(rpc.stream::<Cluster::StatusAll>(Target::Local, TrackerStatus::UNDEFINED));
+    while let Some(pins) = found.try_next().await? {
+        for pin in pins {
+            let info = without_strangers(states.of(&pin.cid).await?.unwrap_or_default(), &pin);
+            page.offer(pin, Some(info));
         }
     }
     Ok(page)

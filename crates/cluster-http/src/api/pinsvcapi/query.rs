@@ -2,6 +2,8 @@
 
 use super::model::{NAME_MAX, Status, created};
 use crate::api::common::query::{Pairs, first};
+use cluster_types::pin::PinTypeFilter;
+use cluster_types::search::{ANY_TIME, PinQuery, seconds};
 use cluster_types::{Cid, NameFilter, Pin, PinType, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,6 +56,15 @@ impl Query {
         within.then_some(created)
     }
 
+    /// The search for its pins. It also finds those that are in the same second as `before` or `after`, but on the wrong side.
+    pub(super) fn search(&self) -> PinQuery {
+        let mut search = PinQuery::default();
+        (search.types, search.name, search.metadata) = (PinTypeFilter::DATA, self.name.clone(), self.meta.clone());
+        search.created =
+            self.after.map_or(ANY_TIME.start, seconds)..self.before.map_or(ANY_TIME.end, |time| seconds(time) + 1);
+        search
+    }
+
     fn fits_name(&self, name: &str) -> bool {
         self.name.as_ref().is_none_or(|wanted| wanted.matches(name))
     }
@@ -72,6 +83,9 @@ fn cids(text: &str) -> Result<BTreeSet<Cid>, String> {
 }
 
 fn name(name: Option<&str>, how: Option<&str>) -> Result<Option<NameFilter>, String> {
+    if let Some(how) = how.filter(|how| !["exact", "iexact", "partial", "ipartial"].contains(how)) {
+        return Err(format!("error in 'match' query param: {how} is not one of exact, iexact, partial, ipartial"));
+    }
     let filter = NameFilter::new(name.unwrap_or(""), how.unwrap_or(""));
     let filter = filter.map_err(|e| format!("error in 'match' query param: {e}"))?;
     if name.is_some_and(|name| name.chars().count() > NAME_MAX) {

@@ -8,22 +8,27 @@ use crate::api::common::table::{
     self, Found,
     Part::{Any, Is},
 };
+use crate::api::common::token_routes;
 use crate::server::RequestBody;
 use async_trait::async_trait;
 use cluster_component::errors::StartError;
 use cluster_component::rpc::Rpc;
+use cluster_types::access::Role;
 use http::{Method, StatusCode};
 use std::path::Path;
 
 // As in the REST API: the names of the reference's handlers, in the order in which it tries them.
 table::routes! {
-    ListPins: GET [Is("pins")],
-    AddPin: POST [Is("pins")],
-    GetPin: GET [Is("pins"), Any],
-    ReplacePin: POST [Is("pins"), Any],
-    RemovePin: DELETE [Is("pins"), Any],
-    Token: POST [Is("token")],
-    Health: GET [Is("health")],
+    TokenCreate: POST [Is("tokens")] READ,
+    Tokens: GET [Is("tokens")] READ,
+    TokenRevoke: DELETE [Is("tokens"), Any] READ,
+    ListPins: GET [Is("pins")] READ,
+    AddPin: POST [Is("pins")] PIN,
+    GetPin: GET [Is("pins"), Any] READ,
+    ReplacePin: POST [Is("pins"), Any] PIN,
+    RemovePin: DELETE [Is("pins"), Any] PIN,
+    Token: POST [Is("token")] READ,
+    Health: GET [Is("health")] ANYONE,
 }
 
 /// The parts of a peer that this API uses.
@@ -42,11 +47,9 @@ pub async fn bind(config: &PinSvcApiConfig, folder: &Path, parts: Parts) -> Resu
 
 #[async_trait]
 impl Routes for PinningService {
-    fn route_name(&self, method: &Method, path: &str) -> &'static str {
-        match table::find(ROUTES, method, path) {
-            Found::Route(route, _) => route.name(),
-            Found::Nothing | Found::MethodNotAllowed => "none",
-        }
+    fn route(&self, method: &Method, path: &str) -> Option<(&'static str, Option<Role>)> {
+        let Found::Route(route, _) = table::find(ROUTES, method, path) else { return None };
+        Some((route.name(), route.role()))
     }
 
     fn refusal(&self, status: StatusCode, text: &str) -> Answer {
@@ -54,6 +57,7 @@ impl Routes for PinningService {
     }
 
     async fn answer(&self, access: &Access, path: &str, request: ApiRequest, body: RequestBody) -> Answer {
+        let refuse = |(status, text): (_, String)| self.refusal(status, &text);
         match table::find(ROUTES, &request.method, path) {
             Found::Nothing => answer::error(StatusCode::NOT_FOUND, "not found"),
             Found::MethodNotAllowed => answer::bare(StatusCode::METHOD_NOT_ALLOWED),
@@ -62,20 +66,15 @@ impl Routes for PinningService {
             Found::Route(Route::GetPin, id) => pins::get(&self.rpc, id).await,
             Found::Route(Route::ReplacePin, id) => pins::replace(&self.rpc, id, body).await,
             Found::Route(Route::RemovePin, id) => pins::remove(&self.rpc, id).await,
-            Found::Route(Route::Token, _) => token(access, &request),
+            Found::Route(Route::Token, _) => token_routes::sign(access, &request).unwrap_or_else(refuse),
+            Found::Route(Route::TokenCreate, _) => token_routes::create(access, &request).unwrap_or_else(refuse),
+            Found::Route(Route::Tokens, _) => token_routes::list(access, &request).unwrap_or_else(refuse),
+            Found::Route(Route::TokenRevoke, id) => token_routes::revoke(access, &request, id).unwrap_or_else(refuse),
             Found::Route(Route::Health, _) => answer::no_content(),
         }
     }
 
     fn log_listening(&self, how: &str, address: &dyn std::fmt::Display) {
         tracing::info!(target: "pinsvcapi", "PINSVCAPI ({how}): {address}");
-    }
-}
-
-/// Responds with a token for the user of the request. Without a user, the response is an error.
-fn token(access: &Access, request: &ApiRequest) -> Answer {
-    match access.token(request.user.as_ref()) {
-        Some(token) => answer::object(StatusCode::OK, &serde_json::json!({ "token": token })),
-        None => answer::error(StatusCode::UNAUTHORIZED, "unauthorized"),
     }
 }

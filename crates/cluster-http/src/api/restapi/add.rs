@@ -191,7 +191,7 @@ mod tests {
             tracer: Tracer::default(),
             streams: None,
         };
-        let api = bind(&config, Path::new("."), Arc::new(Full), parts).await.expect("bound");
+        let api = bind(&config, Path::new("."), Arc::new(Full), None, parts).await.expect("bound");
         let port =
             api.listen_addrs()[0].iter().find_map(|p| if let Protocol::Tcp(port) = p { Some(port) } else { None });
         Arc::new(api).start(&TaskScope::new(Arc::new(TokioSpawn))).await.expect("started");

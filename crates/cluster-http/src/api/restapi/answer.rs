@@ -48,7 +48,11 @@ pub(super) fn page(html: &'static str) -> Answer {
 /// An error with a message. It is logged too.
 pub(super) fn error(status: StatusCode, message: impl Into<String>) -> Answer {
     let message = message.into();
-    tracing::error!(target: "restapi", "sending error response: {}: {message}", status.as_u16());
+    if status.is_server_error() {
+        tracing::error!(target: "restapi", "sending error response: {}: {message}", status.as_u16());
+    } else {
+        tracing::debug!(target: "restapi", "sending error response: {}: {message}", status.as_u16());
+    }
     refusal(status, message)
 }
 

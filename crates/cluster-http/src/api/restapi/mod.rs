@@ -6,12 +6,17 @@
 
 pub(crate) mod add;
 mod answer;
+mod bulk;
+mod changes;
 pub mod config;
+mod dashboard;
 pub mod openapi;
 mod peers;
+pub mod pin_list;
 mod pins;
 mod query;
 mod route;
+mod search;
 mod service;
 
 pub use config::RestApiConfig;

@@ -4,24 +4,34 @@ use super::answer::{self, Answer};
 use super::query;
 use super::service::{ApiRequest, RestApi};
 use crate::server::RequestBody;
-use cluster_component::rpc::{Cluster, PeerMonitor, Target};
+use cluster_component::ports::in_time;
+use cluster_component::rpc::{Cluster, Consensus, PeerMonitor, Target};
 use cluster_types::rebalance::RebalanceOrder;
 use cluster_types::{DrainOrder, GlobalRepoGc, PeerId, graph_svg, peer_id};
+use futures::future::join_all;
 use http::StatusCode;
 use http::header::ACCEPT;
 use http_body_util::{BodyExt, Limited};
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The maximum size of the body of `POST /peers`.
 const BODY_MAX: usize = 64 * 1024;
+
+/// A member that takes longer has no latency in the answer.
+const LATENCY_MAX: Duration = Duration::from_secs(3);
 
 pub(super) async fn id(api: &RestApi) -> Answer {
     answer::object(api.rpc.call::<Cluster::ID>(Target::Local, ()).await)
 }
 
+/// `version` is that of the reference, which clients compare; `release` is that of this program.
 pub(super) async fn version(api: &RestApi) -> Answer {
-    answer::object(api.rpc.call::<Cluster::Version>(Target::Local, ()).await)
+    let known = api.rpc.call::<Cluster::Version>(Target::Local, ()).await;
+    answer::object(
+        known.map(|known| serde_json::json!({ "version": known.version, "release": env!("CARGO_PKG_VERSION") })),
+    )
 }
 
 pub(super) async fn list(api: &RestApi, request: &ApiRequest) -> Answer {
@@ -122,6 +132,24 @@ pub(super) async fn rebalance(api: &RestApi, request: &ApiRequest) -> Answer {
 
 pub(super) async fn rebalance_progress(api: &RestApi) -> Answer {
     answer::object(api.rpc.call::<Cluster::Rebalance>(Target::Local, RebalanceOrder::Report).await)
+}
+
+/// The duration of a call to each member, in seconds.
+pub(super) async fn latency(api: &RestApi) -> Answer {
+    let measure = async |peer: PeerId| {
+        let begun = api.clock.now().mono;
+        let answered =
+            in_time(&*api.clock, LATENCY_MAX, api.rpc.call::<Cluster::Version>(Target::Peer(peer), ())).await;
+        (peer.to_string(), answered.and_then(Result::ok).map(|_| (api.clock.now().mono - begun).as_secs_f64()))
+    };
+    match api.rpc.call::<Consensus::Peers>(Target::Local, ()).await {
+        Ok(members) => answer::object(Ok(BTreeMap::from_iter(join_all(members.into_iter().map(measure)).await))),
+        Err(error) => answer::failure(&error),
+    }
+}
+
+pub(super) async fn indexes(api: &RestApi) -> Answer {
+    answer::object(api.rpc.call::<Cluster::Indexes>(Target::Local, ()).await)
 }
 
 pub(super) async fn state_digest(api: &RestApi) -> Answer {

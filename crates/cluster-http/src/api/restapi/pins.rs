@@ -4,10 +4,11 @@
 
 use super::answer::{self, Answer};
 use super::query::{self, bad_request};
+use super::search;
 use super::service::{ApiRequest, RestApi};
 use cluster_component::PageStream;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
-use cluster_types::{Cid, GlobalPinInfo, IpfsPath, NameFilter, Pin, PinInfo, PinOptions, TrackerStatus, pin_query};
+use cluster_types::{Cid, GlobalPinInfo, IpfsPath, Pin, PinInfo, PinOptions, TrackerStatus, pin_query};
 use futures::StreamExt;
 
 /// For how many CIDs in `cids=` the status is requested at a time.
@@ -20,17 +21,11 @@ pub(super) async fn allocations(api: &RestApi, request: &ApiRequest) -> Answer {
     let Ok(filter) = cluster_types::pin::PinTypeFilter::parse(query::first(&request.query, "filter")) else {
         return bad_request("invalid filter value");
     };
-    let name = query::first(&request.query, "name");
-    let names = match NameFilter::new(name, query::first(&request.query, "match")) {
-        Ok(names) => Some(names).filter(|_| !name.is_empty()),
-        Err(error) => return bad_request(format!("invalid match value: {error}")),
-    };
+    if search::is_asked(&request.query) {
+        return search::pins(api, request, filter).await;
+    }
     let pins = api.rpc.stream::<Cluster::Pins>(Target::Local, ());
     let pins = if filter.is_all() { pins } else { only(pins, move |pin: &Pin| filter.matches(pin.kind)) };
-    let pins = match names {
-        Some(names) => only(pins, move |pin: &Pin| names.matches(&pin.options.name)),
-        None => pins,
-    };
     answer::stream(pins, request.takes_trailers, write_pin).await
 }
 
@@ -60,6 +55,9 @@ pub(super) async fn status_all(api: &RestApi, request: &ApiRequest) -> Answer {
     if filter == TrackerStatus::UNDEFINED && !text.is_empty() {
         return bad_request("invalid filter value");
     }
+    if search::is_asked(&request.query) {
+        return search::statuses(api, request, filter).await;
+    }
     if local {
         let items = api.rpc.stream::<Cluster::StatusAllLocal>(Target::Local, filter);
         return answer::stream(items, request.takes_trailers, write_local).await;
@@ -87,25 +85,25 @@ async fn status_of(api: &RestApi, request: &ApiRequest, cids: &str, local: bool)
     answer::stream(items.boxed(), request.takes_trailers, write_global).await
 }
 
-async fn status_one(rpc: &Rpc, cid: Cid, local: bool) -> Result<GlobalPinInfo, RpcError> {
+pub(super) async fn status_one(rpc: &Rpc, cid: Cid, local: bool) -> Result<GlobalPinInfo, RpcError> {
     if local {
         return rpc.call::<Cluster::StatusLocal>(Target::Local, cid).await.map(global);
     }
     rpc.call::<Cluster::Status>(Target::Local, cid).await
 }
 
-fn global(info: PinInfo) -> GlobalPinInfo {
+pub(super) fn global(info: PinInfo) -> GlobalPinInfo {
     let mut global = GlobalPinInfo::default();
     global.add(info);
     global
 }
 
-fn write_pin(pin: &Pin, out: &mut Vec<u8>) {
+pub(super) fn write_pin(pin: &Pin, out: &mut Vec<u8>) {
     pin.write_json(out);
     out.push(b'\n');
 }
 
-fn write_global(item: &GlobalPinInfo, out: &mut Vec<u8>) {
+pub(super) fn write_global(item: &GlobalPinInfo, out: &mut Vec<u8>) {
     item.write_json(out);
     out.push(b'\n');
 }

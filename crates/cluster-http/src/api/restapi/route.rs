@@ -10,49 +10,53 @@ use http::Method;
 // The names are those of the reference's handlers. The order is the one in which the reference tries its routes: it decides
 // between 404 and 405.
 table::routes! {
-    Id: GET [Is("id")],
-    Version: GET [Is("version")],
-    Peers: GET [Is("peers")],
-    PeerAdd: POST [Is("peers")],
-    PeerRemove: DELETE [Is("peers"), Any],
-    Rebalance: POST [Is("peers"), Is("rebalance")],
-    RebalanceProgress: GET [Is("peers"), Is("rebalance")],
-    Drain: POST [Is("peers"), Any, Is("drain")],
-    DrainCancel: DELETE [Is("peers"), Any, Is("drain")],
-    DrainProgress: GET [Is("peers"), Any, Is("drain")],
-    Add: POST [Is("add")],
-    Allocations: GET [Is("allocations")],
-    Allocation: GET [Is("allocations"), Any],
-    StatusAll: GET [Is("pins")],
-    Recover: POST [Is("pins"), Any, Is("recover")],
-    RecoverAll: POST [Is("pins"), Is("recover")],
-    Status: GET [Is("pins"), Any],
-    Pin: POST [Is("pins"), Any],
-    PinPath: POST [Is("pins"), Namespace, Rest],
-    Unpin: DELETE [Is("pins"), Any],
-    UnpinPath: DELETE [Is("pins"), Namespace, Rest],
-    RepoGc: POST [Is("ipfs"), Is("gc")],
-    Graph: GET [Is("health"), Is("graph")],
-    Alerts: GET [Is("health"), Is("alerts")],
-    Bandwidth: GET [Is("health"), Is("bandwidth")],
-    Metrics: GET [Is("monitor"), Is("metrics"), Any],
-    MetricNames: GET [Is("monitor"), Is("metrics")],
-    Token: POST [Is("token")],
-    Health: GET [Is("health")],
-    Ready: GET [Is("health"), Is("ready")],
-    Page: GET [Is("")],
-    OpenApi: GET [Is("openapi.json")],
-    StateDigest: GET [Is("state"), Is("digest")],
-    Explain: GET [Is("pins"), Any, Is("explain")],
-    ClusterHealth: GET [Is("health"), Is("cluster")],
-}
-
-/// The name of the route of a request, or `none` if there is no such route.
-pub(super) fn name(method: &Method, path: &str) -> &'static str {
-    match find(method, path) {
-        Found::Route(route, _) => route.name(),
-        Found::Nothing | Found::MethodNotAllowed => "none",
-    }
+    Changes: GET [Is("changes")] READ,
+    PinList: POST [Is("pins")] PIN,
+    UnpinList: DELETE [Is("pins")] PIN,
+    TokenCreate: POST [Is("tokens")] READ,
+    Tokens: GET [Is("tokens")] READ,
+    TokenRevoke: DELETE [Is("tokens"), Any] READ,
+    Id: GET [Is("id")] READ,
+    Version: GET [Is("version")] READ,
+    Peers: GET [Is("peers")] READ,
+    PeerAdd: POST [Is("peers")] ADMIN,
+    PeerRemove: DELETE [Is("peers"), Any] ADMIN,
+    Rebalance: POST [Is("peers"), Is("rebalance")] ADMIN,
+    RebalanceProgress: GET [Is("peers"), Is("rebalance")] READ,
+    Drain: POST [Is("peers"), Any, Is("drain")] ADMIN,
+    DrainCancel: DELETE [Is("peers"), Any, Is("drain")] ADMIN,
+    DrainProgress: GET [Is("peers"), Any, Is("drain")] READ,
+    Add: POST [Is("add")] PIN,
+    Allocations: GET [Is("allocations")] READ,
+    Allocation: GET [Is("allocations"), Any] READ,
+    StatusAll: GET [Is("pins")] READ,
+    Recover: POST [Is("pins"), Any, Is("recover")] PIN,
+    RecoverAll: POST [Is("pins"), Is("recover")] PIN,
+    Status: GET [Is("pins"), Any] READ,
+    Pin: POST [Is("pins"), Any] PIN,
+    PinPath: POST [Is("pins"), Namespace, Rest] PIN,
+    Unpin: DELETE [Is("pins"), Any] PIN,
+    UnpinPath: DELETE [Is("pins"), Namespace, Rest] PIN,
+    RepoGc: POST [Is("ipfs"), Is("gc")] ADMIN,
+    Graph: GET [Is("health"), Is("graph")] READ,
+    Alerts: GET [Is("health"), Is("alerts")] READ,
+    Bandwidth: GET [Is("health"), Is("bandwidth")] READ,
+    Metrics: GET [Is("monitor"), Is("metrics"), Any] READ,
+    MetricNames: GET [Is("monitor"), Is("metrics")] READ,
+    Token: POST [Is("token")] READ,
+    Health: GET [Is("health")] ANYONE,
+    Ready: GET [Is("health"), Is("ready")] ANYONE,
+    Page: GET [Is("")] ANYONE,
+    OpenApi: GET [Is("openapi.json")] READ,
+    StateDigest: GET [Is("state"), Is("digest")] READ,
+    Explain: GET [Is("pins"), Any, Is("explain")] READ,
+    ClusterHealth: GET [Is("health"), Is("cluster")] READ,
+    Latency: GET [Is("health"), Is("latency")] READ,
+    Indexes: GET [Is("state"), Is("indexes")] READ,
+    Session: GET [Is("session")] READ,
+    ApiPage: GET [Is("api")] READ,
+    WebUi: GET [Is("webui")] ANYONE,
+    DashboardFile: GET [Is("dashboard"), Any] ANYONE,
 }
 
 /// All routes: method, path with its variable parts in braces, name.
@@ -61,7 +65,8 @@ pub(super) fn all() -> impl Iterator<Item = (&'static Method, String, Route)> {
         let text = |part: &Part| match part {
             Is(word) => format!("/{word}"),
             Any if matches!(parts[0], Is("peers")) => "/{peer}".into(),
-            Any if matches!(parts[0], Is("monitor")) => "/{name}".into(),
+            Any if matches!(parts[0], Is("monitor" | "dashboard")) => "/{name}".into(),
+            Any if matches!(parts[0], Is("tokens")) => "/{id}".into(),
             Any => "/{cid}".into(),
             Namespace => "/{namespace}".into(),
             Rest => "/{path}".into(),
@@ -122,5 +127,14 @@ mod tests {
         for (method, path, found) in expected {
             assert_eq!(find(&method, path), found, "{method} {path}");
         }
+    }
+
+    #[test]
+    fn a_reader_can_change_nothing_but_its_own_tokens() {
+        let for_readers = all().filter(|(method, _, route)| !method.is_safe() && route.role() <= table::READ);
+        assert_eq!(
+            for_readers.map(|(.., route)| route).collect::<Vec<_>>(),
+            [Route::TokenCreate, Route::TokenRevoke, Route::Token]
+        );
     }
 }

@@ -3,9 +3,10 @@
 use super::answer::{self, Answer};
 use super::config::RestApiConfig;
 use super::route::{self, Found, Route};
-use super::{add, openapi, peers, pins};
+use super::{add, bulk, changes, dashboard, openapi, peers, pins};
 pub(super) use crate::api::common::http_api::ApiRequest;
 use crate::api::common::http_api::{Access, HttpApi, Parts, Routes};
+use crate::api::common::token_routes;
 use crate::server::RequestBody;
 use async_trait::async_trait;
 use cluster_component::burst::Burst;
@@ -13,23 +14,30 @@ use cluster_component::component::Adder;
 use cluster_component::errors::StartError;
 use cluster_component::ports::Clock;
 use cluster_component::rpc::Rpc;
-use cluster_types::DrainOrder;
+use cluster_types::access::Role;
+use cluster_types::{DrainOrder, Multiaddr};
 use http::header::WARNING;
 use http::{HeaderValue, Method, StatusCode};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 /// The parts of a peer that the REST API uses.
 pub(super) struct RestApi {
     pub(super) rpc: Rpc,
     pub(super) adder: Arc<dyn Adder>,
     pub(super) clock: Arc<dyn Clock>,
+    /// The URL of the gateway, for links.
+    pub(super) gateway_url: String,
+    /// Limits the lists of CIDs that are in memory.
+    pub(super) lists: Arc<Semaphore>,
     /// Limits the log lines about unknown parameters.
     warned: Burst,
 }
 
-/// Binds the listeners of the REST API. Relative paths in the configuration start from `folder`.
+/// Binds the listeners of the REST API. Relative paths in the configuration start from `folder`. `gateway` is the
+/// address of the embedded node's gateway.
 ///
 /// # Errors
 /// When it cannot listen on an address, when a header in the configuration is invalid, or when the access log cannot be
@@ -38,17 +46,20 @@ pub async fn bind(
     config: &RestApiConfig,
     folder: &Path,
     adder: Arc<dyn Adder>,
+    gateway: Option<&Multiaddr>,
     parts: Parts,
 ) -> Result<HttpApi, StartError> {
     let clock = Arc::clone(&parts.clock);
-    let routes = RestApi { rpc: parts.rpc.clone(), adder, clock, warned: Burst::default() };
+    let (gateway_url, lists) = (dashboard::gateway_url(config, gateway), Arc::new(Semaphore::new(bulk::LISTS_MAX)));
+    let routes = RestApi { rpc: parts.rpc.clone(), adder, clock, gateway_url, lists, warned: Burst::default() };
     HttpApi::bind(config, folder, routes, parts).await
 }
 
 #[async_trait]
 impl Routes for RestApi {
-    fn route_name(&self, method: &Method, path: &str) -> &'static str {
-        route::name(method, path)
+    fn route(&self, method: &Method, path: &str) -> Option<(&'static str, Option<Role>)> {
+        let Found::Route(route, _) = route::find(method, path) else { return None };
+        Some((route.name(), route.role()))
     }
 
     fn refusal(&self, status: StatusCode, text: &str) -> Answer {
@@ -69,14 +80,6 @@ impl Routes for RestApi {
 
     fn log_listening(&self, how: &str, address: &dyn fmt::Display) {
         tracing::info!(target: "restapi", "RESTAPI ({how}): {address}");
-    }
-}
-
-/// Responds with a token for the user of the request. Without a user, the response is an error, as in the reference.
-fn token(access: &Access, request: &ApiRequest) -> Answer {
-    match access.token(request.user.as_ref()) {
-        Some(token) => answer::object(Ok(serde_json::json!({ "token": token }))),
-        None => answer::error(StatusCode::UNAUTHORIZED, "unauthorized"),
     }
 }
 
@@ -102,6 +105,7 @@ impl RestApi {
         request: ApiRequest,
         body: RequestBody,
     ) -> Answer {
+        let refuse = |(status, text): (_, String)| answer::error(status, text);
         match route {
             Route::Id => peers::id(self).await,
             Route::Version => peers::version(self).await,
@@ -121,11 +125,21 @@ impl RestApi {
             Route::Rebalance => peers::rebalance(self, &request).await,
             Route::RebalanceProgress => peers::rebalance_progress(self).await,
             Route::Ready => peers::ready(self).await,
-            Route::Page => answer::page(openapi::PAGE),
+            Route::Page | Route::WebUi => dashboard::file("index.html"),
+            Route::DashboardFile => dashboard::file(argument),
+            Route::Session => dashboard::session(self, &request),
+            Route::Latency => peers::latency(self).await,
+            Route::Indexes => peers::indexes(self).await,
+            Route::Changes => changes::follow(self, access, request).await,
+            Route::PinList | Route::UnpinList => bulk::change(self, request, body).await,
+            Route::ApiPage => answer::page(openapi::PAGE),
             Route::OpenApi => answer::object(Ok(openapi::document())),
             Route::Explain => pins::explain(self, argument).await,
             Route::StateDigest => peers::state_digest(self).await,
-            Route::Token => token(access, &request),
+            Route::Token => token_routes::sign(access, &request).unwrap_or_else(refuse),
+            Route::TokenCreate => token_routes::create(access, &request).unwrap_or_else(refuse),
+            Route::Tokens => token_routes::list(access, &request).unwrap_or_else(refuse),
+            Route::TokenRevoke => token_routes::revoke(access, &request, argument).unwrap_or_else(refuse),
             Route::RepoGc => peers::repo_gc(self, &request).await,
             Route::Allocations => pins::allocations(self, &request).await,
             Route::Allocation => pins::allocation(self, argument).await,

@@ -1,13 +1,18 @@
 //! The command line, as users type it: names, aliases and defaults of the reference.
 
+mod search;
+
+pub(crate) use self::search::Search;
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use cluster_types::GoDuration;
+use cluster_types::access::Role;
+use cluster_types::event::Cursor;
+use cluster_types::{Cid, GoDuration};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// The API version that this tool speaks (the reference's), as printed after the program name.
-const VERSION: &str = "version 1.1.6";
+const VERSION: &str = concat!("version 1.1.6\nrelease ", env!("CARGO_PKG_VERSION"));
 
 /// Exit code of an unknown command, as the reference.
 const UNKNOWN_COMMAND: u8 = 3;
@@ -59,6 +64,9 @@ pub(crate) struct Cli {
     /// Credentials as user:password; implies --https unless --force-http is set
     #[arg(long, env = "CLUSTER_CREDENTIALS", hide_env_values = true, value_name = "USER[:PASSWORD]")]
     pub(crate) basic_auth: Option<String>,
+    /// Authenticate with a token instead of a password; implies --https unless --force-http is given
+    #[arg(long, env = "CLUSTER_TOKEN", hide_env_values = true, value_name = "TOKEN")]
+    pub(crate) token: Option<String>,
 
     /// Allow sending credentials over plain HTTP
     #[arg(short, long)]
@@ -95,10 +103,10 @@ pub(crate) enum Command {
     Peers(Peers),
     /// Add files and directories to IPFS and pin them in the cluster
     Add(Add),
-    /// Pin and unpin and list items in IPFS Cluster
+    /// Add, remove and list pins
     #[command(subcommand, arg_required_else_help = true)]
     Pin(Pin),
-    /// Retrieve the status of tracked items
+    /// Show the status of pins at each peer
     Status(Status),
     /// Explain the status of a pin at each peer, and suggest what to do
     Explain {
@@ -106,7 +114,7 @@ pub(crate) enum Command {
         #[arg(value_name = "CID")]
         cid: String,
     },
-    /// Recover tracked items in error state
+    /// Retry failed pins
     Recover(Recover),
     /// Retrieve cluster version
     Version,
@@ -123,13 +131,23 @@ pub(crate) enum Command {
     /// Manage IPFS daemon
     #[command(subcommand, arg_required_else_help = true)]
     Ipfs(Ipfs),
+    /// Print what happens in the cluster, until interrupted
+    Watch(Watch),
+    /// Create, list and revoke API tokens
+    #[command(subcommand, arg_required_else_help = true)]
+    Token(Token),
+    /// Print help; the same as `help`
+    #[command(hide = true)]
+    H {
+        /// The command to explain
+        command: Vec<String>,
+    },
     /// Print shell completions, for example: source <(ipfs-cluster-ctl completions bash)
     Completions {
         /// Shell to generate completions for
         shell: clap_complete::Shell,
     },
     /// List all commands
-    #[command(hide = true)]
     Commands,
     /// Write manual pages to a folder
     #[command(hide = true)]
@@ -339,13 +357,13 @@ pub(crate) struct Add {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Pin {
-    /// Pin an item in the cluster
+    /// Pin content in the cluster
     Add(PinAdd),
-    /// Unpin an item from the cluster
+    /// Remove a pin from the cluster
     Rm(PinRm),
     /// Create a pin based on an existing one
     Update(PinUpdate),
-    /// List items in the cluster pinset
+    /// List or search the pinset
     Ls(PinLs),
 }
 
@@ -368,6 +386,9 @@ pub(crate) struct PinAdd {
 
     #[command(flatten)]
     pub(crate) wait: Wait,
+    /// Pin a list: one CID a line, CSV with a header, or JSON lines; `-` is standard input
+    #[arg(short, long, value_name = "FILE", conflicts_with_all = ["path", "wait"])]
+    pub(crate) file: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
@@ -378,6 +399,9 @@ pub(crate) struct PinRm {
 
     #[command(flatten)]
     pub(crate) wait: Wait,
+    /// Unpin a list: one CID a line, CSV with a header, or JSON lines; `-` is standard input
+    #[arg(short, long, value_name = "FILE", conflicts_with_all = ["path", "wait"])]
+    pub(crate) file: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
@@ -405,26 +429,24 @@ pub(crate) struct PinUpdate {
 #[derive(Debug, Args)]
 pub(crate) struct PinLs {
     /// List only the pin with this CID
-    #[arg(value_name = "CID")]
+    #[arg(value_name = "CID", conflicts_with = "Search")]
     pub(crate) cid: Option<String>,
 
     /// Comma-separated pin types: all, pin, meta-pin, clusterdag-pin, shard-pin
     #[arg(long, default_value = "all", value_name = "TYPES")]
     pub(crate) filter: String,
 
-    /// List only pins with this name
-    #[arg(short, long, value_name = "NAME", allow_hyphen_values = true, conflicts_with = "cid")]
-    pub(crate) name: Option<String>,
-
-    /// How names are compared: exact, partial (substring), or iexact and ipartial, which ignore case
-    #[arg(long = "match", default_value = "exact", value_name = "HOW", requires = "name")]
-    pub(crate) how: String,
+    /// Only pins with one of these statuses at some peer, separated by commas
+    #[arg(long, value_name = "STATUSES", conflicts_with = "cid")]
+    pub(crate) status: Option<String>,
+    #[command(flatten)]
+    pub(crate) search: Search,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Status {
     /// CIDs to show; all pins if omitted
-    #[arg(value_name = "CID")]
+    #[arg(value_name = "CID", conflicts_with = "Search")]
     pub(crate) cids: Vec<String>,
 
     /// Query only the contacted peer
@@ -434,6 +456,8 @@ pub(crate) struct Status {
     /// Comma-separated statuses, such as pinned,pin_error or error or queued
     #[arg(long, default_value = "", value_name = "STATES")]
     pub(crate) filter: String,
+    #[command(flatten)]
+    pub(crate) search: Search,
 }
 
 #[derive(Debug, Args)]
@@ -472,6 +496,44 @@ pub(crate) enum Health {
     },
     /// List alerts
     Alerts,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Watch {
+    /// Only events about this pin
+    #[arg(value_name = "CID")]
+    pub(crate) cid: Option<Cid>,
+    /// Only these types, separated by commas, such as pin.failed,peer
+    #[arg(long, value_delimiter = ',', value_name = "TYPES")]
+    pub(crate) events: Vec<String>,
+    /// Begin this many events ago
+    #[arg(long, default_value_t = 0, value_name = "N")]
+    pub(crate) last: u64,
+    /// Continue after the event with this cursor, which --enc=json shows
+    #[arg(long, conflicts_with = "last")]
+    pub(crate) cursor: Option<Cursor>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Token {
+    /// Create a token, and print it. It is valid at the contacted peer only
+    Create {
+        /// What the token is for
+        name: String,
+        /// read, pin or admin; by default your own role
+        #[arg(long)]
+        role: Option<Role>,
+        /// How long it is valid, such as 720h; 0s: no limit; by default the API's token_lifetime (24h)
+        #[arg(long, value_name = "DURATION")]
+        lifetime: Option<GoDuration>,
+    },
+    /// List your tokens, or as an admin all
+    Ls,
+    /// Revoke a token
+    Rm {
+        /// Its ID or name
+        token: String,
+    },
 }
 
 #[derive(Debug, Subcommand)]

@@ -3,8 +3,14 @@
 //! Every route must have a row here, which a test checks. `docs/openapi.json` is this text. A parameter that is not
 //! described here has no effect, and requests with it are answered with a warning.
 
+mod parameters;
+mod schemas;
+
+use self::parameters::{parameter, special};
+use self::schemas::schemas;
 use super::query::Pairs;
 use super::route::{self, Route};
+use super::search;
 use cluster_component::config::nearest;
 use serde_json::{Map, Value, json};
 
@@ -15,7 +21,7 @@ pub(super) const PAGE: &str = include_str!("page.html");
 struct Row {
     summary: &'static str,
     /// The names of the query parameters, as in [`parameter`].
-    query: &'static [&'static str],
+    query: Vec<&'static str>,
     answer: Answer,
 }
 
@@ -104,7 +110,7 @@ fn row(route: Route) -> Row {
         Route::DrainCancel => ("Stop draining a peer", &[], One("DrainProgress")),
         Route::DrainProgress => ("Get the progress of a draining peer", &[], One("DrainProgress")),
         Route::Add => ("Add files and pin them", ADD, Lines("AddedOutput")),
-        Route::Allocations => ("List the pinset", &["filter", "name", "match"], Lines("Pin")),
+        Route::Allocations => ("List the pinset", &["filter", "local"], Lines("Pin")),
         Route::Allocation => ("Get a pin", &[], One("Pin")),
         Route::StatusAll => ("List the status of all pins", &["local", "filter", "cids"], Lines("GlobalPinInfo")),
         Route::Recover => ("Retry a failed pin", &["local"], One("GlobalPinInfo")),
@@ -128,12 +134,36 @@ fn row(route: Route) -> Row {
         Route::Ready => {
             ("Check whether this peer is ready (503 with the reason if not); needs no credentials", &[], Nothing)
         }
-        Route::Page => ("Show the interactive API documentation", &[], Page),
+        Route::Changes => (
+            "Follow the change feed, as JSON lines or server-sent events; 410 if the cursor is not usable",
+            &["cursor", "last", "events", "cid"],
+            Lines("Event"),
+        ),
+        Route::PinList => {
+            ("Pin a list: one CID a line, CSV with a header, or JSON lines", OPTIONS, Lines("LineResult"))
+        }
+        Route::UnpinList => {
+            ("Unpin a list: one CID a line, CSV with a header, or JSON lines", &[], Lines("LineResult"))
+        }
+        Route::TokenCreate => ("Create a revocable token", &["name", "role", "lifetime"], One("TokenInfo")),
+        Route::Tokens => ("List revocable tokens", &[], Array("TokenInfo")),
+        Route::TokenRevoke => ("Revoke a token", &[], Nothing),
+        Route::Latency => ("Measure the duration of a call to each member, in seconds", &[], One("Latency")),
+        Route::Indexes => ("Get the state of the search indexes", &[], One("IndexProgress")),
+        Route::Session => ("Get the caller's name and role, and the URL of the gateway", &[], One("Session")),
+        Route::Page | Route::WebUi => ("Show the dashboard", &[], Page),
+        Route::DashboardFile => ("Get a file of the dashboard", &[], Page),
+        Route::ApiPage => ("Show the interactive API documentation", &[], Page),
         Route::Explain => ("Explain the status of a pin, and suggest what to do", &[], One("Explanation")),
         Route::StateDigest => ("Get the digest of this peer's pinset", &[], One("StateDigest")),
         Route::OpenApi => ("Get this OpenAPI document", &[], One("OpenAPI")),
     };
-    Row { summary, query, answer }
+    let search = if is_search(route) { search::PARAMETERS } else { &[] };
+    Row { summary, query: [query, search].concat(), answer }
+}
+
+fn is_search(route: Route) -> bool {
+    matches!(route, Route::Allocations | Route::StatusAll)
 }
 
 /// The maximum number of warnings about one request. They are in the headers of the response.
@@ -150,7 +180,7 @@ pub(super) fn warnings(route: Route, query: &Pairs) -> Vec<String> {
     let unknown = query.iter().map(|(name, _)| name.as_str()).filter(|name| !known.is_empty() && !is_known(name));
     let warning = |name: &str| {
         let shown: String = name.chars().take(64).flat_map(char::escape_default).collect();
-        let meant = meant(name, known).map(|meant| if meant == "metadata" { "meta-KEY" } else { meant });
+        let meant = meant(name, &known).map(|meant| if meant == "metadata" { "meta-KEY" } else { meant });
         let advice = meant.map(|meant| format!(": did you mean {meant}?")).unwrap_or_default();
         format!("the parameter {shown} is unknown and has no effect{advice}")
     };
@@ -164,90 +194,6 @@ fn meant(name: &str, known: &[&'static str]) -> Option<&'static str> {
     let common = |known: &str| words(known).iter().filter(|word| given.contains(word)).count();
     let by_words = || known.iter().copied().filter(|known| common(known) > 0).max_by_key(|known| common(known));
     nearest(name, known.iter().copied()).or_else(by_words)
-}
-
-/// The description of a query parameter that has another meaning on this route.
-fn special(route: Route, name: &str) -> Option<Value> {
-    let (schema, description) = match (route, name) {
-        (Route::Graph, "format") => {
-            (json!({"type": "string", "enum": ["json", "svg"], "default": "json"}), "Output format")
-        }
-        (Route::Add, "mode") => {
-            (json!({"type": "string"}), "The permissions of all entries, such as `0644`; the pin is always recursive")
-        }
-        (Route::Add, "pin-update") => (json!({"type": "string"}), "Accepted but ignored"),
-        _ => return None,
-    };
-    Some(json!({"name": name, "in": "query", "required": false, "schema": schema, "description": description}))
-}
-
-/// The description of a query parameter.
-fn parameter(name: &str) -> Value {
-    if name == "metadata" {
-        let pairs = json!({"type": "object", "patternProperties": {"^meta-.": {"type": "string"}}, "additionalProperties": false});
-        return json!({
-            "name": name, "in": "query", "required": false, "style": "form", "explode": true, "schema": pairs,
-            "description": "Metadata to store with the pin: one `meta-key=value` per key",
-        });
-    }
-    let (schema, description) = match name {
-        "local" => (json!({"type": "boolean"}), "Run only on this peer"),
-        "dry-run" => (json!({"type": "boolean"}), "Only report what would be moved"),
-        "stop" => (json!({"type": "boolean"}), "Stop once the moves in progress have finished"),
-        "filter" => (json!({"type": "string"}), "Comma-separated pin types or statuses"),
-        "match" => (
-            json!({"type": "string", "enum": ["exact", "iexact", "partial", "ipartial"]}),
-            "How `name` is compared: whole name or substring; the `i` variants ignore case. Default `exact`",
-        ),
-        "cids" => (json!({"type": "string"}), "Comma-separated CIDs; if set, `filter` is ignored"),
-        "mode" => (json!({"type": "string", "enum": ["recursive", "direct"]}), "Pin the whole DAG, or only its root"),
-        "replication" => (json!({"type": "integer"}), "Set both the minimum and the maximum replication factor"),
-        "replication-min" => (json!({"type": "integer"}), "Minimum replication factor; -1: all peers; 0: the default"),
-        "replication-max" => (json!({"type": "integer"}), "Maximum replication factor; -1: all peers; 0: the default"),
-        "shard-size" => (json!({"type": "integer", "minimum": 0}), "Maximum shard size in bytes"),
-        "user-allocations" => (json!({"type": "string"}), "Peers to prefer, separated by commas"),
-        "expire-at" => (json!({"type": "string", "format": "date-time"}), "When the pin expires"),
-        "expire-in" => (json!({"type": "string"}), "Time until the pin expires, such as `48h`"),
-        "pin-update" => (json!({"type": "string"}), "CID of an existing pin to copy the options from"),
-        "origins" => (json!({"type": "string"}), "Comma-separated multiaddrs of nodes that have the content"),
-        "shard" => (json!({"type": "boolean"}), "Split the DAG into shards that are allocated separately"),
-        "layout" => (json!({"type": "string", "enum": ["balanced", "trickle"]}), "DAG layout"),
-        "chunker" => (json!({"type": "string"}), "Chunking algorithm, such as `size-262144`"),
-        "hash" => (json!({"type": "string"}), "Hash function"),
-        "format" => (json!({"type": "string", "enum": ["unixfs", "car"]}), "Input format"),
-        "cid-version" => (json!({"type": "integer", "enum": [0, 1]}), "CID version"),
-        "raw-leaves" => (json!({"type": "boolean"}), "Use raw blocks for leaves"),
-        "wrap-with-directory" => (json!({"type": "boolean"}), "Wrap the added files in a directory"),
-        "progress" => (json!({"type": "boolean"}), "Include progress lines"),
-        "stream-channels" => (json!({"type": "boolean", "default": true}), "Stream lines instead of one array"),
-        "no-pin" => (json!({"type": "boolean"}), "Store the blocks without pinning them"),
-        "inline" => (json!({"type": "boolean"}), "Inline small blocks into their CIDs"),
-        "inline-limit" => (
-            json!({"type": "integer", "minimum": 0, "maximum": 64}),
-            "Maximum size of an inlined block in bytes. Default 32",
-        ),
-        "max-file-links" => (
-            json!({"type": "integer", "minimum": 2, "maximum": 8192}),
-            "Maximum number of links per file node. Default 174",
-        ),
-        "max-directory-links" => {
-            (json!({"type": "integer", "minimum": 0}), "Number of entries above which a directory is sharded (HAMT)")
-        }
-        "max-hamt-fanout" => (
-            json!({"type": "integer", "enum": [8, 16, 32, 64, 128, 256, 512, 1024]}),
-            "Maximum number of links per node of a sharded directory",
-        ),
-        "preserve-mode" => (json!({"type": "boolean"}), "Preserve the permissions sent with entries"),
-        "preserve-mtime" => (json!({"type": "boolean"}), "Preserve the modification times sent with entries"),
-        "mtime" => (json!({"type": "integer"}), "The modification time of all entries: seconds since 1970"),
-        "mtime-nsecs" => (json!({"type": "integer", "minimum": 0, "maximum": 999999999}), "Nanoseconds of `mtime`"),
-        "empty-dirs" => (json!({"type": "boolean", "default": true}), "Include empty directories"),
-        "name" => (json!({"type": "string"}), "The name of the pin"),
-        "recursive" | "hidden" => (json!({"type": "boolean"}), "Accepted but ignored: clients choose the files"),
-        "nocopy" => (json!({"type": "boolean", "enum": [false]}), "Not supported: content is always copied"),
-        _ => (json!({}), ""), // A test fails if a parameter gets here.
-    };
-    json!({"name": name, "in": "query", "required": false, "schema": schema, "description": description})
 }
 
 /// The whole description.
@@ -315,11 +261,16 @@ fn operation(route: Route, path: &str) -> Value {
     );
     let mut operation = json!({
         "operationId": route.name(), "summary": row.summary, "parameters": parameters, "responses": answers,
+        "x-role": route.role(),
     });
     match route {
         Route::Add => {
             let form = json!({"type": "object", "properties": {"file": {"type": "string", "format": "binary"}}});
             operation["requestBody"] = json!({"required": true, "content": content("multipart/form-data", form)});
+        }
+        Route::PinList | Route::UnpinList => {
+            operation["requestBody"] =
+                json!({"required": true, "content": content("text/plain", json!({"type": "string"}))});
         }
         Route::PeerAdd => {
             let body =
@@ -329,117 +280,6 @@ fn operation(route: Route, path: &str) -> Value {
         _ => {}
     }
     operation
-}
-
-/// The schemas of the objects in responses. An object may have more fields than its schema.
-fn schemas() -> Value {
-    let text = || json!({"type": "string"});
-    let maybe_texts = || json!({"type": ["array", "null"], "items": {"type": "string"}});
-    let object = |properties: Value| json!({"type": "object", "properties": properties});
-    let map = |values: Value| json!({"type": ["object", "null"], "additionalProperties": values});
-    let waiting = || {
-        let item = object(json!({"reason": text(), "pins": {"type": "integer"}, "example": text()}));
-        json!({"type": "array", "items": item})
-    };
-    let state = json!({"type": "object", "properties": {
-        "peername": text(), "ipfs_peer_id": text(), "ipfs_peer_addresses": maybe_texts(), "status": text(),
-        "timestamp": {"type": "string", "format": "date-time"}, "error": text(), "attempt_count": {"type": "integer"},
-        "priority_pin": {"type": "boolean"},
-        "progress": object(json!({"blocks": {"type": "integer"}, "bytes": {"type": "integer"}})),
-    }});
-    let metric = json!({
-        "name": text(), "peer": text(), "value": text(), "expire": {"type": "integer"}, "valid": {"type": "boolean"},
-        "weight": {"type": "integer"}, "partitionable": {"type": "boolean"}, "received_at": {"type": "integer"},
-    });
-    let mut alert = metric.clone();
-    alert["triggered_at"] = json!({"type": "string", "format": "date-time"});
-    json!({
-        "Error": {"type": "object", "required": ["code", "message"], "properties": {
-            "code": {"type": "integer"}, "message": text(),
-        }},
-        "Version": object(json!({"version": text()})),
-        "Token": object(json!({"token": text()})),
-        "Explanation": object(json!({
-            "cid": text(), "name": text(), "in_pinset": {"type": "boolean"}, "wanted_min": {"type": "integer"},
-            "holders": {"type": "integer"}, "summary": text(),
-            "peers": {"type": "array", "items": object(json!({
-                "peer": text(), "peername": text(), "should_hold": {"type": "boolean"}, "status": text(),
-                "since": {"type": "string", "format": "date-time"}, "error": text(), "attempts": {"type": "integer"}, "advice": text(),
-            }))},
-        })),
-        "ClusterHealth": object(json!({
-            "status": {"enum": ["ok", "degraded", "critical"]}, "problems": {"type": "array", "items": text()},
-            "peers": {"type": "array", "items": object(json!({
-                "peer": text(), "peername": text(), "state": {"enum": ["present", "missing", "draining"]},
-                "free_bytes": {"type": ["integer", "null"]},
-                "pinset": {"enum": ["same", "behind", "differs", "unknown"]},
-                "last_seen": {"type": "string", "format": "date-time"},
-            }))},
-            "pins": {"type": "integer"},
-            "below_minimum": object(json!({
-                "pins": {"type": "integer"}, "without_copy": {"type": "integer"}, "bytes": {"type": "integer"},
-                "oldest": {"type": "string", "format": "date-time"}, "example": text(),
-            })),
-            "errors": waiting(),
-            "copying": object(json!({
-                "copies": {"type": "integer"}, "bytes_fetched": {"type": "integer"},
-                "seconds_left": {"type": ["integer", "null"]},
-            })),
-            "drains": {"type": "array", "items": {"$ref": "#/components/schemas/DrainProgress"}},
-        })),
-        "Rebalance": object(json!({
-            "running": {"type": "boolean"}, "started_at": {"type": "string", "format": "date-time"},
-            "pins": {"type": "integer"}, "bytes": {"type": "integer"}, "pins_done": {"type": "integer"},
-            "bytes_done": {"type": "integer"}, "pins_late": {"type": "integer"},
-            "peers": {"type": "array", "items": object(json!({
-                "peer": text(), "peername": text(), "free_before": {"type": "integer"}, "free_after": {"type": "integer"},
-            }))},
-        })),
-        "DrainProgress": object(json!({
-            "peer": text(), "peername": text(), "answers": {"type": "boolean"}, "only_copies": {"type": "integer"},
-            "state": {"enum": ["none", "draining", "drained"]}, "removes": {"type": "boolean"},
-            "started_at": {"type": "string", "format": "date-time"},
-            "pins_left": {"type": "integer"}, "pins_done": {"type": "integer"}, "bytes_left": {"type": "integer"},
-            "bytes_done": {"type": "integer"}, "bytes_per_second": {"type": "integer"},
-            "seconds_left": {"type": ["integer", "null"]},
-            "waiting": waiting(),
-        })),
-        "StateDigest": object(json!({"pins": {"type": "integer"}, "digest": text(), "behind_seconds": {"type": "integer"}})),
-        "MetricName": text(),
-        "OpenAPI": {"type": "object"},
-        "ID": object(json!({
-            "id": text(), "addresses": maybe_texts(), "cluster_peers": maybe_texts(),
-            "cluster_peers_addresses": maybe_texts(), "version": text(), "commit": text(),
-            "rpc_protocol_version": text(), "error": text(), "peername": text(),
-            "ipfs": object(json!({"id": text(), "addresses": maybe_texts(), "error": text()})),
-        })),
-        "Pin": object(json!({
-            "replication_factor_min": {"type": "integer"}, "replication_factor_max": {"type": "integer"},
-            "name": text(), "mode": {"enum": ["recursive", "direct"]}, "shard_size": {"type": "integer"},
-            "user_allocations": maybe_texts(), "expire_at": {"type": "string", "format": "date-time"},
-            "metadata": map(text()), "pin_update": {"type": ["string", "null"]}, "origins": maybe_texts(),
-            "cid": text(), "type": {"enum": ["pin", "meta-pin", "clusterdag-pin", "shard-pin"]},
-            "allocations": maybe_texts(), "max_depth": {"type": "integer"},
-            "reference": {"type": ["string", "null"]}, "timestamp": {"type": "string", "format": "date-time"},
-        })),
-        "GlobalPinInfo": object(json!({
-            "cid": text(), "name": text(), "allocations": maybe_texts(), "origins": maybe_texts(),
-            "created": {"type": "string", "format": "date-time"}, "metadata": map(text()), "peer_map": map(state),
-        })),
-        "AddedOutput": object(json!({
-            "name": text(), "cid": {"type": ["string", "null"]}, "bytes": {"type": "integer"},
-            "size": {"type": "integer"}, "allocations": maybe_texts(),
-        })),
-        "GlobalRepoGC": object(json!({"peer_map": map(json!({"type": "object"}))})),
-        "ConnectGraph": object(json!({
-            "cluster_id": text(), "id_to_peername": map(text()), "ipfs_links": map(maybe_texts()),
-            "cluster_links": map(maybe_texts()), "cluster_trust_links": map(json!({"type": "boolean"})),
-            "cluster_to_ipfs": map(text()),
-        })),
-        "BandwidthByProtocol": map(json!({"type": "object"})),
-        "Metric": object(metric),
-        "Alert": object(alert),
-    })
 }
 
 /// The text of `docs/openapi.json`.
@@ -458,7 +298,7 @@ mod tests {
 
     #[test]
     fn the_file_is_current() {
-        let file = include_str!("../../../../../docs/openapi.json");
+        let file = include_str!("../../../../../../docs/openapi.json");
         assert!(file == text(), "docs/openapi.json is stale: run `cargo xtask docs`");
     }
 

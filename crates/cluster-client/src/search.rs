@@ -1,0 +1,63 @@
+//! Searches of the pinset. `parameters` are those of `GET /allocations` and `GET /pins`, such as `("sort", "name")`.
+
+use crate::calls::escape;
+use crate::client::{Ask, Client};
+use crate::error::ClientError;
+use crate::stream::{Values, values_of};
+use cluster_types::{GlobalPinInfo, Pin};
+use futures::TryStreamExt;
+use serde::de::DeserializeOwned;
+
+/// The results of a search.
+#[allow(missing_debug_implementations)] // A stream has no `Debug`.
+pub struct Page<T> {
+    /// The results. If there is an error, it is the last one.
+    pub results: Values<T>,
+    /// The `cursor` of the next page, if there is one.
+    pub next_cursor: Option<String>,
+}
+
+impl Client {
+    /// Returns the pins that match.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. A peer that cannot search is an error, too: it would return all pins.
+    pub async fn search(&self, parameters: &[(String, String)]) -> Result<Page<Pin>, ClientError> {
+        self.page("/allocations?count=false", parameters).await
+    }
+
+    /// Returns the statuses of the pins that match.
+    ///
+    /// # Errors
+    /// As [`search`](Self::search).
+    pub async fn search_status(&self, parameters: &[(String, String)]) -> Result<Page<GlobalPinInfo>, ClientError> {
+        self.page("/pins?count=false", parameters).await
+    }
+
+    /// Returns the number of pins that [`search`](Self::search) finds.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn count(&self, parameters: &[(String, String)]) -> Result<u64, ClientError> {
+        let answer =
+            self.page::<serde_json::Value>("/allocations?count=true", parameters).await?.results.try_next().await?;
+        answer.and_then(|answer| answer["count"].as_u64()).ok_or_else(|| ClientError::Answer("it has no count".into()))
+    }
+
+    async fn page<T: DeserializeOwned + Send + 'static>(
+        &self,
+        start: &str,
+        parameters: &[(String, String)],
+    ) -> Result<Page<T>, ClientError> {
+        let target = parameters
+            .iter()
+            .fold(start.to_owned(), |all, (name, value)| format!("{all}&{}={}", escape(name), escape(value)));
+        let deadline = self.deadline();
+        let response = self.send_whole(&Ask::get(target)).await?;
+        let cursor = response.headers().get("x-next-cursor").and_then(|cursor| cursor.to_str().ok()).map(str::to_owned);
+        let results = values_of(response, deadline).await?;
+        let cannot =
+            || ClientError::Local("this peer cannot search: it runs an earlier version, or Go IPFS Cluster".into());
+        Ok(Page { results, next_cursor: Some(cursor.ok_or_else(cannot)?).filter(|cursor| !cursor.is_empty()) })
+    }
+}

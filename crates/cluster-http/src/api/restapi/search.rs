@@ -1,0 +1,239 @@
+//! Searches with `GET /allocations` and `GET /pins`.
+//!
+//! This peer's indexes answer conditions about the pin itself. Status and size are known only to the holders. For a rare
+//! status, the members list their pins with it, and these are filtered and sorted here; otherwise each result is checked.
+
+use super::answer::{self, Answer};
+use super::pins::{global, status_one, write_global, write_pin};
+use super::query::{self, Pairs, bad_request, first};
+use super::service::{ApiRequest, RestApi};
+use cluster_component::rpc::{Cluster, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::{PAGE_MAX, PageStream};
+use cluster_types::pin::PinTypeFilter;
+use cluster_types::search::{PinOrder, PinQuery};
+use cluster_types::{GlobalPinInfo, Pin, TrackerStatus};
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use http::HeaderValue;
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::ops::RangeInclusive;
+
+/// The parameters of a search. `metadata` stands for `meta-KEY`.
+pub(super) const PARAMETERS: &[&str] = &[
+    "name",
+    "match",
+    "metadata",
+    "peer",
+    "created-after",
+    "created-before",
+    "expires-after",
+    "expires-before",
+    "status",
+    "size-min",
+    "size-max",
+    "sort",
+    "limit",
+    "cursor",
+    "count",
+];
+
+/// The most pins of a page, and of a list that is sorted here. Both are kept in memory.
+const LIMIT_MAX: usize = 10_000;
+
+/// For how many pins the status is requested at a time.
+const STATUS_AT_ONCE: usize = 32;
+
+/// The statuses that nearly all pins have at some peer.
+const COMMON: TrackerStatus = TrackerStatus(TrackerStatus::PINNED.0 | TrackerStatus::REMOTE.0);
+
+/// A pin, and its status if that is needed.
+type Found = (Pin, GlobalPinInfo);
+type Results = BoxStream<'static, Result<Found, RpcError>>;
+
+#[derive(Clone)]
+struct Search {
+    rpc: Rpc,
+    query: PinQuery,
+    status: TrackerStatus,
+    size_bytes: Option<RangeInclusive<u64>>,
+    is_local: bool,
+    shows_status: bool,
+    only_counts: bool,
+    limit: Option<usize>,
+}
+
+pub(super) fn is_asked(pairs: &Pairs) -> bool {
+    pairs
+        .iter()
+        .any(|(name, value)| name.starts_with("meta-") || (!value.is_empty() && PARAMETERS.contains(&name.as_str())))
+}
+
+pub(super) async fn pins(api: &RestApi, request: &ApiRequest, types: PinTypeFilter) -> Answer {
+    match Search::read(api, &request.query) {
+        Ok(mut search) => {
+            search.query.types = types;
+            search.answer(request, |(pin, _), out| write_pin(pin, out)).await
+        }
+        Err(text) => bad_request(text),
+    }
+}
+
+pub(super) async fn statuses(api: &RestApi, request: &ApiRequest, filter: TrackerStatus) -> Answer {
+    match Search::read(api, &request.query) {
+        Ok(search) => {
+            let search = Search { status: search.status | filter, shows_status: !search.only_counts, ..search };
+            search.answer(request, |(_, info), out| write_global(info, out)).await
+        }
+        Err(text) => bad_request(text),
+    }
+}
+
+impl Search {
+    fn read(api: &RestApi, pairs: &Pairs) -> Result<Self, String> {
+        let number = |name: &str, allowed: RangeInclusive<u64>| match first(pairs, name) {
+            "" => Ok(None),
+            text => text.parse().ok().filter(|number| allowed.contains(number)).map(Some).ok_or_else(|| {
+                format!("invalid {name} value: it must be a number from {} to {}", allowed.start(), allowed.end())
+            }),
+        };
+        let is_unknown =
+            |word: &&str| !word.is_empty() && TrackerStatus::parse_filter(word) == TrackerStatus::UNDEFINED;
+        if let Some(word) = first(pairs, "status").split(',').find(is_unknown) {
+            return Err(format!(
+                "invalid status value: {word:?} is not a status such as pinned, pinning, queued or error"
+            ));
+        }
+        let (min, max) = (number("size-min", 0..=u64::MAX)?, number("size-max", 0..=u64::MAX)?);
+        Ok(Self {
+            rpc: api.rpc.clone(),
+            query: PinQuery::from_pairs(pairs).map_err(|error| error.to_string())?,
+            status: TrackerStatus::parse_filter(first(pairs, "status")),
+            size_bytes: min.or(max).map(|_| min.unwrap_or(0)..=max.unwrap_or(u64::MAX)),
+            is_local: query::is_local(pairs),
+            shows_status: false,
+            only_counts: first(pairs, "count") == "true",
+            limit: number("limit", 1..=LIMIT_MAX as u64)?.and_then(|limit| limit.try_into().ok()),
+        })
+    }
+
+    async fn answer(self, request: &ApiRequest, write: fn(&Found, &mut Vec<u8>)) -> Answer {
+        let (mut response, cursor) = if self.only_counts {
+            (answer::object(self.count().await.map(|count| serde_json::json!({ "count": count }))), String::new())
+        } else {
+            match self.pages().await {
+                Ok((pages, cursor)) => (answer::stream(pages, request.takes_trailers, write).await, cursor),
+                Err(error) => return answer::failure(&error),
+            }
+        };
+        // It is there even if it is empty: that shows clients that the peer has understood the search.
+        response
+            .headers_mut()
+            .insert("x-next-cursor", HeaderValue::try_from(cursor).expect("base64 is valid in a header"));
+        response
+    }
+
+    async fn count(mut self) -> Result<u64, RpcError> {
+        if !self.asks_members() {
+            return self.rpc.call::<Cluster::Count>(Target::Local, self.query).await;
+        }
+        (self.query.order, self.query.after, self.limit) = Default::default();
+        self.results().await?.try_fold(0, |count, _| ready(Ok(count + 1))).await
+    }
+
+    /// The results, and the cursor of the next page.
+    async fn pages(self) -> Result<(PageStream<Found, RpcError>, String), RpcError> {
+        let (order, limit) = (self.query.order, self.limit);
+        let (mut results, mut cursor) = (self.results().await?, String::new());
+        if let Some(limit) = limit {
+            let mut page: Vec<Found> = results.take(limit + 1).try_collect().await?;
+            if page.len() > limit {
+                page.pop();
+                cursor = order.cursor(&page[limit - 1].0);
+            }
+            results = stream::iter(page).map(Ok).boxed();
+        }
+        Ok((results.ready_chunks(PAGE_MAX).map(Result::from_iter).boxed(), cursor))
+    }
+
+    fn asks_members(&self) -> bool {
+        self.status != TrackerStatus::UNDEFINED || self.size_bytes.is_some()
+    }
+
+    async fn results(self) -> Result<Results, RpcError> {
+        let is_rare = self.status != TrackerStatus::UNDEFINED && !self.status.intersects(COMMON);
+        let is_everything = self.query.conditions() == 0 && self.limit.is_none() && self.query.order == PinOrder::Cid;
+        if is_rare || (is_everything && self.asks_members()) {
+            let listed = self.clone().listed_by_members().await?;
+            // Such a list has only the peers with the wanted status.
+            return Ok(if self.shows_status { self.with_status(listed) } else { listed });
+        }
+        let pages = self.rpc.stream::<Cluster::Search>(Target::Local, self.query.clone());
+        let pins = each(pages).map_ok(|pin| (pin, GlobalPinInfo::default())).boxed();
+        if !self.shows_status && !self.asks_members() {
+            return Ok(pins);
+        }
+        Ok(self.with_status(pins).try_filter(move |(pin, info)| ready(self.accepts(pin, info))).boxed())
+    }
+
+    fn with_status(&self, results: Results) -> Results {
+        let (rpc, is_local) = (self.rpc.clone(), self.is_local);
+        let asked = results.map_ok(move |(pin, _)| {
+            let rpc = rpc.clone();
+            async move { status_one(&rpc, pin.cid, is_local).await.map(|info| (pin, info)) }
+        });
+        asked.try_buffered(STATUS_AT_ONCE).boxed()
+    }
+
+    async fn listed_by_members(self) -> Result<Results, RpcError> {
+        let (rpc, order, limit) = (self.rpc.clone(), self.query.order, self.limit);
+        let infos = match self.is_local {
+            true => each(rpc.stream::<Cluster::StatusAllLocal>(Target::Local, self.status)).map_ok(global).boxed(),
+            false => each(rpc.stream::<Cluster::StatusAll>(Target::Local, self.status)),
+        };
+        let found = infos.try_filter_map(move |info| with_pin(rpc.clone(), info)).try_filter(move |(pin, info)| {
+            ready(self.query.matches(pin) && self.accepts(pin, info) && order.position(pin) > self.query.after)
+        });
+        let (mut found, mut sorted) = (found.boxed(), BTreeMap::new());
+        if order == PinOrder::Cid {
+            return Ok(found);
+        }
+        while let Some(result) = found.try_next().await? {
+            sorted.insert(order.position(&result.0), result);
+            match limit {
+                Some(limit) if sorted.len() > limit + 1 => drop(sorted.pop_last()),
+                None if sorted.len() > LIMIT_MAX => {
+                    let text = format!("more than {LIMIT_MAX} pins have this status: give a limit, or do not sort");
+                    return Err(RpcError::new(RpcErrorKind::Invalid, text));
+                }
+                _ => {}
+            }
+        }
+        Ok(stream::iter(sorted.into_values().map(Ok)).boxed())
+    }
+
+    /// Whether some peer reports the wanted status, and a holder the wanted size.
+    fn accepts(&self, pin: &Pin, info: &GlobalPinInfo) -> bool {
+        // A list reports a member that does not answer for every pin.
+        let mut concerned = info
+            .peer_map
+            .iter()
+            .filter(|(peer, at)| at.status != TrackerStatus::CLUSTER_ERROR || !pin.is_remote_to(peer));
+        let complete = info.peer_map.values().filter(|at| at.status == TrackerStatus::PINNED);
+        let size = complete.filter_map(|at| Some(at.progress?.bytes)).max().filter(|size| *size > 0);
+        (self.status == TrackerStatus::UNDEFINED || concerned.any(|(_, at)| at.status.intersects(self.status)))
+            && self.size_bytes.as_ref().is_none_or(|wanted| size.is_some_and(|size| wanted.contains(&size)))
+    }
+}
+
+fn each<T: Send + 'static>(pages: PageStream<T, RpcError>) -> BoxStream<'static, Result<T, RpcError>> {
+    pages.map_ok(|page| stream::iter(page).map(Ok)).try_flatten().boxed()
+}
+
+async fn with_pin(rpc: Rpc, info: GlobalPinInfo) -> Result<Option<Found>, RpcError> {
+    let Some(cid) = info.cid else { return Ok(None) };
+    match rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
+        Err(error) if error.is_not_pinned() => Ok(None),
+        pin => Ok(Some((pin?, info))),
+    }
+}

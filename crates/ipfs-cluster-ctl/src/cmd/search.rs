@@ -1,0 +1,46 @@
+//! What `pin ls` and `status` share when they search.
+
+use super::{Context, options, peers, show_all};
+use crate::cli::Search;
+use crate::failure::Failure;
+use crate::format::Show;
+use cluster_client::Page;
+
+/// The flags that are given, as parameters of the API.
+pub(super) async fn parameters(context: &Context, args: &Search) -> Result<Vec<(String, String)>, Failure> {
+    let flags = [
+        ("name", &args.name),
+        ("match", &args.how),
+        ("created-after", &args.created_after),
+        ("created-before", &args.created_before),
+        ("expires-after", &args.expires_after),
+        ("expires-before", &args.expires_before),
+        ("size-min", &args.size_min),
+        ("size-max", &args.size_max),
+        ("sort", &args.sort),
+        ("limit", &args.limit),
+        ("cursor", &args.cursor),
+    ];
+    let mut pairs: Vec<_> =
+        flags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.clone()?))).collect();
+    pairs.extend(
+        options::metadata(&args.metadata)?.into_iter().flatten().map(|(key, value)| (format!("meta-{key}"), value)),
+    );
+    if let Some(peer) = &args.peer {
+        pairs.push(("peer".into(), peers::find(&context.client, peer).await?.to_string()));
+    }
+    Ok(pairs)
+}
+
+pub(super) async fn count(context: &Context, parameters: &[(String, String)]) -> Result<(), Failure> {
+    println!("{}", context.client.count(parameters).await?);
+    Ok(())
+}
+
+pub(super) async fn show<T: Show>(context: &Context, page: Page<T>) -> Result<(), Failure> {
+    show_all(page.results, context.encoding).await?;
+    if let Some(cursor) = page.next_cursor {
+        eprintln!("For the next page, add: --cursor {cursor}");
+    }
+    Ok(())
+}
