@@ -1,65 +1,141 @@
-//! What the components of a peer count and measure as they work. How it is shown to Prometheus is in `cluster-http`.
+//! What the components of a peer count and measure as they work: one registry for Prometheus. `cluster-http` serves it, and
+//! adds the values that are read at that moment.
 //!
 //! (The metrics that peers exchange, such as free space, are separate: `cluster_types::Metric`.)
 
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use prometheus::{
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
+};
 use std::time::Duration;
 
 /// A peer that receives nothing for this long does not count as catching up any more.
 const RECEIVES_NO_MORE: Duration = Duration::from_secs(60);
 
-/// A number that only grows.
-#[derive(Debug, Default)]
-pub struct Counter(AtomicU64);
+/// The units of times, in microseconds.
+const SECONDS: f64 = 1e6;
+const MILLISECONDS: f64 = 1e3;
 
-impl Counter {
-    /// Counts `n` more.
-    pub fn add(&self, n: u64) {
-        self.0.fetch_add(n, Ordering::Relaxed);
-    }
+const BY_STATUS: &[&str] = &["http_client_method", "http_client_status"];
+const BY_METHOD: &[&str] = &["gorpc_server_method"];
 
-    /// The count so far.
-    #[must_use]
-    pub fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
+/// Each row is a field, its type, its name after `ipfscluster_`, and its buckets and labels. Its comment is its help.
+macro_rules! metrics {
+    ($( #[doc = $help:literal] $vis:vis $field:ident: $kind:ident = $name:literal $(, $more:expr)*; )*) => {
+        /// Everything that a peer counts. A new metric is a row of the table in this file.
+        pub struct Metrics {
+            $( #[doc = $help] $vis $field: $kind, )*
+            /// All of them.
+            pub registry: Registry,
+            /// Since when this peer has been fetching changes from other peers; `None`: it is up to date.
+            following_since: Mutex<Option<Duration>>,
+            /// When changes from other peers last arrived; `None`: this peer is not catching up after its start.
+            received_at: Mutex<Option<Duration>>,
+        }
+
+        impl Default for Metrics {
+            fn default() -> Self {
+                let registry = Registry::new();
+                $(
+                    let options = Opts::new(concat!("ipfscluster_", $name), $help.trim());
+                    let $field = metrics!(@new $kind options $(, $more)*).expect("the row is valid");
+                    registry.register(Box::new($field.clone())).expect("the name is unique");
+                )*
+                let all = Self { $( $field, )* registry, following_since: Mutex::default(), received_at: Mutex::default() };
+                let _shown_from_the_start = [CallSide::Asked, CallSide::Answered].map(|side| all.calls_in_flight(side));
+                all
+            }
+        }
+    };
+    (@new Histogram $options:ident, $ends:expr) => { Histogram::with_opts(HistogramOpts::from($options).buckets($ends)) };
+    (@new $kind:ident $options:ident, $ends:expr, $by:expr) => { $kind::new(HistogramOpts::from($options).buckets($ends), $by) };
+    (@new $kind:ident $options:ident, $by:expr) => { $kind::new($options, $by) };
+    (@new $kind:ident $options:ident) => { $kind::with_opts($options) };
 }
 
-/// A number that goes up and down.
-#[derive(Debug, Default)]
-pub struct Gauge(AtomicI64);
+metrics! {
+    /// Total number of IPFS pin requests
+    pub pin_adds: IntCounter = "pins_pin_add";
+    /// Total number of failed pin requests
+    pub pin_add_errors: IntCounter = "pins_pin_add_errors";
+    /// Total number of blocks/put requests
+    pub block_puts: IntCounter = "blocks_put";
+    /// Total number of block/put errors
+    pub block_put_errors: IntCounter = "blocks_put_errors";
+    /// Total number of blocks added
+    pub blocks_added: IntCounter = "blocks_added";
+    /// Total size of blocks added in bytes
+    pub blocks_added_bytes: IntCounter = "blocks_added_size";
+    /// Events that the receivers of webhooks accepted
+    pub webhooks_delivered: IntCounter = "webhook_events_delivered";
+    /// Failed attempts to deliver an event to a webhook
+    pub webhook_errors: IntCounter = "webhook_errors";
+    /// Events that were never delivered to a webhook
+    pub webhooks_skipped: IntCounter = "webhook_events_skipped";
+    /// Current number of items pinned on IPFS
+    pub ipfs_pins: IntGauge = "pins_ipfs_pins";
+    /// Changes and events queued for the pinset writer
+    pub writer_queue: IntGauge = "crdt_queue_length";
+    /// Duration of datastore writes
+    pub store_writes: Histogram = "datastore_write_duration_seconds", short_times(SECONDS);
+    /// Duration of datastore syncs to disk
+    pub store_syncs: Histogram = "datastore_sync_duration_seconds", short_times(SECONDS);
+    /// Time from learning of a new pinset head to having all its ancestors
+    pub convergence: Histogram = "crdt_convergence_seconds", times(SECONDS);
+    /// HTTP requests in flight
+    pub requests_in_flight: IntGauge = "http_requests_in_flight";
+    /// Size distribution of HTTP request body
+    pub request_bytes: Histogram = "opencensus_io_http_server_request_bytes", sizes();
+    /// Size distribution of HTTP response body
+    pub response_bytes: Histogram = "opencensus_io_http_server_response_bytes", sizes();
+    /// Count of HTTP requests started
+    requests: IntCounter = "opencensus_io_http_server_request_count";
+    /// Server request count by HTTP method
+    requests_by_method: IntCounterVec = "opencensus_io_http_server_request_count_by_method", &["http_method"];
+    /// Server response count by status code
+    requests_by_status: IntCounterVec = "opencensus_io_http_server_response_count_by_status_code", &["http_status"];
+    /// Latency distribution of HTTP requests
+    request_times: Histogram = "opencensus_io_http_server_latency", times(MILLISECONDS);
+    /// Time from a request to an API, the IPFS proxy or the gateway until its response begins
+    route_times: HistogramVec = "http_request_duration_seconds", times(SECONDS), &["route", "method", "status"];
+    /// Count of completed requests, by HTTP method and response status
+    pub daemon_calls: IntCounterVec = "opencensus_io_http_client_completed_count", BY_STATUS;
+    /// End-to-end latency, by HTTP method and response status
+    daemon_times: HistogramVec = "opencensus_io_http_client_roundtrip_latency", times(MILLISECONDS), BY_STATUS;
+    /// Total bytes sent in request body (not including headers), by HTTP method and response status
+    pub daemon_sent: HistogramVec = "opencensus_io_http_client_sent_bytes", sizes(), BY_STATUS;
+    /// Total bytes received in response bodies, by HTTP method and response status
+    pub daemon_received: HistogramVec = "opencensus_io_http_client_received_bytes", sizes(), BY_STATUS;
+    /// Duration of RPC calls to other peers; for streams, until their end
+    pub calls_asked: HistogramVec = "rpc_asked_duration_seconds", short_times(SECONDS), &["method", "result"];
+    /// Count of completed incoming RPC calls
+    calls_answered: IntCounterVec = "gorpc_libp2p_io_server_completed_rpcs", BY_METHOD;
+    /// Latency distribution of incoming RPC calls in milliseconds
+    call_times: HistogramVec = "gorpc_libp2p_io_server_server_latency", short_times(MILLISECONDS), BY_METHOD;
+    /// Distribution of bytes received per incoming RPC call, by method
+    call_received: HistogramVec = "gorpc_libp2p_io_server_received_bytes_per_rpc", sizes(), BY_METHOD;
+    /// Distribution of bytes sent per incoming RPC call, by method
+    call_sent: HistogramVec = "gorpc_libp2p_io_server_sent_bytes_per_rpc", sizes(), BY_METHOD;
+    /// Incoming and outgoing RPC calls in flight
+    calls_in_flight: IntGaugeVec = "rpc_in_flight", &["side"];
+}
 
-impl Gauge {
-    /// Adds `n`, which may be negative.
-    pub fn add(&self, n: i64) {
-        self.0.fetch_add(n, Ordering::Relaxed);
-    }
-
-    /// Sets it to `n`.
-    pub fn set(&self, n: i64) {
-        self.0.store(n, Ordering::Relaxed);
-    }
-
-    /// The present value.
-    #[must_use]
-    pub fn get(&self) -> i64 {
-        self.0.load(Ordering::Relaxed)
+impl std::fmt::Debug for Metrics {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Metrics")
     }
 }
 
 /// Adds one to a gauge until it is dropped.
 #[derive(Debug)]
-pub struct Held(Arc<Gauge>);
+pub struct Held(IntGauge);
 
 impl Held {
     /// Adds one.
     #[must_use]
-    pub fn one(gauge: &Arc<Gauge>) -> Self {
+    pub fn one(gauge: &IntGauge) -> Self {
         gauge.add(1);
-        Self(Arc::clone(gauge))
+        Self(gauge.clone())
     }
 }
 
@@ -67,151 +143,6 @@ impl Drop for Held {
     fn drop(&mut self) {
         self.0.add(-1);
     }
-}
-
-/// Upper limits of the histogram buckets for times, in microseconds: 1 ms to 100 s, as the reference has them for HTTP.
-pub const TIMES: [u64; 34] = [
-    1_000,
-    2_000,
-    3_000,
-    4_000,
-    5_000,
-    6_000,
-    8_000,
-    10_000,
-    13_000,
-    16_000,
-    20_000,
-    25_000,
-    30_000,
-    40_000,
-    50_000,
-    65_000,
-    80_000,
-    100_000,
-    130_000,
-    160_000,
-    200_000,
-    250_000,
-    300_000,
-    400_000,
-    500_000,
-    650_000,
-    800_000,
-    1_000_000,
-    2_000_000,
-    5_000_000,
-    10_000_000,
-    20_000_000,
-    50_000_000,
-    100_000_000,
-];
-
-/// The same for calls between peers and for the datastore, which can be faster: from 10 µs on, as in the reference for
-/// calls.
-pub const SHORT_TIMES: [u64; 40] = short_times();
-
-const fn short_times() -> [u64; 40] {
-    let mut ends = [
-        10, 50, 100, 300, 600, 800, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,
-        0, 0, 0, 0, 0, 0,
-    ];
-    let mut at = 0;
-    while at < TIMES.len() {
-        ends[6 + at] = TIMES[at];
-        at += 1;
-    }
-    ends
-}
-
-/// Upper limits of the histogram buckets for sizes, in bytes: 1 KiB to 4 GiB, as in the reference.
-pub const SIZES: [u64; 13] = [
-    1 << 10,
-    1 << 11,
-    1 << 12,
-    1 << 14,
-    1 << 16,
-    1 << 18,
-    1 << 20,
-    1 << 22,
-    1 << 24,
-    1 << 26,
-    1 << 28,
-    1 << 30,
-    1 << 32,
-];
-
-/// A histogram of times (in microseconds) or sizes (in bytes).
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Distribution {
-    /// Upper limits of the buckets.
-    pub ends: &'static [u64],
-    /// The number of values in each bucket. The last bucket has those above all limits.
-    pub buckets: Vec<u64>,
-    /// The number of all values.
-    pub count: u64,
-    /// The sum of all values.
-    pub sum: u64,
-}
-
-impl Distribution {
-    /// An empty histogram with these limits.
-    #[must_use]
-    pub fn of(ends: &'static [u64]) -> Self {
-        Self { ends, buckets: vec![0; ends.len() + 1], count: 0, sum: 0 }
-    }
-
-    fn observe(&mut self, value: u64) {
-        self.buckets[self.ends.partition_point(|end| *end < value)] += 1;
-        self.count += 1;
-        self.sum = self.sum.saturating_add(value);
-    }
-
-    /// Adds the values of another histogram with the same limits.
-    pub fn merge(&mut self, other: &Self) {
-        self.buckets.iter_mut().zip(&other.buckets).for_each(|(ours, theirs)| *ours += theirs);
-        self.count += other.count;
-        self.sum = self.sum.saturating_add(other.sum);
-    }
-}
-
-fn micros(took: Duration) -> u64 {
-    u64::try_from(took.as_nanos().div_ceil(1_000)).unwrap_or(u64::MAX)
-}
-
-/// A histogram that several tasks can add to.
-#[derive(Debug)]
-pub struct Observed(Mutex<Distribution>);
-
-impl Observed {
-    fn of(ends: &'static [u64]) -> Self {
-        Self(Mutex::new(Distribution::of(ends)))
-    }
-
-    /// Adds a time.
-    pub fn took(&self, time: Duration) {
-        self.saw(micros(time));
-    }
-
-    /// Adds a size.
-    pub fn saw(&self, size: u64) {
-        self.0.lock().observe(size);
-    }
-
-    /// The histogram so far.
-    #[must_use]
-    pub fn get(&self) -> Distribution {
-        self.0.lock().clone()
-    }
-}
-
-/// Bytes of calls that this peer answered.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CallBytes {
-    /// Received with each call.
-    pub received: Distribution,
-    /// Sent with each call.
-    pub sent: Distribution,
 }
 
 /// A finished request to the IPFS daemon.
@@ -225,28 +156,6 @@ pub struct DaemonCall {
     pub sent: u64,
     /// Bytes of the answer's body.
     pub received: u64,
-}
-
-/// Histograms of the requests to the IPFS daemon that were answered with one status.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DaemonCalls {
-    /// How long they took.
-    pub times: Distribution,
-    /// Bytes sent with each.
-    pub sent: Distribution,
-    /// Bytes received with each.
-    pub received: Distribution,
-}
-
-/// The kind of a request to an API, by which requests are counted.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RequestKind {
-    /// The name of its route, of which there are finitely many.
-    pub route: &'static str,
-    /// The method.
-    pub method: String,
-    /// The status.
-    pub status: u16,
 }
 
 /// The kind of a call between peers, by which calls are counted. There are at most four kinds for each row of the RPC
@@ -270,136 +179,45 @@ pub enum CallSide {
     Answered,
 }
 
-/// Maximum number of kinds of requests that are counted. There must be a limit, since clients can invent HTTP methods.
-const KINDS_MAX: usize = 1_000;
-
-/// Everything that a peer counts. A new metric is a field here, which some component counts up, and a line in
-/// `cluster-http/src/api/metrics/mod.rs`, which shows it.
-#[derive(Debug)]
-pub struct Metrics {
-    /// Requests to the daemon to pin something.
-    pub pin_adds: Counter,
-    /// Those that failed.
-    pub pin_add_errors: Counter,
-    /// Streams of blocks that were given to the daemon.
-    pub block_puts: Counter,
-    /// Those that failed.
-    pub block_put_errors: Counter,
-    /// Blocks in them.
-    pub blocks_added: Counter,
-    /// Bytes of these blocks.
-    pub blocks_added_bytes: Counter,
-    /// Events that a webhook's receiver accepted.
-    pub webhooks_delivered: Counter,
-    /// Attempts that failed.
-    pub webhook_errors: Counter,
-    /// Events that were given up.
-    pub webhooks_skipped: Counter,
-    /// Number of CIDs that the daemon has pinned, as far as this peer knows.
-    pub ipfs_pins: Gauge,
-    /// Bytes of the bodies of requests to APIs, proxy and gateway.
-    pub request_bytes: Observed,
-    /// Bytes of the bodies of their answers.
-    pub response_bytes: Observed,
-    /// Requests that are being answered, to the end of their answers.
-    pub requests_in_flight: Arc<Gauge>,
-    /// Calls of other peers that are being answered.
-    pub calls_answering: Arc<Gauge>,
-    /// Calls to other peers that wait for their answers.
-    pub calls_asking: Arc<Gauge>,
-    /// Changes and events that wait for the writer of the pinset.
-    pub writer_queue: Gauge,
-    /// How long writes to the datastore took.
-    pub store_writes: Observed,
-    /// How long it took to make writes durable.
-    pub store_syncs: Observed,
-    /// The time from the announcement of a new head until all blocks below it were fetched.
-    pub convergence: Observed,
-    /// Since when this peer has been fetching changes from other peers; `None`: it is up to date.
-    following_since: Mutex<Option<Duration>>,
-    /// When changes from other peers last arrived; `None`: this peer is not catching up after its start.
-    received_at: Mutex<Option<Duration>>,
-    requests: Mutex<BTreeMap<RequestKind, Distribution>>,
-    /// By status, of which there are less than a thousand.
-    daemon: Mutex<BTreeMap<u16, DaemonCalls>>,
-    calls: Mutex<BTreeMap<CallKind, Distribution>>,
-    bytes: Mutex<BTreeMap<&'static str, CallBytes>>,
-}
-
-impl Default for Metrics {
-    fn default() -> Self {
-        Self {
-            pin_adds: Counter::default(),
-            pin_add_errors: Counter::default(),
-            block_puts: Counter::default(),
-            block_put_errors: Counter::default(),
-            blocks_added: Counter::default(),
-            blocks_added_bytes: Counter::default(),
-            webhooks_delivered: Counter::default(),
-            webhook_errors: Counter::default(),
-            webhooks_skipped: Counter::default(),
-            ipfs_pins: Gauge::default(),
-            request_bytes: Observed::of(&SIZES),
-            response_bytes: Observed::of(&SIZES),
-            requests_in_flight: Arc::default(),
-            calls_answering: Arc::default(),
-            calls_asking: Arc::default(),
-            writer_queue: Gauge::default(),
-            store_writes: Observed::of(&SHORT_TIMES),
-            store_syncs: Observed::of(&SHORT_TIMES),
-            convergence: Observed::of(&TIMES),
-            following_since: Mutex::default(),
-            received_at: Mutex::default(),
-            requests: Mutex::default(),
-            daemon: Mutex::default(),
-            calls: Mutex::default(),
-            bytes: Mutex::default(),
-        }
-    }
-}
-
 impl Metrics {
-    /// Counts an answered request.
-    pub fn request(&self, kind: RequestKind, took: Duration) {
-        let mut requests = self.requests.lock();
-        if requests.len() < KINDS_MAX || requests.contains_key(&kind) {
-            requests.entry(kind).or_insert_with(|| Distribution::of(&TIMES)).observe(micros(took));
-        }
+    /// Counts an answered request. Each value of a label stays in memory, so clients must not be able to invent any.
+    pub fn request(&self, route: &str, method: &str, status: &str, took: Duration) {
+        self.requests.inc();
+        self.requests_by_method.with_label_values(&[method]).inc();
+        self.requests_by_status.with_label_values(&[status]).inc();
+        self.request_times.observe(took.as_secs_f64() * 1e3);
+        self.route_times.with_label_values(&[route, method, status]).observe(took.as_secs_f64());
     }
 
     /// Counts a request to the IPFS daemon.
     pub fn daemon_call(&self, call: DaemonCall) {
-        let none = || DaemonCalls {
-            times: Distribution::of(&TIMES),
-            sent: Distribution::of(&SIZES),
-            received: Distribution::of(&SIZES),
-        };
-        let mut calls = self.daemon.lock();
-        let of_status = calls.entry(call.status).or_insert_with(none);
-        of_status.times.observe(micros(call.took));
-        of_status.sent.observe(call.sent);
-        of_status.received.observe(call.received);
-    }
-
-    /// All requests to the IPFS daemon so far, by the status of their answers.
-    #[must_use]
-    pub fn daemon_calls(&self) -> BTreeMap<u16, DaemonCalls> {
-        self.daemon.lock().clone()
+        let labels = ["POST", &call.status.to_string()];
+        self.daemon_calls.with_label_values(&labels).inc();
+        self.daemon_times.with_label_values(&labels).observe(call.took.as_secs_f64() * 1e3);
+        self.daemon_sent.with_label_values(&labels).observe(call.sent as f64);
+        self.daemon_received.with_label_values(&labels).observe(call.received as f64);
     }
 
     /// Counts a call between this peer and another.
     pub fn call(&self, kind: CallKind, took: Duration) {
-        let mut calls = self.calls.lock();
-        calls.entry(kind).or_insert_with(|| Distribution::of(&SHORT_TIMES)).observe(micros(took));
+        if kind.side == CallSide::Asked {
+            let result = if kind.done { "ok" } else { "error" };
+            return self.calls_asked.with_label_values(&[kind.method, result]).observe(took.as_secs_f64());
+        }
+        self.calls_answered.with_label_values(&[kind.method]).inc();
+        self.call_times.with_label_values(&[kind.method]).observe(took.as_secs_f64() * 1e3);
     }
 
     /// Counts the bytes of a call that this peer answered. The method is the name of a row of the RPC table.
     pub fn call_bytes(&self, method: &'static str, received: u64, sent: u64) {
-        let none = || CallBytes { received: Distribution::of(&SIZES), sent: Distribution::of(&SIZES) };
-        let mut bytes = self.bytes.lock();
-        let of_method = bytes.entry(method).or_insert_with(none);
-        of_method.received.observe(received);
-        of_method.sent.observe(sent);
+        self.call_received.with_label_values(&[method]).observe(received as f64);
+        self.call_sent.with_label_values(&[method]).observe(sent as f64);
+    }
+
+    /// The calls that have not ended.
+    #[must_use]
+    pub fn calls_in_flight(&self, side: CallSide) -> IntGauge {
+        self.calls_in_flight.with_label_values(&[if side == CallSide::Asked { "asked" } else { "answered" }])
     }
 
     /// Records since when this peer has been fetching changes from other peers; `None`: it has all announced changes.
@@ -426,62 +244,23 @@ impl Metrics {
         let received_at = *self.received_at.lock();
         received_at.is_some_and(|at| now < at + RECEIVES_NO_MORE)
     }
-
-    /// Bytes of answered calls so far, by method.
-    #[must_use]
-    pub fn bytes(&self) -> BTreeMap<&'static str, CallBytes> {
-        self.bytes.lock().clone()
-    }
-
-    /// All calls so far.
-    #[must_use]
-    pub fn calls(&self) -> BTreeMap<CallKind, Distribution> {
-        self.calls.lock().clone()
-    }
-
-    /// All requests so far.
-    #[must_use]
-    pub fn requests(&self) -> BTreeMap<RequestKind, Distribution> {
-        self.requests.lock().clone()
-    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The reference's buckets for HTTP: 1 ms to 100 s.
+fn times(unit: f64) -> Vec<f64> {
+    let milliseconds = [
+        1, 2, 3, 4, 5, 6, 8, 10, 13, 16, 20, 25, 30, 40, 50, 65, 80, 100, 130, 160, 200, 250, 300, 400, 500, 650, 800,
+        1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000,
+    ];
+    milliseconds.map(|end| f64::from(end * 1_000) / unit).into()
+}
 
-    #[test]
-    fn values_fall_into_the_bucket_that_they_do_not_exceed() {
-        let mut seen = Distribution::of(&TIMES);
-        [1_000, 1_001, 200_000_000].into_iter().for_each(|micros| seen.observe(micros));
+/// Its buckets for calls between peers: from 10 µs on.
+fn short_times(unit: f64) -> Vec<f64> {
+    [10, 50, 100, 300, 600, 800].map(|end| f64::from(end) / unit).into_iter().chain(times(unit)).collect()
+}
 
-        assert_eq!((seen.buckets[0], seen.buckets[1], seen.buckets[TIMES.len()]), (1, 1, 1));
-        assert_eq!((seen.count, seen.sum), (3, 200_002_001));
-    }
-
-    #[test]
-    fn buckets_rise() {
-        for ends in [&TIMES[..], &SHORT_TIMES, &SIZES] {
-            assert!(ends.windows(2).all(|pair| pair[0] < pair[1]), "{ends:?}");
-        }
-    }
-
-    #[test]
-    fn a_gauge_counts_a_guard_until_it_is_dropped() {
-        let gauge = Arc::<Gauge>::default();
-        let held = [Held::one(&gauge), Held::one(&gauge)];
-        assert_eq!(gauge.get(), 2);
-        drop(held);
-        assert_eq!(gauge.get(), 0);
-    }
-
-    #[test]
-    fn kinds_of_requests_are_bounded() {
-        let metrics = Metrics::default();
-        for n in 0..2 * KINDS_MAX {
-            let kind = RequestKind { route: "x", method: n.to_string(), status: 405 };
-            metrics.request(kind, Duration::ZERO);
-        }
-        assert_eq!(metrics.requests().len(), KINDS_MAX);
-    }
+/// Its buckets for sizes: 1 KiB to 4 GiB.
+fn sizes() -> Vec<f64> {
+    [10, 11, 12, 14, 16, 18, 20, 22, 24, 26, 28, 30, 32].map(|power| (1_u64 << power) as f64).into()
 }

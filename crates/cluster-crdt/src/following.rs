@@ -73,7 +73,7 @@ impl Following {
         self.heads.retain(|head, since| {
             let missing = under_way.contains(head);
             if !missing {
-                metrics.convergence.took(now.saturating_sub(*since));
+                metrics.convergence.observe(now.saturating_sub(*since).as_secs_f64());
             }
             missing
         });
@@ -127,12 +127,12 @@ mod tests {
         following.look(|| BTreeSet::from([head]));
         following.report(0);
         assert!(metrics.lag(now) == now && metrics.is_catching_up(now));
-        assert_eq!(metrics.convergence.get().count, 0);
+        assert_eq!(metrics.convergence.get_sample_count(), 0);
         following.look(BTreeSet::new);
         following.report(1);
         assert!(!metrics.is_catching_up(now));
 
-        assert_eq!((metrics.lag(now), metrics.convergence.get().count), (Duration::ZERO, 1));
+        assert_eq!((metrics.lag(now), metrics.convergence.get_sample_count()), (Duration::ZERO, 1));
         following.heard(&[head], |_| true);
         following.received();
         assert!(!metrics.is_catching_up(now), "later announcements do not count");

@@ -45,14 +45,14 @@ impl Datastore for MeteredStore {
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
         let begun = Instant::now();
         let written = self.inner.write(batch);
-        self.metrics.store_writes.took(begun.elapsed());
+        self.metrics.store_writes.observe(begun.elapsed().as_secs_f64());
         written
     }
 
     fn sync(&self) -> Result<(), StoreError> {
         let begun = Instant::now();
         let synced = self.inner.sync();
-        self.metrics.store_syncs.took(begun.elapsed());
+        self.metrics.store_syncs.observe(begun.elapsed().as_secs_f64());
         synced
     }
 
@@ -90,10 +90,10 @@ impl IpfsConnector for Metered {
     }
 
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
-        self.metrics.pin_adds.add(1);
+        self.metrics.pin_adds.inc();
         let pinned = self.inner.pin(pin, progress).await;
         if pinned.is_err() {
-            self.metrics.pin_add_errors.add(1);
+            self.metrics.pin_add_errors.inc();
         }
         pinned
     }
@@ -150,17 +150,17 @@ impl IpfsConnector for Metered {
     }
 
     async fn block_put(&self, blocks: Blocks) -> Result<(), ConnectorError> {
-        self.metrics.block_puts.add(1);
+        self.metrics.block_puts.inc();
         let metrics = Arc::clone(&self.metrics);
         let counted = blocks.inspect(move |block| {
             if let Ok(block) = block {
-                metrics.blocks_added.add(1);
-                metrics.blocks_added_bytes.add(block.data.len() as u64);
+                metrics.blocks_added.inc();
+                metrics.blocks_added_bytes.inc_by(block.data.len() as u64);
             }
         });
         let put = self.inner.block_put(counted.boxed()).await;
         if put.is_err() {
-            self.metrics.block_put_errors.add(1);
+            self.metrics.block_put_errors.inc();
         }
         put
     }

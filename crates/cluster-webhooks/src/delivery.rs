@@ -123,28 +123,28 @@ impl Delivery {
     async fn deliver(&self, event: &Event) {
         let (Parts { clock, metrics, .. }, mut pause) = (&self.parts, BACKOFF.0);
         while let Err(failure) = self.receiver.post(event, &**clock).await {
-            metrics.webhook_errors.add(1);
+            metrics.webhook_errors.inc();
             let left = event.timestamp.saturating_add(self.retry_for).saturating_since(clock.now().wall);
             if left.is_zero() {
                 self.warn(format_args!(
                     "skipping event {}, which is older than retry_for: {}",
                     event.id, failure.reason
                 ));
-                return metrics.webhooks_skipped.add(1);
+                return metrics.webhooks_skipped.inc();
             }
             pause = pause.max(failure.retry_after).min(BACKOFF.1);
             self.warn(format_args!("cannot deliver event {}, retrying in {pause:?}: {}", event.id, failure.reason));
             sleep(&**clock, pause.min(left)).await;
             pause *= 2;
         }
-        metrics.webhooks_delivered.add(1);
+        metrics.webhooks_delivered.inc();
     }
 
     /// Continues with the oldest event that the feed still has.
     async fn skip_removed(&self) -> Result<(), ClusterError> {
         let before = self.cursor().await?;
         let skipped = self.store(self.cursor_before(u64::MAX).await?)?.events.saturating_sub(before.events);
-        self.parts.metrics.webhooks_skipped.add(skipped);
+        self.parts.metrics.webhooks_skipped.inc_by(skipped);
         self.warn(format_args!("skipping {skipped} events that the feed has removed: raise cluster.feed_events"));
         Ok(())
     }

@@ -253,11 +253,8 @@ impl Rpc {
     /// Begins to measure a call, if calls are counted.
     fn timer(&self, method: &'static str, side: CallSide) -> Option<Timer> {
         let (metrics, (_, clock)) = (self.metrics()?, self.wire()?);
-        let gauge = match side {
-            CallSide::Asked => &metrics.calls_asking,
-            CallSide::Answered => &metrics.calls_answering,
-        };
-        let (in_flight, begun) = (Held::one(gauge), clock.now().mono);
+
+        let (in_flight, begun) = (Held::one(&metrics.calls_in_flight(side)), clock.now().mono);
         Some(Timer { metrics, clock, method, side, begun, _in_flight: in_flight })
     }
 

@@ -7,7 +7,7 @@ use super::codec::{Extent, HEAD_MAX, Response, ServiceId, VALUE_MAX, Values};
 use super::server::question;
 use super::*;
 use crate::errors::NetError;
-use crate::metrics::{CallKind, CallSide, Metrics};
+use crate::metrics::{CallSide, Metrics};
 use crate::ports::{Clock, Duplex, Wire};
 use crate::trace::{Recorder, Span, SpanKind, TraceId, Tracer, Value};
 use cluster_types::msgpack::{Pack, Unpack, measure};
@@ -322,11 +322,14 @@ fn calls_of_other_peers_are_counted_by_row_and_result() {
         let _pages = block_on(list.take(pages).collect::<Vec<_>>());
     }
 
-    let kind = |method, done| CallKind { method, side: CallSide::Asked, done };
-    let counts: Vec<_> = metrics.calls().into_iter().map(|(kind, seen)| (kind, seen.count)).collect();
-    let list = (kind("PinTracker.StatusAll", true), 1);
-    assert_eq!(counts, [(kind("Cluster.ID", false), 1), (kind("Cluster.ID", true), 2), list]);
-    assert_eq!(metrics.calls_asking.get(), 0);
+    let kinds = [
+        ["Cluster.ID", "error"],
+        ["Cluster.ID", "ok"],
+        ["PinTracker.StatusAll", "error"],
+        ["PinTracker.StatusAll", "ok"],
+    ];
+    assert_eq!(kinds.map(|kind| metrics.calls_asked.with_label_values(&kind).get_sample_count()), [1, 2, 0, 1]);
+    assert_eq!(metrics.calls_in_flight(CallSide::Asked).get(), 0);
 }
 
 /// Keeps all spans.

@@ -140,7 +140,7 @@ macro_rules! log_line {
 impl Drop for Entry {
     fn drop(&mut self) {
         if let Some(counted) = &self.counted {
-            counted.metrics.response_bytes.saw(self.bytes);
+            counted.metrics.response_bytes.observe(self.bytes as f64);
         }
         match &self.log.file {
             None => match self.log.name {

@@ -77,7 +77,7 @@ impl RequestBody {
 impl Drop for RequestBody {
     fn drop(&mut self) {
         if let Some(metrics) = &self.counted {
-            metrics.request_bytes.saw(self.came);
+            metrics.request_bytes.observe(self.came as f64);
         }
     }
 }

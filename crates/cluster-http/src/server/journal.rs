@@ -2,7 +2,7 @@
 
 use super::access_log::AccessLog;
 use super::body::{RequestBody, ResponseBody};
-use cluster_component::metrics::{Metrics, RequestKind};
+use cluster_component::metrics::Metrics;
 use cluster_component::trace::{self, Answered, SpanId, TraceId, Tracer, Value};
 use http::{Method, Request, Response, StatusCode};
 use std::future::Future;
@@ -45,8 +45,7 @@ impl Journal {
         if let Some(traced) = traced {
             self.tracer.answered(&traced, told(&method, route, status, link));
         }
-        let kind = RequestKind { route, method: known(&method).to_owned(), status: status.as_u16() };
-        self.metrics.request(kind, begun.elapsed());
+        self.metrics.request(route, known(&method), status.as_str(), begun.elapsed());
         entry.follow(response)
     }
 }

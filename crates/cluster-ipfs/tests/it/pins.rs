@@ -194,7 +194,8 @@ async fn requests_to_the_daemon_are_counted_with_their_bytes() {
     const ITEM: &str = "bafkreifjjcie6lypi6ny7amxnfftagclbuxndqonfipmb64f2km2devei4";
     let (kubo, metrics) = (FakeKubo::start(), Arc::<Metrics>::default());
     let (connector, _tasks) = counted_connector(&kubo, Arc::clone(&metrics)).await;
-    let begun = metrics.daemon_calls()[&200].times.count;
+    let calls = |status| metrics.daemon_calls.with_label_values(&["POST", status]).get();
+    let begun = calls("200");
     let block = Block::claimed(ITEM.parse().expect("a CID"), Bytes::from_static(b"twelve bytes"));
 
     kubo.world().refuse_pins = Some("no room".into());
@@ -202,12 +203,12 @@ async fn requests_to_the_daemon_are_counted_with_their_bytes() {
     let refused = connector.pin(&pin, None).await.expect_err("it is refused").to_string();
     connector.block_put(stream::iter([Ok(block)]).boxed()).await.expect("it is taken");
 
-    let calls = metrics.daemon_calls();
+    let sent = |status| metrics.daemon_sent.with_label_values(&["POST", status]).get_sample_sum() as usize;
+    let received = |status| metrics.daemon_received.with_label_values(&["POST", status]).get_sample_sum() as usize;
     assert!(refused.contains("no room"), "{refused}");
-    assert_eq!((calls[&500].times.count, calls[&500].sent.sum), (2, 0));
-    assert!(calls[&500].received.sum >= 2 * "no room".len() as u64, "{calls:?}");
-    assert_eq!(calls[&200].times.count, begun + 1);
-    assert!(calls[&200].sent.sum > "twelve bytes".len() as u64 && calls[&200].received.sum > 0, "{calls:?}");
+    assert_eq!((calls("500"), sent("500"), calls("200")), (2, 0, begun + 1));
+    assert!(received("500") >= 2 * "no room".len());
+    assert!(sent("200") > "twelve bytes".len() && received("200") > 0);
 }
 
 #[tokio::test]
@@ -220,6 +221,5 @@ async fn requests_that_nobody_answers_are_counted_as_the_reference_counts_them()
 
     connector.id().await.expect_err("nobody is there");
 
-    let counts: Vec<_> = metrics.daemon_calls().into_iter().map(|(status, seen)| (status, seen.times.count)).collect();
-    assert_eq!(counts, [(500, 1)]);
+    assert_eq!(metrics.daemon_calls.with_label_values(&["POST", "500"]).get(), 1);
 }

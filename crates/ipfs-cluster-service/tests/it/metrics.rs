@@ -88,9 +88,9 @@ fn proc_metrics_have_the_names_of_the_reference_and_count_what_happens() {
         "ipfscluster_pins_pin_error 0",
         "ipfscluster_blocks_put 1",
         "ipfscluster_blocks_added_size 14",
-        "ipfscluster_http_request_duration_seconds_count{route=\"Add\",method=\"POST\",status=\"200\"} 1",
-        "ipfscluster_http_request_duration_seconds_count{route=\"proxy/pin/ls\",method=\"POST\",status=\"200\"} 1",
-        "ipfscluster_http_request_duration_seconds_count{route=\"proxy/daemon\",method=\"POST\",status=\"502\"} 1",
+        "ipfscluster_http_request_duration_seconds_count{method=\"POST\",route=\"Add\",status=\"200\"} 1",
+        "ipfscluster_http_request_duration_seconds_count{method=\"POST\",route=\"proxy/pin/ls\",status=\"200\"} 1",
+        "ipfscluster_http_request_duration_seconds_count{method=\"POST\",route=\"proxy/daemon\",status=\"502\"} 1",
     ] {
         assert!(page.contains(&format!("{line}\n")), "{line} is missing:\n{page}");
     }

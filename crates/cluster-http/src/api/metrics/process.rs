@@ -13,15 +13,15 @@ pub(super) fn write(page: &mut Page) {
         from_stat(&stat, page);
     }
     if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
-        page.single("process_open_fds", "gauge", "Number of open file descriptors.", open.count());
+        page.gauge("process_open_fds", "Number of open file descriptors.", open.count() as f64);
     }
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
     if let Some(limit) = soft_limit(&limits, "Max open files") {
-        page.single("process_max_fds", "gauge", "Maximum number of open file descriptors.", limit);
+        page.gauge("process_max_fds", "Maximum number of open file descriptors.", limit as f64);
     }
     if let Some(limit) = soft_limit(&limits, "Max address space") {
         let help = "Maximum amount of virtual memory available in bytes.";
-        page.single("process_virtual_memory_max_bytes", "gauge", help, limit);
+        page.gauge("process_virtual_memory_max_bytes", help, limit as f64);
     }
     if let Ok(counts) = std::fs::read_to_string("/proc/self/net/netstat") {
         for (name, key, help) in [
@@ -29,7 +29,7 @@ pub(super) fn write(page: &mut Page) {
             ("transmit", "OutOctets", "Number of bytes sent by the process over the network."),
         ] {
             let octets = ip_count(&counts, key).unwrap_or(0);
-            page.single(&format!("process_network_{name}_bytes_total"), "counter", help, octets);
+            page.counter(&format!("process_network_{name}_bytes_total"), help, octets as f64);
         }
     }
 }
@@ -64,15 +64,15 @@ fn from_stat(stat: &str, page: &mut Page) {
     #[allow(clippy::cast_precision_loss)] // The number of ticks stays exact for thousands of years.
     let seconds = (number(11) + number(12)) as f64 / TICKS_PER_SECOND;
     let help = "Total user and system CPU time spent in seconds.";
-    page.single("process_cpu_seconds_total", "counter", help, seconds);
-    page.single("process_virtual_memory_bytes", "gauge", "Virtual memory size in bytes.", number(20));
+    page.counter("process_cpu_seconds_total", help, seconds);
+    page.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.", number(20) as f64);
     let help = "Resident memory size in bytes.";
-    page.single("process_resident_memory_bytes", "gauge", help, number(21) * PAGE_BYTES);
+    page.gauge("process_resident_memory_bytes", help, (number(21) * PAGE_BYTES) as f64);
     if let Some(boot) = boot_time() {
         #[allow(clippy::cast_precision_loss)] // As above.
         let begun = boot + number(19) as f64 / TICKS_PER_SECOND;
         let help = "Start time of the process since unix epoch in seconds.";
-        page.single("process_start_time_seconds", "gauge", help, begun);
+        page.gauge("process_start_time_seconds", help, begun);
     }
 }
 
@@ -84,8 +84,9 @@ mod tests {
     fn process_metrics_have_plausible_values() {
         let mut page = Page::default();
         write(&mut page);
+        let page = page.text();
         let value = |name: &str| {
-            let line = page.0.lines().find(|line| line.starts_with(&format!("{name} "))).expect(name);
+            let line = page.lines().find(|line| line.starts_with(&format!("{name} "))).expect(name);
             line.rsplit(' ').next().and_then(|text| text.parse::<f64>().ok()).expect("a number")
         };
         assert!(value("process_resident_memory_bytes") > 100_000.0);
