@@ -1,5 +1,6 @@
 //! Tests the state machines with recorded histories and in simulations.
 
+mod derived;
 mod forms;
 mod fuzz;
 mod replicas;

@@ -17,7 +17,7 @@ const CLIENTS: &str = "IPFS_CLUSTER_TEST_CLIENTS";
 const SPECIFICATION: &str = "IPFS_CLUSTER_TEST_PINNING_SPEC";
 
 /// The path of a client's file. `None` if the clients, or this one, are not installed.
-fn installed(path: &str) -> Option<PathBuf> {
+pub(crate) fn installed(path: &str) -> Option<PathBuf> {
     let Some(folder) = std::env::var_os(CLIENTS) else {
         cluster_testkit::skip(format!("{CLIENTS} does not name the folder of `cargo xtask clients`"));
         return None;
@@ -70,6 +70,8 @@ fn proc_no_request_that_our_openapi_document_allows_or_forbids_breaks_the_server
     let header = ["--header", "TE: trailers"];
     command.args(["run", &format!("{url}/openapi.json"), "--url", &url, "--checks", CHECKS]).args(header);
     command.args(["--phases", "coverage,fuzzing", "--max-examples", "30", "--seed", "1", "--continue-on-failure"]);
+    // The change feed has no end.
+    command.args(["--exclude-path", "/changes"]);
     let hooks = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/clients/schemathesis_hooks.py");
     command.env("SCHEMATHESIS_HOOKS", hooks);
     // It stores what it has learned in its working directory.

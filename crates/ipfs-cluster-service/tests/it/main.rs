@@ -43,3 +43,4 @@ mod state;
 mod together;
 mod traces;
 mod tree;
+mod view;

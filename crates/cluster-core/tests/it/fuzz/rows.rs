@@ -1,6 +1,10 @@
 //! Checks that hold for the readers of stored pins, exported pins, statuses and keys. The programs in `fuzz/` use this file too.
 
+use cluster_core::feed::Entry;
+use cluster_core::feed::copies::Watch;
+use cluster_core::feed::members::Member;
 use cluster_core::tracker::row::{Class, Row, attention_key, read_attention_key};
+use cluster_types::search::PinQuery;
 use cluster_types::{Cid, Pin, PinOptions, PinProgress, Timestamp, TrackerStatus};
 
 pub(crate) fn samples() -> Vec<Vec<u8>> {
@@ -20,6 +24,8 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
         pin.to_proto(),
         serde_json::to_vec(&pin).expect("JSON"),
         row.encode(),
+        [&[2; 13][..], &[34], &cid.to_bytes(), b"\0\x04name\0"].concat(),
+        b"name=a&match=iprefix&created-after=2030-01-01&sort=name&cursor=AmEA".to_vec(),
         attention_key(Class::Unpin, 7, &cid.sort_key()),
     ]
 }
@@ -36,4 +42,8 @@ pub(crate) fn check(bytes: &[u8]) {
     if let Some((class, due, cid)) = read_attention_key(bytes) {
         assert_eq!(read_attention_key(&attention_key(class, due, &cid.sort_key())), Some((class, due, cid)));
     }
+    assert!(Entry::read_all(bytes).unwrap_or_default().len() <= bytes.len() / 17);
+    assert!(Watch::from_bytes(bytes).is_none_or(|watch| Watch::from_bytes(&watch.to_bytes()) == Some(watch)));
+    assert!(Member::from_bytes(bytes).is_none_or(|member| member.to_bytes() == bytes));
+    let _valid_or_not = PinQuery::from_pairs(&cluster_types::pin_query::parse_query(&String::from_utf8_lossy(bytes)));
 }

@@ -7,6 +7,7 @@
 
 mod cluster;
 mod content;
+mod derived;
 mod ledger;
 mod log;
 mod peer;

@@ -262,6 +262,7 @@ impl Peer {
             tracer: Tracer::default(),
         };
         let cluster = Arc::new(MainCluster::new(self.cluster_config(), parts));
+        let _off_if_the_disk_fails = cluster.open_feed(&Chance::new(0));
         rpc.bind(Components {
             cluster: Arc::clone(&cluster) as Arc<dyn Cluster>,
             consensus: Arc::clone(&consensus),
@@ -400,6 +401,13 @@ impl Peer {
     fn trusted(&self) -> Option<BTreeSet<PeerId>> {
         let names = &self.setup.trusted;
         (!names.iter().any(|name| name == "*")).then(|| names.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    /// Checks the search indexes and the change feed against the pinset.
+    pub(super) fn check_derived(&self) -> Result<(), String> {
+        let pins =
+            self.running.as_ref().map(|running| running.consensus.state().page(None, 10_000).expect("the disk works"));
+        pins.map_or(Ok(()), |pins| super::derived::check(&*self.store, &pins))
     }
 
     /// What the invariants check.

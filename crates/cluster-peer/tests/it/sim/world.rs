@@ -155,7 +155,7 @@ impl World {
             self.run_for(HEALING_STEP)?;
             let view = self.view();
             view.check_safety().map_err(|what| self.told(&what))?;
-            match view.check_healed() {
+            match view.check_healed().and_then(|()| self.peers.iter().try_for_each(Peer::check_derived)) {
                 Ok(()) => return Ok(()),
                 Err(what) if self.scheduler.now() >= until => return Err(self.told(&what)),
                 Err(_) => {}

@@ -1,0 +1,148 @@
+// Uses the dashboard of the first of three peers. Lines on standard output ask the test to stop and start peers.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import fs from "node:fs";
+import { createRequire } from "node:module";
+import path from "node:path";
+
+const [playwright, executablePath, url] = process.argv.slice(2);
+const browser = await createRequire(import.meta.url)(playwright).chromium.launch({ executablePath });
+const context = await browser.newContext({ viewport: { width: 1200, height: 800 }, permissions: ["clipboard-read", "clipboard-write"] });
+const page = await context.newPage(), problems = [];
+page.setDefaultTimeout(90_000);
+page.on("pageerror", (error) => problems.push(error.stack));
+page.on("console", (message) => /Content Security|Trusted/.test(message.text()) && problems.push(message.text()));
+page.on("request", (request) => request.url().includes(url) || problems.push(`a request to ${request.url()}`));
+
+const MARKUP = "<b>bold</b> & \"more\"";
+const order = (line) => (console.log(line), once(process.stdin, "data"));
+const see = (text, within = page) => within.getByText(text).first().waitFor();
+const press = (name, within = page) => within.getByRole("button", { name, exact: true }).last().click();
+const row = (text) => page.getByRole("row").filter({ hasText: text });
+const heading = (name) => page.getByRole("heading", { name, exact: true }).waitFor();
+const shoot = (name) => process.env.CLUSTER_SCREENSHOTS && page.screenshot({ path: `${process.env.CLUSTER_SCREENSHOTS}/${name}.png` });
+
+async function go(name) {
+  await page.getByRole("navigation").getByRole("link", { name }).click();
+  await see(name, page.locator("[aria-current]"));
+}
+
+async function logIn(user, password) {
+  await page.getByLabel("User").fill(user);
+  await page.keyboard.press("Tab");
+  await page.keyboard.type(`${password}\n`);
+}
+
+async function addsFolders() {
+  fs.mkdirSync("holiday/day 1", { recursive: true });
+  for (const name of ["day 1/it's 100% Köln.txt", "day 1.txt", ".secret"]) fs.writeFileSync(`holiday/${name}`, name);
+  await go("Add");
+  const [chooser] = await Promise.all([page.waitForEvent("filechooser"), press("Choose a folder")]);
+  await chooser.setFiles("holiday");
+  await press("Copy link");
+  await see("Link copied");
+  await see("peer1: pinned");
+  const link = await page.evaluate(() => navigator.clipboard.readText());
+  assert.equal(await (await fetch(`${link}/${encodeURI("day 1/it's 100% Köln.txt")}`)).text(), "day 1/it's 100% Köln.txt");
+  assert.equal((await fetch(`${link}/.secret`)).status, 404);
+
+  fs.mkdirSync("reports");
+  for (let i = 0; i < 120; i++) fs.writeFileSync(`reports/${i}.txt`, `${i}`.repeat(1000));
+  await page.getByLabel("Copies").fill("2");
+  const devtools = await context.newCDPSession(page), data = { items: [], files: [path.resolve("reports")], dragOperationsMask: 1 };
+  for (const type of ["dragEnter", "dragOver", "drop"]) await devtools.send("Input.dispatchDragEvent", { type, x: 600, y: 300, data });
+  const dropped = page.locator("section", { has: page.getByRole("heading", { name: "reports" }) });
+  await see(": pinned", dropped);
+  const listing = await (await fetch(`${await dropped.getByRole("link", { name: "Open" }).getAttribute("href")}/`)).text();
+  assert.equal(new Set(listing.match(/\b\d+\.txt/g)).size, 120);
+  await shoot("add");
+}
+
+async function pinsAListAndSearches() {
+  // These CIDs contain their content.
+  const rows = Array.from({ length: 60 }, (_, i) => `f01550001${(i + 16).toString(16)}\t${i ? `note ${i}` : MARKUP}`);
+  await page.getByLabel("CIDs, one per line").fill(["cid\tname", ...rows, "wrong\tx"].join("\n"));
+  await press("Pin");
+  await see("60 pins added, 1 line failed");
+  await go("Pins");
+  await see("62 pins");
+  await press("Next");
+  await row("holiday").and(page.locator("tr:nth-child(-n+12)")).waitFor();
+  await shoot("pins");
+  await page.getByLabel("Name or CID").fill("HOLI");
+  await see(/^1 pin$/);
+  for (const peer of ["peer1", "peer2", "peer3"]) await see(`${peer}: pinned`, row("holiday"));
+  await page.getByLabel("Name or CID").fill("bold");
+  await page.getByRole("button", { name: MARKUP }).press("Enter");
+  await heading(MARKUP);
+  await press("Retry");
+  await shoot("details");
+  await press("Unpin");
+  await heading(`Unpin ${MARKUP}?`);
+  await press("Unpin");
+  await see("No pins found");
+}
+
+async function losesAPeerAndDrainsAnother() {
+  await page.getByLabel("Name or CID").fill("reports");
+  const lost = (await row("reports").innerText()).match(/peer[23]/)[0], other = lost === "peer2" ? "peer3" : "peer2";
+  await go("Overview");
+  await heading("ok");
+  await shoot("three-peers");
+  await order(`stop ${lost}`);
+  await heading("degraded");
+  await see("2 of 3");
+  await see("fewer copies than their minimum");
+  await shoot("failure");
+  await page.getByText("fewer copies than their minimum").waitFor({ state: "detached" });
+  await order(`start ${lost}`);
+  await heading("ok");
+
+  await go("Peers");
+  await see(/\d ms/, row(other));
+  await press("Drain", row(other));
+  await press("Drain", page.getByRole("dialog"));
+  await see(`${other} is drained`);
+  await page.getByAltText("Connections").waitFor();
+  await shoot("peers");
+  await press("Remove", row(other));
+  await press("Remove", page.getByRole("dialog"));
+  await go("Activity");
+  await see(other, row("peer left"));
+  await shoot("activity");
+}
+
+async function readsOnAPhone() {
+  await press("Log out");
+  await page.setViewportSize({ width: 375, height: 740 });
+  await page.emulateMedia({ colorScheme: "dark" });
+  await logIn("rex", "secret");
+  for (const [name, text] of [["Overview", "Free space per peer"], ["Pins", ": pinned"], ["Peers", " ms"], ["Activity", "peer left"]]) {
+    await go(name);
+    await see(text);
+    await shoot(`phone-${name}`);
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 375, name);
+    assert.equal(await page.getByText(/^(Add|Drain|Remove)$/).count(), 0, name);
+  }
+  await order("stop peer1");
+  await see("The peer does not answer");
+  await order("start peer1");
+  await page.getByText("The peer does not answer").waitFor({ state: "hidden" });
+}
+
+try {
+  await page.goto(url);
+  await logIn("ada", "wrong");
+  await see("Wrong user");
+  await logIn("ada", "secret");
+  await see("Nothing is pinned yet");
+  await see("3 of 3");
+  await shoot("empty");
+  for (const step of [addsFolders, pinsAListAndSearches, losesAPeerAndDrainsAnother, readsOnAPhone]) await step();
+  assert.deepEqual(problems, []);
+} catch (error) {
+  console.error(error, problems, (await page.innerText("body")).slice(0, 2000));
+  process.exitCode = 1;
+}
+await browser.close();
+process.exit();

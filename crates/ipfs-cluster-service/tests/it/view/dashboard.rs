@@ -1,0 +1,49 @@
+//! The dashboard in a real Chromium. `data/clients/dashboard.mjs` uses it as a person would, and asks this test to start and
+//! stop peers. With `CLUSTER_SCREENSHOTS=<folder>`, it saves pictures there.
+
+use super::{port, roles};
+use crate::clients::installed;
+use crate::crdt_cluster::{ALONE, can_choose, talkative};
+use crate::place::Place;
+use serde_json::json;
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
+
+#[test]
+fn proc_a_person_adds_finds_and_moves_content_in_a_browser() {
+    let Some(playwright) = installed("js/node_modules/playwright-core") else { return };
+    let folders: Vec<_> = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
+    let mut programs = folders.iter().flat_map(|folder| ["chromium", "chromium-browser"].map(|name| folder.join(name)));
+    let Some(chromium) = programs.find(|path| path.exists()) else {
+        return cluster_testkit::skip("chromium is not installed");
+    };
+    let _alone = ALONE.blocking_lock();
+    let places = [1, 2, 3].map(|number| Place::new(&["--embedded"], &format!("127.0.0.{number}")));
+    for (number, place) in places.iter().enumerate() {
+        place.configure(&places[..number].iter().map(|other| other.address.clone()).collect::<Vec<_>>(), |file| {
+            talkative(file);
+            file["cluster"]["peername"] = json!(format!("peer{}", number + 1));
+            file["cluster"]["monitor_ping_interval"] = json!("3s");
+            file["cluster"]["repinning_delay"] = json!("10s");
+            file["monitor"]["pubsubmon"]["check_interval"] = json!("1s");
+            if number == 0 {
+                roles::add_users(file);
+            }
+        });
+    }
+    let (mut peers, files) = (places.each_ref().map(Place::start), tempfile::tempdir().unwrap());
+    can_choose(&peers[1], 3);
+
+    let mut command = Command::new("node");
+    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/clients/dashboard.mjs")).args([playwright, chromium]);
+    command.arg(format!("http://127.0.0.1:{}/", port(&peers[0].api))).current_dir(files.path());
+    let mut script = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("node runs");
+    for line in BufReader::new(script.stdout.take().unwrap()).lines().map_while(Result::ok) {
+        match line.split_once(" peer").map(|(verb, number)| (verb, number.parse::<usize>().unwrap() - 1)).unwrap() {
+            ("stop", number) => peers[number].kill(),
+            (_, number) => peers[number] = places[number].start(),
+        }
+        writeln!(script.stdin.as_mut().unwrap(), "done").unwrap();
+    }
+    assert!(script.wait().unwrap().success(), "see the output of the script above");
+}
