@@ -398,7 +398,7 @@ pub fn parse_traceparent(text: &str) -> Option<(TraceId, SpanId)> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use cluster_types::{PeerId, PinOptions, Time};
     use parking_lot::Mutex;
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[derive(Default)]
-    struct Kept(Mutex<Vec<Span>>);
+    pub(crate) struct Kept(pub(crate) Mutex<Vec<Span>>);
 
     impl Recorder for Kept {
         fn wants(&self, _: &TraceId) -> bool {

@@ -1,4 +1,4 @@
-//! Keeps the async threads free while the datastore waits for the disk.
+//! Keeps the async threads free while the datastore waits for the disk, and measures its writes and syncs.
 //!
 //! The interface of the datastore is synchronous, and many components call it from their tasks. This wrapper hands the other
 //! tasks of the calling thread to a new one first. That takes longer than a read, or a write that only copies memory, so these
@@ -6,6 +6,7 @@
 
 use crate::datastore::Store;
 use bytes::Bytes;
+use cluster_component::metrics::Metrics;
 use cluster_component::tasks::blocking;
 use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, Visit};
 use std::ops::Bound;
@@ -22,11 +23,12 @@ const IDLE_BELOW: Duration = Duration::from_micros(10);
 pub(crate) struct UnblockingStore {
     inner: Arc<Store>,
     is_slow: AtomicBool,
+    metrics: Arc<Metrics>,
 }
 
 impl UnblockingStore {
-    pub(crate) fn new(inner: Arc<Store>) -> Self {
-        Self { inner, is_slow: AtomicBool::new(false) }
+    pub(crate) fn new(inner: Arc<Store>, metrics: Arc<Metrics>) -> Self {
+        Self { inner, metrics, is_slow: AtomicBool::new(false) }
     }
 
     /// Does short work on this thread, unless the disk is slow.
@@ -57,6 +59,7 @@ impl DatastoreRead for UnblockingStore {
 
 impl Datastore for UnblockingStore {
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
+        let _timer = self.metrics.store_writes.start_timer();
         if self.inner.writes_at_once(&batch) {
             self.unless_slow(|| self.inner.write(batch))
         } else {
@@ -69,6 +72,7 @@ impl Datastore for UnblockingStore {
             let begun = Instant::now();
             let synced = self.inner.sync();
             let took = begun.elapsed();
+            self.metrics.store_syncs.observe(took.as_secs_f64());
             if took >= IDLE_BELOW {
                 self.is_slow.store(took >= SLOW_FROM || synced.is_err(), Ordering::Relaxed);
             }

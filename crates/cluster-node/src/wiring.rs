@@ -7,7 +7,7 @@ use crate::config::{Configuration, peer_id_of};
 use crate::datastore::{self, Store};
 use crate::folder::Folder;
 use crate::identity::Identity;
-use crate::metered::{Metered, MeteredStore};
+use crate::metered::Metered;
 use crate::network;
 use crate::ports::{SystemClock, SystemEntropy};
 use crate::state::keep_only_statuses_of;
@@ -100,8 +100,7 @@ impl Base {
         if let Some(streams) = &streams {
             streams.reached_at(with_peer_id(&host.addresses(), me));
         }
-        let inner = Arc::new(UnblockingStore::new(Arc::clone(&engine)));
-        let store = Arc::new(MeteredStore { inner, metrics: Arc::clone(&metrics) });
+        let store = Arc::new(UnblockingStore::new(Arc::clone(&engine), Arc::clone(&metrics)));
         Ok(Self { me, rpc, clock, store, engine, host, exchange, streams, tracer, traces, metrics })
     }
 }

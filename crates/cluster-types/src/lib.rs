@@ -35,6 +35,7 @@ mod pin_json;
 pub mod pin_proto;
 pub mod pin_query;
 pub mod placement;
+pub mod protobuf;
 pub mod rebalance;
 pub mod search;
 pub mod status;

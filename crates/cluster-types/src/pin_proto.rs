@@ -4,9 +4,10 @@
 //! Writing is canonical. Reading accepts everything that the reference accepts: fields in any order, unknown fields,
 //! and the older map of metadata. It never uses more memory than the bytes that are given justify.
 
+use crate::protobuf::{Malformed, Reader, Value};
 use crate::{Cid, Multiaddr, PeerId, Pin, PinMode, PinOptions, PinType, Placement, Timestamp};
 use std::collections::BTreeMap;
-use unsigned_varint::{decode, encode};
+use unsigned_varint::encode;
 
 /// Why bytes are not a stored pin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -84,7 +85,7 @@ impl Pin {
         pin.max_depth = 0;
         pin.options.origins = Some(Vec::new());
         let mut fields = Reader(bytes);
-        while let Some((number, value)) = fields.next()? {
+        while let Some((number, value)) = fields.field()? {
             match (number, value) {
                 // As in the reference: a CID that cannot be read is ignored, and the key takes precedence anyway.
                 (tag::CID, Value::Bytes(bytes)) => cid = cid.or_else(|| Cid::from_bytes(bytes).ok()),
@@ -110,13 +111,13 @@ impl Placement {
     pub fn of_stored(bytes: &[u8]) -> Option<Self> {
         let (mut kind, mut peers, mut factors) = (PinType::Bad, Vec::new(), (0, 0));
         let mut fields = Reader(bytes);
-        while let Some((number, value)) = fields.next().ok()? {
+        while let Some((number, value)) = fields.field().ok()? {
             match (number, value) {
                 (tag::TYPE, Value::Number(number)) => kind = pin_type(number),
                 (tag::ALLOCATIONS, Value::Bytes(bytes)) => peers.push(peer(bytes).ok()?),
                 (tag::OPTIONS, Value::Bytes(bytes)) => {
                     let mut options = Reader(bytes);
-                    while let Some((number, value)) = options.next().ok()? {
+                    while let Some((number, value)) = options.field().ok()? {
                         match (number, value) {
                             (option_tag::MIN, Value::Number(number)) => factors.0 = unzigzag(number),
                             (option_tag::MAX, Value::Number(number)) => factors.1 = unzigzag(number),
@@ -161,7 +162,7 @@ fn options_to_proto(options: &PinOptions) -> Vec<u8> {
 fn read_options(bytes: &[u8], options: &mut PinOptions) -> Result<(), PinProtoError> {
     let (mut old, mut sorted) = (BTreeMap::new(), BTreeMap::new());
     let mut fields = Reader(bytes);
-    while let Some((number, value)) = fields.next()? {
+    while let Some((number, value)) = fields.field()? {
         match (number, value) {
             (option_tag::MIN, Value::Number(number)) => options.replication_factor_min = unzigzag(number),
             (option_tag::MAX, Value::Number(number)) => options.replication_factor_max = unzigzag(number),
@@ -187,7 +188,7 @@ fn read_options(bytes: &[u8], options: &mut PinOptions) -> Result<(), PinProtoEr
 fn pair(bytes: &[u8]) -> Result<(String, String), PinProtoError> {
     let (mut key, mut value) = (String::new(), String::new());
     let mut fields = Reader(bytes);
-    while let Some((number, field)) = fields.next()? {
+    while let Some((number, field)) = fields.field()? {
         match (number, field) {
             (1, Value::Bytes(bytes)) => key = text("metadata", bytes)?,
             (2, Value::Bytes(bytes)) => value = text("metadata", bytes)?,
@@ -261,44 +262,9 @@ impl Writer {
     }
 }
 
-enum Value<'a> {
-    Number(u64),
-    Bytes(&'a [u8]),
-    Fixed,
-}
-
-struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    fn varint(&mut self) -> Result<u64, PinProtoError> {
-        let (number, rest) = decode::u64(self.0).map_err(|_| PinProtoError::Malformed)?;
-        self.0 = rest;
-        Ok(number)
-    }
-
-    fn take(&mut self, count: u64) -> Result<&'a [u8], PinProtoError> {
-        let count = usize::try_from(count).map_err(|_| PinProtoError::Malformed)?;
-        let (head, rest) = self.0.split_at_checked(count).ok_or(PinProtoError::Malformed)?;
-        self.0 = rest;
-        Ok(head)
-    }
-
-    fn next(&mut self) -> Result<Option<(u64, Value<'a>)>, PinProtoError> {
-        if self.0.is_empty() {
-            return Ok(None);
-        }
-        let key = self.varint()?;
-        let value = match key & 7 {
-            0 => Value::Number(self.varint()?),
-            1 => self.take(8).map(|_| Value::Fixed)?,
-            2 => {
-                let count = self.varint()?;
-                Value::Bytes(self.take(count)?)
-            }
-            5 => self.take(4).map(|_| Value::Fixed)?,
-            _ => return Err(PinProtoError::Malformed),
-        };
-        Ok(Some((key >> 3, value)))
+impl From<Malformed> for PinProtoError {
+    fn from(_: Malformed) -> Self {
+        Self::Malformed
     }
 }
 

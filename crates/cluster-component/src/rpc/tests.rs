@@ -9,7 +9,8 @@ use super::*;
 use crate::errors::NetError;
 use crate::metrics::{CallSide, Metrics};
 use crate::ports::{Clock, Duplex, Wire};
-use crate::trace::{Recorder, Span, SpanKind, TraceId, Tracer, Value};
+use crate::trace::tests::Kept;
+use crate::trace::{Span, SpanKind, Tracer, Value};
 use cluster_types::msgpack::{Pack, Unpack, measure};
 use cluster_types::{PeerId, PinInfo, TrackerStatus};
 use futures::StreamExt;
@@ -330,20 +331,6 @@ fn calls_of_other_peers_are_counted_by_row_and_result() {
     ];
     assert_eq!(kinds.map(|kind| metrics.calls_asked.with_label_values(&kind).get_sample_count()), [1, 2, 0, 1]);
     assert_eq!(metrics.calls_in_flight(CallSide::Asked).get(), 0);
-}
-
-/// Keeps all spans.
-#[derive(Default)]
-struct Kept(Mutex<Vec<Span>>);
-
-impl Recorder for Kept {
-    fn wants(&self, _: &TraceId) -> bool {
-        true
-    }
-
-    fn record(&self, span: Span) {
-        self.0.lock().push(span);
-    }
 }
 
 /// There is one span for each call that has ended, in the order of their ends. Aborted calls have none.

@@ -5,8 +5,9 @@
 //! and size, and data may come before links.
 
 use cluster_types::Cid;
+use cluster_types::protobuf::{Malformed, Reader, Value};
 use ring::digest::{SHA256, digest};
-use unsigned_varint::{decode, encode};
+use unsigned_varint::encode;
 
 /// The codec of dag-pb, and the multihash code of SHA2-256.
 const DAG_PB: u64 = 0x70;
@@ -107,12 +108,12 @@ impl Delta {
 
     fn decode(bytes: &[u8]) -> Result<Self, DeltaError> {
         let mut delta = Self::default();
-        let mut fields = Fields(bytes);
-        while let Some((number, value)) = fields.next()? {
+        let mut fields = Reader(bytes);
+        while let Some((number, value)) = fields.field()? {
             match (number, value) {
-                (1, Field::Bytes(bytes)) => delta.elements.push(Element::decode(bytes)?),
-                (2, Field::Bytes(bytes)) => delta.tombstones.push(Element::decode(bytes)?),
-                (3, Field::Number(priority)) => delta.priority = priority,
+                (1, Value::Bytes(bytes)) => delta.elements.push(Element::decode(bytes)?),
+                (2, Value::Bytes(bytes)) => delta.tombstones.push(Element::decode(bytes)?),
+                (3, Value::Number(priority)) => delta.priority = priority,
                 _ => {}
             }
         }
@@ -141,12 +142,12 @@ impl Element {
     fn decode(bytes: &[u8]) -> Result<Self, DeltaError> {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).map_err(|_| DeltaError::Malformed);
         let mut element = Self::default();
-        let mut fields = Fields(bytes);
-        while let Some((number, value)) = fields.next()? {
+        let mut fields = Reader(bytes);
+        while let Some((number, value)) = fields.field()? {
             match (number, value) {
-                (1, Field::Bytes(bytes)) => element.key = text(bytes)?,
-                (2, Field::Bytes(bytes)) => element.id = text(bytes)?,
-                (3, Field::Bytes(bytes)) => element.value = bytes.to_vec(),
+                (1, Value::Bytes(bytes)) => element.key = text(bytes)?,
+                (2, Value::Bytes(bytes)) => element.id = text(bytes)?,
+                (3, Value::Bytes(bytes)) => element.value = bytes.to_vec(),
                 _ => {}
             }
         }
@@ -183,12 +184,12 @@ impl Node {
     /// When it is not a node with a delta.
     pub fn decode(block: &[u8]) -> Result<Self, DeltaError> {
         let (mut links, mut delta) = (Vec::new(), None);
-        let mut fields = Fields(block);
-        while let Some((number, value)) = fields.next()? {
+        let mut fields = Reader(block);
+        while let Some((number, value)) = fields.field()? {
             match (number, value) {
-                (1, Field::Bytes(bytes)) => delta = Some(Delta::decode(bytes)?),
-                (2, Field::Bytes(_)) if links.len() == LINKS_MAX => return Err(DeltaError::TooManyLinks),
-                (2, Field::Bytes(bytes)) => links.push(link(bytes)?),
+                (1, Value::Bytes(bytes)) => delta = Some(Delta::decode(bytes)?),
+                (2, Value::Bytes(_)) if links.len() == LINKS_MAX => return Err(DeltaError::TooManyLinks),
+                (2, Value::Bytes(bytes)) => links.push(link(bytes)?),
                 _ => {}
             }
         }
@@ -197,9 +198,9 @@ impl Node {
 }
 
 fn link(bytes: &[u8]) -> Result<Cid, DeltaError> {
-    let mut fields = Fields(bytes);
-    while let Some((number, value)) = fields.next()? {
-        if let (1, Field::Bytes(bytes)) = (number, value) {
+    let mut fields = Reader(bytes);
+    while let Some((number, value)) = fields.field()? {
+        if let (1, Value::Bytes(bytes)) = (number, value) {
             return Cid::from_bytes(bytes).map_err(|_| DeltaError::BadLink);
         }
     }
@@ -227,9 +228,9 @@ pub fn encode_heads(heads: &[Cid]) -> Vec<u8> {
 /// When the bytes are not an announcement.
 pub fn decode_heads(bytes: &[u8]) -> Result<Vec<Cid>, DeltaError> {
     let mut heads = Vec::new();
-    let mut fields = Fields(bytes);
-    while let Some((number, value)) = fields.next()? {
-        if let (1, Field::Bytes(bytes)) = (number, value) {
+    let mut fields = Reader(bytes);
+    while let Some((number, value)) = fields.field()? {
+        if let (1, Value::Bytes(bytes)) = (number, value) {
             heads.push(link(bytes)?);
         }
         if heads.len() > LINKS_MAX {
@@ -251,43 +252,8 @@ fn varint_len(number: u64) -> usize {
     (64 - (number | 1).leading_zeros() as usize).div_ceil(7)
 }
 
-enum Field<'a> {
-    Number(u64),
-    Bytes(&'a [u8]),
-    Other,
-}
-
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Fields<'a> {
-    fn number(&mut self) -> Result<u64, DeltaError> {
-        let (number, rest) = decode::u64(self.0).map_err(|_| DeltaError::Malformed)?;
-        self.0 = rest;
-        Ok(number)
-    }
-
-    fn take(&mut self, count: u64) -> Result<&'a [u8], DeltaError> {
-        let count = usize::try_from(count).map_err(|_| DeltaError::Malformed)?;
-        let (head, rest) = self.0.split_at_checked(count).ok_or(DeltaError::Malformed)?;
-        self.0 = rest;
-        Ok(head)
-    }
-
-    fn next(&mut self) -> Result<Option<(u64, Field<'a>)>, DeltaError> {
-        if self.0.is_empty() {
-            return Ok(None);
-        }
-        let key = self.number()?;
-        let field = match key & 7 {
-            0 => Field::Number(self.number()?),
-            1 => self.take(8).map(|_| Field::Other)?,
-            2 => {
-                let count = self.number()?;
-                Field::Bytes(self.take(count)?)
-            }
-            5 => self.take(4).map(|_| Field::Other)?,
-            _ => return Err(DeltaError::Malformed),
-        };
-        Ok(Some((key >> 3, field)))
+impl From<Malformed> for DeltaError {
+    fn from(_: Malformed) -> Self {
+        Self::Malformed
     }
 }

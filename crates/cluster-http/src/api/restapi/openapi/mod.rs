@@ -55,21 +55,9 @@ const OPTIONS: &[&str] = &[
     "metadata",
 ];
 
-/// The query parameters of an add.
+/// The query parameters of an add, in addition to those.
 const ADD: &[&str] = &[
-    "name",
-    "mode",
-    "replication",
-    "replication-min",
-    "replication-max",
-    "user-allocations",
-    "expire-at",
-    "expire-in",
-    "pin-update",
-    "origins",
-    "metadata",
     "shard",
-    "shard-size",
     "layout",
     "chunker",
     "hash",
@@ -158,8 +146,12 @@ fn row(route: Route) -> Row {
         Route::StateDigest => ("Get the digest of this peer's pinset", &[], One("StateDigest")),
         Route::OpenApi => ("Get this OpenAPI document", &[], One("OpenAPI")),
     };
-    let search = if is_search(route) { search::PARAMETERS } else { &[] };
-    Row { summary, query: [query, search].concat(), answer }
+    let shared = match route {
+        Route::Add => OPTIONS,
+        _ if is_search(route) => search::PARAMETERS,
+        _ => &[],
+    };
+    Row { summary, query: [shared, query].concat(), answer }
 }
 
 fn is_search(route: Route) -> bool {
