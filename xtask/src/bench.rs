@@ -8,6 +8,7 @@
 
 mod cluster;
 mod raft;
+mod search;
 
 use anyhow::{Context, Result, bail, ensure};
 use std::fs;
@@ -41,8 +42,9 @@ struct Options {
     only: Option<String>,
 }
 
-/// The parts that can be measured separately: one peer, two peers with crdt, three peers with raft, and adds.
-const PARTS: [&str; 4] = ["peer", "crdt", "raft", "adds"];
+/// The parts that can be measured separately: one peer, two peers with crdt, three peers with raft, adds, searches, and the
+/// cost of what is derived from pins.
+const PARTS: [&str; 6] = ["peer", "crdt", "raft", "adds", "search", "hook"];
 
 impl Options {
     fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
@@ -113,6 +115,12 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     if options.wants("raft") {
         columns[0].extend(raft::measure(&contestants[0], &tools)?);
     }
+    if options.wants("search") {
+        columns[0].extend(search::measure(&contestants[0], &tools, options.pins)?);
+    }
+    if options.wants("hook") {
+        columns[0].extend(search::cost(&contestants, &tools, options.pins)?);
+    }
     print(&contestants, &columns);
     if options.wants("adds") {
         for line in adds(&contestants[0], &tools, options.kubo.as_deref())? {
@@ -170,7 +178,7 @@ fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figu
 
     let kubo = Process::fake_kubo(tools)?;
     let mut peer = Peer::init(contestant, &kubo.address, &[])?;
-    let took = peer.import(tools, pins)?;
+    let took = peer.import(tools, pins, None)?;
     note(&format!("state import of {pins}"), format!("{:.1} s", took.as_secs_f64()));
     let begun = Instant::now();
     peer.start()?;
@@ -305,6 +313,7 @@ struct Peer {
     folder: TempDir,
     api: String,
     daemon: String,
+    variables: Vec<(&'static str, &'static str)>,
     process: Option<Process>,
 }
 
@@ -316,7 +325,7 @@ impl Peer {
     fn init(contestant: &Contestant, daemon: &str, args: &[&str]) -> Result<Self> {
         let (folder, api) = (tempfile::tempdir()?, format!("127.0.0.1:{}", free_port()?));
         let (service, daemon) = (contestant.service.clone(), daemon.to_owned());
-        let peer = Self { service, folder, api, daemon, process: None };
+        let peer = Self { service, folder, api, daemon, variables: Vec::new(), process: None };
         peer.run(&[&["init", "--randomports"], args].concat())?;
         Ok(peer)
     }
@@ -328,6 +337,7 @@ impl Peer {
             command.env("CLUSTER_IPFSHTTP_NODEMULTIADDRESS", &self.daemon);
         }
         command
+            .envs(self.variables.iter().copied())
             .env("CLUSTER_EMBEDDED_GATEWAYMULTIADDRESS", "")
             .env("CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS", multiaddr(&self.api));
         command
@@ -339,10 +349,12 @@ impl Peer {
         Ok(())
     }
 
-    /// Imports this many pins before the peer starts. Returns how long that took.
-    fn import(&self, tools: &Tools, pins: u64) -> Result<Duration> {
+    /// Imports this many pins before the peer starts, allocated to `holder` or to every peer. Returns how long that took.
+    fn import(&self, tools: &Tools, pins: u64, holder: Option<&str>) -> Result<Duration> {
         let file = self.folder.path().join("export.ndjson");
-        fs::write(&file, Command::new(&tools.load).args(["export", &pins.to_string()]).output()?.stdout)?;
+        let mut export = Command::new(&tools.load);
+        export.args(["export", &pins.to_string()]).args(holder).stdout(fs::File::create(&file)?);
+        ensure!(export.status()?.success(), "cannot generate {pins} pins");
         let begun = Instant::now();
         self.run(&["state", "import", "--force", &file.display().to_string()])?;
         Ok(begun.elapsed())

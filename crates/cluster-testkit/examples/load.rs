@@ -5,13 +5,16 @@
 //! * `load 127.0.0.1:9094 list PATH` reads a list.
 //! * `load 127.0.0.1:9094 add MIB [TARGET]` adds one file.
 //! * `load 127.0.0.1:9094 tree FILES [TARGET]` adds one directory with this many small files.
-//! * `load export COUNT` writes a pinset for `state import`.
+//! * `load 127.0.0.1:9094 bulk COUNT FIRST` pins a list with one request.
+//! * `load export COUNT [PEER]` writes a pinset for `state import`. With PEER, the pins are allocated to it, and have
+//!   metadata and different times.
 //!
 //! The target is `/add`, or `/api/v0/add` of a Kubo.
 //!
 //! Works with any peer that speaks the reference's API, so that two can be compared in one run.
 
 use cluster_testkit::chance::xorshift;
+use cluster_types::{Pin, PinOptions, Timestamp};
 use memchr::{memchr, memchr_iter};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -27,7 +30,8 @@ fn main() {
         }
         (Some(host), Some("add"), Some(mib), _) => add(host, mib, args.get(3).map_or("/add", String::as_str)),
         (Some(host), Some("tree"), Some(files), _) => tree(host, files, args.get(3).map_or("/add", String::as_str)),
-        (Some(export), Some(count), ..) if export == "export" => self::export(count.parse().unwrap_or(0)),
+        (Some(export), Some(count), ..) if export == "export" => self::export(count.parse().unwrap_or(0), args.get(2)),
+        (Some(host), Some("bulk"), Some(count), Some(first)) => bulk(host, count, first),
         (Some(host), Some("list"), ..) => list(host, args.get(2).map_or("/allocations", String::as_str)),
         _ => eprintln!(
             "usage: load HOST:PORT pin COUNT CONNECTIONS [FIRST [PEERS]] | \
@@ -50,9 +54,27 @@ fn cid(number: u64) -> String {
 }
 
 /// Writes pins in the format of the reference's exports.
-fn export(count: u64) {
+fn export(count: u64, peer: Option<&String>) {
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
     for number in 0..count {
+        if let Some(peer) = peer {
+            let mut pin = Pin::new(
+                cid(number).parse().expect("a CID"),
+                PinOptions {
+                    name: format!("pin {number}"),
+                    replication_factor_min: 1,
+                    replication_factor_max: 1,
+                    ..PinOptions::default()
+                },
+            );
+            pin.options.metadata = Some([("owner".into(), (number % 1_000).to_string())].into());
+            pin.timestamp = Timestamp::from_unix(1_700_000_000 + number.cast_signed(), 0);
+            pin.allocations.push(peer.parse().expect("a peer ID"));
+            let mut line = Vec::new();
+            pin.write_json(&mut line);
+            out.write_all(&line).and_then(|()| writeln!(out)).expect("written");
+            continue;
+        }
         let line = format!(
             r#"{{"replication_factor_min":-1,"replication_factor_max":-1,"name":"pin {number}","mode":"recursive","shard_size":0,"user_allocations":null,"expire_at":"0001-01-01T00:00:00Z","metadata":null,"pin_update":null,"origins":[],"cid":"{}","type":"pin","allocations":[],"max_depth":-1,"reference":null,"timestamp":"2026-11-22T08:54:58Z"}}"#,
             cid(number)
@@ -98,6 +120,16 @@ fn pin(host: &str, count: u64, connections: u64, first: u64, peers: u64) {
     let at = |share: f64| times[((times.len() - 1) as f64 * share) as usize].as_secs_f64() * 1_000.0;
     let rate = times.len() as f64 / elapsed;
     println!("{count} pins, {connections} connections: {rate:.0}/s, p50 {:.2} ms, p99 {:.2} ms", at(0.5), at(0.99));
+}
+
+fn bulk(host: &str, count: u64, first: u64) {
+    let (list, begun): (String, _) =
+        ((first..first + count).map(|number| cid(number) + "\n").collect(), Instant::now());
+    let mut stream = post(host, "/pins", list.len());
+    stream.write_all(list.as_bytes()).expect("sent");
+    let answer = std::io::read_to_string(stream).expect("answered");
+    println!("list of {count}: {:.0}/s", count as f64 / begun.elapsed().as_secs_f64());
+    assert_eq!((answer.matches("\"cid\"").count() as u64, answer.find("\"error\"")), (count, None));
 }
 
 /// Random bytes that no peer has yet: the seed is the present time, and all blocks differ.

@@ -18,7 +18,7 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Resu
     let kubos = [Process::fake_kubo(tools)?, Process::fake_kubo(tools)?];
     let mut peers = [Peer::init(contestant, &kubos[0].address, &[])?, Peer::init(contestant, &kubos[1].address, &[])?];
     introduce(&peers)?;
-    peers[0].import(tools, pins)?;
+    peers[0].import(tools, pins, None)?;
     peers[0].start()?;
     peers[0].wait_until_tracked()?;
     let mut figures = Vec::new();
