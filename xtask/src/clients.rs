@@ -9,7 +9,8 @@ use std::process::Command;
 const PYTHON: &str = "schemathesis==4.32.5";
 
 /// Installed from npm.
-const JAVASCRIPT: [&str; 2] = ["@nftstorage/ipfs-cluster@5.0.1", "@ipfs-shipyard/pinning-service-compliance@1.8.1"];
+const JAVASCRIPT: [&str; 3] =
+    ["@nftstorage/ipfs-cluster@5.0.1", "@ipfs-shipyard/pinning-service-compliance@1.8.1", "playwright-core@1.64.1"];
 
 /// The variable by which tests find the folder.
 pub(crate) const VARIABLE: &str = "IPFS_CLUSTER_TEST_CLIENTS";

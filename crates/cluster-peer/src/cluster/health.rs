@@ -82,7 +82,7 @@ impl MainCluster {
         health.below_minimum = self.count_copies().await?;
         self.examine_oldest(&mut health.below_minimum, &present).await?;
         Arc::clone(&self).examine_items(&mut health, &present).await?;
-        for peer in self.draining() {
+        for peer in &self.draining() & &present {
             health.drains.extend(self.drain_member(peer, None).await.ok());
         }
         health.copying.seconds_left = self.measure_repairs(health.copying);
@@ -244,29 +244,29 @@ impl MainCluster {
             let advice = "start the peers that have it, or add the content again";
             problems.push((
                 Condition::Critical,
-                format!("{} have no copy at any present peer: {advice}", pins(below.without_copy)),
+                format!("{} no copy at any present peer: {advice}", pins_have(below.without_copy)),
             ));
         }
         if below.pins > below.without_copy {
-            let count = pins(below.pins - below.without_copy);
+            let count = pins_have(below.pins - below.without_copy);
             let advice = match self.config.disable_repinning {
-                true => "they are not reallocated because cluster.disable_repinning is set",
-                false => "they will be reallocated if there are enough other peers",
+                true => "no new copies are made because cluster.disable_repinning is set",
+                false => "new copies will be made if there are enough other peers",
             };
-            problems.push((Condition::Degraded, format!("{count} have fewer copies than their minimum: {advice}")));
+            problems.push((Condition::Degraded, format!("{count} fewer copies than the minimum: {advice}")));
         }
         let failed: u64 = health.errors.iter().map(|error| error.pins).sum();
         if failed > 0 {
             let advice = "see `ipfs-cluster-ctl status --filter error`";
-            problems.push((Condition::Degraded, format!("there are {failed} pin errors: {advice}")));
+            problems.push((Condition::Degraded, format!("{} an error: {advice}", pins_have(failed))));
         }
         health.status = problems.iter().map(|(condition, _)| *condition).max().unwrap_or_default();
         health.problems = problems.into_iter().map(|(_, text)| text).collect();
     }
 }
 
-fn pins(count: u64) -> String {
-    if count == 1 { "1 pin".to_owned() } else { format!("{count} pins") }
+fn pins_have(count: u64) -> String {
+    if count == 1 { "1 pin has".to_owned() } else { format!("{count} pins have") }
 }
 
 pub(super) fn is_below_minimum(placement: &Placement, present: &BTreeSet<PeerId>) -> bool {

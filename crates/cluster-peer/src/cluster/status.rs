@@ -157,7 +157,7 @@ impl MainCluster {
         let list = |peer: PeerId| {
             let (this, now) = (Arc::clone(self), self.parts.clock.now().wall);
             let entry = move |pin: Pin| {
-                let error = "this peer should hold the pin but is missing: start it, or remove it from the cluster";
+                let error = "the peer that should hold the pin is missing: start it, or remove it from the cluster";
                 this.entry(&pin, peer, TrackerStatus::CLUSTER_ERROR, now, error)
             };
             let pins = Arc::clone(&self.state).placed(Arc::new(move |placement| placement.peers.contains(&peer)));

@@ -67,7 +67,7 @@ async function pinsAListAndSearches() {
   await go("Pins");
   await see("62 pins");
   await press("Next");
-  await row("holiday").and(page.locator("tr:nth-child(-n+12)")).waitFor();
+  await page.locator("tbody tr:nth-child(12):last-child").waitFor();
   await shoot("pins");
   await page.getByLabel("Name or CID").fill("HOLI");
   await see(/^1 pin$/);
@@ -92,9 +92,9 @@ async function losesAPeerAndDrainsAnother() {
   await order(`stop ${lost}`);
   await heading("degraded");
   await see("2 of 3");
-  await see("fewer copies than their minimum");
+  await see("fewer copies than the minimum");
   await shoot("failure");
-  await page.getByText("fewer copies than their minimum").waitFor({ state: "detached" });
+  await page.getByText("fewer copies than the minimum").waitFor({ state: "detached" });
   await order(`start ${lost}`);
   await heading("ok");
 

@@ -35,7 +35,7 @@ fn a_list_is_pinned_found_and_unpinned(args: &[&str], edit: fn(&mut Value)) {
 
     let added = run(&peer, &format!("pin add --metadata team=blue -r 1 --allocations here -f {file}"));
     assert_eq!((added.code, &*added.stderr), (1, "line 4: \"nothing\" is not a CID\n3 pins added, 1 line failed\n"));
-    until(&peer, &["status", "--filter", "pinned,error", "--count"], |count| count == "3\n");
+    until(&peer, &["status", "--filter", "pinned", "--count"], |count| count == "2\n");
 
     for (search, expected) in [
         ("pin ls --peer here", "Alpha alps beta"),

@@ -12,6 +12,7 @@ export function pins({ on, signal, query }) {
   let cursors = [], search, typing, refresh;
   const turn = (next) => {
     cursors = next;
+    if (scrollY > form.offsetTop + form.offsetHeight) scrollTo(0, 0);
     search?.abort();
     search = new AbortController();
     const values = Object.fromEntries(new FormData(form));
@@ -109,8 +110,8 @@ export function linkButtons(cid) {
 }
 
 function details(cid) {
-  const body = h("div", h("p.muted", "Asking the peers…")), actions = h("div.row");
-  const opened = dialog("Details of a pin", body, h("div.row", button("Close", () => opened.close()), linkButtons(cid)), actions);
+  const body = h("div", h("p.muted", "Asking the peers…")), actions = h("span.actions");
+  const opened = dialog("Details of a pin", body, h("div.row", button("Close", () => opened.close()), linkButtons(cid), actions));
   const retry = () => request("POST", `pins/${cid}/recover`).then(() => notify("Retrying failed copies.")).then(refresh);
   const refresh = throttled(async () => {
     const explanation = await get(`pins/${cid}/explain`), pin = explanation.in_pinset && (await get(`allocations/${cid}`));
