@@ -4,6 +4,8 @@
 //! (The metrics that peers exchange, such as free space, are separate: `cluster_types::Metric`.)
 
 use parking_lot::Mutex;
+use prometheus::core::Collector;
+use prometheus::proto::MetricFamily;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
 };
@@ -31,6 +33,15 @@ macro_rules! metrics {
             following_since: Mutex<Option<Duration>>,
             /// When changes from other peers last arrived; `None`: this peer is not catching up after its start.
             received_at: Mutex<Option<Duration>>,
+        }
+
+        impl Metrics {
+            /// The metrics with labels that have no value yet. The registry leaves them out.
+            #[must_use]
+            pub fn without_values(&self) -> Vec<MetricFamily> {
+                let all = [$( self.$field.collect(), )*].into_iter().flatten();
+                all.filter(|family| family.get_metric().is_empty()).collect()
+            }
         }
 
         impl Default for Metrics {

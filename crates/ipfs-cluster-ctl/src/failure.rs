@@ -65,7 +65,9 @@ impl Failure {
 
 /// The address in an error of the client, if nothing listens there.
 fn address_without_peer(text: &str) -> Option<&str> {
-    let (dialed, cause) = text.rsplit_once(": dial ")?.1.split_once(": connect: ")?;
+    // A request within the request is the download of a URL that is being added.
+    let (_, dial) = text.rsplit_once(": dial ").filter(|(request, _)| !request.contains("\": Get \""))?;
+    let (dialed, cause) = dial.split_once(": connect: ")?;
     matches!(cause, "connection refused" | "no such file or directory").then_some(dialed.split_once(' ')?.1)
 }
 

@@ -76,7 +76,7 @@ fn invalid_messages_are_refused_with_a_reason() {
         (bytes("1a07 0a05 0170ff7e20"), "unknown hash function"),
         (bytes("1a04 0a02 0170"), "prefix"),
         (large.encode(Version::V1_2_0).into(), "a block of 2097153 bytes"),
-        (many.encode(Version::V1_2_0).into(), "131073 lines"),
+        (many.encode(Version::V1_2_0).into(), "131073 wants and presences"),
     ] {
         let error = Message::decode(bytes).expect_err("refused").to_string();
         assert!(error.contains(told), "{error}");

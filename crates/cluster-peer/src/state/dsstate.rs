@@ -269,6 +269,9 @@ impl State for DsState {
         // While the mark is missing, it is known that the pinset is incomplete.
         self.store.sync()?;
         self.replace_pins(pins)?;
+        // Raft's import and cleanup empty the table directly, before they call this.
+        let totals = totals_of(&*self.store)?;
+        *self.totals() = totals;
         if let Some(mark) = mark {
             // The mark comes after the pins, in a batch of its own: a crash never keeps a later batch without the
             // earlier ones.

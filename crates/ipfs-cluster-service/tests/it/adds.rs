@@ -57,15 +57,16 @@ fn send(peer: &Peer, query: &str, body: &[u8]) -> String {
 /// Checks that the pinset is empty, and that a garbage collection leaves no blocks. An aborted add may take a moment to
 /// end, so this retries.
 fn nothing_is_left(peer: &Peer, home: &Path) {
-    assert_eq!(peer.ctl(&["pin", "ls", "--filter", "all"]).stdout, "");
     let begun = Instant::now();
     loop {
-        let gc = peer.ctl(&["ipfs", "gc"]);
+        let (gc, pins) = (peer.ctl(&["ipfs", "gc"]), peer.ctl(&["pin", "ls", "--filter", "all"]).stdout);
         assert_eq!(gc.code, 0, "{gc:?}");
-        if disk_bytes(home) <= EMPTY_MAX {
+        // Shards are pinned as they arrive, and unpinned when the add has failed.
+        assert!(pins.lines().all(|pin| pin.contains("SHARD-PIN")), "{pins}");
+        if pins.is_empty() && disk_bytes(home) <= EMPTY_MAX {
             return;
         }
-        assert!(begun.elapsed() < DEADLINE, "{} bytes stay: {gc:?}", disk_bytes(home));
+        assert!(begun.elapsed() < DEADLINE, "{} bytes stay: {pins} {gc:?}", disk_bytes(home));
     }
 }
 

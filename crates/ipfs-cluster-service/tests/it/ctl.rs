@@ -60,15 +60,12 @@ fn the_common_commands_work_end_to_end() {
 }
 
 #[test]
-fn an_unreachable_peer_is_a_transport_error() {
-    let run = crate::peer::ctl().args(["--host", "/ip4/127.0.0.1/tcp/1", "id"]).output().expect("the tool runs");
-    let stdout = String::from_utf8_lossy(&run.stdout);
-    assert_eq!(run.status.code(), Some(1));
-    assert!(stdout.contains("Code: 0"), "{stdout}");
-    assert!(
-        stdout.contains("Get \"http://127.0.0.1:1/id\": dial tcp 127.0.0.1:1: connect: connection refused"),
-        "{stdout}"
-    );
+fn an_unreachable_peer_is_a_transport_error_in_json() {
+    let run =
+        crate::peer::CtlRun::of(crate::peer::ctl().args(["--enc", "json", "--host", "/ip4/127.0.0.1/tcp/1", "id"]));
+    let message = "Get \"http://127.0.0.1:1/id\": dial tcp 127.0.0.1:1: connect: connection refused";
+    let error: serde_json::Value = serde_json::from_str(&run.stdout).expect("JSON");
+    assert_eq!((run.code, error), (1, serde_json::json!({"code": 0, "message": message})));
 }
 
 /// A command such as `… | head` must not end with a panic and a stack trace.

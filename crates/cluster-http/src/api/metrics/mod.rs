@@ -135,7 +135,12 @@ impl Sources {
         self.disk(&mut page).await;
         self.store(&mut page);
         process::write(&mut page);
-        page.text()
+        // Tools list the available metrics by these comments.
+        let announced = self.metrics.without_values().into_iter().map(|family| {
+            let (name, kind) = (family.name(), format!("{:?}", family.get_field_type()).to_lowercase());
+            format!("# HELP {name} {}\n# TYPE {name} {kind}\n", family.help())
+        });
+        page.text() + &announced.collect::<String>()
     }
 
     /// The pinset, and the pins of this peer that are not pinned yet.

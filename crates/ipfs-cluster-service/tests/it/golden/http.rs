@@ -15,9 +15,22 @@ fn proc_golden_rest() {
     let mut tally = Tally::new("rest");
     for case in items(&recorded, "cases").filter(|case| !super::is_left_out("rest", text(case, "name"))) {
         world.before(case);
-        tally.add(case, &play(&world, case, ["9094", "9194"]));
+        tally.add(&with_release(case), &play(&world, case, ["9094", "9194"]));
     }
     tally.finish();
+}
+
+/// Adds our field `release` to a recorded answer of `GET /version`, which many cases use to test something else.
+fn with_release(case: &Value) -> Value {
+    let (theirs, mut case) = ("{\"version\":\"1.1.6\"}\n", case.clone());
+    if case["response"]["body"] == theirs {
+        let ours = format!("{{\"version\":\"1.1.6\",\"release\":\"{}\"}}\n", env!("CARGO_PKG_VERSION"));
+        let length = |body: &str| json!(["Content-Length", body.len().to_string()]);
+        let headers = case["response"]["headers"].as_array_mut().into_iter().flatten();
+        headers.filter(|header| **header == length(theirs)).for_each(|header| *header = length(&ours));
+        case["response"]["body"] = ours.into();
+    }
+    case
 }
 
 #[test]
