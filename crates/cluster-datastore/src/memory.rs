@@ -2,7 +2,7 @@
 //! syncs.
 
 use bytes::Bytes;
-use cluster_types::store::{Batch, Change, Datastore, DatastoreRead, Row, StoreError, Table, Visit, is_empty_range};
+use cluster_types::store::{Batch, Change, Datastore, DatastoreRead, Row, StoreError, Table, VisitRow, is_empty_range};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -181,13 +181,7 @@ impl DatastoreRead for MemoryStore {
         Ok(self.rows(table)?.and_then(|rows| rows.get(key).cloned()))
     }
 
-    fn scan(
-        &self,
-        table: Table,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
-    ) -> Result<(), StoreError> {
+    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>, visit: VisitRow<'_>) -> Result<(), StoreError> {
         self.scans.fetch_add(1, Ordering::Relaxed);
         let Some(rows) = self.rows(table)? else { return Ok(()) };
         if is_empty_range(from, to) {

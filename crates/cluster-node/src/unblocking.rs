@@ -8,7 +8,7 @@ use crate::datastore::Store;
 use bytes::Bytes;
 use cluster_component::metrics::Metrics;
 use cluster_component::tasks::blocking;
-use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, Visit};
+use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, VisitRow};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,13 +42,7 @@ impl DatastoreRead for UnblockingStore {
         self.unless_slow(|| self.inner.get(table, key))
     }
 
-    fn scan(
-        &self,
-        table: Table,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
-    ) -> Result<(), StoreError> {
+    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>, visit: VisitRow<'_>) -> Result<(), StoreError> {
         self.unless_slow(|| self.inner.scan(table, from, to, visit))
     }
 

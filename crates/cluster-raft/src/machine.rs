@@ -287,12 +287,11 @@ mod tests {
     use crate::types::{Change, Group, Proposal};
     use bytes::BytesMut;
     use cluster_component::component::StateRead;
-    use cluster_datastore::MemoryStore;
+    use cluster_datastore::{Access, MemoryStore, WatchedStore};
     use cluster_peer::state::dsstate::DsState;
     use cluster_testkit::contract::{cid, pin};
-    use cluster_types::store::{Batch, DatastoreRead, DatastoreReadExt, Row, Table, Visit};
+    use cluster_types::store::{DatastoreReadExt, Table};
     use openraft::CommittedLeaderId;
-    use std::ops::Bound;
     use std::sync::atomic::{AtomicU64, Ordering};
 
     fn group(from: u64, number: u64, change: &Change) -> Group {
@@ -410,49 +409,6 @@ mod tests {
         assert_eq!(handled(), 3 * pieces);
     }
 
-    /// A store that fails after this many writes, as in a power cut.
-    #[derive(Debug)]
-    struct Failing {
-        inner: Arc<MemoryStore>,
-        left: AtomicU64,
-    }
-
-    impl DatastoreRead for Failing {
-        fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-            self.inner.get(table, key)
-        }
-
-        fn scan(
-            &self,
-            table: Table,
-            from: Bound<&[u8]>,
-            to: Bound<&[u8]>,
-            visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
-        ) -> Result<(), StoreError> {
-            self.inner.scan(table, from, to, visit)
-        }
-
-        fn last(&self, table: Table) -> Result<Option<Row>, StoreError> {
-            self.inner.last(table)
-        }
-    }
-
-    impl Datastore for Failing {
-        fn write(&self, batch: Batch) -> Result<(), StoreError> {
-            let left = self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
-            left.map_err(|_| StoreError::Io("the power failed".into()))?;
-            self.inner.write(batch)
-        }
-
-        fn sync(&self) -> Result<(), StoreError> {
-            self.inner.sync()
-        }
-
-        fn disk_bytes(&self) -> u64 {
-            0
-        }
-    }
-
     /// Wherever a crash interrupts the installation of a snapshot, the pinset is the old one or the new one, never a
     /// part.
     #[test]
@@ -465,12 +421,19 @@ mod tests {
         let (mut cut, mut seen) = (0, std::collections::BTreeSet::new());
         loop {
             let memory = Arc::new(MemoryStore::new());
-            let failing = Arc::new(Failing { inner: Arc::clone(&memory), left: AtomicU64::new(u64::MAX) });
+            let writes_left = Arc::new(AtomicU64::new(u64::MAX));
+            let left = Arc::clone(&writes_left);
+            let failing = Arc::new(WatchedStore::new(Arc::clone(&memory), move |access| {
+                let counted = left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+                    left.checked_sub((access == Access::Write).into())
+                });
+                counted.map(drop).map_err(|_| StoreError::Io("the power failed".into()))
+            }));
             let store: Arc<dyn Datastore> = failing.clone();
             let behind = open(&store, Arc::new(DsState::open(Arc::clone(&store)).expect("opened")));
             behind.apply([entry(1, group(2, 1, &Change::Put(pin(99, "old").to_proto())))]).expect("applied");
             memory.sync().expect("synced");
-            failing.left.store(cut, Ordering::SeqCst);
+            writes_left.store(cut, Ordering::SeqCst);
             let installed = behind.install(&snapshot.meta, (*snapshot.snapshot).clone());
 
             for kept in [0, usize::MAX] {

@@ -171,6 +171,9 @@ impl Batch {
 /// The result of a visitor of [`DatastoreRead::scan`]: continue, or stop here.
 pub type Visit = ControlFlow<()>;
 
+/// The visitor of a scan. It gets the key and the value of each row.
+pub type VisitRow<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Visit;
+
 /// A row as [`DatastoreReadExt::page`] returns it: key and value.
 pub type Row = (Bytes, Bytes);
 
@@ -188,13 +191,7 @@ pub trait DatastoreRead: Send + Sync {
     ///
     /// # Errors
     /// When the store cannot be read. Rows before the error have been visited.
-    fn scan(
-        &self,
-        table: Table,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
-    ) -> Result<(), StoreError>;
+    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>, visit: VisitRow<'_>) -> Result<(), StoreError>;
 
     /// Returns the last row of a table, by key.
     ///
@@ -225,12 +222,7 @@ pub trait DatastoreReadExt: DatastoreRead {
     ///
     /// # Errors
     /// When the store cannot be read.
-    fn scan_prefix(
-        &self,
-        table: Table,
-        prefix: &[u8],
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
-    ) -> Result<(), StoreError> {
+    fn scan_prefix(&self, table: Table, prefix: &[u8], visit: VisitRow<'_>) -> Result<(), StoreError> {
         let end = end_of_prefix(prefix);
         let to = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         self.scan(table, Bound::Included(prefix), to, visit)

@@ -4,7 +4,7 @@ use super::entry::{Entry, ROW_ENTRIES_MAX};
 use super::keys::{EVENTS, LOG, number_in, numbered};
 use cluster_types::Timestamp;
 use cluster_types::event::{Cursor, Event};
-use cluster_types::store::{Batch, DatastoreRead, StoreError, Table, Visit};
+use cluster_types::store::{Batch, DatastoreRead, StoreError, Table, VisitRow};
 use std::ops::{Bound, ControlFlow};
 
 /// About this many bytes are read at a time: some thousand events.
@@ -94,12 +94,7 @@ impl Log {
 }
 
 /// Visits the rows whose last event has a number in this range.
-fn scan(
-    store: &dyn DatastoreRead,
-    from: u64,
-    to: u64,
-    visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
-) -> Result<(), StoreError> {
+fn scan(store: &dyn DatastoreRead, from: u64, to: u64, visit: VisitRow<'_>) -> Result<(), StoreError> {
     if from >= to {
         return Ok(());
     }

@@ -2,15 +2,15 @@
 //! was not synced. In the end the daemon must have pinned what the pinset wants.
 
 use crate::seeds;
-use bytes::Bytes;
 use cluster_core::tracker::machine::{Aim, Config, Effect, Event, Failure, Kind, OpId, Tracker, read};
 use cluster_core::tracker::row::Class;
-use cluster_datastore::MemoryStore;
+use cluster_datastore::{Access, MemoryStore, WatchedStore};
 use cluster_testkit::Chance;
-use cluster_types::store::{Change, Datastore, DatastoreRead, DatastoreReadExt, StoreError, Table, Visit};
+use cluster_types::store::{Change, Datastore, DatastoreReadExt, Table};
 use cluster_types::{Cid, PinProgress, Timestamp, TrackerStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -527,7 +527,11 @@ fn repinning_keeps_the_known_size() {
 /// A store steps over deleted rows one by one. After 200,000 pins, that is too expensive forevery tick.
 #[test]
 fn the_index_is_read_only_when_something_in_it_is_due() {
-    let (store, mut now) = (CountsScans::default(), Timestamp::from_unix(1_000_000, 0));
+    let (scans, mut now) = (AtomicUsize::new(0), Timestamp::from_unix(1_000_000, 0));
+    let store = WatchedStore::new(Arc::default(), |access| {
+        scans.fetch_add((access == Access::Scan).into(), Ordering::Relaxed);
+        Ok(())
+    });
     let mut machine = Tracker::new(config());
     let mut give = |now, event: Option<Event>| {
         let mut effects = Vec::new();
@@ -536,12 +540,12 @@ fn the_index_is_read_only_when_something_in_it_is_due() {
         }
         for effect in effects.extract_if(.., |effect| matches!(effect, Effect::Record(_))) {
             let Effect::Record(batch) = effect else { continue };
-            store.rows.write(batch).expect("written");
+            store.write(batch).expect("written");
         }
         machine.begin(now, &store, &mut effects).expect("begun");
         let op =
             effects.into_iter().find_map(|effect| if let Effect::Start(op, ..) = effect { Some(op) } else { None });
-        (op, store.scans.swap(0, Ordering::Relaxed))
+        (op, scans.swap(0, Ordering::Relaxed))
     };
     for number in 0..10 {
         let (op, _) = give(now, Some(Event::Track(cid(number), Aim::Pinned(now))));
@@ -561,31 +565,4 @@ fn the_index_is_read_only_when_something_in_it_is_due() {
     assert_eq!(give(soon, None), (None, 0), "nothing is due");
     let (again, _) = give(now.saturating_add(Duration::from_secs(2)), None);
     assert!(again.is_some(), "the failed pin is retried");
-}
-
-#[derive(Default)]
-struct CountsScans {
-    rows: MemoryStore,
-    scans: AtomicUsize,
-}
-
-impl DatastoreRead for CountsScans {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.rows.get(table, key)
-    }
-
-    fn scan(
-        &self,
-        table: Table,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
-    ) -> Result<(), StoreError> {
-        self.scans.fetch_add(1, Ordering::Relaxed);
-        self.rows.scan(table, from, to, visit)
-    }
-
-    fn last(&self, table: Table) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        self.rows.last(table)
-    }
 }

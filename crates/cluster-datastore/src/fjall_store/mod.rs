@@ -17,7 +17,7 @@ use self::engine::Engine;
 use self::error::{check_key, from_engine};
 use self::unsynced::Unsynced;
 use bytes::Bytes;
-use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, Visit};
+use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, VisitRow};
 use fjall::Readable;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::fmt;
@@ -187,13 +187,7 @@ impl DatastoreRead for FjallStore {
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
-    fn scan(
-        &self,
-        table: Table,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
-    ) -> Result<(), StoreError> {
+    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>, visit: VisitRow<'_>) -> Result<(), StoreError> {
         let engine = self.engine()?;
         let Some(keyspace) = engine.table(table) else { return Ok(()) };
         // A snapshot, because the engine's plain ranges also see later writes.

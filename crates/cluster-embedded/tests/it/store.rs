@@ -3,15 +3,14 @@
 use crate::support::{bytes, file};
 use bytes::Bytes;
 use cid::Cid;
-use cluster_datastore::MemoryStore;
+use cluster_datastore::{Access, MemoryStore, WatchedStore};
 use cluster_embedded::store::{BlockError, Blockstore, Limits, Root};
 use cluster_testkit::disk::{Disk, DiskFault, LostPages};
-use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, Visit};
+use cluster_types::store::{Datastore, StoreError};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use std::fs::OpenOptions;
 use std::io::{Read, Seek, SeekFrom, Write};
-use std::ops::Bound;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -307,57 +306,20 @@ fn moved_blocks_survive_a_crash_at_any_step_of_the_move() {
 
 type Interruption = Box<dyn FnOnce() + Send>;
 
-/// A datastore that calls a function just before a certain row is read.
-struct Interrupted {
-    store: Arc<MemoryStore>,
-    before: Mutex<Option<(Vec<u8>, Interruption)>>,
-}
-
-impl DatastoreRead for Interrupted {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let before = self.before.lock().take_if(|(row, _)| row.as_slice() == key);
-        if let Some((_, interrupt)) = before {
-            interrupt();
-        }
-        self.store.get(table, key)
-    }
-
-    fn scan(
-        &self,
-        table: Table,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
-    ) -> Result<(), StoreError> {
-        self.store.scan(table, from, to, visit)
-    }
-
-    fn last(&self, table: Table) -> Result<Option<Row>, StoreError> {
-        self.store.last(table)
-    }
-}
-
-impl Datastore for Interrupted {
-    fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        self.store.write(batch)
-    }
-
-    fn sync(&self) -> Result<(), StoreError> {
-        self.store.sync()
-    }
-
-    fn disk_bytes(&self) -> u64 {
-        0
-    }
-}
-
 /// An add syncs everything, including the copies that a collection has made. If that sync fails, the collection must
 /// notice, although its own sync succeeds.
 #[test]
 fn a_segment_is_kept_if_another_caller_fails_to_sync_its_copies() {
     let folder = tempfile::tempdir().expect("temp folder");
     let memory = Arc::new(MemoryStore::new());
-    let index = Arc::new(Interrupted { store: Arc::clone(&memory), before: Mutex::default() });
+    // What happens just before the row with this key is read.
+    let planned = Arc::new(Mutex::new(None::<(Vec<u8>, Interruption)>));
+    let plan = Arc::clone(&planned);
+    let index = Arc::new(WatchedStore::new(Arc::clone(&memory), move |access| {
+        let due = plan.lock().take_if(|(key, _)| access == Access::Get(key));
+        due.into_iter().for_each(|(_, interrupt)| interrupt());
+        Ok(())
+    }));
     let store = Blockstore::open(folder.path(), Arc::clone(&index) as _, Limits::NONE).expect("opened");
     let store = Arc::new(store);
     // The blocks are so large that each is copied separately.
@@ -375,7 +337,7 @@ fn a_segment_is_kept_if_another_caller_fails_to_sync_its_copies() {
         adder.commit(&lease).expect_err("refused");
         memory.break_writes(None);
     };
-    *index.before.lock() = Some((second.hash().to_bytes(), Box::new(failing_sync)));
+    *planned.lock() = Some((second.hash().to_bytes(), Box::new(failing_sync)));
 
     let collected = store.collect(|tell| {
         tell(Root::Single(first))?;

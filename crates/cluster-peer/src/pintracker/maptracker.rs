@@ -6,7 +6,7 @@
 use super::config::MapTrackerConfig;
 use super::shell::{Memory, Parts, TrackerComponent};
 use bytes::Bytes;
-use cluster_types::store::{Batch, Change, Datastore, DatastoreRead, Row, StoreError, Table, Visit, is_empty_range};
+use cluster_types::store::{Batch, Change, Datastore, DatastoreRead, Row, StoreError, Table, VisitRow, is_empty_range};
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -40,13 +40,7 @@ impl DatastoreRead for StatusMap {
         Ok(self.read().get(&table).and_then(|rows| rows.get(key).cloned()))
     }
 
-    fn scan(
-        &self,
-        table: Table,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
-    ) -> Result<(), StoreError> {
+    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>, visit: VisitRow<'_>) -> Result<(), StoreError> {
         let tables = self.read();
         let Some(rows) = tables.get(&table).filter(|_| !is_empty_range(from, to)) else { return Ok(()) };
         for (key, value) in rows.range::<[u8], _>((from, to)) {

@@ -6,7 +6,9 @@
 use super::recent::Recent;
 use bytes::Bytes;
 use cluster_core::tracker::row::waits;
-use cluster_types::store::{Batch, Change, Datastore, DatastoreRead, DatastoreReadExt, Row, StoreError, Table, Visit};
+use cluster_types::store::{
+    Batch, Change, Datastore, DatastoreRead, DatastoreReadExt, Row, StoreError, Table, VisitRow,
+};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -95,13 +97,7 @@ impl DatastoreRead for Rows {
         }
     }
 
-    fn scan(
-        &self,
-        table: Table,
-        from: Bound<&[u8]>,
-        to: Bound<&[u8]>,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
-    ) -> Result<(), StoreError> {
+    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>, visit: VisitRow<'_>) -> Result<(), StoreError> {
         self.store.scan(table, from, to, visit)
     }
 
