@@ -1,4 +1,4 @@
-//! Fits text into the columns of a terminal, and replaces control characters.
+//! Fits text into the columns of a terminal, replaces control characters, and reads secrets.
 
 use console::{Alignment, Term, pad_str, truncate_str};
 
@@ -7,6 +7,14 @@ use console::{Alignment, Term, pad_str, truncate_str};
 pub fn columns() -> Option<usize> {
     let terminal = Term::stdout();
     terminal.is_term().then(|| usize::from(terminal.size().1))
+}
+
+/// Reads a line from the terminal without showing it. Standard error must be that terminal.
+///
+/// # Errors
+/// When the terminal cannot be read.
+pub fn read_hidden_line() -> std::io::Result<String> {
+    Term::stderr().read_secure_line()
 }
 
 /// Shows control characters as `�`, because names come from other people and could contain commands for the terminal.

@@ -11,6 +11,7 @@ use crate::inspect::{Finding, unknown_names};
 use crate::source;
 use cluster_component::config::{ComponentConfig, ConfigError, Document, Environment, Section};
 use cluster_component::errors::io_text;
+use cluster_component::text::read_text_file;
 use cluster_crdt::CrdtConfig;
 pub use cluster_embedded::EmbeddedConfig;
 pub use cluster_http::api::ipfsproxy::IpfsProxyConfig;
@@ -28,6 +29,10 @@ pub use cluster_transport::is_dnsaddr;
 use cluster_types::{Multiaddr, PeerId};
 use cluster_webhooks::WebhooksConfig;
 use std::net::{IpAddr, TcpListener};
+
+/// The warning about a configuration without a secret.
+pub(crate) const NO_SECRET: &str = "there is no secret, so everybody who reaches this peer can join the cluster: set the same \
+                                    one at all peers (generate it with `openssl rand -hex 32`)";
 
 /// A peer's configuration.
 #[derive(Debug, Clone, PartialEq)]
@@ -121,10 +126,22 @@ impl Configuration {
     /// As [`load`](Self::load).
     pub fn load_to_start(folder: &Folder, environment: &Environment) -> Result<Self, ConfigError> {
         let (configuration, fetched) = Self::load_document(folder, environment)?;
+        if configuration.cluster.secret.bytes().is_none() {
+            tracing::warn!("cluster.secret: {NO_SECRET}");
+        }
         if let Some((url, document)) = fetched {
             source::keep(&url, &document, folder);
         }
         Ok(configuration)
+    }
+
+    /// Returns the secret in `service.json`, without applying variables or fetching a URL. `None`: the file is missing or
+    /// invalid, or only contains a URL.
+    #[must_use]
+    pub fn saved_secret(folder: &Folder) -> Option<Secret> {
+        let document = Document::parse(&read_file(folder).ok()?).ok()?;
+        let cluster = document.load::<ClusterConfig>(&Environment::default()).ok()?;
+        cluster.present.then_some(cluster.config.secret)
     }
 
     /// If the file only contains a URL, also returns that URL and the fetched configuration.
@@ -337,7 +354,7 @@ fn log_unsupported(document: &Document) {
 /// Reads `service.json`. The error says what to do if there is none.
 pub(crate) fn read_file(folder: &Folder) -> Result<String, String> {
     let path = folder.service_json();
-    std::fs::read_to_string(&path).map_err(|error| {
+    read_text_file(&path).map_err(|error| {
         let hint = match error.kind() {
             std::io::ErrorKind::NotFound => {
                 format!(" (to create one, run: ipfs-cluster-service --config {} init)", folder.path().display())

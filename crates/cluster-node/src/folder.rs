@@ -1,6 +1,7 @@
 //! The folder of a peer: where its files are, and the lock that prevents a second process from using it.
 
 use cluster_component::errors::io_text;
+use cluster_component::text::read_text_file;
 use cluster_types::{Multiaddr, PeerId};
 use rustix::fs::{FlockOperation, fcntl_lock};
 use std::collections::BTreeSet;
@@ -60,7 +61,7 @@ impl Folder {
     /// As [`peers_in`](Self::peers_in), with the addresses.
     #[must_use]
     pub fn addresses_in(&self, file: &str) -> Vec<Multiaddr> {
-        let text = std::fs::read_to_string(self.peerstore(file)).unwrap_or_default();
+        let text = read_text_file(self.peerstore(file)).unwrap_or_default();
         text.lines().filter_map(|line| line.trim().parse().ok()).collect()
     }
 

@@ -4,6 +4,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cluster_component::config::Environment;
+use cluster_component::text::{json_problem, read_text_file};
 use cluster_types::PeerId;
 use libp2p_identity::Keypair;
 use serde::{Deserialize, Serialize};
@@ -87,7 +88,8 @@ impl Identity {
     /// # Errors
     /// As [`from_texts`](Self::from_texts), and when the text is not a JSON object.
     pub fn parse(text: &str, environment: &Environment) -> Result<Self, IdentityError> {
-        let file: File = serde_json::from_str(text).map_err(|e| IdentityError(format!("it is not valid JSON: {e}")))?;
+        let invalid = |e| IdentityError(format!("it is not valid JSON: {}", json_problem(text.as_bytes(), 0, &e)));
+        let file: File = serde_json::from_str(text).map_err(invalid)?;
         let own = Self::from_texts(&file.id, &file.private_key)?;
         let (id, private_key) = given(environment);
         if id.is_none() && private_key.is_none() {
@@ -119,7 +121,7 @@ impl Identity {
         if !path.exists() && Self::is_given(environment) {
             return Self::given_or_new(environment).map_err(|e| IdentityError(format!("{OF_VARIABLES}{e}")));
         }
-        let text = std::fs::read_to_string(path).map_err(|e| e.to_string());
+        let text = read_text_file(path).map_err(|e| e.to_string());
         text.and_then(|text| Self::parse(&text, environment).map_err(|e| e.0)).map_err(|reason| {
             let of_file = format!("error loading identity from {}: {reason}", path.display());
             IdentityError(if reason.starts_with(OF_VARIABLES) { reason } else { of_file })

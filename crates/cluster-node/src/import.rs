@@ -5,6 +5,9 @@
 //! parts ("runs"), which are written to a temporary file one after the other, and merged when they are read back. If
 //! all pins fit into one run, they keep their own order: the DAG is then the same as after an import by the reference.
 
+mod reader;
+
+use self::reader::PinReader;
 use crate::state::{OfflineError, Overrides};
 use cluster_types::cid::CidError;
 use cluster_types::{Cid, Pin};
@@ -21,15 +24,9 @@ const RUN_BYTES: usize = 16 << 20;
 /// How many bytes of each run are read at a time. An import of 100 million pins has some 2,000 runs.
 const READ_AHEAD: usize = 32 << 10;
 
-/// How many bytes of the input are read at a time.
-const INPUT_BYTES: usize = 256 << 10;
-
 /// How many parts of the pins may wait for the next thread, and how many rows a sorted part has.
 const PARTS_AHEAD: usize = 4;
 const PART_ROWS: usize = 1_000;
-
-/// The largest pin in the input, in bytes.
-const PIN_BYTES_MAX: usize = 8 << 20;
 
 /// The valid pins of an import. Each CID comes only once: if the input has several pins of it, the last one counts.
 #[derive(Debug)]
@@ -42,10 +39,9 @@ pub(crate) struct Checked {
 }
 
 impl Checked {
-    /// Reads all pins of the input: JSON values one after the other, as `state export` writes them. Another thread sorts and
-    /// writes them meanwhile.
+    /// Reads all pins of the input. Another thread sorts and writes them meanwhile.
     pub(crate) fn read(input: &mut impl Read, overrides: &Overrides) -> Result<Self, OfflineError> {
-        let mut values = Values { input, buffer: Vec::new(), lines: 0, pins: 0 };
+        let mut values = PinReader::new(cluster_component::text::utf8_reader(input)?);
         std::thread::scope(|scope| {
             let (read, pins) = mpsc::sync_channel(PARTS_AHEAD);
             let writing = scope.spawn(move || write_runs(pins, overrides));
@@ -59,7 +55,7 @@ impl Checked {
             }
             drop(read);
             let written = writing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-            written.map(|(file, ends)| Self { file, ends, count: values.pins })
+            written.map(|(file, ends)| Self { file, ends, count: values.pins() })
         })
     }
 
@@ -121,51 +117,6 @@ fn write_runs(parts: mpsc::Receiver<Vec<Pin>>, overrides: &Overrides) -> Result<
     write_run(&if ends.is_empty() { as_they_came(rows) } else { sorted(rows) }, &mut out)?;
     ends.push(out.stream_position()?);
     Ok((out.into_inner().map_err(io::IntoInnerError::into_error)?, ends))
-}
-
-/// Reads JSON values from the input, as many at a time as are complete in the buffer.
-struct Values<'a, R> {
-    input: &'a mut R,
-    buffer: Vec<u8>,
-    /// How many lines came before the buffer.
-    lines: usize,
-    pins: u64,
-}
-
-impl<R: Read> Values<'_, R> {
-    /// Reads more input, and calls `each` for every complete pin. Returns `false` at the end.
-    fn next_pins(&mut self, each: &mut dyn FnMut(Pin)) -> Result<bool, OfflineError> {
-        let held = self.buffer.len();
-        let read = self.input.by_ref().take(INPUT_BYTES as u64).read_to_end(&mut self.buffer)?;
-        let mut values = serde_json::Deserializer::from_slice(&self.buffer).into_iter::<Pin>();
-        let mut whole = 0;
-        let cut = loop {
-            match values.next() {
-                None => break None,
-                Some(Ok(pin)) => {
-                    self.pins += 1;
-                    whole = values.byte_offset();
-                    each(pin);
-                }
-                // The pin is cut off: the rest is not read yet.
-                Some(Err(error)) if error.is_eof() && read > 0 && held < PIN_BYTES_MAX => break None,
-                Some(Err(error)) => break Some(error),
-            }
-        };
-        if let Some(error) = cut {
-            let (text, too_large) = (error.to_string(), format!("it is larger than {PIN_BYTES_MAX} bytes"));
-            let reason = match text.rsplit_once(" at line ") {
-                _ if error.is_eof() && read > 0 => &too_large,
-                Some((reason, _)) => reason,
-                None => &text,
-            };
-            let line = self.lines + error.line();
-            return Err(OfflineError::Pin { number: self.pins + 1, reason: format!("{reason} (line {line})") });
-        }
-        self.lines += self.buffer[..whole].iter().filter(|byte| **byte == b'\n').count();
-        self.buffer.drain(..whole);
-        Ok(read > 0)
-    }
 }
 
 /// The sort key of a pin, and the pin in its stored form.
@@ -282,12 +233,13 @@ impl Iterator for Merged {
 
 #[cfg(test)]
 mod tests {
+    use super::reader::{INPUT_BYTES, PIN_BYTES_MAX};
     use super::*;
     use cluster_types::{PinMode, PinOptions, Timestamp};
     use proptest::prelude::*;
 
-    fn rows(input: &str) -> Result<Vec<(Cid, Pin)>, OfflineError> {
-        let checked = Checked::read(&mut input.as_bytes(), &Overrides::default())?;
+    fn rows(input: &(impl AsRef<[u8]> + ?Sized)) -> Result<Vec<(Cid, Pin)>, OfflineError> {
+        let checked = Checked::read(&mut input.as_ref(), &Overrides::default())?;
         let rows =
             checked.into_rows()?.map(|row| row.map(|(cid, pin)| (cid, Pin::from_proto(&pin, None).expect("pin"))));
         rows.collect()
@@ -334,13 +286,43 @@ mod tests {
         let fault = |input: &str| rows(input).expect_err("refused").to_string();
 
         let text = fault(&[json(1, ""), json(2, ""), "\n{\"cid\":\"x\"}".into()].concat());
-        assert!(text.starts_with("pin 3 of the import is invalid: ") && text.contains("(line 4)"), "{text}");
+        assert!(text.starts_with("pin 3 of the import is invalid: ") && text.contains("line 4: "), "{text}");
 
         let text = fault(&json(1, &"n".repeat(PIN_BYTES_MAX + 2 * INPUT_BYTES)));
-        assert!(text.contains("pin 1 of the import is invalid: it is larger than 8388608 bytes"), "{text}");
+        assert!(text.contains("pin 1 of the import is invalid: line 1: it is larger than 8388608 bytes"), "{text}");
 
         let text = fault(&json(1, "").replace('}', ""));
         assert!(text.contains("pin 1") && text.contains("EOF while parsing"), "{text}");
+    }
+
+    /// The input is longer than what is read at a time.
+    #[test]
+    fn an_array_in_any_encoding_gives_the_same_pins_as_lines() {
+        let lines: Vec<String> = (0..5_000).map(|number| json(number, "Köln")).collect();
+        let expected = rows(&lines.concat()).expect("read");
+        let array = format!("[\r\n{}]\r\n", lines.join(" , "));
+        let utf16 = format!("\u{feff}{array}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let windows = array.chars().map(|c| u8::try_from(c).expect("Latin-1")).collect();
+
+        for bytes in [format!("\u{feff}{array}").into_bytes(), utf16, windows] {
+            assert!(rows(&bytes).expect("read") == expected);
+        }
+        assert_eq!(expected.len(), 5_000);
+    }
+
+    /// An array that was cut off between two pins must not replace the pinset.
+    #[test]
+    fn a_malformed_array_is_refused() {
+        let (one, two) = (json(1, ""), json(2, ""));
+        for (input, expected) in [
+            (format!("[{one},{two}"), "line 3: the array has no end: the file is cut off"),
+            (format!("[{one},"), "line 2: the array has no end: the file is cut off"),
+            (format!("[{one}{two}]"), "line 2: expected `,` or `]`"),
+            (format!("[{one},]"), "line 2: trailing comma: remove it"),
+        ] {
+            let text = rows(&input).expect_err("refused").to_string();
+            assert!(text.contains(expected), "{text}");
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ mod page;
 pub use self::page::page;
 
 use crate::choice::AllocatorChoice;
-use crate::config::{Configuration, RaftConfig, needs_cluster, peer_id_of, read_file};
+use crate::config::{Configuration, NO_SECRET, RaftConfig, needs_cluster, peer_id_of, read_file};
 use crate::datastore::{FjallConfig, OTHER_STORES};
 use crate::folder::Folder;
 use crate::informers::Informers;
@@ -72,7 +72,7 @@ pub fn each(visitor: &mut impl Visit) {
 pub enum Grade {
     /// The peer does not start with it.
     Mistake,
-    /// The peer starts, but something in the file has no effect.
+    /// The peer starts, but something in the file has no effect or is unsafe.
     Notice,
 }
 
@@ -138,6 +138,9 @@ fn findings_in(document: &Document, text: &str, folder: &Folder, environment: &E
                     let message =
                         "none of these addresses is supported: add a TCP address, such as /ip4/0.0.0.0/tcp/9096";
                     found.push(mistake(text, "cluster.listen_multiaddress", message.into()));
+                }
+                if configuration.cluster.secret.bytes().is_none() {
+                    found.push(notice(text, "cluster.secret", NO_SECRET.into()));
                 }
                 if configuration.informers.is_empty() {
                     let message = "a peer needs at least one informer: add the section informer.disk";

@@ -4,7 +4,7 @@
 //!
 //! * The configuration: [`folder`] (where the files are), [`identity`], [`config`] (all sections together), [`choice`],
 //!   [`informers`] and [`datastore`] (which implementations the configuration chooses), [`source`] (fetches a
-//!   configuration from a URL), [`inspect`] (`config check` and `config show`).
+//!   configuration from a URL), [`edit`] (changes single keys), [`inspect`] (`config check` and `config show`).
 //! * The running peer: [`node`] (start, join, stop), `wiring` (creates and connects the components), `apis` (the HTTP
 //!   APIs), [`ports`] (clock, tasks and random numbers of a real process), [`run`] (runs until a signal arrives),
 //!   [`notify`] (messages to the service manager), [`limits`] (of the operating system), [`logging`].
@@ -17,6 +17,7 @@ mod apis;
 pub mod choice;
 pub mod config;
 pub mod datastore;
+pub mod edit;
 pub mod folder;
 pub mod free_ports;
 pub mod identity;
@@ -40,3 +41,6 @@ mod wiring;
 
 pub use cluster_http::api::restapi::openapi::text as openapi;
 pub use cluster_peer::cluster::VERSION;
+
+/// The version of this project. [`VERSION`] is that of the reference, which clients compare.
+pub const RELEASE: &str = env!("CARGO_PKG_VERSION");

@@ -108,6 +108,12 @@ impl Node {
         self.identity.id()
     }
 
+    /// Returns the addresses that it announces to other peers, without its peer ID.
+    #[must_use]
+    pub fn addresses(&self) -> Vec<Multiaddr> {
+        self.host.addresses()
+    }
+
     /// Returns the addresses of its APIs, without that of the gateway.
     #[must_use]
     pub fn api_addresses(&self) -> Vec<Multiaddr> {

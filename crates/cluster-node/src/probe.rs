@@ -1,10 +1,12 @@
-//! Asks an IPFS daemon something, without a running peer.
+//! Asks an IPFS daemon or another peer something, without a running peer.
 
+use crate::config::{Secret, members_at};
 use crate::ports::SystemClock;
 use cluster_component::component::IpfsConnector;
 use cluster_component::rpc::Rpc;
 use cluster_ipfs::{IpfsHttp, IpfsHttpConfig};
-use cluster_types::PeerId;
+use cluster_transport::{CallError, Caller, CallerOptions};
+use cluster_types::{Multiaddr, PeerId};
 use std::sync::Arc;
 
 /// Whether a Kubo answers at its default address on this machine. This blocks until there is an answer, so do not call
@@ -26,4 +28,38 @@ pub async fn daemon(config: IpfsHttpConfig) -> Result<(), String> {
     let parts = cluster_ipfs::Parts { rpc, clock, metrics: Arc::default() };
     let connector = IpfsHttp::new(config, parts).map_err(|e| e.to_string())?;
     connector.id().await.map(drop).map_err(|e| e.to_string())
+}
+
+/// Why a member does not accept a connection.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NoMember {
+    /// Something answers, but not with this secret.
+    #[error(
+        "the peer there has a different secret, or is not a cluster port (run `ipfs-cluster-service config secret` on \
+         that machine, and use the address that `up` prints there)"
+    )]
+    OtherSecret,
+    /// Nothing answers, for this reason.
+    #[error("{0} (check that the peer runs, and that no firewall blocks its port)")]
+    Unreachable(String),
+}
+
+/// Checks that a member answers at this address and has this secret. Returns its address, resolved if it is a `/dnsaddr`.
+/// This does not join its cluster.
+///
+/// # Errors
+/// As [`NoMember`] says.
+pub async fn member(address: &Multiaddr, secret: &Secret) -> Result<Multiaddr, NoMember> {
+    let options = CallerOptions { secret: secret.bytes().copied() };
+    let caller = Caller::start(&options).map_err(|e| NoMember::Unreachable(e.to_string()))?;
+    let mut failure = NoMember::Unreachable("the address contains no peer ID".into());
+    for member in members_at(address).await.map_err(NoMember::Unreachable)? {
+        let (place, Some(peer)) = cluster_transport::split(&member) else { continue };
+        failure = match caller.open(peer, vec![place], cluster_net::RPC_PROTOCOL).await {
+            Ok(_stream) => return Ok(member),
+            Err(CallError::Unreachable(reason)) => NoMember::Unreachable(reason),
+            Err(CallError::OtherSecret(_) | CallError::Unsupported(_)) => NoMember::OtherSecret,
+        };
+    }
+    Err(failure)
 }

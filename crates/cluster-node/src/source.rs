@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use cluster_component::config::{ConfigError, Document};
 use cluster_component::errors::root_cause;
+use cluster_component::text::read_text;
 use http::header::{AUTHORIZATION, HOST, LOCATION, USER_AGENT};
 use http::uri::InvalidUri;
 use http::{Request, Response, StatusCode, Uri};
@@ -125,7 +126,7 @@ fn fetch(url: &str, answer_max: Duration) -> Result<Document, SourceError> {
     });
     let gone = |_| SourceError::Unparsable("the thread that fetches configurations ended".into());
     let (status, body) = fetched.join().map_err(gone)??;
-    let text = String::from_utf8_lossy(&body).into_owned();
+    let text = read_text(&body[..]).map_err(|e| SourceError::Unparsable(e.to_string()))?;
     if status.as_u16() >= 300 {
         return Err(SourceError::Refused { code: status.as_u16(), body: text });
     }

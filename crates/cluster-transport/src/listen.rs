@@ -2,7 +2,7 @@
 
 use crate::address::{is_named, is_supported};
 use crate::names::{NameError, Names};
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use libp2p::core::transport::ListenerId;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::{NetworkBehaviour, SwarmEvent};
@@ -42,7 +42,13 @@ pub async fn listen<B: NetworkBehaviour>(
             continue;
         }
         if let Err(error) = is_free(address) {
-            failed.push(format!("{address}: {error}"));
+            let is_taken = error.kind() == io::ErrorKind::AddrInUse;
+            let reason = if is_taken {
+                "address already in use (stop the other process, or change the port)".to_owned()
+            } else {
+                error.to_string()
+            };
+            failed.push(format!("{address}: {reason}"));
             continue;
         }
         match swarm.listen_on(address.clone()) {
@@ -114,6 +120,8 @@ async fn wait_for<B: NetworkBehaviour>(swarm: &mut Swarm<B>, waiting: &mut BTree
             _ => {}
         }
     }
+    // A listener on `0.0.0.0` reports one address per interface. The system returns them in one message.
+    while let Some(SwarmEvent::NewListenAddr { .. }) = swarm.select_next_some().now_or_never() {}
 }
 
 #[cfg(test)]

@@ -118,10 +118,13 @@ fn advice(short: &PinInfoShort) -> &'static str {
         TrackerStatus::PIN_ERROR if says(FULL) => {
             "The disk of the IPFS daemon is full: free up space (`ipfs-cluster-ctl ipfs gc`), or pin elsewhere."
         }
+        TrackerStatus::PIN_ERROR if says(&["not connected to the ipfs network"]) => {
+            "No member has the content. Upload it with `ipfs-cluster-ctl add`, or connect the peer to the public IPFS \
+             network with `ipfs-cluster-service up --public`. The pin is retried automatically."
+        }
         TrackerStatus::PIN_ERROR if says(NOT_FOUND) => {
-            "No provider was found for the content: check that a node that has it is online \
-             (`ipfs routing findprovs`), or pass one in the `origins` option of `POST /pins`. The pin is retried \
-             automatically."
+            "No provider was found for the content: check that a node that has it is online, or pass its address in the \
+             `origins` option of `POST /pins/{cid}`. The pin is retried automatically."
         }
         TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR | TrackerStatus::CLUSTER_ERROR if says(DAEMON_SILENT) => {
             "The IPFS daemon does not answer: check that it is running at the address set in `ipfs_connector`. The \
@@ -142,7 +145,10 @@ fn advice(short: &PinInfoShort) -> &'static str {
         TrackerStatus::PINNING if short.progress.is_some() => "",
         // The attempt that is under way is counted too.
         TrackerStatus::PINNING if short.attempt_count > 1 => "An earlier attempt failed; the pin is being retried.",
-        TrackerStatus::PINNING => "The IPFS daemon is searching for the content; no blocks have arrived yet.",
+        TrackerStatus::PINNING => {
+            "The peer is searching for the content; no blocks have arrived yet. An embedded node finds public content only \
+             after `ipfs-cluster-service up --public`."
+        }
         TrackerStatus::REMOTE if !short.error.is_empty() => {
             "The content is kept here until enough of the allocated peers have pinned it."
         }
@@ -175,7 +181,7 @@ mod tests {
         assert!(told.summary.contains("below the minimum of 2"), "{}", told.summary);
         assert!(!told.peers[2].should_hold && told.peers[2].advice.contains("kept here"));
         let failed = told.peers.iter().find(|peer| peer.peer == other).expect("the peer is listed");
-        assert!(failed.should_hold && failed.advice.contains("findprovs"), "{failed:?}");
+        assert!(failed.should_hold && failed.advice.contains("No provider"), "{failed:?}");
 
         status.peer_map.insert(other, short(TrackerStatus::PINNED, ""));
         assert!(explain(cid, Some(&pin), &status).summary.starts_with("Fully replicated"));
@@ -197,9 +203,18 @@ mod tests {
             (pin, full.to_owned(), "free up space"),
             (pin, no_room.into(), "free up space"),
             (pin, format!("{refused} write /data/ipfs/blocks/x: no space left on device"), "free up space"),
-            (pin, late.into(), "findprovs"),
-            (pin, format!("the daemon made no progress on {ITEM} for 120 s, at block 3"), "findprovs"),
-            (pin, format!("{refused} block was not found locally (offline): ipld: could not find {ITEM}"), "findprovs"),
+            (pin, late.into(), "No provider"),
+            (
+                pin,
+                late.replace("no peer that was asked has it", "this peer is not connected to the IPFS network"),
+                "--public",
+            ),
+            (pin, format!("the daemon made no progress on {ITEM} for 120 s, at block 3"), "No provider"),
+            (
+                pin,
+                format!("{refused} block was not found locally (offline): ipld: could not find {ITEM}"),
+                "No provider",
+            ),
             (pin, format!("{silent} dial tcp 127.0.0.1:5001: connect: connection refused"), "daemon does not answer"),
             (TrackerStatus::UNPIN_ERROR, format!("{silent} context deadline exceeded"), "daemon does not answer"),
             (pin, format!("{refused} protobuf: (PBNode) invalid wireType, expected 2, got 5"), "recover"),

@@ -56,7 +56,7 @@ impl Follower {
 
     /// The URL of its configuration. Empty if the configuration is in the folder.
     pub(crate) fn source(&self) -> String {
-        let text = std::fs::read_to_string(self.folder.service_json()).unwrap_or_default();
+        let text = cluster_component::text::read_text_file(self.folder.service_json()).unwrap_or_default();
         let document = Document::parse(&text).unwrap_or_default();
         document.source().unwrap_or_default().to_owned()
     }

@@ -29,7 +29,7 @@ fn main() -> ExitCode {
             Ok(())
         }
         Order::Version => {
-            println!("ipfs-cluster-follow version {}", cluster_node::VERSION);
+            println!("ipfs-cluster-follow version {}\nrelease {}", cluster_node::VERSION, cluster_node::RELEASE);
             Ok(())
         }
         Order::Completions(shell) => shell::completions(&shell),

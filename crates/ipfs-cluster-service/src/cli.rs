@@ -6,8 +6,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-/// The version text, as the reference prints it after the program name.
-static VERSION: LazyLock<String> = LazyLock::new(|| format!("version {}", cluster_node::VERSION));
+/// The version text. Its first line is as the reference prints it after the program name.
+static VERSION: LazyLock<String> =
+    LazyLock::new(|| format!("version {}\nrelease {}", cluster_node::VERSION, cluster_node::RELEASE));
 
 /// Runs an IPFS Cluster peer.
 #[derive(Debug, Parser)]
@@ -18,7 +19,6 @@ static VERSION: LazyLock<String> = LazyLock::new(|| format!("version {}", cluste
     long_about = "ipfs-cluster-service runs an IPFS Cluster peer: it maintains the shared list of pins (the pinset) \
                   and makes its IPFS daemon pin the content that is allocated to this peer.\n\n\
                   To begin, run `ipfs-cluster-service up`: it sets up and starts a peer, and prints the next steps.",
-    arg_required_else_help = true,
     args_override_self = true,
     disable_version_flag = true,
     disable_help_subcommand = false
@@ -45,13 +45,14 @@ pub(crate) struct Cli {
     version: Option<bool>,
 
     #[command(subcommand)]
-    pub(crate) command: Command,
+    pub(crate) command: Option<Command>,
 }
 
 impl Cli {
     /// The requested log levels.
     pub(crate) fn level(&self) -> &str {
-        if self.debug { "debug" } else { self.loglevel.as_deref().unwrap_or("info") }
+        let usual = if matches!(self.command, Some(Command::Up(_))) { "warn" } else { "info" };
+        if self.debug { "debug" } else { self.loglevel.as_deref().unwrap_or(usual) }
     }
 }
 
@@ -90,8 +91,24 @@ pub(crate) enum Command {
 
 #[derive(Debug, Args)]
 pub(crate) struct Up {
+    /// Join the cluster of the peer at this address, which `up` prints there; asks for the cluster secret
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) join: Option<String>,
+
+    #[command(flatten)]
+    pub(crate) secret: SecretFlags,
+
+    /// Connect the embedded node to the public IPFS network, where everybody can read its content
+    #[arg(long)]
+    pub(crate) public: bool,
+
+    /// Consensus component of a new peer (default: crdt)
+    #[arg(long, value_name = "COMPONENT", value_parser = ["crdt", "raft"])]
+    pub(crate) consensus: Option<String>,
+
     /// Run a trial cluster of this many peers in one process, each with its own folder and embedded node
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(PEERS_MAX)))]
+    #[arg(long, value_name = "N", conflicts_with_all = ["join", "public", "consensus", "secret_file", "no_secret"])]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(PEERS_MAX)))]
     pub(crate) peers: Option<u16>,
 
     /// With --peers: use free ports for the first peer too, instead of the default ones
@@ -100,10 +117,24 @@ pub(crate) struct Up {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct SecretFlags {
+    /// Read the cluster secret from this file, instead of CLUSTER_SECRET
+    #[arg(long, value_name = "FILE")]
+    pub(crate) secret_file: Option<PathBuf>,
+
+    /// Use no cluster secret: everybody who reaches the peer can join the cluster
+    #[arg(long, conflicts_with = "secret_file")]
+    pub(crate) no_secret: bool,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct Init {
     /// Prompt for the cluster secret (64 hexadecimal digits) instead of generating one
-    #[arg(short = 's', long)]
+    #[arg(short = 's', long, conflicts_with_all = ["secret_file", "no_secret"])]
     pub(crate) custom_secret: bool,
+
+    #[command(flatten)]
+    pub(crate) secret: SecretFlags,
 
     /// URL to fetch the configuration from at every start; service.json then contains only this URL
     #[arg(value_name = "URL")]
@@ -144,7 +175,14 @@ pub(crate) struct Daemon {
     #[arg(hide = true)]
     pub(crate) more: Vec<String>,
 
-    /// Join a cluster through these members (comma-separated addresses)
+    /// Join the cluster of the peer at this address; asks for the cluster secret, checks it and saves it
+    #[arg(long, value_name = "ADDRESS", conflicts_with = "bootstrap")]
+    pub(crate) join: Option<String>,
+
+    #[command(flatten)]
+    pub(crate) secret: SecretFlags,
+
+    /// Join a cluster through these members (comma-separated addresses), with the configured secret
     #[arg(short = 'j', long, value_delimiter = ',', value_name = "ADDRESSES")]
     pub(crate) bootstrap: Vec<String>,
 
@@ -179,6 +217,8 @@ pub(crate) enum Config {
     /// Print the OpenAPI description of the REST API (docs/openapi.json)
     #[command(hide = true)]
     Openapi,
+    /// Print the cluster secret, which other machines need to join
+    Secret,
     /// Show the effective values and where each comes from
     Show {
         /// Show secrets too
@@ -244,7 +284,7 @@ pub(crate) enum State {
         #[arg(hide = true)]
         more: Vec<String>,
     },
-    /// Replace the pinset with an exported one
+    /// Replace the pinset with an exported one (JSON lines or a JSON array)
     Import(Import),
     /// Remove the pinset
     Cleanup {

@@ -22,6 +22,11 @@ impl Failure {
         Self { doing: Cow::Owned(doing), reason: reason.to_string() }
     }
 
+    /// Whether it is a failure of this operation.
+    pub(crate) fn is_of(&self, doing: &str) -> bool {
+        self.doing == doing
+    }
+
     /// Prints the failure, and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         eprintln!("error {}: {}", self.doing, self.reason);

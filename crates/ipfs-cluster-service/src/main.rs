@@ -13,9 +13,14 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     cluster_cli::pipe::end_without_readers();
     cluster_node::limits::raise_open_files();
-    let cli = cli::Cli::parse_from(as_defined(&cli::Cli::command(), std::env::args_os()));
+    let mut cli = cli::Cli::parse_from(as_defined(&cli::Cli::command(), std::env::args_os()));
     let logging = cluster_node::logging::start(cli.level()).doing("setting log levels");
-    match logging.and_then(|()| cmd::run(cli)) {
+    let Some(command) = cli.command.take() else {
+        // As in the reference: the help, and exit code 1.
+        print!("{}", cli::Cli::command().render_long_help());
+        return ExitCode::FAILURE;
+    };
+    match logging.and_then(|()| cmd::run(cli, command)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }

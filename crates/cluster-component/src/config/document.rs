@@ -3,6 +3,7 @@
 use super::environment::{self, Environment};
 use super::error::ConfigError;
 use super::section::{ComponentConfig, Section};
+use crate::text::json_problem;
 use serde_json::{Map, Value};
 
 /// The content of the file. Sections that no component reads are kept unchanged.
@@ -36,7 +37,7 @@ impl Document {
     /// Reads the text of the file.
     ///
     /// # Errors
-    /// When it is not a JSON object. The message contains the line and the column.
+    /// When it is not a JSON object. The message contains the line, or says what the file looks like.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         match serde_json::from_str(text) {
             Ok(Value::Object(root)) => match wrong_type(&root) {
@@ -44,7 +45,10 @@ impl Document {
                 None => Ok(Self { root }),
             },
             Ok(_) => Err(ConfigError::new("", "service.json must contain a JSON object: { … }")),
-            Err(error) => Err(ConfigError::new("", format!("service.json is not valid JSON: {error}"))),
+            Err(error) => {
+                let problem = json_problem(text.as_bytes(), 0, &error);
+                Err(ConfigError::new("", format!("service.json is not valid JSON: {problem}")))
+            }
         }
     }
 
@@ -124,6 +128,20 @@ impl Document {
         if let Value::Object(outer) = outer {
             outer.insert(C::KEY.to_owned(), value);
         }
+    }
+
+    /// Sets one key, given by the names that lead to it. Everything else stays as it is, also its order and spelling.
+    pub fn set(&mut self, path: &[&str], value: Value) {
+        let Some((last, sections)) = path.split_last() else { return };
+        let mut object = &mut self.root;
+        for name in sections {
+            let inner = entry(object, name);
+            if !inner.is_object() {
+                *inner = Value::Object(Map::new());
+            }
+            object = inner.as_object_mut().expect("it was made an object");
+        }
+        *entry(object, last) = value;
     }
 
     /// Keys of a section that do not exist, each with the most similar known key, if one is similar.
@@ -216,6 +234,12 @@ fn insert_if_absent(object: &mut Map<String, Value>, path: &str, value: Value) {
 /// Finds a key. As in Go, its case does not matter, but an exact match comes first.
 pub(super) fn find<'a>(object: &'a Map<String, Value>, key: &str) -> Option<&'a Value> {
     object.get(key).or_else(|| object.iter().find(|(k, _)| k.eq_ignore_ascii_case(key)).map(|(_, v)| v))
+}
+
+/// As [`find`], but creates the key if it is missing.
+fn entry<'a>(object: &'a mut Map<String, Value>, key: &str) -> &'a mut Value {
+    let spelled = object.keys().find(|k| !object.contains_key(key) && k.eq_ignore_ascii_case(key)).cloned();
+    object.entry(spelled.unwrap_or_else(|| key.to_owned())).or_insert(Value::Null)
 }
 
 /// Changes the keys of a section to the spelling of its fields, whatever their case. Keys that count as missing are

@@ -14,10 +14,12 @@
 use super::document::says_nothing;
 use super::error::ConfigError;
 use super::section::{ComponentConfig, Section};
+use crate::text::read_text;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
+use std::path::Path;
 
 /// The end of a variable's name if its value is the path of a file.
 const FILE: &str = "_FILE";
@@ -65,6 +67,22 @@ impl Environment {
         Ok(self)
     }
 
+    /// Sets a variable, in place of its value or file.
+    pub fn set(&mut self, name: &str, value: String) {
+        self.0.remove(&format!("{name}{FILE}"));
+        self.0.insert(name.to_owned(), value);
+    }
+
+    /// Sets a variable to the text of a file.
+    ///
+    /// # Errors
+    /// When the file cannot be read, or is too long.
+    pub fn set_from_file(&mut self, name: &str, path: &Path) -> Result<(), String> {
+        let text = read_file(path).map_err(|reason| format!("it is the file {}, {reason}", path.display()))?;
+        self.set(name, text);
+        Ok(())
+    }
+
     /// The value of a variable, if it is set.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
@@ -83,7 +101,7 @@ const IDENTITY: [&str; 2] = ["CLUSTER_ID", "CLUSTER_PRIVATEKEY"];
 
 /// The value of a variable, from the file that its `…_FILE` variable names.
 fn read_value(variable: &str, path: &str) -> Result<String, ConfigError> {
-    read_file(path).map_err(|reason| {
+    read_file(Path::new(path)).map_err(|reason| {
         let text =
             format!("the variable {variable}{FILE} names the file {path}, {reason}: put the value of {variable} there");
         ConfigError::new(variable, text)
@@ -91,12 +109,11 @@ fn read_value(variable: &str, path: &str) -> Result<String, ConfigError> {
 }
 
 /// The text of a file, without a line end after the last line.
-fn read_file(path: &str) -> Result<String, String> {
-    let mut text = String::new();
-    let file = File::open(path).map_err(|e| format!("which cannot be read ({e})"))?;
-    let read = file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text);
-    let length = read.map_err(|e| format!("which cannot be read ({e})"))?;
-    if u64::try_from(length).unwrap_or(u64::MAX) > FILE_BYTES_MAX {
+fn read_file(path: &Path) -> Result<String, String> {
+    let unreadable = |e| format!("which cannot be read ({e})");
+    let mut file = File::open(path).map_err(unreadable)?.take(FILE_BYTES_MAX + 1);
+    let text = read_text(&mut file).map_err(unreadable)?;
+    if file.limit() == 0 {
         return Err(format!("which is longer than {FILE_BYTES_MAX} bytes"));
     }
     let line = text.strip_suffix('\n').unwrap_or(&text);

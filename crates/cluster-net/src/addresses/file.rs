@@ -67,7 +67,7 @@ pub(crate) fn read(path: &Path, book: &mut Book, now: Instant) -> io::Result<()>
         tracing::warn!(file = %path.display(), bytes, "ignoring the peerstore file: larger than {BYTES_MAX} bytes");
         return Ok(());
     }
-    let text = std::fs::read_to_string(path)?;
+    let text = cluster_component::text::read_text_file(path)?;
     let lines = text.lines().map(str::trim).filter(|line| line.starts_with('/'));
     let mut priority = 0;
     for line in lines {

@@ -330,7 +330,9 @@ impl Secret {
     /// If the text is neither empty nor 32 bytes in hexadecimal digits. As in the reference: the same error texts.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let wrong = |text: String| ConfigError::new("cluster.secret", text);
-        let bytes = hex::decode(text).map_err(|error| match error {
+        // A pasted secret often has a blank or a line end around it. Blanks alone must not count as no secret.
+        let digits = Some(text.trim()).filter(|digits| !digits.is_empty()).unwrap_or(text);
+        let bytes = hex::decode(digits).map_err(|error| match error {
             hex::FromHexError::InvalidHexCharacter { c, .. } => {
                 wrong(format!("encoding/hex: invalid byte: U+{:04X} {c:?}", u32::from(c)))
             }
@@ -343,6 +345,12 @@ impl Secret {
         }
     }
 
+    /// The secret as 64 hexadecimal digits. Empty if there is none.
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        self.0.map(hex::encode).unwrap_or_default()
+    }
+
     /// The bytes of the secret, if there is one.
     #[must_use]
     pub fn bytes(&self) -> Option<&[u8; 32]> {
@@ -352,7 +360,7 @@ impl Secret {
 
 impl Serialize for Secret {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.map(hex::encode).unwrap_or_default().serialize(serializer)
+        self.to_text().serialize(serializer)
     }
 }
 

@@ -12,9 +12,8 @@ const RECORDED: &str = include_str!("../data/follow.json");
 
 /// Deliberate differences. A name that ends in `*` stands for all names with this beginning.
 const DIFFERENT: &[(&str, &str)] = &[
-    ("help/--version", "equal"),
-    ("help/-v", "equal"),
-    ("help/*", "the help is our own text"),
+    ("help/*", "the help is our own text, and the version has a second line with our release"),
+    ("socket/GET /version", "the version has a field with our release"),
     ("nothing yet/no arguments", "the advice is our own text"),
     ("nothing yet/by environment", "the advice is our own text"),
     ("nothing yet/default folder", "the advice is our own text"),
@@ -254,7 +253,7 @@ fn the_recorded_cases_match_or_are_listed_as_different() {
             replay.end_source();
         }
         let wrong = replay.play(case);
-        let named = DIFFERENT.iter().find(|(pattern, _)| matches(pattern, name)).filter(|(_, why)| *why != "equal");
+        let named = DIFFERENT.iter().find(|(pattern, _)| matches(pattern, name));
         match (wrong.is_empty(), named) {
             (true, None) => equal += 1,
             (false, Some(_)) => different += 1,

@@ -19,6 +19,12 @@ pub(crate) fn run(folder: &Folder, command: &Config) -> Result<(), Failure> {
             print!("{}", cluster_node::openapi());
             Ok(())
         }
+        Config::Secret => {
+            let secret = super::daemon::load(folder)?.cluster.secret;
+            secret.bytes().ok_or("this cluster has no secret: join it with --no-secret").doing(doing)?;
+            println!("{}", secret.to_text());
+            Ok(())
+        }
         Config::Show { secrets } => {
             let rows = inspect::values(folder, &environment, *secrets).map_err(|e| Failure::new(doing, e))?;
             for row in rows {

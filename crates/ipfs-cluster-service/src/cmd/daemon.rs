@@ -1,5 +1,6 @@
 //! `daemon`: runs the peer until it is stopped.
 
+use super::secret;
 use crate::cli::Daemon;
 use crate::failure::{Doing, Failure};
 use cluster_component::config::Environment;
@@ -13,28 +14,40 @@ use cluster_node::state::Offline;
 use cluster_types::Multiaddr;
 use tokio::runtime::Runtime;
 
-pub(crate) fn run(folder: &Folder, args: &Daemon) -> Result<(), Failure> {
-    let joining = Joining { leave: args.leave, stats: args.stats, tracing: args.tracing, ..Joining::read(args)? };
-    run_then(folder, &joining, async |_| {})
+/// The operation that fails if the cluster can never accept this peer.
+pub(super) const JOINING: &str = "joining the cluster";
+
+pub(crate) fn run(folder: &Folder, args: &Daemon, force: bool) -> Result<(), Failure> {
+    let members =
+        if args.join.is_some() { Joining::with_flag(args.join.as_ref()) } else { Joining::through(&args.bootstrap) };
+    let joining = Joining { distrust: args.no_trust, leave: args.leave, ..members? };
+    let _lock = folder.lock().doing("obtaining execution lock")?;
+    let doing = "loading configurations";
+    let environment = secret::with_flags(Environment::of_process().doing(doing)?, &args.secret)?;
+    if let Some(member) = joining.member().filter(|_| args.join.is_some()) {
+        secret::refuse_empty(&environment, &args.secret)?;
+        super::join::as_existing_peer(folder, member, &environment, force)?;
+    }
+    let mut configuration = Configuration::load_to_start(folder, &environment).doing(doing)?;
+    configuration.metrics.enable_stats |= args.stats;
+    configuration.tracing.enable_tracing |= args.tracing;
+    run_then(folder, configuration, &joining, async |_| {})
 }
 
-/// The cluster that this peer joins, and options for this run.
+/// How this run joins and leaves its cluster.
 #[derive(Debug, Default)]
 pub(super) struct Joining {
     addresses: Vec<Multiaddr>,
     distrust: bool,
     /// Whether this run leaves the cluster when it stops.
     leave: bool,
-    /// Whether this run serves metrics for Prometheus.
-    stats: bool,
-    /// Whether this run sends traces.
-    tracing: bool,
 }
 
 impl Joining {
-    fn read(args: &Daemon) -> Result<Self, Failure> {
+    /// Reads the addresses of members.
+    fn through(texts: &[String]) -> Result<Self, Failure> {
         let mut addresses = Vec::new();
-        for text in args.bootstrap.iter().map(|text| text.trim()).filter(|text| !text.is_empty()) {
+        for text in texts.iter().map(|text| text.trim()).filter(|text| !text.is_empty()) {
             // As in the reference, whose message contains "error" twice.
             let doing = || format!("error parsing bootstrap multiaddress ({text})");
             let address = cluster_types::address::parse(text).map_err(|e| Failure::of(doing(), e))?;
@@ -43,20 +56,31 @@ impl Joining {
             }
             addresses.push(address);
         }
-        Ok(Self { addresses, distrust: args.no_trust, ..Self::default() })
+        Ok(Self { addresses, ..Self::default() })
+    }
+
+    /// Reads the value of `--join`.
+    pub(super) fn with_flag(text: Option<&String>) -> Result<Self, Failure> {
+        let expected = "use the address that `up` prints on a member, such as /ip4/192.168.1.10/tcp/9096/p2p/12D3KooW…";
+        let invalid = |_| Failure::new("reading --join", format!("invalid address ({expected})"));
+        Self::through(text.map(std::slice::from_ref).unwrap_or_default()).map_err(invalid)
+    }
+
+    /// The first of the members.
+    pub(super) fn member(&self) -> Option<&Multiaddr> {
+        self.addresses.first()
     }
 }
 
-/// Runs the peer. `started` is called when it is ready to serve.
-pub(super) fn run_then(folder: &Folder, joining: &Joining, started: impl AsyncFnOnce(&Node)) -> Result<(), Failure> {
-    let _lock = folder.lock().doing("obtaining execution lock")?;
-    let doing = "loading configurations";
-    let environment = Environment::of_process().doing(doing)?;
-    let mut configuration = Configuration::load_to_start(folder, &environment).doing(doing)?;
+/// Runs the peer, whose folder must be locked. `started` is called when it is ready to serve.
+pub(super) fn run_then(
+    folder: &Folder,
+    mut configuration: Configuration,
+    joining: &Joining,
+    started: impl AsyncFnOnce(&Node),
+) -> Result<(), Failure> {
     let comes_back = configuration.cluster.leave_on_shutdown;
     configuration.cluster.leave_on_shutdown |= joining.leave;
-    configuration.metrics.enable_stats |= joining.stats;
-    configuration.tracing.enable_tracing |= joining.tracing;
     let identity = load_identity(folder)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().doing("starting cluster")?;
     if !joining.addresses.is_empty() {
@@ -69,7 +93,7 @@ pub(super) fn run_then(folder: &Folder, joining: &Joining, started: impl AsyncFn
         let node = run::start(configuration, identity, folder.clone(), &mut signals).await.map_err(not_started)?;
         started(&node).await;
         run::until_it_ends(node, &mut signals).await.map_err(|ended| match ended {
-            Trouble::NotAdmitted(reason) => Failure::new("joining the cluster", reason),
+            Trouble::NotAdmitted(reason) => Failure::new(JOINING, reason),
             Trouble::Unusable(reason) => Failure::new("waiting for the pinset", reason),
             Trouble::ForcedStop => Failure::new("shutting down cluster", "exiting cluster NOW"),
         })
@@ -189,7 +213,7 @@ pub(super) fn load_identity(folder: &Folder) -> Result<Identity, Failure> {
     let path = folder.identity_json();
     let environment = Environment::of_process().doing(doing)?;
     if !path.exists() && !Identity::is_given(&environment) {
-        let text = std::fs::read_to_string(folder.service_json()).doing(doing)?;
+        let text = cluster_component::text::read_text_file(folder.service_json()).doing(doing)?;
         let found = Identity::of_old_configuration(&text);
         let found = found.map_err(|e| format!("error loading identity: {e}")).doing(doing)?;
         let missing = || {

@@ -1,5 +1,6 @@
 //! `init`: creates a configuration and an identity.
 
+use super::secret::{self, OF_VARIABLES};
 use crate::cli::Init;
 use crate::failure::{Doing, Failure};
 use crate::prompt;
@@ -9,9 +10,6 @@ use cluster_node::folder::Folder;
 use cluster_node::free_ports::FreePorts;
 use cluster_node::identity::Identity;
 use cluster_types::{Multiaddr, PeerId};
-
-/// The description of the operation in errors about variables, in the reference's words.
-const OF_VARIABLES: &str = "applying environment variables to configuration";
 
 /// The reference's datastores, and ours.
 const STORES: [&str; 5] = ["leveldb", "badger", "badger3", "pebble", "fjall"];
@@ -26,6 +24,11 @@ pub(crate) fn run(folder: &Folder, args: &Init, force: bool) -> Result<(), Failu
         let text = "flag value must be set to 'leveldb', 'badger', 'badger3' or 'pebble'";
         return Err(Failure::new("choosing datastore", text));
     }
+    let environment = secret::with_flags(Environment::of_process().doing(OF_VARIABLES)?, &args.secret)?;
+    let source = args.source.as_deref().filter(|source| !source.is_empty());
+    if source.is_none() && !args.custom_secret {
+        secret::refuse_empty(&environment, &args.secret)?;
+    }
     let exists = folder.service_json().exists() || folder.identity_json().exists();
     let _lock = exists.then(|| folder.lock()).transpose().doing("obtaining execution lock")?;
     let question = "The configuration file will be overwritten. Continue? [y/n]: ";
@@ -37,9 +40,7 @@ pub(crate) fn run(folder: &Folder, args: &Init, force: bool) -> Result<(), Failu
     if args.randomports {
         configuration.randomize_ports(&mut FreePorts::default()).doing("randomizing ports")?;
     }
-    let environment = Environment::of_process().doing(OF_VARIABLES)?;
     configuration.apply(&environment).doing(OF_VARIABLES)?;
-    let source = args.source.as_deref().filter(|source| !source.is_empty());
     if args.custom_secret && source.is_none() {
         let text = prompt::line("Enter cluster secret (32-byte hex string): ").unwrap_or_default();
         configuration.cluster.secret = Secret::parse(&text).doing("parsing user-provided secret")?;
@@ -47,18 +48,29 @@ pub(crate) fn run(folder: &Folder, args: &Init, force: bool) -> Result<(), Failu
     let peers = peers(args.peers.as_deref().unwrap_or(""))?;
     let names: Vec<PeerId> = peers.iter().filter_map(peer_id_of).collect();
     configuration.trust_only(&names);
+    let had_identity = folder.identity_json().exists();
+    let old_secret = Configuration::saved_secret(folder).filter(|old| *old != configuration.cluster.secret);
     match source {
         Some(url) => write_files(folder, &Document::pointing_to(url).to_text())?,
         None => write(folder, &configuration)?,
+    }
+    eprintln!("configuration written to {}.", folder.service_json().display());
+    if !had_identity {
+        report_identity(folder);
+    }
+    if old_secret.is_some() && source.is_none() {
+        tracing::warn!("the secret has changed: to connect to your other peers again, start this one with --join");
     }
     write_peerstore(folder, &configuration.cluster.peerstore_file, &peers)
 }
 
 /// Creates the identity that a configuration from elsewhere still needs. An old configuration contains its own.
 fn complete(folder: &Folder) -> Result<(), Failure> {
-    let text = std::fs::read_to_string(folder.service_json()).unwrap_or_default();
+    let text = cluster_component::text::read_text_file(folder.service_json()).unwrap_or_default();
     match Identity::of_old_configuration(&text) {
-        Ok(None) => missing_identity(folder)?.map_or(Ok(()), |identity| write_identity(folder, &identity)),
+        Ok(None) if let Some(identity) = missing_identity(folder)? => {
+            write_identity(folder, &identity).map(|()| report_identity(folder))
+        }
         _ => Ok(()),
     }
 }
@@ -96,7 +108,6 @@ fn write_files(folder: &Folder, text: &str) -> Result<(), Failure> {
     let identity = missing_identity(folder)?;
     folder.create().doing("saving default configuration")?;
     folder.write_private(&folder.service_json(), text).doing("saving default configuration")?;
-    eprintln!("configuration written to {}.", folder.service_json().display());
     identity.map_or(Ok(()), |identity| write_identity(folder, &identity))
 }
 
@@ -111,7 +122,9 @@ fn missing_identity(folder: &Folder) -> Result<Option<Identity>, Failure> {
 }
 
 fn write_identity(folder: &Folder, identity: &Identity) -> Result<(), Failure> {
-    folder.write_private(&folder.identity_json(), &identity.to_text()).doing("saving identity.json")?;
+    folder.write_private(&folder.identity_json(), &identity.to_text()).doing("saving identity.json")
+}
+
+fn report_identity(folder: &Folder) {
     eprintln!("new identity written to {}", folder.identity_json().display());
-    Ok(())
 }

@@ -4,11 +4,14 @@ mod config;
 mod daemon;
 mod embedded;
 mod init;
+mod join;
 mod output;
 mod running;
+mod secret;
 mod state;
 mod together;
 mod up;
+mod welcome;
 
 pub(crate) use together::PEERS_MAX;
 
@@ -20,8 +23,8 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 /// Runs the command.
-pub(crate) fn run(cli: Cli) -> Result<(), Failure> {
-    let command = match cli.command {
+pub(crate) fn run(cli: Cli, command: Command) -> Result<(), Failure> {
+    let command = match command {
         Command::Completions { shell } => {
             cluster_cli::pages::completions(shell, Cli::command());
             return Ok(());
@@ -35,9 +38,9 @@ pub(crate) fn run(cli: Cli) -> Result<(), Failure> {
     match command {
         Command::Completions { .. } | Command::Man { .. } => Ok(()), // Handled above: they need no folder.
         Command::Init(args) => init::run(&folder, &args, cli.force),
-        Command::Daemon(args) => daemon::run(&folder, &args),
-        Command::Up(Up { peers: Some(count), randomports }) => together::run(&folder, count, randomports),
-        Command::Up(Up { peers: None, .. }) => up::run(&folder),
+        Command::Daemon(args) => daemon::run(&folder, &args, cli.force),
+        Command::Up(Up { peers: Some(count), randomports, .. }) => together::run(&folder, count, randomports),
+        Command::Up(args) => up::run(&folder, &args, cli.force),
         Command::State(command) => state::run(&folder, command, cli.force),
         Command::Embedded(Embedded::Import(args)) => embedded::import(&folder, &args),
         Command::Config(command) => config::run(&folder, &command),
@@ -71,7 +74,7 @@ mod tests {
     #[test]
     fn the_daemon_ignores_extra_arguments() {
         let cli = Cli::try_parse_from(["ipfs-cluster-service", "daemon", "daemon", "--bootstrap", ""]).expect("read");
-        assert!(matches!(cli.command, Command::Daemon(_)));
+        assert!(matches!(cli.command, Some(Command::Daemon(_))));
     }
 
     #[test]

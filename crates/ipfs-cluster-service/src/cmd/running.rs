@@ -66,6 +66,6 @@ fn client(api: Option<&RestApiConfig>) -> Result<Client, String> {
 }
 
 /// The address for connecting to a peer that listens on all interfaces.
-fn near(address: &str) -> String {
+pub(super) fn near(address: &str) -> String {
     address.replacen("/ip4/0.0.0.0/", "/ip4/127.0.0.1/", 1).replacen("/ip6/::/", "/ip6/::1/", 1)
 }

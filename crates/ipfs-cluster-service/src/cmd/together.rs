@@ -2,6 +2,7 @@
 //! IPFS node and ports. Commands on standard input stop and start single peers.
 
 use super::init;
+use super::welcome::{columns, ctl_command, url};
 use crate::failure::{Doing, Failure};
 use cluster_component::config::{Environment, Strings};
 use cluster_node::config::{Configuration, Secret};
@@ -10,10 +11,11 @@ use cluster_node::free_ports::FreePorts;
 use cluster_node::identity::Identity;
 use cluster_node::node::Node;
 use cluster_node::run::{self, Signals};
-use cluster_types::{GoDuration, Multiaddr};
+use cluster_types::GoDuration;
 use futures::FutureExt;
 use futures::future::select_all;
 use std::io::BufRead;
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// The maximum number of peers. More would not show anything new.
@@ -21,6 +23,9 @@ pub(crate) const PEERS_MAX: u16 = 16;
 
 /// The maximum number of queued lines of standard input.
 const LINES_MAX: usize = 16;
+
+/// How long a restarted peer can take to join the others, which are in the same process.
+const JOIN_MAX: Duration = Duration::from_secs(10);
 
 /// One of the peers.
 struct Member {
@@ -181,7 +186,10 @@ async fn obey(line: &str, members: &mut [Member], signals: &mut Signals) -> Resu
         }
         return Ok(());
     };
-    let Some(member) = members.iter_mut().find(|member| member.number.to_string() == *number) else {
+    let running = members.iter().find_map(|member| member.node.as_ref());
+    let other = running.and_then(|node| node.addresses().into_iter().next()?.with_p2p(node.id()).ok());
+    let Some(member) = members.iter_mut().find(|member| member.number.to_string() == number.trim_start_matches("peer"))
+    else {
         println!("there is no peer {number}");
         return Ok(());
     };
@@ -191,7 +199,12 @@ async fn obey(line: &str, members: &mut [Member], signals: &mut Signals) -> Resu
             println!("peer {number} is down");
         }
         ("start", None) => {
+            // A peer that was removed must ask a member to add it again.
+            member.configuration.bootstrap = other.into_iter().collect();
             start(member, signals).await?;
+            if let Some(node) = &member.node {
+                let _failures_are_logged = tokio::time::timeout(JOIN_MAX, node.join()).await;
+            }
             println!("peer {number} is up");
         }
         (_, node) => {
@@ -204,25 +217,26 @@ async fn obey(line: &str, members: &mut [Member], signals: &mut Signals) -> Resu
 
 /// The message for the user when all peers are ready.
 fn welcome(folder: &Folder, members: &[Member]) -> String {
-    let first = |addresses: Vec<Multiaddr>| addresses.first().map(ToString::to_string).unwrap_or_default();
+    let api = |member: &Member| member.node.as_ref()?.api_addresses().into_iter().next();
     let row = |member: &Member| {
-        let node = member.node.as_ref()?;
-        let gateway = node.gateway_address().map(super::up::http_address).unwrap_or_default();
-        Some(format!("  peer {:<2} REST API {}   gateway {gateway}\n", member.number, first(node.api_addresses())))
+        let gateway = member.node.as_ref()?.gateway_address().map(|address| url("http", address)).unwrap_or_default();
+        Some((format!("peer{}", member.number), format!("REST API {}   gateway {gateway}", api(member)?)))
     };
-    let rows: String = members.iter().filter_map(row).collect();
-    let api = members.first().and_then(|member| member.node.as_ref()).map(|node| first(node.api_addresses()));
-    let host = match api.unwrap_or_default() {
-        api if api == "/ip4/127.0.0.1/tcp/9094" => String::new(),
-        api => format!(" --host {api}"),
-    };
+    let first = members.first().and_then(api);
+    let mut rows = vec![("folder".to_owned(), folder.path().join("peers").display().to_string())];
+    rows.extend(first.as_ref().map(|api| ("dashboard".to_owned(), url("http", api))));
+    rows.extend(members.iter().filter_map(row));
+    let ctl = first.as_ref().map(ctl_command).unwrap_or_default();
+    let next = [
+        (format!("{ctl} add -r --rmin 2 --rmax 2 FOLDER"), "add a folder and pin it at two peers"),
+        (format!("{ctl} status"), "show where it is pinned"),
+    ];
     format!(
-        "\nYour cluster of {} peers is up, all in this process.\n\n  folder  {}\n{rows}\nIn another terminal:\n\n  \
-         ipfs-cluster-ctl{host} add -r --local --rmin 2 --rmax 2 <FOLDER>    add a folder and pin it at two peers\n  \
-         ipfs-cluster-ctl{host} status    show where it is pinned\n\n\
+        "Your cluster of {} peers is up, all in this process.\n\n{}\nIn another terminal:\n\n{}\n\
          In this terminal: `stop 2` stops peer 2, and its pins move to other peers; \
          `start 2` restarts it. Ctrl-C stops all peers.\n",
         members.len(),
-        folder.path().join("peers").display(),
+        columns(&rows),
+        columns(&next),
     )
 }

@@ -1,28 +1,65 @@
 //! `up`: the command for new users. It creates a peer if there is none, runs it, and prints the next steps.
 
-use super::{daemon, init};
+use super::daemon::{self, Joining};
+use super::secret::{self, OF_VARIABLES};
+use super::welcome::Welcome;
+use super::{init, join};
+use crate::cli::Up;
 use crate::failure::{Doing, Failure};
 use cluster_component::config::Environment;
-use cluster_node::config::Configuration;
+use cluster_node::config::{Configuration, RaftConfig};
 use cluster_node::folder::Folder;
-use cluster_node::node::Node;
 use cluster_types::Multiaddr;
 
-pub(crate) fn run(folder: &Folder) -> Result<(), Failure> {
-    if !folder.service_json().exists() {
-        let mut configuration = new_configuration()?;
-        let environment = Environment::of_process();
-        let applied = environment.and_then(|environment| configuration.apply(&environment));
-        applied.doing("applying environment variables to configuration")?;
-        init::write(folder, &configuration)?;
+pub(crate) fn run(folder: &Folder, args: &Up, force: bool) -> Result<(), Failure> {
+    let environment = secret::with_flags(Environment::of_process().doing(OF_VARIABLES)?, &args.secret)?;
+    secret::refuse_empty(&environment, &args.secret)?;
+    let joining = Joining::with_flag(args.join.as_ref())?;
+    let _lock = folder.lock().doing("obtaining execution lock")?;
+    let is_new = !folder.service_json().exists();
+    if is_new {
+        create(folder, args, joining.member(), &environment)?;
+    } else {
+        refuse_other_consensus(folder, args, &environment)?;
+        if let Some(member) = joining.member() {
+            join::as_existing_peer(folder, member, &environment, force)?;
+        }
     }
-    daemon::run_then(folder, &daemon::Joining::default(), async |node| println!("{}", welcome(node, folder).await))
+    if args.public {
+        cluster_node::edit::join_public_network(folder).doing("connecting to the IPFS network")?;
+    }
+    let configuration = Configuration::load_to_start(folder, &environment).doing("loading configurations")?;
+    let welcome = Welcome::new(folder, &configuration, joining.member());
+    let ended =
+        daemon::run_then(folder, configuration, &joining, async |node| println!("{}", welcome.text(node).await));
+    if is_new && ended.as_ref().is_err_and(|failure| failure.is_of(daemon::JOINING)) {
+        // The cluster has the other consensus. Without this file, the command can be repeated with that.
+        std::fs::remove_file(folder.service_json()).doing("removing the new configuration")?;
+        eprintln!("Repeat the command with --consensus {}.", if wants_raft(args) { "crdt" } else { "raft" });
+    }
+    ended
+}
+
+fn wants_raft(args: &Up) -> bool {
+    args.consensus.as_deref() == Some("raft")
+}
+
+fn create(folder: &Folder, args: &Up, member: Option<&Multiaddr>, environment: &Environment) -> Result<(), Failure> {
+    let mut configuration =
+        Configuration { raft: wants_raft(args).then(RaftConfig::default), ..with_ipfs_node(environment)? };
+    configuration.apply(environment).doing(OF_VARIABLES)?;
+    if let Some(member) = member {
+        let invitation = join::check(member, environment, None)?;
+        configuration.cluster.secret = invitation.secret;
+        join::remember(folder, &configuration, invitation.member)?;
+    }
+    init::write(folder, &configuration)
 }
 
 /// A configuration for a Kubo, if one answers on its default port or the user names one. Otherwise one with an embedded
 /// node.
-fn new_configuration() -> Result<Configuration, Failure> {
-    let named = std::env::var_os("CLUSTER_IPFSHTTP_NODEMULTIADDRESS").is_some_and(|address| !address.is_empty());
+fn with_ipfs_node(environment: &Environment) -> Result<Configuration, Failure> {
+    let named = environment.get("CLUSTER_IPFSHTTP_NODEMULTIADDRESS").is_some_and(|address| !address.is_empty());
     if named || cluster_node::probe::kubo_answers().doing("looking for a Kubo")? {
         return Ok(Configuration::new());
     }
@@ -31,44 +68,16 @@ fn new_configuration() -> Result<Configuration, Failure> {
     Ok(configuration)
 }
 
-/// Describes the IPFS node, and how the user can read content.
-async fn reading(node: &Node) -> (String, String) {
-    if let Some(gateway) = node.gateway_address().map(http_address) {
-        return (format!("embedded node\n  gateway  {gateway}"), format!("curl {gateway}/ipfs/<CID>"));
+fn refuse_other_consensus(folder: &Folder, args: &Up, environment: &Environment) -> Result<(), Failure> {
+    if args.consensus.is_none() {
+        return Ok(());
     }
-    let advice = match node.daemon_answers().await {
-        true => "",
-        false => " is not responding: start the IPFS daemon (or use an embedded node: init --embedded)",
-    };
-    (format!("{}{advice}", node.daemon_address()), "ipfs cat <CID>".to_owned())
-}
-
-/// The URL for an address such as `/ip4/127.0.0.1/tcp/8080`.
-pub(super) fn http_address(address: &Multiaddr) -> String {
-    let text = address.to_string();
-    match text.split('/').collect::<Vec<_>>()[..] {
-        ["", "ip6", ip, "tcp", port] => format!("http://[{ip}]:{port}"),
-        ["", _, host, "tcp", port] => format!("http://{host}:{port}"),
-        _ => text,
+    let uses_raft = Configuration::load(folder, environment).doing("loading configurations")?.raft.is_some();
+    if uses_raft == wants_raft(args) {
+        return Ok(());
     }
-}
-
-/// The message for the user when the peer is ready.
-async fn welcome(node: &Node, folder: &Folder) -> String {
-    let (ipfs, read) = reading(node).await;
-    let api = node.api_addresses().first().map(ToString::to_string).unwrap_or_default();
-    let host = if api == "/ip4/127.0.0.1/tcp/9094" { String::new() } else { format!(" --host {api}") };
-    let next = [
-        (format!("ipfs-cluster-ctl{host} add -r <FOLDER>"), "add a folder and pin it"),
-        (format!("ipfs-cluster-ctl{host} status"), "show the status of your pins"),
-        (read, "read it back"),
-    ];
-    let width = next.iter().map(|(command, _)| command.len()).max().unwrap_or(0);
-    let next: String = next.iter().map(|(command, what)| format!("  {command:<width$}    {what}\n")).collect();
-    format!(
-        "\nYour peer is up.\n\n  folder   {}\n  peer     {}\n  REST API {api}\n  IPFS     {ipfs}\n\n\
-         In another terminal:\n\n{next}\nCtrl-C stops the peer; the same command starts it again.\n",
-        folder.path().display(),
-        node.id(),
-    )
+    let (path, consensus) = (folder.path().display(), if uses_raft { "raft" } else { "crdt" });
+    let text =
+        format!("the peer in {path} uses {consensus} (omit --consensus, or set up another peer with --config FOLDER)");
+    Err(Failure::new("choosing consensus", text))
 }

@@ -126,7 +126,7 @@ fn proc_up_creates_and_runs_a_peer_that_stores_and_serves_content() {
     }
     // Tests must not connect to anybody outside.
     command.env("CLUSTER_EMBEDDED_SWARM_ENABLED", "false");
-    command.arg("--config").arg(home.path()).arg("up");
+    command.arg("--config").arg(home.path()).args(["--loglevel", "info", "up"]);
 
     let peer = Peer::start_as(command, home.path(), READY);
     let root = add(&peer, &[file.to_str().expect("a path")]);

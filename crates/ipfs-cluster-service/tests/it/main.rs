@@ -24,6 +24,7 @@ mod metrics;
 mod moves;
 mod moves_elsewhere;
 mod networks;
+mod newcomer;
 mod over_libp2p;
 mod peer;
 mod pins;

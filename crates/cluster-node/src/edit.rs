@@ -1,0 +1,80 @@
+//! Changes single keys of an existing `service.json`, for the flags of `up`. All other keys stay as they are.
+
+use crate::config::{EmbeddedConfig, Secret, read_file};
+use crate::folder::Folder;
+use cluster_component::config::{ComponentConfig, Document, Environment};
+use serde_json::json;
+
+/// The bootstrap peers of the public IPFS network that can be reached by TCP.
+const PUBLIC_BOOTSTRAP: [&str; 4] = [
+    "/dnsaddr/bootstrap.libp2p.io/p2p/QmNnooDu7bfjPFoTZYxMNLWUQJyrVwtbZg5gBMjTezGAJN",
+    "/dnsaddr/bootstrap.libp2p.io/p2p/QmQCU2EcMqAqQPR2i9bChDtGNJchTbq5TbXJJ16u19uLTa",
+    "/dnsaddr/bootstrap.libp2p.io/p2p/QmbLHAnMoJPWSCR5Zhtx6BHJX9KiKNN6tpvbUcqanj75Nb",
+    "/dnsaddr/bootstrap.libp2p.io/p2p/QmcZf59bWwK5XFi76CZX8cbJ4BhTzzA3gU1ZjYZcYW3dwt",
+];
+
+/// Replaces the secret.
+///
+/// # Errors
+/// When the file cannot be read or written, or only contains a URL.
+pub fn set_secret(folder: &Folder, secret: &Secret) -> Result<(), String> {
+    edit(folder, |document| {
+        document.set(&["cluster", "secret"], json!(secret));
+        Ok(())
+    })
+}
+
+/// Connects the embedded node to the public IPFS network. Configured bootstrap peers stay. Does nothing for a peer with a
+/// Kubo, which connects by itself.
+///
+/// # Errors
+/// As [`set_secret`].
+pub fn join_public_network(folder: &Folder) -> Result<(), String> {
+    edit(folder, |document| {
+        let embedded = document.load::<EmbeddedConfig>(&Environment::default()).map_err(|e| e.to_string())?;
+        let key = |name| [EmbeddedConfig::SECTION.name(), EmbeddedConfig::KEY, "swarm", name];
+        if embedded.present {
+            document.set(&key("enabled"), json!(true));
+            if embedded.config.swarm.bootstrap.is_empty() {
+                document.set(&key("bootstrap"), json!(PUBLIC_BOOTSTRAP));
+            }
+        }
+        Ok(())
+    })
+}
+
+fn edit(folder: &Folder, change: impl FnOnce(&mut Document) -> Result<(), String>) -> Result<(), String> {
+    let before = Document::parse(&read_file(folder)?).map_err(|e| e.to_string())?;
+    if before.source().is_some() {
+        return Err("the configuration comes from a URL: change it there".into());
+    }
+    let mut after = before.clone();
+    change(&mut after)?;
+    // A file that needs no change can be read-only.
+    if after == before {
+        return Ok(());
+    }
+    folder.write_private(&folder.service_json(), &after.to_text()).map_err(|e| e.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edit_keeps_all_other_keys_and_their_spelling() {
+        let temp = tempfile::tempdir().unwrap();
+        let folder = Folder::new(temp.path());
+        let own = &PUBLIC_BOOTSTRAP[..1];
+        let file = |secret: &str, swarm| json!({"Cluster": {"SECRET": secret, "mine": 1}, "ipfs_connector": {"embedded": {"swarm": swarm}}});
+        for (swarm, bootstrap) in [(json!(null), &PUBLIC_BOOTSTRAP[..]), (json!({"bootstrap": own}), own)] {
+            std::fs::write(folder.service_json(), file("", swarm).to_string()).unwrap();
+
+            set_secret(&folder, &Secret::new([0x11; 32])).unwrap();
+            join_public_network(&folder).unwrap();
+
+            let edited: serde_json::Value = serde_json::from_str(&read_file(&folder).unwrap()).unwrap();
+            assert_eq!(edited, file(&"1".repeat(64), json!({"enabled": true, "bootstrap": bootstrap})));
+        }
+    }
+}

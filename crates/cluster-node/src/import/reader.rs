@@ -1,0 +1,111 @@
+//! Reads the pins of an import: JSON objects one after the other, as `state export` writes them, or arrays of them.
+
+use crate::state::OfflineError;
+use cluster_component::text::{json_problem, newlines, utf8_or_windows};
+use cluster_types::Pin;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use std::io::Read;
+
+/// How many bytes of the input are read at a time.
+pub(super) const INPUT_BYTES: usize = 256 << 10;
+
+/// The largest pin in the input, in bytes.
+pub(super) const PIN_BYTES_MAX: usize = 8 << 20;
+
+/// Reads as many pins at a time as are complete in its buffer.
+pub(super) struct PinReader<R> {
+    input: R,
+    buffer: Vec<u8>,
+    /// How many lines came before the buffer.
+    lines: usize,
+    pins: u64,
+    place: Place,
+}
+
+/// What was read last.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    OutsideArray,
+    OpeningBracket,
+    PinInArray,
+    Comma,
+}
+
+impl<R: Read> PinReader<R> {
+    pub(super) fn new(input: R) -> Self {
+        Self { input, buffer: Vec::new(), lines: 0, pins: 0, place: Place::OutsideArray }
+    }
+
+    /// How many pins were read.
+    pub(super) fn pins(&self) -> u64 {
+        self.pins
+    }
+
+    /// Reads more input, and calls `each` for every complete pin. Returns `false` at the end.
+    pub(super) fn next_pins(&mut self, each: &mut dyn FnMut(Pin)) -> Result<bool, OfflineError> {
+        let has_more = self.input.by_ref().take(INPUT_BYTES as u64).read_to_end(&mut self.buffer)? > 0;
+        let mut at = 0;
+        loop {
+            let rest = self.buffer[at..].trim_ascii_start();
+            at = self.buffer.len() - rest.len();
+            let (place, length) = match (self.place, rest.first()) {
+                (place, None) if has_more || place == Place::OutsideArray => break,
+                (_, None) => return Err(self.invalid(at, "the array has no end: the file is cut off")),
+                (Place::OutsideArray, Some(b'[')) => (Place::OpeningBracket, 1),
+                (Place::OpeningBracket | Place::PinInArray, Some(b']')) => (Place::OutsideArray, 1),
+                (Place::PinInArray, Some(b',')) => (Place::Comma, 1),
+                (Place::PinInArray, _) => return Err(self.invalid(at, "expected `,` or `]`")),
+                (Place::Comma, Some(b']')) => return Err(self.invalid(at, "trailing comma: remove it")),
+                (place, _) => {
+                    let Some((pin, length)) = self.pin_at(at, has_more)? else { break };
+                    self.pins += 1;
+                    each(pin);
+                    (if place == Place::OutsideArray { place } else { Place::PinInArray }, length)
+                }
+            };
+            (self.place, at) = (place, at + length);
+        }
+        self.lines = self.lines_before(at);
+        self.buffer.drain(..at);
+        Ok(has_more)
+    }
+
+    /// Returns the pin that begins here, and its length. `None`: its end is not read yet.
+    fn pin_at(&self, at: usize, has_more: bool) -> Result<Option<(Pin, usize)>, OfflineError> {
+        let text = &self.buffer[at..];
+        let read = first(text).or_else(|_| {
+            // Skipping a value does not check its encoding.
+            let (IgnoredAny, length) = first(text)?;
+            Ok((serde_json::from_str(&utf8_or_windows(&text[..length]))?, length))
+        });
+        match read.map_err(|error: serde_json::Error| (error.is_eof() && has_more, error)) {
+            Ok(read) => Ok(Some(read)),
+            Err((true, _)) if text.len() <= PIN_BYTES_MAX => Ok(None),
+            Err((true, _)) => Err(self.invalid(at, &format!("it is larger than {PIN_BYTES_MAX} bytes"))),
+            Err((false, error)) => {
+                // Skipping has less exact errors.
+                let exact = first::<serde_json::Value>(text).err().filter(|_| error.is_syntax());
+                Err(self.error(json_problem(text, self.lines_before(at), &exact.unwrap_or(error))))
+            }
+        }
+    }
+
+    fn lines_before(&self, at: usize) -> usize {
+        self.lines + newlines(&self.buffer[..at])
+    }
+
+    fn invalid(&self, at: usize, reason: &str) -> OfflineError {
+        self.error(format!("line {}: {reason}", self.lines_before(at) + 1))
+    }
+
+    fn error(&self, reason: String) -> OfflineError {
+        OfflineError::Pin { number: self.pins + 1, reason }
+    }
+}
+
+/// Returns the first value of a text that is not blank, and its length.
+fn first<T: DeserializeOwned>(text: &[u8]) -> serde_json::Result<(T, usize)> {
+    let mut values = serde_json::Deserializer::from_slice(text).into_iter();
+    let value = values.next().unwrap_or_else(|| serde_json::from_slice(text))?;
+    Ok((value, values.byte_offset()))
+}

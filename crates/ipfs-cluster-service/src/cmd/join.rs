@@ -1,0 +1,93 @@
+//! `--join`: gets the secret of a cluster, checks it with a member, and saves both. Nothing is saved unless the member
+//! answers.
+
+use super::daemon::{self, JOINING};
+use super::secret;
+use crate::failure::{Doing, Failure};
+use crate::prompt;
+use cluster_component::config::Environment;
+use cluster_node::config::{Configuration, Secret, peer_id_of};
+use cluster_node::folder::Folder;
+use cluster_node::probe::{self, NoMember};
+use cluster_node::state::Offline;
+use cluster_types::Multiaddr;
+
+/// A member that has answered, and its secret.
+pub(super) struct Invitation {
+    pub(super) member: Multiaddr,
+    pub(super) secret: Secret,
+}
+
+/// Checks the member with the given secret, or else with the configured one, or else asks for it.
+pub(super) fn check(
+    address: &Multiaddr,
+    environment: &Environment,
+    configured: Option<&Secret>,
+) -> Result<Invitation, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().doing(JOINING)?;
+    let call =
+        |secret: Secret| runtime.block_on(probe::member(address, &secret)).map(|member| Invitation { member, secret });
+    let checked = match secret::given(environment).transpose()? {
+        Some(secret) => call(secret),
+        None => match configured.cloned().map(call) {
+            None | Some(Err(NoMember::OtherSecret)) => call(ask()?),
+            Some(checked) => checked,
+        },
+    };
+    checked.map_err(|error| Failure::of(format!("joining {address}"), error))
+}
+
+fn ask() -> Result<Secret, Failure> {
+    let question = "Cluster secret (`ipfs-cluster-service config secret` prints it on the other machine): ";
+    let missing = "the cluster secret is missing (type it at the prompt, or pass --secret-file or CLUSTER_SECRET)";
+    secret::parse(&prompt::hidden(question).ok_or(missing).doing(JOINING)?)
+}
+
+/// Prepares a peer that has a configuration. One that knows the member needs no check, so it starts while that is down.
+pub(super) fn as_existing_peer(
+    folder: &Folder,
+    address: &Multiaddr,
+    environment: &Environment,
+    force: bool,
+) -> Result<(), Failure> {
+    let in_effect = Configuration::load(folder, environment).doing("loading configurations")?;
+    let saved = Configuration::saved_secret(folder).unwrap_or_else(|| in_effect.cluster.secret.clone());
+    let (me, known) = (daemon::load_identity(folder)?.id(), folder.peers_in(&in_effect.cluster.peerstore_file));
+    let is_known = peer_id_of(address).map_or(!known.is_empty(), |peer| peer == me || known.contains(&peer));
+    if is_known && in_effect.cluster.secret == saved {
+        return Ok(());
+    }
+    let invitation = check(address, environment, Some(&saved))?;
+    if invitation.secret == saved {
+        return remember(folder, &in_effect, invitation.member);
+    }
+    if in_effect.raft.is_some() && !is_known {
+        let state = Offline::open(&in_effect, folder).doing(JOINING)?;
+        if state.raft_home(&me).doing(JOINING)?.is_some() {
+            let text =
+                "this raft peer has pins or members of its own (run `state cleanup` first, which keeps a backup)";
+            return Err(Failure::new(JOINING, text));
+        }
+    }
+    let question = "This peer belongs to a cluster with another secret, and its pins will be merged into the new one. \
+                    Continue? [y/n]: ";
+    if !is_known && !known.is_empty() {
+        if !force && !prompt::confirm(question) {
+            return Err(Failure::new(
+                JOINING,
+                "nothing was changed (pass --force before the command to skip the question)",
+            ));
+        }
+        folder.write_peers(&in_effect.cluster.peerstore_file, &[]).doing(JOINING)?;
+    }
+    cluster_node::edit::set_secret(folder, &invitation.secret).doing(JOINING)?;
+    remember(folder, &in_effect, invitation.member)
+}
+
+/// Adds the member to the peers that this one connects to at each start.
+pub(super) fn remember(folder: &Folder, configuration: &Configuration, member: Multiaddr) -> Result<(), Failure> {
+    let file = &configuration.cluster.peerstore_file;
+    let others = folder.addresses_in(file).into_iter().filter(|known| *known != member);
+    let addresses: Vec<Multiaddr> = [member.clone()].into_iter().chain(others).collect();
+    folder.write_peers(file, &addresses).map(drop).doing("saving peers to peerstore")
+}
