@@ -5,17 +5,17 @@ FROM rust:1-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends make
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --bins
+RUN cargo dist
 
 FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates tini \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 1000 --gid users --create-home --home-dir /data/ipfs-cluster ipfs
-COPY --from=build /src/target/release/ipfs-cluster-service /src/target/release/ipfs-cluster-ctl \
-     /src/target/release/ipfs-cluster-follow /usr/local/bin/
+COPY --from=build /src/target/dist/ipfs-cluster-service /src/target/dist/ipfs-cluster-ctl \
+     /src/target/dist/ipfs-cluster-follow /usr/local/bin/
 COPY deploy/entrypoint.sh /usr/local/bin/entrypoint.sh
-ENV IPFS_CLUSTER_PATH=/data/ipfs-cluster IPFS_CLUSTER_CONSENSUS=crdt
+ENV IPFS_CLUSTER_PATH=/data/ipfs-cluster IPFS_CLUSTER_CONSENSUS=crdt IPFS_CLUSTER_LOG_LEVEL=info
 VOLUME /data/ipfs-cluster
-EXPOSE 9094 9095 9096 9097
+EXPOSE 8080 9094 9095 9096 9097
 ENTRYPOINT ["/usr/bin/tini", "--", "/usr/local/bin/entrypoint.sh"]
-CMD ["daemon"]
+CMD ["up"]

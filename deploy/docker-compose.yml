@@ -1,10 +1,11 @@
-# A cluster of three peers, each beside a Kubo of its own.
+# A cluster of three peers, each with its own Kubo.
 #   CLUSTER_SECRET=$(od -vN 32 -An -tx1 /dev/urandom | tr -d ' \n') docker compose -f deploy/docker-compose.yml up
 # The peers find each other by mDNS on the network of the containers.
 x-kubo: &kubo
   image: ipfs/kubo:release
 x-peer: &peer
   build: {context: .., dockerfile: deploy/Dockerfile}
+  command: [daemon]
 x-settings: &settings
   CLUSTER_SECRET: ${CLUSTER_SECRET:?set it to 64 hexadecimal digits}
   CLUSTER_CRDT_TRUSTEDPEERS: "*"

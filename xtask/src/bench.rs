@@ -10,6 +10,7 @@ mod cluster;
 mod raft;
 mod search;
 
+use crate::ci::{cargo, target_folder};
 use anyhow::{Context, Result, bail, ensure};
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -33,7 +34,7 @@ const PINS: u64 = 200_000;
 
 /// The command-line options.
 struct Options {
-    /// Use this build of our program instead of the `release` profile.
+    /// Use this build of our program instead of that of `cargo dist`.
     service: Option<PathBuf>,
     reference: Option<PathBuf>,
     kubo: Option<PathBuf>,
@@ -93,9 +94,7 @@ impl Figure {
 /// Measures everything, and prints a table.
 pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     let options = Options::parse(args)?;
-    let target = build()?;
-    let tools = Tools { load: target.join("examples/load"), fake_kubo: target.join("examples/fake_kubo") };
-    let service = options.service.clone().unwrap_or_else(|| target.join("ipfs-cluster-service"));
+    let (tools, service) = build(options.service.clone())?;
     let mut contestants = vec![Contestant { name: "ours", service }];
     if let Some(folder) = &options.reference {
         let service = folder.join("ipfs-cluster-service");
@@ -130,15 +129,15 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     Ok(())
 }
 
-/// Builds the programs to measure and the tools for that. Returns their folder.
-fn build() -> Result<PathBuf> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    for what in [["-p", "ipfs-cluster-service"].as_slice(), &["-p", "cluster-testkit", "--examples"]] {
-        let built = Command::new(&cargo).args(["build", "--release", "--locked"]).args(what).status()?;
-        ensure!(built.success(), "the release build failed");
-    }
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| PathBuf::from("target"), PathBuf::from);
-    Ok(target.join("release").canonicalize()?)
+/// Builds the tools, and the optimized program unless another one is measured. Returns the tools and that program.
+fn build(service: Option<PathBuf>) -> Result<(Tools, PathBuf)> {
+    cargo(&["build", "--release", "--locked", "-p", "cluster-testkit", "--examples"], &[])?;
+    let examples = target_folder().join("release/examples");
+    let service = match service {
+        Some(service) => service,
+        None => cargo(&["dist"], &[]).map(|()| target_folder().join("dist/ipfs-cluster-service"))?,
+    };
+    Ok((Tools { load: examples.join("load"), fake_kubo: examples.join("fake_kubo") }, service))
 }
 
 struct Tools {

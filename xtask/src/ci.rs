@@ -1,9 +1,10 @@
 //! The checks of `cargo xtask ci`, in order. The first that fails ends the run.
 
 use crate::clients::{self, Clients};
-use crate::tidy;
+use crate::{package, tidy};
 use anyhow::{Context, Result, bail};
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -45,6 +46,8 @@ pub(crate) fn ci() -> Result<()> {
     step(&mut times, "tidy", tidy::run)?;
     // Programs are built first, because tests run them.
     step(&mut times, "build", || cargo(&["build", "--workspace", "--locked", "--bins"], &[]))?;
+    let packages = std::path::absolute(target_folder().join("debug/package"))?;
+    step(&mut times, "package", || package::write_packages(&target_folder().join("debug"), &packages))?;
     let mut clients = Clients::default();
     step(&mut times, "clients", || {
         clients = clients::install()?;
@@ -58,6 +61,7 @@ pub(crate) fn ci() -> Result<()> {
             ("CLUSTER_SIM_SEEDS", SIM_SEEDS),
             ("CLUSTER_SIM_CLUSTERS", SIM_CLUSTERS),
             (clients::VARIABLE, &folder),
+            (package::VARIABLE, &packages.display().to_string()),
             ("CLUSTER_TEST_SKIPPED", &skipped),
         ];
         cargo(&["test", "--workspace", "--locked", "--", "--skip", RECORDINGS], &variables)?;
@@ -86,22 +90,8 @@ pub(crate) fn docs() -> Result<()> {
 
 /// Writes manual pages and completions of all programs to `folder`, in the layout that packages need.
 pub(crate) fn man(folder: &str) -> Result<()> {
-    let (pages, shells) = (format!("{folder}/man1"), format!("{folder}/completions"));
-    std::fs::create_dir_all(&shells).with_context(|| format!("cannot create {shells}"))?;
-    let run = |program: &str, args: &[&str]| {
-        cargo(&[&["run", "--quiet", "--locked", "--package", program, "--"], args].concat(), &[])
-    };
-    for (program, man, completions) in [
-        ("ipfs-cluster-ctl", "man", "completions"),
-        ("ipfs-cluster-service", "man", "completions"),
-        ("ipfs-cluster-follow", "--man", "--completions"),
-    ] {
-        run(program, &[man, &pages])?;
-        for shell in ["bash", "fish", "zsh"] {
-            page(&format!("{shells}/{program}.{shell}"), &[program, "--", completions, shell])?;
-        }
-    }
-    Ok(())
+    cargo(&["build", "--workspace", "--locked", "--bins"], &[])?;
+    package::write_pages(&target_folder().join("debug"), Path::new(folder))
 }
 
 /// Writes the output of one of our programs to a file.
@@ -131,6 +121,11 @@ fn step(
     check().with_context(|| format!("the step `{name}` failed"))?;
     times.push((name, begun.elapsed()));
     Ok(())
+}
+
+/// The folder into which cargo builds.
+pub(crate) fn target_folder() -> PathBuf {
+    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| PathBuf::from("target"), PathBuf::from)
 }
 
 pub(crate) fn cargo(args: &[&str], variables: &[(&str, &str)]) -> Result<()> {

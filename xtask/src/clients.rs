@@ -1,6 +1,6 @@
 //! Installs fixed versions of third-party clients in `target`, to test the peer with them.
 
-use crate::ci::cargo;
+use crate::ci::{cargo, target_folder};
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -48,8 +48,7 @@ pub(crate) fn test() -> Result<()> {
 
 /// Installs the missing clients. Skips those that cannot be installed on this machine.
 pub(crate) fn install() -> Result<Clients> {
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| PathBuf::from("target"), PathBuf::from);
-    let folder = target.join("clients");
+    let folder = target_folder().join("clients");
     std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let folder = folder.canonicalize()?;
     let mut left_out = Vec::new();

@@ -1,10 +1,11 @@
-//! The tasks of this repository: `cargo xtask ci | fix | tidy | sim | fuzz | faults | clients | docs | man | bench`.
+//! The tasks of this repository: `cargo xtask ci | fix | tidy | sim | fuzz | faults | clients | docs | man | package | bench`.
 
 mod bench;
 mod ci;
 mod clients;
 mod faults;
 mod fuzz;
+mod package;
 mod tidy;
 
 use anyhow::{Context, Result, bail};
@@ -25,6 +26,7 @@ fn main() -> Result<()> {
         Some("clients") => clients::test(),
         Some("docs") => ci::docs(),
         Some("man") => ci::man(&std::env::args().nth(2).context("missing output folder: cargo xtask man FOLDER")?),
+        Some("package") => package::package(std::env::args().skip(2)),
         Some("bench") => bench::bench(std::env::args().skip(2)),
         _ => bail!(
             "usage: cargo xtask VERB\n  ci       Run all checks that a change must pass; changes no files\n  \
@@ -36,6 +38,7 @@ fn main() -> Result<()> {
              clients  Install third-party clients in `target` and test the peer with them\n  \
              docs     Regenerate the pages that are derived from the code\n  \
              man      Write manual pages and shell completions for packages: FOLDER\n  \
+             package  Build a tarball and a .deb in target/package: [--from FOLDER]\n  \
              bench    Benchmark the real program: [--service FILE] [--reference FOLDER] [--pins COUNT] [--kubo FILE] \
              [--only PART]"
         ),

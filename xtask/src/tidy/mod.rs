@@ -4,18 +4,22 @@
 mod dependencies;
 mod files;
 mod layers;
+mod links;
+mod unused;
 
 use anyhow::{Context, Result, bail};
 use std::process::Command;
 
 /// Checks all rules, and reports all violations.
 pub(crate) fn run() -> Result<()> {
-    let mut wrong = layers::check(&metadata()?)?;
+    let (metadata, paths) = (metadata()?, tracked_files()?);
+    let read = |path: &String| Some((path.clone(), std::fs::read_to_string(path).ok()?));
+    let texts: Vec<(String, String)> = paths.iter().filter_map(read).collect();
+    let mut wrong = layers::check(&metadata)?;
     wrong.extend(dependencies::check(&output_of_cargo(dependencies::LIST)?));
-    for path in tracked_files()? {
-        let Ok(text) = std::fs::read_to_string(&path) else { continue };
-        wrong.extend(files::check(&path, &text));
-    }
+    wrong.extend(unused::check(&metadata, &texts)?);
+    wrong.extend(links::check(&paths, &texts));
+    wrong.extend(texts.iter().flat_map(|(path, text)| files::check(path, text)));
     if wrong.is_empty() {
         println!("tidy");
         return Ok(());
