@@ -1,7 +1,7 @@
-# A cluster of three peers, each with a Kubo beside it:
+# A cluster of three peers, each with its own Kubo:
 #   kubectl create secret generic ipfs-cluster --from-literal=secret=$(od -vN 32 -An -tx1 /dev/urandom | tr -d ' \n')
 #   kubectl apply -k deploy/kubernetes
-# `images` names the registry that has what deploy/Dockerfile builds.
+# First build deploy/Dockerfile, push the image to your registry, and enter its name in `images`.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,4 +1,4 @@
-# Names for the peers, an address for the API, and who may ask it.
+# DNS names for the peers, an address for the API, and a policy for its clients.
 apiVersion: v1
 kind: Service
 metadata:
@@ -6,7 +6,7 @@ metadata:
   labels: {app.kubernetes.io/name: ipfs-cluster}
 spec:
   clusterIP: None
-  # A peer that is not ready yet is already one that others can join.
+  # Others can join a peer before it is ready.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: ipfs-cluster}
   ports:
@@ -23,8 +23,8 @@ spec:
   ports:
     - {name: api, port: 9094}
 ---
-# The API has no password here, and that of a Kubo never has: only pods with the label `ipfs-cluster-client: "true"` come to
-# the first, and nobody to the second. It needs a network that heeds such policies.
+# The REST API and Kubo's API have no login here. Only pods with the label `ipfs-cluster-client: "true"` can reach the first,
+# and no pod the second. The network plugin must support policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -8,37 +8,37 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: "Its pins are held by the other allocations only. Look at the peer's log and at its IPFS daemon."
+          description: "Its copies are unavailable. Check the peer's log and its IPFS daemon."
       - alert: ClusterPinsFail
         expr: ipfscluster_pins_pin_error > 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} pins cannot be pinned on {{ $labels.instance }}"
-          description: "ipfs-cluster-ctl status --filter error tells which and why; they are tried again by themselves."
+          description: "ipfs-cluster-ctl status --filter error lists them with the reason. The peer retries them."
       - alert: ClusterQueueStuck
         expr: ipfscluster_pin_queue_oldest_seconds > 3600
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "A pin has been queued for {{ $value | humanizeDuration }} on {{ $labels.instance }}"
-          description: "Raise pin_tracker.stateless.concurrent_pins, or look whether the IPFS daemon finds providers."
+          description: "Raise pin_tracker.stateless.concurrent_pins, or check whether the IPFS daemon finds providers."
       - alert: ClusterPeerBehind
         expr: ipfscluster_crdt_lag_seconds > 600
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has been behind the pinset for {{ $value | humanizeDuration }}"
-          description: "Nobody gives it a block of the pinset's history. Are the peers that made the latest changes up and connected to it?"
+          description: "It cannot fetch a block of the pinset's history. Are the peers that made the latest changes up and connected to it?"
       - alert: ClusterPinsetsDiffer
-        # While pins are added all the time, healthy peers differ at any moment, too. So this looks for a peer that stands still.
+        # While pins are added all the time, healthy peers differ at any moment, too. So this looks for a peer whose pinset has stopped changing.
         expr: >-
           changes(ipfscluster_pinset_digest[10m]) == 0
           and on (job) max by (job) (ipfscluster_pinset_digest) != min by (job) (ipfscluster_pinset_digest)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The pinset of {{ $labels.instance }} is not that of all other peers"
+          summary: "The pinset of {{ $labels.instance }} differs from that of other peers"
           description: "Compare ipfs-cluster-ctl state digest at each peer. Are all of them connected (ipfs-cluster-ctl peers ls), and do they trust the same peers?"
       - alert: ClusterDiskSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(ipfscluster_datastore_sync_duration_seconds_bucket[10m]))) > 1
@@ -46,13 +46,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to make pins durable"
-          description: "Every acknowledged pin waits for that. Give the peer's folder a faster disk, or one of its own."
+          description: "Every acknowledged pin waits for that. Give the peer's folder a faster or a dedicated disk."
       - alert: ClusterApiFails
         expr: sum by (instance) (rate(ipfscluster_http_request_duration_seconds_count{status=~"5.."}[10m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The REST API of {{ $labels.instance }} answers with errors"
+          summary: "The REST API of {{ $labels.instance }} returns errors"
           description: "The log says which requests fail, and why."
       - alert: ClusterDiskFull
         # The metric is missing when the repository is full, and when the IPFS daemon does not answer.

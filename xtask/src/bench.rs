@@ -7,6 +7,7 @@
 //! that, two crdt peers and three raft peers are measured, only with our program.
 
 mod cluster;
+mod drain;
 mod raft;
 mod search;
 
@@ -43,9 +44,9 @@ struct Options {
     only: Option<String>,
 }
 
-/// The parts that can be measured separately: one peer, two peers with crdt, three peers with raft, adds, searches, and the
-/// cost of what is derived from pins.
-const PARTS: [&str; 6] = ["peer", "crdt", "raft", "adds", "search", "hook"];
+/// The parts that can be measured separately: one peer, two peers with crdt, three peers with raft, adds, searches, the
+/// cost of what is derived from pins, and the removal of a peer.
+const PARTS: [&str; 7] = ["peer", "crdt", "raft", "adds", "search", "hook", "drain"];
 
 impl Options {
     fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
@@ -119,6 +120,9 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     }
     if options.wants("hook") {
         columns[0].extend(search::cost(&contestants, &tools, options.pins)?);
+    }
+    if options.wants("drain") {
+        columns[0].extend(drain::measure(&contestants[0], &tools, options.pins)?);
     }
     print(&contestants, &columns);
     if options.wants("adds") {
@@ -383,25 +387,31 @@ impl Peer {
         Ok(())
     }
 
-    /// Sends a GET request, and returns the answer after its first line, which must report success.
-    fn ask(&self, path: &str) -> Result<BufReader<TcpStream>> {
+    /// Sends a request, and returns the answer after its first line, which must report success. With HTTP/1.0, the body has no
+    /// chunks.
+    fn request(&self, method: &str, path: &str) -> Result<BufReader<TcpStream>> {
         let mut stream = TcpStream::connect(&self.api)?;
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", self.api)?;
+        write!(stream, "{method} {path} HTTP/1.0\r\nHost: {}\r\nConnection: close\r\n\r\n", self.api)?;
         let (mut answer, mut status) = (BufReader::new(stream), String::new());
         answer.read_line(&mut status)?;
-        ensure!(status.starts_with("HTTP/1.1 2"), "GET {path}: {status}");
+        ensure!(status.split(' ').nth(1).is_some_and(|code| code.starts_with('2')), "{method} {path}: {status}");
         Ok(answer)
     }
 
     fn get(&self, path: &str) -> Result<String> {
         let mut answer = String::new();
-        self.ask(path)?.read_to_string(&mut answer)?;
+        self.request("GET", path)?.read_to_string(&mut answer)?;
         Ok(answer)
+    }
+
+    fn json(&self, path: &str) -> Result<serde_json::Value> {
+        let answer = self.get(path)?;
+        Ok(serde_json::from_str(answer.split_once("\r\n\r\n").context("the response has no end of headers")?.1)?)
     }
 
     /// Whether a list contains any entry. It is read only up to the first one.
     fn lists(&self, path: &str) -> Result<bool> {
-        let mut answer = self.ask(path)?;
+        let mut answer = self.request("GET", path)?;
         let mut line = String::new();
         while answer.read_line(&mut line)? > 0 {
             if line.contains("\"cid\"") {

@@ -73,7 +73,7 @@ pub fn json_problem(text: &[u8], lines_before: usize, error: &serde_json::Error)
         _ if !error.is_syntax() => "",
         _ if reason == "trailing comma" => {
             // The parser reports the line of the bracket.
-            line -= newlines(&before[before.trim_ascii_end().len()..]);
+            line = line.saturating_sub(newlines(&before[before.trim_ascii_end().len()..]));
             ": remove it"
         }
         Some('/' | '#') => ": JSON has no comments",

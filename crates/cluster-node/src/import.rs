@@ -333,6 +333,15 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
+        #[test]
+        fn an_array_that_is_cut_off_is_refused_and_a_changed_one_does_not_panic(at in any::<usize>(), byte in any::<u8>()) {
+            let mut array = format!("[{},{}]", json(1, "Köln"), json(2, "")).into_bytes();
+            let at = 1 + at % (array.len() - 1);
+            prop_assert!(rows(&array[..at]).is_err());
+            array[at] = byte;
+            prop_assert!(rows(&array).map_or(0, |pins| pins.len()) <= 2);
+        }
+
         /// The lines are as `state export` writes them. Older versions wrote fewer keys, so these are removed in some
         /// cases.
         #[test]

@@ -161,7 +161,7 @@ impl LogStore {
     /// When an entry is missing or damaged: names the first one. Also when a removal or an import was interrupted, so
     /// that the pinset is incomplete.
     pub(crate) fn check(&self, applied: Option<LogId>) -> Result<(), LogError> {
-        if self.store.get(Table::RaftMeta, ANEW)?.is_some() {
+        if self.store.get(Table::RaftMeta, STARTING_OVER)?.is_some() {
             return Err(LogError::Interrupted);
         }
         let purged = self.meta::<Option<LogId>>("purged")?.flatten();
@@ -258,17 +258,17 @@ impl LogStore {
 
 /// This key exists while all data of a peer is being removed or replaced. If that is interrupted, what is left is not a
 /// whole pinset. The key sorts before all others in its table.
-const ANEW: &[u8] = b"anew";
+const STARTING_OVER: &[u8] = b"anew";
 
 /// Removes the log, the votes, the snapshots and the pinset on disk. That pinset can be there even if the state is in memory:
 /// if the configuration was changed, it would come back with the next change. The peer does not start until [`started_over`]
 /// is called.
 pub(crate) fn start_over(store: &dyn Datastore) -> Result<(), StoreError> {
     let mut batch = Batch::new();
-    batch.put(Table::RaftMeta, ANEW, Bytes::new());
+    batch.put(Table::RaftMeta, STARTING_OVER, Bytes::new());
     store.write(batch)?;
     store.remove_range(Table::RaftLog, Bound::Unbounded, Bound::Unbounded)?;
-    store.remove_range(Table::RaftMeta, Bound::Excluded(ANEW), Bound::Unbounded)?;
+    store.remove_range(Table::RaftMeta, Bound::Excluded(STARTING_OVER), Bound::Unbounded)?;
     store.remove_range(Table::Pins, Bound::Unbounded, Bound::Unbounded)?;
     store.sync()
 }
@@ -276,7 +276,7 @@ pub(crate) fn start_over(store: &dyn Datastore) -> Result<(), StoreError> {
 /// Ends what [`start_over`] began. Durable when this returns.
 pub(crate) fn started_over(store: &dyn Datastore) -> Result<(), StoreError> {
     let mut batch = Batch::new();
-    batch.delete(Table::RaftMeta, ANEW);
+    batch.delete(Table::RaftMeta, STARTING_OVER);
     store.write(batch)?;
     store.sync()
 }

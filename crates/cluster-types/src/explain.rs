@@ -73,9 +73,9 @@ pub fn explain(cid: Cid, pin: Option<&Pin>, status: &GlobalPinInfo) -> Explanati
         status.peer_map.iter().map(|(peer, short)| explained(*peer, short, is_for(peer))).collect();
     peers.sort_by_key(|peer| !peer.should_hold);
     let holders = peers.iter().filter(|peer| peer.status == TrackerStatus::PINNED).count() as u64;
-    let shall = peers.iter().filter(|peer| peer.should_hold).count() as u64;
+    let wanted = peers.iter().filter(|peer| peer.should_hold).count() as u64;
     let min = pin.map_or(0, |pin| pin.options.replication_factor_min);
-    let needed = u64::try_from(min).unwrap_or(shall);
+    let needed = u64::try_from(min).unwrap_or(wanted);
     let summary = match pin {
         None if peers.iter().all(|peer| peer.status == TrackerStatus::UNPINNED) => {
             "This CID is not in the pinset, and no peer has pending work for it.".to_owned()
@@ -85,11 +85,11 @@ pub fn explain(cid: Cid, pin: Option<&Pin>, status: &GlobalPinInfo) -> Explanati
             "The content is sharded, with one pin per shard: `ipfs-cluster-ctl pin ls --filter shard-pin` lists them."
                 .to_owned()
         }
-        Some(_) if holders >= shall => format!("Fully replicated: pinned on {holders} of {shall} peers."),
+        Some(_) if holders >= wanted => format!("Fully replicated: pinned on {holders} of {wanted} peers."),
         Some(_) if holders >= needed => {
-            format!("Pinned on {holders} of {shall} peers, which meets the minimum of {needed}; the rest are pending.")
+            format!("Pinned on {holders} of {wanted} peers, which meets the minimum of {needed}; the rest are pending.")
         }
-        Some(_) => format!("Pinned on {holders} of {shall} peers, below the minimum of {needed}."),
+        Some(_) => format!("Pinned on {holders} of {wanted} peers, below the minimum of {needed}."),
     };
     let name = pin.map(|pin| pin.options.name.clone()).unwrap_or_default();
     Explanation { cid, name, in_pinset: pin.is_some(), wanted_min: min, holders, summary, peers }

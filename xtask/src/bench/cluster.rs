@@ -2,7 +2,7 @@
 //! everything.
 
 use super::{Contestant, Figure, Peer, Process, TRACK_MAX, Tools};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::fs;
 use std::time::{Duration, Instant};
@@ -49,11 +49,7 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Resu
 /// Waits until both peers report the same pinset.
 fn in_step(peers: &[Peer; 2]) -> Result<()> {
     let begun = Instant::now();
-    let digest = |peer: &Peer| -> Result<Value> {
-        let answer = peer.get("/state/digest")?;
-        Ok(serde_json::from_str(answer.split_once("\r\n\r\n").context("the response has no end of headers")?.1)?)
-    };
-    while digest(&peers[0])? != digest(&peers[1])? {
+    while peers[0].json("/state/digest")? != peers[1].json("/state/digest")? {
         ensure!(begun.elapsed() < TRACK_MAX, "the peers did not converge in time");
         std::thread::sleep(Duration::from_millis(10));
     }
@@ -67,7 +63,7 @@ pub(super) fn introduce(peers: &[Peer]) -> Result<()> {
     };
     let (mut members, mut addresses) = (Vec::new(), Vec::new());
     for peer in peers {
-        let id = read(peer, "identity.json")?["id"].as_str().context("identity.json has no id")?.to_owned();
+        let id = peer.id()?;
         let address = format!("/ip4/127.0.0.1/tcp/{}", super::free_port()?);
         addresses.push((address.clone(), format!("{address}/p2p/{id}")));
         members.push(id);

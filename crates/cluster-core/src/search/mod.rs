@@ -7,11 +7,13 @@ mod build;
 mod count;
 mod find;
 pub mod index;
+mod placed;
 mod source;
 
 pub use self::build::Build;
 pub use self::count::Count;
 pub use self::find::Search;
+pub use self::placed::PinsOfPeer;
 
 use cluster_types::store::{DatastoreRead, StoreError};
 use cluster_types::{Cid, Pin};

@@ -4,14 +4,14 @@ use cluster_core::crdt::replica::LocalChange;
 use cluster_core::crdt::{Effect, Event, Replica};
 use cluster_core::feed::{Log, outbox};
 use cluster_core::pinset::derived;
-use cluster_core::search::{Build, Count, Pins, Search, index};
+use cluster_core::search::{Build, Count, Pins, PinsOfPeer, Search, index};
 use cluster_datastore::MemoryStore;
 use cluster_testkit::chance::Chance;
 use cluster_types::event::EventKind;
 use cluster_types::pin::PinTypeFilter;
 use cluster_types::search::{PinOrder, PinQuery};
 use cluster_types::store::{Batch, Datastore, DatastoreRead, DatastoreReadExt, StoreError, Table};
-use cluster_types::{Cid, NameFilter, PeerId, Pin, PinOptions, PinType, Timestamp, pin_query};
+use cluster_types::{Cid, NameFilter, PeerId, Pin, PinOptions, PinType, Placement, Timestamp, pin_query};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -163,6 +163,30 @@ fn a_search_equals_a_scan_with_and_without_indexes() {
             assert_eq!(counted, Some(expected.len() as u64), "seed {seed}: {query:?}");
         }
     }
+}
+
+/// The peer has more pins than a step reads.
+#[test]
+fn the_pins_of_a_draining_peer_are_found_without_reading_the_others() {
+    let (world, mut placements) = (World::default(), BTreeMap::new());
+    world.open(true);
+    let options = PinOptions { replication_factor_min: 2, replication_factor_max: 2, ..PinOptions::default() };
+    world.apply((0..6_000).map(|number| {
+        let allocations = vec![peer(u64::from(number % 10 != 0)), peer(2 + number % 3)];
+        let pin = Pin { allocations, ..Pin::new(cid(number), options.clone()) };
+        *placements.entry(Placement::of(&pin).unwrap()).or_default() += 1;
+        (pin.cid, Some(pin))
+    }));
+    let plan = |peers: &[u64]| {
+        PinsOfPeer::covering(&placements, |at| peers.iter().any(|number| at.peers.contains(&peer(*number))))
+    };
+
+    let mut walk = plan(&[0]).expect("the peer has few pins");
+    let found: BTreeSet<Cid> = std::iter::from_fn(|| walk.step(&world).unwrap()).flatten().map(|pin| pin.cid).collect();
+
+    assert_eq!((found, world.pins_read.get()), ((0..6_000).step_by(10).map(cid).collect(), 600));
+    assert!(plan(&[1]).is_none(), "a scan is faster for most pins");
+    assert!(plan(&[0, 2]).is_none(), "no index has all of these");
 }
 
 #[test]

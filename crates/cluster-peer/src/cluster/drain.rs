@@ -416,7 +416,7 @@ impl MainCluster {
     async fn examine(&self, is_mine: WantedPlacement) -> Result<(Vec<Waiting>, u64), ClusterError> {
         let choice = self.choice().await?;
         let (gone, mut waiting, mut movable, mut examined) = (self.draining(), Vec::new(), 0, 0);
-        let mut pages = Arc::clone(&self.state).placed(is_mine);
+        let mut pages = self.placed(is_mine);
         while let Some(page) = pages.next().await {
             for pin in page? {
                 match self.replaced(&choice, &pin, &gone)? {

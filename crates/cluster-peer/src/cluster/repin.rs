@@ -56,7 +56,7 @@ impl MainCluster {
                 replaces_lost && is_short || placement.peers.iter().any(|peer| draining.contains(peer))
             }
         };
-        let mut pages = Arc::clone(&self.state).placed(Arc::new(is_affected));
+        let mut pages = self.placed(Arc::new(is_affected));
         while let Some(page) = pages.next().await {
             let mut moves = Vec::new();
             for pin in page? {
@@ -124,7 +124,7 @@ impl MainCluster {
 
     /// The pins that are allocated to a peer.
     pub(super) fn pins_of(&self, peer: PeerId) -> PageStream<Pin, StateError> {
-        Arc::clone(&self.state).placed(Arc::new(move |placement: &Placement| placement.peers.contains(&peer)))
+        self.placed(Arc::new(move |placement: &Placement| placement.peers.contains(&peer)))
     }
 
     /// Checks that others can take every pin of a peer.

@@ -2,13 +2,13 @@
 
 use super::MainCluster;
 use cluster_component::PageStream;
-use cluster_component::component::StateRead;
+use cluster_component::component::{StateRead, WantedPlacement};
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::ports::sleep;
-use cluster_core::search::{Build, Count, Pins, Search};
+use cluster_core::search::{Build, Count, Pins, PinsOfPeer, Search};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::store::{Datastore, DatastoreRead};
-use cluster_types::{Cid, Pin};
+use cluster_types::{Cid, Pin, Placement};
 use futures::{StreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,6 +67,24 @@ impl MainCluster {
                     return Ok(found.map(|found| (found, (this, query, Some((pins, search))))));
                 }
             }
+        });
+        pages.boxed()
+    }
+
+    /// The pins with these placements, in any order. If they are few and have a peer in common, as when it drains or is lost,
+    /// this reads that peer's index instead of the pinset.
+    pub(super) fn placed(&self, wanted: WantedPlacement) -> PageStream<Pin, StateError> {
+        let pins = self.pinset().ok().filter(|pins| pins.indexes.is_some());
+        let walk = self.state.placements().ok().and_then(|placements| PinsOfPeer::covering(&placements, &*wanted));
+        let Some(begun) = pins.zip(walk) else { return Arc::clone(&self.state).placed(wanted) };
+        let pages = stream::try_unfold((begun, wanted), |((pins, mut walk), wanted)| async move {
+            while let Some(mut page) = walk.step(&pins)? {
+                page.retain(|pin| Placement::of(pin).is_some_and(|placement| wanted(&placement)));
+                if !page.is_empty() {
+                    return Ok(Some((page, ((pins, walk), wanted))));
+                }
+            }
+            Ok(None)
         });
         pages.boxed()
     }

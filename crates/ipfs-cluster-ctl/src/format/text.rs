@@ -178,11 +178,11 @@ impl Text for Explanation {
         line!(out, "{}", self.summary);
         for peer in &self.peers {
             let name = if peer.peername.is_empty() { peer.peer.to_string() } else { peer.peername.clone() };
-            let shall = if peer.should_hold { "allocated" } else { "not allocated" };
+            let allocation = if peer.should_hold { "allocated" } else { "not allocated" };
             let progress = peer.progress.map(progress).unwrap_or_default();
             line!(
                 out,
-                "    > {name} ({shall}): {}{progress} since {}",
+                "    > {name} ({allocation}): {}{progress} since {}",
                 status_word(peer.status),
                 date(peer.since, "-")
             );
