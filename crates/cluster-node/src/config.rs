@@ -357,7 +357,10 @@ pub(crate) fn read_file(folder: &Folder) -> Result<String, String> {
     read_text_file(&path).map_err(|error| {
         let hint = match error.kind() {
             std::io::ErrorKind::NotFound => {
-                format!(" (to create one, run: ipfs-cluster-service --config {} init)", folder.path().display())
+                format!(
+                    " (to create one, use the command up, or run: ipfs-cluster-service --config {} init)",
+                    folder.path().display()
+                )
             }
             _ => String::new(),
         };

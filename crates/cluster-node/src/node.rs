@@ -11,7 +11,7 @@ use crate::wiring::{self, Base, Wired};
 use cluster_component::component::Consensus;
 use cluster_component::errors::{ConsensusError, NetError, StartError};
 use cluster_component::ports::{Clock, Network, sleep};
-use cluster_component::rpc::{Cluster as ClusterRpc, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_net::Host;
 use cluster_types::{Multiaddr, PeerId};
@@ -135,8 +135,8 @@ impl Node {
 
     /// Returns whether its IPFS daemon answers now.
     pub async fn daemon_answers(&self) -> bool {
-        let asked = self.rpc.call::<IPFSConnector::SwarmPeers>(Target::Local, ());
-        matches!(tokio::time::timeout(DAEMON_ANSWERS, asked).await, Ok(Ok(_)))
+        let asked = self.rpc.call::<ClusterRpc::ID>(Target::Local, ());
+        matches!(tokio::time::timeout(DAEMON_ANSWERS, asked).await, Ok(Ok(info)) if info.ipfs.error.is_empty())
     }
 
     /// Returns when the pinset can be changed and the IPFS daemon has answered.

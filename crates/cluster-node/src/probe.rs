@@ -40,7 +40,9 @@ pub enum NoMember {
     )]
     OtherSecret,
     /// Nothing answers, for this reason.
-    #[error("{0} (check that the peer runs, and that no firewall blocks its port)")]
+    #[error(
+        "{0} (check that the peer runs, that the address is the one that `up` prints there, and that its port is open)"
+    )]
     Unreachable(String),
 }
 

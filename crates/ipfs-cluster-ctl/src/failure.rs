@@ -47,6 +47,7 @@ impl Failure {
             }
             Self::Request(error) => {
                 print_api_error(error, encoding);
+                advise(&error.to_string());
                 if matches!(error, ClientError::Api { .. }) { 2 } else { 1 }
             }
             Self::Local { doing, reason } => {
@@ -56,6 +57,7 @@ impl Failure {
             }
             Self::Timeout => {
                 eprintln!("error waiting for pin status: context deadline exceeded");
+                advise("wait timeout");
                 TIMEOUT
             }
             Self::Shown(code) => *code,
@@ -75,6 +77,8 @@ fn address_without_peer(text: &str) -> Option<&str> {
 fn advise(reason: &str) {
     let known = [
         ("Recursive option", "Use -r to add a directory."),
+        ("replication_factor_min", "Pass both --rmin and --rmax, or --replication for an exact number of copies."),
+        ("wait timeout", "The peers continue. `ipfs-cluster-ctl explain CID` shows what they wait for."),
         ("invalid cid", "A CID usually begins with Qm or baf. Check that it is complete."),
     ];
     if let Some((_, advice)) = known.iter().find(|(part, _)| reason.contains(part) && std::io::stderr().is_terminal()) {

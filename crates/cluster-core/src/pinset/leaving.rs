@@ -5,6 +5,9 @@
 use cluster_types::{PeerId, Pin};
 use std::fmt;
 
+/// The beginning of the status message of a copy that a peer keeps although the pin is allocated to others.
+pub const KEPT: &str = "kept for now";
+
 /// The answer of an allocated peer when it is asked about a pin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
@@ -39,7 +42,7 @@ impl fmt::Display for StillNeeded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "kept for now: {} of the {} peers that must hold it first have confirmed a copy",
+            "{KEPT}: {} of the {} peers that must hold it first have confirmed a copy",
             self.holders, self.needed
         )?;
         for (peer, report) in &self.others {

@@ -23,7 +23,11 @@ impl MainCluster {
             if self.config.follower_mode {
                 continue;
             }
-            tracing::warn!("metric alert for {}: Peer: {}.", alert.metric.name, alert.metric.peer);
+            let (metric, peer) = (&alert.metric.name, alert.metric.peer);
+            tracing::warn!(
+                name = self.name_of(&peer),
+                "a peer has stopped reporting: metric alert for {metric}: Peer: {peer}."
+            );
             if alert.metric.name == "ping" {
                 self.lost.notify_one();
             }

@@ -231,11 +231,21 @@ impl MainCluster {
         match drain {
             None => DrainProgress { peer, peername, answers: true, ..DrainProgress::default() },
             Some(drain) => {
-                let state = if known.state == DrainState::None { DrainState::Draining } else { known.state };
+                let (state, pins_left) = match known.state {
+                    // Nothing is measured yet.
+                    DrainState::None => (DrainState::Draining, self.allocated_here().unwrap_or_default()),
+                    state => (state, known.pins_left),
+                };
                 let (removes, started_at) = (drain.removes, drain.since);
-                DrainProgress { peer, peername, answers: true, state, removes, started_at, ..known }
+                DrainProgress { peer, peername, answers: true, state, removes, started_at, pins_left, ..known }
             }
         }
+    }
+
+    /// How many pins are allocated to this peer by name.
+    fn allocated_here(&self) -> Result<u64, ClusterError> {
+        let (me, placements) = (self.parts.rpc.me(), self.state.placements()?);
+        Ok(placements.iter().filter(|(placement, _)| placement.peers.contains(&me)).map(|(_, pins)| pins).sum())
     }
 
     /// Changes whether a member is draining, or only returns its progress.
@@ -389,8 +399,7 @@ impl MainCluster {
         let me = self.parts.rpc.me();
         self.parts.consensus.wait_for_sync().await?;
         let is_mine = move |placement: &Placement| placement.peers.contains(&me);
-        let allocated: u64 =
-            self.state.placements()?.iter().filter(|(placement, _)| is_mine(placement)).map(|(_, pins)| pins).sum();
+        let allocated = self.allocated_here()?;
         let tracker = Arc::clone(&self.parts.rpc.local()?.tracker);
         if is_last {
             // A pin that has moved counts only once the tracker knows it, and notifications can be late.
@@ -451,7 +460,7 @@ impl MainCluster {
         drop(ordering);
         self.parts.consensus.remove_peer(&self.parts.rpc.me()).await?;
         self.forget_drain();
-        tracing::info!("this peer was removed from its cluster after draining, and stops now");
+        tracing::warn!("this peer was removed from its cluster after draining, and stops now");
         self.own_drain.has_left.store(true, Ordering::Relaxed);
         self.ping_now().await;
         // Give the message about it time to be sent.
@@ -502,7 +511,7 @@ impl MainCluster {
 /// The reason why pins cannot be moved.
 pub(super) fn too_few(needed: i64, available: usize) -> String {
     format!(
-        "they need {needed} other peers, and {available} can take them: add a peer, or lower the replication factor of the \
-         pins"
+        "too few other peers ({available} of {needed}) can take them: add a peer, or pin them again with a lower replication \
+         factor"
     )
 }

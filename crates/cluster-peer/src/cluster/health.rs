@@ -2,15 +2,17 @@
 //! what is being copied, and whether all have the same pinset.
 
 use super::MainCluster;
+use crate::holders::ask_by_rpc;
 use cluster_component::component::Cluster as _;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, Target};
 use cluster_core::pinset::handover::{Left, Pace};
+use cluster_core::pinset::leaving::{KEPT, Report};
 use cluster_types::drain::count_waiting;
 use cluster_types::health::{BelowMinimum, Copying, MemberHealth, PinsetState, Presence};
 use cluster_types::{
-    ClusterHealth, Condition, GlobalPinInfo, PeerId, Pin, PinsetReport, Placement, Timestamp, TrackerStatus,
+    Cid, ClusterHealth, Condition, GlobalPinInfo, PeerId, Pin, PinsetReport, Placement, Timestamp, TrackerStatus,
 };
 use futures::StreamExt;
 use futures::future::join_all;
@@ -33,7 +35,7 @@ const ITEMS_MAX: usize = 100_000;
 /// The maximum number of pins below their minimum that are examined for the oldest one and their size.
 const EXAMINED_MAX: usize = 1_000;
 
-/// A pin that is on its way for the first time does not count as one that lacks copies, for this time.
+/// A new pin does not count as one that lacks copies for this time, unless an attempt to pin it fails.
 const NEW_FOR: Duration = Duration::from_secs(3600);
 
 /// The statuses of pins that a peer does not hold, or not yet.
@@ -174,7 +176,7 @@ impl MainCluster {
         }
         let members = present.clone();
         let is_below = move |placement: &Placement| is_below_minimum(placement, &members);
-        let (mut pages, mut examined) = (Arc::clone(&self.state).placed(Arc::new(is_below)), Vec::new());
+        let (mut pages, mut examined) = (self.placed(Arc::new(is_below)), Vec::new());
         while let Some(page) = pages.next().await {
             for pin in page? {
                 note_oldest(below, &pin);
@@ -196,8 +198,10 @@ impl MainCluster {
         present: &BTreeSet<PeerId>,
     ) -> Result<(), ClusterError> {
         let (now, mut examined) = (self.parts.clock.now().wall, 0);
-        let mut pages = Arc::clone(&self).list_status(TrackerStatus(NOT_HELD.0 | FAILED.0));
+        let (mut pages, mut answering) =
+            (Arc::clone(&self).list_status(TrackerStatus(NOT_HELD.0 | FAILED.0)), present.clone());
         while let Some(page) = pages.next().await {
+            let mut incomplete = Vec::new();
             for item in page? {
                 examined += 1;
                 let Some(cid) = item.cid else { continue };
@@ -207,8 +211,15 @@ impl MainCluster {
                     let text = if short.error.is_empty() { short.status.to_string() } else { short.error.clone() };
                     count_waiting(&mut health.errors, &cause(&text, &cid.to_string()), cid);
                 }
-                if let Some(pin) = pin {
-                    note_incomplete(&mut health.below_minimum, &pin, &item, present, now);
+                incomplete.extend(pin.and_then(|pin| Incomplete::of(pin, &item, present, now)));
+            }
+            let kept = self.kept_copies(&incomplete, &mut answering).await;
+            for Incomplete { pin, holders, needed } in incomplete {
+                let copies = holders + kept.get(&pin.cid).copied().unwrap_or(0);
+                if copies < needed {
+                    health.below_minimum.pins += 1;
+                    health.below_minimum.without_copy += u64::from(copies == 0);
+                    note_oldest(&mut health.below_minimum, &pin);
                 }
             }
             if examined >= ITEMS_MAX {
@@ -216,6 +227,29 @@ impl MainCluster {
             }
         }
         Ok(())
+    }
+
+    /// Counts the copies that former holders keep until the new ones are complete, as during a drain. A peer that does not
+    /// answer in time is removed from `answering`.
+    async fn kept_copies(&self, pins: &[Incomplete], answering: &mut BTreeSet<PeerId>) -> BTreeMap<Cid, usize> {
+        let ask = &ask_by_rpc(self.parts.rpc.clone(), Arc::clone(&self.parts.clock));
+        let asked = answering.iter().map(|peer| async move {
+            let moved =
+                pins.iter().map(|it| &it.pin).filter(|pin| !pin.is_everywhere() && !pin.allocations.contains(peer));
+            let cids: Vec<Cid> = moved.map(|pin| pin.cid).collect();
+            (*peer, in_time(&*self.parts.clock, REPORT_TIMEOUT, ask(*peer, cids.clone())).await, cids)
+        });
+        let mut kept = BTreeMap::new();
+        for (peer, reports, cids) in join_all(asked).await {
+            if reports.is_none() {
+                answering.remove(&peer);
+            }
+            for (cid, report) in cids.into_iter().zip(reports.unwrap_or_default()) {
+                *kept.entry(cid).or_default() +=
+                    usize::from(matches!(report, Report::Lacks { error, .. } if error.starts_with(KEPT)));
+            }
+        }
+        kept
     }
 
     /// Sets the overall status of the report, and lists the problems with advice.
@@ -241,7 +275,7 @@ impl MainCluster {
         }
         let below = &health.below_minimum;
         if below.without_copy > 0 {
-            let advice = "start the peers that have it, or add the content again";
+            let advice = "start the peers that have the content, or add it again";
             problems.push((
                 Condition::Critical,
                 format!("{} no copy at any present peer: {advice}", pins_have(below.without_copy)),
@@ -300,27 +334,27 @@ fn count_copying(copying: &mut Copying, item: &GlobalPinInfo) {
     }
 }
 
-/// Counts a pin whose peers are present, if too few of them hold it. New pins may still be on their way.
-fn note_incomplete(
-    below: &mut BelowMinimum,
-    pin: &Pin,
-    item: &GlobalPinInfo,
-    present: &BTreeSet<PeerId>,
-    now: Timestamp,
-) {
-    let Some(placement) = Placement::of(pin) else { return };
-    let lacks = |peer: &PeerId| item.peer_map.get(peer).is_some_and(|short| short.status.intersects(NOT_HELD));
-    let lacking =
-        present.iter().filter(|peer| (placement.is_everywhere() || placement.peers.contains(peer)) && lacks(peer));
-    let (allocated, needed) = (present_holders(&placement, present), needed(&placement));
-    let holders = allocated.saturating_sub(lacking.count());
-    let has_failed = item.peer_map.values().any(|short| short.status.intersects(FAILED));
-    let is_new = !has_failed && now < pin.timestamp.saturating_add(NEW_FOR);
-    // If too few peers are present, it is counted already.
-    if allocated >= needed && holders < needed && !is_new {
-        below.pins += 1;
-        below.without_copy += u64::from(holders == 0);
-        note_oldest(below, pin);
+/// A pin whose peers are present, but too few of them hold it.
+struct Incomplete {
+    pin: Pin,
+    holders: usize,
+    needed: usize,
+}
+
+impl Incomplete {
+    /// `None` also for a new pin that is still on its way.
+    fn of(pin: Pin, item: &GlobalPinInfo, present: &BTreeSet<PeerId>, now: Timestamp) -> Option<Self> {
+        let placement = Placement::of(&pin)?;
+        let lacks = |peer: &PeerId| item.peer_map.get(peer).is_some_and(|short| short.status.intersects(NOT_HELD));
+        let lacking =
+            present.iter().filter(|peer| (placement.is_everywhere() || placement.peers.contains(peer)) && lacks(peer));
+        let (allocated, needed) = (present_holders(&placement, present), needed(&placement));
+        let holders = allocated.saturating_sub(lacking.count());
+        // The attempt that is under way is counted, too.
+        let has_failed = item.peer_map.values().any(|short| short.status.intersects(FAILED) || short.attempt_count > 1);
+        let is_new = !has_failed && now < pin.timestamp.saturating_add(NEW_FOR);
+        // If too few peers are present, it is counted already.
+        (allocated >= needed && holders < needed && !is_new).then_some(Self { pin, holders, needed })
     }
 }
 

@@ -213,7 +213,7 @@ impl MainCluster {
             sleep(&*self.parts.clock, self.config.peer_watch_interval.get()).await;
             if matches!(self.parts.consensus.peers().await, Ok(peers) if !peers.contains(&me)) {
                 tracing::error!(
-                    "this peer was removed from its cluster and stops. To join again, start it with --bootstrap and \
+                    "this peer was removed from its cluster and stops. To join again, start it with --join and \
                      the address of a member"
                 );
                 self.forget_drain();

@@ -146,8 +146,8 @@ impl MainCluster {
         }
         let Some(cid) = example else { return Ok(()) };
         Err(ClusterError::Invalid(format!(
-            "cannot remove {peer}: {stuck} pins (such as {cid}) would be held by fewer peers than their minimal \
-             replication factor. Add a peer, or lower their factor, and try again. Nothing was changed"
+            "cannot remove {peer}: pins would be held by fewer peers than their minimal replication factor ({stuck}, such as \
+             {cid}). Add a peer, or pin them again with a lower factor. Nothing was changed"
         )))
     }
 

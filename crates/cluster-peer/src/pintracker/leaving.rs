@@ -7,7 +7,7 @@
 use super::shell::TrackerShell;
 use cluster_component::errors::TrackerError;
 use cluster_component::ports::{in_time, sleep};
-use cluster_core::pinset::leaving::{Report, StillNeeded, may_leave};
+use cluster_core::pinset::leaving::{KEPT, Report, StillNeeded, may_leave};
 use cluster_core::tracker::machine::{Aim, Event, read};
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
 use cluster_types::drain::count_waiting;
@@ -124,7 +124,7 @@ impl TrackerShell {
     /// Why a pin stays here, as far as it is known.
     pub(super) fn reason_to_keep(&self, cid: &Cid) -> String {
         let known = read(&*self.parts.store, cid).ok().flatten().map(|row| row.error).filter(|text| !text.is_empty());
-        known.unwrap_or_else(|| "kept for now: waiting for the peers that must hold it first to confirm a copy".into())
+        known.unwrap_or_else(|| format!("{KEPT}: waiting for the peers that must hold it first to confirm a copy"))
     }
 
     /// Asks the other peers about the CIDs that they must hold before this peer may unpin them, as long as there are

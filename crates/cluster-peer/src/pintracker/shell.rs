@@ -20,6 +20,7 @@ use cluster_component::errors::{ConnectorError, StartError, TrackerError};
 use cluster_component::ports::{Clock, Entropy, sleep};
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::trace::{self, Begun, SpanKind, TraceId, Tracer, Value};
+use cluster_core::pinset::leaving::KEPT;
 use cluster_core::pinset::share::Reach;
 use cluster_core::tracker::machine::{Aim, Config, Effect, Event, Failure, Kind, OpId, Tracker, read};
 use cluster_core::tracker::row::{Class, attention_key};
@@ -293,7 +294,8 @@ impl TrackerShell {
         let work = async move {
             let Some(result) = token.run_until_cancelled(this.work(kind, &cid)).await else { return };
             this.aborts.lock().remove(&op);
-            if let Err(failure) = &result {
+            // Waiting for the copies of other peers is part of every move.
+            if let Some(failure) = result.as_ref().err().filter(|failure| !failure.message.starts_with(KEPT)) {
                 tracing::warn!(%cid, ?kind, error = failure.message, "pin or unpin failed: will retry later");
             }
             let _tracker_has_ended = this.ends.send(Event::Done(op, result)); // After a restart the work begins again.

@@ -172,7 +172,8 @@ pub(crate) enum Peers {
     ///
     /// The peer is drained first, and leaves once enough other peers have its content. This command shows the progress
     /// and exits when the peer has left; its machine can then be switched off. It is safe to interrupt the command and
-    /// run it again. A peer that does not answer is removed immediately.
+    /// run it again. A peer that does not answer is removed at once; on a terminal, the command asks first if that peer has
+    /// the only copy of a pin.
     Rm {
         /// Peer ID or name
         #[arg(value_name = "PEER")]
@@ -195,15 +196,14 @@ pub(crate) enum Peers {
         #[arg(long, conflicts_with = "dry_run")]
         stop: bool,
 
-        /// Only show the progress
+        /// Only show the progress of the rebalance that was started at this peer
         #[arg(long, conflicts_with_all = ["dry_run", "stop"])]
         status: bool,
     },
     /// Move a peer's content to other peers, and stop allocating new pins to it
     ///
     /// The peer stays a member, and keeps serving its content. Once it is drained, it can be switched off or removed.
-    /// Without
-    /// PEER, the progress of all draining peers is shown.
+    /// Without PEER, the progress of all draining peers is shown.
     Drain {
         /// Peer ID or name
         #[arg(value_name = "PEER")]
@@ -269,8 +269,21 @@ pub(crate) struct Options {
     pub(crate) metadata: Vec<String>,
 }
 
+impl Options {
+    /// Applies `--replication`, unless it is 0.
+    pub(crate) fn set_replication(&mut self, factor: i32) {
+        if factor != 0 {
+            (self.replication_min, self.replication_max) = (factor, factor);
+        }
+    }
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct Add {
+    /// Set both the minimum and the maximum replication factor
+    #[arg(long, default_value_t = 0, value_name = "N", allow_negative_numbers = true)]
+    pub(crate) replication: i32,
+
     /// Files, directories and http or https URLs; `-` is standard input
     #[arg(required = true, value_name = "PATH")]
     pub(crate) paths: Vec<String>,
@@ -555,6 +568,9 @@ pub(crate) enum Ipfs {
 /// Prints the usage error, or the requested help or version.
 pub(crate) fn refuse(error: &clap::Error) -> ExitCode {
     let _best_effort = error.print(); // There is nowhere else to report it.
+    if error.kind() == ErrorKind::UnknownArgument {
+        eprintln!("Flags such as --host go before the command, and short flags are separate: -r -Q.");
+    }
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             ExitCode::SUCCESS

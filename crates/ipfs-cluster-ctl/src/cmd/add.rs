@@ -19,6 +19,7 @@ const AFTER_SHARDED: usize = 2;
 
 pub(super) async fn run(context: &Context, mut args: Add) -> Result<(), Failure> {
     super::options::resolve_names(&context.client, &mut args.options).await;
+    args.options.set_replication(args.replication);
     let params = params(&args)?;
     let upload = Upload::new(entries(&args)?);
     let wanted = context.encoding != Encoding::Json && !args.quiet && !args.quieter;

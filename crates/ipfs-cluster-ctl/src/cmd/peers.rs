@@ -24,13 +24,17 @@ pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure
     match command {
         Peers::Ls => show_all(client.peers().await?, *encoding).await?,
         Peers::Add { peer } => client.peer_add(&find(client, &peer).await?).await?.show(*encoding),
-        Peers::Rm { peer, no_wait } => remove(client, &find(client, &peer).await?, no_wait).await?,
+        Peers::Rm { peer, no_wait } => remove(client, &peer, no_wait).await?,
         Peers::Rebalance { dry_run: true, .. } => client.rebalance(true).await?.show(*encoding),
         Peers::Rebalance { stop: true, .. } => client.rebalance_stop().await?.show(*encoding),
         Peers::Rebalance { status: true, .. } => client.rebalance_progress().await?.show(*encoding),
         Peers::Rebalance { .. } => rebalance(client).await?.show(*encoding),
         Peers::Drain { peer: None, .. } => {
-            for peer in draining(client).await? {
+            let peers = draining(client).await?;
+            if peers.is_empty() {
+                eprintln!("no peer is draining");
+            }
+            for peer in peers {
                 client.peer_drain_progress(&peer).await?.show(*encoding);
             }
         }
@@ -75,19 +79,24 @@ async fn rebalance(client: &Client) -> Result<Rebalance, Failure> {
 
 /// The ID of a peer that is given by its ID or by its name.
 pub(super) async fn find(client: &Client, text: &str) -> Result<PeerId, Failure> {
-    let parsed = cluster_types::peer_id::parse(text);
-    if parsed.is_ok() {
-        return parsed.doing("parsing peer ID");
+    if let Ok(peer) = cluster_types::peer_id::parse(text) {
+        return Ok(peer);
     }
     let pings = client.metrics("ping").await?;
     let is_named = |value: &str| serde_json::from_str::<PingValue>(value).is_ok_and(|ping| ping.peer_name == text);
-    let named: Vec<PeerId> = pings.iter().filter(|ping| is_named(&ping.value)).map(|ping| ping.peer).collect();
-    match (&named[..], parsed) {
-        ([peer], _) => Ok(*peer),
-        ([], Err(error)) => {
-            Err(Failure::local("parsing peer ID", format!("{error}, and no peer has the name {text:?}")))
+    let mut named: Vec<PeerId> = pings.iter().filter(|ping| is_named(&ping.value)).map(|ping| ping.peer).collect();
+    if named.is_empty() {
+        // A missing peer sends no pings. The reference has no such report.
+        let members = client.cluster_health().await.map(|health| health.peers).unwrap_or_default();
+        named.extend(members.iter().filter(|member| member.peername == text).filter_map(|member| member.peer));
+    }
+    match &named[..] {
+        [peer] => Ok(*peer),
+        [] => {
+            let reason = format!("no peer has the ID or the name {text:?} (`ipfs-cluster-ctl health` lists the peers)");
+            Err(Failure::local("parsing peer ID", reason))
         }
-        (several, _) => {
+        several => {
             let ids: Vec<String> = several.iter().map(ToString::to_string).collect();
             Err(Failure::local("finding the peer", format!("several peers have the name {text:?}: {}", ids.join(", "))))
         }
@@ -101,10 +110,11 @@ async fn draining(client: &Client) -> Result<Vec<PeerId>, Failure> {
 }
 
 /// Removes a peer, and returns once it has left.
-async fn remove(client: &Client, peer: &PeerId, no_wait: bool) -> Result<(), Failure> {
+async fn remove(client: &Client, name: &str, no_wait: bool) -> Result<(), Failure> {
+    let peer = &find(client, name).await?;
     let before = client.peer_drain_progress(peer).await;
     if let Ok(DrainProgress { answers: false, only_copies, .. }) = before
-        && !confirm(peer, only_copies)?
+        && !confirm(name, only_copies)?
     {
         return Err(Failure::local("removing the peer", "nothing was changed"));
     }
@@ -113,11 +123,18 @@ async fn remove(client: &Client, peer: &PeerId, no_wait: bool) -> Result<(), Fai
     if no_wait || matches!(&before, Err(ClientError::Api { .. })) {
         return Ok(());
     }
-    wait_until_removed(client, peer).await
+    wait_until_removed(client, peer).await?;
+    match before {
+        Ok(DrainProgress { answers: true, .. }) => {
+            eprintln!("{name} has left the cluster: its machine can be switched off")
+        }
+        _ => eprintln!("{name} is not a member any more"),
+    }
+    Ok(())
 }
 
 /// Prints how many pins would be lost by removing an unreachable peer. On a terminal, asks for confirmation.
-fn confirm(peer: &PeerId, only_copies: u64) -> Result<bool, Failure> {
+fn confirm(peer: &str, only_copies: u64) -> Result<bool, Failure> {
     let lost = match only_copies {
         0 => "every pin that it holds has another copy".to_owned(),
         pins => format!("{} would have no copy left", human::count(pins, "pin")),
@@ -126,7 +143,7 @@ fn confirm(peer: &PeerId, only_copies: u64) -> Result<bool, Failure> {
     if only_copies == 0 || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(true);
     }
-    eprint!("These pins become available again if the peer reconnects. Remove it permanently? [y/N] ");
+    eprint!("That content is lost, unless the peer joins again with `up --join`. Remove the peer? [y/N] ");
     std::io::stderr().flush().doing("asking")?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).doing("reading the answer")?;
@@ -157,14 +174,10 @@ impl Printer {
 
 /// Text such as `3 pins (1.2 GB) left, 5 pins (2.0 GB) handed over, 10 MB/s, about 2 minutes`.
 pub(super) fn so_far(progress: &DrainProgress) -> String {
-    let pins = |pins: u64, bytes: u64| match bytes {
-        0 => human::count(pins, "pin"),
-        bytes => format!("{} ({})", human::count(pins, "pin"), human::bytes(bytes)),
-    };
     let mut text = format!(
         "{} left, {} handed over",
-        pins(progress.pins_left, progress.bytes_left),
-        pins(progress.pins_done, progress.bytes_done)
+        human::pins(progress.pins_left, progress.bytes_left),
+        human::pins(progress.pins_done, progress.bytes_done)
     );
     if progress.bytes_per_second > 0 {
         text += &format!(", {}/s", human::bytes(progress.bytes_per_second));

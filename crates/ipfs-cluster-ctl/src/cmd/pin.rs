@@ -21,11 +21,8 @@ pub(super) async fn run(context: &Context, command: Pin) -> Result<(), Failure> 
 
 async fn add(context: &Context, mut args: PinAdd) -> Result<(), Failure> {
     options::resolve_names(&context.client, &mut args.options).await;
+    args.options.set_replication(args.replication);
     let mut options = options::options(&args.options, BadAllocations::Refuse)?;
-    if args.replication != 0 {
-        options.replication_factor_min = args.replication;
-        options.replication_factor_max = args.replication;
-    }
     // As in the reference: an unknown mode means the whole DAG.
     options.mode = if args.mode == "direct" { PinMode::Direct } else { PinMode::Recursive };
     if let Some(file) = &args.file {

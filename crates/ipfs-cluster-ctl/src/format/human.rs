@@ -61,6 +61,14 @@ pub(crate) fn relative(moment: Timestamp, now: Timestamp) -> String {
     }
 }
 
+/// Text such as `3 pins (1.2 GB)`. A size of 0 is not known.
+pub(crate) fn pins(pins: u64, size_bytes: u64) -> String {
+    match size_bytes {
+        0 => count(pins, "pin"),
+        size => format!("{} ({})", count(pins, "pin"), bytes(size)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

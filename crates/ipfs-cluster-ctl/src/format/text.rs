@@ -207,10 +207,10 @@ impl Text for ClusterHealth {
             line!(out, "  ! {problem}");
         }
         let below = &self.below_minimum;
-        line!(out, "Pins: {}, {} with fewer copies than their minimum", self.pins, below.pins);
+        let size = if below.bytes > 0 { format!(" (at least {})", human::bytes(below.bytes)) } else { String::new() };
+        line!(out, "Pins: {}, {} with fewer copies than their minimum{size}", self.pins, below.pins);
         if let (Some(oldest), Some(example)) = (below.oldest, below.example) {
-            let size = if below.bytes > 0 { format!(", {}", human::bytes(below.bytes)) } else { String::new() };
-            line!(out, "  > Oldest: {example}, pinned at {}{size}", date(oldest, "-"));
+            line!(out, "  > Oldest: {example}, pinned at {}", date(oldest, "-"));
         }
         for error in &self.errors {
             line!(out, "  > {} (such as {}): {}", human::count(error.pins, "error"), error.example, error.reason);
@@ -251,6 +251,9 @@ impl Text for ClusterHealth {
 impl Text for Rebalance {
     fn text(&self) -> String {
         let mut out = String::new();
+        if self.peers.is_empty() && self.started_at.is_none() {
+            return "No rebalance was started at this peer.\n".into();
+        }
         line!(out, "Copies to move: {}, {}", self.pins, human::bytes(self.bytes));
         if self.started_at.is_some() {
             let state = if self.running { "Moved so far" } else { "Moved" };
@@ -263,6 +266,9 @@ impl Text for Rebalance {
             let (before, after) = (human::bytes(peer.free_before), human::bytes(peer.free_after));
             let id = peer.peer.map(|id| id.to_string()).unwrap_or_default();
             line!(out, "  > {id} | {} | Free: {before} before, {after} after", peer.peername);
+        }
+        if self.pins_done > 0 {
+            line!(out, "Run `ipfs-cluster-ctl ipfs gc` to free the space of the old copies.");
         }
         out
     }
@@ -282,13 +288,8 @@ impl Text for DrainProgress {
         if self.state == DrainState::Draining {
             let speed = human::bytes(self.bytes_per_second);
             let time = self.seconds_left.map_or_else(|| "not known yet".to_owned(), human::span);
-            line!(out, "  > Left: {}, {}", human::count(self.pins_left, "pin"), human::bytes(self.bytes_left));
-            line!(
-                out,
-                "  > Done: {}, {}, {speed}/s",
-                human::count(self.pins_done, "pin"),
-                human::bytes(self.bytes_done)
-            );
+            line!(out, "  > Left: {}", human::pins(self.pins_left, self.bytes_left));
+            line!(out, "  > Done: {}, {speed}/s", human::pins(self.pins_done, self.bytes_done));
             line!(out, "  > Time left: {time}");
             for waiting in &self.waiting {
                 line!(

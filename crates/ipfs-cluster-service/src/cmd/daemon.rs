@@ -62,7 +62,12 @@ impl Joining {
     /// Reads the value of `--join`.
     pub(super) fn with_flag(text: Option<&String>) -> Result<Self, Failure> {
         let expected = "use the address that `up` prints on a member, such as /ip4/192.168.1.10/tcp/9096/p2p/12D3KooW…";
-        let invalid = |_| Failure::new("reading --join", format!("invalid address ({expected})"));
+        let invalid = |_| {
+            Failure::new(
+                "reading --join",
+                format!("invalid address, or one without /p2p/ and the peer ID ({expected})"),
+            )
+        };
         Self::through(text.map(std::slice::from_ref).unwrap_or_default()).map_err(invalid)
     }
 

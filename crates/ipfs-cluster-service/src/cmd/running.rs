@@ -44,6 +44,9 @@ fn not_there(error: ClientError) -> String {
         ClientError::Transport(reason) => {
             format!("cannot reach the peer: {reason}. If it is not running, export without --running")
         }
+        ClientError::Api { code: 401, message } => {
+            format!("{message} (set CLUSTER_CREDENTIALS=USER:PASSWORD, or CLUSTER_TOKEN)")
+        }
         other => other.to_string(),
     }
 }
@@ -58,8 +61,13 @@ fn client(api: Option<&RestApiConfig>) -> Result<Client, String> {
     for address in &api.http_listen_multiaddress.0 {
         client = client.host(Host::parse(&near(address), tls).map_err(|e| e.to_string())?);
     }
+    let variable = |name| std::env::var(name).ok().filter(|text| !text.is_empty());
     let mut users = api.basic_auth_credentials.iter().flatten();
-    if let Some((user, password)) = users.find(|(_, password)| !password.is_empty()) {
+    if let Some((user, password)) = variable("CLUSTER_CREDENTIALS").as_ref().and_then(|text| text.split_once(':')) {
+        client = client.basic_auth(user, password);
+    } else if let Some(token) = variable("CLUSTER_TOKEN") {
+        client = client.token(token.trim());
+    } else if let Some((user, password)) = users.find(|(_, password)| !password.is_empty()) {
         client = client.basic_auth(user, password);
     }
     client.build().map_err(|e| e.to_string())

@@ -85,6 +85,7 @@ fn crdt(folder: &Folder, command: Crdt) -> Result<(), Failure> {
 fn import(folder: &Folder, args: &Import, force: bool) -> Result<(), Failure> {
     let question = "The pinset (state) of this peer will be replaced. Continue? [y/n]: ";
     if !force && !prompt::confirm(question) {
+        tracing::warn!("nothing was changed (--force skips the question)");
         return Ok(());
     }
     let doing = "importing state";
@@ -122,6 +123,7 @@ fn import(folder: &Folder, args: &Import, force: bool) -> Result<(), Failure> {
 fn cleanup(folder: &Folder, force: bool) -> Result<(), Failure> {
     let question = "The peer state will be removed.  Existing pins may be lost. Continue? [y/n]: ";
     if !force && !prompt::confirm(question) {
+        tracing::warn!("nothing was changed (--force skips the question)");
         return Ok(());
     }
     let doing = "cleaning state";

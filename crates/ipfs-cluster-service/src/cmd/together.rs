@@ -228,7 +228,7 @@ fn welcome(folder: &Folder, members: &[Member]) -> String {
     rows.extend(members.iter().filter_map(row));
     let ctl = first.as_ref().map(ctl_command).unwrap_or_default();
     let next = [
-        (format!("{ctl} add -r --rmin 2 --rmax 2 FOLDER"), "add a folder and pin it at two peers"),
+        (format!("{ctl} add -r --replication 2 FOLDER"), "add a folder and pin it at two peers"),
         (format!("{ctl} status"), "show where it is pinned"),
     ];
     format!(

@@ -8,17 +8,22 @@ use crate::cli::Up;
 use crate::failure::{Doing, Failure};
 use cluster_component::config::Environment;
 use cluster_node::config::{Configuration, RaftConfig};
-use cluster_node::folder::Folder;
+use cluster_node::folder::{Folder, FolderLock};
 use cluster_types::Multiaddr;
 
 pub(crate) fn run(folder: &Folder, args: &Up, force: bool) -> Result<(), Failure> {
     let environment = secret::with_flags(Environment::of_process().doing(OF_VARIABLES)?, &args.secret)?;
     secret::refuse_empty(&environment, &args.secret)?;
     let joining = Joining::with_flag(args.join.as_ref())?;
-    let _lock = folder.lock().doing("obtaining execution lock")?;
+    let new = (!folder.service_json().exists())
+        .then(|| new_configuration(args, joining.member(), &environment))
+        .transpose()?;
+    let _lock = lock(folder)?;
+    // Another process can have set up the peer while this one asked for the secret.
     let is_new = !folder.service_json().exists();
-    if is_new {
-        create(folder, args, joining.member(), &environment)?;
+    if let Some((configuration, member)) = new.filter(|_| is_new) {
+        member.map_or(Ok(()), |member| join::remember(folder, &configuration, member))?;
+        init::write(folder, &configuration)?;
     } else {
         refuse_other_consensus(folder, args, &environment)?;
         if let Some(member) = joining.member() {
@@ -44,16 +49,32 @@ fn wants_raft(args: &Up) -> bool {
     args.consensus.as_deref() == Some("raft")
 }
 
-fn create(folder: &Folder, args: &Up, member: Option<&Multiaddr>, environment: &Environment) -> Result<(), Failure> {
+fn lock(folder: &Folder) -> Result<FolderLock, Failure> {
+    folder.lock().map_err(|error| match error.is_running() {
+        true => {
+            let text = format!(
+                "a peer is already running in {} (stop it first, or use another --config)",
+                folder.path().display()
+            );
+            Failure::new("starting the peer", text)
+        }
+        false => Failure::new("obtaining execution lock", error),
+    })
+}
+
+/// Returns the configuration of a new peer, and the member that has accepted its secret. This writes nothing.
+fn new_configuration(
+    args: &Up,
+    member: Option<&Multiaddr>,
+    environment: &Environment,
+) -> Result<(Configuration, Option<Multiaddr>), Failure> {
     let mut configuration =
         Configuration { raft: wants_raft(args).then(RaftConfig::default), ..with_ipfs_node(environment)? };
     configuration.apply(environment).doing(OF_VARIABLES)?;
-    if let Some(member) = member {
-        let invitation = join::check(member, environment, None)?;
-        configuration.cluster.secret = invitation.secret;
-        join::remember(folder, &configuration, invitation.member)?;
-    }
-    init::write(folder, &configuration)
+    let Some(member) = member else { return Ok((configuration, None)) };
+    let invitation = join::check(member, environment, None)?;
+    configuration.cluster.secret = invitation.secret;
+    Ok((configuration, Some(invitation.member)))
 }
 
 /// A configuration for a Kubo, if one answers on its default port or the user names one. Otherwise one with an embedded

@@ -8,6 +8,7 @@
 mod cluster;
 mod content;
 mod derived;
+mod health;
 mod ledger;
 mod log;
 mod peer;

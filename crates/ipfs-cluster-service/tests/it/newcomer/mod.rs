@@ -2,6 +2,7 @@
 
 mod files;
 mod join;
+mod operating;
 mod package;
 
 use crate::machines::Machines;
