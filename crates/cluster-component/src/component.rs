@@ -429,6 +429,17 @@ pub trait Adder: Send + Sync + 'static {
         params: AddParams,
         parts: BoxStream<'static, Result<Part, ClusterError>>,
     ) -> BoxStream<'static, Result<Added, ClusterError>>;
+
+    /// Returns the same items as [`add`](Self::add), but stores and pins nothing.
+    fn hash(
+        self: Arc<Self>,
+        _turn: AddTurn,
+        _params: AddParams,
+        _parts: BoxStream<'static, Result<Part, ClusterError>>,
+    ) -> BoxStream<'static, Result<Added, ClusterError>> {
+        let unsupported = ClusterError::Invalid("only-hash is not supported when adding to cluster".into());
+        Box::pin(futures::stream::iter([Err(unsupported)]))
+    }
 }
 
 /// Collects the metrics of all peers.

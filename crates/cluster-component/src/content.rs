@@ -1,13 +1,19 @@
 //! Reads content: files and directories as a gateway serves them, from any source of blocks.
 
 use crate::PageStream;
+use crate::component::BlockLease;
 use crate::errors::ConnectorError;
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_types::{Cid, GoDuration};
+use cluster_types::{Cid, GoDuration, IpfsPath, PeerId, Timestamp};
+use futures::StreamExt;
 use futures::stream::BoxStream;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The maximum number of names that lead to each other before a CID is reached. As in Kubo.
+const NAMES_MAX: usize = 32;
 
 /// The bytes of content, as a stream. After an error, the rest does not come.
 pub type ContentBytes = BoxStream<'static, Result<Bytes, ConnectorError>>;
@@ -32,6 +38,67 @@ pub enum ContentKind {
     Symlink(String),
     /// Data that is not a file or a directory.
     Data,
+}
+
+/// What the root block of some content says about it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContentStat {
+    /// Its kind.
+    pub kind: ContentKind,
+    /// Its Unix permissions, if they were stored.
+    pub mode: Option<u32>,
+    /// Its modification time, if it was stored.
+    pub mtime: Option<Timestamp>,
+}
+
+/// What an IPNS name or a DNSLink domain points to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NameTarget {
+    /// The path. It can begin with another name.
+    pub path: IpfsPath,
+    /// How long this answer can be cached.
+    pub ttl: Duration,
+    /// The signed record of an IPNS name. `None` for a domain.
+    pub record: Option<Bytes>,
+}
+
+/// A path whose root is a CID.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RootedPath {
+    /// The root.
+    pub root: Cid,
+    /// The names below it, separated by slashes.
+    pub names: String,
+    /// How long this answer can be cached. `None`: forever, because the path contained no name.
+    pub ttl: Option<Duration>,
+}
+
+/// Resolves the name at the beginning of a path, if it has one. `lookup` returns the target of a single name.
+///
+/// # Errors
+/// When a lookup fails, or the names form a loop.
+pub async fn rooted<F>(path: &IpfsPath, lookup: impl Fn(String) -> F) -> Result<RootedPath, ConnectorError>
+where
+    F: Future<Output = Result<NameTarget, ConnectorError>>,
+{
+    let (mut here, mut below, mut ttl) = (path.clone(), Vec::<String>::new(), None::<Duration>);
+    for _ in 0..=NAMES_MAX {
+        below.splice(..0, here.segments().skip(2).map(str::to_owned));
+        if let Some(root) = here.root() {
+            return Ok(RootedPath { root, names: below.join("/"), ttl });
+        }
+        let name = here.segments().nth(1).unwrap_or_default().to_owned();
+        let target = lookup(name).await?;
+        ttl = Some(ttl.map_or(target.ttl, |ttl| ttl.min(target.ttl)));
+        here = target.path;
+    }
+    Err(ConnectorError::Refused(format!("cannot resolve {path}: it leads through more than {NAMES_MAX} names")))
+}
+
+/// Whether an error of [`Content::resolve`] means that the path does not exist, and not that a block is missing.
+#[must_use]
+pub fn is_missing_link(error: &ConnectorError) -> bool {
+    matches!(error, ConnectorError::NotFound(text) if text.starts_with("no link named "))
 }
 
 /// An entry of a directory.
@@ -132,6 +199,50 @@ pub trait Content: Send + Sync + 'static {
     /// Returns a CAR file. It contains the blocks along the path, and then the DAG at its end, depth first. Blocks
     /// whose data is in their CID are left out.
     fn car(self: Arc<Self>, root: Cid, names: String, scope: CarScope, duplicates: Duplicates) -> ContentBytes;
+
+    /// As [`resolve`](Self::resolve), but the path can end at a value inside a block. Returns that block, and the keys
+    /// that lead to the value.
+    ///
+    /// # Errors
+    /// As [`resolve`](Self::resolve).
+    async fn locate(&self, root: &Cid, names: &str) -> Result<(Cid, Vec<String>), ConnectorError> {
+        Ok((self.resolve(root, names).await?.cid, Vec::new()))
+    }
+
+    /// Returns the kind of this content, with its mode and modification time.
+    ///
+    /// # Errors
+    /// When its root block is not available.
+    async fn stat(&self, cid: &Cid) -> Result<ContentStat, ConnectorError> {
+        Ok(ContentStat { kind: self.kind(cid).await?, mode: None, mtime: None })
+    }
+
+    /// Lists the blocks that are here. Their codecs are not known, so all CIDs have the codec `raw`.
+    fn stored(self: Arc<Self>) -> PageStream<Cid, ConnectorError> {
+        futures::stream::iter([Err(ConnectorError::Forbidden("this node cannot list its blocks".into()))]).boxed()
+    }
+
+    /// Protects the blocks that are stored from now on from garbage collection, until the result is dropped.
+    fn lease(&self) -> BlockLease {
+        Box::new(())
+    }
+
+    /// Returns the target of an IPNS name or of a domain with a DNSLink record. [`rooted`] resolves whole paths.
+    ///
+    /// # Errors
+    /// [`ConnectorError::NotFound`] when a domain has no record, [`ConnectorError::Unavailable`] when no valid record
+    /// could be fetched.
+    async fn lookup(&self, name: String) -> Result<NameTarget, ConnectorError> {
+        Err(ConnectorError::Forbidden(format!("cannot resolve /ipns/{name}: this node resolves /ipfs/ paths only")))
+    }
+
+    /// Verifies the record of an IPNS name, and uses it for lookups at this node until a newer one is found.
+    ///
+    /// # Errors
+    /// When the record is invalid, or older than the known one.
+    async fn put_record(&self, name: PeerId, _record: Bytes) -> Result<(), ConnectorError> {
+        Err(ConnectorError::Forbidden(format!("cannot store the record of {name}: this node does not support IPNS")))
+    }
 }
 
 #[cfg(test)]

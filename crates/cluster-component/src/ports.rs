@@ -181,6 +181,12 @@ pub trait BlockExchange: Send + Sync + 'static {
         let _they_will_be_asked_for = below;
         Ok(vec![self.get(cid).await?])
     }
+
+    /// Returns when all connected peers have answered a running [`get`](Self::get) that they do not have the block. The
+    /// default never returns.
+    async fn nobody_has(&self, _cid: &Cid) {
+        std::future::pending::<()>().await;
+    }
 }
 
 /// How many of the blocks below a block are wanted.

@@ -5,9 +5,12 @@ use crate::node::{Node, blocking};
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::PageStream;
-use cluster_component::content::{CarScope, Content, ContentBytes, ContentEntry, ContentKind, Duplicates, Resolved};
+use cluster_component::component::BlockLease;
+use cluster_component::content::{
+    CarScope, Content, ContentBytes, ContentEntry, ContentKind, ContentStat, Duplicates, Resolved,
+};
 use cluster_component::errors::ConnectorError;
-use cluster_types::{Cid, GoDuration};
+use cluster_types::{Cid, GoDuration, Timestamp};
 use dag::links::{LinksError, Walk};
 use dag::read::{self, FileReader, List, ReadError, Resolve};
 use futures::{StreamExt, stream};
@@ -22,6 +25,9 @@ const READ: usize = 512 << 10;
 /// After this many blocks the thread is released, however few bytes they had. A malicious file can refer to the same
 /// few blocks forever, and its reader may be gone already.
 const READ_BLOCKS: usize = 2_048;
+
+/// The modification times that can be written as dates, in seconds since 1970: the years 1 to 9999. Others are ignored.
+const MTIMES: Range<i64> = -62_135_596_800..253_402_300_800;
 
 pub(crate) struct EmbeddedContent {
     node: Arc<Node>,
@@ -64,14 +70,17 @@ impl Node {
         Ok(Resolved { cid: Cid(resolve.here()), passed: resolve.passed().iter().copied().map(Cid).collect() })
     }
 
-    async fn kind(self: &Arc<Self>, cid: Cid) -> Result<ContentKind, ConnectorError> {
-        let data = self.read_block(cid).await?;
-        Ok(match read::content_of(&cid, &data).map_err(unreadable)? {
+    async fn stat(self: &Arc<Self>, cid: Cid) -> Result<ContentStat, ConnectorError> {
+        let (content, attributes) = read::describe(&cid, &self.read_block(cid).await?).map_err(unreadable)?;
+        let kind = match content {
             read::Content::File { size } => ContentKind::File(size),
             read::Content::Directory => ContentKind::Directory,
             read::Content::Symlink(target) => ContentKind::Symlink(target),
             read::Content::Data => ContentKind::Data,
-        })
+        };
+        let mtime = attributes.mtime.filter(|(seconds, _)| MTIMES.contains(seconds));
+        let mtime = mtime.map(|(seconds, nanos)| Timestamp::from_unix(seconds, nanos));
+        Ok(ContentStat { kind, mode: Some(attributes.mode).filter(|mode| *mode != 0), mtime })
     }
 }
 
@@ -82,7 +91,37 @@ impl Content for EmbeddedContent {
     }
 
     async fn kind(&self, cid: &Cid) -> Result<ContentKind, ConnectorError> {
-        self.node.kind(*cid).await
+        Ok(self.node.stat(*cid).await?.kind)
+    }
+
+    async fn stat(&self, cid: &Cid) -> Result<ContentStat, ConnectorError> {
+        self.node.stat(*cid).await
+    }
+
+    async fn locate(&self, root: &Cid, names: &str) -> Result<(Cid, Vec<String>), ConnectorError> {
+        let mut resolve = Resolve::new(**root, names);
+        while let Some(cid) = resolve.need() {
+            match resolve.supply(&self.node.read_block(Cid(cid)).await?) {
+                Err(ReadError::WithinBlock(_)) => break,
+                supplied => supplied.map_err(unreadable)?,
+            }
+        }
+        Ok((Cid(resolve.here()), resolve.rest()))
+    }
+
+    fn stored(self: Arc<Self>) -> PageStream<Cid, ConnectorError> {
+        let pages = stream::try_unfold(None, move |after: Option<cid::Cid>| {
+            let node = Arc::clone(&self.node);
+            async move {
+                let page = blocking(move || node.store.list(after.as_ref())).await?;
+                Ok(page.last().copied().map(|last| (page.into_iter().map(Cid).collect(), Some(last))))
+            }
+        });
+        pages.boxed()
+    }
+
+    fn lease(&self) -> BlockLease {
+        Box::new(self.node.store.lease())
     }
 
     async fn block(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
@@ -152,7 +191,12 @@ impl Node {
             (CarScope::Block, _) => return Ok(Machine::Block(Some(root))),
             (CarScope::Entity(bytes), _) => bytes,
         };
-        Ok(match self.kind(root).await? {
+        let kind = match self.stat(root).await {
+            // A dag-pb node without UnixFS data is an entity of one block.
+            Err(ConnectorError::Invalid(_)) => ContentKind::Data,
+            stat => stat?.kind,
+        };
+        Ok(match kind {
             ContentKind::File(size) => {
                 let range = bytes.map_or(0..u64::MAX, |bytes| bytes.of(size));
                 Machine::File(FileReader::new(*root, range))

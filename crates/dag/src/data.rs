@@ -30,6 +30,27 @@ pub fn json_of_cbor(cbor: &[u8]) -> Result<Vec<u8>, DataError> {
     serde_ipld_dagjson::to_vec(&value).map_err(|e| wrong("dag-json", e))
 }
 
+/// Returns the value that these keys and list indexes lead to in dag-cbor data, as dag-cbor.
+///
+/// # Errors
+/// When the input is not valid dag-cbor, or has no such value.
+pub fn value_at(cbor: &[u8], names: &[String]) -> Result<Vec<u8>, DataError> {
+    let mut value: Ipld = serde_ipld_dagcbor::from_slice(cbor).map_err(|e| wrong("dag-cbor", e))?;
+    for name in names {
+        value = child(value, name).ok_or_else(|| DataError(format!("no value named {name:?}")))?;
+    }
+    serde_ipld_dagcbor::to_vec(&value).map_err(|e| wrong("dag-cbor", e))
+}
+
+/// Returns the value of a key in a map, or of an index in a list.
+pub(crate) fn child(value: Ipld, name: &str) -> Option<Ipld> {
+    match value {
+        Ipld::Map(mut map) => map.remove(name),
+        Ipld::List(mut list) => name.parse().ok().filter(|at| *at < list.len()).map(|at| list.swap_remove(at)),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,6 @@
 //! Encodes and decodes dag-pb nodes and the UnixFS data in them. Output is always in the canonical form.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cid::Cid;
 use unsigned_varint::{decode, encode};
 
@@ -74,7 +74,7 @@ pub struct UnixFs {
     pub hash_type: Option<u64>,
     /// The width of a large directory.
     pub fanout: Option<u64>,
-    /// The mode and the modification time. They are written, but ignored when data is decoded.
+    /// The mode and the modification time.
     pub attributes: Attributes,
 }
 
@@ -130,7 +130,7 @@ impl UnixFs {
         out.freeze()
     }
 
-    /// Decodes the data of a node. Unknown fields, and attributes, are ignored.
+    /// Decodes the data of a node. Unknown fields, and an invalid modification time, are ignored.
     ///
     /// # Errors
     /// When the bytes are not UnixFS data.
@@ -152,6 +152,8 @@ impl UnixFs {
                 }
                 (5, Value::Number(hash_type)) => read.hash_type = Some(hash_type),
                 (6, Value::Number(fanout)) => read.fanout = Some(fanout),
+                (7, Value::Number(mode)) => read.attributes.mode = (mode & 0o7777) as u32,
+                (8, Value::Bytes(time)) => read.attributes.mtime = mtime(time),
                 _ => {}
             }
         }
@@ -201,6 +203,19 @@ impl Node {
     }
 }
 
+fn mtime(bytes: Bytes) -> Option<(i64, u32)> {
+    let (mut seconds, mut nanos) = (None, 0);
+    let mut fields = Fields { bytes };
+    while let Some(field) = fields.next().ok()? {
+        match field {
+            (1, Value::Number(number)) => seconds = Some(number as i64),
+            (2, Value::Fixed32(number)) => nanos = number,
+            _ => {}
+        }
+    }
+    Some((seconds?, nanos)).filter(|_| nanos < 1_000_000_000)
+}
+
 fn link(bytes: Bytes) -> Result<Link, NotDagPb> {
     let (mut cid, mut name, mut tsize) = (None, String::new(), 0);
     let mut fields = Fields { bytes };
@@ -233,6 +248,7 @@ fn field(out: &mut BytesMut, key: u64, bytes: &[u8]) {
 enum Value {
     Number(u64),
     Bytes(Bytes),
+    Fixed32(u32),
 }
 
 struct Fields {
@@ -261,8 +277,22 @@ impl Fields {
                 }
                 Value::Bytes(self.bytes.split_to(length))
             }
+            5 => Value::Fixed32(self.bytes.try_get_u32_le().map_err(|_| NotDagPb)?),
             _ => return Err(NotDagPb),
         };
         Ok(Some((key >> 3, value)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn modes_and_modification_times_are_read_back() {
+        for (mode, mtime) in [(0, None), (0o4755, Some((1_700_000_000, 5))), (0o600, Some((-1, 0)))] {
+            let file = UnixFs { attributes: Attributes { mode, mtime }, ..UnixFs::new(Kind::File) };
+            assert_eq!(UnixFs::decode(&file.encode()), Ok(file));
+        }
     }
 }

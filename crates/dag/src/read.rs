@@ -3,7 +3,7 @@
 
 use crate::hamt::{self, Width};
 use crate::links::{DAG_CBOR, DAG_JSON};
-use crate::pb::{Kind, Node, UnixFs};
+use crate::pb::{Attributes, Kind, Node, UnixFs};
 use crate::{DAG_PB, RAW};
 use bytes::Bytes;
 use cid::Cid;
@@ -71,17 +71,26 @@ pub enum Content {
 /// # Errors
 /// When it is a dag-pb block, but not a UnixFS node.
 pub fn content_of(cid: &Cid, block: &Bytes) -> Result<Content, ReadError> {
+    describe(cid, block).map(|(content, _)| content)
+}
+
+/// Returns what a block is, with its mode and modification time.
+///
+/// # Errors
+/// When it is a dag-pb block, but not a UnixFS node.
+pub fn describe(cid: &Cid, block: &Bytes) -> Result<(Content, Attributes), ReadError> {
     match cid.codec() {
-        RAW => return Ok(Content::File { size: block.len() as u64 }),
+        RAW => return Ok((Content::File { size: block.len() as u64 }, Attributes::NONE)),
         DAG_PB => {}
-        _ => return Ok(Content::Data),
+        _ => return Ok((Content::Data, Attributes::NONE)),
     }
     let (_, unixfs) = open(cid, block)?;
-    Ok(match unixfs.kind {
+    let content = match unixfs.kind {
         Kind::Raw | Kind::File => Content::File { size: size_of(&unixfs) },
         Kind::Directory | Kind::Shard => Content::Directory,
         Kind::Symlink => Content::Symlink(String::from_utf8_lossy(&unixfs.data).into_owned()),
-    })
+    };
+    Ok((content, unixfs.attributes))
 }
 
 fn open(cid: &Cid, block: &Bytes) -> Result<(Node, UnixFs), ReadError> {
@@ -131,6 +140,13 @@ impl Resolve {
         &self.passed
     }
 
+    /// The names that are not resolved. After [`ReadError::WithinBlock`], they lead to a value in the block
+    /// [`here`](Self::here).
+    #[must_use]
+    pub fn rest(&self) -> Vec<String> {
+        self.rest.iter().cloned().collect()
+    }
+
     /// Supplies the block that was needed.
     ///
     /// # Errors
@@ -175,14 +191,10 @@ impl Resolve {
             _ => serde_ipld_dagcbor::from_slice(block).ok(),
         };
         let mut value: Ipld = read.ok_or(ReadError::NotData(parent))?;
-        while let Some(name) = self.rest.pop_front() {
-            let found = match value {
-                Ipld::Map(mut map) => map.remove(&name),
-                Ipld::List(mut list) => name.parse().ok().filter(|at| *at < list.len()).map(|at| list.swap_remove(at)),
-                _ => None,
-            };
-            value = found.ok_or(ReadError::NoLink { name, parent })?;
+        for (at, name) in self.rest.iter().enumerate() {
+            value = crate::data::child(value, name).ok_or_else(|| ReadError::NoLink { name: name.clone(), parent })?;
             if let Ipld::Link(cid) = value {
+                self.rest.drain(..=at);
                 self.arrive(cid);
                 return Ok(());
             }

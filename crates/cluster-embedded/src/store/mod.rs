@@ -304,6 +304,16 @@ impl Blockstore {
         }
     }
 
+    /// Returns the next blocks after this one, in the order of their hashes, as CIDs of raw data. The list is empty at
+    /// the end.
+    ///
+    /// # Errors
+    /// When the index cannot be read.
+    pub fn list(&self, after: Option<&Cid>) -> Result<Vec<Cid>, BlockError> {
+        let rows = self.index.page(after.map(Cid::hash))?;
+        Ok(rows.into_iter().map(|(key, _)| Cid::new_v1(dag::RAW, key)).collect())
+    }
+
     /// Returns where a block is. One that cannot be read counts as missing.
     fn locate(&self, key: &Key) -> Result<Option<Location>, BlockError> {
         if lock(&self.unreadable).contains(key) { Ok(None) } else { self.row(key) }

@@ -9,7 +9,7 @@ use cluster_component::burst::Rarely;
 use cluster_component::ports::Duplex;
 use cluster_component::tasks::TaskScope;
 use http::header::{CONNECTION, EXPECT, TE};
-use http::{HeaderValue, Request, Response, Version};
+use http::{HeaderValue, Method, Request, Response, Version};
 use hyper::body::Incoming;
 use hyper::rt::{Read, ReadBuf, Write};
 use hyper::service::service_fn;
@@ -97,6 +97,10 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// disconnect is then noticed only on the next write, so use this only for requests that finish quickly even if the
     /// client is gone.
     const ANSWERS_HALF_CLOSED: bool = false;
+
+    /// Whether a connection goes on with further requests after a successful `CONNECT`. The tunnel ends at this server:
+    /// no other host is contacted.
+    const SERVES_TUNNELS: bool = false;
 
     /// Answers one request.
     fn handle(
@@ -216,17 +220,35 @@ async fn converse<I: Cut, H: Handler>(
     handler: Arc<H>,
     stopping: CancellationToken,
 ) {
+    let mut next = Some((TokioIo::new(io), Target::default()));
+    while let Some((io, target)) = next {
+        next = exchange(io, target, Arc::clone(&from), limits, Arc::clone(&handler), &stopping).await;
+    }
+}
+
+/// Answers the requests of a connection. Returns the connection if it has become a tunnel.
+async fn exchange<I: Cut, H: Handler>(
+    io: TokioIo<I>,
+    target: Target,
+    from: Arc<str>,
+    limits: Limits,
+    handler: Arc<H>,
+    stopping: &CancellationToken,
+) -> Option<(TokioIo<I>, Target)> {
     let watch = Arc::new(Watch::new(limits));
     let answering = Arc::clone(&watch);
+    let is_tunnel = Arc::new(AtomicBool::new(false));
+    let tunnels = Arc::clone(&is_tunnel);
     // Whether a response of unknown length ends with the connection, as in HTTP/1.0.
     let ends_with_it = Arc::new(AtomicBool::new(false));
     let is_old = Arc::clone(&ends_with_it);
     let service = service_fn(move |request: Request<Incoming>| {
         let (handler, from, watch) = (Arc::clone(&handler), Arc::clone(&from), Arc::clone(&answering));
-        let is_old = Arc::clone(&is_old);
+        let (is_old, tunnels) = (Arc::clone(&is_old), Arc::clone(&tunnels));
         async move {
             watch.enter(Phase::Answering);
             let asks_first = request.headers().contains_key(EXPECT);
+            let connects = H::SERVES_TUNNELS && request.method() == Method::CONNECT;
             let (mut parts, body) = request.into_parts();
             if parts.version < Version::HTTP_11 {
                 is_old.store(true, Ordering::Relaxed);
@@ -235,6 +257,7 @@ async fn converse<I: Cut, H: Handler>(
             let body = Arc::new(Mutex::new(body));
             let request = Request::from_parts(parts, RequestBody::new(Arc::clone(&body), &limits));
             let mut response = handler.handle(from, request).await;
+            tunnels.store(connects && response.status().is_success(), Ordering::Relaxed);
             // If the handler has dropped the body, nobody reads the rest.
             if let Some(left) = Arc::into_inner(body)
                 && !skip_over(left.into_inner(), asks_first).await
@@ -252,10 +275,7 @@ async fn converse<I: Cut, H: Handler>(
         .title_case_headers(true)
         .max_header_size(limits.header_bytes + HEADER_SLACK)
         .max_buf_size(BUFFER_BYTES.max(limits.header_bytes + HEADER_SLACK))
-        .serve_connection(
-            Watched { io: TokioIo::new(io), watch: Arc::clone(&watch), target: Target::default() },
-            service,
-        );
+        .serve_connection(Watched { io, watch: Arc::clone(&watch), target }, service);
     // The end of the connection is checked first, so that a connection that has ended is not reported as late.
     // Only a connection that has ended by itself may linger.
     let (is_whole, may_linger) = tokio::select! {
@@ -275,13 +295,19 @@ async fn converse<I: Cut, H: Handler>(
             (matches!(tokio::time::timeout(GRACE, &mut connection).await, Ok(Ok(()))), false)
         }
     };
-    let io = connection.into_parts().io.io;
+    // After a successful `CONNECT`, hyper ends without closing the connection.
+    let parts = connection.into_parts();
+    let Watched { io, target, .. } = parts.io;
+    if is_whole && may_linger && is_tunnel.load(Ordering::Relaxed) {
+        return Some((io, target.resume(&parts.read_buf)));
+    }
     if !is_whole && ends_with_it.load(Ordering::Relaxed) {
         io.inner().cut();
     } else if may_linger {
         let lingering = tokio::time::timeout(LINGER, linger(io));
         let _long_enough = stopping.run_until_cancelled(lingering).await;
     }
+    None
 }
 
 /// Reads what the client still sends, and ignores it, until the client closes the connection too. If a connection is

@@ -1,5 +1,9 @@
-//! Escapes characters in the first line of a request that hyper refuses there, with no explanation. The
-//! reference accepts them, and `curl` sends them unescaped, such as in `?meta-a={"x":1}`.
+//! Edits the head of a request before hyper parses it.
+//!
+//! * It escapes characters in the first line that hyper refuses there, with no explanation. The reference accepts them,
+//!   and `curl` sends them unescaped, such as in `?meta-a={"x":1}`.
+//! * It adds `TE: trailers` for clients written in Go. They read errors from trailers without announcing it, and hyper
+//!   sends trailers only if it has parsed this header itself.
 
 use bytes::{Buf, BytesMut};
 use hyper::rt::{Read, ReadBuf, ReadBufCursor};
@@ -7,24 +11,47 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// The maximum number of bytes that are read at a time until the first line is complete.
+/// The maximum number of bytes that are read at a time until the head is complete.
 const PIECE: usize = 2048;
 
 /// The characters that hyper refuses in a path or a query, although they are not control characters or blanks.
 const REFUSED: [u8; 4] = *b"\"<>`";
 
+/// The beginnings of the header lines of clients that read trailers: Go's default, and Kubo's command line.
+const READS_TRAILERS: [&[u8]; 3] = [b"User-Agent: Go-http-client/", b"User-Agent: go-ipfs-cmds/", b"User-Agent: kubo/"];
+
+/// How many bytes of a header line are compared with them.
+const LINE_START: usize = 32;
+
+/// The part of a request that the next byte belongs to.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Place {
+    FirstLine,
+    Headers,
+    #[default]
+    Body,
+}
+
 /// Reads the requests of a connection.
 #[derive(Debug, Default)]
 pub(super) struct Target {
-    in_first_line: bool,
+    place: Place,
+    /// The first bytes of the current header line.
+    line: Vec<u8>,
     /// Bytes that had no room in the caller's buffer.
     left: BytesMut,
 }
 
 impl Target {
+    /// Continues with bytes that hyper has read, but not used.
+    pub(super) fn resume(self, unused: &[u8]) -> Self {
+        Self { left: BytesMut::from(&[unused, &self.left].concat()[..]), ..Self::default() }
+    }
+
     /// The next byte is the first one of a request.
     pub(super) fn begin(&mut self) {
-        self.in_first_line = true;
+        self.place = Place::FirstLine;
+        self.line.clear();
     }
 
     pub(super) fn poll_read<I: Read + Unpin>(
@@ -34,13 +61,13 @@ impl Target {
         mut buf: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
         if self.left.is_empty() {
-            if !self.in_first_line {
+            if self.place == Place::Body {
                 return Pin::new(io).poll_read(cx, buf);
             }
             let mut piece = [0; PIECE];
             let mut read = ReadBuf::new(&mut piece);
             ready!(Pin::new(io).poll_read(cx, read.unfilled()))?;
-            self.escape(read.filled());
+            self.edit(read.filled());
         }
         let fits = self.left.len().min(buf.remaining());
         buf.put_slice(&self.left[..fits]);
@@ -48,17 +75,44 @@ impl Target {
         Poll::Ready(Ok(()))
     }
 
-    fn escape(&mut self, read: &[u8]) {
-        let line = memchr::memchr(b'\n', read).map_or(read.len(), |end| end + 1);
-        self.in_first_line = line == read.len() && !read.ends_with(b"\n");
-        let (mut line, rest) = read.split_at(line);
+    fn edit(&mut self, mut read: &[u8]) {
+        while !read.is_empty() {
+            let (line, rest) = read.split_at(memchr::memchr(b'\n', read).map_or(read.len(), |end| end + 1));
+            match self.place {
+                Place::FirstLine => self.first_line(line),
+                Place::Headers => self.header(line),
+                Place::Body => return self.left.extend_from_slice(read),
+            }
+            read = rest;
+        }
+    }
+
+    /// Passes on the first line, or a part of it.
+    fn first_line(&mut self, mut line: &[u8]) {
+        if line.ends_with(b"\n") {
+            self.place = Place::Headers;
+        }
         while let Some(at) = line.iter().position(|byte| REFUSED.contains(byte)) {
             self.left.extend_from_slice(&line[..at]);
             self.left.extend_from_slice(format!("%{:02X}", line[at]).as_bytes());
             line = &line[at + 1..];
         }
         self.left.extend_from_slice(line);
-        self.left.extend_from_slice(rest);
+    }
+
+    /// Passes on a header line, or a part of it.
+    fn header(&mut self, line: &[u8]) {
+        self.left.extend_from_slice(line);
+        self.line.extend_from_slice(&line[..line.len().min(LINE_START - self.line.len())]);
+        if !line.ends_with(b"\n") {
+            return;
+        }
+        if matches!(&self.line[..], b"\r\n" | b"\n") {
+            self.place = Place::Body;
+        } else if READS_TRAILERS.iter().any(|start| self.line.starts_with(start)) {
+            self.left.extend_from_slice(b"TE: trailers\r\n");
+        }
+        self.line.clear();
     }
 }
 
@@ -91,6 +145,16 @@ mod tests {
             let sent = format!("GET /<a>?b={{\"c\":`{long}\"}} HTTP/1.1\r\nX: \"<>\"\r\n\r\n");
             let expected = format!("GET /%3Ca%3E?b={{%22c%22:%60{long}%22}} HTTP/1.1\r\nX: \"<>\"\r\n\r\n");
             assert_eq!(read(sent.as_bytes(), piece).await, expected, "pieces of {piece}");
+        }
+    }
+
+    #[tokio::test]
+    async fn go_clients_accept_trailers_and_their_bodies_stay_unchanged() {
+        let (go, curl) = ("User-Agent: Go-http-client/1.1\r\n", "User-Agent: curl/8\r\n");
+        for padding in (PIECE - 64..PIECE).map(|length| "x".repeat(length)) {
+            let request = |headers: &str| format!("POST /{padding} HTTP/1.1\r\n{headers}\r\n{go}");
+            assert_eq!(read(request(go).as_bytes(), 999).await, request(&format!("{go}TE: trailers\r\n")));
+            assert_eq!(read(request(curl).as_bytes(), 999).await, request(curl));
         }
     }
 }

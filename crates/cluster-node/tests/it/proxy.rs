@@ -1,10 +1,11 @@
 //! The IPFS proxy of a complete peer.
 
 use cluster_node::choice::ConnectorChoice;
-use cluster_node::config::{Configuration, EmbeddedConfig, IpfsProxyConfig};
+use cluster_node::config::{Configuration, EmbeddedConfig, IpfsHttpConfig, IpfsProxyConfig};
 use cluster_node::folder::Folder;
 use cluster_node::identity::Identity;
 use cluster_node::node::Node;
+use cluster_testkit::kubo::{FakeKubo, Scripted};
 use cluster_types::Multiaddr;
 use multiaddr::Protocol;
 use serde_json::{Value, json};
@@ -17,12 +18,12 @@ const ONE: &str = "bafkreifjjcie6lypi6ny7amxnfftagclbuxndqonfipmb64f2km2devei4";
 const TWO: &str = "bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy";
 const THREE: &str = "bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku";
 
-/// Sends a command and returns its answer, for commands whose whole answer comes at once.
+/// Sends a command and returns its answer, which must be one JSON value. With HTTP/1.0, answers have no chunks.
 async fn post(proxy: &Multiaddr, command: &str, form: &str) -> Value {
     let port = proxy.iter().find_map(|part| if let Protocol::Tcp(port) = part { Some(port) } else { None });
     let mut stream = TcpStream::connect(("127.0.0.1", port.expect("a port"))).await.expect("it listens");
     let request = format!(
-        "POST /api/v0/{command} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\
+        "POST /api/v0/{command} HTTP/1.0\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\
          Content-Type: multipart/form-data; boundary=b\r\n\r\n{form}",
         form.len()
     );
@@ -38,22 +39,50 @@ fn form(name: &str, content: &str) -> String {
     format!("--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"{name}\"\r\n\r\n{content}\r\n--b--\r\n")
 }
 
+async fn start(home: &tempfile::TempDir, connector: ConnectorChoice) -> Node {
+    let mut proxy = IpfsProxyConfig::default();
+    proxy.listen_multiaddress.0 = vec![ANY_PORT.into()];
+    if let ConnectorChoice::IpfsHttp(daemon) = &connector {
+        proxy.node_multiaddress.clone_from(&daemon.node_multiaddress);
+    }
+    let mut configuration =
+        Configuration { restapi: None, ipfsproxy: Some(proxy), pinsvcapi: None, connector, ..Configuration::new() };
+    configuration.cluster.listen_multiaddress.0 = vec![ANY_PORT.into()];
+    let identity = Identity::generate().expect("an identity");
+    Node::start(configuration, identity, Folder::new(home.path())).await.expect("started")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_daemon_imports_or_links_is_pinned_in_the_cluster() {
+    let (home, kubo) = (tempfile::tempdir().expect("a folder"), FakeKubo::start());
+    let daemon = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
+    let node = start(&home, ConnectorChoice::IpfsHttp(daemon)).await;
+    let proxy = node.api_addresses()[0].clone();
+    let script = |command: &str, body: &Value| {
+        let answer = Scripted { status: 200, headers: Vec::new(), body: body.to_string().into() };
+        kubo.world().scripted.insert(format!("POST /api/v0/{command}"), answer);
+    };
+
+    for (cid, error) in [(ONE, ""), (TWO, "a block is missing")] {
+        let root = json!({ "Root": { "Cid": { "/": cid }, "PinErrorMsg": error } });
+        script("dag/import", &root);
+        assert_eq!(post(&proxy, "dag/import", &form("car", "")).await, root);
+    }
+    assert_eq!(post(&proxy, "pin/ls", "").await, json!({ "Keys": { ONE: { "Type": "recursive" } } }));
+
+    script(&format!("files/cp?arg=/ipfs/{THREE}&arg=%2Fdocs%2Fa%26b"), &Value::Null);
+    let added = post(&proxy, "add?to-files=/docs/&cid-version=1", &form("a&b", "")).await;
+    assert_eq!((&added["Hash"], kubo.world().scripted.len()), (&json!(THREE), 0));
+    let refused = post(&proxy, "add?to-files=/none/&stream-channels=false", &form("a", "")).await;
+    assert_eq!(refused["Message"], "to-files: 404 page not found");
+    node.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn all_arguments_and_options_of_kubo_commands_are_used() {
     let home = tempfile::tempdir().expect("a folder");
     let embedded = EmbeddedConfig { gateway_multiaddress: String::new(), ..EmbeddedConfig::default() };
-    let mut proxy = IpfsProxyConfig::default();
-    proxy.listen_multiaddress.0 = vec![ANY_PORT.into()];
-    let mut configuration = Configuration {
-        restapi: None,
-        ipfsproxy: Some(proxy),
-        pinsvcapi: None,
-        connector: ConnectorChoice::Embedded(embedded),
-        ..Configuration::new()
-    };
-    configuration.cluster.listen_multiaddress.0 = vec![ANY_PORT.into()];
-    let identity = Identity::generate().expect("an identity");
-    let node = Node::start(configuration, identity, Folder::new(home.path())).await.expect("started");
+    let node = start(&home, ConnectorChoice::Embedded(embedded)).await;
     let proxy = node.api_addresses()[0].clone();
     let ask = async |command: String| post(&proxy, &command, "").await;
     let both = json!({ "Pins": [ONE, TWO] });

@@ -159,21 +159,45 @@ impl Adder for BlockAdder {
         params: AddParams,
         parts: BoxStream<'static, Result<Part, ClusterError>>,
     ) -> BoxStream<'static, Result<Added, ClusterError>> {
-        let (sender, receiver) = mpsc::channel(LINES_AHEAD);
-        let work = async move {
-            let _until_its_end = turn;
-            if let Err(error) = self.run(params, parts, sender.clone()).await {
-                let _nobody_reads = sender.send(Err(error)).await;
-            }
-            None
-        };
-        // The work makes progress only while somebody reads the lines. If the stream is dropped, the add is cancelled.
-        let lines = futures::stream::unfold(receiver, |mut receiver| async move {
-            receiver.recv().await.map(|line| (Some(line), receiver))
-        });
-        let work = futures::stream::once(work);
-        futures::stream::select(lines, work).filter_map(std::future::ready).boxed()
+        lines_of(turn, move |told| async move { self.run(params, parts, told).await })
     }
+
+    fn hash(
+        self: Arc<Self>,
+        turn: AddTurn,
+        params: AddParams,
+        parts: BoxStream<'static, Result<Part, ClusterError>>,
+    ) -> BoxStream<'static, Result<Added, ClusterError>> {
+        lines_of(turn, move |told| async move {
+            let options = options(&params)?;
+            let form = form(&params, options.naming)?;
+            Entries::new(&params, (options, form), Sink::Nowhere, &told).read(parts).await.map(drop)
+        })
+    }
+}
+
+/// Returns the lines that some work sends, and at the end its error. The work makes progress only while somebody reads
+/// the lines. If the stream is dropped, the work is cancelled.
+fn lines_of<F>(
+    turn: AddTurn,
+    work: impl FnOnce(mpsc::Sender<Result<Added, ClusterError>>) -> F,
+) -> BoxStream<'static, Result<Added, ClusterError>>
+where
+    F: Future<Output = Result<(), ClusterError>> + Send + 'static,
+{
+    let (sender, receiver) = mpsc::channel(LINES_AHEAD);
+    let work = work(sender.clone());
+    let work = async move {
+        let _until_its_end = turn;
+        if let Err(error) = work.await {
+            let _nobody_reads = sender.send(Err(error)).await;
+        }
+        None
+    };
+    let lines = futures::stream::unfold(receiver, |mut receiver| async move {
+        receiver.recv().await.map(|line| (Some(line), receiver))
+    });
+    futures::stream::select(lines, futures::stream::once(work)).filter_map(std::future::ready).boxed()
 }
 
 /// The options by which the peers for the content are chosen. If the add is `local`, this peer is preferred, unless the

@@ -36,6 +36,8 @@ pub(super) enum Sink<'a> {
     Whole(Destinations, &'a [PeerId]),
     /// Each block goes to the peers of its shard.
     Sharded(&'a mut Shards),
+    /// Blocks are dropped: only their CIDs are wanted.
+    Nowhere,
 }
 
 /// The state of one add while its entries are read.
@@ -77,6 +79,7 @@ impl<'a> Entries<'a> {
             match &self.sink {
                 Sink::Whole(blocks, _) => blocks.fail(error).await,
                 Sink::Sharded(shards) => shards.fail(error).await,
+                Sink::Nowhere => {}
             }
         }
         roots
@@ -201,6 +204,7 @@ impl<'a> Entries<'a> {
             let told = match &mut self.sink {
                 Sink::Whole(blocks, _) => blocks.send(block).await.map(|()| None)?,
                 Sink::Sharded(shards) => shards.send(block).await?,
+                Sink::Nowhere => None,
             };
             if let Some(told) = told {
                 self.line(told).await?;
@@ -223,6 +227,7 @@ impl<'a> Entries<'a> {
         let allocations = match &self.sink {
             Sink::Whole(_, allocations) => allocations.to_vec(),
             Sink::Sharded(shards) => shards.allocations().to_vec(),
+            Sink::Nowhere => Vec::new(),
         };
         self.line(Added { name: path.to_owned(), cid: Some(cid), bytes, size, allocations }).await
     }

@@ -1,5 +1,5 @@
 //! The IPFS proxy with the embedded node: the peer answers Kubo's commands itself. The answers are those of Kubo 0.44
-//! for the same content, without modes and modification times.
+//! for the same content.
 
 use crate::peer::{Peer, service};
 use http::{HeaderMap, Request};
@@ -76,16 +76,26 @@ fn rows(body: &str) -> Vec<Value> {
     body.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
 
+/// A request with a form of one file.
+fn with_file(port: u16, command: &str, name: &str, data: &[u8]) -> Request<Full<bytes::Bytes>> {
+    let head = format!(
+        "--x\r\nContent-Disposition: form-data; name=\"data\"; filename=\"{name}\"\r\nContent-Type: application/octet-stream\r\n\r\n"
+    );
+    let request = Request::post(url(port, command)).header("content-type", "multipart/form-data; boundary=x");
+    request.body(Full::from([head.as_bytes(), data, b"\r\n--x--\r\n"].concat())).expect("a request")
+}
+
 /// Sends a form with one part to a command that must succeed.
 fn form(port: u16, command: &str, data: &str) -> Value {
-    let body = format!(
-        "--x\r\nContent-Disposition: form-data; name=\"data\"; filename=\"\"\r\nContent-Type: application/octet-stream\r\n\r\n{data}\r\n--x--\r\n"
-    );
-    let request = Request::post(url(port, command));
-    let request = request.header("content-type", "multipart/form-data; boundary=x").body(Full::from(body));
-    let answer = send(request.expect("a request"));
+    let answer = send(with_file(port, command, "", data.as_bytes()));
     assert_eq!(answer.status, 200, "{}", answer.body);
     serde_json::from_str(&answer.body).expect("JSON")
+}
+
+/// The pinset: the type of each CID.
+fn pins(port: u16) -> Value {
+    let keys = rows(&ok(port, "pin/ls")).remove(0)["Keys"].take();
+    keys.as_object().expect("an object").iter().map(|(cid, pin)| (cid.clone(), pin["Type"].clone())).collect()
 }
 
 /// Stores bytes as a block, and returns the CID.
@@ -240,6 +250,115 @@ fn proc_kubo_commands_store_data_and_download_directories_with_the_embedded_node
     let unknown = post(port, "dag/put?input-codec=dag-json&store-codec=dag-pb");
     assert!(unknown.status >= 400, "{}", unknown.body);
     assert_eq!(ok(port, "swarm/peers"), "{\"Peers\":[]}");
+}
+
+/// Python writes `True` and `False`.
+#[test]
+fn proc_options_in_all_spellings_of_kubo_decide_what_is_pinned() {
+    let home = tempfile::tempdir().expect("home");
+    let (_peer, port) = start(home.path());
+    let add = |options: &str, data: &str| {
+        form(port, &format!("add?{options}"), data)["Hash"].as_str().expect("a CID").to_owned()
+    };
+
+    assert_eq!([add("only-hash=True", "hello\n"), add("n", "hello\n")], [TEXT, TEXT]);
+    assert_eq!(post(port, &format!("block/stat?arg={TEXT}&offline")).status, 500, "nothing is stored");
+    let (old, new, direct) = (add("pin=1", "old"), add("pin=False", "new"), add("pin=f", "direct"));
+    assert_eq!(pins(port), json!({ &old: "recursive" }));
+
+    ok(port, &format!("pin/add?arg={direct}&r=False&n=mine"));
+    ok(port, &format!("pin/update?arg={old}&arg={new}&unpin=False"));
+    assert_eq!(post(port, &format!("pin/update?arg={old}&arg={new}&unpin=no")).status, 400);
+    assert_eq!(post(port, &format!("pin/rm?arg={old}&r=0")).status, 500);
+    let block = put(port, "pin=True&mhlen=32", "block");
+    assert_eq!(pins(port), json!({ old: "recursive", new: "recursive", &direct: "direct", block: "recursive" }));
+    let listed = rows(&ok(port, "pin/ls?s=True&t=direct&names=T"));
+    assert_eq!(listed, [json!({ "Cid": direct, "Name": "mine", "Type": "direct" })]);
+}
+
+#[test]
+fn proc_responses_have_the_names_fields_and_errors_that_kubos_clients_expect() {
+    let home = tempfile::tempdir().expect("home");
+    let (_peer, port) = start(home.path());
+
+    assert_eq!(form(port, "add", "hello\n"), json!({ "Name": TEXT, "Hash": TEXT, "Size": "14" }));
+    let added = rows(&send(with_file(port, "add?p&cid-base=base32", "d/a.txt", b"hello\n")).body);
+    assert_eq!(added[0], json!({ "Name": "d/a.txt", "Bytes": 6 }));
+    assert!(added[1]["Hash"].as_str().is_some_and(|cid| cid.starts_with("bafy")), "{added:?}");
+    assert_eq!(rows(&ok(port, "repo/stat"))[0]["NumObjects"], 2);
+    assert_eq!(rows(&ok(port, "refs/local")).len(), 2);
+    assert_eq!(rows(&ok(port, "id"))[0]["Addresses"].as_array().map(Vec::len), Some(1));
+    ok(port, &format!("get?arg={TEXT}&compression-level=-1"));
+
+    let message = |answer: Answer| rows(&answer.body)[0]["Message"].as_str().expect("an error").to_owned();
+    assert!(message(post(port, &format!("pin/rm?arg={SUB}"))).starts_with("not pinned or pinned indirectly"));
+    assert_eq!(message(post(port, &format!("pin/ls?arg={SUB}"))), format!("path '{SUB}' is not pinned"));
+    for option in ["to-files", "fast-provide-wait"] {
+        assert!(message(send(with_file(port, &format!("add?{option}"), "a", b"a"))).contains(option));
+    }
+}
+
+#[test]
+fn proc_go_clients_get_errors_in_a_trailer_without_asking_for_it() {
+    use std::io::{Read, Write};
+    let home = tempfile::tempdir().expect("home");
+    let (_peer, port) = start(home.path());
+    let form = "--x\r\nContent-Disposition: form-data; filename=\"a\"\r\n\r\na\r\n--x--\r\n";
+    let request = format!(
+        "POST /api/v0/add?chunker=bad HTTP/1.1\r\nHost: x\r\nUser-Agent: Go-http-client/1.1\r\n\
+         Content-Type: multipart/form-data; boundary=x\r\nContent-Length: {}\r\n\r\n{form}",
+        form.len()
+    );
+
+    let (mut stream, mut answer) =
+        (std::net::TcpStream::connect(("127.0.0.1", port)).expect("it listens"), String::new());
+    stream.write_all(request.as_bytes()).expect("sent");
+    stream.read_to_string(&mut answer).expect("an answer");
+
+    assert!(answer.ends_with("0\r\nX-Stream-Error: unrecognized chunker option: bad\r\n\r\n"), "{answer}");
+}
+
+#[test]
+fn proc_the_cluster_pins_imported_roots_if_their_dags_are_complete() {
+    let (home, other) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("home"));
+    let ((_source, from), (_peer, port)) = (start(home.path()), start(other.path()));
+    assert_eq!(form(from, "add", &"\0".repeat(300_000))["Hash"], ZEROS);
+    let car = post(from, &format!("dag/export?arg={ZEROS}")).bytes;
+    let import =
+        |options: &str, car: &[u8]| rows(&send(with_file(port, &format!("dag/import?{options}"), "", car)).body);
+
+    let only_the_header = import("", &car[..=usize::from(car[0])]);
+    assert_ne!(only_the_header[0]["Root"]["PinErrorMsg"].as_str().expect("a root"), "");
+    assert_eq!(import("pin-roots=False&stats", &car)[0]["Stats"]["BlockCount"], 3);
+    assert_eq!(pins(port), json!({}));
+
+    assert_eq!(import("", &car), [json!({ "Root": { "Cid": { "/": ZEROS }, "PinErrorMsg": "" } })]);
+    assert_eq!(pins(port), json!({ ZEROS: "recursive" }));
+    assert_eq!(send(with_file(port, "dag/import", "", &car[..car.len() - 1])).status, 500);
+}
+
+#[test]
+fn proc_paths_lead_into_blocks_and_files_keep_their_modes_and_times() {
+    let home = tempfile::tempdir().expect("home");
+    let (_peer, port) = start(home.path());
+    let one = |command: String| rows(&ok(port, &command)).remove(0);
+    let added = rows(&send(with_file(port, "add?w&mode=0600&mtime=1000000000", "a", b"hello")).body);
+    let [file, directory] = [0, 1].map(|at| added[at]["Hash"].as_str().expect("a CID"));
+    let data = form(port, "dag/put", &json!({ "list": [{ "b": 1 }, { "/": directory }] }).to_string());
+    let data = data["Cid"]["/"].as_str().expect("a CID");
+
+    assert_eq!(one(format!("dag/get?arg={data}/list/0")), json!({ "b": 1 }));
+    assert_eq!(one(format!("dag/resolve?arg={data}/list/0/b")), json!({ "Cid": { "/": data }, "RemPath": "list/0/b" }));
+    assert_eq!(one(format!("resolve?arg={data}/list/1/a")), json!({ "Path": format!("/ipfs/{file}") }));
+    let stat = json!({
+        "Hash": file, "Size": 5, "CumulativeSize": 24, "Blocks": 0, "Type": "file", "Mode": "0600", "Mtime": 1_000_000_000
+    });
+    assert_eq!(one(format!("files/stat?arg=/ipfs/{directory}/a")), stat);
+    let entry = &one(format!("ls?arg={directory}"))["Objects"][0]["Links"][0];
+    assert_eq!((&entry["Mode"], &entry["ModTime"]), (&json!(0o600), &json!("2001-09-09T01:46:40Z")));
+    let packed = post(port, &format!("get?arg={file}")).bytes;
+    let header = tar::Header::from_byte_slice(&packed[..512]);
+    assert_eq!((header.mode().ok(), header.mtime().ok()), (Some(0o600), Some(1_000_000_000)));
 }
 
 /// The command line of a real Kubo with our peer, if `IPFS_CLUSTER_TEST_KUBO` contains the path of that program.

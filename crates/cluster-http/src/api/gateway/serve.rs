@@ -285,7 +285,15 @@ impl Serving<'_> {
             let text = format!("cannot archive {cid}: not a file or directory; use format=raw or format=car");
             return Err(Refusal::new(StatusCode::BAD_REQUEST, text).of(&self.ask.path));
         }
-        let body = if self.head { empty() } else { chunked(pack(self.content, cid.to_string(), cid), CUT) };
+        let body = if self.head {
+            empty()
+        } else {
+            let packed = pack(self.content, cid.to_string(), cid).await;
+            chunked(
+                packed.map_err(|text| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, text).of(&self.ask.path))?,
+                CUT,
+            )
+        };
         let name = self.ask.filename.clone().unwrap_or_else(|| format!("{cid}.tar"));
         let mut response = Response::new(body);
         let headers = response.headers_mut();

@@ -5,11 +5,12 @@ use super::service::error_line;
 use crate::server::{Aborted, BodyError, Ending, RequestBody, ResponseBody, STREAM_ERROR, chunked, empty};
 use bytes::Bytes;
 use cluster_component::errors::root_cause;
-use futures::StreamExt;
-use http::header::{CONNECTION, CONTENT_TYPE, TE, TRANSFER_ENCODING, UPGRADE};
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt};
+use http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, TE, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, BodyStream};
+use http_body_util::{BodyExt, BodyStream, Empty, Limited};
 use hyper::body::{Body, Frame, Incoming};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
@@ -17,6 +18,9 @@ use std::error::Error;
 
 /// How many idle connections to the daemon are kept for the next requests.
 const IDLE_CONNECTIONS: usize = 32;
+
+/// The maximum size of the response to a command that the proxy sends on its own: one small object.
+const CALL_BYTES_MAX: usize = 64 << 10;
 
 /// The body of a request to the daemon.
 pub(super) type UpstreamBody = UnsyncBoxBody<Bytes, BodyError>;
@@ -56,6 +60,25 @@ impl Upstream {
         self.client.request(request).await.map_err(|error| root_cause(&error))
     }
 
+    /// Sends a command without a body, with the credentials in a client's headers. Returns the response.
+    ///
+    /// # Errors
+    /// When the daemon cannot be reached, or answers with an error.
+    pub(super) async fn call(&self, command: &str, client: &HeaderMap) -> Result<Bytes, String> {
+        let mut request = Request::post(format!("/api/v0/{command}"));
+        if let Some(credentials) = client.get(AUTHORIZATION) {
+            request = request.header(AUTHORIZATION, credentials);
+        }
+        let request = request.body(Empty::new().map_err(|never| match never {}).boxed_unsync());
+        let (head, body) = self.send(request.map_err(|error| error.to_string())?).await?.into_parts();
+        let body = Limited::new(body, CALL_BYTES_MAX).collect().await.map_err(|error| error.to_string())?.to_bytes();
+        if head.status.is_success() {
+            return Ok(body);
+        }
+        let error = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
+        Err(error["Message"].as_str().map_or_else(|| String::from_utf8_lossy(&body).trim().to_owned(), str::to_owned))
+    }
+
     /// Passes on a request to the daemon. If it cannot be reached, the response is an empty 502, as in the reference.
     pub(super) async fn pass(&self, from: &str, mut request: Request<RequestBody>) -> Response<ResponseBody> {
         let takes_trailers = crate::server::takes_trailers(request.headers());
@@ -88,19 +111,36 @@ pub(super) fn answer(response: Response<Incoming>, takes_trailers: bool) -> Resp
         body.map_err(|error| Aborted(root_cause(&error))).boxed_unsync()
     } else {
         let is_json = parts.headers.get(CONTENT_TYPE).is_some_and(|media| media == "application/json");
-        let last_line: Option<fn(&str) -> Vec<u8>> =
-            if is_json && !has(STREAM_OUTPUT) { Some(error_line) } else { None };
-        cut_by_error(body, last_line)
+        if is_json && !has(STREAM_OUTPUT) { with_error_line(pieces(body)) } else { cut_by_error(pieces(body)) }
     };
     Response::from_parts(parts, body)
 }
 
-/// The body for a client that does not read trailers, such as Kubo's own command line. If the daemon reports an error
-/// in a trailer, the body is cut off: otherwise half a response would look complete. Before that, `last_line` writes
-/// the error.
-fn cut_by_error<B>(body: B, last_line: Option<fn(&str) -> Vec<u8>>) -> ResponseBody
+/// The ending for clients that do not read trailers.
+const CUT: Ending = Ending { takes_trailers: false, empty_trailer: false, last_line: None };
+
+/// Raw bytes for a client that does not read trailers. An error cuts them off: otherwise half a file would look
+/// complete.
+fn cut_by_error(pieces: impl Stream<Item = Result<Bytes, String>> + Send + 'static) -> ResponseBody {
+    chunked(pieces, CUT)
+}
+
+/// JSON lines for a client that does not read trailers. An error becomes the last line.
+pub(super) fn with_error_line(pieces: impl Stream<Item = Result<Bytes, String>> + Send + 'static) -> ResponseBody {
+    let lines = futures::stream::unfold(Some(pieces.boxed()), |pieces| async move {
+        let mut pieces = pieces?;
+        Some(match pieces.next().await? {
+            Ok(piece) => (Ok(piece), Some(pieces)),
+            Err(error) => (Ok(error_line(&error).into()), None),
+        })
+    });
+    chunked(lines, CUT)
+}
+
+/// The bytes of the daemon's response. An error in a trailer becomes the last item.
+pub(super) fn pieces<B>(body: B) -> BoxStream<'static, Result<Bytes, String>>
 where
-    B: Body<Data = Bytes, Error: Error + 'static> + Send + 'static,
+    B: Body<Data = Bytes, Error: Error + Send + 'static> + Send + 'static,
 {
     let pieces = BodyStream::new(body).filter_map(|frame| {
         let piece = match frame.map(Frame::into_data) {
@@ -110,7 +150,7 @@ where
         };
         std::future::ready(piece)
     });
-    chunked(pieces, Ending { takes_trailers: false, empty_trailer: false, last_line })
+    pieces.boxed()
 }
 
 fn told_error(trailers: &HeaderMap) -> Option<String> {
@@ -149,7 +189,7 @@ fn forwarded_for(headers: &mut HeaderMap, from: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use http_body_util::{Empty, StreamBody};
+    use http_body_util::StreamBody;
     use std::convert::Infallible;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
@@ -180,34 +220,25 @@ mod tests {
     }
 
     /// A response of the daemon with this error in its trailer.
-    fn failing(error: &'static str, last_line: Option<fn(&str) -> Vec<u8>>) -> ResponseBody {
+    fn failing(error: &'static str) -> BoxStream<'static, Result<Bytes, String>> {
         let trailers = HeaderMap::from_iter([(STREAM_ERROR, HeaderValue::from_static(error))]);
         let frames = [Ok::<_, Infallible>(Frame::data(Bytes::from("half"))), Ok(Frame::trailers(trailers))];
-        cut_by_error(StreamBody::new(futures::stream::iter(frames)), last_line)
+        pieces(StreamBody::new(futures::stream::iter(frames)))
     }
 
     /// Otherwise a failed `ipfs ping`, or `ipfs dag stat` on a DAG with missing blocks, would report success.
     #[tokio::test]
     async fn a_failed_daemon_listing_ends_with_an_error_line() {
-        let mut body = failing("it is not here", Some(error_line));
-        let mut lines = Vec::new();
+        let body = with_error_line(failing("it is not here")).collect().await.expect("a proper end");
 
-        let cut = loop {
-            match body.frame().await.expect("an end") {
-                Ok(frame) => lines.push(frame.into_data().expect("no trailer")),
-                Err(cut) => break cut,
-            }
-        };
-
-        assert_eq!(lines, ["half", "{\"Message\":\"it is not here\",\"Code\":0,\"Type\":\"error\"}\n"]);
-        assert_eq!(cut.to_string(), "it is not here");
+        assert_eq!(body.to_bytes(), "half{\"Message\":\"it is not here\",\"Code\":0,\"Type\":\"error\"}\n");
     }
 
     /// Otherwise `ipfs cat` would write half a file and report success.
     #[tokio::test]
     async fn a_truncated_daemon_response_does_not_look_complete() {
-        let cut = failing("context deadline exceeded", None).collect().await.expect_err("cut");
-        let whole = failing("", None).collect().await.expect("whole");
+        let cut = cut_by_error(failing("context deadline exceeded")).collect().await.expect_err("cut");
+        let whole = cut_by_error(failing("")).collect().await.expect("whole");
 
         assert_eq!(cut.to_string(), "context deadline exceeded");
         assert_eq!(whole.to_bytes(), "half");

@@ -2,18 +2,20 @@
 //! answered here, in the form of Kubo's responses. All others are passed on to the daemon unchanged, or answered by the
 //! embedded node if that takes the daemon's place.
 //!
-//! Reading order: [`config`], `service` (the path of a request), `forward` and `dial` (requests to the daemon),
-//! `headers` (headers copied from the daemon), then `pins`, `content` and `repo` (intercepted commands), `outlast`
+//! Reading order: [`config`], `service` (the path of a request), `options` (how options are read), `forward` and `dial` (requests to the daemon),
+//! `headers` (headers copied from the daemon), then `pins`, `add`, `put` and `repo` (intercepted commands), `outlast`
 //! (work that continues after the client disconnects), and `node` (commands of the embedded node).
 
+mod add;
 pub mod config;
-mod content;
 mod dial;
 mod forward;
 mod headers;
 mod node;
+mod options;
 mod outlast;
 mod pins;
+mod put;
 mod repo;
 mod service;
 

@@ -1,9 +1,11 @@
 //! Kubo's commands about pins, and what they do in a cluster.
 
+use super::options::CidFormat;
 use super::service::{Answer, Proxy, ProxyRequest};
 use crate::api::common::multipart;
-use crate::server::{RequestBody, buffered, chunked};
+use crate::server::{RequestBody, buffered};
 use bytes::Bytes;
+use cluster_component::errors::NOT_PINNED;
 use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_types::json::{to_go_json, write_go_json};
 use cluster_types::{Cid, IpfsPath, Pin, PinMode, PinOptions};
@@ -18,14 +20,20 @@ pub(super) const OBJECT_BYTES_MAX: usize = 256 << 20;
 #[derive(Serialize)]
 struct Pins {
     #[serde(rename = "Pins")]
-    pins: Vec<Cid>,
+    pins: Vec<String>,
+}
+
+impl Pins {
+    fn answer(request: &ProxyRequest, cids: Vec<Cid>) -> Answer {
+        request.object(&Self { pins: cids.into_iter().map(|cid| request.cids.text(cid)).collect() })
+    }
 }
 
 /// A pin in a list with one pin per line.
 #[derive(Serialize)]
 struct Line<'a> {
     #[serde(rename = "Cid")]
-    cid: Cid,
+    cid: String,
     #[serde(rename = "Name", skip_serializing_if = "str::is_empty")]
     name: &'a str,
     #[serde(rename = "Type")]
@@ -85,27 +93,39 @@ where
             Err(error) => return request.failure(&error),
         }
     }
-    request.object(&Pins { pins })
+    Pins::answer(request, pins)
 }
 
 pub(super) async fn add(proxy: &Proxy, request: &ProxyRequest, body: RequestBody) -> Answer {
     // Kubo calls this option `recursive`, the reference calls it `type`.
-    let is_direct = request.value("recursive") == "false" || request.value("type") == "direct";
+    let is_direct = !request.flag("recursive", true) || request.value("type") == "direct";
     let mode = if is_direct { PinMode::Direct } else { PinMode::Recursive };
     let options = PinOptions { mode, name: request.value("name").to_owned(), ..PinOptions::default() };
     each(request, body, |path| proxy.rpc.call::<Cluster::PinPath>(Target::Local, (path, options.clone()))).await
 }
 
 pub(super) async fn remove(proxy: &Proxy, request: &ProxyRequest, body: RequestBody) -> Answer {
-    if request.value("recursive") == "false" {
+    if !request.flag("recursive", true) {
         return each(request, body, |path| unpin_direct(&proxy.rpc, path)).await;
     }
-    each(request, body, |path| proxy.rpc.call::<Cluster::UnpinPath>(Target::Local, path)).await
+    each(request, body, |path| unpin(&proxy.rpc, path)).await
+}
+
+/// Puts Kubo's words before the reference's error for a CID that is not in the pinset. Programs look for either text.
+fn if_not_pinned(error: RpcError) -> RpcError {
+    if error.message != NOT_PINNED {
+        return error;
+    }
+    RpcError::new(error.kind, format!("not pinned or pinned indirectly: {NOT_PINNED}"))
+}
+
+async fn unpin(rpc: &Rpc, path: String) -> Result<Pin, RpcError> {
+    rpc.call::<Cluster::UnpinPath>(Target::Local, path).await.map_err(if_not_pinned)
 }
 
 async fn unpin_direct(rpc: &Rpc, path: String) -> Result<Pin, RpcError> {
     let cid = rpc.call::<IPFSConnector::Resolve>(Target::Local, path).await?;
-    let pin = rpc.call::<Cluster::PinGet>(Target::Local, cid).await?;
+    let pin = rpc.call::<Cluster::PinGet>(Target::Local, cid).await.map_err(if_not_pinned)?;
     if pin.options.mode == PinMode::Recursive {
         return Err(RpcError::new(RpcErrorKind::Invalid, format!("{cid} is pinned recursively")));
     }
@@ -126,7 +146,7 @@ pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Answer {
         Err(refusal) => return refusal,
     };
     match exchange(proxy, request, &from, &to).await {
-        Ok(pins) => request.object(&Pins { pins }),
+        Ok(pins) => Pins::answer(request, pins),
         Err(error) => request.failure(&error),
     }
 }
@@ -136,14 +156,14 @@ async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: &IpfsPath, to: &I
     let options = PinOptions { pin_update: Some(from), ..PinOptions::default() };
     let pinned = proxy.rpc.call::<Cluster::PinPath>(Target::Local, (to.as_str().to_owned(), options)).await?;
     // If a pin is updated to itself, it must not be removed.
-    if request.value("unpin") != "false" && pinned.cid != from {
+    if request.flag("unpin", true) && pinned.cid != from {
         proxy.rpc.call::<Cluster::Unpin>(Target::Local, from).await?;
     }
     Ok(vec![from, pinned.cid])
 }
 
 fn streams(request: &ProxyRequest) -> bool {
-    request.value("stream") == "true" || request.value("s") == "true"
+    request.flag("stream", false)
 }
 
 fn kind(pin: &Pin) -> &'static str {
@@ -160,6 +180,7 @@ struct Wanted {
     /// A text that must be part of the pin's name.
     name: String,
     with_names: bool,
+    cids: CidFormat,
 }
 
 impl Wanted {
@@ -168,8 +189,8 @@ impl Wanted {
         if !["", "all", "direct", "indirect", "recursive"].contains(&kind.as_str()) {
             return Err(format!("invalid type '{kind}', must be one of {{direct, indirect, recursive, all}}"));
         }
-        let with_names = request.value("names") == "true" || !name.is_empty();
-        Ok(Self { kind, name, with_names })
+        let with_names = request.flag("names", false) || !name.is_empty();
+        Ok(Self { kind, name, with_names, cids: request.cids })
     }
 
     fn has(&self, pin: &Pin) -> bool {
@@ -178,7 +199,7 @@ impl Wanted {
 
     fn line(&self, pin: &Pin) -> Vec<u8> {
         let name = if self.with_names { pin.options.name.as_str() } else { "" };
-        to_go_json(&Line { cid: pin.cid, name, kind: kind(pin) })
+        to_go_json(&Line { cid: self.cids.text(pin.cid), name, kind: kind(pin) })
     }
 
     /// Appends pins to an object of keys that is not closed yet.
@@ -188,7 +209,7 @@ impl Wanted {
                 body.push(b',');
             }
             let key = Key { kind: kind(pin), name: self.with_names.then_some(pin.options.name.as_str()) };
-            body.extend_from_slice(format!("\"{}\":", pin.cid).as_bytes());
+            body.extend_from_slice(format!("\"{}\":", self.cids.text(pin.cid)).as_bytes());
             write_go_json(body, &key);
         }
     }
@@ -217,7 +238,7 @@ async fn some(proxy: &Proxy, request: &ProxyRequest, wanted: &Wanted, arguments:
             Ok(pin) if wanted.has(&pin) => pins.push(pin),
             Err(error) if error.kind != RpcErrorKind::NotFound => return request.failure(&error),
             _ => {
-                let text = format!("Error: path '{argument}' is not pinned");
+                let text = format!("path '{argument}' is not pinned");
                 return request.error(StatusCode::INTERNAL_SERVER_ERROR, text);
             }
         }
@@ -274,7 +295,7 @@ fn as_lines(proxy: &Proxy, request: &ProxyRequest, wanted: Wanted) -> Answer {
         }
         Ok(Bytes::from(chunk))
     });
-    let mut response = request.answer(StatusCode::OK, chunked(chunks, request.ending()));
+    let mut response = request.answer(StatusCode::OK, request.lines(chunks));
     response.headers_mut().insert(TRAILER, HeaderValue::from_static("X-Stream-Error"));
     response
 }

@@ -3,14 +3,17 @@
 
 use super::config::IpfsProxyConfig;
 use super::dial::Dialer;
-use super::forward::Upstream;
+use super::forward::{Upstream, with_error_line};
 use super::headers::{Extracted, is_cross_origin};
-use super::{content, node, outlast, pins, repo};
+use super::options::{self, CidFormat};
+use super::put::{self, Put};
+use super::{add, node, outlast, pins, repo};
 use crate::api::common::query;
 use crate::server::{
-    self, AccessLog, Ending, Handler, Journal, Limits, Listeners, LogName, RequestBody, ResponseBody, buffered,
+    self, AccessLog, Ending, Handler, Journal, Limits, Listeners, LogName, RequestBody, ResponseBody, buffered, chunked,
 };
 use async_trait::async_trait;
+use bytes::Bytes;
 use cluster_component::component::{Adder, Api, Component};
 use cluster_component::content::Content;
 use cluster_component::errors::StartError;
@@ -20,11 +23,12 @@ use cluster_component::rpc::{Rpc, RpcError};
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
 use cluster_types::Multiaddr;
+use futures::Stream;
 use http::request::Parts as Head;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use serde::Serialize;
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The path below which Kubo's commands are.
@@ -70,12 +74,14 @@ pub(super) struct Proxy {
     pub(super) rpc: Rpc,
     pub(super) adder: Arc<dyn Adder>,
     pub(super) clock: Arc<dyn Clock>,
-    backend: Backend,
+    pub(super) backend: Backend,
+    /// The folder of the peer.
+    pub(super) folder: PathBuf,
     journal: Journal,
 }
 
 /// Answers the commands that do not concern pins.
-enum Backend {
+pub(super) enum Backend {
     /// An IPFS daemon, and the headers that answers copy from it.
     Daemon(Box<(Upstream, Extracted)>),
     /// The node in this process.
@@ -124,7 +130,7 @@ impl IpfsProxy {
             listeners,
             limits: limits(config),
             backend: named.to_owned(),
-            handler: Arc::new(Proxy { rpc, adder, clock, backend, journal }),
+            handler: Arc::new(Proxy { rpc, adder, clock, backend, folder: folder.to_owned(), journal }),
         })
     }
 }
@@ -166,7 +172,7 @@ impl Api for IpfsProxy {
 enum Ours {
     Cluster(Command),
     /// The daemon stores the data, and the cluster pins it.
-    Put(content::Put),
+    Put(Put),
 }
 
 /// Commands that the cluster answers. The text is an argument in the path: `pin/add/<argument>`.
@@ -175,7 +181,7 @@ enum Command {
     PinAdd(Option<String>),
     PinRm(Option<String>),
     PinLs(Option<String>),
-    PinUpdate,
+    PinUpdate(Option<String>),
     Add,
     RepoStat,
     RepoGc,
@@ -188,21 +194,29 @@ impl Ours {
             Self::Cluster(Command::PinAdd(_)) => "proxy/pin/add",
             Self::Cluster(Command::PinRm(_)) => "proxy/pin/rm",
             Self::Cluster(Command::PinLs(_)) => "proxy/pin/ls",
-            Self::Cluster(Command::PinUpdate) => "proxy/pin/update",
+            Self::Cluster(Command::PinUpdate(_)) => "proxy/pin/update",
             Self::Cluster(Command::Add) => "proxy/add",
             Self::Cluster(Command::RepoStat) => "proxy/repo/stat",
             Self::Cluster(Command::RepoGc) => "proxy/repo/gc",
-            Self::Put(content::Put::Block) => "proxy/block/put",
-            Self::Put(content::Put::Dag) => "proxy/dag/put",
+            Self::Put(Put::Block) => "proxy/block/put",
+            Self::Put(Put::Dag) => "proxy/dag/put",
+            Self::Put(Put::Car) => "proxy/dag/import",
         }
+    }
+
+    /// Kubo's name of the command.
+    fn name(&self) -> &'static str {
+        self.route().trim_start_matches("proxy/")
     }
 }
 
 /// A request that is answered here, without its body.
 pub(super) struct ProxyRequest {
     pub(super) parts: Head,
-    /// Decoded pairs of the query, in order.
+    /// Decoded pairs of the query, in order, with long names and with booleans as `true` or `false`.
     pub(super) query: query::Pairs,
+    /// How the response writes CIDs.
+    pub(super) cids: CidFormat,
     /// The argument in the path, after the command.
     pub(super) in_path: Option<String>,
     /// The headers that every response to this request has.
@@ -210,6 +224,23 @@ pub(super) struct ProxyRequest {
 }
 
 impl ProxyRequest {
+    /// Reads the options of a command. The error is the response to invalid ones.
+    fn new(command: &str, parts: Head, pairs: &query::Pairs, headers: HeaderMap) -> Result<Self, Box<Answer>> {
+        let mut request = Self { parts, query: Vec::new(), cids: CidFormat::default(), in_path: None, headers };
+        let read = options::normalized(command, pairs).map_err(|invalid| match command {
+            // As in the reference.
+            "add" => {
+                let text = format!("error parsing options:parameter {} invalid", invalid.name);
+                request.error(StatusCode::INTERNAL_SERVER_ERROR, text)
+            }
+            _ => request.error(StatusCode::BAD_REQUEST, invalid.to_string()),
+        });
+        request.query = read?;
+        let cids = CidFormat::of(command, &request.query);
+        request.cids = cids.map_err(|text| request.error(StatusCode::BAD_REQUEST, text))?;
+        Ok(request)
+    }
+
     /// The values of `arg`. If there is an argument in the path, it comes first.
     pub(super) fn arguments(&self) -> Vec<String> {
         let listed = self.query.iter().filter(|(key, _)| key == "arg").map(|(_, value)| value.clone());
@@ -220,11 +251,30 @@ impl ProxyRequest {
         query::first(&self.query, key)
     }
 
+    /// Reads a boolean that is listed in `options.rs`.
+    pub(super) fn flag(&self, key: &str, default: bool) -> bool {
+        match self.value(key) {
+            "" => default,
+            value => value == "true",
+        }
+    }
+
+    /// Whether `dag import` pins the roots.
+    pub(super) fn pins_roots(&self) -> bool {
+        self.flag("pin-roots", !self.flag("local-only", false))
+    }
+
     pub(super) fn takes_trailers(&self) -> bool {
         server::takes_trailers(&self.parts.headers)
     }
 
-    /// How a response of JSON lines ends.
+    /// The body of a list of JSON lines. An error is in a trailer, or else in the last line.
+    pub(super) fn lines(&self, chunks: impl Stream<Item = Result<Bytes, String>> + Send + 'static) -> ResponseBody {
+        if self.takes_trailers() { chunked(chunks, self.ending()) } else { with_error_line(chunks) }
+    }
+
+    /// How the response to a command that stores content ends. Without trailers, the connection is cut after the line
+    /// with an error: JavaScript clients skip that line, and would report content as pinned that is not.
     pub(super) fn ending(&self) -> Ending {
         Ending { takes_trailers: self.takes_trailers(), empty_trailer: false, last_line: Some(error_line) }
     }
@@ -267,8 +317,7 @@ fn error_object(message: String) -> Vec<u8> {
     cluster_types::json::to_go_json(&Failure { message, code: 0, kind: "error" })
 }
 
-/// Writes an error as the last of several JSON lines. Kubo's command line shows it, and ends with exit code 1. It would
-/// also read a trailer, but it does not send `TE: trailers`, so that it gets none.
+/// Writes an error as the last of several JSON lines. It is for clients that do not accept trailers.
 pub(super) fn error_line(message: &str) -> Vec<u8> {
     let mut line = error_object(message.to_owned());
     line.push(b'\n');
@@ -280,18 +329,23 @@ fn ours(method: &Method, path: &str, query: &query::Pairs) -> Option<Ours> {
     if ![Method::GET, Method::POST, Method::PUT].contains(method) {
         return None;
     }
-    let pinned = || query::first(query, "pin") == "true";
+    // An invalid value counts as set, so that it is refused here.
+    let flag =
+        |name: &str| query.iter().find(|(key, _)| key == name).map(|(_, on)| options::boolean(on) != Some(false));
+    let pinned = || flag("pin") == Some(true);
+    let pins_roots = || flag("pin-roots").unwrap_or(flag("local-only") != Some(true));
     let argument = |rest: &str| (!rest.is_empty() && !rest.contains('/')).then(|| Some(rest.to_owned()));
     Some(Ours::Cluster(match path.strip_prefix(COMMANDS)? {
         "pin/add" => Command::PinAdd(None),
         "pin/rm" => Command::PinRm(None),
         "pin/ls" => Command::PinLs(None),
-        "pin/update" => Command::PinUpdate,
+        "pin/update" => Command::PinUpdate(None),
         "add" => Command::Add,
         "repo/stat" => Command::RepoStat,
         "repo/gc" => Command::RepoGc,
-        "block/put" if pinned() => return Some(Ours::Put(content::Put::Block)),
-        "dag/put" if pinned() => return Some(Ours::Put(content::Put::Dag)),
+        "block/put" if pinned() => return Some(Ours::Put(Put::Block)),
+        "dag/put" if pinned() => return Some(Ours::Put(Put::Dag)),
+        "dag/import" if pins_roots() => return Some(Ours::Put(Put::Car)),
         command => {
             let (verb, rest) = command.split_once('/').and_then(|(group, rest)| {
                 let (verb, rest) = rest.split_once('/')?;
@@ -301,6 +355,7 @@ fn ours(method: &Method, path: &str, query: &query::Pairs) -> Option<Ours> {
                 "add" => Command::PinAdd(argument(rest)?),
                 "rm" => Command::PinRm(argument(rest)?),
                 "ls" => Command::PinLs(argument(rest)?),
+                "update" => Command::PinUpdate(argument(rest)?),
                 _ => return None,
             }
         }
@@ -334,7 +389,10 @@ impl Proxy {
                 let (upstream, extracted) = &**daemon;
                 let (parts, body) = request.into_parts();
                 let headers = extracted.of(&parts, upstream).await;
-                let request = ProxyRequest { parts, query: pairs, in_path: None, headers };
+                let request = match ProxyRequest::new(ours.name(), parts, &pairs, headers) {
+                    Ok(request) => request,
+                    Err(refusal) => return *refusal,
+                };
                 match ours {
                     _ if is_cross_origin(&request.parts.headers, &request.headers) => {
                         // The daemon refuses such pages too, when requests are passed on to it.
@@ -342,25 +400,42 @@ impl Proxy {
                         request.error(StatusCode::FORBIDDEN, text)
                     }
                     Ours::Cluster(command) => self.answer(command, request, body).await,
-                    Ours::Put(what) => content::put(&self.rpc, upstream, request, body, what).await,
+                    Ours::Put(what) => put::put(&self.rpc, upstream, request, body, what).await,
                 }
             }
             (Backend::Node(node), ours) => {
                 let (parts, body) = request.into_parts();
-                let request = ProxyRequest { parts, query: pairs, in_path: None, headers: super::headers::own() };
+                let command =
+                    ours.as_ref().map_or_else(|| path.strip_prefix(COMMANDS).unwrap_or(""), |ours| ours.name());
+                let request = match ProxyRequest::new(command, parts, &pairs, super::headers::own()) {
+                    Ok(request) => request,
+                    Err(refusal) => return *refusal,
+                };
                 match (node::refusal(&request), ours) {
                     (Some(refusal), _) => refusal,
                     (None, Some(Ours::Cluster(command))) => self.answer(command, request, body).await,
-                    (None, _) => {
-                        let command = path.strip_prefix(COMMANDS).unwrap_or("");
-                        node::answer(&self.rpc, node, command, &request, body).await
-                    }
+                    (None, _) => node::answer(&self.rpc, node, command, &request, body).await,
                 }
             }
         }
     }
 
-    async fn answer(self: &Arc<Self>, command: Command, mut request: ProxyRequest, body: RequestBody) -> Answer {
+    /// Answers a command of the cluster, within the client's timeout. A change that has begun is still completed.
+    async fn answer(self: &Arc<Self>, command: Command, request: ProxyRequest, body: RequestBody) -> Answer {
+        let encoding = request.value("encoding");
+        if !matches!(encoding, "" | "json") {
+            return request.error(StatusCode::BAD_REQUEST, format!("encoding {encoding:?} is not supported: use json"));
+        }
+        let timeout = match options::check_supported(&request.query).and_then(|()| options::timeout(&request.query)) {
+            Ok(Some(timeout)) if timeout.0 > 0 => timeout.get(),
+            Ok(_) => return self.run(command, request, body).await,
+            Err(text) => return request.error(StatusCode::BAD_REQUEST, text),
+        };
+        let late = request.error(StatusCode::INTERNAL_SERVER_ERROR, "context deadline exceeded");
+        tokio::time::timeout(timeout, self.run(command, request, body)).await.unwrap_or(late)
+    }
+
+    async fn run(self: &Arc<Self>, command: Command, mut request: ProxyRequest, body: RequestBody) -> Answer {
         let this = Arc::clone(self);
         match command {
             Command::PinAdd(argument) => {
@@ -375,8 +450,11 @@ impl Proxy {
                 request.in_path = argument;
                 pins::list(self, &request).await
             }
-            Command::PinUpdate => outlast::work(async move { pins::update(&this, &request).await }).await,
-            Command::Add => content::add(self, request, body).await,
+            Command::PinUpdate(argument) => {
+                request.in_path = argument;
+                outlast::work(async move { pins::update(&this, &request).await }).await
+            }
+            Command::Add => add::add(self, request, body).await,
             Command::RepoStat => repo::stat(self, &request).await,
             Command::RepoGc => repo::gc(self, &request).await,
         }
@@ -392,9 +470,13 @@ mod tests {
         let of = |method: Method, path: &str, query: &str| ours(&method, path, &query::parse(query));
         assert_eq!(of(Method::POST, "/api/v0/pin/add", ""), Some(Ours::Cluster(Command::PinAdd(None))));
         assert_eq!(of(Method::GET, "/api/v0/pin/ls/Qm", ""), Some(Ours::Cluster(Command::PinLs(Some("Qm".into())))));
-        assert_eq!(of(Method::POST, "/api/v0/block/put", "pin=true"), Some(Ours::Put(content::Put::Block)));
+        assert_eq!(of(Method::POST, "/api/v0/block/put", "pin=true"), Some(Ours::Put(Put::Block)));
+        assert_eq!(of(Method::POST, "/api/v0/dag/put", "pin=True"), Some(Ours::Put(Put::Dag)));
+        assert_eq!(of(Method::POST, "/api/v0/dag/import", ""), Some(Ours::Put(Put::Car)));
         for (method, path, query) in [
             (Method::POST, "/api/v0/block/put", "pin=false"),
+            (Method::POST, "/api/v0/dag/import", "pin-roots=False"),
+            (Method::POST, "/api/v0/dag/import", "local-only"),
             (Method::POST, "/api/v0/pin/add/", ""),
             (Method::POST, "/api/v0/pin/add/a/b", ""),
             (Method::POST, "/api/v0/pin/verify", ""),

@@ -50,6 +50,9 @@ fn script(world: &World, case: &Value) {
             let body = format!("{{\"RepoSize\":{size},\"StorageMax\":10000000000}}");
             say(peer, "POST /api/v0/repo/stat?size-only=true", lines(&body));
         }
+    } else if name == "add/to-files" {
+        let added: Value = serde_json::from_str(text(response, "body")).expect("one line");
+        say(0, &format!("POST /api/v0/files/cp?arg=/ipfs/{}&arg=%2Fx", text(&added, "Hash")), lines(""));
     } else if name.contains("repo gc") || name.starts_with("repo/gc") {
         say(0, "POST /api/v0/repo/gc?stream-errors=true", lines(text(response, "body")));
         say(1, "POST /api/v0/repo/gc?stream-errors=true", lines(""));

@@ -1,16 +1,16 @@
 //! `block get`, `block stat`, `block put`, `dag get` and `dag put`: single blocks.
 
-use super::{Node, Refused, arguments, as_bytes, as_lines, flag, line, resolve};
-use crate::api::common::multipart;
+use super::{Node, Refused, arguments, as_bytes, as_stored, line, locate, parts, resolve};
+use crate::api::ipfsproxy::put::{DagLink, pin_here};
 use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
-use crate::server::{RequestBody, ahead_of_client};
+use crate::server::RequestBody;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::{Bytes, BytesMut};
 use cluster_component::component::{Part, PartKind};
 use cluster_component::ports::Block;
-use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, Target};
-use cluster_types::{Cid, Pin, PinOptions};
+use cluster_component::rpc::{IPFSConnector, Rpc, Target};
+use cluster_types::Cid;
 use dag::hash::{HashFunction, Naming};
 use dag::{DAG_PB, RAW, links, pb};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -33,7 +33,7 @@ const CODECS: [(&str, u64); 6] = [
 #[derive(Serialize)]
 struct Stat {
     #[serde(rename = "Key")]
-    key: Cid,
+    key: String,
     #[serde(rename = "Size")]
     size: usize,
 }
@@ -52,7 +52,7 @@ pub(super) async fn get(node: &Node, request: &ProxyRequest) -> Result<Answer, R
 
 pub(super) async fn stat(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     let (key, data) = block(node, request, "cid").await?;
-    Ok(request.object(&Stat { key, size: data.len() }))
+    Ok(request.object(&Stat { key: request.cids.text(key), size: data.len() }))
 }
 
 /// How the CIDs of new blocks are made.
@@ -76,8 +76,9 @@ fn names(request: &ProxyRequest) -> Result<Names, Refused> {
     let name = request.value("mhtype");
     let hash = HashFunction::by_name(name);
     let hash = hash.ok_or_else(|| Refused::wrong(format!("unrecognized multihash function: {name:?}")))?;
-    if !matches!(request.value("mhlen"), "" | "-1") {
-        return Err(Refused::wrong("option mhlen: truncated hashes are not supported: use -1"));
+    let whole = Naming { version_1: true, hash, inline: None }.cid(RAW, &[]).hash().size().to_string();
+    if !["", "-1", &whole].contains(&request.value("mhlen")) {
+        return Err(Refused::wrong(format!("option mhlen: only whole hashes are supported: use {whole} or -1")));
     }
     // As in Kubo: only with the old `format=v0` the CID has version 0.
     let version_1 = request.value("format") != "v0";
@@ -86,12 +87,10 @@ fn names(request: &ProxyRequest) -> Result<Names, Refused> {
 
 /// Stores the blocks of a form. If the request asks for it, the cluster pins them.
 pub(super) async fn put(rpc: &Rpc, node: &Node, request: &ProxyRequest, body: RequestBody) -> Result<Answer, Refused> {
-    let boundary = multipart::boundary(&request.parts.headers);
-    let boundary = boundary.map_err(|wrong| Refused::wrong(format!("error reading request: {}", wrong.0)))?;
-    let (names, pin) = (names(request)?, flag(request, &["pin"], false)?);
-    let parts = multipart::parts(multipart::begun(body, &request.parts.headers).await, boundary);
-    let (rpc, node) = (rpc.clone(), Arc::clone(node));
-    let rows = parts.map_err(|error| error.to_string()).and_then(move |part| {
+    let (names, pin) = (names(request)?, request.flag("pin", false));
+    let parts = parts(request, body).await?;
+    let (rpc, node, cids) = (rpc.clone(), Arc::clone(node), request.cids);
+    let rows = parts.and_then(move |part| {
         let (rpc, node) = (rpc.clone(), Arc::clone(&node));
         async move {
             let data = data_of(part).await?;
@@ -101,13 +100,13 @@ pub(super) async fn put(rpc: &Rpc, node: &Node, request: &ProxyRequest, body: Re
             if pin {
                 hold(&rpc, &node, &block).await?;
             }
-            Ok(Bytes::from(line(&Stat { key: cid, size })))
+            Ok(Bytes::from(line(&Stat { key: cids.text(cid), size })))
         }
     });
-    as_lines(request, ahead_of_client(rows)).await
+    as_stored(request, rows.boxed()).await
 }
 
-async fn data_of(part: Part) -> Result<Bytes, String> {
+pub(super) async fn data_of(part: Part) -> Result<Bytes, String> {
     let PartKind::File(mut pieces) = part.kind else { return Err(format!("{:?} is not a file", part.path)) };
     let mut data = BytesMut::new();
     while let Some(piece) = pieces.next().await {
@@ -124,22 +123,27 @@ async fn store(rpc: &Rpc, block: &Block) -> Result<(), String> {
     rpc.upload::<IPFSConnector::BlockStream>(Target::Local, blocks).await.map_err(|error| error.message)
 }
 
-/// Lets the cluster pin a new block. This peer is preferred for the allocation, because no other peer has the block.
+/// Lets the cluster pin a new block.
 async fn hold(rpc: &Rpc, node: &Node, block: &Block) -> Result<(), String> {
-    let options = PinOptions { user_allocations: Some(vec![rpc.me()]), ..PinOptions::default() };
-    let pin = Pin::new(block.cid, options);
-    rpc.call::<Cluster::Pin>(Target::Local, pin).await.map_err(|error| error.message)?;
+    pin_here(rpc, block.cid).await?;
     // From now on, the garbage collection does not remove the block. But it may have done so before.
     if node.has(&block.cid).await.map_err(|error| error.to_string())? { Ok(()) } else { store(rpc, block).await }
 }
 
-/// Responds with a node of a DAG: in the codec in which it is stored, or as DAG-JSON if this program can convert it.
+/// Responds with a node of a DAG, or a value in it: in the codec in which it is stored, or as DAG-JSON or DAG-CBOR if
+/// this program can convert it.
 pub(super) async fn dag_get(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
-    let (cid, data) = block(node, request, "ref").await?;
-    let stored = CODECS.iter().find(|(_, codec)| *codec == cid.codec()).map_or("unknown", |(name, _)| name);
+    let (cid, keys) = locate(node, &arguments(request, "ref")?[0]).await?;
+    let mut data = node.block(&cid).await?;
+    let mut stored = CODECS.iter().find(|(_, codec)| *codec == cid.codec()).map_or("unknown", |(name, _)| name);
+    if !keys.is_empty() {
+        let value = dag::data::value_at(&dag_cbor(stored, &data).map_err(Refused::failed)?, &keys);
+        (stored, data) = ("dag-cbor", value.map_err(|error| Refused::failed(error.to_string()))?.into());
+    }
     let bytes = match request.value("output-codec") {
         wanted if wanted == stored => data,
         "" | "dag-json" => Bytes::from(dag_json(stored, &data).map_err(Refused::failed)?),
+        "dag-cbor" => Bytes::from(dag_cbor(stored, &data).map_err(Refused::failed)?),
         wanted => return Err(unknown_way(stored, wanted)),
     };
     let length = bytes.len() as u64;
@@ -147,15 +151,9 @@ pub(super) async fn dag_get(node: &Node, request: &ProxyRequest) -> Result<Answe
 }
 
 #[derive(Serialize)]
-struct Link {
-    #[serde(rename = "/")]
-    cid: Cid,
-}
-
-#[derive(Serialize)]
 struct Root {
     #[serde(rename = "Cid")]
-    cid: Link,
+    cid: DagLink,
 }
 
 /// Stores the nodes of a form. They must be in the codec in which they are stored, except that DAG-JSON is converted to
@@ -166,8 +164,6 @@ pub(super) async fn dag_put(
     request: &ProxyRequest,
     body: RequestBody,
 ) -> Result<Answer, Refused> {
-    let boundary = multipart::boundary(&request.parts.headers);
-    let boundary = boundary.map_err(|wrong| Refused::wrong(format!("error reading request: {}", wrong.0)))?;
     let or = |name: &str, default: &'static str| match request.value(name) {
         "" => default.to_owned(),
         value => value.to_owned(),
@@ -181,10 +177,10 @@ pub(super) async fn dag_put(
     let name = request.value("hash");
     let hash = HashFunction::by_name(name);
     let hash = hash.ok_or_else(|| Refused::wrong(format!("unrecognized multihash function: {name:?}")))?;
-    let (naming, pin) = (Naming { version_1: true, hash, inline: None }, flag(request, &["pin"], false)?);
-    let parts = multipart::parts(multipart::begun(body, &request.parts.headers).await, boundary);
+    let (naming, pin) = (Naming { version_1: true, hash, inline: None }, request.flag("pin", false));
+    let parts = parts(request, body).await?;
     let (rpc, node, from_json) = (rpc.clone(), Arc::clone(node), from == "dag-json");
-    let rows = parts.map_err(|error| error.to_string()).and_then(move |part| {
+    let rows = parts.and_then(move |part| {
         let (rpc, node) = (rpc.clone(), Arc::clone(&node));
         async move {
             let data = data_of(part).await?;
@@ -199,10 +195,10 @@ pub(super) async fn dag_put(
             if pin {
                 hold(&rpc, &node, &block).await?;
             }
-            Ok(Bytes::from(line(&Root { cid: Link { cid } })))
+            Ok(Bytes::from(line(&Root { cid: DagLink { cid } })))
         }
     });
-    as_lines(request, ahead_of_client(rows)).await
+    as_stored(request, rows.boxed()).await
 }
 
 /// Writes DAG-JSON of a client as it is stored: as DAG-CBOR, or as DAG-JSON without spaces and with sorted keys. So, as
@@ -214,6 +210,13 @@ fn written(json: &[u8], codec: u64) -> Result<Bytes, dag::data::DataError> {
 
 fn unknown_way(from: &str, to: &str) -> Refused {
     Refused::failed(format!("cannot convert from {from} to {to}: use output-codec={from}"))
+}
+
+fn dag_cbor(stored: &str, data: &Bytes) -> Result<Vec<u8>, String> {
+    if stored == "dag-cbor" {
+        return Ok(data.to_vec());
+    }
+    dag::data::cbor_of_json(&dag_json(stored, data)?).map_err(|error| error.to_string())
 }
 
 /// Converts a block in one of these codecs to DAG-JSON (`ipld.io/specs/codecs/dag-json`).

@@ -1,11 +1,12 @@
 //! `cat` and `ls`: files and directories.
 
 use super::super::pins::OBJECT_BYTES_MAX;
-use super::{Node, Refused, arguments, as_bytes, as_lines, flag, line, number, resolve};
+use super::{Node, Refused, arguments, as_bytes, as_lines, line, number, resolve};
+use crate::api::ipfsproxy::options::CidFormat;
 use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
 use bytes::Bytes;
-use cluster_component::content::{ContentBytes, ContentEntry, ContentKind};
-use cluster_types::Cid;
+use cluster_component::content::{ContentBytes, ContentEntry, ContentKind, ContentStat};
+use cluster_types::{Cid, Timestamp};
 use dag::pb;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
@@ -23,8 +24,8 @@ const SYMLINK: i32 = 4;
 
 /// Responds with the content of files, one after the other.
 pub(super) async fn cat(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
-    let mut skip = number(request, &["offset", "o"])?.unwrap_or(0);
-    let mut left = number(request, &["length", "l"])?.unwrap_or(u64::MAX);
+    let mut skip = number(request, "offset")?.unwrap_or(0);
+    let mut left = number(request, "length")?.unwrap_or(u64::MAX);
     let (mut pieces, mut length): (Vec<ContentBytes>, u64) = (Vec::new(), 0);
     for text in arguments(request, "ipfs-path")? {
         let cid = resolve(node, &text).await?;
@@ -56,13 +57,25 @@ struct Link {
     #[serde(rename = "Name")]
     name: String,
     #[serde(rename = "Hash")]
-    cid: Cid,
+    cid: String,
     #[serde(rename = "Size")]
     size: u64,
     #[serde(rename = "Type")]
     kind: i32,
     #[serde(rename = "Target")]
     target: String,
+    #[serde(rename = "Mode", skip_serializing_if = "Option::is_none")]
+    mode: Option<u32>,
+    #[serde(rename = "ModTime", skip_serializing_if = "Option::is_none")]
+    mtime: Option<Timestamp>,
+}
+
+/// What `ls` reports about each entry.
+#[derive(Clone, Copy)]
+struct Look {
+    /// Whether the root block of each entry is read, for its kind and its size.
+    resolves: bool,
+    cids: CidFormat,
 }
 
 #[derive(Serialize)]
@@ -84,8 +97,8 @@ type Links = BoxStream<'static, Result<Vec<Link>, String>>;
 /// Lists directories. With `stream`, there is one object for each entry. Otherwise there is a single object with all
 /// entries, sorted by name.
 pub(super) async fn list(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
-    let look = flag(request, &["resolve-type"], true)? || flag(request, &["size"], true)?;
-    let in_pieces = flag(request, &["stream", "s"], false)?;
+    let look = Look { resolves: request.flag("resolve-type", true) || request.flag("size", true), cids: request.cids };
+    let in_pieces = request.flag("stream", false);
     let mut listings = Vec::new();
     for path in arguments(request, "ipfs-path")? {
         let cid = resolve(node, &path).await?;
@@ -119,7 +132,7 @@ fn one_by_one(path: &str, links: &[Link]) -> Bytes {
 }
 
 /// Returns the entries of a directory. For a file, it returns its parts, as Kubo does.
-async fn links(node: &Node, cid: Cid, look: bool) -> Result<Links, Refused> {
+async fn links(node: &Node, cid: Cid, look: Look) -> Result<Links, Refused> {
     if node.kind(&cid).await? != ContentKind::Directory {
         let parts = match cid.codec() {
             dag::DAG_PB => pb::Node::decode(&node.block(&cid).await?).map_err(|e| Refused::failed(e.to_string()))?,
@@ -133,22 +146,35 @@ async fn links(node: &Node, cid: Cid, look: bool) -> Result<Links, Refused> {
     Ok(pages.map_err(|e| e.to_string()).and_then(move |page| looked_up(Arc::clone(&node), page, look)).boxed())
 }
 
-async fn looked_up(node: Node, entries: Vec<ContentEntry>, look: bool) -> Result<Vec<Link>, String> {
+async fn looked_up(node: Node, entries: Vec<ContentEntry>, look: Look) -> Result<Vec<Link>, String> {
     let links = stream::iter(entries).map(|entry| link(&node, entry, look));
     links.buffered(LOOKUPS).try_collect().await
 }
 
-async fn link(node: &Node, entry: ContentEntry, look: bool) -> Result<Link, String> {
+async fn link(node: &Node, entry: ContentEntry, look: Look) -> Result<Link, String> {
     let ContentEntry { name, cid, size } = entry;
-    let (kind, size, target) = match (look, cid.codec()) {
-        (false, _) => (UNKNOWN, 0, String::new()),
-        (true, dag::RAW) => (FILE, size, String::new()),
-        (true, _) => match node.kind(&cid).await.map_err(|error| format!("{name}: {error}"))? {
-            ContentKind::File(size) => (FILE, size, String::new()),
-            ContentKind::Directory => (DIRECTORY, 0, String::new()),
-            ContentKind::Symlink(target) => (SYMLINK, target.len() as u64, target),
-            ContentKind::Data => (UNKNOWN, size, String::new()),
-        },
+    let stat = match (look.resolves, cid.codec()) {
+        (false, _) => None,
+        (true, dag::RAW) => Some(ContentStat { kind: ContentKind::File(size), mode: None, mtime: None }),
+        (true, _) => Some(node.stat(&cid).await.map_err(|error| format!("{name}: {error}"))?),
     };
-    Ok(Link { name, cid, size, kind, target })
+    let (mode, mtime) = stat.as_ref().map_or((None, None), |stat| (stat.mode.map(go_mode), stat.mtime));
+    let (kind, size, target) = match stat.map(|stat| stat.kind) {
+        None => (UNKNOWN, 0, String::new()),
+        Some(ContentKind::File(size)) => (FILE, size, String::new()),
+        Some(ContentKind::Directory) => (DIRECTORY, 0, String::new()),
+        Some(ContentKind::Symlink(target)) => (SYMLINK, target.len() as u64, target),
+        Some(ContentKind::Data) => (UNKNOWN, size, String::new()),
+    };
+    let type_bit = match kind {
+        DIRECTORY => 1 << 31,
+        SYMLINK => 1 << 27,
+        _ => 0,
+    };
+    Ok(Link { name, cid: look.cids.text(cid), size, kind, target, mode: mode.map(|mode| mode | type_bit), mtime })
+}
+
+/// Converts Unix permissions to a mode of Go, where the setuid, setgid and sticky bits are in other places.
+fn go_mode(mode: u32) -> u32 {
+    (mode & 0o777) | ((mode & 0o6000) << 12) | ((mode & 0o1000) << 11)
 }

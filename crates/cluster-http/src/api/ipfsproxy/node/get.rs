@@ -1,6 +1,6 @@
 //! `get`: files and directories, packed in the form that Kubo's command line unpacks.
 
-use super::{Chunks, Node, Refused, arguments, as_raw, flag, number, resolve};
+use super::{Chunks, Node, Refused, arguments, as_raw, number, resolve};
 use crate::api::archive::pack;
 use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
 use bytes::Bytes;
@@ -19,11 +19,11 @@ pub(super) async fn get(node: &Node, request: &ProxyRequest) -> Result<Answer, R
     let name = path.trim_end_matches('/').rsplit('/').next().unwrap_or_default().to_owned();
     let bytes = match compression {
         // As in Kubo: a single file is compressed without a tar file around it, unless `archive` is set.
-        Some(_) if !flag(request, &["archive", "a"], false)? => match node.kind(&cid).await? {
+        Some(_) if !request.flag("archive", false) => match node.kind(&cid).await? {
             ContentKind::File(size) => Arc::clone(node).read(cid, 0..size).map_err(|error| error.to_string()).boxed(),
             _ => return Err(Refused::failed("file is not regular")),
         },
-        _ => pack(node, name, cid),
+        _ => pack(node, name, cid).await.map_err(Refused::failed)?,
     };
     let (bytes, media) = match compression {
         Some(compression) => (compressed(bytes, compression), "application/gzip"),
@@ -34,10 +34,10 @@ pub(super) async fn get(node: &Node, request: &ProxyRequest) -> Result<Answer, R
 
 /// Returns the level of compression, or `None` if the response is not compressed.
 fn compression(request: &ProxyRequest) -> Result<Option<Compression>, Refused> {
-    let level = number(request, &["compression-level", "l"])?;
-    match level {
-        _ if !flag(request, &["compress", "C"], false)? => Ok(None),
-        None => Ok(Some(Compression::default())),
+    // -1 is the default level of zlib, which some clients always send.
+    let is_unused = !request.flag("compress", false) || request.value("compression-level") == "-1";
+    match if is_unused { None } else { number(request, "compression-level")? } {
+        None => Ok(request.flag("compress", false).then(Compression::default)),
         Some(level @ 1..=9) => Ok(Some(Compression::new(level as u32))),
         Some(_) => Err(Refused::failed("compression level must be between 1 and 9")),
     }

@@ -1,24 +1,29 @@
 //! Kubo's commands that do not concern pins. If there is no daemon to pass them on to, the embedded node answers them.
 //! It supports mainly the commands that read or store content. For any other command, the error contains its name.
 //!
-//! Reading order: `files` (`cat`, `ls`), `get`, `refs`, `blocks` (`block`, `dag`). Not supported: the mutable file
-//! system, names, and most commands about the network.
+//! Reading order: `files` (`cat`, `ls`), `get`, `refs`, `blocks` (`block`, `dag get`, `dag put`), `cars` (`dag import`,
+//! `dag export`), `paths` (`resolve`, `files stat`, IPNS records). Not supported: the mutable file system, publishing
+//! names, and most commands about the network.
 
 mod blocks;
+mod cars;
 mod files;
 mod get;
+mod paths;
 mod refs;
 
-use super::pins;
 use super::service::{Answer, ProxyRequest};
-use crate::server::{Ending, RequestBody, chunked};
+use super::{options, pins};
+use crate::api::common::multipart;
+use crate::server::{Ending, RequestBody, ResponseBody, ahead_of_client, chunked};
 use bytes::Bytes;
-use cluster_component::content::Content;
+use cluster_component::component::Part;
+use cluster_component::content::{Content, RootedPath, rooted};
 use cluster_component::errors::ConnectorError;
 use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, RpcError, Target};
 use cluster_types::{Cid, GoDuration};
-use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
 use http::header::{ALLOW, CONTENT_TYPE, ORIGIN, TRAILER};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde::Serialize;
@@ -42,6 +47,11 @@ impl Refused {
     /// The request is invalid.
     fn wrong(text: impl Into<String>) -> Self {
         Self(StatusCode::BAD_REQUEST, text.into())
+    }
+
+    /// Kubo could do it, but this node cannot.
+    fn unsupported(text: impl Into<String>) -> Self {
+        Self(StatusCode::NOT_IMPLEMENTED, text.into())
     }
 
     /// The request is valid, but it failed.
@@ -92,14 +102,20 @@ pub(super) async fn answer(rpc: &Rpc, node: &Node, command: &str, request: &Prox
         "block/put" => blocks::put(rpc, node, request, body).await,
         "dag/get" => blocks::dag_get(node, request).await,
         "dag/put" => blocks::dag_put(rpc, node, request, body).await,
+        "dag/import" => cars::import(rpc, node, request, body).await,
+        "dag/export" => cars::export(node, request).await,
+        "dag/resolve" => paths::dag_resolve(node, request).await,
+        "resolve" => paths::resolve_path(node, request).await,
+        "name/resolve" => paths::resolve_name(node, request).await,
+        "routing/put" => paths::put_record(node, request, body).await,
+        "files/stat" => paths::stat(node, request).await,
+        "refs/local" => refs::local(node, request).await,
+        "block/rm" => Err(Refused::unsupported("block/rm: the embedded IPFS node removes blocks only with repo/gc")),
         "swarm/peers" => swarm_peers(rpc, request).await,
         "id" => id(rpc, request).await,
         "version" => version(rpc, request).await,
         "" => Err(Refused(StatusCode::NOT_FOUND, "404 page not found".into())),
-        other => {
-            let text = format!("{other}: the embedded IPFS node does not support this command");
-            Err(Refused(StatusCode::NOT_IMPLEMENTED, text))
-        }
+        other => Err(Refused::unsupported(format!("{other}: the embedded IPFS node does not support this command"))),
     };
     answered.unwrap_or_else(|Refused(status, text)| request.error(status, text))
 }
@@ -107,15 +123,11 @@ pub(super) async fn answer(rpc: &Rpc, node: &Node, command: &str, request: &Prox
 /// How long the client wants to wait for a missing block, by Kubo's options `offline` and `timeout`. `None`: as long as
 /// the configuration says.
 fn patience(request: &ProxyRequest) -> Result<Option<GoDuration>, Refused> {
-    if flag(request, &["offline"], false)? {
+    options::check_supported(&request.query).map_err(Refused::wrong)?;
+    if request.flag("offline", false) {
         return Ok(Some(GoDuration::default()));
     }
-    match request.value("timeout") {
-        "" => Ok(None),
-        text => {
-            text.parse().map(Some).map_err(|_| Refused::wrong(format!("option timeout: {text:?} is not a duration")))
-        }
-    }
+    options::timeout(&request.query).map_err(Refused::wrong)
 }
 
 /// The response to `id`.
@@ -140,7 +152,11 @@ async fn id(rpc: &Rpc, request: &ProxyRequest) -> Result<Answer, Refused> {
     if let Some(other) = request.arguments().into_iter().find(|argument| *argument != id) {
         return Err(Refused::failed(format!("cannot look up {other}: this node reports only its own identity ({id})")));
     }
-    let addresses = me.ipfs.addresses.unwrap_or_default().iter().map(ToString::to_string).collect();
+    let mut addresses: Vec<String> = me.ipfs.addresses.unwrap_or_default().iter().map(ToString::to_string).collect();
+    if addresses.is_empty() {
+        // Clients take a node without addresses for one that is not running. This address names no transport.
+        addresses.push(format!("/p2p/{id}"));
+    }
     let agent = format!("ipfs-cluster/{}/embedded", me.version);
     Ok(request.object(&Id { id, public_key: "", addresses, agent, protocols: [] }))
 }
@@ -191,35 +207,40 @@ fn arguments(request: &ProxyRequest, name: &str) -> Result<Vec<String>, Refused>
     if arguments.is_empty() { Err(Refused::wrong(format!("argument {name:?} is required"))) } else { Ok(arguments) }
 }
 
-/// Resolves a path to its CID.
-async fn resolve(node: &Node, text: &str) -> Result<Cid, Refused> {
-    let path = pins::path(text).map_err(Refused::failed)?;
-    let Some(root) = path.root() else {
-        let text = format!("cannot resolve {path}: the embedded IPFS node resolves /ipfs/ paths only");
-        return Err(Refused::failed(text));
-    };
-    let names = path.segments().skip(2).collect::<Vec<_>>().join("/");
-    Ok(node.resolve(&root, &names).await?.cid)
+/// Parses a path, and resolves the name at its beginning if it has one.
+async fn root_of(node: &Node, text: &str) -> Result<RootedPath, Refused> {
+    Ok(rooted(&pins::path(text).map_err(Refused::failed)?, |name| node.lookup(name)).await?)
 }
 
-/// Reads an option that is on or off, by its long or its short name. An option without a value is on.
-fn flag(request: &ProxyRequest, names: &[&str], default: bool) -> Result<bool, Refused> {
-    let Some((name, value)) = request.query.iter().find(|(key, _)| names.contains(&key.as_str())) else {
-        return Ok(default);
-    };
-    match value.as_str() {
-        "" | "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(Refused::wrong(format!("option {name}: {value:?} is neither true nor false"))),
-    }
+/// Resolves a path to its CID.
+async fn resolve(node: &Node, text: &str) -> Result<Cid, Refused> {
+    let path = root_of(node, text).await?;
+    Ok(node.resolve(&path.root, &path.names).await?.cid)
+}
+
+/// Resolves a path to the last block on it, and the keys that lead to a value in this block.
+async fn locate(node: &Node, text: &str) -> Result<(Cid, Vec<String>), Refused> {
+    let path = root_of(node, text).await?;
+    Ok(node.locate(&path.root, &path.names).await?)
 }
 
 /// Reads an option that is a number. `None` if it is not set.
-fn number(request: &ProxyRequest, names: &[&str]) -> Result<Option<u64>, Refused> {
-    let set = request.query.iter().find(|(key, value)| names.contains(&key.as_str()) && !value.is_empty());
-    let Some((name, value)) = set else { return Ok(None) };
-    let wrong = |_| Refused::wrong(format!("option {name}: {value:?} is not a non-negative integer"));
-    value.parse().map(Some).map_err(wrong)
+fn number(request: &ProxyRequest, name: &str) -> Result<Option<u64>, Refused> {
+    match request.value(name) {
+        "" => Ok(None),
+        value => {
+            let wrong = |_| Refused::wrong(format!("option {name}: {value:?} is not a non-negative integer"));
+            value.parse().map(Some).map_err(wrong)
+        }
+    }
+}
+
+/// The parts of the form in a request.
+async fn parts(request: &ProxyRequest, body: RequestBody) -> Result<BoxStream<'static, Result<Part, String>>, Refused> {
+    let boundary = multipart::boundary(&request.parts.headers);
+    let boundary = boundary.map_err(|wrong| Refused::wrong(format!("error reading request: {}", wrong.0)))?;
+    let parts = multipart::parts(multipart::begun(body, &request.parts.headers).await, boundary);
+    Ok(parts.map_err(|error| error.to_string()).boxed())
 }
 
 /// Waits for the first chunk before the response begins. If it cannot be made, the client still gets an error with a
@@ -231,25 +252,28 @@ async fn begun(chunks: Chunks) -> Result<Chunks, Refused> {
     Ok(stream::iter(first.map(Ok)).chain(chunks).boxed())
 }
 
-fn streamed(request: &ProxyRequest, chunks: Chunks, ending: Ending) -> Answer {
-    let mut answer = request.answer(StatusCode::OK, chunked(chunks, ending));
+fn streamed(request: &ProxyRequest, body: ResponseBody, kind: HeaderName) -> Answer {
+    let mut answer = request.answer(StatusCode::OK, body);
     answer.headers_mut().insert(TRAILER, HeaderValue::from_static("X-Stream-Error"));
+    answer.headers_mut().insert(kind, HeaderValue::from_static("1"));
     answer
 }
 
 /// A response with one object per line.
 async fn as_lines(request: &ProxyRequest, lines: Chunks) -> Result<Answer, Refused> {
-    let mut answer = streamed(request, begun(lines).await?, request.ending());
-    answer.headers_mut().insert(CHUNKED_OUTPUT, HeaderValue::from_static("1"));
-    Ok(answer)
+    Ok(streamed(request, request.lines(begun(lines).await?), CHUNKED_OUTPUT))
+}
+
+/// A response with a line for each piece of content that is stored.
+async fn as_stored(request: &ProxyRequest, lines: Chunks) -> Result<Answer, Refused> {
+    Ok(streamed(request, chunked(begun(ahead_of_client(lines)).await?, request.ending()), CHUNKED_OUTPUT))
 }
 
 /// A response with bytes of this type.
 async fn as_raw(request: &ProxyRequest, bytes: Chunks, media: &'static str) -> Result<Answer, Refused> {
-    let mut answer = streamed(request, begun(bytes).await?, Ending { last_line: None, ..request.ending() });
-    let headers = answer.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(media));
-    headers.insert(STREAM_OUTPUT, HeaderValue::from_static("1"));
+    let body = chunked(begun(bytes).await?, Ending { last_line: None, ..request.ending() });
+    let mut answer = streamed(request, body, STREAM_OUTPUT);
+    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media));
     Ok(answer)
 }
 

@@ -1,11 +1,12 @@
 //! `refs`: the links below one or several roots, in depth-first order.
 
-use super::{Node, Refused, arguments, as_lines, flag, line, resolve};
+use super::{Node, Refused, arguments, as_lines, line, resolve};
+use crate::api::ipfsproxy::options::CidFormat;
 use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
 use bytes::Bytes;
 use cluster_types::Cid;
 use dag::{links, pb};
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ struct Row<'a> {
 struct Wanted {
     format: String,
     unique: bool,
+    cids: CidFormat,
     /// The maximum depth of the links that are listed. Those of a root have depth 1.
     depth_max: u64,
 }
@@ -70,9 +72,17 @@ pub(super) async fn refs(node: &Node, request: &ProxyRequest) -> Result<Answer, 
     as_lines(request, rows.boxed()).await
 }
 
+/// `refs local`: the blocks that are stored here.
+pub(super) async fn local(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
+    let cids = request.cids;
+    let row = move |cid| line(&Row { reference: &cids.text(cid), error: "" });
+    let rows = Arc::clone(node).stored().map_ok(move |page| page.into_iter().flat_map(row).collect::<Bytes>());
+    as_lines(request, rows.map_err(|error| error.to_string()).boxed()).await
+}
+
 fn wanted(request: &ProxyRequest) -> Result<Wanted, Refused> {
     let given = request.value("format");
-    let edges = flag(request, &["edges", "e"], false)?;
+    let edges = request.flag("edges", false);
     let format = match (given, edges) {
         ("" | "<dst>", true) => "<src> -> <dst>",
         (_, true) => return Err(Refused::wrong("using format argument with edges is not allowed")),
@@ -80,11 +90,11 @@ fn wanted(request: &ProxyRequest) -> Result<Wanted, Refused> {
         (format, false) => format,
     };
     let depth_max = match request.value("max-depth") {
-        _ if !flag(request, &["recursive", "r"], false)? => 1,
+        _ if !request.flag("recursive", false) => 1,
         "" | "-1" => u64::MAX,
         text => text.parse().map_err(|_| Refused::wrong(format!("option max-depth: {text:?} is not a number")))?,
     };
-    Ok(Wanted { format: format.to_owned(), unique: flag(request, &["unique", "u"], false)?, depth_max })
+    Ok(Wanted { format: format.to_owned(), unique: request.flag("unique", false), cids: request.cids, depth_max })
 }
 
 impl Walk {
@@ -111,8 +121,8 @@ impl Walk {
             let (tell, deeper) = self.visit(cid, depth)?;
             self.below = deeper.then_some(cid);
             if tell {
-                let told = self.wanted.format.replace("<src>", &source.to_string());
-                return Ok(Some(told.replace("<dst>", &cid.to_string()).replace("<linkname>", &name)));
+                let told = self.wanted.format.replace("<src>", &self.wanted.cids.text(source));
+                return Ok(Some(told.replace("<dst>", &self.wanted.cids.text(cid)).replace("<linkname>", &name)));
             }
         }
     }
@@ -217,7 +227,7 @@ mod tests {
             blocks.insert(Cid(cid), data);
             root = Some(Cid(cid));
         }
-        let wanted = Wanted { format: "<dst>".into(), unique: false, depth_max: u64::MAX };
+        let wanted = Wanted { format: "<dst>".into(), unique: false, cids: CidFormat::default(), depth_max: u64::MAX };
         let roots = Vec::from_iter(root).into_iter();
         let node = Arc::new(Blocks(blocks));
         let mut walk = Walk { node, wanted, roots, levels: Vec::new(), below: None, seen: HashMap::new() };

@@ -1,94 +1,29 @@
-//! Content from clients. Added files go to the cluster. Blocks go to the daemon, and then the cluster pins them.
+//! `block put`, `dag put` and `dag import` with a daemon: it stores the blocks, and then the cluster pins them.
 
-use super::forward::{Upstream, answer};
+use super::forward::{Upstream, answer, pieces};
 use super::outlast;
-use super::service::{Answer, Proxy, ProxyRequest};
-use crate::api::common::multipart;
-use crate::api::restapi::add as rest_add;
+use super::service::{Answer, ProxyRequest};
+use crate::api::common::query;
 use crate::server::{RequestBody, ahead_of_client, chunked};
 use bytes::{Bytes, BytesMut};
-use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{Cluster, Rpc, Target};
-use cluster_types::{Added, Cid, Pin, PinOptions, pin_query};
+use cluster_types::{Cid, Pin, PinMode, PinOptions};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use http::header::{CACHE_CONTROL, CONNECTION, TRAILER};
+use http::header::{CONNECTION, TE, TRAILER};
 use http::{HeaderValue, Request, StatusCode, Uri};
 use http_body_util::BodyExt;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// The maximum size of one object in the daemon's response.
 const OBJECT_MAX: usize = 64 << 10;
-
-/// A line in the response to Kubo's `add`.
-#[derive(Serialize)]
-struct Line {
-    #[serde(rename = "Name")]
-    name: String,
-    #[serde(rename = "Hash", skip_serializing_if = "Option::is_none")]
-    hash: Option<Cid>,
-    #[serde(rename = "Bytes", skip_serializing_if = "is_zero")]
-    bytes: u64,
-    #[serde(rename = "Size", skip_serializing_if = "Option::is_none")]
-    size: Option<String>,
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref)] // Serde requires a reference.
-fn is_zero(number: &u64) -> bool {
-    *number == 0
-}
-
-fn line(added: Added) -> Vec<u8> {
-    let size = (added.size > 0).then(|| added.size.to_string());
-    let line = Line { name: added.name, hash: added.cid, bytes: added.bytes, size };
-    cluster_types::json::to_go_json(&line)
-}
-
-/// Adds content to the cluster, with those options of Kubo's `add` that make sense in a cluster.
-pub(super) async fn add(proxy: &Proxy, request: ProxyRequest, body: RequestBody) -> Answer {
-    let boundary = match multipart::boundary(&request.parts.headers) {
-        Ok(boundary) => boundary,
-        Err(wrong) => {
-            return request.error(StatusCode::INTERNAL_SERVER_ERROR, format!("error reading request: {}", wrong.0));
-        }
-    };
-    if request.value("only-hash") == "true" {
-        let text = "only-hash is not supported when adding to cluster";
-        return request.error(StatusCode::INTERNAL_SERVER_ERROR, text);
-    }
-    let params = match pin_query::kubo_add_params_from_query(&request.query, proxy.clock.now().wall) {
-        Ok(params) => params,
-        Err(wrong) => {
-            return request.error(StatusCode::INTERNAL_SERVER_ERROR, format!("error parsing options:{wrong}"));
-        }
-    };
-    let turn = match proxy.adder.turn().await {
-        Ok(turn) => turn,
-        Err(busy) => return rest_add::later(request.error(StatusCode::SERVICE_UNAVAILABLE, busy.to_string())),
-    };
-    let streamed = params.stream_channels;
-    let body = multipart::begun(body, &request.parts.headers).await;
-    let added = outlast::stream(Arc::clone(&proxy.adder).add(turn, params, multipart::parts(body, boundary)));
-    let failure = |failed: ClusterError| request.error(StatusCode::INTERNAL_SERVER_ERROR, failed.to_string());
-    let mut response = if streamed {
-        let with_end = |added| [line(added).as_slice(), b"\n"].concat();
-        rest_add::as_lines(added, request.ending(), with_end, failure).await
-    } else {
-        rest_add::as_array(added, line, failure).await
-    };
-    let headers = response.headers_mut();
-    headers.extend(request.headers);
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-    headers.insert(CONNECTION, HeaderValue::from_static("close"));
-    response
-}
 
 /// The commands that store blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Put {
     Block,
     Dag,
+    Car,
 }
 
 #[derive(Deserialize)]
@@ -103,10 +38,56 @@ struct DagAnswer {
     cid: DagLink,
 }
 
-#[derive(Deserialize)]
-struct DagLink {
+/// A CID as DAG-JSON.
+#[derive(Serialize, Deserialize)]
+pub(super) struct DagLink {
     #[serde(rename = "/")]
-    cid: Cid,
+    pub(super) cid: Cid,
+}
+
+/// A line in the response to `dag import` about a root.
+#[derive(Serialize, Deserialize)]
+struct Imported {
+    #[serde(rename = "Root")]
+    root: Option<ImportedRoot>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ImportedRoot {
+    #[serde(rename = "Cid")]
+    cid: DagLink,
+    #[serde(rename = "PinErrorMsg", default)]
+    error: String,
+}
+
+/// Pins the root of an imported DAG in the cluster, unless the DAG is incomplete. Returns the line for the client.
+pub(super) async fn pin_imported(rpc: &Rpc, cid: Cid, complete: Result<(), String>) -> Bytes {
+    let pin = async {
+        complete?;
+        // An existing pin keeps its name and its other options.
+        let known = rpc.call::<Cluster::PinGet>(Target::Local, cid).await;
+        if known.is_ok_and(|pin| pin.options.mode == PinMode::Recursive) {
+            return Ok(());
+        }
+        pin_here(rpc, cid).await
+    };
+    let root = ImportedRoot { cid: DagLink { cid }, error: pin.await.err().unwrap_or_default() };
+    [cluster_types::json::to_go_json(&Imported { root: Some(root) }), vec![b'\n']].concat().into()
+}
+
+/// Pins new content in the cluster. This peer is preferred for the allocation, because no other peer has the blocks.
+pub(super) async fn pin_here(rpc: &Rpc, cid: Cid) -> Result<(), String> {
+    let options = PinOptions { user_allocations: Some(vec![rpc.me()]), ..PinOptions::default() };
+    rpc.call::<Cluster::Pin>(Target::Local, Pin::new(cid, options)).await.map(drop).map_err(|error| error.message)
+}
+
+/// Pins the root in a line of the daemon's response to `dag import`. Other lines are passed on.
+async fn imported(rpc: Rpc, line: Bytes) -> Result<Bytes, String> {
+    let read = serde_json::from_slice::<Imported>(&line);
+    match read.map_err(|error| format!("invalid response from the IPFS daemon: {error}"))?.root {
+        Some(root) if root.error.is_empty() => Ok(pin_imported(&rpc, root.cid.cid, Ok(())).await),
+        _ => Ok(line),
+    }
 }
 
 impl Put {
@@ -114,7 +95,7 @@ impl Put {
     fn made(self, object: &[u8]) -> Result<Cid, String> {
         let made = match self {
             Self::Block => serde_json::from_slice::<BlockAnswer>(object).map(|answer| answer.key),
-            Self::Dag => serde_json::from_slice::<DagAnswer>(object).map(|answer| answer.cid.cid),
+            Self::Dag | Self::Car => serde_json::from_slice::<DagAnswer>(object).map(|answer| answer.cid.cid),
         };
         made.map_err(|error| format!("invalid response from the IPFS daemon: {error}"))
     }
@@ -123,10 +104,14 @@ impl Put {
 /// Sends the content to the daemon, and lets the cluster pin the result. If the daemon answers with an error, it is
 /// passed on.
 pub(super) async fn put(rpc: &Rpc, upstream: &Upstream, request: ProxyRequest, body: RequestBody, what: Put) -> Answer {
+    if !matches!(request.value("encoding"), "" | "json") {
+        return request.error(StatusCode::BAD_REQUEST, "only the encoding json is supported when the cluster pins");
+    }
     let mut passed_on = Request::new(body.boxed_unsync());
     *passed_on.method_mut() = request.parts.method.clone();
     *passed_on.uri_mut() = match what {
-        Put::Block => request.parts.uri.clone(),
+        // The daemon reports the roots of CAR files only if it pins them.
+        Put::Block | Put::Car => request.parts.uri.clone(),
         // The cluster pins it, so the daemon need not.
         Put::Dag => match without_pin(&request) {
             Ok(uri) => uri,
@@ -135,6 +120,7 @@ pub(super) async fn put(rpc: &Rpc, upstream: &Upstream, request: ProxyRequest, b
     };
     *passed_on.headers_mut() = request.parts.headers.clone();
     passed_on.headers_mut().remove(CONNECTION);
+    passed_on.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
     let from = match upstream.send(passed_on).await {
         Ok(from) => from,
         Err(error) => return request.error(StatusCode::INTERNAL_SERVER_ERROR, error),
@@ -144,8 +130,12 @@ pub(super) async fn put(rpc: &Rpc, upstream: &Upstream, request: ProxyRequest, b
         let (_, body) = answer(from, request.takes_trailers()).into_parts();
         return request.answer(status, body);
     }
-    let objects = objects(from.into_body().into_data_stream().map(|piece| piece.map_err(|e| e.to_string())).boxed());
-    let chunks = pinned(objects, rpc.clone(), what);
+    let objects = objects(pieces(from.into_body()));
+    let rpc = rpc.clone();
+    let chunks = match what {
+        Put::Car => outlast::stream(objects.and_then(move |line| imported(rpc.clone(), line))),
+        Put::Block | Put::Dag => pinned(objects, rpc, what),
+    };
     let mut response = request.answer(StatusCode::OK, chunked(ahead_of_client(chunks), request.ending()));
     response.headers_mut().insert(TRAILER, HeaderValue::from_static("X-Stream-Error"));
     response
@@ -154,7 +144,9 @@ pub(super) async fn put(rpc: &Rpc, upstream: &Upstream, request: ProxyRequest, b
 /// The path and the query of the request, with `pin=false`.
 fn without_pin(request: &ProxyRequest) -> Result<Uri, String> {
     let uri = &request.parts.uri;
-    let pair = |pair: &str| if pair.starts_with("pin=") { "pin=false".to_owned() } else { pair.to_owned() };
+    let pair = |pair: &str| {
+        if query::parse(pair).iter().any(|(name, _)| name == "pin") { "pin=false".to_owned() } else { pair.to_owned() }
+    };
     let query: Vec<String> = uri.query().unwrap_or("").split('&').map(pair).collect();
     format!("{}?{}", uri.path(), query.join("&")).parse().map_err(|error: http::uri::InvalidUri| error.to_string())
 }
