@@ -177,6 +177,18 @@ impl Bitswap {
         }
     }
 
+    /// Returns when all connected peers have answered a running [`get`](Self::get) that they do not have the block.
+    pub async fn nobody_has(&self, cid: Cid) {
+        /// The time after the start in which peers are still connecting.
+        const CONNECTING: Duration = Duration::from_secs(5);
+        /// How often the answers are checked.
+        const CHECK_EVERY: Duration = Duration::from_millis(50);
+        tokio::time::sleep_until(self.began + CONNECTING).await;
+        while !self.state().wants.nobody_has(&cid) {
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    }
+
     /// Whether any caller is waiting for a block.
     #[must_use]
     pub fn is_wanting(&self) -> bool {

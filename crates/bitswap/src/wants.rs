@@ -63,6 +63,8 @@ struct Wanted<P> {
     asked: BTreeMap<P, Want>,
     /// The peers that have the block and were not asked for it yet.
     have: Vec<P>,
+    /// The peers that were asked, and answered that they do not have the block.
+    lacking: BTreeSet<P>,
     /// The peer that was asked for the block itself, and since when we wait for it.
     waiting: Option<(P, Duration)>,
     /// When the search for this block was started, or started again.
@@ -80,6 +82,11 @@ impl<P: Copy + Ord> Wants<P> {
     /// The peers that sent the latest blocks.
     pub(crate) fn givers(&self) -> &[P] {
         &self.givers
+    }
+
+    /// Whether this block is wanted, and all connected peers have answered that they do not have it.
+    pub(crate) fn nobody_has(&self, cid: &Cid) -> bool {
+        self.wants.get(cid).is_some_and(|wanted| self.peers.is_subset(&wanted.lacking))
     }
 
     /// The number of wanted blocks.
@@ -113,6 +120,7 @@ impl<P: Copy + Ord> Wants<P> {
         self.peers.remove(&peer);
         for (cid, wanted) in &mut self.wants {
             wanted.asked.remove(&peer);
+            wanted.lacking.remove(&peer);
             wanted.have.retain(|other| *other != peer);
             if wanted.waiting.is_some_and(|(other, _)| other == peer) {
                 wanted.waiting = None;
@@ -131,6 +139,7 @@ impl<P: Copy + Ord> Wants<P> {
             priority: self.priority,
             asked: BTreeMap::new(),
             have: Vec::new(),
+            lacking: BTreeSet::new(),
             waiting: None,
             since: now,
             broad: false,
@@ -166,6 +175,7 @@ impl<P: Copy + Ord> Wants<P> {
     /// Handles the answer that a peer has a block.
     pub(crate) fn have(&mut self, peer: P, cid: &Cid, now: Duration, asks: &mut Vec<Ask<P>>) {
         let Some(wanted) = self.wants.get_mut(cid) else { return };
+        wanted.lacking.remove(&peer);
         // Only peers that were asked count. Otherwise the list could grow without limit.
         if wanted.asked.get(&peer) == Some(&Want::Have) && !wanted.have.contains(&peer) {
             wanted.have.push(peer);
@@ -178,6 +188,9 @@ impl<P: Copy + Ord> Wants<P> {
     /// Handles the answer that a peer does not have a block.
     pub(crate) fn dont_have(&mut self, peer: P, cid: &Cid, now: Duration, asks: &mut Vec<Ask<P>>) {
         let Some(wanted) = self.wants.get_mut(cid) else { return };
+        if wanted.asked.contains_key(&peer) {
+            wanted.lacking.insert(peer);
+        }
         wanted.have.retain(|other| *other != peer);
         if wanted.waiting.is_some_and(|(other, _)| other == peer) {
             wanted.waiting = None;
@@ -194,6 +207,7 @@ impl<P: Copy + Ord> Wants<P> {
             if now.saturating_sub(wanted.since) >= AGAIN {
                 wanted.asked.clear();
                 wanted.have.clear();
+                wanted.lacking.clear();
                 wanted.waiting = None;
                 wanted.since = now;
                 wanted.ask_givers(*cid, &self.peers, &self.givers, now, asks);
@@ -438,5 +452,19 @@ mod tests {
         wants.connected((0..ASKED_MAX + 51).collect(), NOW, &mut asks);
         let told: Vec<_> = asks.iter().map(|ask| (ask.peer, ask.entry.cancel, ask.entry.want)).collect();
         assert_eq!(told, [(0, false, Want::Block), (1, true, Want::Block), (ASKED_MAX + 50, false, Want::Have)]);
+    }
+
+    #[test]
+    fn nobody_has_a_block_only_when_every_connected_peer_has_said_so() {
+        let (mut wants, mut asks, cid, now) = (Wants::<u8>::default(), Vec::new(), Cid::default(), Duration::ZERO);
+        wants.connected(BTreeSet::from([1, 2]), now, &mut asks);
+        wants.want(cid, now, &mut asks);
+
+        wants.dont_have(1, &cid, now, &mut asks);
+        assert!(!wants.nobody_has(&cid));
+        wants.dont_have(2, &cid, now, &mut asks);
+        assert!(wants.nobody_has(&cid));
+        wants.have(1, &cid, now, &mut asks);
+        assert!(!wants.nobody_has(&cid));
     }
 }

@@ -1,10 +1,12 @@
 //! The configuration section `ipfs_connector.embedded`.
 
+use crate::names::is_host_name;
 use crate::store::Size;
 use crate::swarm::SwarmConfig;
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
 use cluster_types::{GoDuration, Multiaddr};
 use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
 
 /// The gateway, storage and network settings of the embedded node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,6 +15,17 @@ pub struct EmbeddedConfig {
     /// The address of the gateway, which serves content over HTTP. Empty: no gateway. Default
     /// `/ip4/127.0.0.1/tcp/8080`.
     pub gateway_multiaddress: String,
+    /// Domains such as `example.org` under which the gateway serves each root at its own subdomain,
+    /// `<CID>.ipfs.example.org`. Requests for paths at such a domain are redirected there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gateway_domains: Vec<String>,
+    /// Whether the gateway serves a website for every host name that has a DNSLink record. Default `true`.
+    pub gateway_dnslink: bool,
+    /// How long the gateway waits for a missing block, if `ipfs_request_timeout` is not shorter. Default `25s`.
+    pub gateway_timeout: GoDuration,
+    /// The DNS servers for DNSLink records, such as `10.0.0.2` or `10.0.0.2:5300`. Empty: those of the system.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub dnslink_servers: Vec<String>,
     /// The most disk space for blocks: a size such as `10GB` or `500GiB`, or a share of the file system such as `90%`.
     /// Default `90%`.
     pub storage_max: String,
@@ -35,6 +48,10 @@ impl Default for EmbeddedConfig {
     fn default() -> Self {
         Self {
             gateway_multiaddress: "/ip4/127.0.0.1/tcp/8080".into(),
+            gateway_domains: Vec::new(),
+            gateway_dnslink: true,
+            gateway_timeout: GoDuration::from_secs(25),
+            dnslink_servers: Vec::new(),
             storage_max: "90%".into(),
             storage_reserved: "1%".into(),
             gc_watermark: 90,
@@ -52,12 +69,23 @@ impl EmbeddedConfig {
     pub fn gateway(&self) -> Option<Multiaddr> {
         cluster_types::address::parse(&self.gateway_multiaddress).ok()
     }
+
+    /// The DNS servers for DNSLink records.
+    pub(crate) fn name_servers(&self) -> Vec<SocketAddr> {
+        self.dnslink_servers.iter().filter_map(|text| name_server(text)).collect()
+    }
+}
+
+fn name_server(text: &str) -> Option<SocketAddr> {
+    const DNS_PORT: u16 = 53;
+    text.parse().ok().or_else(|| Some(SocketAddr::new(text.parse().ok()?, DNS_PORT)))
 }
 
 impl ComponentConfig for EmbeddedConfig {
     const SECTION: Section = Section::IpfsConnector;
     const KEY: &'static str = "embedded";
-    const HIDDEN: &'static [(&'static str, &'static str)] = &[("unpin_disable", "false")];
+    const HIDDEN: &'static [(&'static str, &'static str)] =
+        &[("gateway_domains", "[]"), ("dnslink_servers", "[]"), ("unpin_disable", "false")];
     const MAY_BE_EMPTY: &'static [&'static str] = &["gateway_multiaddress"];
 
     fn validate(&self) -> Result<(), ConfigError> {
@@ -68,6 +96,15 @@ impl ComponentConfig for EmbeddedConfig {
                 self.gateway_multiaddress
             );
             return wrong("gateway_multiaddress", text);
+        }
+        if let Some(domain) = self.gateway_domains.iter().find(|domain| !is_host_name(domain)) {
+            let text =
+                format!("embedded.gateway_domains: {domain:?} is not a domain (such as example.org, without a port)");
+            return wrong("gateway_domains", text);
+        }
+        if let Some(server) = self.dnslink_servers.iter().find(|server| name_server(server).is_none()) {
+            let text = format!("embedded.dnslink_servers: {server:?} is not an IP address (such as 10.0.0.2:53)");
+            return wrong("dnslink_servers", text);
         }
         if Size::parse(&self.storage_max).is_none() {
             let text =
@@ -83,7 +120,11 @@ impl ComponentConfig for EmbeddedConfig {
             let text = format!("embedded.gc_watermark must be a percentage from 0 to 100, not {}", self.gc_watermark);
             return wrong("gc_watermark", text);
         }
-        for (key, span) in [("pin_timeout", &self.pin_timeout), ("ipfs_request_timeout", &self.ipfs_request_timeout)] {
+        for (key, span) in [
+            ("gateway_timeout", &self.gateway_timeout),
+            ("pin_timeout", &self.pin_timeout),
+            ("ipfs_request_timeout", &self.ipfs_request_timeout),
+        ] {
             if span.0 <= 0 {
                 return wrong(key, format!("embedded.{key} must be greater than 0"));
             }
@@ -152,6 +193,8 @@ mod tests {
         };
         assert!(wrong(|c| c.storage_max = "much".into()).contains("embedded.storage_max"));
         assert!(wrong(|c| c.storage_reserved = "some".into()).contains("embedded.storage_reserved"));
+        assert!(wrong(|c| c.gateway_domains = vec!["10.0.0.1".into()]).contains("embedded.gateway_domains"));
+        assert!(wrong(|c| c.dnslink_servers = vec!["dns.example".into()]).contains("embedded.dnslink_servers"));
         assert!(wrong(|c| c.gc_watermark = 101).contains("embedded.gc_watermark"));
         assert!(wrong(|c| c.gateway_multiaddress = "8080".into()).contains("embedded.gateway_multiaddress"));
         assert!(wrong(|c| c.pin_timeout = GoDuration::from_secs(0)).contains("embedded.pin_timeout"));

@@ -4,6 +4,7 @@ use crate::config::EmbeddedConfig;
 use crate::delivered::Delivered;
 use crate::identity;
 use crate::listing;
+use crate::names::Names;
 use crate::node::{Node, blocking};
 use crate::pins::{Pins, depth_of};
 use crate::sources::Sources;
@@ -14,7 +15,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::component::{BlockLease, Blocks, Component, IpfsConnector, ProgressSink, StateRead};
-use cluster_component::content::Content;
+use cluster_component::content::{Content, rooted};
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{BlockExchange, Clock, LocalBlocks};
@@ -101,7 +102,8 @@ impl Embedded {
         let (pins, clock) = (Pins::new(parts.store), parts.clock);
         let host = || Arc::new(Host::new(key, swarm.clone(), Arc::clone(&store), pins.clone(), Arc::clone(&clock)));
         let outside = swarm.enabled.then(host);
-        let node = Node { config, store, pins, sources: Sources::new(parts.exchange, outside), clock };
+        let (sources, names) = (Sources::new(parts.exchange, outside), Arc::new(Names::new(config.name_servers())));
+        let node = Node { config, store, pins, sources, clock, names, gives_up: false };
         Ok(Self {
             node: Arc::new(node),
             id,
@@ -126,7 +128,7 @@ impl Embedded {
     /// Its content, for the gateway.
     #[must_use]
     pub fn content(&self) -> Arc<dyn Content> {
-        Arc::new(crate::content::EmbeddedContent::new(Arc::clone(&self.node)))
+        Arc::new(crate::content::EmbeddedContent::new(Arc::new(self.node.for_clients())))
     }
 }
 
@@ -264,12 +266,8 @@ impl IpfsConnector for Embedded {
 
     async fn resolve(&self, path: &str) -> Result<Cid, ConnectorError> {
         let path = IpfsPath::parse_lenient(path).map_err(|e| ConnectorError::Invalid(e.to_string()))?;
-        let Some(root) = path.root() else {
-            let text = format!("cannot resolve {path}: the embedded IPFS node resolves /ipfs/ paths only");
-            return Err(ConnectorError::Invalid(text));
-        };
-        let names: Vec<&str> = path.segments().skip(2).collect();
-        Ok(self.node.follow(root, &names.join("/")).await?.cid)
+        let path = rooted(&path, |name| self.node.lookup(name)).await?;
+        Ok(self.node.follow(path.root, &path.names).await?.cid)
     }
 
     async fn repo_stat(&self) -> Result<RepoStat, ConnectorError> {

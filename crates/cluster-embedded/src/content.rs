@@ -7,10 +7,10 @@ use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::component::BlockLease;
 use cluster_component::content::{
-    CarScope, Content, ContentBytes, ContentEntry, ContentKind, ContentStat, Duplicates, Resolved,
+    CarScope, Content, ContentBytes, ContentEntry, ContentKind, ContentStat, Duplicates, NameTarget, Resolved,
 };
 use cluster_component::errors::ConnectorError;
-use cluster_types::{Cid, GoDuration, Timestamp};
+use cluster_types::{Cid, GoDuration, PeerId, Timestamp};
 use dag::links::{LinksError, Walk};
 use dag::read::{self, FileReader, List, ReadError, Resolve};
 use futures::{StreamExt, stream};
@@ -118,6 +118,14 @@ impl Content for EmbeddedContent {
             }
         });
         pages.boxed()
+    }
+
+    async fn lookup(&self, name: String) -> Result<NameTarget, ConnectorError> {
+        self.node.lookup(name).await
+    }
+
+    async fn put_record(&self, name: PeerId, record: Bytes) -> Result<(), ConnectorError> {
+        self.node.put_record(name, record)
     }
 
     fn lease(&self) -> BlockLease {

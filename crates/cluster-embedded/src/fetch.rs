@@ -182,6 +182,13 @@ impl Node {
         }
         let span = self.config.ipfs_request_timeout.get();
         let late = || Err(ConnectorError::Stalled(format!("block {cid} did not come within {} s", span.as_secs())));
-        in_time(&*self.clock, span, self.from_network(cid, Purpose::Read)).await.unwrap_or_else(late)
+        // The request comes first, because the answers of the members refer to it.
+        tokio::select! {
+            biased;
+            data = in_time(&*self.clock, span, self.from_network(cid, Purpose::Read)) => data.unwrap_or_else(late),
+            () = self.sources.nobody_has(&cid), if self.gives_up => {
+                Err(ConnectorError::NotFound(format!("no connected member of the cluster has block {cid}")))
+            }
+        }
     }
 }

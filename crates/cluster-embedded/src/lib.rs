@@ -3,8 +3,8 @@
 //!
 //! Reading order: [`store`] (blocks on disk), `pins` (what is pinned), `node` (ties these together with the sources of
 //! missing blocks), `fetch` (pinning: fetches a whole DAG), [`connector`] (the component), `writing` and `listing`
-//! (storing streams of blocks, and listing pins), `content` (reads files for the gateway), `swarm` (the connection to
-//! the IPFS network), `upkeep` (garbage collection when the node is nearly full), `repository` (the blocks and pins of
+//! (storing streams of blocks, and listing pins), `content` (reads files for the gateway), `names` (IPNS and
+//! DNSLink), `swarm` (the connection to the IPFS network), `upkeep` (garbage collection when the node is nearly full), `repository` (the blocks and pins of
 //! a node that is not running), [`config`], [`identity`].
 //!
 //! Missing blocks are fetched through the cluster's `BlockExchange`, and also from the IPFS network if the operator
@@ -17,6 +17,7 @@ mod delivered;
 mod fetch;
 pub mod identity;
 mod listing;
+mod names;
 mod node;
 mod pins;
 mod repository;

@@ -2,6 +2,7 @@
 //! need them: `fetch` (pinning) and `content` (reading files).
 
 use crate::config::EmbeddedConfig;
+use crate::names::Names;
 use crate::pins::Pins;
 use crate::sources::Sources;
 use crate::store::Blockstore;
@@ -17,6 +18,10 @@ pub(crate) struct Node {
     pub(crate) pins: Pins,
     pub(crate) sources: Sources,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) names: Arc<Names>,
+    /// Whether a read fails as soon as all members have said that they lack a block. This is for clients, who can ask
+    /// again; the peer's own reads wait for members that are still fetching or connecting.
+    pub(crate) gives_up: bool,
 }
 
 impl Node {
@@ -26,7 +31,12 @@ impl Node {
         config.ipfs_request_timeout = wait.min(config.ipfs_request_timeout);
         let sources = if wait.get().is_zero() { Sources::new(None, None) } else { self.sources.again() };
         let (store, pins, clock) = (Arc::clone(&self.store), self.pins.clone(), Arc::clone(&self.clock));
-        Self { config, store, pins, sources, clock }
+        Self { config, store, pins, sources, clock, names: Arc::clone(&self.names), gives_up: self.gives_up }
+    }
+
+    /// The same node for clients of the gateway and the proxy.
+    pub(crate) fn for_clients(&self) -> Self {
+        Self { gives_up: true, ..self.within(self.config.ipfs_request_timeout) }
     }
 }
 

@@ -40,6 +40,15 @@ impl Sources {
         self.members.is_none() && self.outside.is_none()
     }
 
+    /// Returns when it is known that a running [`get`](Self::get) finds no peer with the block. In the IPFS network,
+    /// this is never known.
+    pub(crate) async fn nobody_has(&self, cid: &Cid) {
+        match (&self.members, &self.outside) {
+            (Some(members), None) => members.nobody_has(cid).await,
+            _ => pending().await,
+        }
+    }
+
     /// Fetches a block and verifies it against its CID. This never returns if no peer has the block. *Cancel safety:*
     /// if it is dropped, the block is no longer requested.
     pub(crate) async fn get(&self, cid: &Cid, purpose: Purpose, clock: &dyn Clock) -> Block {

@@ -1,6 +1,7 @@
 //! The HTTP APIs of a peer: those whose sections are in the configuration, and the gateway of an embedded IPFS node.
 //! Register new ones here.
 
+use crate::choice::ConnectorChoice;
 use crate::config::Configuration;
 use crate::folder::Folder;
 use crate::wiring::{Base, answer_streams, failed, with_peer_id};
@@ -8,7 +9,7 @@ use cluster_component::component::{Adder, Api, Component};
 use cluster_component::content::Content;
 use cluster_component::errors::StartError;
 use cluster_http::api::common::{self, ApiConfig, Kind};
-use cluster_http::api::gateway::Gateway;
+use cluster_http::api::gateway::{Gateway, GatewayOptions};
 use cluster_http::api::ipfsproxy::{self, IpfsProxy};
 use cluster_http::api::metrics::{MetricsApi, Sources};
 use cluster_http::api::{pinsvcapi, restapi};
@@ -52,8 +53,12 @@ impl Apis {
         let (metrics, tracer) = (|| Arc::clone(&base.metrics), || base.tracer.clone());
         let with =
             |streams| common::Parts { rpc: rpc(), clock: clock(), metrics: metrics(), tracer: tracer(), streams };
-        if let Some((address, content)) = gateway.zip(content.clone()) {
-            let gateway = Gateway::bind(&address, content, metrics(), tracer()).await?;
+        if let Some((address, content)) = gateway.zip(content.clone())
+            && let ConnectorChoice::Embedded(node) = &configuration.connector
+        {
+            let options = GatewayOptions { domains: node.gateway_domains.clone(), dnslink: node.gateway_dnslink };
+            let gateway =
+                Gateway::bind(&address, options, content.within(node.gateway_timeout), metrics(), tracer()).await?;
             apis.gateway = gateway.listen_addrs().pop();
             apis.list.push(Arc::new(gateway));
         }

@@ -46,6 +46,7 @@ impl RealKubo {
             ("Addresses.Gateway", "[]"),
             ("Discovery.MDNS.Enabled", "false"),
             ("Routing.Type", &format!("\"{routing}\"")),
+            ("Routing.LoopbackAddressesOnLanDHT", "true"),
             ("AutoConf.Enabled", "false"),
             ("AutoTLS.Enabled", "false"),
         ] {

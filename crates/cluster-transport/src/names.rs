@@ -6,10 +6,13 @@
 
 use crate::address::is_dnsaddr;
 use hickory_resolver::TokioResolver;
+use hickory_resolver::config::{NameServerConfig, ResolverConfig};
+use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::RData;
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
 
 /// How many levels of `/dnsaddr` are followed: a record may contain another `/dnsaddr`.
 const DEPTH_MAX: usize = 4;
@@ -57,6 +60,38 @@ impl Names {
     pub fn system() -> Result<Self, NameError> {
         let builder = TokioResolver::builder_tokio().map_err(|error| NameError::Settings(error.to_string()))?;
         Ok(Self(builder.build().map_err(|error| NameError::Settings(error.to_string()))?))
+    }
+
+    /// Uses these DNS servers.
+    ///
+    /// # Errors
+    /// When no resolver can be created.
+    pub fn with_servers(servers: &[SocketAddr]) -> Result<Self, NameError> {
+        let server = |at: &SocketAddr| {
+            let mut server = NameServerConfig::udp_and_tcp(at.ip());
+            server.connections.iter_mut().for_each(|connection| connection.port = at.port());
+            server
+        };
+        let config = ResolverConfig::from_name_servers(servers.iter().map(server).collect());
+        let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
+        Ok(Self(builder.build().map_err(|error| NameError::Settings(error.to_string()))?))
+    }
+
+    /// Returns the TXT records of a name, and how long they stay valid. The list is empty if there are none.
+    ///
+    /// # Errors
+    /// When no DNS server answers.
+    pub async fn texts(&self, name: &str) -> Result<(Vec<String>, Duration), NameError> {
+        let answer = match self.0.txt_lookup(format!("{name}.").as_str()).await {
+            Ok(answer) => answer,
+            Err(error) if error.is_no_records_found() => return Ok((Vec::new(), Duration::ZERO)),
+            Err(error) => return Err(NameError::Lookup { name: name.to_owned(), reason: error.to_string() }),
+        };
+        let texts = answer.answers().iter().take(RECORDS_MAX).filter_map(|record| match &record.data {
+            RData::TXT(text) => String::from_utf8(text.txt_data.concat()).ok(),
+            _ => None,
+        });
+        Ok((texts.collect(), answer.valid_until().saturating_duration_since(Instant::now())))
     }
 
     /// Resolves a `/dnsaddr` and returns the addresses that end with a peer ID, in the order of the records. If
@@ -147,8 +182,6 @@ fn read(text: &[u8]) -> Option<Multiaddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hickory_resolver::config::{ConnectionConfig, NameServerConfig, ResolverConfig};
-    use hickory_resolver::net::runtime::TokioRuntimeProvider;
     use hickory_resolver::proto::op::{Message, ResponseCode};
     use hickory_resolver::proto::rr::Record;
     use hickory_resolver::proto::rr::rdata::TXT;
@@ -179,12 +212,7 @@ mod tests {
                 socket.send_to(&answer.to_vec().expect("written"), from).await.expect("sent");
             }
         }));
-        let mut connection = ConnectionConfig::udp();
-        connection.port = at.port();
-        let server = NameServerConfig::new(at.ip(), true, vec![connection]);
-        let config = ResolverConfig::from_name_servers(vec![server]);
-        let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
-        Names(builder.build().expect("a resolver"))
+        Names::with_servers(&[at]).expect("a resolver")
     }
 
     fn text(address: &str) -> String {

@@ -1,7 +1,7 @@
 //! The protocols of the swarm (identify, ping, bitswap streams and the DHT), and its limits on connections.
 
 use super::config::{Dht, SwarmConfig};
-use super::dht;
+use super::dht::{self, Table};
 use bitswap::PROTOCOLS;
 use cluster_transport::streams;
 use libp2p::connection_limits::{self, ConnectionLimits};
@@ -32,6 +32,7 @@ pub(super) struct Behaviour {
     ping: ping::Behaviour,
     pub(super) streams: streams::Behaviour,
     pub(super) dht: Toggle<dht::Behaviour>,
+    pub(super) lan_dht: Toggle<dht::Behaviour>,
 }
 
 impl Behaviour {
@@ -39,12 +40,14 @@ impl Behaviour {
         let protocols = PROTOCOLS.into_iter().map(StreamProtocol::new).collect();
         let identify = identify::Config::new_with_signed_peer_record(PROTOCOL_VERSION.into(), key)
             .with_agent_version(concat!("ipfs-cluster-embedded/", env!("CARGO_PKG_VERSION")).into());
+        let dht = |table| (config.dht != Dht::Off).then(|| dht::behaviour(key.public().to_peer_id(), table)).into();
         Self {
             limits: connection_limits::Behaviour::new(limits(config)),
             identify: identify::Behaviour::new(identify),
             ping: ping::Behaviour::new(ping::Config::new().with_interval(PING_EVERY).with_timeout(PING_EVERY)),
             streams: streams::Behaviour::new(protocols),
-            dht: (config.dht != Dht::Off).then(|| dht::behaviour(key.public().to_peer_id())).into(),
+            dht: dht(Table::Wan),
+            lan_dht: dht(Table::Lan),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The DHT: a table, distributed over many peers, of who has which content. The node searches it for peers that have a
 //! block when no connected peer sends it, and announces its own pinned roots there.
 //!
-//! Every node sends queries. By default, only nodes that can be reached from everywhere answer them.
+//! As in Kubo, there are two tables with different protocols: that of the public network, and that of local networks.
+//! Every node sends queries. By default, only nodes that can be reached from everywhere answer those of the first.
 
 use super::Purpose;
 use super::config::Dht;
@@ -13,10 +14,27 @@ use libp2p::{Multiaddr, PeerId};
 use std::collections::{BTreeSet, HashMap};
 use std::num::NonZeroUsize;
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
-/// The protocol of the public DHT.
-pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/ipfs/kad/1.0.0");
+/// One of the two DHTs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Table {
+    /// The public network. Private networks can use its protocol too.
+    Wan,
+    /// A local network. A Kubo without a public address answers only here.
+    Lan,
+}
+
+impl Table {
+    pub(super) const BOTH: [Self; 2] = [Self::Wan, Self::Lan];
+
+    pub(super) fn protocol(self) -> StreamProtocol {
+        StreamProtocol::new(match self {
+            Self::Wan => "/ipfs/kad/1.0.0",
+            Self::Lan => "/ipfs/lan/kad/1.0.0",
+        })
+    }
+}
 
 /// How many peers a query asks at a time. As in Kubo.
 const ASKED_AT_A_TIME: NonZeroUsize = NonZeroUsize::new(10).expect("ten is not zero");
@@ -35,6 +53,9 @@ const RECORD_FOR: Duration = Duration::from_secs(48 * 3_600);
 const FINDS_AT_ONCE: usize = 16;
 const FINDS_OF_READERS: usize = 8;
 
+/// How many values are searched for at a time. Further searches find nothing.
+pub(super) const VALUES_AT_ONCE: usize = 32;
+
 /// The most peers that are dialed for one block.
 const HOLDERS_MAX: usize = 10;
 
@@ -44,8 +65,8 @@ const ADDRESSES_MAX: usize = 16;
 pub(super) type Behaviour = kad::Behaviour<Records>;
 
 /// Creates the DHT part of the swarm.
-pub(super) fn behaviour(me: PeerId) -> Behaviour {
-    let mut config = Config::new(PROTOCOL);
+pub(super) fn behaviour(me: PeerId, table: Table) -> Behaviour {
+    let mut config = Config::new(table.protocol());
     config
         .set_query_timeout(QUERY_MAX)
         .set_max_packet_size(MESSAGE_MAX)
@@ -69,6 +90,12 @@ pub(super) fn mode(wanted: Dht, external: &[Multiaddr]) -> Mode {
     }
 }
 
+/// Returns the mode in the DHT of local networks. A node in the public network does not answer there: it would give
+/// private addresses to strangers.
+pub(super) fn lan_mode(wanted: Dht, is_public: bool) -> Mode {
+    if matches!(wanted, Dht::Auto | Dht::Server) && !is_public { Mode::Server } else { Mode::Client }
+}
+
 /// Returns the addresses where a peer can be reached: the one that was dialed, and those that the peer announces.
 /// Addresses that are more local than the connection are left out, such as a private address of a peer in the public
 /// network: they would lead other peers into their own network.
@@ -81,13 +108,15 @@ pub(super) fn to_note(told: &[Multiaddr], connected_at: &Multiaddr, dialed: bool
     Some(&at).filter(|_| dialed).into_iter().chain(others).filter(fits).take(ADDRESSES_MAX).cloned().collect()
 }
 
-/// The running queries.
+/// The running queries of one table.
 #[derive(Default)]
 pub(super) struct Questions {
     finds: HashMap<QueryId, Find>,
     /// Peers that have a block and whose addresses are searched for.
     pub(super) routes: HashMap<QueryId, PeerId>,
     pub(super) provides: HashMap<QueryId, oneshot::Sender<Result<(), String>>>,
+    /// Searches for values, with the receivers of their results.
+    pub(super) values: HashMap<QueryId, mpsc::Sender<Vec<u8>>>,
 }
 
 struct Find {
@@ -148,6 +177,7 @@ mod tests {
         assert_eq!(mode(Dht::Auto, &far), Mode::Server);
         assert_eq!(mode(Dht::Client, &far), Mode::Client);
         assert_eq!(mode(Dht::Server, &near), Mode::Server);
+        assert_eq!((lan_mode(Dht::Auto, false), lan_mode(Dht::Server, true)), (Mode::Server, Mode::Client));
     }
 
     #[test]

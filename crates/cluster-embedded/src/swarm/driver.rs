@@ -2,7 +2,7 @@
 
 use super::behaviour::{Behaviour, BehaviourEvent};
 use super::config::{Dht, SwarmConfig, addresses, named_peers};
-use super::dht::{self, Questions};
+use super::dht::{self, Questions, Table};
 use super::gate::{self, Gate, Gated};
 use super::pace::Paces;
 use super::{Command, Shared, lock};
@@ -69,8 +69,8 @@ pub(super) struct Driver {
     peers: BTreeMap<PeerId, Vec<Multiaddr>>,
     /// The peers through which it joins the DHT.
     bootstrap: BTreeMap<PeerId, Vec<Multiaddr>>,
-    /// The running queries of the DHT.
-    pub(super) questions: Questions,
+    /// The running queries of each DHT.
+    pub(super) questions: [Questions; 2],
     /// The addresses that the operator has configured to be announced.
     announced: Vec<Multiaddr>,
     /// The dials whose callers wait for a result.
@@ -112,7 +112,7 @@ impl Driver {
             wanted_dht: config.dht,
             peers: named_peers(&config.peers),
             bootstrap: named_peers(&config.bootstrap),
-            questions: Questions::default(),
+            questions: Default::default(),
             announced,
             dials: HashMap::new(),
             standing: BTreeMap::new(),
@@ -151,6 +151,7 @@ impl Driver {
             Command::Open { peer, protocols, reply } => self.swarm.behaviour_mut().streams.open(peer, protocols, reply),
             Command::Find { cid, purpose } => self.find(cid, purpose),
             Command::Provide { cid, reply } => self.provide(cid, reply),
+            Command::Values { key, found } => self.find_values(&key, &found),
         }
     }
 
@@ -181,10 +182,10 @@ impl Driver {
     }
 
     /// Dials peers that are not connected and should be: the configured ones; those for joining the DHT, as long as no
-    /// peers of the DHT are known; and, while more blocks are wanted, those that sent blocks before, so that a pin
+    /// peers of the public DHT are known; and, while more blocks are wanted, those that sent blocks before, so that a pin
     /// survives a broken connection.
     fn dial_peers(&mut self) {
-        let alone = self.wanted_dht != Dht::Off && !self.is_in_table();
+        let alone = self.wanted_dht != Dht::Off && !self.is_in_table(Table::Wan);
         let bootstrap = self.bootstrap.iter().filter(|_| alone);
         self.lost.retain(|_, (since, _)| since.elapsed() < LOST_FOR);
         let wanting = self.bitswap.is_wanting();
@@ -290,10 +291,14 @@ impl Driver {
                 if speaks {
                     lock(&self.shared.speakers).insert(peer_id);
                 }
-                let answers = info.protocols.contains(&dht::PROTOCOL);
                 standing.listens = dht::to_note(&info.listen_addrs, &standing.address, standing.dialed);
-                let noted = if answers { standing.listens.clone() } else { Vec::new() };
-                self.note_in_table(peer_id, &noted);
+                let listens = standing.listens.clone();
+                // Public Kubos offer the local DHT too.
+                let is_local = kind(&standing.address) != Kind::Public && !self.gate.is_strict();
+                for table in Table::BOTH {
+                    let answers = info.protocols.contains(&table.protocol()) && (table == Table::Wan || is_local);
+                    self.note_in_table(table, peer_id, if answers { &listens } else { &[] });
+                }
             }
             BehaviourEvent::Identify(_) => {}
             BehaviourEvent::Ping(event) => {
@@ -301,7 +306,8 @@ impl Driver {
                     self.swarm.close_connection(event.connection);
                 }
             }
-            BehaviourEvent::Dht(event) => self.on_table(event),
+            BehaviourEvent::Dht(event) => self.on_table(Table::Wan, event),
+            BehaviourEvent::LanDht(event) => self.on_table(Table::Lan, event),
             BehaviourEvent::Limits(never) => match never {},
         }
     }
@@ -332,9 +338,11 @@ impl Driver {
         }
         external.iter().for_each(|address| self.swarm.add_external_address(address.clone()));
         self.gate.set_strict(gate::is_public(&external, self.bootstrap.values().flatten()));
-        let mode = dht::mode(self.wanted_dht, &external);
-        if let Some(table) = self.swarm.behaviour_mut().dht.as_mut() {
-            table.set_mode(Some(mode));
+        let modes = [dht::mode(self.wanted_dht, &external), dht::lan_mode(self.wanted_dht, self.gate.is_strict())];
+        for (table, mode) in Table::BOTH.into_iter().zip(modes) {
+            if let Some(table) = self.table(table) {
+                table.set_mode(Some(mode));
+            }
         }
         *lock(&self.shared.addresses) = all;
     }

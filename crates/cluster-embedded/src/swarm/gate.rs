@@ -26,6 +26,11 @@ impl Gate {
         self.strict.store(strict, Ordering::Relaxed);
     }
 
+    /// Whether the addresses of strangers must be public, because the node is in the public network.
+    pub(super) fn is_strict(&self) -> bool {
+        self.strict.load(Ordering::Relaxed)
+    }
+
     /// Allows all addresses that are dialed during this call.
     pub(super) fn through<T>(&self, dial: impl FnOnce() -> T) -> T {
         self.open.store(true, Ordering::Relaxed);
@@ -35,7 +40,7 @@ impl Gate {
     }
 
     fn lets(&self, address: &Multiaddr) -> bool {
-        let open = self.open.load(Ordering::Relaxed) || !self.strict.load(Ordering::Relaxed);
+        let open = self.open.load(Ordering::Relaxed) || !self.is_strict();
         // A DNS name is refused, because its owner can make it refer to a private address.
         open || (kind(address) == Kind::Public && !is_named(address))
     }

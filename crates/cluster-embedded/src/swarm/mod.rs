@@ -100,6 +100,8 @@ enum Command {
     Find { cid: Cid, purpose: Purpose },
     /// Announce in the DHT that this node has a block. The reply is an error text if that fails.
     Provide { cid: Cid, reply: oneshot::Sender<Result<(), String>> },
+    /// Search the DHT for the values of a key.
+    Values { key: Vec<u8>, found: mpsc::Sender<Vec<u8>> },
 }
 
 /// The state that the handle and the driver share.
@@ -213,6 +215,15 @@ impl Host {
             let _stopped = self.orders.send(Command::Find { cid, purpose }).await;
             sleep(FIND_AGAIN).await;
         }
+    }
+
+    /// Searches the DHT for the values of a key. They are not verified. The channel closes at the end of the search.
+    pub(crate) async fn values(&self, key: Vec<u8>) -> mpsc::Receiver<Vec<u8>> {
+        /// The most values that wait to be verified. With the largest messages, they take 16 MiB.
+        const WAITING_MAX: usize = 16;
+        let (found, values) = mpsc::channel(WAITING_MAX);
+        let _stopped = self.orders.send(Command::Values { key, found }).await;
+        values
     }
 
     /// Returns the peers that are connected.

@@ -1,17 +1,22 @@
-//! Stores provider records, in which other peers announce what they have, while this node is a server of the DHT. The
-//! number of records is limited, and the oldest is removed first.
+//! Stores what other peers put into the DHT while this node is a server: provider records, in which they announce what
+//! they have, and the records of IPNS names. Their numbers are limited, and the oldest is removed first.
 //!
 //! The store of the library never removes old records. When it is full, it refuses new ones, even those of this node.
-//! Values of the DHT (names, public keys) are not stored.
 
+use crate::names::{KEY_PREFIX, Record as NameRecord};
+use cluster_types::Timestamp;
 use libp2p::PeerId;
-use libp2p::kad::store::{Error, RecordStore, Result};
+use libp2p::kad::store::{RecordStore, Result};
 use libp2p::kad::{ProviderRecord, Record, RecordKey};
 use std::borrow::Cow;
 use std::collections::{HashMap, VecDeque};
+use std::time::SystemTime;
 
 /// The most records of other peers: about 20 MB with their addresses.
 const RECORDS_MAX: usize = 20_000;
+
+/// The most records of IPNS names: 10 MB with the largest ones.
+const NAMES_MAX: usize = 1_024;
 
 /// The most records for one key. As in the specification.
 const PER_KEY_MAX: usize = 20;
@@ -33,6 +38,8 @@ pub(super) struct Records {
     count: usize,
     /// The records of this node. They are only stored while they are being announced.
     own: HashMap<RecordKey, ProviderRecord>,
+    /// The records of IPNS names with their ranks, the oldest first.
+    names: VecDeque<(Record, (u64, Timestamp))>,
 }
 
 impl Records {
@@ -44,6 +51,7 @@ impl Records {
             ages: VecDeque::new(),
             count: 0,
             own: HashMap::new(),
+            names: VecDeque::new(),
         }
     }
 
@@ -65,6 +73,13 @@ impl Records {
     }
 }
 
+/// The rank of a valid record of an IPNS name.
+fn rank(record: &Record) -> Option<(u64, Timestamp)> {
+    let name = PeerId::from_bytes(record.key.as_ref().strip_prefix(KEY_PREFIX)?).ok()?;
+    let now = Timestamp::from_unix(0, 0).saturating_add(SystemTime::UNIX_EPOCH.elapsed().ok()?);
+    Some(NameRecord::verify(name, record.value.clone().into(), now).ok()?.rank())
+}
+
 impl RecordStore for Records {
     type RecordsIter<'a> = std::iter::Empty<Cow<'a, Record>>;
     type ProvidedIter<'a> = std::iter::Map<
@@ -72,15 +87,25 @@ impl RecordStore for Records {
         fn(&'a ProviderRecord) -> Cow<'a, ProviderRecord>,
     >;
 
-    fn get(&self, _key: &RecordKey) -> Option<Cow<'_, Record>> {
-        None
+    fn get(&self, key: &RecordKey) -> Option<Cow<'_, Record>> {
+        self.names.iter().find(|(record, _)| record.key == *key).map(|(record, _)| Cow::Borrowed(record))
     }
 
-    fn put(&mut self, _record: Record) -> Result<()> {
-        Err(Error::MaxRecords)
+    /// Other values and invalid records are ignored, not refused: the library does not answer a refused value, so that
+    /// `ipfs name publish` at the sender would wait for 30 s.
+    fn put(&mut self, record: Record) -> Result<()> {
+        let Some(rank) = rank(&record) else { return Ok(()) };
+        if self.names.iter().all(|(known, known_rank)| known.key != record.key || *known_rank <= rank) {
+            self.remove(&record.key);
+            self.names.push_back((record, rank));
+            self.names.drain(..self.names.len().saturating_sub(NAMES_MAX));
+        }
+        Ok(())
     }
 
-    fn remove(&mut self, _key: &RecordKey) {}
+    fn remove(&mut self, key: &RecordKey) {
+        self.names.retain(|(record, _)| record.key != *key);
+    }
 
     fn records(&self) -> Self::RecordsIter<'_> {
         std::iter::empty()
@@ -189,5 +214,19 @@ mod tests {
             records.add_provider(record(1, PeerId::random())).expect("taken");
         }
         assert_eq!((records.providers(&key(1)).len(), records.count), (PER_KEY_MAX, PER_KEY_MAX));
+    }
+
+    #[test]
+    fn only_the_newest_valid_record_of_a_name_is_stored() {
+        use crate::names::record::tests::{PATH, signed};
+        let [key, stranger] = [(); 2].map(|()| libp2p_identity::Keypair::generate_ed25519());
+        let name = RecordKey::new(&[KEY_PREFIX, &key.public().to_peer_id().to_bytes()].concat());
+        let mut records = Records::new(PeerId::random());
+
+        for (signer, sequence) in [(&key, 1), (&key, 3), (&key, 2), (&stranger, 4)] {
+            records.put(Record::new(name.clone(), signed(signer, PATH, sequence).to_vec())).expect("never refused");
+        }
+
+        assert_eq!(records.get(&name).map(|record| record.value.clone()), Some(signed(&key, PATH, 3).to_vec()));
     }
 }

@@ -1,13 +1,13 @@
-//! The part of the driver that uses the DHT.
+//! The part of the driver that uses the DHTs.
 
 use super::Purpose;
-use super::dht;
+use super::dht::{self, Questions, Table};
 use super::driver::Driver;
 use cluster_types::{Cid, Multiaddr, PeerId};
-use libp2p::kad::{self, GetClosestPeersError, GetProvidersOk, QueryId, QueryResult, RecordKey};
+use libp2p::kad::{self, GetClosestPeersError, GetProvidersOk, GetRecordOk, QueryId, QueryResult, RecordKey};
 use libp2p::swarm::DialError;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 /// Returns the key of a block in the DHT. As in Kubo: it does not depend on the codec of the CID.
 fn key(cid: &Cid) -> RecordKey {
@@ -15,73 +15,103 @@ fn key(cid: &Cid) -> RecordKey {
 }
 
 impl Driver {
-    fn table(&mut self) -> Option<&mut dht::Behaviour> {
-        self.swarm.behaviour_mut().dht.as_mut()
+    pub(super) fn table(&mut self, table: Table) -> Option<&mut dht::Behaviour> {
+        match table {
+            Table::Wan => self.swarm.behaviour_mut().dht.as_mut(),
+            Table::Lan => self.swarm.behaviour_mut().lan_dht.as_mut(),
+        }
     }
 
-    /// Whether the node knows any peers of the DHT.
-    pub(super) fn is_in_table(&mut self) -> bool {
-        self.table().is_some_and(|table| table.kbuckets().next().is_some())
+    fn questions(&mut self, table: Table) -> &mut Questions {
+        &mut self.questions[table as usize]
+    }
+
+    /// Whether the node knows any peers of this DHT.
+    pub(super) fn is_in_table(&mut self, table: Table) -> bool {
+        self.table(table).is_some_and(|table| table.kbuckets().next().is_some())
+    }
+
+    /// The DHTs of which the node knows peers.
+    fn joined(&mut self) -> Vec<Table> {
+        Table::BOTH.into_iter().filter(|table| self.is_in_table(*table)).collect()
     }
 
     /// Adds a peer that answers queries at these addresses. Without addresses, the peer is removed.
-    pub(super) fn note_in_table(&mut self, peer: PeerId, addresses: &[Multiaddr]) {
-        let was_in_table = self.is_in_table();
-        let Some(table) = self.table() else { return };
+    pub(super) fn note_in_table(&mut self, table: Table, peer: PeerId, addresses: &[Multiaddr]) {
+        let was_in_table = self.is_in_table(table);
+        let Some(dht) = self.table(table) else { return };
         if addresses.is_empty() {
-            table.remove_peer(&peer);
+            dht.remove_peer(&peer);
         }
         for address in addresses {
-            table.add_address(&peer, address.clone());
+            dht.add_address(&peer, address.clone());
         }
-        let is_in_table = self.is_in_table();
-        if is_in_table && !was_in_table {
-            let _somebody_is_known = self.table().map(kad::Behaviour::bootstrap);
+        if self.is_in_table(table) && !was_in_table {
+            let _somebody_is_known = self.table(table).map(kad::Behaviour::bootstrap);
         }
-        self.shared.known.send_if_modified(|known| std::mem::replace(known, is_in_table) != is_in_table);
+        let has_joined = !self.joined().is_empty();
+        self.shared.known.send_if_modified(|known| std::mem::replace(known, has_joined) != has_joined);
     }
 
     /// Searches for peers that have a block, and connects to them as they are found.
     pub(super) fn find(&mut self, cid: Cid, purpose: Purpose) {
         let key = key(&cid);
-        if !self.questions.may_find(&key, purpose) || !self.is_in_table() {
-            return;
-        }
-        if let Some(table) = self.table() {
-            let id = table.get_providers(key.clone());
-            self.questions.find(id, key, purpose);
-        }
-    }
-
-    /// Announces that this node has a block.
-    pub(super) fn provide(&mut self, cid: Cid, reply: oneshot::Sender<Result<(), String>>) {
-        let begun = if self.is_in_table() {
-            let begun = self.table().map(|table| table.start_providing(key(&cid)).map_err(|error| error.to_string()));
-            begun.unwrap_or_else(|| Err("the DHT is disabled".into()))
-        } else {
-            Err("no DHT peers are known".into())
-        };
-        match begun {
-            Ok(id) => drop(self.questions.provides.insert(id, reply)),
-            Err(error) => {
-                let _caller_is_gone = reply.send(Err(error));
+        for table in self.joined() {
+            if self.questions(table).may_find(&key, purpose)
+                && let Some(id) = self.table(table).map(|dht| dht.get_providers(key.clone()))
+            {
+                self.questions(table).find(id, key.clone(), purpose);
             }
         }
     }
 
-    pub(super) fn on_table(&mut self, event: kad::Event) {
+    /// Searches for the values of a key, and sends them as they are found.
+    pub(super) fn find_values(&mut self, key: &[u8], found: &mpsc::Sender<Vec<u8>>) {
+        for table in self.joined() {
+            if self.questions(table).values.len() < dht::VALUES_AT_ONCE
+                && let Some(id) = self.table(table).map(|dht| dht.get_record(RecordKey::new(&key)))
+            {
+                self.questions(table).values.insert(id, found.clone());
+            }
+        }
+    }
+
+    /// Announces in each DHT that this node has a block. The reply is about the first, which is the slower one.
+    pub(super) fn provide(&mut self, cid: Cid, reply: oneshot::Sender<Result<(), String>>) {
+        let mut reply = Some(reply);
+        for table in self.joined() {
+            if let Some(Ok(id)) = self.table(table).map(|dht| dht.start_providing(key(&cid)))
+                && let Some(reply) = reply.take()
+            {
+                self.questions(table).provides.insert(id, reply);
+            }
+        }
+        if let Some(reply) = reply {
+            let _caller_is_gone = reply.send(Err("no DHT peers are known".into()));
+        }
+    }
+
+    pub(super) fn on_table(&mut self, table: Table, event: kad::Event) {
         let kad::Event::OutboundQueryProgressed { id, result, step, .. } = event else { return };
         match result {
             QueryResult::GetProviders(result) => {
                 if let Ok(GetProvidersOk::FoundProviders { providers, .. }) = result {
-                    self.found(id, providers);
+                    self.found(table, id, providers);
                 }
                 if step.last {
-                    self.questions.find_ended(id);
+                    self.questions(table).find_ended(id);
+                }
+            }
+            QueryResult::GetRecord(result) => {
+                if let Ok(GetRecordOk::FoundRecord(found)) = result {
+                    self.found_value(table, id, found.record.value);
+                }
+                if step.last {
+                    self.questions(table).values.remove(&id);
                 }
             }
             QueryResult::GetClosestPeers(result) => {
-                let Some(peer) = self.questions.routes.remove(&id) else { return };
+                let Some(peer) = self.questions(table).routes.remove(&id) else { return };
                 let peers = match result {
                     Ok(found) => found.peers,
                     Err(GetClosestPeersError::Timeout { peers, .. }) => peers,
@@ -96,10 +126,10 @@ impl Driver {
                     Err(error) => (error.key().clone(), Err(error.to_string())),
                 };
                 // The record is not kept: `provide.rs` announces the roots of this node again in its own rounds.
-                if let Some(table) = self.table() {
-                    table.stop_providing(&key);
+                if let Some(dht) = self.table(table) {
+                    dht.stop_providing(&key);
                 }
-                if let Some(reply) = self.questions.provides.remove(&id) {
+                if let Some(reply) = self.questions(table).provides.remove(&id) {
                     let _caller_is_gone = reply.send(outcome);
                 }
             }
@@ -107,21 +137,33 @@ impl Driver {
         }
     }
 
+    /// Passes on a value. The search ends if its caller is gone, or has enough values that wait.
+    fn found_value(&mut self, table: Table, id: QueryId, value: Vec<u8>) {
+        if self.questions(table).values.get(&id).is_none_or(|found| found.try_send(value).is_err()) {
+            self.finish(table, id);
+        }
+    }
+
     /// Handles peers that announce that they have a block: connects to them, after which they are asked for it.
-    fn found(&mut self, id: QueryId, holders: impl IntoIterator<Item = PeerId>) {
+    fn found(&mut self, table: Table, id: QueryId, holders: impl IntoIterator<Item = PeerId>) {
         let me = *self.swarm.local_peer_id();
-        let (new, enough) = self.questions.found(id, holders.into_iter().filter(|holder| *holder != me));
+        let (new, enough) = self.questions(table).found(id, holders.into_iter().filter(|holder| *holder != me));
         for holder in new {
             // The running query still knows their addresses.
             if let Err(DialError::NoAddresses) = self.dial(holder, Vec::new())
-                && self.questions.may_route(&holder)
-                && let Some(table) = self.table()
+                && self.questions(table).may_route(&holder)
+                && let Some(id) = self.table(table).map(|dht| dht.get_closest_peers(holder))
             {
-                let id = table.get_closest_peers(holder);
-                self.questions.routes.insert(id, holder);
+                self.questions(table).routes.insert(id, holder);
             }
         }
-        if enough && let Some(mut question) = self.table().and_then(|table| table.query_mut(&id)) {
+        if enough {
+            self.finish(table, id);
+        }
+    }
+
+    fn finish(&mut self, table: Table, id: QueryId) {
+        if let Some(mut question) = self.table(table).and_then(|dht| dht.query_mut(&id)) {
             question.finish();
         }
     }

@@ -5,10 +5,11 @@ use crate::swarm::{Member, open_to_others};
 use bytes::Bytes;
 use cluster_component::component::IpfsConnector;
 use cluster_component::ports::Block;
-use cluster_embedded::SwarmConfig;
+use cluster_embedded::{Dht, SwarmConfig};
 use cluster_testkit::RealKubo;
 use cluster_types::Cid;
 use dag::file::{FileBuilder, Options};
+use std::time::Duration;
 
 /// Makes a file in the same way as Kubo.
 fn large_file(content: &[u8]) -> (Cid, Vec<Block>) {
@@ -69,10 +70,43 @@ async fn kubo_reads_content_from_the_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn providers_are_found_through_kubo() {
-    let Some(kubo) = RealKubo::start("dhtserver") else { return };
+async fn names_that_kubo_has_published_are_resolved() {
+    let Some(kubo) = RealKubo::start("dht") else { return };
+    let member = Member::start(SwarmConfig { bootstrap: vec![kubo.address().to_string()], ..open_to_others() }).await;
+    let root = kubo.add(&[], b"named");
+
+    for kind in ["ed25519", "rsa"] {
+        let name = kubo.ask(&["key", "gen", "--type", kind, kind]);
+        kubo.run(&["name", "publish", "--allow-offline", "--key", kind, &root.to_string()]);
+        let resolve = async {
+            // The node may not have joined the DHT yet.
+            loop {
+                match member.made.node.resolve(&format!("/ipns/{name}")).await {
+                    Ok(cid) => return cid,
+                    Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+                }
+            }
+        };
+        assert_eq!(tokio::time::timeout(Duration::from_secs(30), resolve).await, Ok(root), "{kind}");
+    }
+    member.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn providers_are_found_through_a_kubo_that_is_a_server() {
+    find_providers_through_kubo("dhtserver").await;
+}
+
+/// Without a public address, Kubo answers only in the DHT of local networks.
+#[tokio::test(flavor = "multi_thread")]
+async fn providers_are_found_through_a_kubo_in_a_private_network() {
+    find_providers_through_kubo("dht").await;
+}
+
+async fn find_providers_through_kubo(routing: &str) {
+    let Some(kubo) = RealKubo::start(routing) else { return };
     let bootstrap = vec![kubo.address().to_string()];
-    let knowing = || SwarmConfig { bootstrap: bootstrap.clone(), ..open_to_others() };
+    let knowing = || SwarmConfig { bootstrap: bootstrap.clone(), dht: Dht::Client, ..open_to_others() };
     let (holder, wanter) = (Member::start(knowing()).await, Member::start(knowing()).await);
     let (root, blocks) = large_file(&bytes(23, 1_000_000));
     crate::support::put(&holder.made.node, &blocks).await;

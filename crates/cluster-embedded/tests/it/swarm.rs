@@ -10,7 +10,7 @@ use cluster_component::tasks::TaskScope;
 use cluster_datastore::MemoryStore;
 use cluster_embedded::{Dht, EmbeddedConfig, SwarmConfig};
 use cluster_testkit::{TokioSpawn, eventually};
-use cluster_types::{Cid, IpfsPinStatus, Multiaddr, PeerId, Pin};
+use cluster_types::{Cid, GoDuration, IpfsPinStatus, Multiaddr, PeerId, Pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -410,4 +410,53 @@ async fn a_public_node_dials_configured_peers_at_private_addresses() {
     for member in [public, other, holder] {
         member.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_without_public_addresses_find_providers_in_the_local_dht() {
+    let hub = Member::start(open_to_others()).await;
+    let bootstrap = vec![hub.address().await.to_string()];
+    let knowing = || SwarmConfig { bootstrap: bootstrap.clone(), dht: Dht::Client, ..open_to_others() };
+    let (holder, wanter) = (Member::start(knowing()).await, Member::start(knowing()).await);
+    let (root, blocks) = file(&bytes(31, 1_000));
+    put(&holder.made.node, &blocks).await;
+    holder.pin(&recursive(root)).await.expect("all blocks are stored");
+
+    wanter.pin(&recursive(root)).await.expect("found and fetched");
+
+    for member in [wanter, holder, hub] {
+        member.stop().await;
+    }
+}
+
+/// Members that answer that they have nothing.
+struct Empty;
+
+#[async_trait]
+impl BlockExchange for Empty {
+    async fn get(&self, _: &Cid) -> Result<Block, NetError> {
+        std::future::pending().await
+    }
+
+    async fn nobody_has(&self, _: &Cid) {}
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_stops_waiting_for_a_block_that_no_member_has_unless_the_ipfs_network_is_used() {
+    let (root, _) = file(b"nowhere");
+    let alone = Member::start_with(SwarmConfig::default(), Some(Arc::new(Empty))).await;
+    assert!(matches!(alone.made.node.content().block(&root).await, Err(ConnectorError::NotFound(_))));
+
+    let connected = Member::start_with(open_to_others(), Some(Arc::new(Empty))).await;
+    let content = connected.made.node.content().within(GoDuration::from_secs(25));
+    let reading = tokio::spawn(async move { content.block(&root).await });
+    eventually("the reader gives up", || {
+        connected.made.clock.advance(Duration::from_secs(5));
+        reading.is_finished()
+    })
+    .await;
+    let late = ConnectorError::Stalled(format!("block {root} did not come within 25 s"));
+    assert_eq!(reading.await.expect("ended"), Err(late));
+    alone.stop().await;
+    connected.stop().await;
 }

@@ -6,6 +6,7 @@
 mod blocks;
 mod pins;
 mod shards;
+mod swarm;
 
 use crate::config::IpfsHttpConfig;
 use crate::daemon::{Daemon, NodeAddress};
@@ -23,7 +24,6 @@ use cluster_types::{
     Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, Networks, PeerId, Pin, RepoGcKey, RepoStat, peer_id,
 };
 use futures::StreamExt;
-use futures::stream;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use std::fmt;
@@ -37,9 +37,6 @@ const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.'
 
 /// How often the daemon is asked, until it has answered for the first time.
 const READY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The number of addresses to which the daemon is asked to connect at the same time.
-const CONNECTS_AT_ONCE: usize = 10;
 
 /// The number of rows that are kept from the answer to a garbage collection.
 const GC_ROWS_MAX: usize = 10_000_000;
@@ -282,15 +279,10 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn connect_swarms(&self, addresses: &[Multiaddr]) -> Result<(), ConnectorError> {
-        let connect = |address: &Multiaddr| {
-            let call = format!("swarm/connect?arg={}", escape(&address.to_string()));
-            async move {
-                if let Err(error) = self.daemon.call(&call, self.timeout()).await {
-                    tracing::debug!(%error, "the IPFS daemon could not connect to another daemon");
-                }
-            }
-        };
-        stream::iter(addresses.iter().map(connect)).for_each_concurrent(CONNECTS_AT_ONCE, |done| done).await;
+        self.connect(addresses).await;
+        if let Err(error) = self.peer_with(addresses).await {
+            tracing::debug!(%error, "cannot add the daemons of other peers to the peering list of the IPFS daemon");
+        }
         Ok(())
     }
 
@@ -316,7 +308,7 @@ impl IpfsConnector for IpfsHttp {
 mod tests {
     use super::*;
     use cluster_testkit::ManualClock;
-    use cluster_testkit::kubo::FakeKubo;
+    use cluster_testkit::kubo::{FakeKubo, Scripted};
     use cluster_types::PinOptions;
 
     const CID: &str = "bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy";
@@ -361,5 +353,31 @@ mod tests {
             connector.unpin(&pin.cid).await.expect("unpinned");
             assert_eq!(metrics.ipfs_pins.get(), 0);
         }
+    }
+
+    #[tokio::test]
+    async fn the_daemons_of_members_are_added_to_the_peering_list_unless_they_are_in_it() {
+        const KNOWN: &str = "12D3KooWLQzUv2FHWGVPXTXSZpdHs7oHbXub2G5WC8Tx4NQhyd2d";
+        const NEW: &str = "12D3KooWRBy97UB99e3J6hiPesre1MZeuNQvfan4gBziswrRJsNK";
+        let kubo = FakeKubo::start();
+        let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
+        let parts =
+            Parts { rpc: Rpc::new(PeerId::random()), clock: Arc::new(ManualClock::default()), metrics: Arc::default() };
+        let connector = IpfsHttp::new(config, parts).expect("an address");
+        let addresses =
+            [(1, KNOWN), (2, NEW), (3, NEW)].map(|(port, id)| format!("/ip4/127.0.0.1/tcp/{port}/p2p/{id}"));
+        let add = |addresses: &[String]| {
+            let arguments: Vec<String> = addresses.iter().map(|address| format!("arg={}", escape(address))).collect();
+            format!("POST /api/v0/swarm/peering/add?{}", arguments.join("&"))
+        };
+        for call in ["POST /api/v0/swarm/peering/ls".to_owned(), add(&addresses[..1]), add(&addresses[1..])] {
+            let body = format!("{{\"Peers\":[{{\"ID\":\"{KNOWN}\"}}]}}").into();
+            kubo.world().scripted.insert(call, Scripted { status: 200, headers: Vec::new(), body });
+        }
+
+        let parsed = addresses.each_ref().map(|address| address.parse().expect("an address"));
+        connector.connect_swarms(&parsed).await.expect("asked");
+
+        assert_eq!(kubo.world().scripted.keys().collect::<Vec<_>>(), [&add(&addresses[..1])], "the unused answers");
     }
 }

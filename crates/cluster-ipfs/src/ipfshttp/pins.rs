@@ -117,10 +117,7 @@ impl IpfsHttp {
         };
         // The daemon is asked to connect to the origins while it pins the CID, and no longer than that.
         let connect = async {
-            use cluster_component::component::IpfsConnector;
-            if !origins.is_empty() {
-                let _best_effort = self.connect_swarms(&origins).await;
-            }
+            self.connect(&origins).await;
             std::future::pending::<()>().await;
         };
         let done = tokio::select! {

@@ -372,6 +372,8 @@ async fn play(exchange: &Exchange, recording: &Recording) -> Result<(), String> 
         [request] if exchange.essence(request) == recorded => Ok(()),
         // What is not pinned directly may be pinned recursively.
         [request, _] if exchange.essence(request) == recorded && exchange.request.has("type", "direct") => Ok(()),
+        // The peering list is read after a connection.
+        [request, _] if exchange.essence(request) == recorded && exchange.call() == "swarm/connect" => Ok(()),
         other => Err(format!("{}: recorded {recorded:?}, but sent {other:?}", exchange.id)),
     }
 }

@@ -100,6 +100,10 @@ impl BlockExchange for Exchange {
         }
     }
 
+    async fn nobody_has(&self, cid: &Cid) {
+        self.bitswap.nobody_has(cid.0).await;
+    }
+
     async fn get_below(&self, cid: &Cid, below: &Below) -> Result<Vec<Block>, NetError> {
         if let Some(host) = self.host.0.get() {
             let found = self.bulk.get(host, cid, below).await;

@@ -8,7 +8,7 @@ use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
 use cluster_datastore::MemoryStore;
 use cluster_embedded::{Embedded, EmbeddedConfig, Parts};
-use cluster_http::api::gateway::Gateway;
+use cluster_http::api::gateway::{Gateway, GatewayOptions};
 use cluster_testkit::chance::xorshift;
 use cluster_testkit::{ManualClock, TokioSpawn};
 use cluster_types::{Cid, Multiaddr};
@@ -24,12 +24,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// The content that the recorded requests ask for.
-struct Content(Vec<Block>);
+pub(crate) struct Content(pub(crate) Vec<Block>);
 
-const V1: Naming = Naming { version_1: true, hash: dag::hash::HashFunction::Sha2_256, inline: None };
+pub(crate) const V1: Naming = Naming { version_1: true, hash: dag::hash::HashFunction::Sha2_256, inline: None };
 
 impl Content {
-    fn file(&mut self, bytes: &[u8], naming: Naming) -> Entry {
+    pub(crate) fn file(&mut self, bytes: &[u8], naming: Naming) -> Entry {
         let options = Options { raw_leaves: naming.version_1, naming, ..Options::default() };
         let mut builder = FileBuilder::new(options);
         let mut out = |block: dag::Block| self.0.push(Block::claimed(Cid(block.cid), block.data));
@@ -87,11 +87,9 @@ fn of_codec(codec: u64, data: &[u8]) -> String {
     V1.cid(codec, data).to_string()
 }
 
-struct Served {
-    address: String,
-    /// A directory with one file under two names.
-    twins: Cid,
-    tasks: TaskScope,
+pub(crate) struct Served {
+    pub(crate) address: String,
+    pub(crate) tasks: TaskScope,
     _folder: tempfile::TempDir,
 }
 
@@ -105,11 +103,14 @@ async fn serve() -> Served {
     let cbor = STANDARD.decode("omFhAWFs2CpYJQABVRIgUI69+AG0pDilx0BnCJMAgnPLfmucpxVkYorOgkYUsQ4=").expect("base64");
     content.data("bafyreih2tbv7b22vltzfqbsjtbcv73vopd6pip5qpzjh5umxny7urnsmvu", &cbor);
     content.data("baguqeeraafnl2724yv5c3wklowipaswybbbhhec64m7mltv6vzrco2ux7bra", b"{\"a\":1}");
-    let twins = content.twins();
+    content.twins();
     content.data(&of_codec(0x0200, PLAIN_JSON), PLAIN_JSON);
     content.data(&of_codec(0x51, PLAIN_CBOR), PLAIN_CBOR);
     content.data(&of_codec(0x0129, linked_json().as_bytes()), linked_json().as_bytes());
+    serve_with(content, EmbeddedConfig::default(), GatewayOptions::default()).await
+}
 
+pub(crate) async fn serve_with(content: Content, config: EmbeddedConfig, options: GatewayOptions) -> Served {
     let folder = tempfile::tempdir().expect("temp folder");
     let parts = Parts {
         folder: folder.path().to_path_buf(),
@@ -119,23 +120,23 @@ async fn serve() -> Served {
         wanted: None,
         metrics: Arc::default(),
     };
-    let node = Embedded::open(EmbeddedConfig::default(), parts).expect("opened");
+    let node = Embedded::open(config, parts).expect("opened");
     node.block_put(stream::iter(content.0.into_iter().map(Ok)).boxed()).await.expect("stored");
     let any: Multiaddr = "/ip4/127.0.0.1/tcp/0".parse().expect("an address");
     let gateway =
-        Arc::new(Gateway::bind(&any, node.content(), Arc::default(), Tracer::default()).await.expect("bound"));
+        Arc::new(Gateway::bind(&any, options, node.content(), Arc::default(), Tracer::default()).await.expect("bound"));
     let address = gateway.listen_addrs()[0].to_string();
     let port = address.rsplit('/').next().expect("a port");
     let tasks = TaskScope::new(Arc::new(TokioSpawn));
-    let served = Served { address: format!("127.0.0.1:{port}"), twins, tasks: tasks.clone(), _folder: folder };
+    let served = Served { address: format!("127.0.0.1:{port}"), tasks: tasks.clone(), _folder: folder };
     gateway.start(&tasks).await.expect("started");
     served
 }
 
-struct Answer {
-    status: u64,
-    headers: BTreeMap<String, String>,
-    body: Vec<u8>,
+pub(crate) struct Answer {
+    pub(crate) status: u64,
+    pub(crate) headers: BTreeMap<String, String>,
+    pub(crate) body: Vec<u8>,
 }
 
 /// Sends one request on a new connection, and returns the answer.
@@ -155,7 +156,7 @@ async fn ask(address: &str, case: &Value) -> Answer {
     parse(&bytes)
 }
 
-fn parse(bytes: &[u8]) -> Answer {
+pub(crate) fn parse(bytes: &[u8]) -> Answer {
     let end = bytes.windows(4).position(|w| w == b"\r\n\r\n").expect("the end of the headers");
     // Headers are bytes; the recording contains them as Latin-1.
     let head: String = bytes[..end].iter().map(|byte| char::from(*byte)).collect();
@@ -205,9 +206,9 @@ const NOT_COMPARED: [&str; 3] = ["transfer-encoding", "content-length", "allow"]
 const RECORDED: usize = 121;
 
 const NOT_PLAYED: &[(&str, &[&str])] = &[
-    ("names (/ipns/) are not supported", &["ipns-self", "ipns-missing", "ipns-domain"]),
+    ("names need records that the recording does not contain", &["ipns-self", "ipns-missing", "ipns-domain"]),
     (
-        "subdomains are not supported",
+        "`localhost` is not redirected by default, and subdomains have other tests",
         &["localhost-subdomain-redirect", "subdomain", "subdomain-dir", "subdomain-v0-redirect"],
     ),
     (
@@ -216,7 +217,7 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
     ),
     ("Kubo searched the network first, and this node has none", &["cut-file", "missing-cid"]),
     ("errors have no pages for browsers", &["missing-path-html"]),
-    ("data has no pages for browsers", &["cbor-html"]),
+    ("the preview of data is another page", &["cbor-html"]),
     ("a missing path returns 404, not a CAR file with its parent blocks", &["missing-car"]),
     ("a path with two slashes in a row is refused, and not cleaned", &["uri-ipfs"]),
 ];
@@ -226,7 +227,8 @@ async fn responses_match_kubo() {
     let cases: Vec<Value> = serde_json::from_str(include_str!("../data/gateway.json")).expect("cases");
     let served = serve().await;
     let mut wrong = Vec::new();
-    for case in &cases {
+    // Kubo has no start page.
+    for case in cases.iter().filter(|case| case["id"] != "root") {
         let id = case["id"].as_str().expect("an id");
         let answer = ask(&served.address, case).await;
         let mut note = |text: String| wrong.push(format!("{id}: {text}"));
@@ -281,7 +283,7 @@ async fn directory_pages_link_to_their_entries() {
     let page = String::from_utf8(ask(&served.address, &case).await.body).expect("a page");
 
     for name in ["a.txt", "data.json", "sub", "site", "ln", "%C3%BC%20b.txt"] {
-        assert!(page.contains(&format!("<a href=\"./{name}\">")), "{name} is not in {page}");
+        assert!(page.contains(&format!("<a href=\"/ipfs/{directory}/{name}\">")), "{name} is not in {page}");
     }
     served.tasks.stop().await;
 }
@@ -349,7 +351,7 @@ async fn responses_match_the_specifications() {
     const NOBODY: &str = "bafkreifwqvs46vuze47wuimepm76irzgg5gl23b37xecsut7dwzkaucdie";
     const CBOR: &str = "bafyreih2tbv7b22vltzfqbsjtbcv73vopd6pip5qpzjh5umxny7urnsmvu";
     let served = serve().await;
-    let twins = served.twins.to_string();
+    let twins = Content(Vec::new()).twins().to_string();
     let (json, cbor) = (of_codec(0x0200, PLAIN_JSON), of_codec(0x51, PLAIN_CBOR));
     let linked = of_codec(0x0129, linked_json().as_bytes());
     let entity = |bytes: &str| format!("format=car&dag-scope=entity&entity-bytes={bytes}");
@@ -457,7 +459,7 @@ async fn responses_match_the_specifications() {
         // Tar files. Their headers are the same as Kubo's, but not their bytes.
         ("HEAD", twins.clone(), "format=tar".into(), "", Headers(200, TAR)),
         ("HEAD", twins.clone(), String::new(), "application/x-tar", Headers(200, TAR)),
-        ("GET", linked.clone(), "format=tar".into(), "", Headers(400, &[])),
+        ("GET", linked.clone(), "format=tar".into(), "", Headers(406, &[])),
         // Headers of every CAR file.
         (
             "HEAD",

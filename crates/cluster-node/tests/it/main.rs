@@ -5,3 +5,4 @@ mod figures;
 mod gateway;
 mod proxy;
 mod raft;
+mod websites;

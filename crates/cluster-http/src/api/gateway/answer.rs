@@ -7,6 +7,7 @@ use cluster_types::Cid;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use std::time::Duration;
 
 /// A response.
 pub(super) type Answer = Response<ResponseBody>;
@@ -38,6 +39,17 @@ const IN_PATH: &AsciiSet =
 /// Escapes a text for a path.
 pub(super) fn path_escaped(text: &str) -> String {
     utf8_percent_encode(text, IN_PATH).to_string()
+}
+
+/// Escapes a text for one name in a path, or for a query.
+pub(super) fn component_escaped(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &IN_PATH.add(b'/');
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+/// Escapes a text for HTML.
+pub(super) fn html(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&#34;").replace('\'', "&#39;")
 }
 
 /// Sets a header. If the value is not allowed in a header, nothing is set.
@@ -111,11 +123,16 @@ pub(super) fn refused(headers: &mut HeaderMap) {
     set(headers, header::X_CONTENT_TYPE_OPTIONS, "nosniff");
 }
 
-/// Redirects the client to another address.
+/// Redirects the client to another address for good.
 pub(super) fn moved(to: &str) -> Answer {
-    let html = to.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&#34;");
-    let mut response = Response::new(buffered(format!("<a href=\"{html}\">Moved Permanently</a>.\n\n")));
-    *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
+    redirect(StatusCode::MOVED_PERMANENTLY, to)
+}
+
+/// Redirects the client to another address.
+pub(super) fn redirect(status: StatusCode, to: &str) -> Answer {
+    let reason = status.canonical_reason().unwrap_or_default();
+    let mut response = Response::new(buffered(format!("<a href=\"{}\">{reason}</a>.\n\n", html(to))));
+    *response.status_mut() = status;
     set(response.headers_mut(), header::CONTENT_TYPE, "text/html; charset=utf-8");
     set(response.headers_mut(), header::LOCATION, to);
     response
@@ -130,9 +147,13 @@ pub(super) fn not_modified(etag: &str, cache: &str) -> Answer {
     response
 }
 
-/// Adds the headers that describe where the content comes from.
-pub(super) fn with_origin(mut response: Answer, ask: &Ask, passed: &[Cid]) -> Answer {
+/// Adds the headers that describe where the content comes from. If it was requested by a name, it can be cached only for
+/// the `ttl` of this name.
+pub(super) fn with_origin(mut response: Answer, ask: &Ask, passed: &[Cid], ttl: Option<Duration>) -> Answer {
     let headers = response.headers_mut();
+    if let Some(ttl) = ttl {
+        set(headers, header::CACHE_CONTROL, &format!("public, max-age={}", ttl.as_secs()));
+    }
     set(headers, PATH, &ask.path);
     if !passed.is_empty() {
         let roots: Vec<String> = passed.iter().map(Cid::to_string).collect();

@@ -1,14 +1,16 @@
 //! Parses requests: method, path, query and headers say which content is requested, and in which form. Nothing is
 //! looked up here.
 
-use super::answer::Refusal;
+use super::answer::{Refusal, component_escaped, path_escaped};
+use super::site::{Site, key_name};
 use cluster_component::content::{CarScope, Duplicates, EntityBytes};
+use cluster_types::IpfsPath;
 use cluster_types::pin_query::parse_query;
-use cluster_types::{Cid, IpfsPath};
 use http::{HeaderMap, Method, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use std::ops::Range;
 use std::str::FromStr;
+use std::time::SystemTime;
 
 /// The requested form of the content.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,24 +52,35 @@ impl Wanted {
 /// A request for content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Ask {
-    /// The decoded path.
+    pub(super) site: Site,
+    /// Whether the response has no body.
+    pub(super) head: bool,
+    /// The decoded path of the content. At a website, it includes the root.
     pub(super) path: String,
-    /// The path as the client sent it.
-    pub(super) raw_path: String,
+    pub(super) parsed: IpfsPath,
+    /// The escaped path at this host. It never begins with two slashes, which would lead to another host.
+    pub(super) url_path: String,
     /// The query with its question mark, or an empty text.
     pub(super) query: String,
-    pub(super) root: Cid,
-    /// Names below the root, separated by slashes.
-    pub(super) names: String,
     pub(super) form: Form,
     /// If the form was requested in a header: the path with a query that requests the same form.
     pub(super) location: Option<String>,
     pub(super) range: Option<Wanted>,
     pub(super) if_range: Option<String>,
     pub(super) if_none_match: Option<String>,
+    pub(super) if_modified_since: Option<SystemTime>,
     pub(super) only_if_cached: bool,
+    /// Whether the client is a browser that opens a page.
+    pub(super) wants_page: bool,
     pub(super) filename: Option<String>,
     pub(super) download: bool,
+}
+
+impl Ask {
+    /// The names below the root.
+    pub(super) fn names(&self) -> Vec<&str> {
+        self.parsed.segments().skip(2).collect()
+    }
 }
 
 /// The result of parsing a request.
@@ -77,8 +90,12 @@ pub(super) enum Reading {
     Ask(Box<Ask>),
     /// It is redirected to this address.
     Elsewhere(String),
+    /// It is redirected to this address, which has the usual form of its IPNS name.
+    Respelled(String),
     /// It is a CORS preflight, and the response has no content.
     Preflight,
+    /// It is for the gateway's own start page, as HTML or as text.
+    Welcome { as_page: bool },
 }
 
 fn bad(text: impl Into<String>) -> Refusal {
@@ -86,12 +103,20 @@ fn bad(text: impl Into<String>) -> Refusal {
 }
 
 /// Parses a request.
-pub(super) fn read(method: &Method, raw_path: &str, query: &str, headers: &HeaderMap) -> Result<Reading, Refusal> {
-    let content = raw_path.starts_with("/ipfs/") || raw_path.starts_with("/ipns/");
-    if !content {
-        return Err(Refusal::new(StatusCode::NOT_FOUND, "404 page not found"));
-    }
+pub(super) fn read(
+    method: &Method,
+    site: Site,
+    raw_path: &str,
+    query: &str,
+    headers: &HeaderMap,
+) -> Result<Reading, Refusal> {
+    let is_content = site != Site::Paths || raw_path.starts_with("/ipfs/") || raw_path.starts_with("/ipns/");
+    let wants_page = text(headers, "accept").is_some_and(|kinds| kinds.contains("text/html"));
     match *method {
+        Method::GET | Method::HEAD if !is_content && raw_path == "/" => {
+            return Ok(Reading::Welcome { as_page: wants_page });
+        }
+        _ if !is_content => return Err(Refusal::new(StatusCode::NOT_FOUND, "404 page not found")),
         Method::GET | Method::HEAD => {}
         Method::OPTIONS => return Ok(Reading::Preflight),
         _ => {
@@ -101,38 +126,81 @@ pub(super) fn read(method: &Method, raw_path: &str, query: &str, headers: &Heade
     }
     let pairs = parse_query(query);
     let get = |name: &str| pairs.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone());
-    if let Some(elsewhere) = elsewhere(raw_path, get("uri").as_deref()) {
-        return Ok(Reading::Elsewhere(elsewhere));
+    let query = if query.is_empty() { String::new() } else { format!("?{query}") };
+    if site == Site::Paths {
+        if let Some(reading) =
+            elsewhere(raw_path, get("uri").as_deref()).map(Reading::Elsewhere).or_else(|| respelled(raw_path, &query))
+        {
+            return Ok(reading);
+        }
+        // The scope of such a worker would be all of `/ipfs/`.
+        if text(headers, "service-worker") == Some("script") && raw_path.matches('/').count() == 2 {
+            return Err(bad("navigator.serviceWorker: registration is not allowed for this scope"));
+        }
     }
-    if text(headers, "service-worker").is_some_and(|value| value == "script") {
-        return Err(bad("navigator.serviceWorker: registration is not allowed for this scope"));
-    }
-    let path = percent_decode_str(raw_path).decode_utf8().map_err(|_| bad("the path is not valid UTF-8"))?.into_owned();
+    let (path, url_path) = paths(&site, raw_path)?;
     let parsed = IpfsPath::from_str(&path).map_err(|e| bad(e.to_string()))?;
-    let Some(root) = parsed.root() else {
-        let text = format!("failed to resolve {path}: this gateway serves /ipfs/ paths only");
-        return Err(Refusal::new(StatusCode::NOT_IMPLEMENTED, text));
-    };
     let (form, location) = form(&pairs, headers).map_err(|refusal| refusal.of(&path))?;
-    if form == Form::NameRecord {
+    if form == Form::NameRecord && parsed.root().is_some() {
         return Err(bad(format!("{path} is not an IPNS link")).of(&path));
     }
-    let range = range(headers).map_err(|refusal| refusal.of(&path))?;
     Ok(Reading::Ask(Box::new(Ask {
-        names: parsed.segments().skip(2).collect::<Vec<_>>().join("/"),
-        root,
-        raw_path: raw_path.to_owned(),
-        query: if query.is_empty() { String::new() } else { format!("?{query}") },
-        location: location.map(|with| format!("{raw_path}?{with}")),
+        site,
+        head: method == Method::HEAD,
+        parsed,
+        query,
+        location: location.map(|with| format!("{url_path}?{with}")),
+        url_path,
         form,
-        range,
+        range: range(headers).map_err(|refusal| refusal.of(&path))?,
         if_range: text(headers, "if-range").map(str::to_owned),
         if_none_match: text(headers, "if-none-match").map(str::to_owned),
+        if_modified_since: text(headers, "if-modified-since").and_then(|date| httpdate::parse_http_date(date).ok()),
         only_if_cached: text(headers, "cache-control").is_some_and(|value| value.contains("only-if-cached")),
-        filename: get("filename").filter(|name| !name.is_empty()),
+        wants_page,
+        filename: get("filename").filter(|name| !name.is_empty()).map(file_name),
         download: get("download").is_some_and(|value| value == "true"),
         path,
     })))
+}
+
+/// Returns the decoded path of the content, and the escaped path at this host.
+fn paths(site: &Site, raw_path: &str) -> Result<(String, String), Refusal> {
+    let decoded = percent_decode_str(raw_path).decode_utf8().map_err(|_| bad("the path is not valid UTF-8"))?;
+    let Some(root) = site.root() else { return Ok((decoded.into_owned(), raw_path.to_owned())) };
+    let names = below_root(&decoded);
+    let slash = if decoded.ends_with('/') && !names.is_empty() { "/" } else { "" };
+    let path = format!("/{}{slash}", names.join("/"));
+    Ok((format!("{root}{path}"), path_escaped(&path)))
+}
+
+/// Splits a path into its names. `..` removes the name before it, but cannot leave the root.
+pub(super) fn below_root(path: &str) -> Vec<&str> {
+    let mut names = Vec::new();
+    for name in path.split('/') {
+        match name {
+            "" | "." => {}
+            ".." => drop(names.pop()),
+            name => names.push(name),
+        }
+    }
+    names
+}
+
+/// The links in directory pages, Kubo's and ours, escape characters outside ASCII twice. This removes the second escape.
+fn file_name(name: String) -> String {
+    match percent_decode_str(&name).decode_utf8() {
+        Ok(decoded) if name.is_ascii() && !decoded.is_ascii() => decoded.into_owned(),
+        _ => name,
+    }
+}
+
+/// Redirects an IPNS name in base58 to its usual form, which does not depend on upper and lower case.
+fn respelled(path: &str, query: &str) -> Option<Reading> {
+    let rest = path.strip_prefix("/ipns/")?;
+    let (name, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let usual = key_name(name).filter(|_| name.starts_with("Qm") || name.starts_with('1'))?;
+    Some(Reading::Respelled(format!("/ipns/{usual}{rest}{query}")))
 }
 
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -175,19 +243,18 @@ fn form(pairs: &[(String, String)], headers: &HeaderMap) -> Result<(Form, Option
         return Ok((form_of(word, &parameter, get("dag-scope"), get("entity-bytes"))?, None));
     }
     if let Some((word, parameters)) = accepted(headers).next() {
-        let parameter = |name: &str| parameter_of(&parameters, name);
-        let mut location: Vec<String> = if word == "car" {
-            parameters
-                .iter()
-                .filter(|(key, _)| matches!(*key, "version" | "order" | "dups"))
-                .map(|(key, value)| format!("car-{key}={value}"))
-                .collect()
-        } else {
-            Vec::new()
-        };
-        location.push(format!("format={word}"));
+        let parameter =
+            |name: &str| get(&format!("car-{name}")).map(str::to_owned).or_else(|| parameter_of(&parameters, name));
+        let mut location: Vec<(String, String)> = pairs.iter().filter(|(key, _)| key != "format").cloned().collect();
+        for name in ["version", "order", "dups"].into_iter().filter(|_| word == "car") {
+            let key = format!("car-{name}");
+            location.extend(parameter(name).filter(|_| get(&key).is_none()).map(|value| (key, value)));
+        }
+        location.push(("format".to_owned(), word.to_owned()));
         location.sort();
-        let location = location.join("&");
+        let written =
+            |(key, value): &(String, String)| format!("{}={}", component_escaped(key), component_escaped(value));
+        let location = location.iter().map(written).collect::<Vec<_>>().join("&");
         let form = form_of(word, &parameter, get("dag-scope"), get("entity-bytes"));
         return Ok((form.map_err(|refusal| refusal.located(&location))?, Some(location)));
     }
@@ -206,7 +273,7 @@ fn accepted(headers: &HeaderMap) -> impl Iterator<Item = (&'static str, Vec<(&st
 }
 
 fn parameter_of(parameters: &[(&str, &str)], name: &str) -> Option<String> {
-    parameters.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
+    parameters.iter().find(|(key, _)| *key == name).map(|(_, value)| value.trim_matches('"').to_owned())
 }
 
 fn form_of(

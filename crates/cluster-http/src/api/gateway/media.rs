@@ -1,107 +1,135 @@
-//! Content types. They are found by the extension of the name, or else by the first bytes of the content.
+//! Content types. They are found by the extension of the name (`mime_guess`), or else by the first bytes of the
+//! content (`infer` for binary formats).
 
-/// Content types by extension, as most systems know them.
+/// Extensions that `mime_guess` does not know, or for which it has an outdated type.
 const BY_NAME: &[(&str, &str)] = &[
-    ("avif", "image/avif"),
-    ("bmp", "image/bmp"),
-    ("bz2", "application/x-bzip2"),
-    ("c", "text/x-c; charset=utf-8"),
-    ("css", "text/css; charset=utf-8"),
-    ("csv", "text/csv; charset=utf-8"),
-    ("epub", "application/epub+zip"),
-    ("flac", "audio/flac"),
-    ("gif", "image/gif"),
-    ("gz", "application/gzip"),
-    ("htm", "text/html; charset=utf-8"),
-    ("html", "text/html; charset=utf-8"),
-    ("ico", "image/x-icon"),
-    ("jpeg", "image/jpeg"),
-    ("jpg", "image/jpeg"),
-    ("js", "text/javascript; charset=utf-8"),
-    ("json", "application/json"),
+    ("c", "text/x-c"),
+    ("m3u8", "application/vnd.apple.mpegurl"),
     ("m4a", "audio/mp4"),
-    ("md", "text/markdown; charset=utf-8"),
-    ("mjs", "text/javascript; charset=utf-8"),
-    ("mkv", "video/x-matroska"),
-    ("mov", "video/quicktime"),
-    ("mp3", "audio/mpeg"),
-    ("mp4", "video/mp4"),
-    ("oga", "audio/ogg"),
-    ("ogg", "audio/ogg"),
-    ("ogv", "video/ogg"),
+    ("m4s", "video/iso.segment"),
+    ("mjs", "text/javascript"),
     ("otf", "font/otf"),
-    ("pdf", "application/pdf"),
-    ("png", "image/png"),
-    ("rss", "application/rss+xml"),
-    ("svg", "image/svg+xml"),
-    ("tar", "application/x-tar"),
-    ("tif", "image/tiff"),
-    ("tiff", "image/tiff"),
     ("toml", "application/toml"),
-    ("ttf", "font/ttf"),
-    ("txt", "text/plain; charset=utf-8"),
-    ("wasm", "application/wasm"),
-    ("wav", "audio/wav"),
-    ("webm", "video/webm"),
-    ("webp", "image/webp"),
+    ("ts", "video/mp2t"),
     ("woff", "font/woff"),
-    ("woff2", "font/woff2"),
-    ("xhtml", "application/xhtml+xml"),
-    ("xml", "text/xml; charset=utf-8"),
     ("yaml", "application/yaml"),
     ("yml", "application/yaml"),
-    ("zip", "application/zip"),
     ("zst", "application/zstd"),
 ];
 
-/// Content types by the first bytes.
-const BY_BEGINNING: &[(&[u8], &str)] = &[
-    (b"\x89PNG\r\n\x1a\n", "image/png"),
-    (b"\xff\xd8\xff", "image/jpeg"),
-    (b"GIF8", "image/gif"),
-    (b"%PDF-", "application/pdf"),
-    (b"PK\x03\x04", "application/zip"),
-    (b"\x1f\x8b", "application/gzip"),
-    (b"\0asm", "application/wasm"),
-    (b"OggS", "application/ogg"),
-    (b"ID3", "audio/mpeg"),
-    (b"\x1aE\xdf\xa3", "video/webm"),
-    (b"fLaC", "audio/flac"),
+/// The tags that mark a text as HTML if it begins with one (<https://mimesniff.spec.whatwg.org/>, section 7.1).
+const HTML_TAGS: [&str; 16] = [
+    "!doctype html",
+    "a",
+    "b",
+    "body",
+    "br",
+    "div",
+    "font",
+    "h1",
+    "head",
+    "html",
+    "iframe",
+    "p",
+    "script",
+    "style",
+    "table",
+    "title",
 ];
 
-/// How many bytes are read to find the type.
-pub(super) const BEGINNING: u64 = 512;
+/// Formats that are text, or begin like text.
+const BY_FIRST_WORD: [(&str, &str); 5] = [
+    ("#EXTM3U", "application/vnd.apple.mpegurl"),
+    ("WEBVTT", "text/vtt"),
+    ("%PDF-", "application/pdf"),
+    ("%!PS-Adobe-", "application/postscript"),
+    ("{\\rtf", "text/rtf"),
+];
+
+/// As in Kubo, without a character set: a page can declare its own.
+const HTML: &str = "text/html";
+
+const BINARY: &str = "application/octet-stream";
+
+/// How many bytes are read to find the type. As in Kubo.
+pub(super) const BEGINNING: u64 = 3_072;
+
+/// How many bytes are enough for most types.
+pub(super) const BEGINNING_MIN: u64 = 512;
 
 /// Returns the type of a file with this name, if its extension is known.
-pub(super) fn of_name(name: &str) -> Option<&'static str> {
-    let (_, end) = name.rsplit_once('.')?;
-    let end = end.to_ascii_lowercase();
-    BY_NAME.binary_search_by(|(known, _)| (*known).cmp(&end)).ok().map(|at| BY_NAME[at].1)
+pub(super) fn of_name(name: &str) -> Option<String> {
+    let end = name.rsplit_once('.')?.1.to_ascii_lowercase();
+    let own = BY_NAME.iter().find(|(known, _)| *known == end).map(|(_, media)| *media);
+    let media = own.or_else(|| mime_guess::from_ext(&end).first_raw()).filter(|media| *media != BINARY)?;
+    Some(if media.starts_with("text/") && media != HTML { format!("{media}; charset=utf-8") } else { media.to_owned() })
 }
 
 /// Returns the type of content that begins with these bytes.
 pub(super) fn of_beginning(bytes: &[u8]) -> &'static str {
-    if let Some((_, media)) = BY_BEGINNING.iter().find(|(beginning, _)| bytes.starts_with(beginning)) {
+    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    if let Some((_, media)) = BY_FIRST_WORD.iter().find(|(word, _)| bytes.starts_with(word.as_bytes())) {
         return media;
     }
-    let text = match std::str::from_utf8(bytes) {
-        Ok(text) => Some(text),
-        // The last character may be cut off.
-        Err(error) if error.error_len().is_none() => std::str::from_utf8(&bytes[..error.valid_up_to()]).ok(),
-        Err(_) => None,
-    };
-    let Some(text) = text.filter(|text| !text.chars().any(|c| c.is_control() && !c.is_whitespace() && c != '\u{1b}'))
-    else {
-        return "application/octet-stream";
-    };
-    let start = text.trim_start().to_ascii_lowercase();
-    match start {
-        html if html.starts_with("<!doctype html") || html.starts_with("<html") => "text/html; charset=utf-8",
-        svg if svg.starts_with("<svg") => "image/svg+xml",
-        xml if xml.starts_with("<?xml") => "text/xml; charset=utf-8",
-        json if json.starts_with(['{', '[']) && begins_json(text) => "application/json",
-        _ => "text/plain; charset=utf-8",
+    // Text comes first, because some binary formats begin with ordinary letters.
+    if bytes.iter().any(|byte| *byte < b' ' && !b"\t\n\x0c\r\x1b".contains(byte)) {
+        return of_binary(bytes);
     }
+    // The last character may be cut off.
+    let is_utf8 = std::str::from_utf8(bytes).err().is_none_or(|error| error.error_len().is_none());
+    let text = String::from_utf8_lossy(bytes);
+    match of_markup(&text.trim_start().to_ascii_lowercase()) {
+        Some(media) => media,
+        None if !is_utf8 => of_binary(bytes),
+        None if text.trim_start().starts_with(['{', '[']) && begins_json(&text) => "application/json",
+        None => "text/plain; charset=utf-8",
+    }
+}
+
+fn of_binary(bytes: &[u8]) -> &'static str {
+    let Some(kind) = infer::get(bytes) else { return if is_mp3_frame(bytes) { "audio/mpeg" } else { BINARY } };
+    // For these, `infer` has types that are not the registered ones.
+    match kind.extension() {
+        "flac" => "audio/flac",
+        "ico" => "image/x-icon",
+        "m4a" => "audio/mp4",
+        "ogg" | "opus" => "application/ogg",
+        "otf" => "font/otf",
+        "ttf" => "font/ttf",
+        "wav" => "audio/wav",
+        "woff" => "font/woff",
+        "woff2" => "font/woff2",
+        _ => kind.mime_type(),
+    }
+}
+
+/// Whether the bytes begin with a frame of MPEG audio layer 3. `infer` knows only one of its versions.
+fn is_mp3_frame(bytes: &[u8]) -> bool {
+    matches!(bytes, [0xff, 0xfa | 0xfb | 0xf2 | 0xf3 | 0xe2 | 0xe3, ..])
+}
+
+/// Returns the type of a text in lower case, if it is HTML, SVG or XML.
+fn of_markup(text: &str) -> Option<&'static str> {
+    let is_tag = |text: &str, tag: &str| {
+        let rest = text.strip_prefix('<').and_then(|rest| rest.strip_prefix(tag));
+        rest.is_some_and(|rest| rest.starts_with(|next: char| next == '>' || next.is_ascii_whitespace()))
+    };
+    match first_element(text) {
+        element if is_tag(element, "svg") || is_tag(element, "!doctype svg") => Some("image/svg+xml"),
+        _ if text.starts_with("<?xml") => Some("text/xml; charset=utf-8"),
+        _ if text.starts_with("<!--") || HTML_TAGS.iter().any(|tag| is_tag(text, tag)) => Some(HTML),
+        _ => None,
+    }
+}
+
+/// Skips the XML declaration and the comments at the beginning of a text.
+fn first_element(mut text: &str) -> &str {
+    while let Some((_, rest)) =
+        [("<?", "?>"), ("<!--", "-->")].iter().find_map(|(begin, end)| text.strip_prefix(begin)?.split_once(end))
+    {
+        text = rest.trim_start();
+    }
+    text
 }
 
 /// Whether the text is JSON, or the beginning of JSON.
@@ -117,21 +145,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_sorted_so_that_it_can_be_searched() {
-        assert!(BY_NAME.is_sorted_by(|a, b| a.0 < b.0));
-        assert_eq!(of_name("a.b.JPG"), Some("image/jpeg"));
-        assert_eq!((of_name("bin.dat"), of_name("jpg")), (None, None));
+    fn known_extensions_decide_the_type() {
+        let types =
+            ["a.b.JPG", "a.vtt", "a.mjs", "a.htm", "bin.dat", "jpg"].map(|name| of_name(name).unwrap_or_default());
+        assert_eq!(types, ["image/jpeg", "text/vtt; charset=utf-8", "text/javascript; charset=utf-8", HTML, "", ""]);
     }
 
     #[test]
-    fn the_first_bytes_distinguish_text_from_binary() {
-        assert_eq!(of_beginning(b"hello\n"), "text/plain; charset=utf-8");
-        assert_eq!(of_beginning("gr\u{fc}n".as_bytes().split_at(3).0), "text/plain; charset=utf-8");
-        assert_eq!(of_beginning(b"  <!DOCTYPE HTML>"), "text/html; charset=utf-8");
-        assert_eq!(of_beginning(b"\x1d\xdd\x6c\x89"), "application/octet-stream");
-        assert_eq!(of_beginning(b"{\"a\": [1, \"cut"), "application/json");
-        assert_eq!(of_beginning(b"[draft] a letter"), "text/plain; charset=utf-8");
-        assert_eq!(of_beginning(b"a\0b"), "application/octet-stream");
-        assert_eq!(of_beginning(b""), "text/plain; charset=utf-8");
+    fn the_first_bytes_decide_the_type_of_content_without_a_name() {
+        const TEXT: &str = "text/plain; charset=utf-8";
+        let cases: &[(&[u8], &str)] = &[
+            (b"", TEXT),
+            (b"BMW and MZ are no file formats here\n", TEXT),
+            (b"gr\xc3", TEXT),
+            (b"[draft] a letter", TEXT),
+            (b"<abbr>", TEXT),
+            (b"{\"a\": [1, \"cut", "application/json"),
+            (b"  <!DOCTYPE HTML>", HTML),
+            (b"<h1>Gr\xfc\xdfe</h1>", HTML),
+            (b"<!-- a --><p><svg >", HTML),
+            (b"<?xml version=\"1.0\"?>\n<!-- a -->\n<svg\nwidth=\"1\">", "image/svg+xml"),
+            (b"<?xml version=\"1.0\"?><a/>", "text/xml; charset=utf-8"),
+            (b"#EXTM3U\n", "application/vnd.apple.mpegurl"),
+            (b"\xef\xbb\xbfWEBVTT\n", "text/vtt"),
+            (b"\0\0\0\x18ftypisom\0\0\0\0isommp42", "video/mp4"),
+            (b"\0\0\0\x14ftypqt  \0\0\0\0qt  ", "video/quicktime"),
+            (b"\0\0\0\x18ftypavif\0\0\0\0avifmif1", "image/avif"),
+            (b"RIFF\x10\0\0\0WEBPVP8 ", "image/webp"),
+            (b"RIFF\x10\0\0\0WAVEfmt ", "audio/wav"),
+            (b"\xff\xf3\x90\0", "audio/mpeg"),
+            (b"wOF2\0\x01\0\0\0", "font/woff2"),
+            (b"\x89PNG\r\n\x1a\n", "image/png"),
+            (b"\x1d\xdd\x6c\x89", BINARY),
+            (b"a\0b", BINARY),
+        ];
+        for (bytes, media) in cases {
+            assert_eq!(of_beginning(bytes), *media, "{}", bytes.escape_ascii());
+        }
     }
 }

@@ -1,16 +1,19 @@
-//! The gateway: read-only access to content over HTTP, with the same responses as Kubo's gateway under `/ipfs/`.
+//! The gateway: read-only access to content over HTTP, with the same responses as Kubo's gateway.
 //!
-//! Reading order: `ask` (parses a request), `serve` (makes the response), `answer` (headers and errors), `listing`
-//! (directories as pages), `media` (content types). Not supported: names (`/ipns/`) and subdomains.
+//! Reading order: `site` (what the host name of a request means), `ask` (parses a request), `serve` (makes the
+//! response), `redirects` (the `_redirects` file of a website), `answer` (headers and errors), `pages` (HTML for
+//! directories and data), `media` (content types).
 
 mod answer;
 mod ask;
-mod listing;
 mod media;
+mod pages;
+mod redirects;
 mod serve;
+mod site;
 
 use crate::server::{self, AccessLog, Handler, Journal, Limits, Listeners, LogName, RequestBody};
-use answer::{Answer, moved, with_cors};
+use answer::{Answer, Refusal, moved, redirect, with_cors};
 use ask::Reading;
 use async_trait::async_trait;
 use cluster_component::component::{Api, Component};
@@ -20,7 +23,8 @@ use cluster_component::metrics::Metrics;
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
 use cluster_types::Multiaddr;
-use http::{Request, Response};
+use http::{Method, Request, Response, StatusCode};
+use site::Route;
 use std::fmt;
 use std::sync::Arc;
 
@@ -31,6 +35,15 @@ const CONNECTIONS_MAX: usize = 1_024;
 /// The name of the gateway's route in the request metrics.
 const ROUTE: &str = "gateway/ipfs";
 
+/// Which host names the gateway serves as websites.
+#[derive(Debug, Clone, Default)]
+pub struct GatewayOptions {
+    /// The domains whose paths are redirected to subdomains. The subdomains of `localhost` are always served.
+    pub domains: Vec<String>,
+    /// Whether other host names are served by their DNSLink records.
+    pub dnslink: bool,
+}
+
 /// The gateway.
 pub struct Gateway {
     listeners: Listeners,
@@ -38,6 +51,7 @@ pub struct Gateway {
 }
 
 struct GatewayHandler {
+    options: GatewayOptions,
     content: Arc<dyn Content>,
     journal: Journal,
 }
@@ -56,6 +70,7 @@ impl Gateway {
     /// When it cannot listen on the address.
     pub async fn bind(
         address: &Multiaddr,
+        mut options: GatewayOptions,
         content: Arc<dyn Content>,
         metrics: Arc<Metrics>,
         tracer: Tracer,
@@ -64,9 +79,11 @@ impl Gateway {
             component: "embedded",
             reason: format!("cannot start the gateway (ipfs_connector.embedded.gateway_multiaddress): {e}"),
         };
+        options.domains.iter_mut().for_each(|domain| domain.make_ascii_lowercase());
         Ok(Self {
             listeners: Listeners::bind(std::slice::from_ref(address)).await.map_err(failed)?,
             handler: Arc::new(GatewayHandler {
+                options,
                 content,
                 journal: Journal::new(AccessLog::to_log(LogName::Gateway), metrics, tracer),
             }),
@@ -97,21 +114,31 @@ impl Api for Gateway {
 }
 
 impl Handler for GatewayHandler {
+    const SERVES_TUNNELS: bool = true;
+
     async fn handle(self: Arc<Self>, from: Arc<str>, request: Request<RequestBody>) -> Answer {
-        let answer = async |request| with_cors(self.answer(&request).await);
+        let answer = async |request| with_cors(self.answer(&request).await.unwrap_or_else(Refusal::answer));
         self.journal.follow(from, ROUTE, request, answer).await
     }
 }
 
 impl GatewayHandler {
-    async fn answer(&self, request: &Request<RequestBody>) -> Answer {
-        let (path, query) = (request.uri().path(), request.uri().query().unwrap_or(""));
-        let answered = match ask::read(request.method(), path, query, request.headers()) {
-            Ok(Reading::Ask(ask)) => serve::answer(&self.content, request.method(), &ask).await,
-            Ok(Reading::Elsewhere(to)) => Ok(moved(&to)),
-            Ok(Reading::Preflight) => Ok(Response::new(server::empty())),
-            Err(refusal) => Err(refusal),
+    async fn answer(&self, request: &Request<RequestBody>) -> Result<Answer, Refusal> {
+        let (method, uri, headers) = (request.method(), request.uri(), request.headers());
+        if method == Method::CONNECT {
+            // A client uses the gateway as its HTTP proxy. The requests in the tunnel are answered here, too.
+            return Ok(Response::new(server::empty()));
+        }
+        let site = match site::route(&self.options, &*self.content, method, uri, headers).await? {
+            Route::Serve(site) => site,
+            Route::Redirect(to) => return Ok(moved(&to)),
         };
-        answered.unwrap_or_else(answer::Refusal::answer)
+        match ask::read(method, site, uri.path(), uri.query().unwrap_or(""), headers)? {
+            Reading::Ask(ask) => serve::answer(&self.content, &ask).await,
+            Reading::Elsewhere(to) => Ok(moved(&to)),
+            Reading::Respelled(to) => Ok(redirect(StatusCode::FOUND, &to)),
+            Reading::Preflight => Ok(Response::new(server::empty())),
+            Reading::Welcome { as_page } => Ok(pages::welcome(as_page)),
+        }
     }
 }

@@ -158,7 +158,7 @@ async fn link(node: &Node, entry: ContentEntry, look: Look) -> Result<Link, Stri
         (true, dag::RAW) => Some(ContentStat { kind: ContentKind::File(size), mode: None, mtime: None }),
         (true, _) => Some(node.stat(&cid).await.map_err(|error| format!("{name}: {error}"))?),
     };
-    let (mode, mtime) = stat.as_ref().map_or((None, None), |stat| (stat.mode.map(go_mode), stat.mtime));
+    let (mode, mtime) = stat.as_ref().map_or((None, None), |stat| (stat.mode.and(go_mode(stat)), stat.mtime));
     let (kind, size, target) = match stat.map(|stat| stat.kind) {
         None => (UNKNOWN, 0, String::new()),
         Some(ContentKind::File(size)) => (FILE, size, String::new()),
@@ -166,15 +166,15 @@ async fn link(node: &Node, entry: ContentEntry, look: Look) -> Result<Link, Stri
         Some(ContentKind::Symlink(target)) => (SYMLINK, target.len() as u64, target),
         Some(ContentKind::Data) => (UNKNOWN, size, String::new()),
     };
-    let type_bit = match kind {
-        DIRECTORY => 1 << 31,
-        SYMLINK => 1 << 27,
-        _ => 0,
-    };
-    Ok(Link { name, cid: look.cids.text(cid), size, kind, target, mode: mode.map(|mode| mode | type_bit), mtime })
+    Ok(Link { name, cid: look.cids.text(cid), size, kind, target, mode, mtime })
 }
 
-/// Converts Unix permissions to a mode of Go, where the setuid, setgid and sticky bits are in other places.
-fn go_mode(mode: u32) -> u32 {
-    (mode & 0o777) | ((mode & 0o6000) << 12) | ((mode & 0o1000) << 11)
+/// The mode as Go writes it: with the kind, and with the setuid, setgid and sticky bits in other places.
+pub(super) fn go_mode(stat: &ContentStat) -> Option<u32> {
+    let (kind, mode) = match stat.kind {
+        ContentKind::Directory => (1 << 31, stat.mode?),
+        ContentKind::Symlink(_) => (1 << 27, stat.mode.unwrap_or(0o777)),
+        _ => (0, stat.mode?),
+    };
+    Some(kind | (mode & 0o777) | ((mode & 0o6000) << 12) | ((mode & 0o1000) << 11))
 }

@@ -2,6 +2,7 @@
 //! records of IPNS names.
 
 use super::blocks::data_of;
+use super::files::go_mode;
 use super::{Node, Refused, arguments, locate, parts, resolve, root_of};
 use crate::api::ipfsproxy::pins;
 use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
@@ -33,7 +34,9 @@ pub(super) async fn resolve_path(node: &Node, request: &ProxyRequest) -> Result<
 
 pub(super) async fn resolve_name(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     if request.flag("nocache", false) {
-        return Err(Refused::unsupported("option nocache is not supported: names are cached for at most a minute"));
+        return Err(Refused::unsupported(
+            "option nocache is not supported: the embedded IPFS node always uses its cache",
+        ));
     }
     let name = arguments(request, "name")?.swap_remove(0);
     let text = if name.starts_with('/') { name } else { format!("/ipns/{name}") };
@@ -84,16 +87,17 @@ pub(super) async fn stat(node: &Node, request: &ProxyRequest) -> Result<Answer, 
     }
     let cid = resolve(node, &path).await?;
     let stat = node.stat(&cid).await?;
-    let (kind, size) = match stat.kind {
-        ContentKind::File(size) => ("file", size),
+    let (kind, size) = match &stat.kind {
+        ContentKind::File(size) => ("file", *size),
         ContentKind::Directory => ("directory", 0),
-        ContentKind::Symlink(target) => ("symlink", target.len() as u64),
+        // As in Kubo.
+        ContentKind::Symlink(target) => ("file", target.len() as u64),
         ContentKind::Data => return Err(Refused::failed("not unixfs node (proto or raw)")),
     };
     let (links, total) = sizes(node, cid).await?;
     let hash = request.cids.text(cid);
     let mut answer = json!({ "Hash": hash, "Size": size, "CumulativeSize": total, "Blocks": links, "Type": kind });
-    if let Some(mode) = stat.mode {
+    if let Some(mode) = go_mode(&stat) {
         answer["Mode"] = format!("{mode:04o}").into();
     }
     if let Some(mtime) = stat.mtime {

@@ -1,0 +1,234 @@
+//! Looks up the names in `/ipns/` paths: domains by their DNSLink records, and IPNS names by their signed records.
+//! These come from the DHT, or from a client of the proxy. Everything here is kept in memory only.
+
+pub(crate) mod record;
+
+pub(crate) use record::Record;
+
+use crate::node::Node;
+use bytes::Bytes;
+use cluster_component::content::NameTarget;
+use cluster_component::errors::ConnectorError;
+use cluster_component::ports::in_time;
+use cluster_transport::{NameError, Names as Dns};
+use cluster_types::{IpfsPath, PeerId, peer_id};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::net::SocketAddr;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+/// What comes before a name in its key in the DHT.
+pub(crate) const KEY_PREFIX: &[u8] = b"/ipns/";
+
+/// The maximum number of entries in each cache, and of the records that clients store. A record has up to 10 KiB.
+const ENTRIES_MAX: usize = 1_024;
+
+/// After this time a name is looked up again, even if its TTL is longer.
+const FRESH_MAX: Duration = Duration::from_secs(60);
+
+/// How long a failed DNS lookup is not repeated. The gateway looks up the host name of every request.
+const FAILED_FOR: Duration = Duration::from_secs(30);
+
+/// The timeout of a DNS lookup.
+const DNS_MAX: Duration = Duration::from_secs(5);
+
+/// The timeout of a search in the DHT, and how long it goes on for newer records after the first valid one.
+const SEARCH_MAX: Duration = Duration::from_secs(20);
+const SEARCH_AFTER_FIRST: Duration = Duration::from_secs(3);
+
+/// What the node knows about names.
+pub(crate) struct Names {
+    /// The DNS servers. Empty: those of the system.
+    servers: Vec<SocketAddr>,
+    /// Created at the first lookup.
+    dns: OnceLock<Result<Dns, NameError>>,
+    domains: Cache<String, Result<NameTarget, ConnectorError>>,
+    /// The best record of each name that was searched for.
+    found: Cache<PeerId, Record>,
+    /// The records from clients. They are apart from the cache, so that lookups of strangers cannot displace them.
+    stored: Mutex<HashMap<PeerId, Record>>,
+}
+
+/// Values, each with the time on the node's clock until which it is used without a new lookup.
+struct Cache<K, V>(Mutex<HashMap<K, (Duration, V)>>);
+
+impl<K: Eq + Hash + Clone, V: Clone> Cache<K, V> {
+    /// Returns a value, and whether it is still fresh.
+    fn get(&self, key: &K, now: Duration) -> Option<(V, bool)> {
+        self.0.lock().get(key).map(|(until, value)| (value.clone(), now < *until))
+    }
+
+    fn put(&self, key: K, value: V, until: Duration) {
+        let mut entries = self.0.lock();
+        entries.insert(key, (until, value));
+        if entries.len() > ENTRIES_MAX
+            && let Some(stalest) = entries.iter().min_by_key(|(_, (until, _))| *until).map(|(key, _)| key.clone())
+        {
+            entries.remove(&stalest);
+        }
+    }
+}
+
+impl Names {
+    pub(crate) fn new(servers: Vec<SocketAddr>) -> Self {
+        let (domains, found) = (Cache(Mutex::default()), Cache(Mutex::default()));
+        Self { servers, dns: OnceLock::new(), domains, found, stored: Mutex::default() }
+    }
+
+    async fn dnslink(&self, domain: &str) -> Result<NameTarget, ConnectorError> {
+        let failed = |error: &NameError| ConnectorError::Unavailable(error.to_string());
+        let dns = self
+            .dns
+            .get_or_init(|| if self.servers.is_empty() { Dns::system() } else { Dns::with_servers(&self.servers) });
+        let name = format!("_dnslink.{domain}");
+        let (mut texts, ttl) = dns.as_ref().map_err(failed)?.texts(&name).await.map_err(|error| failed(&error))?;
+        // DNS servers return records in any order.
+        texts.sort();
+        let path = texts.iter().find_map(|text| IpfsPath::parse_lenient(text.strip_prefix("dnslink=")?.trim()).ok());
+        let missing = || ConnectorError::NotFound(format!("{name} has no TXT record with dnslink=/ipfs/<CID>"));
+        Ok(NameTarget { path: path.ok_or_else(missing)?, ttl, record: None })
+    }
+}
+
+/// Whether a text is the name of a host, and not an IP address.
+pub(crate) fn is_host_name(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    let is_label = |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_allowed);
+    text.len() <= 253 && text.split('.').all(is_label) && text.parse::<std::net::IpAddr>().is_err()
+}
+
+impl Node {
+    /// Returns the target of one name.
+    pub(crate) async fn lookup(&self, name: String) -> Result<NameTarget, ConnectorError> {
+        if let Ok(name) = peer_id::parse(&name) {
+            return self.lookup_key(name).await;
+        }
+        let domain = name.trim_end_matches('.').to_ascii_lowercase();
+        if !domain.contains('.') || !is_host_name(&domain) {
+            return Err(ConnectorError::Invalid(format!("{name:?} is neither an IPNS name nor a domain")));
+        }
+        self.lookup_domain(domain).await
+    }
+
+    async fn lookup_domain(&self, domain: String) -> Result<NameTarget, ConnectorError> {
+        let known = match self.names.domains.get(&domain, self.clock.now().mono) {
+            Some((known, true)) => return known,
+            known => known.and_then(|(known, _)| known.ok()),
+        };
+        let late = || Err(ConnectorError::Unavailable(format!("no DNS server answered for _dnslink.{domain}")));
+        let (result, fresh) =
+            match in_time(&*self.clock, DNS_MAX, self.names.dnslink(&domain)).await.unwrap_or_else(late) {
+                Ok(target) => (Ok(target.clone()), target.ttl.min(FRESH_MAX)),
+                // A website stays reachable while DNS is not.
+                Err(error @ ConnectorError::Unavailable(_)) => (known.ok_or(error), FAILED_FOR),
+                Err(error) => (Err(error), FAILED_FOR),
+            };
+        self.names.domains.put(domain, result.clone(), self.clock.now().mono + fresh);
+        result
+    }
+
+    async fn lookup_key(&self, name: PeerId) -> Result<NameTarget, ConnectorError> {
+        let (known, is_fresh) = self.known_record(name);
+        let best = if is_fresh || self.sources.outside.is_none() {
+            known
+        } else {
+            // Another lookup may have found a newer record in the meantime.
+            let found = self.search(name).await;
+            let best = found.into_iter().chain(self.known_record(name).0).max_by_key(Record::rank);
+            if let Some(best) = &best {
+                self.names.found.put(name, best.clone(), self.clock.now().mono + best.ttl.min(FRESH_MAX));
+            }
+            best
+        };
+        let why =
+            if self.sources.outside.is_some() { "none was found in the DHT" } else { "the IPFS network is not used" };
+        let missing = || ConnectorError::Unavailable(format!("there is no valid record for the name {name}: {why}"));
+        Ok(best.ok_or_else(missing)?.target(self.clock.now().wall))
+    }
+
+    /// Returns the best unexpired record that is here, and whether it can be used without a search.
+    fn known_record(&self, name: PeerId) -> (Option<Record>, bool) {
+        let now = self.clock.now();
+        let (found, is_fresh) = self.names.found.get(&name, now.mono).unzip();
+        let stored = self.names.stored.lock().get(&name).cloned();
+        let best = found.into_iter().chain(stored).filter(|record| record.expires > now.wall).max_by_key(Record::rank);
+        let is_fresh = best.is_some() && is_fresh == Some(true);
+        (best, is_fresh)
+    }
+
+    /// Returns the best valid record that peers of the DHT send in time.
+    async fn search(&self, name: PeerId) -> Option<Record> {
+        let mut values = self.sources.outside.as_ref()?.values([KEY_PREFIX, &name.to_bytes()[..]].concat()).await;
+        let (mut best, mut until) = (None::<Record>, self.clock.now().mono + SEARCH_MAX);
+        while let Some(Some(value)) =
+            in_time(&*self.clock, until.saturating_sub(self.clock.now().mono), values.recv()).await
+        {
+            let now = self.clock.now();
+            if let Ok(record) = Record::verify(name, value.into(), now.wall) {
+                until = until.min(now.mono + SEARCH_AFTER_FIRST);
+                best = best.into_iter().chain([record]).max_by_key(Record::rank);
+            }
+        }
+        best
+    }
+
+    /// Verifies a record from a client, and stores it.
+    pub(crate) fn put_record(&self, name: PeerId, bytes: Bytes) -> Result<(), ConnectorError> {
+        let now = self.clock.now().wall;
+        let refused = |why: String| ConnectorError::Invalid(format!("cannot store the record of {name}: {why}"));
+        let record = Record::verify(name, bytes, now).map_err(refused)?;
+        let mut stored = self.names.stored.lock();
+        stored.retain(|_, record| record.expires > now);
+        match stored.get(&name) {
+            Some(known) if known.rank() > record.rank() => Err(refused("a newer one is stored".into())),
+            None if stored.len() >= ENTRIES_MAX => Err(refused(format!("{ENTRIES_MAX} records are stored already"))),
+            _ => {
+                stored.insert(name, record);
+                Ok(())
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::record::tests::{PATH, signed};
+    use super::*;
+    use crate::{Embedded, EmbeddedConfig, Parts};
+    use cluster_component::content::rooted;
+    use cluster_datastore::MemoryStore;
+    use cluster_testkit::ManualClock;
+    use libp2p_identity::Keypair;
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn the_newest_record_counts_and_loops_of_names_end() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (store, clock) = (Arc::new(MemoryStore::new()), Arc::new(ManualClock::default()));
+        let parts =
+            Parts { folder: folder.path().into(), store, clock, exchange: None, wanted: None, metrics: Arc::default() };
+        let node = Embedded::open(EmbeddedConfig::default(), parts).expect("opened").content();
+        let key = Keypair::generate_ed25519();
+        let name = key.public().to_peer_id();
+        let path: IpfsPath = format!("/ipns/{name}/b").parse().expect("a path");
+        let resolve = async || rooted(&path, |name| node.lookup(name)).await.map(|path| path.names);
+
+        assert!(matches!(resolve().await, Err(ConnectorError::Unavailable(_))));
+        node.put_record(name, signed(&key, PATH, 2)).await.expect("stored");
+        node.put_record(name, signed(&key, "/ipfs/bafkqaaa/old", 1)).await.expect_err("older");
+        assert_eq!(resolve().await, Ok("a/b".into()));
+
+        let looping = |_| async { Ok(NameTarget { path: path.clone(), ttl: Duration::ZERO, record: None }) };
+        assert!(rooted(&path, looping).await.is_err_and(|error| error.to_string().contains("more than 32 names")));
+    }
+
+    #[test]
+    fn a_full_cache_drops_its_stalest_entry() {
+        let cache = Cache(Mutex::default());
+        (0..=ENTRIES_MAX as u64).for_each(|key| cache.put(key, (), Duration::from_secs(key)));
+        let get = |key| cache.get(&key, Duration::from_secs(1));
+        assert_eq!((get(0), get(1), get(2)), (None, Some(((), false)), Some(((), true))));
+    }
+}
