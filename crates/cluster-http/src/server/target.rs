@@ -18,7 +18,10 @@ const PIECE: usize = 2048;
 const REFUSED: [u8; 4] = *b"\"<>`";
 
 /// The beginnings of the header lines of clients that read trailers: Go's default, and Kubo's command line.
-const READS_TRAILERS: [&[u8]; 3] = [b"User-Agent: Go-http-client/", b"User-Agent: go-ipfs-cmds/", b"User-Agent: kubo/"];
+const READS_TRAILERS: [&[u8]; 3] = [b"user-agent: go-http-client/", b"user-agent: go-ipfs-cmds/", b"user-agent: kubo/"];
+
+/// The headers that reverse proxies add. Many of them drop trailers, so that a failed response would look complete.
+const FORWARDED: [&[u8]; 4] = [b"x-forwarded-", b"x-real-ip:", b"forwarded:", b"via:"];
 
 /// How many bytes of a header line are compared with them.
 const LINE_START: usize = 32;
@@ -38,6 +41,9 @@ pub(super) struct Target {
     place: Place,
     /// The first bytes of the current header line.
     line: Vec<u8>,
+    /// What the headers so far say about the client.
+    reads_trailers: bool,
+    is_forwarded: bool,
     /// Bytes that had no room in the caller's buffer.
     left: BytesMut,
 }
@@ -51,6 +57,7 @@ impl Target {
     /// The next byte is the first one of a request.
     pub(super) fn begin(&mut self) {
         self.place = Place::FirstLine;
+        (self.reads_trailers, self.is_forwarded) = (false, false);
         self.line.clear();
     }
 
@@ -102,17 +109,22 @@ impl Target {
 
     /// Passes on a header line, or a part of it.
     fn header(&mut self, line: &[u8]) {
+        // No header begins with a line break, so this is the empty line at the end.
+        let is_end = self.line.is_empty() && matches!(line.first(), Some(b'\r' | b'\n'));
+        if is_end {
+            self.place = Place::Body;
+            if self.reads_trailers && !self.is_forwarded {
+                self.left.extend_from_slice(b"TE: trailers\r\n");
+            }
+        }
         self.left.extend_from_slice(line);
         self.line.extend_from_slice(&line[..line.len().min(LINE_START - self.line.len())]);
-        if !line.ends_with(b"\n") {
-            return;
+        if line.ends_with(b"\n") {
+            self.line.make_ascii_lowercase();
+            self.reads_trailers |= READS_TRAILERS.iter().any(|start| self.line.starts_with(start));
+            self.is_forwarded |= FORWARDED.iter().any(|start| self.line.starts_with(start));
+            self.line.clear();
         }
-        if matches!(&self.line[..], b"\r\n" | b"\n") {
-            self.place = Place::Body;
-        } else if READS_TRAILERS.iter().any(|start| self.line.starts_with(start)) {
-            self.left.extend_from_slice(b"TE: trailers\r\n");
-        }
-        self.line.clear();
     }
 }
 
@@ -154,7 +166,9 @@ mod tests {
         for padding in (PIECE - 64..PIECE).map(|length| "x".repeat(length)) {
             let request = |headers: &str| format!("POST /{padding} HTTP/1.1\r\n{headers}\r\n{go}");
             assert_eq!(read(request(go).as_bytes(), 999).await, request(&format!("{go}TE: trailers\r\n")));
-            assert_eq!(read(request(curl).as_bytes(), 999).await, request(curl));
+            for headers in [curl, &format!("{go}X-Forwarded-For: 10.0.0.1\r\n")] {
+                assert_eq!(read(request(headers).as_bytes(), 999).await, request(headers));
+            }
         }
     }
 }

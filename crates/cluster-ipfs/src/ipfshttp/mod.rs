@@ -364,13 +364,19 @@ mod tests {
         let parts =
             Parts { rpc: Rpc::new(PeerId::random()), clock: Arc::new(ManualClock::default()), metrics: Arc::default() };
         let connector = IpfsHttp::new(config, parts).expect("an address");
+        let own = connector.id().await.expect("an answer").id.expect("an ID").to_string();
         let addresses =
-            [(1, KNOWN), (2, NEW), (3, NEW)].map(|(port, id)| format!("/ip4/127.0.0.1/tcp/{port}/p2p/{id}"));
+            [(1, KNOWN), (2, NEW), (3, NEW), (4, &own)].map(|(port, id)| format!("/ip4/127.0.0.1/tcp/{port}/p2p/{id}"));
         let add = |addresses: &[String]| {
             let arguments: Vec<String> = addresses.iter().map(|address| format!("arg={}", escape(address))).collect();
             format!("POST /api/v0/swarm/peering/add?{}", arguments.join("&"))
         };
-        for call in ["POST /api/v0/swarm/peering/ls".to_owned(), add(&addresses[..1]), add(&addresses[1..])] {
+        for call in [
+            "POST /api/v0/swarm/peering/ls".to_owned(),
+            add(&addresses[..1]),
+            add(&addresses[1..3]),
+            add(&addresses[3..]),
+        ] {
             let body = format!("{{\"Peers\":[{{\"ID\":\"{KNOWN}\"}}]}}").into();
             kubo.world().scripted.insert(call, Scripted { status: 200, headers: Vec::new(), body });
         }
@@ -378,6 +384,7 @@ mod tests {
         let parsed = addresses.each_ref().map(|address| address.parse().expect("an address"));
         connector.connect_swarms(&parsed).await.expect("asked");
 
-        assert_eq!(kubo.world().scripted.keys().collect::<Vec<_>>(), [&add(&addresses[..1])], "the unused answers");
+        let unused = |addresses| kubo.world().scripted.contains_key(&add(addresses));
+        assert_eq!([&addresses[..1], &addresses[1..3], &addresses[3..]].map(unused), [true, false, true]);
     }
 }

@@ -4,6 +4,7 @@
 //! before, or is in its peering list. So the daemons of the members are added to this list, which Kubo keeps in memory.
 
 use super::{IpfsHttp, escape};
+use cluster_component::component::IpfsConnector;
 use cluster_component::errors::ConnectorError;
 use cluster_types::Multiaddr;
 use futures::{StreamExt, stream};
@@ -57,7 +58,9 @@ impl IpfsHttp {
         }
         let listed = self.daemon.call("swarm/peering/ls", self.timeout()).await?;
         let listed = Self::read::<Peering>("swarm/peering/ls", &listed)?.peers.unwrap_or_default();
-        by_daemon.retain(|id, _| listed.iter().all(|entry| entry.id != *id));
+        // The members include this peer, and Kubo would dial itself again and again.
+        let own = self.id().await?.id.map(|id| id.to_string());
+        by_daemon.retain(|id, _| Some(id) != own.as_ref() && listed.iter().all(|entry| entry.id != *id));
         let mut result = Ok(());
         // Kubo refuses a whole call if it does not know the protocols of one address.
         for arguments in by_daemon.values().take(PEERING_MAX.saturating_sub(listed.len())) {
