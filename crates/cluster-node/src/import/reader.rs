@@ -15,6 +15,8 @@ pub(super) const PIN_BYTES_MAX: usize = 8 << 20;
 /// Reads as many pins at a time as are complete in its buffer.
 pub(super) struct PinReader<R> {
     input: R,
+    /// How many bytes it reads at a time.
+    step_bytes: u64,
     buffer: Vec<u8>,
     /// How many lines came before the buffer.
     lines: usize,
@@ -33,7 +35,14 @@ enum Place {
 
 impl<R: Read> PinReader<R> {
     pub(super) fn new(input: R) -> Self {
-        Self { input, buffer: Vec::new(), lines: 0, pins: 0, place: Place::OutsideArray }
+        Self {
+            input,
+            step_bytes: INPUT_BYTES as u64,
+            buffer: Vec::new(),
+            lines: 0,
+            pins: 0,
+            place: Place::OutsideArray,
+        }
     }
 
     /// How many pins were read.
@@ -43,7 +52,7 @@ impl<R: Read> PinReader<R> {
 
     /// Reads more input, and calls `each` for every complete pin. Returns `false` at the end.
     pub(super) fn next_pins(&mut self, each: &mut dyn FnMut(Pin)) -> Result<bool, OfflineError> {
-        let has_more = self.input.by_ref().take(INPUT_BYTES as u64).read_to_end(&mut self.buffer)? > 0;
+        let has_more = self.input.by_ref().take(self.step_bytes).read_to_end(&mut self.buffer)? > 0;
         let mut at = 0;
         loop {
             let rest = self.buffer[at..].trim_ascii_start();
@@ -72,7 +81,11 @@ impl<R: Read> PinReader<R> {
 
     /// Returns the pin that begins here, and its length. `None`: its end is not read yet.
     fn pin_at(&self, at: usize, has_more: bool) -> Result<Option<(Pin, usize)>, OfflineError> {
-        let text = &self.buffer[at..];
+        let mut text = &self.buffer[at..];
+        // The parser takes a number that is cut off, such as `-` or `1.`, for an invalid one.
+        while let ([rest @ .., b'-' | b'+' | b'.' | b'e' | b'E'], true) = (text, has_more) {
+            text = rest;
+        }
         let read = first(text).or_else(|_| {
             // Skipping a value does not check its encoding.
             let (IgnoredAny, length) = first(text)?;
@@ -80,7 +93,7 @@ impl<R: Read> PinReader<R> {
         });
         match read.map_err(|error: serde_json::Error| (error.is_eof() && has_more, error)) {
             Ok(read) => Ok(Some(read)),
-            Err((true, _)) if text.len() <= PIN_BYTES_MAX => Ok(None),
+            Err((true, _)) if self.buffer.len() - at <= PIN_BYTES_MAX => Ok(None),
             Err((true, _)) => Err(self.invalid(at, &format!("it is larger than {PIN_BYTES_MAX} bytes"))),
             Err((false, error)) => {
                 // Skipping has less exact errors.
@@ -103,9 +116,27 @@ impl<R: Read> PinReader<R> {
     }
 }
 
-/// Returns the first value of a text that is not blank, and its length.
+/// Returns the first value of a text, and its length.
 fn first<T: DeserializeOwned>(text: &[u8]) -> serde_json::Result<(T, usize)> {
     let mut values = serde_json::Deserializer::from_slice(text).into_iter();
     let value = values.next().unwrap_or_else(|| serde_json::from_slice(text))?;
     Ok((value, values.byte_offset()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_buffer_can_end_anywhere_in_a_pin() {
+        let pin = r#"{"name":"Köln \u00e4","max_depth":-1,"other":[-1.5e+3,true,null],"cid":"bafkqaaa"}"#;
+        let utf8 = format!("{pin}\n[{pin}, {pin}]");
+        for input in [utf8.chars().map(|c| u8::try_from(c).unwrap()).collect(), utf8.into_bytes()] {
+            for step_bytes in 1..100 {
+                let (mut reader, mut names) = (PinReader { step_bytes, ..PinReader::new(&input[..]) }, Vec::new());
+                while reader.next_pins(&mut |pin| names.push(pin.options.name)).unwrap() {}
+                assert_eq!(names, ["Köln ä"; 3], "{step_bytes}");
+            }
+        }
+    }
 }
