@@ -11,7 +11,7 @@ use cluster_core::pinset::leaving::{KEPT, Report, StillNeeded, may_leave};
 use cluster_core::tracker::machine::{Aim, Event, read};
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
 use cluster_types::drain::count_waiting;
-use cluster_types::store::Table;
+use cluster_types::store::{DatastoreReadExt, Table};
 use cluster_types::{Cid, PeerId, Pin, Surplus, Timestamp, TrackerStatus};
 use futures::StreamExt;
 use parking_lot::{Mutex, MutexGuard};
@@ -25,8 +25,15 @@ use tokio::sync::Notify;
 /// A peer that did not answer is not asked again for this time, because many pins may wait for its answer.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// How many CIDs are asked about before the confirmed ones are unpinned.
+/// How many CIDs are asked about at a time.
 const ITEMS_AT_ONCE: usize = 1_000;
+
+/// While this many confirmed CIDs wait to be unpinned, no more are asked about. They wait behind the retries of unconfirmed
+/// ones, so with a small limit a large drain would spend its time on those.
+const CONFIRMED_MAX: usize = 10_000;
+
+/// How often it is checked whether there are fewer.
+const UNPINNED_CHECK: Duration = Duration::from_millis(100);
 
 /// The maximum number of pins whose progress at other peers is remembered.
 const FETCHED_MAX: usize = 10_000;
@@ -45,7 +52,7 @@ const ROUND_MIN: Duration = Duration::from_secs(1);
 /// The longest such wait.
 const ROUND_MAX: Duration = Duration::from_secs(30);
 
-/// The minimum wait after a round, as a multiple of its duration.
+/// The minimum wait after a round, as a multiple of the time that it spent on pins that are not confirmed yet.
 const REST: u32 = 4;
 
 /// What the other peers have said about pins that belong to them.
@@ -147,7 +154,7 @@ impl TrackerShell {
                 wait = if round.confirmed > 0 { ROUND_MIN } else { (wait * 5 / 4).min(ROUND_MAX) };
                 // Pins that come in the meantime are asked about at once, but a long round is not repeated all the
                 // time.
-                let rest = took * REST;
+                let rest = (took * REST).mul_f64(round.kept as f64 / (round.kept + round.confirmed) as f64);
                 sleep(&*self.parts.clock, rest).await;
                 let _either = in_time(&*self.parts.clock, wait, self.confirmations.needed.notified()).await;
             }
@@ -158,7 +165,7 @@ impl TrackerShell {
     async fn ask_about_surplus(self: &Arc<Self>) -> Result<Round, TrackerError> {
         let (mut round, mut after, begun) = (Round::default(), vec![Class::Unpin as u8], self.now());
         loop {
-            let rows = self.surplus_after(Class::Unpin, &mut after)?;
+            let rows = self.surplus_after(&mut after)?;
             if rows.is_empty() {
                 return Ok(round);
             }
@@ -187,8 +194,8 @@ impl TrackerShell {
             }
             self.apply(events)?;
             // Confirmed CIDs are unpinned first, so that confirmations do not become too old.
-            while self.confirmations.confirmed().len() >= ITEMS_AT_ONCE {
-                sleep(&*self.parts.clock, ROUND_MIN).await;
+            while self.confirmations.confirmed().len() >= CONFIRMED_MAX {
+                sleep(&*self.parts.clock, UNPINNED_CHECK).await;
                 let now = self.now();
                 self.confirmations.confirmed().retain(|_, (_, at)| now < at.saturating_add(CONFIRMED_FOR));
             }
@@ -210,9 +217,9 @@ impl TrackerShell {
         }
     }
 
-    /// The next pins in a queue that belong to other peers, with their rows. `after` is the key of the last one.
-    fn surplus_after(&self, class: Class, after: &mut Vec<u8>) -> Result<Vec<(Cid, Row)>, TrackerError> {
-        let end = [class as u8 + 1];
+    /// The next pins to unpin that belong to other peers, with their rows. `after` is the key of the last one.
+    fn surplus_after(&self, after: &mut Vec<u8>) -> Result<Vec<(Cid, Row)>, TrackerError> {
+        let end = [Class::Unpin as u8 + 1];
         loop {
             let (mut cids, mut last) = (Vec::with_capacity(ITEMS_AT_ONCE), None);
             self.parts.store.scan(
@@ -269,22 +276,26 @@ impl TrackerShell {
         let (mut surplus, fetched) = (Surplus::default(), self.confirmations.fetched().clone());
         // While rows may be behind the pinset, as after a start or on a full disk, there may be more.
         surplus.pins += u64::from(!self.compared.load(Ordering::Acquire));
+        let (store, mut failure) = (&*self.parts.store, None);
         for class in [Class::Unpin, Class::Kept] {
-            let mut after = vec![class as u8];
-            loop {
-                let rows = self.surplus_after(class, &mut after)?;
-                if rows.is_empty() {
-                    break;
+            // One scan, which sees a snapshot: a retry moves a pin to the end of its queue, where a later scan would count it again.
+            store.scan_prefix(Table::Attention, &[class as u8], &mut |key, _| {
+                let Some((_, _, cid)) = read_attention_key(key) else { return ControlFlow::Continue(()) };
+                match read(store, &cid) {
+                    Ok(Some(row)) if row.status == TrackerStatus::REMOTE => {
+                        surplus.pins += 1;
+                        let has = fetched.get(&cid).copied().unwrap_or_default();
+                        surplus.bytes += row.size.map_or(0, |size| size.bytes.saturating_sub(has));
+                        let reason =
+                            if row.error.is_empty() { "other peers are about to fetch them" } else { &row.error };
+                        count_waiting(&mut surplus.waiting, reason, cid);
+                    }
+                    Ok(_) => {}
+                    Err(error) => failure = Some(error),
                 }
-                for (cid, row) in rows {
-                    surplus.pins += 1;
-                    let has = fetched.get(&cid).copied().unwrap_or_default();
-                    surplus.bytes += row.size.map_or(0, |size| size.bytes.saturating_sub(has));
-                    let reason = if row.error.is_empty() { "other peers are about to fetch them" } else { &row.error };
-                    count_waiting(&mut surplus.waiting, reason, cid);
-                }
-            }
+                if failure.is_none() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
         }
-        Ok(surplus)
+        failure.map_or(Ok(surplus), |error| Err(error.into()))
     }
 }
