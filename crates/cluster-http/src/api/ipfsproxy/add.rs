@@ -44,9 +44,9 @@ pub(super) async fn add(proxy: &Proxy, request: ProxyRequest, body: RequestBody)
     let added = outlast::stream(added.map_ok(move |added| written(files.named(added, cids), cids)));
     let failure = |failed: ClusterError| request.error(StatusCode::INTERNAL_SERVER_ERROR, failed.to_string());
     let mut response = if streamed {
-        rest_add::as_lines(added, request.ending(), |line| (line.name + "\n").into_bytes(), failure).await
+        rest_add::as_lines(added, request.ending(), |line| [line, b"\n".to_vec()].concat(), failure).await
     } else {
-        rest_add::as_array(added, |line| line.name.into_bytes(), failure).await
+        rest_add::as_array(added, |line| line, failure).await
     };
     let headers = response.headers_mut();
     headers.extend(request.headers);
@@ -95,12 +95,11 @@ struct Line {
     size: Option<String>,
 }
 
-/// Writes a line as JSON. The result is in the field `name`, because the writers of the REST API take only `Added`, and
-/// functions without state.
-fn written(added: Added, cids: CidFormat) -> Added {
+/// Writes a line as JSON.
+fn written(added: Added, cids: CidFormat) -> Vec<u8> {
     let (bytes, size) = ((added.bytes > 0).then_some(added.bytes), (added.size > 0).then(|| added.size.to_string()));
     let line = Line { name: added.name, hash: added.cid.map(|cid| cids.text(cid)), bytes, size };
-    Added { name: String::from_utf8_lossy(&cluster_types::json::to_go_json(&line)).into_owned(), ..Added::default() }
+    cluster_types::json::to_go_json(&line)
 }
 
 /// The paths of the files that the adder has taken, and whose last line has not come yet. The adder's queue of lines

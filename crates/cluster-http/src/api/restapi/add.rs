@@ -7,7 +7,7 @@ use crate::api::common::multipart;
 use crate::server::{Ending, RequestBody, WAITING_BYTES_MAX, ahead_of_client, buffered, chunked};
 use bytes::Bytes;
 use cluster_component::errors::ClusterError;
-use cluster_types::{Added, pin_query};
+use cluster_types::pin_query;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, RETRY_AFTER, TRAILER};
@@ -57,10 +57,10 @@ pub(crate) fn later(mut refused: Answer) -> Answer {
 /// Responds with a line for each entry, as soon as it is added; `write` makes the line. For a client that does not
 /// accept trailers, an error before the first line becomes a response with a status, which `failure` makes. Once the
 /// status is sent, such a client can see an error only because the body is cut off.
-pub(crate) async fn as_lines(
-    mut added: BoxStream<'static, Result<Added, ClusterError>>,
+pub(crate) async fn as_lines<T: Send + 'static>(
+    mut added: BoxStream<'static, Result<T, ClusterError>>,
     ending: Ending,
-    write: fn(Added) -> Vec<u8>,
+    write: fn(T) -> Vec<u8>,
     failure: impl FnOnce(ClusterError) -> Answer,
 ) -> Answer {
     if !ending.takes_trailers {
@@ -78,7 +78,7 @@ pub(crate) async fn as_lines(
 }
 
 /// Joins the lines that are ready into one chunk. If there is an error, it follows the chunk.
-fn joined(ready: Vec<Result<Added, ClusterError>>, write: fn(Added) -> Vec<u8>) -> Vec<Result<Bytes, String>> {
+fn joined<T>(ready: Vec<Result<T, ClusterError>>, write: fn(T) -> Vec<u8>) -> Vec<Result<Bytes, String>> {
     let (mut lines, mut out) = (Vec::new(), Vec::new());
     for item in ready {
         match item {
@@ -97,9 +97,9 @@ fn joined(ready: Vec<Result<Added, ClusterError>>, write: fn(Added) -> Vec<u8>) 
 
 /// Answers when everything is done: with an array, or with an error and its status. If there are no entries, the
 /// response is `null`, as in the reference.
-pub(crate) async fn as_array(
-    mut added: BoxStream<'static, Result<Added, ClusterError>>,
-    write: fn(Added) -> Vec<u8>,
+pub(crate) async fn as_array<T>(
+    mut added: BoxStream<'static, Result<T, ClusterError>>,
+    write: fn(T) -> Vec<u8>,
     failure: impl FnOnce(ClusterError) -> Answer,
 ) -> Answer {
     let mut body = Vec::new();
