@@ -136,6 +136,7 @@ mod tests {
     use cluster_component::trace::Tracer;
     use cluster_testkit::tasks::TokioSpawn;
     use cluster_testkit::{ManualClock, eventually};
+    use cluster_types::Added;
     use cluster_types::{AddParams, PeerId};
     use http_body_util::BodyExt;
     use multiaddr::Protocol;
