@@ -73,10 +73,10 @@ impl PinType {
     /// All types, in the order of their bits.
     pub const ALL: [PinType; 5] = [PinType::Bad, PinType::Data, PinType::Meta, PinType::ClusterDag, PinType::Shard];
 
-    /// The type with this name, in any letter case. An unknown name is [`PinType::Bad`].
+    /// The type with this name. An unknown name is [`PinType::Bad`].
     #[must_use]
     pub fn from_word(word: &str) -> Self {
-        Self::ALL.into_iter().find(|kind| kind.as_str().eq_ignore_ascii_case(word.trim())).unwrap_or(PinType::Bad)
+        Self::ALL.into_iter().find(|kind| kind.as_str() == word).unwrap_or(PinType::Bad)
     }
 }
 
@@ -92,7 +92,8 @@ impl Serialize for PinType {
 
 impl<'de> Deserialize<'de> for PinType {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self::from_word(&std::borrow::Cow::<str>::deserialize(deserializer)?))
+        // An edited export must not turn a pin into one of no type.
+        Ok(Self::from_word(&std::borrow::Cow::<str>::deserialize(deserializer)?.trim().to_ascii_lowercase()))
     }
 }
 

@@ -27,11 +27,13 @@ fn a_peer_reads_its_files_in_every_encoding() {
         for name in ["service.json", "identity.json"] {
             save(name, &std::fs::read_to_string(home.path().join(name)).unwrap().replace("\"default\"", "\"Köln\""));
         }
-        save("pins", "[\n{\"cid\": \"bafkqaaa\", \"name\": \"Köln\"}\n]\n");
+        save("pins", "[\n{\"cid\": \"bafkqaaa\", \"name\": \"Köln\", \"type\": \"PIN\"}\n]\n");
 
         run(&["state", "import", "-f", "pins"]);
 
         assert_eq!(run(&["config", "secret"]).trim(), SECRET);
-        assert!(run(&["config", "show"]).contains("Köln") && run(&["state", "export"]).contains("\"name\":\"Köln\""));
+        assert!(run(&["config", "show"]).contains("Köln"));
+        let pin: serde_json::Value = serde_json::from_str(&run(&["state", "export"])).unwrap();
+        assert_eq!([&pin["name"], &pin["type"]], ["Köln", "pin"]);
     }
 }

@@ -12,8 +12,8 @@ fn words(invitation: &[String]) -> Vec<&str> {
 /// Adds a file, and returns its CID.
 fn add(host: &Host, content: &str) -> String {
     let file = host.home.path().join("file");
-    std::fs::write(&file, content).unwrap();
-    let added = host.run(ctl(), &["add", "-Q", file.to_str().unwrap()]);
+    std::fs::write(&file, content).expect("written");
+    let added = host.run(ctl(), &["add", "-Q", file.to_str().expect("a path")]);
     assert_eq!(added.code, 0, "{added:?}");
     added.stdout.trim().to_owned()
 }

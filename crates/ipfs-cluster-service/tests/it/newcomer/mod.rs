@@ -25,7 +25,7 @@ impl<'a> Host<'a> {
     fn new(machines: &'a Machines, number: u8) -> Self {
         let name = format!("m{number}");
         machines.add(&name, &format!("10.0.0.{number}"));
-        Self { machines, name, home: tempfile::tempdir().unwrap() }
+        Self { machines, name, home: tempfile::tempdir().expect("a folder") }
     }
 
     fn command(&self, mut program: Command, args: &[&str]) -> Command {
@@ -42,11 +42,11 @@ impl<'a> Host<'a> {
 
     /// Starts a program with this input. Both of its outputs go to one file.
     fn start(&self, program: Command, args: &[&str], input: &str) -> Terminal {
-        let (file, path) = tempfile::NamedTempFile::new_in(self.home.path()).unwrap().keep().unwrap();
+        let (file, path) = tempfile::NamedTempFile::new_in(self.home.path()).expect("a file").keep().expect("kept");
         let mut command = self.command(program, args);
-        command.stdin(Stdio::piped()).stdout(file.try_clone().unwrap()).stderr(file);
+        command.stdin(Stdio::piped()).stdout(file.try_clone().expect("a second handle")).stderr(file);
         let mut child = command.spawn().expect("the program starts");
-        let _need_not_read = child.stdin.take().unwrap().write_all(input.as_bytes());
+        let _need_not_read = child.stdin.take().expect("piped").write_all(input.as_bytes());
         Terminal { child, path }
     }
 
@@ -80,7 +80,7 @@ struct Terminal {
 
 impl Terminal {
     fn text(&self) -> String {
-        std::fs::read_to_string(&self.path).unwrap()
+        std::fs::read_to_string(&self.path).expect("text")
     }
 
     fn until_up(self) -> Self {
@@ -97,7 +97,7 @@ impl Terminal {
 
     /// Waits until it has failed, and returns its output.
     fn failure(mut self) -> String {
-        let status = eventually(|| self.child.try_wait().unwrap().ok_or_else(|| self.text()));
+        let status = eventually(|| self.child.try_wait().expect("a child").ok_or_else(|| self.text()));
         assert_eq!(status.code(), Some(1), "{}", self.text());
         self.text()
     }

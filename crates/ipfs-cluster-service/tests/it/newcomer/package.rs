@@ -9,7 +9,7 @@ use std::process::Command;
 /// The package with this extension. `None`: the test is skipped.
 fn package(extension: &str) -> Option<PathBuf> {
     let folder = std::env::var_os("IPFS_CLUSTER_TEST_PACKAGES").and_then(|folder| std::fs::read_dir(folder).ok());
-    let mut paths = folder.into_iter().flatten().map(|entry| entry.unwrap().path());
+    let mut paths = folder.into_iter().flatten().map(|entry| entry.expect("an entry").path());
     let found = paths.find(|path| path.extension().is_some_and(|found| found == extension));
     if found.is_none() {
         cluster_testkit::skip(format!("IPFS_CLUSTER_TEST_PACKAGES names no folder with a .{extension}"));
@@ -20,7 +20,7 @@ fn package(extension: &str) -> Option<PathBuf> {
 /// A shell that finds the programs in this folder.
 fn shell(programs: &Path) -> Command {
     let mut command = Command::new("sh");
-    command.env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").unwrap()));
+    command.env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").expect("set")));
     command.env("CLUSTER_MDNSINTERVAL", "0s");
     command
 }
