@@ -23,6 +23,9 @@ use std::time::Duration;
 /// The timeout for a member's report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long the list of queued pins can pause before the report is made without them.
+const QUEUED_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// How often two pinsets are compared before they count as different. A change takes a moment to reach all peers.
 const COMPARED_MAX: usize = 5;
 
@@ -83,7 +86,13 @@ impl MainCluster {
         health.peers = self.member_healths(&present).await?;
         health.below_minimum = self.count_copies().await?;
         self.examine_oldest(&mut health.below_minimum, &present).await?;
-        Arc::clone(&self).examine_items(&mut health, &present).await?;
+        // Just after a start, a peer reads its whole pinset to list queued pins. The report does not wait for that.
+        let (all, mut with_queued) = (NOT_HELD | FAILED, health.clone());
+        if Arc::clone(&self).examine_items(&mut with_queued, &present, all, Some(QUEUED_WAIT_MAX)).await? {
+            health = with_queued;
+        } else {
+            Arc::clone(&self).examine_items(&mut health, &present, FAILED | TrackerStatus::PINNING, None).await?;
+        }
         for peer in &self.draining() & &present {
             health.drains.extend(self.drain_member(peer, None).await.ok());
         }
@@ -191,16 +200,20 @@ impl MainCluster {
         Ok(())
     }
 
-    /// Counts the errors and the missing copies that the members report.
+    /// Counts the errors and the missing copies among the pins with these statuses. Returns `false` if their list pauses for
+    /// longer than `pause_max`.
     async fn examine_items(
         self: Arc<Self>,
         health: &mut ClusterHealth,
         present: &BTreeSet<PeerId>,
-    ) -> Result<(), ClusterError> {
+        statuses: TrackerStatus,
+        pause_max: Option<Duration>,
+    ) -> Result<bool, ClusterError> {
         let (now, mut examined) = (self.parts.clock.now().wall, 0);
-        let (mut pages, mut answering) =
-            (Arc::clone(&self).list_status(TrackerStatus(NOT_HELD.0 | FAILED.0)), present.clone());
-        while let Some(page) = pages.next().await {
+        let (mut pages, mut answering) = (Arc::clone(&self).list_status(statuses), present.clone());
+        while examined < ITEMS_MAX {
+            let Some(page) = in_time(&*self.parts.clock, pause_max, pages.next()).await else { return Ok(false) };
+            let Some(page) = page else { break };
             let mut incomplete = Vec::new();
             for item in page? {
                 examined += 1;
@@ -222,11 +235,8 @@ impl MainCluster {
                     note_oldest(&mut health.below_minimum, &pin);
                 }
             }
-            if examined >= ITEMS_MAX {
-                break;
-            }
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Counts the copies that former holders keep until the new ones are complete, as during a drain. A peer that does not
