@@ -40,6 +40,14 @@ impl MainCluster {
         *self.unheard_until.lock() = until;
     }
 
+    /// Returns when no metrics are on their way, so that a peer that has just started knows who is present.
+    pub(super) async fn wait_for_metrics(&self) -> Result<(), ClusterError> {
+        while self.are_metrics_coming(&self.choice().await?)? {
+            sleep(&*self.parts.clock, LOOKED_FOR_EVERY).await;
+        }
+        Ok(())
+    }
+
     /// Whether metrics of a peer that could take pins are on their way.
     fn are_metrics_coming(&self, choice: &Choice) -> Result<bool, ClusterError> {
         if self.parts.clock.now().mono >= *self.unheard_until.lock() {

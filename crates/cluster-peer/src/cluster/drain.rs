@@ -244,8 +244,16 @@ impl MainCluster {
 
     /// How many pins are allocated to this peer by name.
     fn allocated_here(&self) -> Result<u64, ClusterError> {
-        let (me, placements) = (self.parts.rpc.me(), self.state.placements()?);
-        Ok(placements.iter().filter(|(placement, _)| placement.peers.contains(&me)).map(|(_, pins)| pins).sum())
+        self.allocated_to(&[self.parts.rpc.me()].into())
+    }
+
+    /// How many pins are allocated to any of these peers by name.
+    pub(super) fn allocated_to(&self, peers: &BTreeSet<PeerId>) -> Result<u64, ClusterError> {
+        if peers.is_empty() {
+            return Ok(0);
+        }
+        let placements = self.state.placements()?.into_iter();
+        Ok(placements.filter(|(at, _)| at.peers.iter().any(|peer| peers.contains(peer))).map(|(_, pins)| pins).sum())
     }
 
     /// Changes whether a member is draining, or only returns its progress.

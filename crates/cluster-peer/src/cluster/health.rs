@@ -81,6 +81,7 @@ impl MainCluster {
     }
 
     pub(super) async fn report_health(self: Arc<Self>) -> Result<ClusterHealth, ClusterError> {
+        self.wait_for_metrics().await?;
         let present = self.members_present().await?;
         let mut health = ClusterHealth { pins: self.state.len()?, ..ClusterHealth::default() };
         health.peers = self.member_healths(&present).await?;

@@ -15,17 +15,23 @@ const DRAINING_AFTER: Duration = Duration::from_secs(60);
 /// How often this peer looks at the pings of the others.
 const WATCHED_EVERY: Duration = Duration::from_secs(2);
 
+/// While pins are allocated to draining peers, the task that moves them is woken at least this often.
+const REMINDED_EVERY: Duration = Duration::from_secs(30);
+
 impl MainCluster {
-    /// Wakes the task that moves pins when a member starts or stops draining, and finishes removals.
+    /// Wakes the task that moves pins when a member starts or stops draining, and finishes removals. A draining peer can also
+    /// get pins later: from a member that has not heard of the drain, or during a pause of the drain that this peer missed.
     pub(super) async fn watch_members(self: Arc<Self>) {
-        let mut known = BTreeSet::new();
+        let (mut known, mut known_pins, mut woken_at) = (BTreeSet::new(), 0, Duration::ZERO);
         loop {
             sleep(&*self.parts.clock, WATCHED_EVERY).await;
-            let draining = self.draining();
-            if draining != known {
+            let (draining, now) = (self.draining(), self.parts.clock.now().mono);
+            let pins = self.allocated_to(&draining).unwrap_or(known_pins);
+            if draining != known || pins > known_pins || pins > 0 && now >= woken_at + REMINDED_EVERY {
                 self.drains.notify_one();
-                known = draining;
+                woken_at = now;
             }
+            (known, known_pins) = (draining, pins);
             let Ok(present) = self.members_present().await else { continue };
             self.seen.lock().extend(&present);
             self.absences.lock().retain(|peer, _| !present.contains(peer));

@@ -54,3 +54,13 @@ fn a_new_pin_whose_only_holder_was_removed_is_critical_while_it_is_retried() {
     cluster.run(60);
     assert_eq!(health(&cluster), (Condition::Critical, 1, 1));
 }
+
+#[test]
+fn a_peer_that_has_just_started_does_not_report_the_others_as_lost() {
+    let mut cluster = with_one_copy();
+    cluster.crash(0);
+
+    cluster.change(0, super::peer::Peer::start);
+
+    assert_eq!(health(&cluster), (Condition::Ok, 0, 0));
+}

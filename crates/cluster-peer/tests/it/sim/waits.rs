@@ -118,3 +118,19 @@ fn an_order_to_drain_is_not_acknowledged_while_the_disk_can_have_another_one() {
 
     order(&cluster, DrainOrder::Cancel).expect_err("the removal could go on after a restart");
 }
+
+/// The other member looks at the pings every two seconds, and can miss such a pause.
+#[test]
+fn a_pin_from_a_short_pause_of_a_drain_is_moved() {
+    let cluster = Cluster::of(2, &setup(1, 1));
+    let order = |order| cluster.ask(1, move |c| async move { c.drain(order).await }).expect("known").state;
+    order(Some(DrainOrder::Drain));
+    cluster.run(21);
+
+    order(Some(DrainOrder::Cancel));
+    assert_eq!(cluster.pin_at(1, 1, cluster.id(1)).allocations, [cluster.id(1)]);
+    order(Some(DrainOrder::Drain));
+    cluster.run(30);
+
+    assert_eq!(order(None), DrainState::Drained);
+}
