@@ -305,7 +305,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Some((_, bytes)) => (bytes * 2).min(MESSAGE_BYTES),
         };
         self.last_message = Some((start, bytes));
-        self.entries(start..end, bytes).map_err(reading)
+        let mut entries = self.entries(start..end, bytes).map_err(reading)?;
+        // A leader that was deposed may purge its log while it is still sending. The engine would send what is left as if
+        // it began at `start`, and the receiver would store a log with a hole. It treats no entries as a heartbeat.
+        let whole = entries.iter().zip(start..).take_while(|(entry, index)| entry.log_id.index == *index).count();
+        entries.truncate(whole);
+        Ok(entries)
     }
 }
 
@@ -388,6 +393,19 @@ mod tests {
         }
 
         assert_eq!(counts, [1, 1, 1, 1, 1, 2, 4, 8, 16, 8, 4, 8]);
+    }
+
+    #[tokio::test]
+    async fn entries_behind_purged_ones_are_not_sent_in_their_place() {
+        let mut log = LogStore::new(Arc::new(MemoryStore::new()));
+        let id = |index| LogId::new(CommittedLeaderId::new(1, Member::from(1)), index);
+        let entries: Vec<_> = (0..17).map(|index| Entry { log_id: id(index), payload: EntryPayload::Blank }).collect();
+        log.write_entries(&entries).expect("written");
+
+        log.purge(id(15)).await.expect("purged");
+
+        assert_eq!(log.limited_get_log_entries(10, 17).await.expect("read").len(), 0);
+        assert_eq!(log.limited_get_log_entries(16, 17).await.expect("read").len(), 1);
     }
 
     /// Many entries are removed in several batches, and the power may fail between two of them.

@@ -44,6 +44,12 @@ impl RaftConsensus {
                 Answer::Done
             }
             Message::Append { vote, prev_log_id, entries, leader_commit, .. } => {
+                // The engine does not check this, and would store a log with a hole.
+                let first = prev_log_id.map_or(0, |id| id.index.saturating_add(1));
+                let is_at = |(place, index): (u64, u64)| index.checked_sub(first) == Some(place);
+                if !(0..).zip(entries.iter().map(|entry| entry.log_id.index)).all(is_at) {
+                    return Ok(refused(&"entries of the raft log are missing in the message"));
+                }
                 let rpc = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
                 Answer::Append(running.engine.append_entries(rpc).await)
             }
