@@ -30,7 +30,7 @@ pub(super) struct Log {
     /// The blocks that have no row in the index yet.
     fresh: Vec<(Key, Location)>,
     unsynced_bytes: u64,
-    /// The number of appends so far. A sync covers all appends before it.
+    /// The number of appends and failed syncs so far. A sync covers all appends before it.
     ticket: u64,
     /// Whether a new segment was started since the last checkpoint.
     rolled: bool,
@@ -176,6 +176,8 @@ impl Log {
     /// Must be called when a sync of these segments has failed. Nobody knows which of their data is on the device, so
     /// nothing more is written to them.
     pub(super) fn give_up(&mut self, segments: &[(u32, Arc<File>)]) {
+        // Otherwise callers would get this failure again until the next append.
+        self.ticket += 1;
         let among = |active: &Active| segments.iter().any(|(number, _)| *number == active.number);
         if self.active.as_ref().is_some_and(among) {
             self.seal();

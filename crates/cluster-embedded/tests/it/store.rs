@@ -484,3 +484,22 @@ fn blocks_of_a_failed_sync_are_written_again_before_they_count_after_a_restart()
         assert!(has_all(&store, &earlier) && has_all(&store, &added));
     });
 }
+
+#[test]
+fn a_failed_sync_does_not_fail_later_callers_that_store_nothing_new() {
+    Disk::of_this_test(|disk| {
+        let (folder, index) = (tempfile::tempdir().expect("temp folder"), Arc::new(MemoryStore::new()));
+        let (store, (_, earlier), (_, added)) = (open(folder.path(), &index), blocks(1, 3_000), blocks(2, 3_000));
+        put(&store, &earlier);
+        let lease = store.lease();
+        disk.set(Some(DiskFault::FailingSyncs));
+        store.put(&added).expect("put");
+        store.commit(&lease).expect_err("the sync fails");
+        disk.set(None);
+
+        put(&store, &earlier);
+
+        store.commit(&lease).expect_err("the blocks of this caller are still lost");
+        assert!(has_all(&store, &earlier));
+    });
+}
