@@ -35,6 +35,25 @@ pub trait Subject {
     fn set_fault(&mut self, _fault: Option<Fault>) -> bool {
         false
     }
+
+    /// Cuts the power, damages what was written, and opens the store again. If the store refuses that, it stays as it was.
+    /// `place` chooses the bytes.
+    ///
+    /// # Errors
+    /// Why the store does not open.
+    fn damage(&mut self, _damage: Damage, _place: u64) -> Result<(), StoreError> {
+        self.crash();
+        Ok(())
+    }
+}
+
+/// What happens to stored bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Damage {
+    /// Some bytes that were written after the last sync are not stored. Later ones can be.
+    Torn,
+    /// A bit changes, also in synced data.
+    Flipped,
 }
 
 /// How a disk fails.
@@ -68,6 +87,7 @@ pub fn run(make: &mut dyn FnMut() -> Box<dyn Subject>) {
         ("loaded rows do not become durable before earlier changes", loaded_rows_are_no_earlier),
         ("a full disk refuses writes with a specific error, and serves reads", full_disk_serves_reads),
         ("a sync that succeeds covers what a failed one did not", failed_sync_loses_nothing),
+        ("torn and flipped bytes lose no synced row without an error", damage_is_noticed),
     ];
     for (name, check) in checks {
         let subject = make();
@@ -478,4 +498,22 @@ fn failed_sync_loses_nothing(mut subject: Box<dyn Subject>) {
     drop(store);
     subject.crash();
     assert_eq!(stored_keys(&*subject.store()), ["a", "b", "c"]);
+}
+
+fn damage_is_noticed(mut subject: Box<dyn Subject>) {
+    for (place, damage) in (0..12).zip([Damage::Torn, Damage::Flipped].into_iter().cycle()) {
+        let store = subject.store();
+        store.remove_range(T, Unbounded, Unbounded).expect("remove");
+        ["a", "b"].into_iter().for_each(|key| write_key(&*store, key).and_then(|()| store.sync()).expect("sync"));
+        ["c", "d", "e"].into_iter().for_each(|key| write_key(&*store, key).expect("write"));
+        drop(store);
+
+        match subject.damage(damage, place * 37) {
+            Ok(()) => {
+                let kept = stored_keys(&*subject.store()).concat();
+                assert!(kept.starts_with(b"ab") && b"abcde".starts_with(&kept), "{damage:?}: {kept:?}");
+            }
+            Err(error) => assert!(damage == Damage::Flipped && matches!(error, StoreError::Corrupt(_)), "{error}"),
+        }
+    }
 }

@@ -86,6 +86,18 @@ impl MemoryStore {
         Self::holding(kept)
     }
 
+    /// Simulates a power cut after which a batch is damaged: the one with this number, counted from the last batch that was
+    /// written. That is where the journal of a real store would end.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`] if that batch was synced. This store stays open then.
+    pub fn crash_damaging(&self, from_last: usize) -> Result<Self, StoreError> {
+        let whole = self.unsynced().checked_sub(from_last + 1);
+        whole
+            .map(|whole| self.crash_keeping(whole))
+            .ok_or_else(|| StoreError::Corrupt("a synced batch is damaged".into()))
+    }
+
     /// Closes this store in the regular way, as at the end of a process. The new store has everything.
     #[must_use]
     pub fn reopen(&self) -> Self {

@@ -1,6 +1,6 @@
 //! Runs the contract suite on both stores.
 
-use cluster_datastore::contract::{self, Fault, Subject};
+use cluster_datastore::contract::{self, Damage, Fault, Subject};
 use cluster_datastore::{FjallOptions, FjallStore, MemoryStore};
 use cluster_testkit::disk::{Disk, DiskFault, LostPages};
 use cluster_types::store::{Datastore, StoreError};
@@ -30,6 +30,12 @@ impl Subject for Memory {
         self.store.break_writes((fault == Some(Fault::Full)).then(|| StoreError::Full("test".into())));
         self.store.break_syncs((fault == Some(Fault::FailingSyncs)).then(|| StoreError::Io("test".into())));
         true
+    }
+
+    fn damage(&mut self, damage: Damage, place: u64) -> Result<(), StoreError> {
+        let batches = if damage == Damage::Torn { self.store.unsynced() } else { self.store.unsynced() + 2 };
+        self.store = Arc::new(self.store.crash_damaging(place as usize % batches)?);
+        Ok(())
     }
 }
 
@@ -76,6 +82,27 @@ impl Subject for OnDisk {
         super::fjall::copy(&self.folder.path().join("store"), &left.path().join("store"));
         self.store = Some(open(&left.path().join("store")));
         self.folder = left;
+    }
+
+    fn damage(&mut self, damage: Damage, place: u64) -> Result<(), StoreError> {
+        let left = tempfile::tempdir().expect("temporary folder");
+        let path = left.path().join("store");
+        super::fjall::copy(&self.folder.path().join("store"), &path);
+        let journal = super::fjall::journal(&path);
+        let mut bytes = std::fs::read(&journal).expect("read");
+        bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
+        // The store writes a mark after each sync. Its key is followed by its value and the end of its batch.
+        let synced = bytes.windows(7).rposition(|key| key == b"synced\xfe").expect("a mark") + 7 + 8 + 13;
+        let from = if damage == Damage::Torn { synced } else { 0 };
+        let at = from + place as usize % (bytes.len() - from);
+        match damage {
+            Damage::Torn => bytes[at..].iter_mut().take(20).for_each(|byte| *byte = 0),
+            Damage::Flipped => bytes[at] ^= 1 << (place % 8),
+        }
+        std::fs::write(&journal, bytes).expect("written");
+        self.store = Some(Arc::new(FjallStore::open(path, FjallOptions::default())?));
+        self.folder = left;
+        Ok(())
     }
 }
 
