@@ -4,7 +4,7 @@
 //! status     sort key of a CID                          → row (below)
 //! attention  class │ due, µs, 8 bytes │ sort key        → empty: this CID has work to do
 //! failed     sort key of a CID                          → empty: its status is an error
-//!            0                                          → empty: this table is complete
+//!            0                                          → this table is complete. The value is 1 if no pin lacks its row
 //!
 //! row:  status, 2 bytes │ class │ since, s, 8 bytes │ since, ns, 4 bytes │ attempts, 4 bytes │ due, µs, 8 bytes │
 //!       size, if it is known │ error text to the end      (numbers big-endian; class 0: no work to do)

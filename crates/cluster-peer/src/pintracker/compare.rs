@@ -51,7 +51,7 @@ impl TrackerShell {
             share.recount(ranks);
         }
         if compared.is_ok() {
-            self.note_failed_complete();
+            self.note_failed_complete(true);
         }
         self.compared.fetch_or(compared.is_ok(), Ordering::Release);
         compared.is_ok()

@@ -12,9 +12,13 @@ use std::collections::BTreeSet;
 use std::future::ready;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// This row says that the table is complete. It sorts before all others.
 const COMPLETE: &[u8] = &[0];
+
+/// The value of that row while no changes of the pinset were missed.
+const ALL_ROWS: &[u8] = &[1];
 
 impl TrackerShell {
     /// Whether [`list_failed`](Self::list_failed) finds all failed pins.
@@ -22,12 +26,26 @@ impl TrackerShell {
         Ok(self.parts.store.get(Table::Failed, COMPLETE)?.is_some())
     }
 
-    /// Notes that the table is complete.
-    pub(super) fn note_failed_complete(&self) {
-        if self.knows_failed() == Ok(false) {
+    /// Whether every pin had its row when the tracker last ran.
+    pub(super) fn had_all_rows(&self) -> Result<bool, StoreError> {
+        Ok(self.parts.store.get(Table::Failed, COMPLETE)?.is_some_and(|value| value == ALL_ROWS))
+    }
+
+    /// Notes that the table is complete, and whether every pin has its row.
+    pub(super) fn note_failed_complete(&self, has_all_rows: bool) {
+        let value = if has_all_rows { ALL_ROWS } else { &[] };
+        if self.parts.store.get(Table::Failed, COMPLETE).is_ok_and(|stored| stored.as_deref() != Some(value)) {
             let mut batch = Batch::new();
-            batch.put(Table::Failed, COMPLETE, Vec::new());
+            batch.put(Table::Failed, COMPLETE, value);
             self.log_store_error(self.parts.store.write(batch));
+        }
+    }
+
+    /// Notes that changes of the pinset were missed.
+    pub(super) fn note_missed_changes(&self) {
+        self.compared.store(false, Ordering::Release);
+        if self.had_all_rows() == Ok(true) {
+            self.note_failed_complete(false);
         }
     }
 

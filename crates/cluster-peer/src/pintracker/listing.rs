@@ -6,18 +6,11 @@ use super::shell::TrackerShell;
 use cluster_component::errors::{StateError, TrackerError};
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_core::tracker::machine::{Aim, Event, Kind, Tracker, read};
-use cluster_core::tracker::row::{Class, Row, sort_key_of_attention};
-use cluster_types::store::{StoreError, Table};
+use cluster_core::tracker::row::{Class, Row};
 use cluster_types::{Cid, Pin, PinInfo, PinInfoShort, Timestamp, TrackerStatus};
 use futures::StreamExt;
-use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-
-/// The number of queued and failed pins that may be sorted in memory to bring them into the listing order. This takes
-/// about 3 MB while a list is read. If there are more, the whole pinset is read instead, which is already in that
-/// order.
-const SORTED_MAX: usize = 32_768;
 
 impl TrackerShell {
     fn info(&self, cid: Cid, pin: Option<&Pin>, short: PinInfoShort) -> PinInfo {
@@ -137,28 +130,6 @@ impl TrackerShell {
         }
     }
 
-    /// The keys of all pins that are queued, in flight or failed, in the listing order. `None` if there are too many to
-    /// sort, or if some of them may not be in the index yet.
-    fn attention(&self) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
-        if !self.compared.load(Ordering::Acquire) || self.driven().rows.queued() > SORTED_MAX {
-            return Ok(None);
-        }
-        let mut keys = Vec::new();
-        if self.driven().rows.is_queue_empty()? {
-            return Ok(Some(keys));
-        }
-        self.parts.store.scan(Table::Attention, Bound::Unbounded, Bound::Unbounded, &mut |key, _| {
-            keys.extend(sort_key_of_attention(key).map(<[u8]>::to_vec));
-            if keys.len() <= SORTED_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
-        if keys.len() > SORTED_MAX {
-            return Ok(None);
-        }
-        keys.sort_unstable();
-        keys.dedup();
-        Ok(Some(keys))
-    }
-
     /// The pin of this CID. A damaged one counts as missing, so that it does not end a list.
     fn pin_if_readable(&self, cid: &Cid) -> Result<Option<Pin>, StateError> {
         match self.state.get(cid) {
@@ -223,6 +194,11 @@ impl TrackerShell {
             // The row is behind the pinset. Nobody must count on this copy, since it is about to be dropped.
             (Some(pin), Some(row)) if row.status == TrackerStatus::PINNED && self.aim(pin) == Aim::Remote => {
                 self.short(TrackerStatus::REMOTE, self.now(), "")
+            }
+            (Some(pin), Some(row))
+                if row.status == TrackerStatus::REMOTE && matches!(self.aim(pin), Aim::Pinned(_)) =>
+            {
+                self.short(TrackerStatus::PIN_QUEUED, pin.timestamp, &row.error)
             }
             (Some(pin), Some(row)) if row.waiting.is_none() && row.status == TrackerStatus::PINNED => {
                 self.ask_daemon(pin, Some(row)).await
@@ -290,35 +266,6 @@ impl TrackerShell {
                     Err(error) => return Some((Err(error), (this, None, page))),
                 }
             }
-        });
-        pages.boxed()
-    }
-
-    /// The status of CIDs that are queued, in flight or failed. The cost depends on their number, not on the size of
-    /// the pinset. For queued CIDs there are two exceptions: just after the start, when pins may have no row yet, and
-    /// when there are too many CIDs to sort.
-    pub(super) fn list_attention(self: Arc<Self>, filter: TrackerStatus) -> PageStream<PinInfo, TrackerError> {
-        let knows_failed = self.knows_failed();
-        if knows_failed == Ok(true) && !filter.intersects(TrackerStatus::QUEUED) {
-            return self.list_failed(filter);
-        }
-        let keys = match knows_failed.and_then(|_| self.attention()) {
-            Ok(Some(keys)) => keys,
-            Ok(None) => return self.list_all(filter, Gone::Listed),
-            Err(error) => return futures::stream::iter([Err(error.into())]).boxed(),
-        };
-        let pages = futures::stream::unfold((self, keys, 0), move |(this, keys, mut at)| async move {
-            while at < keys.len() {
-                let end = (at + PAGE_MAX).min(keys.len());
-                let page = this.listed(keys[at..end].iter().filter_map(|key| Cid::from_sort_key(key).ok()), filter);
-                // An error ends the list.
-                at = if page.is_ok() { end } else { keys.len() };
-                if !matches!(&page, Ok(infos) if infos.is_empty()) {
-                    return Some((page, (this, keys, at)));
-                }
-                tokio::task::yield_now().await;
-            }
-            None
         });
         pages.boxed()
     }

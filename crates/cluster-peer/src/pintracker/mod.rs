@@ -15,6 +15,7 @@ mod leaving;
 mod listing;
 pub mod maptracker;
 mod progress;
+mod queued;
 mod recent;
 mod rows;
 mod scans;

@@ -51,11 +51,6 @@ impl Rows {
         self.unwritten.changes.extend(batch.changes);
     }
 
-    /// At least how many pins are in the queue.
-    pub(super) fn queued(&self) -> usize {
-        self.queued
-    }
-
     /// Whether the queue is empty. A scan steps over every row that was recently deleted, so it is done only until it has
     /// found no row once.
     pub(super) fn is_queue_empty(&mut self) -> Result<bool, StoreError> {

@@ -34,7 +34,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_util::sync::CancellationToken;
@@ -427,14 +427,14 @@ impl TrackerShell {
                 }
                 PinsetChange::Resync => {
                     self.at_hand.forget_all();
-                    self.compared.store(false, Ordering::Release);
+                    self.note_missed_changes();
                     missed.get_or_insert_with(now);
                     None
                 }
             });
             let applied = self.apply(events);
             if applied.is_err() {
-                self.compared.store(false, Ordering::Release);
+                self.note_missed_changes();
                 missed.get_or_insert_with(now);
             }
             self.log_store_error(applied);
@@ -509,7 +509,7 @@ impl TrackerShell {
             tasks.spawn_until_stopped("tracker-share", Arc::clone(&self).adapt_share());
         }
         if self.has_no_rows() {
-            self.note_failed_complete();
+            self.note_failed_complete(false);
         }
         // Until the daemon has listed its pins, it may have CIDs without a row, even CIDs that leave the pinset in the
         // meantime.

@@ -1,6 +1,8 @@
 //! Tests trackers with failed pins, and with an index that cannot be written.
 
 use super::*;
+use cluster_core::tracker::row::{Class, Row, replace};
+use cluster_types::Timestamp;
 use cluster_types::store::DatastoreExt;
 use std::ops::Bound;
 
@@ -81,4 +83,35 @@ async fn a_copy_that_was_moved_while_the_disk_is_full_is_surplus_and_is_not_conf
 
     assert_eq!(tracker.surplus().await.map(|surplus| surplus.pins), Ok(1));
     assert_eq!(tracker.holds(vec![cid(1)]).await[0].status, TrackerStatus::REMOTE);
+}
+
+/// A pinset whose pins have rows, of which every `nth` is queued. Returns these, in the listing order.
+async fn queue_every(world: &World, nth: u64, count: u64) -> Vec<Cid> {
+    let (_, tasks) = world.start(on_disk).await;
+    until_idle().await;
+    tasks.stop().await;
+    let (mut batch, mut queued) = (Batch::new(), Vec::new());
+    for number in 0..count {
+        let waiting = number.is_multiple_of(nth).then_some((Class::Normal, number));
+        let status = if waiting.is_some() { TrackerStatus::PIN_QUEUED } else { TrackerStatus::PINNED };
+        let row = Row { status, since: Timestamp::ZERO, attempts: 0, waiting, size: None, error: String::new() };
+        replace(&mut batch, &cid(number), None, Some(&row));
+        queued.extend(waiting.map(|_| cid(number)));
+        world.consensus.change(PinsetChange::Pinned(Arc::new(pin(number, "")))).expect("pinned");
+    }
+    world.store.write(batch).expect("written");
+    queued.sort_by_cached_key(Cid::sort_key);
+    queued
+}
+
+#[tokio::test]
+async fn queued_pins_are_listed_without_reading_the_others_even_before_the_first_comparison() {
+    let world = World::new();
+    let queued = queue_every(&world, 100, 12_000).await;
+    let (tracker, before) = (Arc::new(on_disk(world.parts())) as Arc<dyn PinTracker>, world.store.scans());
+
+    assert!(listed(&tracker, TrackerStatus::PIN_QUEUED).await == queued);
+    assert_eq!(listed(&tracker, TrackerStatus::UNPIN_QUEUED).await, []);
+
+    assert_eq!(world.store.scans() - before, 4, "two for each list");
 }
