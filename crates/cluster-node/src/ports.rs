@@ -48,6 +48,19 @@ impl Clock for SystemClock {
     }
 }
 
+/// Creates the runtime of a peer. It has one thread more than there are cores, because one is kept free of work that can wait
+/// for the disk.
+///
+/// # Errors
+/// When the operating system refuses threads.
+pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        builder.worker_threads(std::thread::available_parallelism().map_or(1, usize::from) + 1);
+    }
+    builder.enable_all().build()
+}
+
 /// Runs tasks on a tokio runtime.
 #[derive(Debug)]
 pub struct TokioSpawn(tokio::runtime::Handle);

@@ -1,9 +1,12 @@
 //! Keeps the async threads free while the datastore waits for the disk, and measures its writes and syncs.
 //!
 //! The interface of the datastore is synchronous, and many components call it from their tasks. This wrapper hands the other
-//! tasks of the calling thread to a new one first. That takes longer than a read, or a write that only copies memory, so these
-//! do it only while the disk is slow: they can wait for a sync, too, when the engine replaces the files of a table.
+//! tasks of the calling thread to a new one first. That takes longer than a read from the page cache, or a write that only
+//! copies memory. So these do it only while the disk is slow, or if the calling thread is the last free one (`inline`).
 
+mod inline;
+
+use self::inline::Inline;
 use crate::datastore::Store;
 use bytes::Bytes;
 use cluster_component::metrics::Metrics;
@@ -23,17 +26,19 @@ const IDLE_BELOW: Duration = Duration::from_micros(10);
 pub(crate) struct UnblockingStore {
     inner: Arc<Store>,
     is_slow: AtomicBool,
+    inline: Inline,
     metrics: Arc<Metrics>,
 }
 
 impl UnblockingStore {
-    pub(crate) fn new(inner: Arc<Store>, metrics: Arc<Metrics>) -> Self {
-        Self { inner, metrics, is_slow: AtomicBool::new(false) }
+    pub(crate) fn new(inner: Arc<Store>, metrics: Arc<Metrics>) -> std::io::Result<Self> {
+        let inline = Inline::new(tokio::runtime::Handle::current())?;
+        Ok(Self { inner, metrics, inline, is_slow: AtomicBool::new(false) })
     }
 
     /// Does short work on this thread, unless the disk is slow.
     fn unless_slow<T>(&self, work: impl FnOnce() -> T) -> T {
-        if self.is_slow.load(Ordering::Relaxed) { blocking(work) } else { work() }
+        if self.is_slow.load(Ordering::Relaxed) { blocking(work) } else { self.inline.run(work) }
     }
 }
 

@@ -48,7 +48,7 @@ pub(crate) fn run(
     let identity = identity(follower)?;
     let folder = follower.folder().clone();
     let _lock = folder.lock().map_err(Failure::new)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().doing("starting")?;
+    let runtime = cluster_node::ports::runtime().doing("starting")?;
     runtime.block_on(async {
         let mut signals = Signals::new().doing("starting")?;
         let started = run::start(configuration, identity, folder, &mut signals).await;

@@ -87,7 +87,7 @@ pub(super) fn run_then(
     let comes_back = configuration.cluster.leave_on_shutdown;
     configuration.cluster.leave_on_shutdown |= joining.leave;
     let identity = load_identity(folder)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().doing("starting cluster")?;
+    let runtime = cluster_node::ports::runtime().doing("starting cluster")?;
     if !joining.addresses.is_empty() {
         join(&mut configuration, joining, &identity, folder, &runtime)?;
     } else if comes_back && configuration.raft.is_some() {

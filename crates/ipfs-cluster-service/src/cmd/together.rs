@@ -47,7 +47,7 @@ pub(crate) fn run(folder: &Folder, count: u16, randomports: bool) -> Result<(), 
         members.push(member(folder, number, new)?);
     }
     introduce(&mut members)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().doing("starting cluster")?;
+    let runtime = cluster_node::ports::runtime().doing("starting cluster")?;
     runtime.block_on(async {
         let mut signals = Signals::new().doing("starting cluster")?;
         for member in &mut members {
