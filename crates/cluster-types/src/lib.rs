@@ -19,6 +19,7 @@ pub mod duration;
 pub mod error;
 pub mod event;
 pub mod explain;
+pub mod follow;
 pub mod graph_svg;
 pub mod health;
 pub mod ipfs;

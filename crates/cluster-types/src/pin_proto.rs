@@ -4,10 +4,9 @@
 //! Writing is canonical. Reading accepts everything that the reference accepts: fields in any order, unknown fields,
 //! and the older map of metadata. It never uses more memory than the bytes that are given justify.
 
-use crate::protobuf::{Malformed, Reader, Value};
+use crate::protobuf::{Malformed, Reader, Value, Writer};
 use crate::{Cid, Multiaddr, PeerId, Pin, PinMode, PinOptions, PinType, Placement, Timestamp};
 use std::collections::BTreeMap;
-use unsigned_varint::encode;
 
 /// Why bytes are not a stored pin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -238,28 +237,6 @@ fn zigzag(number: i32) -> u64 {
 fn unzigzag(number: u64) -> i32 {
     let number = number as u32;
     ((number >> 1) as i32) ^ -((number & 1) as i32)
-}
-
-struct Writer(Vec<u8>);
-
-impl Writer {
-    fn varint(&mut self, number: u64) {
-        self.0.extend_from_slice(encode::u64(number, &mut encode::u64_buffer()));
-    }
-
-    /// Writes a number, unless it is zero.
-    fn number(&mut self, field: u64, value: u64) {
-        if value != 0 {
-            self.varint(field << 3);
-            self.varint(value);
-        }
-    }
-
-    fn bytes(&mut self, field: u64, value: &[u8]) {
-        self.varint((field << 3) | 2);
-        self.varint(value.len() as u64);
-        self.0.extend_from_slice(value);
-    }
 }
 
 impl From<Malformed> for PinProtoError {

@@ -1,6 +1,6 @@
-//! Reads the fields of a protocol buffer without copying them.
+//! Reads the fields of a protocol buffer without copying them, and writes fields.
 
-use unsigned_varint::decode;
+use unsigned_varint::{decode, encode};
 
 /// The bytes are not a protocol buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,5 +55,35 @@ impl<'a> Reader<'a> {
             _ => return Err(Malformed),
         };
         Ok(Some((key >> 3, value)))
+    }
+}
+
+/// The fields of a message that were written so far.
+#[derive(Debug, Default)]
+pub struct Writer(pub Vec<u8>);
+
+impl Writer {
+    fn varint(&mut self, number: u64) {
+        self.0.extend_from_slice(encode::u64(number, &mut encode::u64_buffer()));
+    }
+
+    /// Writes a number, unless it is zero.
+    pub fn number(&mut self, field: u64, value: u64) {
+        if value != 0 {
+            self.required_number(field, value);
+        }
+    }
+
+    /// Writes a number, also if it is zero.
+    pub fn required_number(&mut self, field: u64, value: u64) {
+        self.varint(field << 3);
+        self.varint(value);
+    }
+
+    /// Writes bytes, a text or a message.
+    pub fn bytes(&mut self, field: u64, value: &[u8]) {
+        self.varint((field << 3) | 2);
+        self.varint(value.len() as u64);
+        self.0.extend_from_slice(value);
     }
 }

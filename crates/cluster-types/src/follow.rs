@@ -1,0 +1,59 @@
+//! Followed names: pins that are replaced when an IPNS name or a DNSLink domain leads to other content.
+//!
+//! Each version is an ordinary pin, with an entry in its metadata such as `follow:/ipns/example.org` = `keep=2 version=7 by=12D3…`.
+//! So following is replicated and exported with the pinset, and peers that do not know it keep it.
+
+use crate::{IpfsPath, PeerId, PinOptions, peer_id};
+
+/// What comes before the path in the key of such an entry.
+pub const KEY_PREFIX: &str = "follow:";
+
+/// The key that marks a pin which was there before a name led to it. Following never removes such a pin.
+pub const KEY_PINNED_BEFORE: &str = "follow-keeps-pin";
+
+/// The most versions that are kept.
+pub const KEEP_MAX: u32 = 1_000;
+
+/// What a pin records about a name that has led to it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Followed {
+    /// How many complete versions stay pinned: 1 to [`KEEP_MAX`].
+    pub keep: u32,
+    /// Higher for later versions.
+    pub version: u64,
+    /// The peer that looks the name up. While it is absent, all others do.
+    pub by: Option<PeerId>,
+}
+
+impl Followed {
+    /// The entries of a pin, each with its path. Unknown words are ignored.
+    pub fn all(options: &PinOptions) -> impl Iterator<Item = (&str, Self)> {
+        options.metadata.iter().flatten().filter_map(|(key, value)| {
+            let path = key.strip_prefix(KEY_PREFIX).filter(|path| path.starts_with("/ipns/"))?;
+            let word = |name: &str| value.split(' ').find_map(|word| word.strip_prefix(name));
+            let keep = word("keep=").and_then(|keep| keep.parse().ok()).unwrap_or(1).clamp(1, KEEP_MAX);
+            let version = word("version=").and_then(|version| version.parse().ok()).unwrap_or(0);
+            Some((path, Self { keep, version, by: word("by=").and_then(|by| peer_id::parse(by).ok()) }))
+        })
+    }
+
+    /// The entry of a pin for this path.
+    #[must_use]
+    pub fn of(options: &PinOptions, path: &str) -> Option<Self> {
+        Self::all(options).find(|(other, _)| *other == path).map(|(_, followed)| followed)
+    }
+
+    /// Sets the entry for a path. In a request to pin that path, this starts following it.
+    pub fn set(self, options: &mut PinOptions, path: &str) {
+        let by = self.by.map(|by| format!(" by={by}")).unwrap_or_default();
+        let value = format!("keep={} version={}{by}", self.keep, self.version);
+        options.metadata.get_or_insert_default().insert(format!("{KEY_PREFIX}{path}"), value);
+    }
+}
+
+/// The form in which a path is followed. `None` if it does not begin with a name.
+#[must_use]
+pub fn followed_path(text: &str) -> Option<String> {
+    let path = IpfsPath::parse_lenient(text).ok().filter(|path| path.root().is_none())?;
+    Some(format!("/{}", path.segments().collect::<Vec<_>>().join("/")))
+}
