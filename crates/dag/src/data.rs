@@ -42,6 +42,44 @@ pub fn value_at(cbor: &[u8], names: &[String]) -> Result<Vec<u8>, DataError> {
     serde_ipld_dagcbor::to_vec(&value).map_err(|e| wrong("dag-cbor", e))
 }
 
+/// Returns the bytes of a value that consists of nothing else.
+///
+/// # Errors
+/// When it is another kind of value.
+pub fn raw_of_cbor(cbor: &[u8]) -> Result<Vec<u8>, DataError> {
+    match serde_ipld_dagcbor::from_slice(cbor).map_err(|e| wrong("dag-cbor", e))? {
+        Ipld::Bytes(bytes) => Ok(bytes),
+        _ => Err(DataError("only bytes can be stored as a raw block".into())),
+    }
+}
+
+/// Writes a value with the keys `Data` and `Links` as dag-pb.
+///
+/// # Errors
+/// When it has another form.
+pub fn pb_of_cbor(cbor: &[u8]) -> Result<Vec<u8>, DataError> {
+    let link = |link: &Ipld| {
+        let field = |name| link.get(name).ok().flatten();
+        let Ipld::Link(cid) = field("Hash")? else { return None };
+        let name = field("Name").map_or(Some(String::new()), |name| name.clone().try_into().ok())?;
+        Some(crate::pb::Link {
+            cid: *cid,
+            name,
+            tsize: field("Tsize").map_or(Some(0), |size| size.clone().try_into().ok())?,
+        })
+    };
+    let node = |value: Ipld| {
+        let Ipld::Map(mut map) = value else { return None };
+        let Ipld::List(links) = map.remove("Links")? else { return None };
+        let data: Vec<u8> = map.remove("Data").map_or(Some(Vec::new()), |data| data.try_into().ok())?;
+        let links = links.iter().map(link).collect::<Option<_>>()?;
+        map.is_empty().then(|| crate::pb::Node { links, data: data.into() })
+    };
+    let node = node(serde_ipld_dagcbor::from_slice(cbor).map_err(|e| wrong("dag-cbor", e))?);
+    node.map(|node| node.encode().into())
+        .ok_or_else(|| DataError("dag-pb needs a list `Links`, and can have bytes in `Data`".into()))
+}
+
 /// Returns the value of a key in a map, or of an index in a list.
 pub(crate) fn child(value: Ipld, name: &str) -> Option<Ipld> {
     match value {

@@ -82,6 +82,16 @@ impl HashFunction {
         })
     }
 
+    /// The function that has made a CID, if new CIDs can have it.
+    #[must_use]
+    pub fn of(cid: &Cid) -> Option<Self> {
+        use HashFunction::*;
+        let all =
+            [Sha2_256, Sha2_512, Sha3_256, Sha3_512, Blake2b256, Blake2s256, Blake3, Blake2b512, Sha3_224, Sha3_384];
+        let rare = [Keccak224, Keccak256, Keccak384, Keccak512, DoubleSha2_256];
+        all.into_iter().chain(rare).find(|function| function.digest(&[]).code() == cid.hash().code())
+    }
+
     fn digest(self, data: &[u8]) -> Multihash<64> {
         let code = match self {
             Self::Sha2_256 => {

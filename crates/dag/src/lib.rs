@@ -18,6 +18,7 @@
 //! ```
 
 pub mod car;
+mod cbor;
 mod chunk;
 pub mod cover;
 pub mod data;

@@ -5,13 +5,14 @@ use crate::{DAG_PB, RAW};
 use bytes::Bytes;
 use cid::Cid;
 use ipld_core::codec::Links;
-use serde_ipld_dagcbor::codec::DagCborCodec;
 use serde_ipld_dagjson::codec::DagJsonCodec;
 use sha2::{Digest, Sha256};
 use std::collections::{HashMap, HashSet};
 
 /// The codec of dag-cbor nodes.
 pub const DAG_CBOR: u64 = 0x71;
+/// The codec of signed and encrypted data. Its blocks are DAG-CBOR.
+pub const DAG_JOSE: u64 = 0x85;
 
 /// The codec of dag-json nodes.
 pub const DAG_JSON: u64 = 0x0129;
@@ -34,7 +35,7 @@ pub enum LinksError {
     #[error("{0} is not a valid {1} node")]
     Damaged(Cid, &'static str),
     /// The codec is not known, so its links cannot be found.
-    #[error("unsupported codec 0x{1:x} in {0} (supported: dag-pb, dag-cbor, dag-json, cbor, json, raw)")]
+    #[error("unsupported codec 0x{1:x} in {0} (supported: dag-pb, dag-cbor, dag-json, dag-jose, cbor, json, raw)")]
     UnknownCodec(Cid, u64),
     /// More links wait to be followed than a walk may remember.
     #[error("the DAG below {0} is too wide to walk")]
@@ -53,10 +54,7 @@ pub fn links_of(cid: &Cid, data: &Bytes) -> Result<Vec<Cid>, LinksError> {
             let node = Node::decode(data).map_err(|_| LinksError::Damaged(*cid, "dag-pb"))?;
             Ok(node.links.into_iter().map(|link| link.cid).collect())
         }
-        DAG_CBOR => {
-            let links = DagCborCodec::links(data).map_err(|_| LinksError::Damaged(*cid, "dag-cbor"))?;
-            Ok(links.collect())
-        }
+        DAG_CBOR | DAG_JOSE => crate::cbor::links(data).ok_or(LinksError::Damaged(*cid, "dag-cbor")),
         DAG_JSON => {
             let links = DagJsonCodec::links(data).map_err(|_| LinksError::Damaged(*cid, "dag-json"))?;
             Ok(links.collect())

@@ -51,6 +51,7 @@ impl Kind {
             dag::DAG_PB => "dag-pb",
             links::DAG_CBOR => "dag-cbor",
             links::DAG_JSON => "dag-json",
+            links::DAG_JOSE => "dag-jose",
             links::CBOR => "cbor",
             links::JSON => "json",
             0x72 => "libp2p-key",
