@@ -195,6 +195,12 @@ impl Bitswap {
         !self.state().waiting.is_empty()
     }
 
+    /// The blocks that callers are waiting for.
+    #[must_use]
+    pub fn wanted(&self) -> Vec<Cid> {
+        self.state().waiting.keys().copied().collect()
+    }
+
     /// The connected peers that sent the latest blocks.
     #[must_use]
     pub fn givers(&self) -> BTreeSet<PeerId> {

@@ -3,6 +3,7 @@
 use crate::PageStream;
 use crate::component::BlockLease;
 use crate::errors::ConnectorError;
+use crate::ipfs_node::IpfsNode;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_types::{Cid, GoDuration, IpfsPath, PeerId, Timestamp};
@@ -236,7 +237,13 @@ pub trait Content: Send + Sync + 'static {
         Err(ConnectorError::Forbidden(format!("cannot resolve /ipns/{name}: this node resolves /ipfs/ paths only")))
     }
 
-    /// Verifies the record of an IPNS name, and uses it for lookups at this node until a newer one is found.
+    /// The other interfaces of the node that has this content, if it has them.
+    fn node(self: Arc<Self>) -> Option<Arc<dyn IpfsNode>> {
+        None
+    }
+
+    /// Verifies the record of an IPNS name, and uses it for lookups at this node until a newer one is found. A node in the
+    /// IPFS network also stores it in the DHT.
     ///
     /// # Errors
     /// When the record is invalid, or older than the known one.

@@ -13,6 +13,7 @@ pub mod component;
 pub mod config;
 pub mod content;
 pub mod errors;
+pub mod ipfs_node;
 pub mod metrics;
 pub mod ports;
 pub mod rpc;

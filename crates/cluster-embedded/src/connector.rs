@@ -4,8 +4,8 @@ use crate::config::EmbeddedConfig;
 use crate::delivered::Delivered;
 use crate::identity;
 use crate::listing;
-use crate::names::Names;
-use crate::node::{Node, blocking};
+use crate::names::{Keystore, Names};
+use crate::node::{Node, Own};
 use crate::pins::{Pins, depth_of};
 use crate::sources::Sources;
 use crate::store::{BlockError, Blockstore, Limits, Root, Size};
@@ -19,7 +19,7 @@ use cluster_component::content::{Content, rooted};
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{BlockExchange, Clock, LocalBlocks};
-use cluster_component::tasks::TaskScope;
+use cluster_component::tasks::{Spawn, TaskScope};
 use cluster_types::store::{Datastore, StoreError};
 use cluster_types::{Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
 use futures::{StreamExt, stream};
@@ -50,12 +50,21 @@ pub struct Parts {
     pub store: Arc<dyn Datastore>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// Runs the work that waits for the disk.
+    pub spawn: Arc<dyn Spawn>,
     /// The source of missing blocks in the cluster.
     pub exchange: Option<Arc<dyn BlockExchange>>,
     /// What this peer should pin. It is not collected as garbage, even before it is pinned.
     pub wanted: Option<Wanted>,
     /// Counts the pins.
     pub metrics: Arc<Metrics>,
+}
+
+impl Parts {
+    /// The parts of a node that belongs to no cluster.
+    pub fn alone(folder: PathBuf, store: Arc<dyn Datastore>, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Self {
+        Self { folder, store, clock, spawn, exchange: None, wanted: None, metrics: Arc::default() }
+    }
 }
 
 /// The pinset, and the ID of this peer in its allocations.
@@ -72,7 +81,6 @@ pub struct Embedded {
     pub(crate) node: Arc<Node>,
     id: PeerId,
     folder: PathBuf,
-    wanted: Option<Arc<Wanted>>,
     delivered: Delivered,
     /// The number of pins that were removed since the start.
     unpins: AtomicU64,
@@ -99,16 +107,17 @@ impl Embedded {
         let store = store.map_err(|e| failed(e.to_string()))?;
         let (store, id) = (Arc::new(store), key.public().to_peer_id());
         let swarm = config.swarm.clone();
+        let (keys, datastore) = (Keystore::new(parts.folder.join("keys"), key.clone()), Arc::clone(&parts.store));
+        let own = Arc::new(Own { keys, datastore, wanted: parts.wanted, editing: tokio::sync::Mutex::default() });
         let (pins, clock) = (Pins::new(parts.store), parts.clock);
         let host = || Arc::new(Host::new(key, swarm.clone(), Arc::clone(&store), pins.clone(), Arc::clone(&clock)));
         let outside = swarm.enabled.then(host);
         let (sources, names) = (Sources::new(parts.exchange, outside), Arc::new(Names::new(config.name_servers())));
-        let node = Node { config, store, pins, sources, clock, names, gives_up: false };
+        let node = Node { config, store, pins, sources, clock, spawn: parts.spawn, names, own, gives_up: false };
         Ok(Self {
             node: Arc::new(node),
             id,
             folder: parts.folder,
-            wanted: parts.wanted.map(Arc::new),
             delivered: Delivered::default(),
             unpins: AtomicU64::new(0),
             metrics: parts.metrics,
@@ -172,14 +181,16 @@ impl Component for Embedded {
         let this = Arc::clone(&self);
         tasks.spawn_until_stopped("ipfs uploads", async move { this.delivered.watch(&*this.node.clock).await });
         match &self.node.sources.outside {
-            Some(host) => host.start(tasks).await,
+            Some(host) => {
+                tasks.spawn_until_stopped("ipfs names", Arc::clone(&self.node).keep_publishing(Arc::clone(host)));
+                host.start(tasks).await
+            }
             None => Ok(()),
         }
     }
 
     async fn shutdown(&self) {
-        let node = Arc::clone(&self.node);
-        if let Err(error) = blocking(move || node.store.close()).await {
+        if let Err(error) = self.node.blocking(|node| node.store.close()).await {
             tracing::warn!(%error, "the embedded IPFS node did not close cleanly; the next start will take longer");
         }
     }
@@ -235,8 +246,8 @@ impl IpfsConnector for Embedded {
             return Err(ConnectorError::Forbidden(text.into()));
         }
         self.delivered.release(cid);
-        let (node, cid) = (Arc::clone(&self.node), *cid);
-        let was_pinned = blocking(move || node.pins.remove(&cid).map_err(BlockError::from)).await?;
+        let cid = *cid;
+        let was_pinned = self.node.blocking(move |node| node.pins.remove(&cid).map_err(BlockError::from)).await?;
         self.metrics.ipfs_pins.add(-i64::from(was_pinned));
         self.unpins.fetch_add(1, Ordering::Relaxed);
         Ok(())
@@ -275,12 +286,8 @@ impl IpfsConnector for Embedded {
     }
 
     async fn repo_gc(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
-        let (node, wanted) = (Arc::clone(&self.node), self.wanted.clone());
-        let collected = blocking(move || {
-            let collected = node.store.collect(|root| {
-                pinned_roots(&node.pins, root)?;
-                wanted.as_ref().map_or(Ok(()), |wanted| wanted.roots(root))
-            });
+        let collected = self.node.blocking(move |node| {
+            let collected = node.store.collect(|root| node.roots(root));
             if let Err(BlockError::Incomplete(roots, _)) = &collected {
                 roots.iter().for_each(|root| node.pins.note_incomplete(Cid(*root)));
             }
@@ -313,8 +320,7 @@ impl IpfsConnector for Embedded {
         let Some(last) = Writing::new(Arc::clone(&self.node)).all(blocks).await? else {
             return Err(ConnectorError::Invalid("BlockStream: no blocks to peek in blocks channel".into()));
         };
-        let node = Arc::clone(&self.node);
-        let lease = blocking(move || node.store.commit(&lease).map(|()| lease)).await?;
+        let lease = self.node.blocking(move |node| node.store.commit(&lease).map(|()| lease)).await?;
         // Callers in this process have a lease of their own.
         if !last.is_verified {
             self.delivered.keep(last.cid, lease, self.node.clock.now().mono);
@@ -334,11 +340,16 @@ impl IpfsConnector for Embedded {
 /// Called with each root. An error from it stops the listing.
 type Tell<'a> = &'a mut dyn FnMut(Root) -> Result<(), BlockError>;
 
-fn pinned_roots(pins: &Pins, root: Tell<'_>) -> Result<(), BlockError> {
-    listing::each_pin(pins, &mut |held| match held.status {
-        IpfsPinStatus::Direct => root(Root::Single(*held.cid)),
-        _ => root(Root::Pinned(*held.cid, held.depth)),
-    })
+impl Node {
+    /// Lists everything that must stay: the pins, what this peer should pin, and the mutable file system.
+    pub(crate) fn roots(&self, root: Tell<'_>) -> Result<(), BlockError> {
+        listing::each_pin(&self.pins, &mut |held| match held.status {
+            IpfsPinStatus::Direct => root(Root::Single(*held.cid)),
+            _ => root(Root::Pinned(*held.cid, held.depth)),
+        })?;
+        self.own.wanted.iter().try_for_each(|wanted| wanted.roots(root))?;
+        crate::files::stored_root(&*self.own.datastore)?.map_or(Ok(()), |files| root(Root::Wanted(*files, None)))
+    }
 }
 
 impl Wanted {

@@ -1,7 +1,7 @@
 //! Reads content: paths, directories, ranges of files, and CAR files. The readers come from the crate `dag`; this
 //! module gives them the blocks that they ask for.
 
-use crate::node::{Node, blocking};
+use crate::node::Node;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::PageStream;
@@ -10,6 +10,7 @@ use cluster_component::content::{
     CarScope, Content, ContentBytes, ContentEntry, ContentKind, ContentStat, Duplicates, NameTarget, Resolved,
 };
 use cluster_component::errors::ConnectorError;
+use cluster_component::ipfs_node::IpfsNode;
 use cluster_types::{Cid, GoDuration, PeerId, Timestamp};
 use dag::links::{LinksError, Walk};
 use dag::read::{self, FileReader, List, ReadError, Resolve};
@@ -30,7 +31,7 @@ const READ_BLOCKS: usize = 2_048;
 const MTIMES: Range<i64> = -62_135_596_800..253_402_300_800;
 
 pub(crate) struct EmbeddedContent {
-    node: Arc<Node>,
+    pub(crate) node: Arc<Node>,
 }
 
 impl EmbeddedContent {
@@ -70,7 +71,7 @@ impl Node {
         Ok(Resolved { cid: Cid(resolve.here()), passed: resolve.passed().iter().copied().map(Cid).collect() })
     }
 
-    async fn stat(self: &Arc<Self>, cid: Cid) -> Result<ContentStat, ConnectorError> {
+    pub(crate) async fn stat(self: &Arc<Self>, cid: Cid) -> Result<ContentStat, ConnectorError> {
         let (content, attributes) = read::describe(&cid, &self.read_block(cid).await?).map_err(unreadable)?;
         let kind = match content {
             read::Content::File { size } => ContentKind::File(size),
@@ -113,7 +114,7 @@ impl Content for EmbeddedContent {
         let pages = stream::try_unfold(None, move |after: Option<cid::Cid>| {
             let node = Arc::clone(&self.node);
             async move {
-                let page = blocking(move || node.store.list(after.as_ref())).await?;
+                let page = node.blocking(move |node| node.store.list(after.as_ref())).await?;
                 Ok(page.last().copied().map(|last| (page.into_iter().map(Cid).collect(), Some(last))))
             }
         });
@@ -125,7 +126,12 @@ impl Content for EmbeddedContent {
     }
 
     async fn put_record(&self, name: PeerId, record: Bytes) -> Result<(), ConnectorError> {
-        self.node.put_record(name, record)
+        self.node.put_record(name, record.clone())?;
+        self.node.spread(name, &record).await
+    }
+
+    fn node(self: Arc<Self>) -> Option<Arc<dyn IpfsNode>> {
+        Some(self)
     }
 
     fn lease(&self) -> BlockLease {
@@ -309,7 +315,7 @@ impl Pump {
 fn pump(node: Arc<Node>, machine: Machine, output: Output) -> ContentBytes {
     let pump = Pump { node, machine, output };
     let pieces = stream::try_unfold(pump, |pump| async move {
-        let (mut pump, mut out, missing) = blocking(move || pump.read()).await?;
+        let (mut pump, mut out, missing) = Arc::clone(&pump.node).blocking(move |_| pump.read()).await?;
         if let Some(cid) = missing {
             let data = pump.node.read_block(cid).await?;
             pump.take(cid, &data, &mut out)?;
@@ -333,14 +339,8 @@ mod tests {
     #[tokio::test]
     async fn a_file_with_repeated_blocks_does_not_monopolize_a_thread() {
         let folder = tempfile::tempdir().expect("a folder");
-        let parts = Parts {
-            folder: folder.path().to_path_buf(),
-            store: Arc::new(MemoryStore::new()),
-            clock: Arc::new(ManualClock::default()),
-            exchange: None,
-            wanted: None,
-            metrics: Arc::default(),
-        };
+        let (store, clock) = (Arc::new(MemoryStore::new()), Arc::new(ManualClock::default()));
+        let parts = Parts::alone(folder.path().into(), store, clock, Arc::new(cluster_testkit::TokioSpawn));
         let node = Arc::clone(&Embedded::open(EmbeddedConfig::default(), parts).expect("opened").node);
         let naming = Naming::default();
         let file = |links: Vec<Link>, data: &'static [u8], sizes: Vec<u64>| {

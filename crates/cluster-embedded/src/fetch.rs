@@ -1,6 +1,6 @@
 //! Fetches a DAG for a pin: walks over its blocks, and waits for each one that is missing.
 
-use crate::node::{Node, blocking};
+use crate::node::Node;
 use crate::pins::depth_of;
 use crate::store::BlockError;
 use crate::swarm::Purpose;
@@ -66,15 +66,13 @@ impl Node {
         let (lease, coming) = (self.store.lease_below(*cid), self.pins.begin(&cid));
         if max_depth == 0 {
             // This protects the block from a collection that has already begun.
-            let node = Arc::clone(self);
-            blocking(move || node.store.present(&cid)).await?;
+            self.blocking(move |node| node.store.present(&cid)).await?;
             let data = self.wait_for(cid, cid).await?;
             progress.iter().for_each(|told| told(PinProgress { blocks: 1, bytes: data.len() as u64 }));
         } else {
             self.bring(cid, max_depth, progress).await?;
         }
-        let node = Arc::clone(self);
-        blocking(move || {
+        self.blocking(move |node| {
             node.store.commit(&lease)?;
             match coming.finish(max_depth).map_err(BlockError::from)? {
                 true => Ok(()),
@@ -96,8 +94,7 @@ impl Node {
     ) -> Result<(), ConnectorError> {
         let (mut walk, mut total) = (Walk::to_depth(*root, depth_of(max_depth)), PinProgress::default());
         loop {
-            let node = Arc::clone(self);
-            let step = blocking(move || node.step(walk)).await?;
+            let step = self.blocking(move |node| node.step(walk)).await?;
             walk = step.walk;
             total.blocks += step.done.blocks;
             total.bytes += step.done.bytes;
@@ -148,8 +145,7 @@ impl Node {
     }
 
     async fn keep(self: &Arc<Self>, cid: Cid, data: Bytes) -> Result<Bytes, ConnectorError> {
-        let node = Arc::clone(self);
-        blocking(move || node.store.put(&[(*cid, data.clone())]).map(|()| data)).await
+        self.blocking(move |node| node.store.put(&[(*cid, data.clone())]).map(|()| data)).await
     }
 
     fn stalled(&self, root: Cid, cid: Cid, span: Duration) -> ConnectorError {
@@ -166,8 +162,7 @@ impl Node {
 
     /// Returns a block if it is stored here.
     pub(crate) async fn local(self: &Arc<Self>, cid: Cid) -> Result<Option<Bytes>, ConnectorError> {
-        let node = Arc::clone(self);
-        blocking(move || node.store.get(&cid)).await
+        self.blocking(move |node| node.store.get(&cid)).await
     }
 
     /// Returns a block for a reader, and fetches it if necessary. The timeout is that of requests.
@@ -187,7 +182,8 @@ impl Node {
             biased;
             data = in_time(&*self.clock, span, self.from_network(cid, Purpose::Read)) => data.unwrap_or_else(late),
             () = self.sources.nobody_has(&cid), if self.gives_up => {
-                Err(ConnectorError::NotFound(format!("no connected member of the cluster has block {cid}")))
+                // Clients recognize a missing block by the last words.
+                Err(ConnectorError::NotFound(format!("no connected member of the cluster has block {cid}: ipld: could not find {cid}")))
             }
         }
     }

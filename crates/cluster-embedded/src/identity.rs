@@ -27,13 +27,17 @@ pub fn load_or_make(path: &Path) -> io::Result<Keypair> {
 
 fn make(path: &Path) -> io::Result<Keypair> {
     let key = Keypair::generate_ed25519();
-    let bytes = key.to_protobuf_encoding().map_err(io::Error::other)?;
+    write_secret(path, &key.to_protobuf_encoding().map_err(io::Error::other)?)?;
+    Ok(key)
+}
+
+/// Writes a file that only its owner can read, completely or not at all.
+pub(crate) fn write_secret(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let new = path.with_extension("new");
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(&bytes)?;
+    file.write_all(bytes)?;
     file.sync_all()?;
-    std::fs::rename(&new, path)?;
-    Ok(key)
+    std::fs::rename(&new, path)
 }
 
 #[cfg(test)]

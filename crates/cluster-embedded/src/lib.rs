@@ -4,17 +4,20 @@
 //! Reading order: [`store`] (blocks on disk), `pins` (what is pinned), `node` (ties these together with the sources of
 //! missing blocks), `fetch` (pinning: fetches a whole DAG), [`connector`] (the component), `writing` and `listing`
 //! (storing streams of blocks, and listing pins), `content` (reads files for the gateway), `names` (IPNS and
-//! DNSLink), `swarm` (the connection to the IPFS network), `upkeep` (garbage collection when the node is nearly full), `repository` (the blocks and pins of
+//! DNSLink), `files` (the mutable file system), `commands` (all that the proxy asks for, other than content),
+//! `swarm` (the connection to the IPFS network), `upkeep` (garbage collection when the node is nearly full), `repository` (the blocks and pins of
 //! a node that is not running), [`config`], [`identity`].
 //!
 //! Missing blocks are fetched through the cluster's `BlockExchange`, and also from the IPFS network if the operator
 //! enables that.
 
+mod commands;
 pub mod config;
 pub mod connector;
 mod content;
 mod delivered;
 mod fetch;
+mod files;
 pub mod identity;
 mod listing;
 mod names;
@@ -29,5 +32,7 @@ mod writing;
 
 pub use config::EmbeddedConfig;
 pub use connector::{Embedded, Parts};
+#[cfg(any(test, fuzzing))]
+pub use names::record::fuzzing as fuzzing_names;
 pub use repository::{CarIntake, Repository};
 pub use swarm::{Dht, SwarmConfig};

@@ -1,7 +1,7 @@
 //! Lists what is pinned, page by page.
 
 use crate::fetch::unwalkable;
-use crate::node::{Node, blocking};
+use crate::node::Node;
 use crate::pins::{Held, Pins};
 use crate::store::BlockError;
 use cluster_component::errors::ConnectorError;
@@ -24,7 +24,7 @@ pub(crate) fn pages(node: Arc<Node>, kinds: Vec<IpfsPinStatus>) -> PageStream<Ip
     let (sender, receiver) = mpsc::channel(PAGES_AHEAD);
     let list = async move {
         let told = sender.clone();
-        if let Err(error) = blocking(move || list_pins(&node, &kinds, &sender)).await {
+        if let Err(error) = node.blocking(move |node| list_pins(node, &kinds, &sender)).await {
             let _nobody_reads = told.send(Err(error)).await;
         }
         None

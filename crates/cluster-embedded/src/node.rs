@@ -2,14 +2,18 @@
 //! need them: `fetch` (pinning) and `content` (reading files).
 
 use crate::config::EmbeddedConfig;
-use crate::names::Names;
+use crate::connector::Wanted;
+use crate::names::{Keystore, Names};
 use crate::pins::Pins;
 use crate::sources::Sources;
 use crate::store::Blockstore;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Clock;
+use cluster_component::tasks::Spawn;
 use cluster_types::GoDuration;
+use cluster_types::store::Datastore;
 use std::sync::Arc;
+use tokio::sync::oneshot;
 
 /// The node.
 pub(crate) struct Node {
@@ -18,10 +22,22 @@ pub(crate) struct Node {
     pub(crate) pins: Pins,
     pub(crate) sources: Sources,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) spawn: Arc<dyn Spawn>,
     pub(crate) names: Arc<Names>,
+    pub(crate) own: Arc<Own>,
     /// Whether a read fails as soon as all members have said that they lack a block. This is for clients, who can ask
     /// again; the peer's own reads wait for members that are still fetching or connecting.
     pub(crate) gives_up: bool,
+}
+
+/// What all views of a node share, in addition to blocks, pins and names.
+pub(crate) struct Own {
+    pub(crate) keys: Keystore,
+    /// Holds the published records and the root of the mutable file system.
+    pub(crate) datastore: Arc<dyn Datastore>,
+    pub(crate) wanted: Option<Wanted>,
+    /// Held while the mutable file system is changed.
+    pub(crate) editing: tokio::sync::Mutex<()>,
 }
 
 impl Node {
@@ -31,22 +47,28 @@ impl Node {
         config.ipfs_request_timeout = wait.min(config.ipfs_request_timeout);
         let sources = if wait.get().is_zero() { Sources::new(None, None) } else { self.sources.again() };
         let (store, pins, clock) = (Arc::clone(&self.store), self.pins.clone(), Arc::clone(&self.clock));
-        Self { config, store, pins, sources, clock, names: Arc::clone(&self.names), gives_up: self.gives_up }
+        let (spawn, names, own) = (Arc::clone(&self.spawn), Arc::clone(&self.names), Arc::clone(&self.own));
+        Self { config, store, pins, sources, clock, spawn, names, own, gives_up: self.gives_up }
     }
 
     /// The same node for clients of the gateway and the proxy.
     pub(crate) fn for_clients(&self) -> Self {
         Self { gives_up: true, ..self.within(self.config.ipfs_request_timeout) }
     }
-}
 
-/// Runs work that blocks on the disk outside of the async threads.
-pub(crate) async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, ConnectorError>
-where
-    T: Send + 'static,
-    E: Into<ConnectorError> + Send + 'static,
-{
-    let done = tokio::task::spawn_blocking(work).await;
-    let cut = |e| ConnectorError::Unavailable(format!("the embedded IPFS node is stopping: {e}"));
-    done.map_err(cut)?.map_err(Into::into)
+    /// Starts work that blocks on the disk outside of the async threads, and returns a future of its result.
+    pub(crate) fn blocking<T, E, W>(
+        self: &Arc<Self>,
+        work: W,
+    ) -> impl Future<Output = Result<T, ConnectorError>> + use<T, E, W>
+    where
+        T: Send + 'static,
+        E: Into<ConnectorError> + Send + 'static,
+        W: FnOnce(&Self) -> Result<T, E> + Send + 'static,
+    {
+        let (node, (result, done)) = (Arc::clone(self), oneshot::channel());
+        self.spawn.spawn_blocking(Box::new(move || drop(result.send(work(&node)))));
+        let stopping = |_| ConnectorError::Unavailable("the embedded IPFS node is stopping".into());
+        async move { done.await.map_err(stopping)?.map_err(Into::into) }
+    }
 }

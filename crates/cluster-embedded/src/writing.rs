@@ -2,12 +2,12 @@
 //! ones.
 
 use crate::node::Node;
-use crate::store::BlockError;
 use bytes::Bytes;
 use cluster_component::component::Blocks;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Block;
-use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
 use std::sync::Arc;
 
 /// The most bytes that are written with one call. While they are written, up to as many are collected.
@@ -36,7 +36,7 @@ pub(crate) struct Last {
     pub(crate) is_verified: bool,
 }
 
-type Work = tokio::task::JoinHandle<Result<(), BlockError>>;
+type Work = BoxFuture<'static, Result<(), ConnectorError>>;
 
 impl Writing {
     pub(crate) fn new(node: Arc<Node>) -> Self {
@@ -74,30 +74,28 @@ impl Writing {
 
     fn begin_batch(&mut self, batch: Batch) {
         self.unsynced += batch.bytes;
-        let node = Arc::clone(&self.node);
-        self.batch = Some(tokio::task::spawn_blocking(move || {
+        let put = move |node: &Node| {
             node.store.put(&batch.claimed)?;
             node.store.put_verified(&batch.verified)
-        }));
+        };
+        self.batch = Some(self.node.blocking(put).boxed());
     }
 
     /// *Cancel safety:* if it is dropped, it can be called again.
     async fn finish_batch(&mut self) -> Result<(), ConnectorError> {
         if let Some(batch) = &mut self.batch {
-            let written = finished(batch).await;
+            let written = batch.await;
             self.batch = None;
             written?;
         }
-        let idle = self.sync.as_ref().is_none_or(Work::is_finished);
-        if self.unsynced < SYNC_BYTES || !idle {
-            return Ok(());
+        if let Some(synced) = self.sync.as_mut().and_then(|sync| sync.now_or_never()) {
+            self.sync = None;
+            synced?;
         }
-        if let Some(mut sync) = self.sync.take() {
-            finished(&mut sync).await?;
+        if self.unsynced >= SYNC_BYTES && self.sync.is_none() {
+            self.unsynced = 0;
+            self.sync = Some(self.node.blocking(|node| node.store.sync()).boxed());
         }
-        self.unsynced = 0;
-        let node = Arc::clone(&self.node);
-        self.sync = Some(tokio::task::spawn_blocking(move || node.store.sync()));
         Ok(())
     }
 }
@@ -122,9 +120,4 @@ impl Batch {
         let blocks = if block.is_verified() { &mut self.verified } else { &mut self.claimed };
         blocks.push((*block.cid, block.data));
     }
-}
-
-async fn finished(writing: &mut Work) -> Result<(), ConnectorError> {
-    let cut = |e| ConnectorError::Unavailable(format!("the embedded IPFS node is stopping: {e}"));
-    Ok(writing.await.map_err(cut)??)
 }

@@ -40,7 +40,16 @@ pub fn split(address: &Multiaddr) -> (Multiaddr, Option<PeerId>) {
     }
 }
 
-/// Whether this host can dial an address or listen on it: TCP and WebSocket, directly or through a relay.
+/// Whether an address is one of QUIC version 1, directly or as that of a relay. Only hosts [with QUIC](crate::with_quic) can use it.
+pub fn is_quic(address: &Multiaddr) -> bool {
+    let mut parts = address.iter().skip(1);
+    matches!(
+        (parts.next(), parts.next(), parts.next()),
+        (Some(Protocol::Udp(_)), Some(Protocol::QuicV1), None | Some(Protocol::P2p(_)))
+    )
+}
+
+/// Whether every host can dial an address or listen on it: TCP and WebSocket, directly or through a relay.
 pub fn is_supported(address: &Multiaddr) -> bool {
     let refused = |part: &Protocol<'_>| {
         matches!(

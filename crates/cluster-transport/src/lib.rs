@@ -1,4 +1,4 @@
-//! How libp2p connections are made: TCP or WebSocket, the private network, noise or TLS, and yamux. Also the TLS
+//! How libp2p connections are made: TCP or WebSocket, the private network, noise or TLS, and yamux; or QUIC. Also the TLS
 //! settings for connections to web servers (`web`).
 //!
 //! The host of a peer, the embedded IPFS node and HTTP over libp2p all use this crate. It contains what every swarm
@@ -10,6 +10,7 @@ mod address;
 mod bandwidth;
 mod cancellation;
 mod dial;
+mod filtered;
 mod guard;
 mod kind;
 mod listen;
@@ -23,12 +24,13 @@ pub mod streams;
 mod tcp;
 mod web;
 
-pub use address::{is_dnsaddr, is_named, is_of_this_machine, is_relayed, is_supported, split};
+pub use address::{is_dnsaddr, is_named, is_of_this_machine, is_quic, is_relayed, is_supported, split};
 pub use bandwidth::{Meter, Totals};
 pub use dial::{dial_reason, is_stranger};
+pub use filtered::filtered;
 pub use guard::{HungUp, WrongSecret, is_hung_up, is_wrong_secret, root_cause};
 pub use kind::{Kind, kind};
-pub use listen::{bind, listen};
+pub use listen::{bind, listen, listen_where};
 pub use names::{NameError, Names};
 pub use plain::{CallError, Callee, CalleeOptions, Caller, CallerOptions};
 pub use security::{Security, SecurityError};
@@ -44,7 +46,7 @@ use libp2p::core::muxing::{StreamMuxer, StreamMuxerBox};
 use libp2p::core::transport::{Boxed, OrTransport};
 use libp2p::core::upgrade::Version;
 use libp2p::pnet::{PnetConfig, PreSharedKey};
-use libp2p::{PeerId, dns, relay, websocket, yamux};
+use libp2p::{PeerId, dns, quic, relay, websocket, yamux};
 use libp2p_identity::Keypair;
 use reached::Reached;
 use std::io;
@@ -121,6 +123,21 @@ pub fn build(
             Ok(OrTransport::new(relayed, direct).map(|either, _| either.into_inner()).boxed())
         }
     }
+}
+
+/// Adds QUIC to a transport. QUIC has its own encryption and knows no private networks, so only hosts without a secret can use it.
+///
+/// # Errors
+/// When the DNS settings of the system cannot be read.
+pub fn with_quic(others: Connections, key: &Keypair, meter: Meter) -> Result<Connections, TransportError> {
+    let mut config = quic::Config::new(key);
+    // With the default of 10 s, a short outage would end connections that TCP keeps.
+    (config.handshake_timeout, config.max_idle_timeout) = (SETUP_MAX, 30_000);
+    let quic = dns::tokio::Transport::system(quic::tokio::Transport::new(config))?;
+    let quic = quic.map(move |(peer, muxer), _| (peer, metered(muxer, meter))).boxed();
+    // The layer for DNS names accepts every address, and fails later.
+    let quic = filtered(quic, |address| is_quic(address) && !is_relayed(address));
+    Ok(OrTransport::new(quic, others).map(|either, _| either.into_inner()).boxed())
 }
 
 /// The raw transport: TCP or WebSocket, to addresses with IP addresses or with DNS names.

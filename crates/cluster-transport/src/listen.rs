@@ -27,6 +27,19 @@ pub async fn listen<B: NetworkBehaviour>(
     addresses: &[Multiaddr],
     setting: &str,
 ) -> Result<(), String> {
+    listen_where(swarm, addresses, setting, is_supported).await
+}
+
+/// As [`listen`], for a swarm whose transport supports other addresses.
+///
+/// # Errors
+/// As [`listen`].
+pub async fn listen_where<B: NetworkBehaviour>(
+    swarm: &mut Swarm<B>,
+    addresses: &[Multiaddr],
+    setting: &str,
+    is_supported: fn(&Multiaddr) -> bool,
+) -> Result<(), String> {
     let mut waiting = BTreeSet::new();
     let mut failed = Vec::new();
     let mut places = Vec::new();

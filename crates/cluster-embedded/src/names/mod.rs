@@ -1,11 +1,15 @@
 //! Looks up the names in `/ipns/` paths: domains by their DNSLink records, and IPNS names by their signed records.
-//! These come from the DHT, or from a client of the proxy. Everything here is kept in memory only.
+//! These come from the DHT, from a client of the proxy, or from this node (`publish`). Only the last are kept on disk.
 
+mod keys;
+mod publish;
 pub(crate) mod record;
 
+pub(crate) use keys::Keystore;
 pub(crate) use record::Record;
 
 use crate::node::Node;
+use crate::swarm::Search;
 use bytes::Bytes;
 use cluster_component::content::NameTarget;
 use cluster_component::errors::ConnectorError;
@@ -49,6 +53,8 @@ pub(crate) struct Names {
     found: Cache<PeerId, Record>,
     /// The records from clients. They are apart from the cache, so that lookups of strangers cannot displace them.
     stored: Mutex<HashMap<PeerId, Record>>,
+    /// Held while a record of this node is replaced.
+    publishing: Mutex<()>,
 }
 
 /// Values, each with the time on the node's clock until which it is used without a new lookup.
@@ -58,6 +64,10 @@ impl<K: Eq + Hash + Clone, V: Clone> Cache<K, V> {
     /// Returns a value, and whether it is still fresh.
     fn get(&self, key: &K, now: Duration) -> Option<(V, bool)> {
         self.0.lock().get(key).map(|(until, value)| (value.clone(), now < *until))
+    }
+
+    fn expire(&self, key: &K) {
+        self.0.lock().get_mut(key).into_iter().for_each(|(until, _)| *until = Duration::ZERO);
     }
 
     fn put(&self, key: K, value: V, until: Duration) {
@@ -74,7 +84,15 @@ impl<K: Eq + Hash + Clone, V: Clone> Cache<K, V> {
 impl Names {
     pub(crate) fn new(servers: Vec<SocketAddr>) -> Self {
         let (domains, found) = (Cache(Mutex::default()), Cache(Mutex::default()));
-        Self { servers, dns: OnceLock::new(), domains, found, stored: Mutex::default() }
+        Self { servers, dns: OnceLock::new(), domains, found, stored: Mutex::default(), publishing: Mutex::default() }
+    }
+
+    /// Makes the next lookup of a name ask again.
+    pub(crate) fn expire(&self, name: &str) {
+        match peer_id::parse(name) {
+            Ok(name) => self.found.expire(&name),
+            Err(_) => self.domains.expire(&name.trim_end_matches('.').to_ascii_lowercase()),
+        }
     }
 
     async fn dnslink(&self, domain: &str) -> Result<NameTarget, ConnectorError> {
@@ -92,6 +110,11 @@ impl Names {
     }
 }
 
+/// The key of a name in the DHT.
+fn dht_key(name: PeerId) -> Vec<u8> {
+    [KEY_PREFIX, &name.to_bytes()].concat()
+}
+
 /// Whether a text is the name of a host, and not an IP address.
 pub(crate) fn is_host_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
@@ -102,8 +125,8 @@ pub(crate) fn is_host_name(text: &str) -> bool {
 impl Node {
     /// Returns the target of one name.
     pub(crate) async fn lookup(&self, name: String) -> Result<NameTarget, ConnectorError> {
-        if let Ok(name) = peer_id::parse(&name) {
-            return self.lookup_key(name).await;
+        if let Ok(key) = peer_id::parse(&name) {
+            return self.lookup_key(key, &name).await;
         }
         let domain = name.trim_end_matches('.').to_ascii_lowercase();
         if !domain.contains('.') || !is_host_name(&domain) {
@@ -129,7 +152,7 @@ impl Node {
         result
     }
 
-    async fn lookup_key(&self, name: PeerId) -> Result<NameTarget, ConnectorError> {
+    async fn lookup_key(&self, name: PeerId, typed: &str) -> Result<NameTarget, ConnectorError> {
         let (known, is_fresh) = self.known_record(name);
         let best = if is_fresh || self.sources.outside.is_none() {
             known
@@ -142,9 +165,12 @@ impl Node {
             }
             best
         };
-        let why =
-            if self.sources.outside.is_some() { "none was found in the DHT" } else { "the IPFS network is not used" };
-        let missing = || ConnectorError::Unavailable(format!("there is no valid record for the name {name}: {why}"));
+        let why = if self.sources.outside.is_some() {
+            "none was found in the DHT"
+        } else {
+            "this peer is not in the IPFS network (`up --public` connects it)"
+        };
+        let missing = || ConnectorError::Unavailable(format!("there is no valid record for the name {typed}: {why}"));
         Ok(best.ok_or_else(missing)?.target(self.clock.now().wall))
     }
 
@@ -153,14 +179,15 @@ impl Node {
         let now = self.clock.now();
         let (found, is_fresh) = self.names.found.get(&name, now.mono).unzip();
         let stored = self.names.stored.lock().get(&name).cloned();
-        let best = found.into_iter().chain(stored).filter(|record| record.expires > now.wall).max_by_key(Record::rank);
+        let all = found.into_iter().chain(stored).chain(self.published(name).ok().flatten());
+        let best = all.filter(|record| record.expires > now.wall).max_by_key(Record::rank);
         let is_fresh = best.is_some() && is_fresh == Some(true);
         (best, is_fresh)
     }
 
     /// Returns the best valid record that peers of the DHT send in time.
     async fn search(&self, name: PeerId) -> Option<Record> {
-        let mut values = self.sources.outside.as_ref()?.values([KEY_PREFIX, &name.to_bytes()[..]].concat()).await;
+        let mut values = self.sources.outside.as_ref()?.search(Search::Values(dht_key(name))).await;
         let (mut best, mut until) = (None::<Record>, self.clock.now().mono + SEARCH_MAX);
         while let Some(Some(value)) =
             in_time(&*self.clock, until.saturating_sub(self.clock.now().mono), values.recv()).await
@@ -207,8 +234,7 @@ mod tests {
     async fn the_newest_record_counts_and_loops_of_names_end() {
         let folder = tempfile::tempdir().expect("a folder");
         let (store, clock) = (Arc::new(MemoryStore::new()), Arc::new(ManualClock::default()));
-        let parts =
-            Parts { folder: folder.path().into(), store, clock, exchange: None, wanted: None, metrics: Arc::default() };
+        let parts = Parts::alone(folder.path().into(), store, clock, Arc::new(cluster_testkit::TokioSpawn));
         let node = Embedded::open(EmbeddedConfig::default(), parts).expect("opened").content();
         let key = Keypair::generate_ed25519();
         let name = key.public().to_peer_id();

@@ -1,11 +1,14 @@
-//! Verifies the signed records of IPNS names (<https://specs.ipfs.tech/ipns/ipns-record/>).
+//! Signs and verifies the records of IPNS names (<https://specs.ipfs.tech/ipns/ipns-record/>).
+
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 
 use bytes::Bytes;
 use cluster_component::content::NameTarget;
-use cluster_types::protobuf::{Reader, Value};
+use cluster_types::protobuf::{Reader, Value, Writer};
 use cluster_types::{Cid, IpfsPath, PeerId, Timestamp};
 use ipld_core::ipld::Ipld;
-use libp2p_identity::PublicKey;
+use libp2p_identity::{Keypair, PublicKey};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -28,11 +31,11 @@ const COPIES: [(u64, &str); 5] = [(VALUE, "Value"), (3, "ValidityType"), (4, "Va
 /// A record with a valid signature.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Record {
-    path: IpfsPath,
-    sequence: u64,
+    pub(super) path: IpfsPath,
+    pub(super) sequence: u64,
     pub(super) expires: Timestamp,
     pub(super) ttl: Duration,
-    bytes: Bytes,
+    pub(super) bytes: Bytes,
 }
 
 type Fields = BTreeMap<u64, Ipld>;
@@ -56,6 +59,40 @@ impl Record {
         let path = path(text(&data, "Value")?).ok_or("its value is not a path")?;
         let (sequence, ttl) = (number(&data, "Sequence")?, Duration::from_nanos(number(&data, "TTL")?));
         Ok(Self { path, sequence, expires, ttl, bytes })
+    }
+
+    /// Signs a record, with the fields of version 1 too, which old resolvers need.
+    pub(super) fn sign(
+        key: &Keypair,
+        path: &IpfsPath,
+        sequence: u64,
+        expires: Timestamp,
+        ttl: Duration,
+    ) -> Result<Self, String> {
+        let (value, validity) = (path.as_str().as_bytes(), expires.to_string().into_bytes());
+        let ttl = u64::try_from(ttl.as_nanos()).unwrap_or(u64::MAX).min(i64::MAX.unsigned_abs());
+        let data = [
+            ("Value", Ipld::Bytes(value.into())),
+            ("Validity", Ipld::Bytes(validity.clone())),
+            ("ValidityType", Ipld::Integer(0)),
+            ("Sequence", Ipld::Integer(sequence.into())),
+            ("TTL", Ipld::Integer(ttl.into())),
+        ];
+        let data = serde_ipld_dagcbor::to_vec(&BTreeMap::from(data)).map_err(|error| error.to_string())?;
+        let sign = |parts: &[&[u8]]| key.sign(&parts.concat()).map_err(|error| error.to_string());
+        let (mut record, name) = (Writer::default(), key.public().to_peer_id());
+        record.bytes(VALUE, value);
+        record.bytes(SIGNATURE_V1, &sign(&[value, &validity, b"EOL"])?);
+        record.required_number(3, 0);
+        record.bytes(4, &validity);
+        record.required_number(5, sequence);
+        record.required_number(6, ttl);
+        if PublicKey::try_decode_protobuf(name.as_ref().digest()).is_err() {
+            record.bytes(PUBLIC_KEY, &key.public().encode_protobuf());
+        }
+        record.bytes(SIGNATURE, &sign(&[SIGNED_PREFIX, &data])?);
+        record.bytes(DATA, &data);
+        Self::verify(name, record.0.into(), Timestamp::ZERO)
     }
 
     /// Of two records, the one with the higher rank counts.
@@ -122,27 +159,15 @@ fn path(value: &[u8]) -> Option<IpfsPath> {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use super::fuzzing::field;
     use super::*;
     use libp2p_identity::Keypair;
 
     pub(crate) const PATH: &str = "/ipfs/bafkqaaa/a";
 
-    fn field(number: u64, bytes: &[u8]) -> Vec<u8> {
-        [&[(number << 3 | 2) as u8, u8::try_from(bytes.len()).expect("short")], bytes].concat()
-    }
-
     /// A record of version 2 that expires at the end of the year 2999.
     pub(crate) fn signed(key: &Keypair, path: &str, sequence: u64) -> Bytes {
-        let data = [
-            ("Value", Ipld::Bytes(path.into())),
-            ("Validity", Ipld::Bytes("2999-12-31T00:00:00Z".into())),
-            ("ValidityType", Ipld::Integer(0)),
-            ("Sequence", Ipld::Integer(sequence.into())),
-            ("TTL", Ipld::Integer(300_000_000_000)),
-        ];
-        let data = serde_ipld_dagcbor::to_vec(&BTreeMap::from(data)).expect("written");
-        let signature = key.sign(&[SIGNED_PREFIX, &data].concat()).expect("signed");
-        [field(SIGNATURE, &signature), field(DATA, &data)].concat().into()
+        fuzzing::signed(key, &fuzzing::data(path, sequence)).into()
     }
 
     #[test]

@@ -43,6 +43,10 @@ pub struct Collected {
     pub failures: Vec<String>,
 }
 
+fn busy() -> BlockError {
+    BlockError::Busy("a garbage collection is already running: wait until it finishes".into())
+}
+
 impl Blockstore {
     /// Removes all blocks that cannot be reached from a root and are not protected by a lease. `roots` is called twice:
     /// when the collection has begun, and before anything is removed from the disk. So what became a root in the
@@ -56,27 +60,9 @@ impl Blockstore {
         &self,
         mut roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
     ) -> Result<Collected, BlockError> {
-        let busy = || BlockError::Busy("a garbage collection is already running: wait until it finishes".into());
         let _one_at_a_time = self.collecting.try_lock().ok_or_else(busy)?;
         let _lease = self.leases.begin_with_all(self.end());
-        self.sync()?;
-        let mut kept =
-            Kept { store: self, live: HashSet::new(), seen: None, incomplete: BTreeMap::new(), swept: Vec::new() };
-        // These roots are read before the pins. If one of them is pinned in the meantime, it is found in one of the two
-        // lists. They are followed after the pins: no block is followed twice, and below a pin none may be missing.
-        let brought = self.leases.lock().roots();
-        roots(&mut |root| kept.add(root))?;
-        kept.must_be_complete()?;
-        brought.into_iter().try_for_each(|root| kept.add(Root::Wanted(root, None)))?;
-        let live_bytes = self.sweep(&kept.live, &mut kept.swept)?;
-        // Both steps may have taken minutes. Swept blocks of roots that were pinned in the meantime are restored.
-        if let Err(error) = roots(&mut |root| kept.add(root.as_far_as_stored())) {
-            self.index.put(&kept.swept)?;
-            return Err(error);
-        }
-        let Kept { live, swept, .. } = kept;
-        let removed = swept.into_iter().filter(|(key, _)| !live.contains(&short(key)));
-        let removed = removed.map(|(key, _)| Cid::new_v1(dag::RAW, key)).collect();
+        let (removed, live_bytes) = self.remove_garbage(&mut roots, |live, swept| self.sweep(live, swept))?;
         let mut collected = Collected { removed, ..Collected::default() };
         let before = self.bytes();
         if let Err(error) = self.compact(&live_bytes, &mut collected.failures) {
@@ -86,6 +72,52 @@ impl Blockstore {
         Ok(collected)
     }
 
+    /// Removes those of these blocks that [`collect`](Self::collect) would remove, and returns them with the codec `raw`. Their
+    /// space is freed by the next collection.
+    ///
+    /// # Errors
+    /// As [`collect`](Self::collect).
+    pub fn remove(
+        &self,
+        cids: &[Cid],
+        mut roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
+    ) -> Result<Vec<Cid>, BlockError> {
+        let _one_at_a_time = self.collecting.try_lock().ok_or_else(busy)?;
+        let _lease = self.leases.begin_with_all(self.end());
+        let sweep = |live: &HashSet<u128>, swept: &mut Vec<(Key, Location)>| {
+            let keys: BTreeMap<Vec<u8>, Key> = cids.iter().map(|cid| (cid.hash().to_bytes(), *cid.hash())).collect();
+            let rows = keys.into_values().filter_map(|key| Some(self.index.get(&key).transpose()?.map(|at| (key, at))));
+            self.sweep_rows(rows.collect::<Result<_, _>>()?, live, swept).map(drop)
+        };
+        Ok(self.remove_garbage(&mut roots, sweep)?.0)
+    }
+
+    /// Finds the blocks that must stay, and lets `sweep` remove others. Returns the removed ones, and the result of `sweep`.
+    fn remove_garbage<T>(
+        &self,
+        roots: &mut impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
+        sweep: impl FnOnce(&HashSet<u128>, &mut Vec<(Key, Location)>) -> Result<T, BlockError>,
+    ) -> Result<(Vec<Cid>, T), BlockError> {
+        self.sync()?;
+        let mut kept =
+            Kept { store: self, live: HashSet::new(), seen: None, incomplete: BTreeMap::new(), swept: Vec::new() };
+        // These roots are read before the pins. If one of them is pinned in the meantime, it is found in one of the two
+        // lists. They are followed after the pins: no block is followed twice, and below a pin none may be missing.
+        let brought = self.leases.lock().roots();
+        roots(&mut |root| kept.add(root))?;
+        kept.must_be_complete()?;
+        brought.into_iter().try_for_each(|root| kept.add(Root::Wanted(root, None)))?;
+        let result = sweep(&kept.live, &mut kept.swept)?;
+        // Both steps may have taken minutes. Swept blocks of roots that were pinned in the meantime are restored.
+        if let Err(error) = roots(&mut |root| kept.add(root.as_far_as_stored())) {
+            self.index.put(&kept.swept)?;
+            return Err(error);
+        }
+        let Kept { live, swept, .. } = kept;
+        let removed = swept.into_iter().filter(|(key, _)| !live.contains(&short(key)));
+        Ok((removed.map(|(key, _)| Cid::new_v1(dag::RAW, key)).collect(), result))
+    }
+
     /// Removes the index rows of garbage, and adds them to `swept`. Returns how many bytes of each segment are kept.
     fn sweep(&self, live: &HashSet<u128>, swept: &mut Vec<(Key, Location)>) -> Result<BTreeMap<u32, u64>, BlockError> {
         let (mut bytes, mut after) = (BTreeMap::new(), None);
@@ -93,18 +125,28 @@ impl Blockstore {
             let rows = self.index.page(after.as_ref())?;
             let Some((last, _)) = rows.last() else { return Ok(bytes) };
             after = Some(*last);
-            // While this lock is held, no caller can look up a block that is about to be removed.
-            let touched = self.leases.lock();
-            let (stay, go): (Vec<_>, Vec<_>) =
-                rows.into_iter().partition(|(key, at)| live.contains(&short(key)) || touched.covers(key, *at));
-            self.index.delete(go.iter().map(|(key, _)| key))?;
-            drop(touched);
-            swept.extend(go);
-            for (key, location) in stay {
+            for (key, location) in self.sweep_rows(rows, live, swept)? {
                 let length = record_len(key.to_bytes().len(), location.length as usize);
                 *bytes.entry(location.segment).or_insert(0) += length;
             }
         }
+    }
+
+    /// Removes those of these rows that nothing protects. Returns the others.
+    fn sweep_rows(
+        &self,
+        rows: Vec<(Key, Location)>,
+        live: &HashSet<u128>,
+        swept: &mut Vec<(Key, Location)>,
+    ) -> Result<Vec<(Key, Location)>, BlockError> {
+        // While this lock is held, no caller can look up a block that is about to be removed.
+        let touched = self.leases.lock();
+        let (stay, go): (Vec<_>, Vec<_>) =
+            rows.into_iter().partition(|(key, at)| live.contains(&short(key)) || touched.covers(key, *at));
+        self.index.delete(go.iter().map(|(key, _)| key))?;
+        drop(touched);
+        swept.extend(go);
+        Ok(stay)
     }
 
     /// Puts back the row of a block that was swept. Its record is still in the segment.

@@ -22,6 +22,8 @@ pub use error::BlockError;
 pub use lease::Lease;
 pub use room::{Limits, Size};
 pub(crate) use segment::BLOCK_MAX;
+#[cfg(any(test, fuzzing))]
+pub use segment::fuzzing;
 
 use bytes::Bytes;
 use cid::Cid;

@@ -7,6 +7,9 @@
 //! ```
 //! The checksum is the CRC-32 of the rest of the record.
 
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+
 use super::log::Entry;
 use cid::multihash::Multihash;
 use std::fs::File;
@@ -121,8 +124,8 @@ pub(super) fn number_of(name: &str) -> Option<u32> {
 }
 
 /// Reads the records of a segment in order.
-pub(super) struct Scan {
-    file: BufReader<File>,
+pub(super) struct Scan<R = BufReader<File>> {
+    file: R,
     offset: u64,
     /// Whether the file begins as a segment must.
     pub(super) has_magic: bool,
@@ -131,7 +134,12 @@ pub(super) struct Scan {
 impl Scan {
     /// Starts at the first record. Returns an error if the file is a segment of another version.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        let mut file = BufReader::with_capacity(1 << 20, File::open(path)?);
+        Self::new(BufReader::with_capacity(1 << 20, File::open(path)?))
+    }
+}
+
+impl<R: Read> Scan<R> {
+    fn new(mut file: R) -> io::Result<Self> {
         let mut magic = [0; MAGIC.len()];
         file.read_exact(&mut magic)?;
         let has_magic = magic == MAGIC;
@@ -221,20 +229,6 @@ mod tests {
 
             let location = Location { segment: place.0, offset: place.1, length: place.2, flags };
             prop_assert_eq!(Location::from_row(&location.to_row()), Some(location));
-        }
-
-        /// The checksum is correct, so that the rest of the record is parsed too.
-        #[test]
-        fn arbitrary_bytes_do_not_panic(mut bytes in proptest::collection::vec(any::<u8>(), 10..120), fits in any::<bool>()) {
-            if fits {
-                let hash_len = usize::from(bytes[8]) % (bytes.len() - 9);
-                bytes[8] = hash_len as u8;
-                let length = (bytes.len() - HEAD - hash_len.min(bytes.len() - HEAD)) as u32;
-                bytes[4..8].copy_from_slice(&length.to_le_bytes());
-            }
-            let crc = crc32fast::hash(&bytes[4..]);
-            bytes[..4].copy_from_slice(&crc.to_le_bytes());
-            let _either = (Location::from_row(&bytes), Record::parse(bytes));
         }
     }
 }

@@ -1,21 +1,27 @@
-//! The protocols of the swarm (identify, ping, bitswap streams and the DHT), and its limits on connections.
+//! The protocols of the swarm (identify, ping, bitswap streams, the DHT, and those for getting through routers), and its limits on connections.
 
 use super::config::{Dht, SwarmConfig};
 use super::dht::{self, Table};
 use bitswap::PROTOCOLS;
 use cluster_transport::streams;
+use libp2p::autonat::v1 as autonat;
 use libp2p::connection_limits::{self, ConnectionLimits};
 use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::swarm::{NetworkBehaviour, StreamProtocol};
-use libp2p::{identify, ping};
+use libp2p::{dcutr, identify, ping, relay};
 use libp2p_identity::Keypair;
 use std::time::Duration;
 
-/// The most connections to one peer. One is enough, but there are two when both peers dial at the same time.
-const PER_PEER_MAX: u32 = 4;
+/// The most connections to one peer. One is enough, but both peers can dial at the same time, with each transport and
+/// through a relay.
+const PER_PEER_MAX: u32 = 8;
+
+/// When the node first asks a peer to dial it, and how often it repeats that until the answers agree.
+const PROBE_AFTER: Duration = Duration::from_secs(3);
+const PROBE_AGAIN: Duration = Duration::from_secs(20);
 
 /// The most connections that are being made at a time, for each direction.
-const PENDING_MAX: u32 = 64;
+const PENDING_MAX: u32 = 192;
 
 /// How often a peer is pinged, and the timeout for its answer.
 const PING_EVERY: Duration = Duration::from_secs(15);
@@ -33,14 +39,26 @@ pub(super) struct Behaviour {
     pub(super) streams: streams::Behaviour,
     pub(super) dht: Toggle<dht::Behaviour>,
     pub(super) lan_dht: Toggle<dht::Behaviour>,
+    pub(super) autonat: autonat::Behaviour,
+    relay_client: relay::client::Behaviour,
+    pub(super) relay: Toggle<relay::Behaviour>,
+    dcutr: dcutr::Behaviour,
 }
 
 impl Behaviour {
-    pub(super) fn new(key: &Keypair, config: &SwarmConfig) -> Self {
+    pub(super) fn new(key: &Keypair, config: &SwarmConfig, relay_client: relay::client::Behaviour) -> Self {
+        let me = key.public().to_peer_id();
         let protocols = PROTOCOLS.into_iter().map(StreamProtocol::new).collect();
         let identify = identify::Config::new_with_signed_peer_record(PROTOCOL_VERSION.into(), key)
+            .with_push_listen_addr_updates(true)
             .with_agent_version(concat!("ipfs-cluster-embedded/", env!("CARGO_PKG_VERSION")).into());
-        let dht = |table| (config.dht != Dht::Off).then(|| dht::behaviour(key.public().to_peer_id(), table)).into();
+        let dht = |table| (config.dht != Dht::Off).then(|| dht::behaviour(me, table)).into();
+        let probes = autonat::Config {
+            boot_delay: PROBE_AFTER,
+            retry_interval: PROBE_AGAIN,
+            throttle_server_period: PROBE_AGAIN,
+            ..autonat::Config::default()
+        };
         Self {
             limits: connection_limits::Behaviour::new(limits(config)),
             identify: identify::Behaviour::new(identify),
@@ -48,6 +66,11 @@ impl Behaviour {
             streams: streams::Behaviour::new(protocols),
             dht: dht(Table::Wan),
             lan_dht: dht(Table::Lan),
+            autonat: autonat::Behaviour::new(me, probes),
+            relay_client,
+            // The library limits each relayed connection to 2 minutes and 128 KiB, as Kubo does.
+            relay: config.relay_service.then(|| relay::Behaviour::new(me, relay::Config::default())).into(),
+            dcutr: dcutr::Behaviour::new(me),
         }
     }
 }

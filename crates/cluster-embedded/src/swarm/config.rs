@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Dht {
-    /// A server if it listens on or announces a public address, otherwise a client.
+    /// A server if other peers can reach it from the public network, otherwise a client.
     #[default]
     Auto,
     /// Sends queries, but does not answer them.
@@ -28,10 +28,16 @@ pub struct SwarmConfig {
     /// Whether the node joins the IPFS network. It then serves every stored block to everybody who asks. Default
     /// `false`.
     pub enabled: bool,
-    /// The addresses on which it listens for other IPFS nodes.
+    /// The addresses on which it listens for other IPFS nodes: TCP, WebSocket or QUIC.
     pub listen_multiaddresses: Vec<String>,
     /// More addresses where others can reach it, such as that of a router that forwards a port.
     pub announce_multiaddresses: Vec<String>,
+    /// Whether it asks the router to forward its ports (UPnP), if it is in the public network with a private address. Default
+    /// `true`.
+    pub upnp: bool,
+    /// Whether it relays for peers behind routers until they are connected directly, if it can be reached itself. Default
+    /// `true`.
+    pub relay_service: bool,
     /// IPFS nodes that it stays connected to. Each address ends in `/p2p/<id>`.
     pub peers: Vec<String>,
     /// IPFS nodes through which it joins the DHT. Each address ends in `/p2p/<id>`. Without any, only connected nodes
@@ -56,7 +62,9 @@ impl Default for SwarmConfig {
     fn default() -> Self {
         Self {
             enabled: false,
-            listen_multiaddresses: vec!["/ip4/0.0.0.0/tcp/4001".into()],
+            listen_multiaddresses: vec!["/ip4/0.0.0.0/tcp/4001".into(), "/ip4/0.0.0.0/udp/4001/quic-v1".into()],
+            upnp: true,
+            relay_service: true,
             announce_multiaddresses: Vec::new(),
             peers: Vec::new(),
             bootstrap: Vec::new(),
@@ -90,7 +98,7 @@ impl SwarmConfig {
         }
         for (key, list) in [("peers", &self.peers), ("bootstrap", &self.bootstrap)] {
             if let Some(text) = list.iter().find(|text| named(text).is_none()) {
-                let form = "/ip4/192.0.2.1/tcp/4001/p2p/<id>, over TCP or WebSocket";
+                let form = "/ip4/192.0.2.1/tcp/4001/p2p/<id>, over TCP, WebSocket or QUIC";
                 return wrong(key, format!("contains an invalid peer address: {text:?} (expected one such as {form})"));
             }
         }
@@ -135,7 +143,7 @@ pub(crate) fn named_peers(list: &[String]) -> BTreeMap<PeerId, Vec<Multiaddr>> {
 /// Parses an address that ends with a peer ID.
 fn named(text: &str) -> Option<(PeerId, Multiaddr)> {
     let (rest, peer) = cluster_transport::split(&text.parse().ok()?);
-    Some((peer?, rest)).filter(|(_, rest)| cluster_transport::is_supported(rest))
+    Some((peer?, rest)).filter(|(_, rest)| super::gate::is_supported(rest))
 }
 
 /// Parses a list of addresses. The list was validated before.

@@ -6,8 +6,9 @@
 
 use super::Purpose;
 use super::config::Dht;
+use super::gate::is_supported;
 use super::records::Records;
-use cluster_transport::{Kind, is_named, is_relayed, is_supported, kind, split};
+use cluster_transport::{is_named, is_relayed, kind, split};
 use libp2p::kad::{self, BucketInserts, Caching, Config, Mode, QueryId};
 use libp2p::swarm::StreamProtocol;
 use libp2p::{Multiaddr, PeerId};
@@ -53,8 +54,8 @@ const RECORD_FOR: Duration = Duration::from_secs(48 * 3_600);
 const FINDS_AT_ONCE: usize = 16;
 const FINDS_OF_READERS: usize = 8;
 
-/// How many values are searched for at a time. Further searches find nothing.
-pub(super) const VALUES_AT_ONCE: usize = 32;
+/// How many searches for values, providers or addresses run at a time. Further ones find nothing.
+pub(super) const SEARCHES_AT_ONCE: usize = 32;
 
 /// The most peers that are dialed for one block.
 const HOLDERS_MAX: usize = 10;
@@ -82,10 +83,10 @@ pub(super) fn behaviour(me: PeerId, table: Table) -> Behaviour {
 }
 
 /// Returns whether the node answers queries (server), or only sends them (client).
-pub(super) fn mode(wanted: Dht, external: &[Multiaddr]) -> Mode {
+pub(super) fn mode(wanted: Dht, is_reachable: bool) -> Mode {
     match wanted {
         Dht::Server => Mode::Server,
-        Dht::Auto if external.iter().any(|address| kind(address) == Kind::Public) => Mode::Server,
+        Dht::Auto if is_reachable => Mode::Server,
         Dht::Auto | Dht::Client | Dht::Off => Mode::Client,
     }
 }
@@ -114,9 +115,10 @@ pub(super) struct Questions {
     finds: HashMap<QueryId, Find>,
     /// Peers that have a block and whose addresses are searched for.
     pub(super) routes: HashMap<QueryId, PeerId>,
+    /// Announcements of roots and of records, with their callers.
     pub(super) provides: HashMap<QueryId, oneshot::Sender<Result<(), String>>>,
-    /// Searches for values, with the receivers of their results.
-    pub(super) values: HashMap<QueryId, mpsc::Sender<Vec<u8>>>,
+    /// Searches for others in this node, with the receivers of their results.
+    pub(super) searches: HashMap<QueryId, mpsc::Sender<Vec<u8>>>,
 }
 
 struct Find {
@@ -172,11 +174,8 @@ mod tests {
 
     #[test]
     fn by_default_only_a_publicly_reachable_node_is_a_server() {
-        let (near, far) = (addresses(&["/ip4/10.0.0.1/tcp/1"]), addresses(&["/ip4/1.2.3.4/tcp/1"]));
-        assert_eq!(mode(Dht::Auto, &near), Mode::Client);
-        assert_eq!(mode(Dht::Auto, &far), Mode::Server);
-        assert_eq!(mode(Dht::Client, &far), Mode::Client);
-        assert_eq!(mode(Dht::Server, &near), Mode::Server);
+        assert_eq!((mode(Dht::Auto, false), mode(Dht::Auto, true)), (Mode::Client, Mode::Server));
+        assert_eq!((mode(Dht::Server, false), mode(Dht::Client, true)), (Mode::Server, Mode::Client));
         assert_eq!((lan_mode(Dht::Auto, false), lan_mode(Dht::Server, true)), (Mode::Server, Mode::Client));
     }
 
@@ -186,7 +185,7 @@ mod tests {
             "/ip4/127.0.0.1/tcp/1",
             "/ip4/10.0.0.1/tcp/1",
             "/ip4/1.2.3.4/tcp/1",
-            "/ip4/1.2.3.4/udp/1/quic-v1",
+            "/ip4/1.2.3.4/udp/1/quic-v1/webtransport",
         ]);
         let noted = |at: &str| to_note(&told, &at.parse().expect(at), false);
         assert_eq!(noted("/ip4/5.6.7.8/tcp/9"), told[2..3]);

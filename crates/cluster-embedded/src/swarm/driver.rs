@@ -3,18 +3,21 @@
 use super::behaviour::{Behaviour, BehaviourEvent};
 use super::config::{Dht, SwarmConfig, addresses, named_peers};
 use super::dht::{self, Questions, Table};
-use super::gate::{self, Gate, Gated};
+use super::gate::{self, Gate};
 use super::pace::Paces;
+use super::reach::Reach;
 use super::{Command, Shared, lock};
 use bitswap::{Bitswap, PROTOCOLS};
+use cluster_component::ipfs_node::Connection;
 use cluster_component::tasks::TaskScope;
 use cluster_transport::streams::Inbound;
-use cluster_transport::{Kind, Options, Shares, Silences, kind};
+use cluster_transport::{Kind, Options, Shares, Silences, is_relayed, kind, split};
 use cluster_types::{Multiaddr, PeerId};
 use futures::StreamExt;
+use libp2p::core::ConnectedPoint;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError, SwarmEvent};
-use libp2p::{Swarm, Transport, identify};
+use libp2p::{Swarm, identify, relay};
 use libp2p_identity::Keypair;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -43,21 +46,23 @@ const LOST_FOR: Duration = Duration::from_secs(600);
 const LOST_MAX: usize = 64;
 
 /// A connected peer.
-struct Standing {
+pub(super) struct Standing {
     since: Instant,
-    /// The address of the connection, and whether this node dialed it.
-    address: Multiaddr,
+    /// The address of the connection, a direct one if there is one, and whether this node dialed it.
+    pub(super) address: Multiaddr,
     dialed: bool,
     /// The addresses where it can be reached.
     listens: Vec<Multiaddr>,
     /// Whether it has sent blocks.
     gave: bool,
+    /// Whether it relays connections.
+    pub(super) relays: bool,
 }
 
 /// Runs the swarm.
 pub(super) struct Driver {
     pub(super) swarm: Swarm<Behaviour>,
-    gate: Arc<Gate>,
+    pub(super) gate: Arc<Gate>,
     commands: mpsc::Receiver<Command>,
     pub(super) shared: Arc<Shared>,
     bitswap: Arc<Bitswap>,
@@ -68,15 +73,14 @@ pub(super) struct Driver {
     /// The peers that it must stay connected to.
     peers: BTreeMap<PeerId, Vec<Multiaddr>>,
     /// The peers through which it joins the DHT.
-    bootstrap: BTreeMap<PeerId, Vec<Multiaddr>>,
+    pub(super) bootstrap: BTreeMap<PeerId, Vec<Multiaddr>>,
     /// The running queries of each DHT.
     pub(super) questions: [Questions; 2],
-    /// The addresses that the operator has configured to be announced.
-    announced: Vec<Multiaddr>,
+    pub(super) reach: Reach,
     /// The dials whose callers wait for a result.
     dials: HashMap<ConnectionId, (PeerId, oneshot::Sender<Result<(), String>>)>,
     /// The connected peers.
-    standing: BTreeMap<PeerId, Standing>,
+    pub(super) standing: BTreeMap<PeerId, Standing>,
     /// Disconnected peers that had sent blocks, since when, and their addresses.
     lost: BTreeMap<PeerId, (Instant, Vec<Multiaddr>)>,
     silences: Silences,
@@ -91,15 +95,17 @@ impl Driver {
         commands: mpsc::Receiver<Command>,
         (bitswap, paces): (&Arc<Bitswap>, Paces),
     ) -> Result<Self, String> {
-        let transport = cluster_transport::build(key, &Options::default(), None).map_err(|error| error.to_string())?;
+        let (me, options) = (key.public().to_peer_id(), Options { meter: shared.meter.clone(), ..Options::default() });
+        let (relayed, relay_client) = relay::client::new(me);
+        let transport = cluster_transport::build(key, &options, Some(relayed))
+            .and_then(|others| cluster_transport::with_quic(others, key, options.meter))
+            .map_err(|error| error.to_string())?;
         let with = cluster_transport::swarm_config().with_max_negotiating_inbound_streams(NEGOTIATING_MAX);
         let gate = Arc::<Gate>::default();
-        let transport = Gated { connections: transport, gate: Arc::clone(&gate) }.boxed();
-        let mut swarm = Swarm::new(transport, Behaviour::new(key, config), key.public().to_peer_id(), with);
-        let announced = addresses(&config.announce_multiaddresses);
+        let mut swarm = Swarm::new(gate.guard(transport), Behaviour::new(key, config, relay_client), me, with);
         let listened = addresses(&config.listen_multiaddresses);
         let setting = "ipfs_connector.embedded.swarm.listen_multiaddresses";
-        cluster_transport::listen(&mut swarm, &listened, setting).await?;
+        cluster_transport::listen_where(&mut swarm, &listened, setting, gate::is_supported).await?;
         let mut driver = Self {
             swarm,
             gate,
@@ -113,7 +119,7 @@ impl Driver {
             peers: named_peers(&config.peers),
             bootstrap: named_peers(&config.bootstrap),
             questions: Default::default(),
-            announced,
+            reach: Reach::new(addresses(&config.announce_multiaddresses), !listened.is_empty()),
             dials: HashMap::new(),
             standing: BTreeMap::new(),
             lost: BTreeMap::new(),
@@ -137,6 +143,7 @@ impl Driver {
                 _ = dial.tick() => {
                     self.remember_givers();
                     self.dial_peers();
+                    self.use_relays();
                 }
                 event = self.swarm.select_next_some() => self.on_event(event, &tasks),
             }
@@ -151,7 +158,11 @@ impl Driver {
             Command::Open { peer, protocols, reply } => self.swarm.behaviour_mut().streams.open(peer, protocols, reply),
             Command::Find { cid, purpose } => self.find(cid, purpose),
             Command::Provide { cid, reply } => self.provide(cid, reply),
-            Command::Values { key, found } => self.find_values(&key, &found),
+            Command::Search { search, found } => self.search(&search, &found),
+            Command::Put { key, value, reply } => self.put(&libp2p::kad::Record::new(key, value), reply),
+            Command::Connections { reply } => drop(reply.send(self.standing.iter().map(connection).collect())),
+            Command::Disconnect { peer, reply } => drop(reply.send(self.disconnect(peer))),
+            Command::Forwarded(addresses) => self.forwarded(addresses),
         }
     }
 
@@ -205,10 +216,13 @@ impl Driver {
     fn on_event(&mut self, event: SwarmEvent<BehaviourEvent>, tasks: &TaskScope) {
         match event {
             SwarmEvent::Behaviour(event) => self.on_behaviour(event, tasks),
-            SwarmEvent::ConnectionEstablished { peer_id, num_established, endpoint, .. }
-                if num_established.get() == 1 =>
-            {
-                self.connected(peer_id, endpoint.get_remote_address().clone(), endpoint.is_dialer());
+            SwarmEvent::ConnectionEstablished { peer_id, endpoint, .. } => {
+                let address = match &endpoint {
+                    // The remote address of such a connection does not name the relay.
+                    ConnectedPoint::Listener { local_addr, .. } if endpoint.is_relayed() => local_addr,
+                    direct => direct.get_remote_address(),
+                };
+                self.connected(peer_id, address.clone(), endpoint.is_dialer());
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, num_established, cause, .. } => {
                 self.silences.forget(connection_id);
@@ -216,6 +230,7 @@ impl Driver {
                     let cause = cause.map(|cause| cause.to_string());
                     tracing::debug!(peer = %peer_id, cause, "no longer connected");
                     self.gone(peer_id);
+                    self.answer_dials(peer_id, &Err("it closed the connection".into()));
                     lock(&self.shared.connected).remove(&peer_id);
                     lock(&self.shared.speakers).remove(&peer_id);
                 }
@@ -227,8 +242,8 @@ impl Driver {
                 }
             }
             SwarmEvent::NewListenAddr { .. } | SwarmEvent::ExpiredListenAddr { .. } => self.report_addresses(),
-            SwarmEvent::ListenerClosed { addresses, reason, .. } => {
-                if let Err(error) = reason {
+            SwarmEvent::ListenerClosed { listener_id, addresses, reason } => {
+                if let (false, Err(error)) = (self.reach.end_relay(listener_id), reason) {
                     tracing::error!(?addresses, %error, "a listener of the embedded IPFS node has closed");
                 }
                 self.report_addresses();
@@ -248,16 +263,27 @@ impl Driver {
     }
 
     fn connected(&mut self, peer: PeerId, address: Multiaddr, dialed: bool) {
+        if let Some(standing) = self.standing.get_mut(&peer) {
+            if is_relayed(&standing.address) && !is_relayed(&address) {
+                tracing::debug!(%peer, %address, "now connected without a relay");
+                (standing.address, standing.dialed) = (address, dialed);
+            }
+            return;
+        }
         self.lost.remove(&peer);
-        let standing = Standing { since: Instant::now(), address, dialed, listens: Vec::new(), gave: false };
+        let standing =
+            Standing { since: Instant::now(), address, dialed, listens: Vec::new(), gave: false, relays: false };
         self.standing.insert(peer, standing);
         lock(&self.shared.connected).insert(peer);
-        let waiting: Vec<ConnectionId> =
-            self.dials.iter().filter(|(_, (other, _))| *other == peer).map(|(id, _)| *id).collect();
-        for (_, reply) in waiting.iter().filter_map(|id| self.dials.remove(id)) {
-            let _caller_is_gone = reply.send(Ok(()));
-        }
         self.trim(peer);
+    }
+
+    /// Answers those who wait for a connection to this peer. That happens when its protocols are known, so that their next
+    /// request can use it.
+    fn answer_dials(&mut self, peer: PeerId, result: &Result<(), String>) {
+        for (_, (_, reply)) in self.dials.extract_if(|_, (other, _)| *other == peer) {
+            let _caller_is_gone = reply.send(result.clone());
+        }
     }
 
     /// Closes the oldest connections if there are too many. Peers that sent the latest blocks come last. The newest
@@ -268,18 +294,24 @@ impl Driver {
             return;
         }
         let givers = self.bitswap.givers();
-        let free = self.standing.iter().filter(|(peer, _)| **peer != newest && !self.peers.contains_key(peer));
+        let is_needed = |peer: &PeerId| *peer == newest || self.peers.contains_key(peer) || self.reach.is_relay(peer);
+        let free = self.standing.iter().filter(|(peer, _)| !is_needed(peer));
         let mut free: Vec<(bool, Instant, PeerId)> =
             free.map(|(peer, standing)| (givers.contains(peer), standing.since, *peer)).collect();
         free.sort();
         for (_, _, peer) in free.into_iter().take(excess) {
             tracing::debug!(%peer, "disconnecting a peer: too many connections");
-            // It must not be dialed again, even if it has sent blocks.
-            if let Some(standing) = self.standing.get_mut(&peer) {
-                standing.listens.clear();
-            }
-            let _not_connected = self.swarm.disconnect_peer_id(peer);
+            self.disconnect(peer);
         }
+    }
+
+    /// Returns whether the peer was connected.
+    fn disconnect(&mut self, peer: PeerId) -> bool {
+        // It must not be dialed again, even if it has sent blocks.
+        if let Some(standing) = self.standing.get_mut(&peer) {
+            standing.listens.clear();
+        }
+        self.swarm.disconnect_peer_id(peer).is_ok()
     }
 
     fn on_behaviour(&mut self, event: BehaviourEvent, tasks: &TaskScope) {
@@ -292,6 +324,7 @@ impl Driver {
                     lock(&self.shared.speakers).insert(peer_id);
                 }
                 standing.listens = dht::to_note(&info.listen_addrs, &standing.address, standing.dialed);
+                standing.relays = info.protocols.contains(&relay::HOP_PROTOCOL_NAME);
                 let listens = standing.listens.clone();
                 // Public Kubos offer the local DHT too.
                 let is_local = kind(&standing.address) != Kind::Public && !self.gate.is_strict();
@@ -299,8 +332,12 @@ impl Driver {
                     let answers = info.protocols.contains(&table.protocol()) && (table == Table::Wan || is_local);
                     self.note_in_table(table, peer_id, if answers { &listens } else { &[] });
                 }
+                self.answer_dials(peer_id, &Ok(()));
             }
-            BehaviourEvent::Identify(_) => {}
+            BehaviourEvent::Identify(identify::Event::Error { peer_id, .. }) => self.answer_dials(peer_id, &Ok(())),
+            BehaviourEvent::Identify(_) | BehaviourEvent::Relay(_) | BehaviourEvent::RelayClient(_) => {}
+            BehaviourEvent::Autonat(event) => self.on_probe(&event),
+            BehaviourEvent::Dcutr(event) => tracing::debug!(?event, "tried to connect without a relay"),
             BehaviourEvent::Ping(event) => {
                 if self.silences.note(&event) {
                     self.swarm.close_connection(event.connection);
@@ -324,26 +361,13 @@ impl Driver {
             served.await;
         });
     }
+}
 
-    /// Updates the addresses of this host, and its mode in the DHT, which depends on them.
-    fn report_addresses(&mut self) {
-        let all: Vec<Multiaddr> = self.announced.iter().chain(self.swarm.listeners()).cloned().collect();
-        // Only public addresses are announced to the DHT. If there are none, this is a private network, and all
-        // addresses are announced.
-        let public = |address: &&Multiaddr| kind(address) == Kind::Public || self.announced.contains(address);
-        let external: Vec<Multiaddr> = all.iter().filter(public).cloned().collect();
-        let external = if external.is_empty() { all.clone() } else { external };
-        for gone in self.swarm.external_addresses().filter(|a| !external.contains(a)).cloned().collect::<Vec<_>>() {
-            self.swarm.remove_external_address(&gone);
-        }
-        external.iter().for_each(|address| self.swarm.add_external_address(address.clone()));
-        self.gate.set_strict(gate::is_public(&external, self.bootstrap.values().flatten()));
-        let modes = [dht::mode(self.wanted_dht, &external), dht::lan_mode(self.wanted_dht, self.gate.is_strict())];
-        for (table, mode) in Table::BOTH.into_iter().zip(modes) {
-            if let Some(table) = self.table(table) {
-                table.set_mode(Some(mode));
-            }
-        }
-        *lock(&self.shared.addresses) = all;
+fn connection((peer, standing): (&PeerId, &Standing)) -> Connection {
+    Connection {
+        peer: *peer,
+        address: split(&standing.address).0,
+        is_outbound: standing.dialed,
+        listens: standing.listens.clone(),
     }
 }

@@ -1,15 +1,11 @@
 //! Decides which addresses are dialed. In the public network, strangers also announce private addresses, real or
 //! invented. A node that dials them connects to machines in its own neighbourhood, and may be reported for abuse.
 
-use cluster_transport::{Connections, Kind, is_named, kind};
-use libp2p::core::transport::{DialOpts, ListenerId, TransportError, TransportEvent};
+use cluster_transport::{Connections, Kind, is_named, is_quic, kind};
+use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
-use libp2p::{Multiaddr, Transport};
-use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
 
 /// The filter. It allows every address until it is strict.
 #[derive(Debug, Default)]
@@ -39,11 +35,22 @@ impl Gate {
         dialed
     }
 
+    /// Returns connections that are dialed only if this gate allows the address.
+    pub(super) fn guard(self: &Arc<Self>, connections: Connections) -> Connections {
+        let gate = Arc::clone(self);
+        cluster_transport::filtered(connections, move |address| gate.lets(address))
+    }
+
     fn lets(&self, address: &Multiaddr) -> bool {
         let open = self.open.load(Ordering::Relaxed) || !self.is_strict();
         // A DNS name is refused, because its owner can make it refer to a private address.
         open || (kind(address) == Kind::Public && !is_named(address))
     }
+}
+
+/// Whether the node has a transport for this address.
+pub(super) fn is_supported(address: &Multiaddr) -> bool {
+    cluster_transport::is_supported(address) || is_quic(address)
 }
 
 /// Returns whether a node is in the public network, judging by its own addresses and by those through which it joins
@@ -56,46 +63,12 @@ pub(super) fn is_public<'a>(external: &[Multiaddr], mut bootstrap: impl Iterator
         || bootstrap.any(|address| kind(address) == Kind::Public && !is_host(address))
 }
 
-/// Connections that are only dialed if the gate allows the address.
-pub(super) struct Gated {
-    pub(super) connections: Connections,
-    pub(super) gate: Arc<Gate>,
-}
-
-impl Transport for Gated {
-    type Output = <Connections as Transport>::Output;
-    type Error = io::Error;
-    type ListenerUpgrade = <Connections as Transport>::ListenerUpgrade;
-    type Dial = <Connections as Transport>::Dial;
-
-    fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
-        self.connections.listen_on(id, address)
-    }
-
-    fn remove_listener(&mut self, id: ListenerId) -> bool {
-        self.connections.remove_listener(id)
-    }
-
-    fn dial(&mut self, address: Multiaddr, options: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
-        if !self.gate.lets(&address) {
-            return Err(TransportError::MultiaddrNotSupported(address));
-        }
-        self.connections.dial(address, options)
-    }
-
-    fn poll(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<TransportEvent<Self::ListenerUpgrade, Self::Error>> {
-        Pin::new(&mut self.connections).poll(cx)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use libp2p::Transport;
     use libp2p::core::Endpoint;
-    use libp2p::core::transport::PortUse;
+    use libp2p::core::transport::{DialOpts, PortUse};
     use libp2p_identity::Keypair;
 
     #[test]
@@ -113,7 +86,7 @@ mod tests {
         let key = Keypair::generate_ed25519();
         let connections = cluster_transport::build(&key, &cluster_transport::Options::default(), None);
         let gate = Arc::<Gate>::default();
-        let mut gated = Gated { connections: connections.expect("a transport"), gate: Arc::clone(&gate) };
+        let mut gated = gate.guard(connections.expect("a transport"));
         let mut dials = |text: &str| {
             let options = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
             gated.dial(text.parse().expect(text), options).is_ok()

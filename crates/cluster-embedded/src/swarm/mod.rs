@@ -12,18 +12,24 @@ mod gate;
 mod origins;
 mod pace;
 mod provide;
+mod reach;
 mod records;
+mod requests;
 mod routing;
+mod upnp;
 
 pub use config::{Dht, SwarmConfig};
+pub(crate) use requests::Search;
 
 use crate::pins::Pins;
 use crate::store::Blockstore;
 use bitswap::{Bitswap, Link, PROTOCOLS, Version};
 use bytes::Bytes;
 use cluster_component::errors::{NetError, StartError};
+use cluster_component::ipfs_node::{Connection, Exchanged};
 use cluster_component::ports::{Block, Clock};
 use cluster_component::tasks::TaskScope;
+use cluster_transport::Meter;
 use cluster_transport::streams::{OpenError, Opened};
 use cluster_types::{Cid, Multiaddr, PeerId};
 use config::rate;
@@ -40,6 +46,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -100,8 +107,16 @@ enum Command {
     Find { cid: Cid, purpose: Purpose },
     /// Announce in the DHT that this node has a block. The reply is an error text if that fails.
     Provide { cid: Cid, reply: oneshot::Sender<Result<(), String>> },
-    /// Search the DHT for the values of a key.
-    Values { key: Vec<u8>, found: mpsc::Sender<Vec<u8>> },
+    /// Search the DHT.
+    Search { search: Search, found: mpsc::Sender<Vec<u8>> },
+    /// Store a value in the DHT. The reply is an error text if that fails.
+    Put { key: Vec<u8>, value: Vec<u8>, reply: oneshot::Sender<Result<(), String>> },
+    /// List the connected peers.
+    Connections { reply: oneshot::Sender<Vec<Connection>> },
+    /// Close the connections to a peer. The reply is whether there were any.
+    Disconnect { peer: PeerId, reply: oneshot::Sender<bool> },
+    /// The router forwards the ports of these addresses.
+    Forwarded(Vec<Multiaddr>),
 }
 
 /// The state that the handle and the driver share.
@@ -115,6 +130,13 @@ struct Shared {
     addresses: Mutex<Vec<Multiaddr>>,
     /// Whether the node knows any peers of the DHT.
     known: watch::Sender<bool>,
+    /// Whether it has an address at which the peers of its network can reach it, if only through a relay.
+    has_address: watch::Sender<bool>,
+    /// Whether it is in the public network.
+    is_public: AtomicBool,
+    /// Counts the bytes of all connections.
+    meter: Meter,
+    exchanged: Mutex<Exchanged>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -164,10 +186,18 @@ impl Host {
         let pace = |text: &str| rate(text).map(|rate| Arc::new(Pace::new(rate)));
         let paces = Paces { coming: pace(&config.download_max), going: pace(&config.upload_max) };
         let streams = Streams { orders: orders.clone(), shared: Arc::clone(&shared), paces: paces.clone() };
-        let bitswap = Arc::new(Bitswap::new(Arc::new(streams), Arc::new(Stored(blocks))));
+        let bitswap = Arc::new(Bitswap::new(Arc::new(streams), Arc::new(Stored(blocks, Arc::clone(&shared)))));
         let (fresh, new) = mpsc::channel(FRESH_MAX);
         let (interval, known) = (config.reprovide_interval.get(), shared.known.subscribe());
-        let provider = Provider { orders: orders.clone(), pins, clock, interval, fresh: new, known };
+        let provider = Provider {
+            orders: orders.clone(),
+            pins,
+            clock,
+            interval,
+            fresh: new,
+            known,
+            has_address: shared.has_address.subscribe(),
+        };
         let unstarted = Mutex::new(Some(Unstarted { commands, provider, paces }));
         let most = rate(&config.download_max);
         let origins = Origins::new(&config.origin_networks);
@@ -197,6 +227,10 @@ impl Host {
         let driver = Driver::bind(&self.key, &self.config, Arc::clone(&self.shared), commands, (&self.bitswap, paces));
         tasks.spawn("ipfs swarm", driver.await.map_err(failed)?.run(tasks.clone()));
         tasks.spawn_until_stopped("ipfs bitswap", Arc::clone(&self.bitswap).run());
+        if self.config.upnp {
+            tasks
+                .spawn_until_stopped("ipfs upnp", upnp::keep_forwarding(Arc::clone(&self.shared), self.orders.clone()));
+        }
         if self.config.dht != Dht::Off && self.config.reprovide_interval.0 > 0 {
             tasks.spawn_until_stopped("ipfs provide", provider.run());
         }
@@ -215,15 +249,6 @@ impl Host {
             let _stopped = self.orders.send(Command::Find { cid, purpose }).await;
             sleep(FIND_AGAIN).await;
         }
-    }
-
-    /// Searches the DHT for the values of a key. They are not verified. The channel closes at the end of the search.
-    pub(crate) async fn values(&self, key: Vec<u8>) -> mpsc::Receiver<Vec<u8>> {
-        /// The most values that wait to be verified. With the largest messages, they take 16 MiB.
-        const WAITING_MAX: usize = 16;
-        let (found, values) = mpsc::channel(WAITING_MAX);
-        let _stopped = self.orders.send(Command::Values { key, found }).await;
-        values
     }
 
     /// Returns the peers that are connected.
@@ -299,7 +324,10 @@ impl Host {
             }
         };
         match timeout(GET_MAX, get).await {
-            Ok(Ok(data)) => Ok(Block::verified(*cid, data)),
+            Ok(Ok(data)) => {
+                lock(&self.shared.exchanged).received.count(data.len());
+                Ok(Block::verified(*cid, data))
+            }
             Ok(Err(busy)) => Err(NetError::Closed(busy.to_string())),
             Err(_) => Err(NetError::NotFound(cid.to_string())),
         }
@@ -307,11 +335,11 @@ impl Host {
 }
 
 /// Serves every stored block to any peer.
-struct Stored(Arc<Blockstore>);
+struct Stored(Arc<Blockstore>, Arc<Shared>);
 
 impl bitswap::Blocks for Stored {
     fn get(&self, cid: &cid::Cid) -> Option<Bytes> {
-        self.0.get(cid).ok().flatten()
+        self.0.get(cid).ok().flatten().inspect(|data| lock(&self.1.exchanged).sent.count(data.len()))
     }
 
     fn size(&self, cid: &cid::Cid) -> Option<usize> {

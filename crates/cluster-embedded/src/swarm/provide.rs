@@ -2,26 +2,32 @@
 //! other peers forget them.
 //!
 //! Batches are bounded, and the pins are read page by page. So a larger number of pins takes more time, but no more
-//! memory.
+//! memory. The roots of a page are announced in the order of their places in the DHT: one after the other, they go to the same
+//! peers, so that most announcements need no new connection.
 
 use super::Command;
 use crate::pins::Pins;
 use cluster_component::ports::Clock;
 use cluster_types::Cid;
 use futures::{StreamExt, stream};
+use sha2::{Digest, Sha256};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// How many roots are announced at a time. Each is announced to about twenty peers. If that takes ten seconds, 60,000
+/// How many roots are announced at a time. Each is announced to about twenty peers. If that takes ten seconds, 126,000
 /// roots can be announced within an interval of 22 h.
-const AT_ONCE: usize = 8;
+const AT_ONCE: usize = 16;
 
 /// The wait before the next round if nothing could be announced.
 const RETRY: Duration = Duration::from_secs(600);
 
-/// How many pins are read at a time. Newly pinned roots are announced between two pages.
-const PAGE: usize = 64;
+/// How many pins are read and sorted at a time, which takes 3 MB. The public DHT has about 500 groups of twenty peers, so
+/// that each gets some thirty roots of a page.
+const PAGE: usize = 16_384;
+
+/// Newly pinned roots are announced after at most this many others.
+const BATCH: usize = 256;
 
 /// Announces roots.
 pub(super) struct Provider {
@@ -33,6 +39,8 @@ pub(super) struct Provider {
     pub(super) fresh: mpsc::Receiver<Cid>,
     /// Whether the node knows any peers of the DHT.
     pub(super) known: watch::Receiver<bool>,
+    /// Whether it has an address. An announcement without one would lead nowhere.
+    pub(super) has_address: watch::Receiver<bool>,
 }
 
 impl Provider {
@@ -40,7 +48,9 @@ impl Provider {
     pub(super) async fn run(mut self) {
         let mut due = self.clock.now().mono;
         loop {
-            if self.known.wait_for(|known| *known).await.is_err() {
+            if self.known.wait_for(|known| *known).await.is_err()
+                || self.has_address.wait_for(|has| *has).await.is_err()
+            {
                 return;
             }
             let clock = Arc::clone(&self.clock);
@@ -74,10 +84,13 @@ impl Provider {
             };
             after = page.last().map(|pin| pin.cid);
             let last = page.len() < PAGE;
-            let failures = self.tell(page.into_iter().map(|pin| pin.cid).collect()).await;
-            failed += failures.1;
-            told += failures.0;
-            self.tell_fresh(None).await;
+            let mut roots: Vec<Cid> = page.into_iter().map(|pin| pin.cid).collect();
+            roots.sort_by_cached_key(place);
+            for batch in roots.chunks(BATCH) {
+                let (succeeded, others) = self.tell(batch.to_vec()).await;
+                (told, failed) = (told + succeeded, failed + others);
+                self.tell_fresh(None).await;
+            }
             if last {
                 tracing::info!(roots = told, failed, "announced the pinned roots in the DHT");
                 return told > 0 || failed == 0;
@@ -87,7 +100,7 @@ impl Provider {
 
     async fn tell_fresh(&mut self, first: Option<Cid>) {
         let mut batch: Vec<Cid> = first.into_iter().collect();
-        while batch.len() < PAGE
+        while batch.len() < BATCH
             && let Ok(cid) = self.fresh.try_recv()
         {
             batch.push(cid);
@@ -113,6 +126,11 @@ impl Provider {
     }
 }
 
+/// The place of a root in the DHT.
+fn place(cid: &Cid) -> [u8; 32] {
+    Sha256::digest(cid.hash().to_bytes()).into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -122,7 +140,6 @@ mod tests {
     use std::collections::BTreeMap;
 
     fn cid(number: u32) -> Cid {
-        use sha2::Digest;
         let digest = sha2::Sha256::digest(number.to_be_bytes());
         Cid(cid::Cid::new_v1(0x55, cid::multihash::Multihash::wrap(0x12, &digest).expect("32 bytes")))
     }
@@ -134,10 +151,12 @@ mod tests {
         let (is_known, known) = watch::channel(false);
         let clock = Arc::new(ManualClock::default());
         let pins = Pins::new(Arc::new(MemoryStore::new()));
-        let count = u32::try_from(PAGE).expect("few") * 2 + 5;
+        let count = u32::try_from(PAGE).expect("few") + 5;
         pins.set_all(&(0..count).map(|number| (cid(number), -1)).collect::<Vec<_>>()).expect("pinned");
         let interval = Duration::from_secs(3_600);
-        let provider = Provider { orders, pins, clock: Arc::clone(&clock) as _, interval, fresh: new, known };
+        let has_address = known.clone();
+        let provider =
+            Provider { orders, pins, clock: Arc::clone(&clock) as _, interval, fresh: new, known, has_address };
         let counts = Arc::<Mutex<BTreeMap<Cid, usize>>>::default();
         let (seen, most) = (Arc::clone(&counts), Arc::<Mutex<usize>>::default());
         let at_once = Arc::clone(&most);
@@ -178,7 +197,7 @@ mod tests {
             clock.advance(interval);
             eventually("the roots were announced again", || {
                 let counts = counts.lock();
-                (0..count).all(|number| counts[&cid(number)] == 2) && counts[&cid(count)] == 1
+                counts.values().filter(|seen| **seen == 2).count() == count as usize && counts[&cid(count)] == 1
             })
             .await;
         };

@@ -1,8 +1,8 @@
 //! The part of the driver that uses the DHTs.
 
-use super::Purpose;
 use super::dht::{self, Questions, Table};
 use super::driver::Driver;
+use super::{Purpose, Search};
 use cluster_types::{Cid, Multiaddr, PeerId};
 use libp2p::kad::{self, GetClosestPeersError, GetProvidersOk, GetRecordOk, QueryId, QueryResult, RecordKey};
 use libp2p::swarm::DialError;
@@ -65,22 +65,41 @@ impl Driver {
         }
     }
 
-    /// Searches for the values of a key, and sends them as they are found.
-    pub(super) fn find_values(&mut self, key: &[u8], found: &mpsc::Sender<Vec<u8>>) {
+    /// Starts a search, and sends its results as they are found.
+    pub(super) fn search(&mut self, search: &Search, found: &mpsc::Sender<Vec<u8>>) {
+        let start = |dht: &mut dht::Behaviour| match search {
+            Search::Values(key) => dht.get_record(RecordKey::new(key)),
+            Search::Providers(cid) => dht.get_providers(key(cid)),
+            Search::Addresses(peer) => dht.get_closest_peers(*peer),
+        };
         for table in self.joined() {
-            if self.questions(table).values.len() < dht::VALUES_AT_ONCE
-                && let Some(id) = self.table(table).map(|dht| dht.get_record(RecordKey::new(&key)))
+            if self.questions(table).searches.len() < dht::SEARCHES_AT_ONCE
+                && let Some(id) = self.table(table).map(start)
             {
-                self.questions(table).values.insert(id, found.clone());
+                self.questions(table).searches.insert(id, found.clone());
             }
         }
     }
 
-    /// Announces in each DHT that this node has a block. The reply is about the first, which is the slower one.
+    /// Announces in each DHT that this node has a block.
     pub(super) fn provide(&mut self, cid: Cid, reply: oneshot::Sender<Result<(), String>>) {
+        self.announce(|dht| dht.start_providing(key(&cid)).ok(), reply);
+    }
+
+    /// Stores a value in each DHT.
+    pub(super) fn put(&mut self, record: &kad::Record, reply: oneshot::Sender<Result<(), String>>) {
+        self.announce(|dht| dht.put_record(record.clone(), kad::Quorum::One).ok(), reply);
+    }
+
+    /// Starts a query in each DHT. The reply is about the first, which is the slower one.
+    fn announce(
+        &mut self,
+        start: impl Fn(&mut dht::Behaviour) -> Option<QueryId>,
+        reply: oneshot::Sender<Result<(), String>>,
+    ) {
         let mut reply = Some(reply);
         for table in self.joined() {
-            if let Some(Ok(id)) = self.table(table).map(|dht| dht.start_providing(key(&cid)))
+            if let Some(id) = self.table(table).and_then(&start)
                 && let Some(reply) = reply.take()
             {
                 self.questions(table).provides.insert(id, reply);
@@ -91,34 +110,40 @@ impl Driver {
         }
     }
 
+    fn announced(&mut self, table: Table, id: QueryId, outcome: Result<(), String>) {
+        if let Some(reply) = self.questions(table).provides.remove(&id) {
+            let _caller_is_gone = reply.send(outcome);
+        }
+    }
+
     pub(super) fn on_table(&mut self, table: Table, event: kad::Event) {
         let kad::Event::OutboundQueryProgressed { id, result, step, .. } = event else { return };
         match result {
             QueryResult::GetProviders(result) => {
                 if let Ok(GetProvidersOk::FoundProviders { providers, .. }) = result {
+                    providers.iter().for_each(|peer| self.pass_on(table, id, peer.to_bytes()));
                     self.found(table, id, providers);
                 }
                 if step.last {
                     self.questions(table).find_ended(id);
                 }
             }
-            QueryResult::GetRecord(result) => {
-                if let Ok(GetRecordOk::FoundRecord(found)) = result {
-                    self.found_value(table, id, found.record.value);
-                }
-                if step.last {
-                    self.questions(table).values.remove(&id);
+            QueryResult::GetRecord(Ok(GetRecordOk::FoundRecord(found))) => self.pass_on(table, id, found.record.value),
+            QueryResult::GetClosestPeers(result) => {
+                let kad::GetClosestPeersOk { key, peers } = match result {
+                    Ok(found) => found,
+                    Err(GetClosestPeersError::Timeout { key, peers }) => kad::GetClosestPeersOk { key, peers },
+                };
+                let is_holder = self.questions(table).routes.remove(&id).is_some();
+                for found in peers.into_iter().filter(|found| found.peer_id.to_bytes() == key) {
+                    found.addrs.iter().for_each(|address| self.pass_on(table, id, address.to_vec()));
+                    if is_holder {
+                        let _not_there = self.dial(found.peer_id, found.addrs);
+                    }
                 }
             }
-            QueryResult::GetClosestPeers(result) => {
-                let Some(peer) = self.questions(table).routes.remove(&id) else { return };
-                let peers = match result {
-                    Ok(found) => found.peers,
-                    Err(GetClosestPeersError::Timeout { peers, .. }) => peers,
-                };
-                if let Some(found) = peers.into_iter().find(|found| found.peer_id == peer) {
-                    let _not_there = self.dial(peer, found.addrs);
-                }
+            QueryResult::PutRecord(result) => {
+                self.announced(table, id, result.map(drop).map_err(|error| error.to_string()))
             }
             QueryResult::StartProviding(result) => {
                 let (key, outcome) = match result {
@@ -129,17 +154,18 @@ impl Driver {
                 if let Some(dht) = self.table(table) {
                     dht.stop_providing(&key);
                 }
-                if let Some(reply) = self.questions(table).provides.remove(&id) {
-                    let _caller_is_gone = reply.send(outcome);
-                }
+                self.announced(table, id, outcome);
             }
             _ => {}
         }
+        if step.last {
+            self.questions(table).searches.remove(&id);
+        }
     }
 
-    /// Passes on a value. The search ends if its caller is gone, or has enough values that wait.
-    fn found_value(&mut self, table: Table, id: QueryId, value: Vec<u8>) {
-        if self.questions(table).values.get(&id).is_none_or(|found| found.try_send(value).is_err()) {
+    /// Passes on a result of a search. The search ends if its caller is gone, or has enough results that wait.
+    fn pass_on(&mut self, table: Table, id: QueryId, result: Vec<u8>) {
+        if self.questions(table).searches.get(&id).is_some_and(|found| found.try_send(result).is_err()) {
             self.finish(table, id);
         }
     }

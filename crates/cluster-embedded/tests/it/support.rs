@@ -58,6 +58,7 @@ fn open(
         folder: folder.path().to_path_buf(),
         store: Arc::clone(&store) as _,
         clock: Arc::clone(&clock) as _,
+        spawn: Arc::new(cluster_testkit::TokioSpawn),
         exchange,
         wanted,
         metrics: Arc::clone(&metrics),
