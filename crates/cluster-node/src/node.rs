@@ -108,6 +108,12 @@ impl Node {
         self.identity.id()
     }
 
+    /// A warning if this peer runs although it was removed from its cluster.
+    #[must_use]
+    pub fn removal_warning(&self) -> Option<&'static str> {
+        self.wired.consensus.has_left(&self.id()).then_some(cluster_peer::cluster::REMOVED)
+    }
+
     /// Returns the addresses that it announces to other peers, without its peer ID.
     #[must_use]
     pub fn addresses(&self) -> Vec<Multiaddr> {

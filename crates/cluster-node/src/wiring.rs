@@ -9,7 +9,7 @@ use crate::folder::Folder;
 use crate::identity::Identity;
 use crate::metered::Metered;
 use crate::network;
-use crate::ports::{SystemClock, SystemEntropy};
+use crate::ports::{SystemClock, SystemEntropy, TokioSpawn};
 use crate::state::keep_only_statuses_of;
 use crate::unblocking::UnblockingStore;
 use cluster_component::component::{Cluster, Component, Consensus, IpfsConnector, PeerMonitor, PinTracker, StateRead};
@@ -100,7 +100,8 @@ impl Base {
         if let Some(streams) = &streams {
             streams.reached_at(with_peer_id(&host.addresses(), me));
         }
-        let store = Arc::new(UnblockingStore::new(Arc::clone(&engine), Arc::clone(&metrics)));
+        let store = UnblockingStore::new(Arc::clone(&engine), Arc::clone(&metrics));
+        let store = Arc::new(store.map_err(|e| failed("datastore", e))?);
         Ok(Self { me, rpc, clock, store, engine, host, exchange, streams, tracer, traces, metrics })
     }
 }
@@ -129,8 +130,10 @@ pub(crate) async fn build(
     let BuiltConnector { connector, gateway, content, blocks } = connector(configuration, folder, base, &consensus)?;
     let metrics = Arc::clone(&base.metrics);
     let connector: Arc<dyn IpfsConnector> = Arc::new(Metered { inner: connector, metrics });
-    let tracker = Arc::new(tracker(configuration, base, &consensus, &connector, &monitor));
-    let cluster = Arc::new(main_component(configuration, base, &consensus, &connector, &monitor));
+    let used = Used { consensus, connector, monitor };
+    let tracker = Arc::new(tracker(configuration, base, &used));
+    let cluster = Arc::new(main_component(configuration, base, &used));
+    let Used { consensus, connector, monitor } = used;
     // Reads must work on a full disk, so the peer starts in any case.
     if let Err(error) = cluster.open_feed(&SystemEntropy::new()) {
         tracing::error!(%error, "the change feed and the search indexes are off until the next start");
@@ -164,6 +167,13 @@ pub(crate) async fn build(
     ];
     let components = traces.into_iter().chain(network).chain(api_hosts).chain(rest).collect();
     Ok(Wired { components, apis, cluster, consensus })
+}
+
+/// The components that both the tracker and the main component use.
+struct Used {
+    consensus: Arc<dyn Consensus>,
+    connector: Arc<dyn IpfsConnector>,
+    monitor: Arc<PubsubMonitor>,
 }
 
 /// Serves the RPC calls of other peers.
@@ -273,6 +283,7 @@ fn connector(
         folder: folder.embedded(),
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
+        spawn: Arc::new(TokioSpawn::current()),
         exchange: Some(Arc::clone(&base.exchange) as Arc<dyn BlockExchange>),
         // A limited peer may abandon a pin that is only partly fetched, and garbage collection must then remove its
         // blocks. Nobody adds content at such a peer.
@@ -294,9 +305,7 @@ fn limited(configuration: &Configuration) -> Option<Reach> {
 fn tracker(
     configuration: &Configuration,
     base: &Base,
-    consensus: &Arc<dyn Consensus>,
-    connector: &Arc<dyn IpfsConnector>,
-    monitor: &Arc<PubsubMonitor>,
+    Used { consensus, connector, monitor }: &Used,
 ) -> TrackerComponent {
     let (name, me, monitor) = (configuration.cluster.peername.clone(), base.me, Arc::clone(monitor));
     let whoami = move || {
@@ -321,9 +330,7 @@ fn tracker(
 fn main_component(
     configuration: &Configuration,
     base: &Base,
-    consensus: &Arc<dyn Consensus>,
-    connector: &Arc<dyn IpfsConnector>,
-    monitor: &Arc<PubsubMonitor>,
+    Used { consensus, connector, monitor }: &Used,
 ) -> MainCluster {
     let parts = cluster_peer::cluster::Parts {
         rpc: base.rpc.clone(),
@@ -343,14 +350,15 @@ fn main_component(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_testkit::{Net, TokioSpawn};
+    use cluster_testkit::Net;
     use std::collections::BTreeSet;
 
     #[test]
     fn connections_to_trusted_peers_are_protected() {
         let (trusted, mut configuration) = (PeerId::random(), Configuration::default());
         configuration.crdt.trusted_peers = vec![trusted.to_string()];
-        let port = Net::new(0, Arc::new(SystemClock::new()), Arc::new(TokioSpawn)).join(PeerId::random());
+        let port =
+            Net::new(0, Arc::new(SystemClock::new()), Arc::new(cluster_testkit::TokioSpawn)).join(PeerId::random());
 
         protect_trusted(&configuration, &*port);
 

@@ -112,14 +112,8 @@ async fn serve() -> Served {
 
 pub(crate) async fn serve_with(content: Content, config: EmbeddedConfig, options: GatewayOptions) -> Served {
     let folder = tempfile::tempdir().expect("temp folder");
-    let parts = Parts {
-        folder: folder.path().to_path_buf(),
-        store: Arc::new(MemoryStore::new()),
-        clock: Arc::new(ManualClock::default()),
-        exchange: None,
-        wanted: None,
-        metrics: Arc::default(),
-    };
+    let (store, clock) = (Arc::new(MemoryStore::new()), Arc::new(ManualClock::default()));
+    let parts = Parts::alone(folder.path().into(), store, clock, Arc::new(cluster_testkit::TokioSpawn));
     let node = Embedded::open(config, parts).expect("opened");
     node.block_put(stream::iter(content.0.into_iter().map(Ok)).boxed()).await.expect("stored");
     let any: Multiaddr = "/ip4/127.0.0.1/tcp/0".parse().expect("an address");

@@ -176,8 +176,8 @@ fn proc_requests_that_the_embedded_node_cannot_serve_are_rejected_by_name() {
     let home = tempfile::tempdir().expect("home");
     let (_peer, port) = start(home.path());
 
-    let unknown = post(port, "files/ls");
-    assert!(unknown.status == 501 && unknown.body.contains("files/ls"), "{}", unknown.body);
+    let unknown = post(port, "pubsub/ls");
+    assert!(unknown.status == 501 && unknown.body.contains("pubsub/ls"), "{}", unknown.body);
     assert_eq!(
         post(port, "cat").body,
         "{\"Message\":\"argument \\\"ipfs-path\\\" is required\",\"Code\":0,\"Type\":\"error\"}"
@@ -293,9 +293,7 @@ fn proc_responses_have_the_names_fields_and_errors_that_kubos_clients_expect() {
     let message = |answer: Answer| rows(&answer.body)[0]["Message"].as_str().expect("an error").to_owned();
     assert!(message(post(port, &format!("pin/rm?arg={SUB}"))).starts_with("not pinned or pinned indirectly"));
     assert_eq!(message(post(port, &format!("pin/ls?arg={SUB}"))), format!("path '{SUB}' is not pinned"));
-    for option in ["to-files", "fast-provide-wait"] {
-        assert!(message(send(with_file(port, &format!("add?{option}"), "a", b"a"))).contains(option));
-    }
+    assert!(message(send(with_file(port, "add?fast-provide-wait", "a", b"a"))).contains("fast-provide-wait"));
 }
 
 #[test]
@@ -348,7 +346,10 @@ fn proc_paths_lead_into_blocks_and_files_keep_their_modes_and_times() {
     let data = data["Cid"]["/"].as_str().expect("a CID");
 
     assert_eq!(one(format!("dag/get?arg={data}/list/0")), json!({ "b": 1 }));
-    assert_eq!(one(format!("dag/resolve?arg={data}/list/0/b")), json!({ "Cid": { "/": data }, "RemPath": "list/0/b" }));
+    assert_eq!(
+        one(format!("dag/resolve?arg={data}/list/0/b")),
+        json!({ "Cid": { "/": data }, "RemPath": "/list/0/b" })
+    );
     assert_eq!(one(format!("resolve?arg={data}/list/1/a")), json!({ "Path": format!("/ipfs/{file}") }));
     let stat = json!({
         "Hash": file, "Size": 5, "CumulativeSize": 24, "Blocks": 0, "Type": "file", "Mode": "0600", "Mtime": 1_000_000_000

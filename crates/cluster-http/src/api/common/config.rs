@@ -2,6 +2,7 @@
 
 use super::auth::Accounts;
 use super::password::Password;
+use crate::api::common::timeouts::{HEADER_BYTES_MIN, Timeouts};
 use crate::server::{ListenError, LogName, STALL, Tls, check_address};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,9 +17,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::path::Path;
-
-/// The minimum value of `max_header_bytes`.
-const HEADER_BYTES_MIN: i64 = 4096;
 
 /// The API that a section belongs to.
 pub trait Kind: fmt::Debug + Clone + PartialEq + Send + Sync + 'static {
@@ -253,19 +251,19 @@ impl<K: Kind> ApiConfig<K> {
         Ok(accounts)
     }
 
+    pub(in crate::api) fn timeouts(&self) -> Timeouts {
+        Timeouts([
+            self.read_timeout,
+            self.read_header_timeout,
+            self.write_timeout,
+            self.idle_timeout,
+            self.stall_timeout,
+        ])
+    }
+
     fn check_durations(&self) -> Result<(), ConfigError> {
-        // The texts are those of the reference, which also leaves out one "is".
-        let checked = [
-            ("read_timeout", self.read_timeout, "is invalid"),
-            ("read_header_timeout", self.read_header_timeout, "is invalid"),
-            ("write_timeout", self.write_timeout, "is invalid"),
-            ("idle_timeout", self.idle_timeout, "invalid"),
-            ("stall_timeout", self.stall_timeout, "is invalid"),
-            ("token_lifetime", self.token_lifetime, "is invalid"),
-            ("cors_max_age", self.cors_max_age, "is invalid"),
-        ];
-        match checked.into_iter().find(|(_, value, _)| value.0 < 0) {
-            Some((key, _, words)) => Err(mistake::<K>(key, |key| format!("{key} {words}"))),
+        match self.timeouts().invalid(&[("token_lifetime", self.token_lifetime), ("cors_max_age", self.cors_max_age)]) {
+            Some((key, words)) => Err(mistake::<K>(key, |key| format!("{key} {words}"))),
             None => Ok(()),
         }
     }

@@ -1,4 +1,4 @@
-//! Invariants of the form parser for any input. Tests check them, and with the feature `fuzzing` also the programs
+//! Invariants of the form parser for any input. Tests check them, and so do the programs
 //! in `fuzz/`.
 
 use super::multipart::parts;

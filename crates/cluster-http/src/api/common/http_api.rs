@@ -137,7 +137,7 @@ impl HttpApi {
         };
         Ok(Self {
             listeners,
-            limits: limits(config),
+            limits: config.timeouts().limits(config.max_header_bytes),
             streams,
             tls,
             handler: Arc::new(ApiHandler {
@@ -146,17 +146,6 @@ impl HttpApi {
                 journal: Journal::new(log, metrics, tracer),
             }),
         })
-    }
-}
-
-fn limits<K: Kind>(config: &ApiConfig<K>) -> Limits {
-    Limits {
-        read_header: config.read_header_timeout.get(),
-        idle: config.idle_timeout.get(),
-        read: config.read_timeout.get(),
-        write: config.write_timeout.get(),
-        stall: config.stall_timeout.get(),
-        ..Limits::with_header_bytes(config.max_header_bytes)
     }
 }
 

@@ -7,7 +7,7 @@ mod auth;
 pub mod config;
 mod cors;
 mod form;
-#[cfg(any(test, feature = "fuzzing"))]
+#[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 pub(in crate::api) mod http_api;
 pub(in crate::api) mod multipart;
@@ -15,6 +15,7 @@ mod password;
 mod path;
 pub(in crate::api) mod query;
 pub(in crate::api) mod table;
+pub(in crate::api) mod timeouts;
 mod token;
 pub(in crate::api) mod token_routes;
 mod token_store;

@@ -12,6 +12,9 @@ mod redirects;
 mod serve;
 mod site;
 
+#[cfg(any(test, fuzzing))]
+pub use redirects::fuzzing;
+
 use crate::server::{self, AccessLog, Handler, Journal, Limits, Listeners, LogName, RequestBody};
 use answer::{Answer, Refusal, moved, redirect, with_cors};
 use ask::Reading;

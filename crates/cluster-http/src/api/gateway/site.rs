@@ -107,10 +107,24 @@ impl Origin {
                 None => Route::Serve(Site::Paths),
             }));
         }
+        let is_gateway = |domain: &&str| *domain == "localhost" || domains.iter().any(|known| known == domain);
+        if let Some(domain) = self.name.strip_prefix("ipfs.").filter(is_gateway) {
+            let (root, rest) = path.split_once('/').unwrap_or((path, ""));
+            if let Some(label) = label("ipfs", root)? {
+                return Ok(Some(redirect(&label, "ipfs", domain, rest)));
+            }
+        }
         let Some((root, namespace, domain)) = self.subdomain(domains) else { return Ok(None) };
         let is_cid = root.parse::<Cid>().is_ok();
         if is_cid && let Some(label) = label(namespace, root)?.filter(|label| label != root) {
             return Ok(Some(redirect(&label, namespace, domain, path)));
+        }
+        if namespace == "ipfs" && !is_cid && root.starts_with("qm") {
+            return Err(format!(
+                "host names ignore letter case, so a CID that begins with Qm cannot be part of one: open \
+                 {}://ipfs.{domain}{}/<CID> instead, which redirects to the right name",
+                self.scheme, self.port
+            ));
         }
         let root = if is_cid || namespace == "ipfs" || root.contains('.') { root.to_owned() } else { uninlined(root) };
         let (root, gateway) = (format!("/{namespace}/{root}"), format!("{domain}{}", self.port));
@@ -204,5 +218,13 @@ mod tests {
         {
             assert_eq!(route(host, "/"), Ok(None), "{host}");
         }
+    }
+
+    #[test]
+    fn a_cid_of_version_0_in_a_host_name_is_refused_with_a_url_that_works() {
+        let refused = route(&format!("{OLD}.ipfs.localhost:8080"), "/");
+        assert!(refused.is_err_and(|text| text.contains("http://ipfs.localhost:8080/<CID>")));
+        let redirect = Route::Redirect(format!("http://{NEW}.ipfs.localhost:8080/a"));
+        assert_eq!(route("ipfs.localhost:8080", &format!("/{OLD}/a")), Ok(Some(redirect)));
     }
 }

@@ -2,8 +2,8 @@
 
 use super::forward::Upstream;
 use super::options::CidFormat;
-use super::outlast;
 use super::service::{Answer, Backend, Proxy, ProxyRequest};
+use super::{node, outlast};
 use crate::api::common::multipart;
 use crate::api::restapi::add as rest_add;
 use crate::server::RequestBody;
@@ -68,9 +68,6 @@ fn read(proxy: &Proxy, request: &ProxyRequest) -> Result<(String, AddParams, Opt
     if request.query.iter().all(|(name, _)| name != "to-files") {
         return Ok((boundary, params, None));
     }
-    let Backend::Daemon(daemon) = &proxy.backend else {
-        return Err("option to-files is not supported: the embedded IPFS node has no mutable file system".into());
-    };
     let others = [("only-hash", only_hash), ("wrap-with-directory", params.wrap), ("shard", params.shard)];
     if let Some((other, _)) = others.into_iter().find(|(_, is_set)| *is_set) {
         return Err(format!("{other} and to-files options are not compatible"));
@@ -79,7 +76,11 @@ fn read(proxy: &Proxy, request: &ProxyRequest) -> Result<(String, AddParams, Opt
     if !path.starts_with('/') {
         return Err("to-files: paths must start with a leading slash".into());
     }
-    Ok((boundary, params, Some(ToFiles { daemon: daemon.0.clone(), client: request.parts.headers.clone(), path })))
+    let owner = match &proxy.backend {
+        Backend::Daemon(daemon) => Owner::Daemon(Box::new((daemon.0.clone(), request.parts.headers.clone()))),
+        Backend::Node(node) => Owner::Node(Arc::clone(node)),
+    };
+    Ok((boundary, params, Some(ToFiles { owner, path })))
 }
 
 /// A line in the response to Kubo's `add`.
@@ -135,12 +136,18 @@ impl Files {
     }
 }
 
-/// The option `to-files`: links what was added into the mutable file system of this peer's daemon.
+/// The option `to-files`: links what was added into the mutable file system of this peer.
 struct ToFiles {
-    daemon: Upstream,
-    client: HeaderMap,
+    owner: Owner,
     /// A new entry, or an existing directory if it ends with a slash.
     path: String,
+}
+
+/// Who has the file system.
+enum Owner {
+    /// A daemon, with the headers of the client.
+    Daemon(Box<(Upstream, HeaderMap)>),
+    Node(node::Node),
 }
 
 impl ToFiles {
@@ -168,7 +175,10 @@ impl ToFiles {
         for (name, cid) in roots {
             let to = if is_directory { format!("{}{name}", self.path) } else { self.path.clone() };
             let command = format!("files/cp?arg=/ipfs/{cid}&arg={}", utf8_percent_encode(&to, NON_ALPHANUMERIC));
-            self.daemon.call(&command, &self.client).await?;
+            match &self.owner {
+                Owner::Daemon(daemon) => drop(daemon.0.call(&command, &daemon.1).await?),
+                Owner::Node(node) => node::link(node, *cid, &to).await?,
+            }
         }
         Ok(())
     }

@@ -2,14 +2,12 @@
 
 use super::dial::Dialer;
 use crate::api::common::config::{default_stall, is_default_stall};
+use crate::api::common::timeouts::{HEADER_BYTES_MIN, Timeouts};
 use crate::server::check_address;
 use cluster_component::config::{ComponentConfig, ConfigError, Section, Strings};
 use cluster_types::{GoDuration, Multiaddr};
 use http::HeaderName;
 use serde::{Deserialize, Serialize};
-
-/// The minimum value of `max_header_bytes`.
-const HEADER_BYTES_MIN: i64 = 4096;
 
 /// Where the proxy listens, and which daemon is behind it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +90,16 @@ fn is_default_ttl(ttl: &GoDuration) -> bool {
 }
 
 impl IpfsProxyConfig {
+    pub(in crate::api) fn timeouts(&self) -> Timeouts {
+        Timeouts([
+            self.read_timeout,
+            self.read_header_timeout,
+            self.write_timeout,
+            self.idle_timeout,
+            self.stall_timeout,
+        ])
+    }
+
     /// Returns the addresses to listen on.
     ///
     /// # Errors
@@ -145,16 +153,8 @@ impl ComponentConfig for IpfsProxyConfig {
     fn validate(&self) -> Result<(), ConfigError> {
         self.listen_addresses()?;
         self.node_address()?;
-        let checked = [
-            ("ipfsproxy.read_timeout", self.read_timeout, "ipfsproxy.read_timeout is invalid"),
-            ("ipfsproxy.read_header_timeout", self.read_header_timeout, "ipfsproxy.read_header_timeout is invalid"),
-            ("ipfsproxy.write_timeout", self.write_timeout, "ipfsproxy.write_timeout is invalid"),
-            ("ipfsproxy.idle_timeout", self.idle_timeout, "ipfsproxy.idle_timeout invalid"),
-            ("ipfsproxy.stall_timeout", self.stall_timeout, "ipfsproxy.stall_timeout is invalid"),
-            ("ipfsproxy.extract_headers_ttl", self.extract_headers_ttl, "ipfsproxy.extract_headers_ttl is invalid"),
-        ];
-        if let Some((key, _, message)) = checked.into_iter().find(|(_, value, _)| value.0 < 0) {
-            return Err(ConfigError::new(key, message));
+        if let Some((key, words)) = self.timeouts().invalid(&[("extract_headers_ttl", self.extract_headers_ttl)]) {
+            return Err(ConfigError::new(format!("ipfsproxy.{key}"), format!("ipfsproxy.{key} {words}")));
         }
         if self.max_header_bytes != 0 && self.max_header_bytes < HEADER_BYTES_MIN {
             let message = format!("ipfsproxy.max_header_size must be greater or equal to {HEADER_BYTES_MIN}");

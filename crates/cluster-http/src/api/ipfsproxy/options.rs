@@ -17,6 +17,20 @@ struct Options {
 const GLOBAL: Options =
     Options { short: &[("enc", "encoding")], booleans: &["offline", "stream-channels", "upgrade-cidv0-in-output"] };
 
+/// Those of the commands that change the mutable file system.
+const FILES: Options = Options {
+    short: &[
+        ("cid-ver", "cid-version"),
+        ("e", "create"),
+        ("n", "count"),
+        ("o", "offset"),
+        ("p", "parents"),
+        ("r", "recursive"),
+        ("t", "truncate"),
+    ],
+    booleans: &["create", "force", "parents", "raw-leaves", "recursive", "truncate", "with-local"],
+};
+
 const ADD: Options = Options {
     short: &[
         ("E", "empty-dirs"),
@@ -65,7 +79,16 @@ fn of(command: &str) -> Options {
         "ls" => (&[("s", "stream")], &["stream", "resolve-type", "size"]),
         "refs" => (&[("e", "edges"), ("u", "unique"), ("r", "recursive")], &["edges", "unique", "recursive"]),
         "resolve" | "name/resolve" => (&[("r", "recursive"), ("n", "nocache")], &["recursive", "nocache"]),
-        "files/stat" => (&[], &["with-local"]),
+        "name/publish" => (&[("k", "key"), ("t", "lifetime")], &["resolve", "allow-offline", "allow-delegated"]),
+        "key/gen" => (&[("t", "type"), ("s", "size")], &[]),
+        "key/rename" | "block/rm" => (&[("f", "force"), ("q", "quiet")], &["force", "quiet"]),
+        "key/sign" | "key/verify" => (&[("k", "key"), ("s", "signature")], &[]),
+        "files/read" => (&[("o", "offset"), ("n", "count")], &[]),
+        "files/ls" => (&[("l", "long")], &["long", "U"]),
+        _ if command.starts_with("files/") => return FILES,
+        "routing/findprovs" => (&[("n", "num-providers")], &[]),
+        "routing/provide" => (&[("r", "recursive")], &["recursive"]),
+        "object/patch/add-link" => (&[("p", "create")], &["create"]),
         "dag/export" => (&[], &["local-only"]),
         "routing/put" => (&[], &["allow-offline"]),
         _ => (&[], &[]),

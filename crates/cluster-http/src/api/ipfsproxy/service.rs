@@ -128,21 +128,10 @@ impl IpfsProxy {
         let journal = Journal::new(log, metrics, tracer);
         Ok(Self {
             listeners,
-            limits: limits(config),
+            limits: config.timeouts().limits(config.max_header_bytes),
             backend: named.to_owned(),
             handler: Arc::new(Proxy { rpc, adder, clock, backend, folder: folder.to_owned(), journal }),
         })
-    }
-}
-
-fn limits(config: &IpfsProxyConfig) -> Limits {
-    Limits {
-        read_header: config.read_header_timeout.get(),
-        idle: config.idle_timeout.get(),
-        read: config.read_timeout.get(),
-        write: config.write_timeout.get(),
-        stall: config.stall_timeout.get(),
-        ..Limits::with_header_bytes(config.max_header_bytes)
     }
 }
 
@@ -341,7 +330,7 @@ fn ours(method: &Method, path: &str, query: &query::Pairs) -> Option<Ours> {
         "pin/ls" => Command::PinLs(None),
         "pin/update" => Command::PinUpdate(None),
         "add" => Command::Add,
-        "repo/stat" => Command::RepoStat,
+        "repo/stat" | "stats/repo" => Command::RepoStat,
         "repo/gc" => Command::RepoGc,
         "block/put" if pinned() => return Some(Ours::Put(Put::Block)),
         "dag/put" if pinned() => return Some(Ours::Put(Put::Dag)),

@@ -1,6 +1,6 @@
-//! `block get`, `block stat`, `block put`, `dag get` and `dag put`: single blocks.
+//! `block get`, `block stat`, `block put`, `block rm`, `dag get` and `dag put`: single blocks.
 
-use super::{Node, Refused, arguments, as_bytes, as_stored, line, locate, parts, resolve};
+use super::{Node, Refused, arguments, as_bytes, as_lines, as_stored, interfaces, line, locate, parts, resolve};
 use crate::api::ipfsproxy::put::{DagLink, pin_here};
 use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
 use crate::server::RequestBody;
@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::{Bytes, BytesMut};
 use cluster_component::component::{Part, PartKind};
+use cluster_component::ipfs_node::Removal;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{IPFSConnector, Rpc, Target};
 use cluster_types::Cid;
@@ -21,7 +22,8 @@ use std::sync::Arc;
 const BLOCK_MAX: usize = 2 << 20;
 
 /// Codecs, by the names that users know.
-const CODECS: [(&str, u64); 6] = [
+const CODECS: [(&str, u64); 7] = [
+    ("dag-jose", links::DAG_JOSE),
     ("raw", RAW),
     ("dag-pb", DAG_PB),
     ("dag-cbor", links::DAG_CBOR),
@@ -53,6 +55,29 @@ pub(super) async fn get(node: &Node, request: &ProxyRequest) -> Result<Answer, R
 pub(super) async fn stat(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     let (key, data) = block(node, request, "cid").await?;
     Ok(request.object(&Stat { key: request.cids.text(key), size: data.len() }))
+}
+
+/// Removes blocks that nothing needs. The response has a line for each, with its error if it stays.
+pub(super) async fn remove(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
+    let mut cids = Vec::new();
+    for text in arguments(request, "cid")? {
+        cids.push(resolve(node, &text).await?);
+    }
+    let removals = interfaces(node)?.remove_blocks(cids.clone()).await?;
+    let result = |(cid, removal): (Cid, Removal)| {
+        let error = match removal {
+            Removal::Missing if !request.flag("force", false) => format!("ipld: could not find {cid}"),
+            Removal::Needed => {
+                "pinned, or in use: the block is needed by a pin, the mutable file system or an add".into()
+            }
+            _ if request.flag("quiet", false) => return None,
+            _ => return Some(serde_json::json!({ "Hash": request.cids.text(cid) })),
+        };
+        Some(serde_json::json!({ "Hash": request.cids.text(cid), "Error": error }))
+    };
+    let lines: Vec<_> =
+        cids.into_iter().zip(removals).filter_map(result).map(|result| Ok(line(&result).into())).collect();
+    as_lines(request, stream::iter(lines).boxed()).await
 }
 
 /// How the CIDs of new blocks are made.
@@ -142,9 +167,10 @@ pub(super) async fn dag_get(node: &Node, request: &ProxyRequest) -> Result<Answe
     }
     let bytes = match request.value("output-codec") {
         wanted if wanted == stored => data,
-        "" | "dag-json" => Bytes::from(dag_json(stored, &data).map_err(Refused::failed)?),
-        "dag-cbor" => Bytes::from(dag_cbor(stored, &data).map_err(Refused::failed)?),
-        wanted => return Err(unknown_way(stored, wanted)),
+        "" if stored == "dag-json" => data,
+        wanted => {
+            converted(data, stored, if wanted.is_empty() { "dag-json" } else { wanted }).map_err(Refused::failed)?
+        }
     };
     let length = bytes.len() as u64;
     as_bytes(request, stream::iter([Ok(bytes)]).boxed(), length, "text/plain").await
@@ -156,8 +182,7 @@ struct Root {
     cid: DagLink,
 }
 
-/// Stores the nodes of a form. They must be in the codec in which they are stored, except that DAG-JSON is converted to
-/// DAG-CBOR.
+/// Stores the nodes of a form, converted from `input-codec` to `store-codec`.
 pub(super) async fn dag_put(
     rpc: &Rpc,
     node: &Node,
@@ -171,20 +196,16 @@ pub(super) async fn dag_put(
     let (from, to) = (or("input-codec", "dag-json"), or("store-codec", "dag-cbor"));
     let known = CODECS.iter().find(|(name, _)| *name == to).map(|(_, codec)| *codec);
     let codec = known.ok_or_else(|| Refused::wrong(format!("unknown codec {to:?}")))?;
-    if from != to && (from.as_str(), to.as_str()) != ("dag-json", "dag-cbor") {
-        return Err(Refused::failed(format!("cannot convert from {from} to {to}: use input-codec={to}")));
-    }
     let name = request.value("hash");
     let hash = HashFunction::by_name(name);
     let hash = hash.ok_or_else(|| Refused::wrong(format!("unrecognized multihash function: {name:?}")))?;
     let (naming, pin) = (Naming { version_1: true, hash, inline: None }, request.flag("pin", false));
     let parts = parts(request, body).await?;
-    let (rpc, node, from_json) = (rpc.clone(), Arc::clone(node), from == "dag-json");
+    let (rpc, node) = (rpc.clone(), Arc::clone(node));
     let rows = parts.and_then(move |part| {
-        let (rpc, node) = (rpc.clone(), Arc::clone(&node));
+        let (rpc, node, from, to) = (rpc.clone(), Arc::clone(&node), from.clone(), to.clone());
         async move {
-            let data = data_of(part).await?;
-            let data = if from_json { written(&data, codec).map_err(|error| error.to_string())? } else { data };
+            let data = converted(data_of(part).await?, &from, &to)?;
             let cid = Cid(naming.cid(codec, &data));
             // A block that is not a valid node could be neither pinned nor read.
             if matches!(codec, DAG_PB | links::DAG_CBOR) {
@@ -201,19 +222,25 @@ pub(super) async fn dag_put(
     as_stored(request, rows.boxed()).await
 }
 
-/// Writes DAG-JSON of a client as it is stored: as DAG-CBOR, or as DAG-JSON without spaces and with sorted keys. So, as
-/// with Kubo, the same data always has the same CID.
-fn written(json: &[u8], codec: u64) -> Result<Bytes, dag::data::DataError> {
-    let cbor = dag::data::cbor_of_json(json)?;
-    Ok(Bytes::from(if codec == links::DAG_CBOR { cbor } else { dag::data::json_of_cbor(&cbor)? }))
-}
-
-fn unknown_way(from: &str, to: &str) -> Refused {
-    Refused::failed(format!("cannot convert from {from} to {to}: use output-codec={from}"))
+/// Converts a block between codecs. JSON is written without spaces and with sorted keys, so that the same data always has the
+/// same CID, as with Kubo.
+fn converted(data: Bytes, from: &str, to: &str) -> Result<Bytes, String> {
+    if from == to && from != "dag-json" {
+        return Ok(data);
+    }
+    let cbor = dag_cbor(from, &data)?;
+    let converted = match to {
+        "dag-cbor" | "cbor" => Ok(cbor),
+        "dag-json" | "json" => dag::data::json_of_cbor(&cbor),
+        "dag-pb" => dag::data::pb_of_cbor(&cbor),
+        "raw" => dag::data::raw_of_cbor(&cbor),
+        _ => return Err(format!("cannot convert from {from} to {to}: use the codec {from}")),
+    };
+    converted.map(Bytes::from).map_err(|error| error.to_string())
 }
 
 fn dag_cbor(stored: &str, data: &Bytes) -> Result<Vec<u8>, String> {
-    if stored == "dag-cbor" {
+    if matches!(stored, "dag-cbor" | "cbor" | "dag-jose") {
         return Ok(data.to_vec());
     }
     dag::data::cbor_of_json(&dag_json(stored, data)?).map_err(|error| error.to_string())
@@ -236,7 +263,7 @@ fn dag_json(stored: &str, data: &Bytes) -> Result<Vec<u8>, String> {
             let own = if node.data.is_empty() { String::new() } else { format!("\"Data\":{},", bytes(&node.data)) };
             Ok(format!("{{{own}\"Links\":[{links}]}}").into_bytes())
         }
-        other => Err(unknown_way(other, "dag-json").1),
+        other => Err(format!("cannot convert from {other}: use output-codec={other}")),
     }
 }
 
@@ -247,7 +274,7 @@ mod tests {
     /// Whitespace in the client's input must not change the CID.
     #[test]
     fn dag_json_is_stored_in_canonical_form() {
-        let written = |json: &str| written(json.as_bytes(), 0x0129).expect("DAG-JSON");
+        let written = |json: &'static str| converted(json.into(), "dag-json", "dag-json").expect("DAG-JSON");
         assert_eq!(written("{\"b\": 1, \"a\":[ ]}\n"), "{\"a\":[],\"b\":1}");
     }
 
@@ -261,9 +288,10 @@ mod tests {
             "{{\"Data\":{{\"/\":{{\"bytes\":\"CAE\"}}}},\
              \"Links\":[{{\"Hash\":{{\"/\":\"{cid}\"}},\"Name\":\"a \\\"b\\\"\",\"Tsize\":7}}]}}"
         );
+        assert_eq!(converted(wanted.clone().into(), "dag-json", "dag-pb"), Ok(node.encode()));
         assert_eq!(written, Ok(wanted));
         assert_eq!(dag_json("raw", &Bytes::from_static(b"x")), Ok(b"{\"/\":{\"bytes\":\"eA\"}}".to_vec()));
         assert_eq!(dag_json("dag-cbor", &Bytes::from_static(b"\xa1aa\x01")), Ok(b"{\"a\":1}".to_vec()));
-        assert!(dag_json("cbor", &Bytes::new()).expect_err("not known").contains("output-codec=cbor"));
+        assert!(dag_json("git-raw", &Bytes::new()).expect_err("not known").contains("output-codec=git-raw"));
     }
 }

@@ -1,26 +1,33 @@
 //! Kubo's commands that do not concern pins. If there is no daemon to pass them on to, the embedded node answers them.
-//! It supports mainly the commands that read or store content. For any other command, the error contains its name.
+//! For a command that it does not have, the error contains the name.
 //!
 //! Reading order: `files` (`cat`, `ls`), `get`, `refs`, `blocks` (`block`, `dag get`, `dag put`), `cars` (`dag import`,
-//! `dag export`), `paths` (`resolve`, `files stat`, IPNS records). Not supported: the mutable file system, publishing
-//! names, and most commands about the network.
+//! `dag export`), `paths` (`resolve`, `files stat`), `mfs` (the other `files` commands), `names` (`key`, `name publish`, records),
+//! `network` (`swarm`, `routing`, `stats`), `about` (`id`, `version`, `config`).
 
+mod about;
 mod blocks;
 mod cars;
 mod files;
 mod get;
+mod mfs;
+mod names;
+mod network;
 mod paths;
 mod refs;
+
+pub(super) use mfs::link;
 
 use super::service::{Answer, ProxyRequest};
 use super::{options, pins};
 use crate::api::common::multipart;
-use crate::server::{Ending, RequestBody, ResponseBody, ahead_of_client, chunked};
+use crate::server::{Ending, RequestBody, ResponseBody, ahead_of_client, buffered, chunked};
 use bytes::Bytes;
 use cluster_component::component::Part;
 use cluster_component::content::{Content, RootedPath, rooted};
 use cluster_component::errors::ConnectorError;
-use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, RpcError, Target};
+use cluster_component::ipfs_node::IpfsNode;
+use cluster_component::rpc::{Rpc, RpcError};
 use cluster_types::{Cid, GoDuration};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
@@ -107,13 +114,38 @@ pub(super) async fn answer(rpc: &Rpc, node: &Node, command: &str, request: &Prox
         "dag/resolve" => paths::dag_resolve(node, request).await,
         "resolve" => paths::resolve_path(node, request).await,
         "name/resolve" => paths::resolve_name(node, request).await,
-        "routing/put" => paths::put_record(node, request, body).await,
         "files/stat" => paths::stat(node, request).await,
+        "files/ls" => mfs::list(node, request).await,
+        "files/read" => mfs::read(node, request).await,
+        "files/write" => mfs::write(node, request, body).await,
+        "files/cp" => mfs::copy(node, request).await,
+        "files/rm" => mfs::remove(node, request).await,
+        "files/flush" => mfs::flush(node, request).await,
+        "files/mkdir" | "files/mv" | "files/chmod" | "files/touch" | "files/chcid" => {
+            mfs::edit(node, command, request).await
+        }
         "refs/local" => refs::local(node, request).await,
-        "block/rm" => Err(Refused::unsupported("block/rm: the embedded IPFS node removes blocks only with repo/gc")),
-        "swarm/peers" => swarm_peers(rpc, request).await,
-        "id" => id(rpc, request).await,
-        "version" => version(rpc, request).await,
+        "dag/stat" => refs::stat(node, request).await,
+        "block/rm" => blocks::remove(node, request).await,
+        "key/list" | "key/ls" | "key/rm" | "key/rename" | "key/gen" | "key/import" | "key/sign" | "key/verify" => {
+            names::key(node, command, request, body).await
+        }
+        "name/publish" => names::publish(node, request).await,
+        "routing/put" => names::put_record(node, request, body).await,
+        "routing/get" => names::get_record(node, request).await,
+        "routing/findpeer" => network::find_peer(node, request).await,
+        "routing/findprovs" => network::find_providers(node, request).await,
+        "routing/provide" => network::provide(node, request).await,
+        "swarm/peers" => network::peers(node, request).await,
+        "swarm/addrs" => network::addresses(node, request).await,
+        "swarm/connect" => network::connect(node, request).await,
+        "swarm/disconnect" => network::disconnect(node, request).await,
+        "stats/bw" | "stats/bitswap" | "bitswap/stat" | "bitswap/wantlist" => network::traffic(node, command, request),
+        "swarm/addrs/local" | "swarm/addrs/listen" => about::addresses(rpc, request).await,
+        "id" => about::id(rpc, node, request).await,
+        "version" => about::version(rpc, request).await,
+        "repo/version" => Ok(request.object(&serde_json::json!({ "Version": "embedded" }))),
+        "config" | "config/show" | "bootstrap" | "bootstrap/list" => about::config(node, command, request),
         "" => Err(Refused(StatusCode::NOT_FOUND, "404 page not found".into())),
         other => Err(Refused::unsupported(format!("{other}: the embedded IPFS node does not support this command"))),
     };
@@ -130,75 +162,28 @@ fn patience(request: &ProxyRequest) -> Result<Option<GoDuration>, Refused> {
     options::timeout(&request.query).map_err(Refused::wrong)
 }
 
-/// The response to `id`.
-#[derive(Serialize)]
-struct Id {
-    #[serde(rename = "ID")]
-    id: String,
-    /// The node does not report its key.
-    #[serde(rename = "PublicKey")]
-    public_key: &'static str,
-    #[serde(rename = "Addresses")]
-    addresses: Vec<String>,
-    #[serde(rename = "AgentVersion")]
-    agent: String,
-    #[serde(rename = "Protocols")]
-    protocols: [String; 0],
+/// The interfaces of the node other than its content.
+fn interfaces(node: &Node) -> Result<Arc<dyn IpfsNode>, Refused> {
+    Arc::clone(node).node().ok_or_else(|| Refused::unsupported("this IPFS node only has content"))
 }
 
-async fn id(rpc: &Rpc, request: &ProxyRequest) -> Result<Answer, Refused> {
-    let me = rpc.call::<Cluster::ID>(Target::Local, ()).await?;
-    let id = me.ipfs.id.map(|id| id.to_string()).ok_or_else(|| Refused::failed(me.ipfs.error))?;
-    if let Some(other) = request.arguments().into_iter().find(|argument| *argument != id) {
-        return Err(Refused::failed(format!("cannot look up {other}: this node reports only its own identity ({id})")));
-    }
-    let mut addresses: Vec<String> = me.ipfs.addresses.unwrap_or_default().iter().map(ToString::to_string).collect();
-    if addresses.is_empty() {
-        // Clients take a node without addresses for one that is not running. This address names no transport.
-        addresses.push(format!("/p2p/{id}"));
-    }
-    let agent = format!("ipfs-cluster/{}/embedded", me.version);
-    Ok(request.object(&Id { id, public_key: "", addresses, agent, protocols: [] }))
+/// The response of a command that reports nothing.
+fn done(request: &ProxyRequest) -> Answer {
+    request.answer(StatusCode::OK, buffered(Vec::new()))
 }
 
-/// The peers to which the node is connected. It does not report their addresses.
-async fn swarm_peers(rpc: &Rpc, request: &ProxyRequest) -> Result<Answer, Refused> {
-    #[derive(Serialize)]
-    struct Peer {
-        #[serde(rename = "Addr")]
-        address: &'static str,
-        #[serde(rename = "Peer")]
-        peer: String,
-    }
-    #[derive(Serialize)]
-    struct Peers {
-        #[serde(rename = "Peers")]
-        peers: Vec<Peer>,
-    }
-    let peers = rpc.call::<IPFSConnector::SwarmPeers>(Target::Local, ()).await?;
-    let peers = peers.into_iter().map(|peer| Peer { address: "", peer: peer.to_string() }).collect();
-    Ok(request.object(&Peers { peers }))
+/// Returns exactly `N` arguments, which have these names.
+fn exactly<const N: usize>(request: &ProxyRequest, names: [&str; N]) -> Result<[String; N], Refused> {
+    request.arguments().try_into().map_err(|given: Vec<String>| match names.get(given.len()) {
+        Some(name) => Refused::wrong(format!("argument {name:?} is required")),
+        None => Refused::wrong(format!("expected {N} argument(s), got {}", given.len())),
+    })
 }
 
-#[derive(Serialize)]
-struct Version {
-    /// The version of this peer, because there is no Kubo.
-    #[serde(rename = "Version")]
-    version: String,
-    #[serde(rename = "Commit")]
-    commit: String,
-    #[serde(rename = "Repo")]
-    repo: &'static str,
-    #[serde(rename = "System")]
-    system: String,
-    #[serde(rename = "Golang")]
-    golang: &'static str,
-}
-
-async fn version(rpc: &Rpc, request: &ProxyRequest) -> Result<Answer, Refused> {
-    let version = rpc.call::<Cluster::Version>(Target::Local, ()).await?.version;
-    let system = format!("{}/{}", std::env::consts::ARCH, std::env::consts::OS);
-    Ok(request.object(&Version { version, commit: String::new(), repo: "", system, golang: "" }))
+/// The first part of the form in a request, which is the argument with this name.
+async fn first_part(request: &ProxyRequest, body: RequestBody, name: &str) -> Result<Part, Refused> {
+    let part = parts(request, body).await?.try_next().await.map_err(Refused::failed)?;
+    part.ok_or_else(|| Refused::wrong(format!("file argument {name:?} is required")))
 }
 
 /// Returns the arguments. There must be at least one.

@@ -165,6 +165,51 @@ impl Walk {
     }
 }
 
+/// The size of a DAG.
+#[derive(Default)]
+pub(super) struct Measured {
+    pub(super) blocks: u64,
+    pub(super) bytes: u64,
+    pub(super) is_complete: bool,
+}
+
+/// Adds up the blocks of a walk. Unless it `fetches`, missing blocks and those below them are left out.
+pub(super) async fn measure(node: &Node, mut walk: dag::links::Walk, fetches: bool) -> Result<Measured, Refused> {
+    let mut measured = Measured { is_complete: true, ..Measured::default() };
+    while let Some(cid) = walk.next() {
+        if !fetches && !node.has(&Cid(cid)).await? {
+            measured.is_complete = false;
+            continue;
+        }
+        let block = node.block(&Cid(cid)).await?;
+        walk.supply(&cid, &block).map_err(|error| Refused::failed(error.to_string()))?;
+        (measured.blocks, measured.bytes) = (measured.blocks + 1, measured.bytes + block.len() as u64);
+    }
+    Ok(measured)
+}
+
+/// `dag stat`: the size of each DAG, and of all of them without the blocks that they share.
+pub(super) async fn stat(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
+    let (mut each, mut sum, mut together) = (Vec::new(), 0, None::<dag::links::Walk>);
+    for text in arguments(request, "root")? {
+        let cid = resolve(node, &text).await?;
+        let measured = measure(node, dag::links::Walk::new(*cid), true).await?;
+        each.push(
+            serde_json::json!({ "Cid": request.cids.text(cid), "Size": measured.bytes, "NumBlocks": measured.blocks }),
+        );
+        sum += measured.bytes;
+        together.get_or_insert_with(|| dag::links::Walk::new(*cid)).also(*cid);
+    }
+    let all = match together {
+        Some(walk) => measure(node, walk, true).await?,
+        None => Measured::default(),
+    };
+    Ok(request.object(&serde_json::json!({
+        "UniqueBlocks": all.blocks, "TotalSize": all.bytes, "SharedSize": sum.saturating_sub(all.bytes),
+        "Ratio": sum as f64 / all.bytes.max(1) as f64, "DagStats": each,
+    })))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

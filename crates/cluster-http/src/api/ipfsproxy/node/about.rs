@@ -1,0 +1,56 @@
+//! What the node says about itself: `id`, `version`, `config`, `bootstrap list`, and its addresses.
+
+use super::{Node, Refused, arguments, interfaces};
+use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use cluster_component::rpc::{Cluster, Rpc, Target};
+use serde_json::{Value, json};
+
+pub(super) async fn id(rpc: &Rpc, node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
+    let me = rpc.call::<Cluster::ID>(Target::Local, ()).await?;
+    let id = me.ipfs.id.map(|id| id.to_string()).ok_or_else(|| Refused::failed(me.ipfs.error))?;
+    if let Some(other) = request.arguments().into_iter().find(|argument| *argument != id) {
+        return Err(Refused::failed(format!("cannot look up {other}: this node reports only its own identity ({id})")));
+    }
+    let mut addresses: Vec<String> = me.ipfs.addresses.unwrap_or_default().iter().map(ToString::to_string).collect();
+    if addresses.is_empty() {
+        // Clients take a node without addresses for one that is not running. This address names no transport.
+        addresses.push(format!("/p2p/{id}"));
+    }
+    let key = interfaces(node).map(|node| STANDARD.encode(node.public_key())).unwrap_or_default();
+    let agent = format!("ipfs-cluster/{}/embedded", me.version);
+    Ok(request
+        .object(&json!({ "ID": id, "PublicKey": key, "Addresses": addresses, "AgentVersion": agent, "Protocols": [] })))
+}
+
+pub(super) async fn addresses(rpc: &Rpc, request: &ProxyRequest) -> Result<Answer, Refused> {
+    let addresses = rpc.call::<Cluster::ID>(Target::Local, ()).await?.ipfs.addresses.unwrap_or_default();
+    let texts: Vec<String> = addresses.iter().map(|address| cluster_transport::split(address).0.to_string()).collect();
+    Ok(request.object(&json!({ "Strings": texts })))
+}
+
+/// The version is that of this peer, because there is no Kubo.
+pub(super) async fn version(rpc: &Rpc, request: &ProxyRequest) -> Result<Answer, Refused> {
+    let version = rpc.call::<Cluster::Version>(Target::Local, ()).await?.version;
+    let system = format!("{}/{}", std::env::consts::ARCH, std::env::consts::OS);
+    Ok(request.object(&json!({ "Version": version, "Commit": "", "Repo": "", "System": system, "Golang": "" })))
+}
+
+/// Reads the settings, under the keys of Kubo's configuration.
+pub(super) fn config(node: &Node, command: &str, request: &ProxyRequest) -> Result<Answer, Refused> {
+    let settings = interfaces(node)?.settings();
+    match command {
+        "config/show" => return Ok(request.object(&settings)),
+        "config" => {}
+        _ => return Ok(request.object(&json!({ "Peers": settings["Bootstrap"] }))),
+    }
+    let [key] = &arguments(request, "key")?[..] else {
+        return Err(Refused::unsupported(
+            "the configuration is read-only here: change ipfs_connector.embedded in service.json",
+        ));
+    };
+    let value = key.split('.').try_fold(&settings, |value: &Value, name| value.get(name));
+    let value = value.ok_or_else(|| Refused::failed(format!("failed to get config value: {key} not found")))?;
+    Ok(request.object(&json!({ "Key": key, "Value": value })))
+}
