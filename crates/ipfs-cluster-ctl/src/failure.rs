@@ -79,6 +79,12 @@ fn advise(reason: &str) {
         ("Recursive option", "Use -r to add a directory."),
         ("replication_factor_min", "Pass both --rmin and --rmax, or --replication for an exact number of copies."),
         ("wait timeout", "The peers continue. `ipfs-cluster-ctl explain CID` shows what they wait for."),
+        ("HTTP request to an HTTPS server", "Pass --https."),
+        (
+            "invalid peer certificate",
+            "The certificate is not signed by a known authority, or is for another name. Name the authority's file in \
+             SSL_CERT_FILE, or pass --no-check-certificate.",
+        ),
         ("invalid cid", "A CID usually begins with Qm or baf. Check that it is complete."),
     ];
     if let Some((_, advice)) = known.iter().find(|(part, _)| reason.contains(part) && std::io::stderr().is_terminal()) {

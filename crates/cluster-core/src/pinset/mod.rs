@@ -6,6 +6,7 @@
 pub mod derived;
 pub mod digest;
 pub mod expiry;
+pub mod follow;
 pub mod handover;
 pub mod leaving;
 pub mod share;

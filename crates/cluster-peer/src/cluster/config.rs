@@ -41,6 +41,9 @@ pub struct ClusterConfig {
     pub dial_peer_timeout: GoDuration,
     /// How often the pinset is searched for expired pins, and for pins of lost peers. Default `5m`.
     pub state_sync_interval: GoDuration,
+    /// How often followed names are looked up. Default `1m`.
+    #[serde(skip_serializing_if = "is_default_following")]
+    pub follow_interval: GoDuration,
     /// How often failed pins are retried, and the IPFS daemon is checked for lost pins. Default `12m`.
     pub pin_recover_interval: GoDuration,
     /// The minimum number of peers that must hold a pin, unless the pin sets its own. -1: every peer. Default -1.
@@ -146,6 +149,12 @@ fn is_default_feed(events: &u64) -> bool {
     *events == FEED_EVENTS
 }
 
+const FOLLOW_INTERVAL: GoDuration = GoDuration::from_secs(60);
+
+fn is_default_following(interval: &GoDuration) -> bool {
+    *interval == FOLLOW_INTERVAL
+}
+
 fn is_default_timeout(timeout: &GoDuration) -> bool {
     *timeout == LEAVE_TIMEOUT
 }
@@ -199,6 +208,7 @@ impl Default for ClusterConfig {
             pubsub: Pubsub::default(),
             dial_peer_timeout: GoDuration::from_secs(3),
             state_sync_interval: GoDuration::from_secs(300),
+            follow_interval: FOLLOW_INTERVAL,
             pin_recover_interval: GoDuration::from_secs(12 * 60),
             replication_factor_min: -1,
             replication_factor_max: -1,
@@ -263,6 +273,7 @@ impl ComponentConfig for ClusterConfig {
     const SECRETS: &'static [&'static str] = &["secret"];
     const HIDDEN: &'static [(&'static str, &'static str)] = &[
         ("leave_timeout", "\"1m0s\""),
+        ("follow_interval", "\"1m0s\""),
         ("disable_search_indexes", "false"),
         ("feed_events", "250000"),
         ("follower_mode", "false"),
@@ -292,6 +303,7 @@ impl ComponentConfig for ClusterConfig {
             (self.peer_watch_interval.0 <= 0, "peer_watch_interval", "is invalid"),
             (self.leave_timeout.0 < 0, "leave_timeout", "is negative"),
             (self.repinning_delay.0 < 0, "repinning_delay", "is negative"),
+            (self.follow_interval.0 <= 0, "follow_interval", "must be greater than 0"),
             (self.feed_events == 0, "feed_events", "must be at least 1"),
         ];
         if let Some((_, key, what)) = wrong.into_iter().find(|(wrong, ..)| *wrong) {

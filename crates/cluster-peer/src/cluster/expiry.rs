@@ -34,13 +34,15 @@ const READ_AFTER_MISSED: Duration = Duration::from_secs(5);
 /// The maximum number of changes that are handled together. After each group, all pins that are due are handled.
 const CHANGES_AT_ONCE: usize = 256;
 
-/// Notes when a pin expires. Shards expire with their meta pin.
-fn note(expiries: &mut Expiries, pin: &Pin) {
-    let is_whole = matches!(pin.kind, PinType::Data | PinType::Meta);
-    expiries.note(pin.cid, if is_whole { pin.options.expire_at } else { Timestamp::ZERO });
-}
-
 impl MainCluster {
+    /// Notes when a pin expires; shards expire with their meta pin. Followed names are noted here too, so that the pinset is not
+    /// read a second time for them.
+    fn note(&self, expiries: &mut Expiries, pin: &Pin) {
+        let is_whole = matches!(pin.kind, PinType::Data | PinType::Meta);
+        expiries.note(pin.cid, if is_whole { pin.options.expire_at } else { Timestamp::ZERO });
+        self.note_followed(pin);
+    }
+
     /// Waits for the next pin that expires, and removes it. New expiry times come from the changes of the pinset; at
     /// regular intervals the whole pinset is read as well.
     pub(super) async fn keep_expiring(self: Arc<Self>) {
@@ -79,7 +81,7 @@ impl MainCluster {
             };
             for change in new {
                 match change {
-                    PinsetChange::Pinned(pin) => note(&mut expiries, &pin),
+                    PinsetChange::Pinned(pin) => self.note(&mut expiries, &pin),
                     PinsetChange::Unpinned(cid) => expiries.forget(&cid),
                     PinsetChange::Resync => read_next = read_next.min(now() + READ_AFTER_MISSED),
                 }
@@ -107,7 +109,7 @@ impl MainCluster {
         let mut pages = Arc::clone(&self.state).list();
         while let Some(page) = pages.next().await {
             match page {
-                Ok(pins) => pins.iter().for_each(|pin| note(expiries, pin)),
+                Ok(pins) => pins.iter().for_each(|pin| self.note(expiries, pin)),
                 Err(error) => tracing::warn!(%error, "cannot list the expiring pins"),
             }
             tokio::task::yield_now().await;

@@ -1,7 +1,7 @@
 //! The state of the whole cluster, as this peer sees it: which members are present, which pins have too few copies,
 //! what is being copied, and whether all have the same pinset.
 
-use super::MainCluster;
+use super::{MainCluster, REMOVED};
 use crate::holders::ask_by_rpc;
 use cluster_component::component::Cluster as _;
 use cluster_component::errors::ClusterError;
@@ -87,7 +87,7 @@ impl MainCluster {
         health.peers = self.member_healths(&present).await?;
         health.below_minimum = self.count_copies().await?;
         self.examine_oldest(&mut health.below_minimum, &present).await?;
-        // Just after a start, a peer reads its whole pinset to list queued pins. The report does not wait for that.
+        // A peer whose tracker has not seen all pins yet reads its whole pinset for this list. The report does not wait for that.
         let (all, mut with_queued) = (NOT_HELD | FAILED, health.clone());
         if Arc::clone(&self).examine_items(&mut with_queued, &present, all, Some(QUEUED_WAIT_MAX)).await? {
             health = with_queued;
@@ -268,6 +268,13 @@ impl MainCluster {
         let mut problems = Vec::new();
         if let Err(error) = self.check_ready() {
             problems.push((Condition::Critical, format!("this peer is not ready: {error}")));
+        }
+        if self.parts.consensus.has_left(&self.parts.rpc.me()) {
+            problems.push((Condition::Degraded, REMOVED.to_owned()));
+        }
+        if let Some((path, error)) = self.followed.lock().failing().next() {
+            problems
+                .push((Condition::Degraded, format!("cannot follow {path}, so its pins can be out of date: {error}")));
         }
         for member in &health.peers {
             let name = match (&member.peer, member.peername.as_str()) {

@@ -37,6 +37,7 @@ impl Component for MainCluster {
             tasks.spawn_until_stopped("cluster-inform", Arc::clone(&self).keep_informing(Arc::clone(informer)));
         }
         tasks.spawn_until_stopped("cluster-expire", Arc::clone(&self).keep_expiring());
+        tasks.spawn_until_stopped("cluster-follow", Arc::clone(&self).keep_following());
         tasks.spawn_until_stopped("cluster-recover", Arc::clone(&self).keep_recovering());
         tasks.spawn_until_stopped("cluster-heal", Arc::clone(&self).keep_healing());
         tasks.spawn_until_stopped("cluster-watch", Arc::clone(&self).watch_members());
@@ -108,8 +109,7 @@ impl Cluster for MainCluster {
     }
 
     async fn unpin_path(&self, path: &str) -> Result<Pin, ClusterError> {
-        let cid = self.parts.connector.resolve(path).await?;
-        self.log_unpin(&cid).await
+        self.resolve_and_unpin(path).await
     }
 
     async fn pin_get(&self, cid: &Cid) -> Result<Pin, ClusterError> {

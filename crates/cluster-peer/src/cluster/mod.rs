@@ -16,6 +16,7 @@ mod drain;
 mod duplicate;
 mod expiry;
 mod feed;
+mod follow;
 mod gc;
 mod graph;
 mod health;
@@ -57,6 +58,10 @@ use tokio::sync::{Notify, watch};
 /// The version that clients and other peers see: the version of the reference whose API and protocols this peer
 /// implements.
 pub const VERSION: &str = "1.1.6";
+
+/// What a peer says that runs although it was removed.
+pub const REMOVED: &str =
+    "this peer was removed from its cluster and gets no pins: stop it, or join again with `up --join ADDRESS`";
 
 /// The number of alerts that are kept. The oldest is dropped first.
 const ALERTS_MAX: usize = 1_000;
@@ -122,6 +127,9 @@ pub struct MainCluster {
     /// The members that were present since the start.
     seen: Mutex<BTreeSet<PeerId>>,
     repairs: Mutex<Repairs>,
+    followed: Mutex<follow::Names>,
+    /// Held while the versions of a followed name are changed.
+    following: tokio::sync::Mutex<()>,
     /// The last plan to move copies to peers with more free space.
     rebalance: Mutex<Rebalance>,
     /// The scope of this component's tasks, for work that somebody orders.
@@ -168,6 +176,8 @@ impl MainCluster {
             removals: Mutex::default(),
             seen: Mutex::default(),
             repairs: Mutex::default(),
+            followed: Mutex::default(),
+            following: tokio::sync::Mutex::default(),
             rebalance: Mutex::default(),
             tasks: OnceLock::new(),
             absences: Mutex::default(),

@@ -5,7 +5,7 @@ use super::MainCluster;
 use cluster_component::errors::ClusterError;
 use cluster_component::trace::{self, SpanKind, TraceId, Value};
 use cluster_core::pinset::{self, Refusal};
-use cluster_types::{Cid, PeerId, Pin, PinOptions, PinType, Timestamp};
+use cluster_types::{Cid, PeerId, Pin, PinType, Timestamp};
 use futures::StreamExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ impl MainCluster {
 
     /// Logs a pin in the consensus, and reports spans about it. The trace ID follows from the pin's timestamp, so the
     /// span of the whole operation, which began earlier, is created only here.
-    async fn commit(&self, pin: &Pin, begun: Timestamp) -> Result<(), ClusterError> {
+    pub(super) async fn commit(&self, pin: &Pin, begun: Timestamp) -> Result<(), ClusterError> {
         let trace = || TraceId::of_pin(pin);
         let root = self.parts.tracer.root(trace, "cluster/Pin").map(|span| {
             let allocations = Value::Number(i64::try_from(pin.allocations.len()).unwrap_or(i64::MAX));
@@ -91,12 +91,6 @@ impl MainCluster {
         let digest = now.unix_nanos().to_be_bytes();
         pin.cid = Cid::from_bytes(&[&[1, 0x55, 0, 8], &digest[..]].concat()).unwrap_or(pin.cid);
         self.allocate(&pin).await
-    }
-
-    pub(super) async fn resolve_and_pin(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
-        self.refuse_if_follower()?;
-        let cid = self.parts.connector.resolve(path).await?;
-        self.log_pin(Pin::new(cid, options)).await
     }
 
     pub(super) async fn log_unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {

@@ -145,9 +145,10 @@ impl MainCluster {
             }
         }
         let Some(cid) = example else { return Ok(()) };
+        let pins = if stuck == 1 { format!("the pin {cid}") } else { format!("{stuck} pins, such as {cid},") };
         Err(ClusterError::Invalid(format!(
-            "cannot remove {peer}: pins would be held by fewer peers than their minimal replication factor ({stuck}, such as \
-             {cid}). Add a peer, or pin them again with a lower factor. Nothing was changed"
+            "cannot remove {peer}: {pins} would have fewer copies than the minimum. Add a peer, or pin again with a lower \
+             replication factor. Nothing was changed"
         )))
     }
 

@@ -75,8 +75,8 @@ impl MainCluster {
     /// this reads that peer's index instead of the pinset.
     pub(super) fn placed(&self, wanted: WantedPlacement) -> PageStream<Pin, StateError> {
         let pins = self.pinset().ok().filter(|pins| pins.indexes.is_some());
-        let walk = self.state.placements().ok().and_then(|placements| PinsOfPeer::covering(&placements, &*wanted));
-        let Some(begun) = pins.zip(walk) else { return Arc::clone(&self.state).placed(wanted) };
+        let begun = pins.and_then(|pins| Some((pins, PinsOfPeer::covering(&self.state.placements().ok()?, &*wanted)?)));
+        let Some(begun) = begun else { return Arc::clone(&self.state).placed(wanted) };
         let pages = stream::try_unfold((begun, wanted), |((pins, mut walk), wanted)| async move {
             while let Some(mut page) = walk.step(&pins)? {
                 page.retain(|pin| Placement::of(pin).is_some_and(|placement| wanted(&placement)));

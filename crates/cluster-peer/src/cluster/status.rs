@@ -50,6 +50,10 @@ impl MainCluster {
         }
         for (peer, answer) in join_all(holders.iter().map(|peer| self.ask_one::<M>(*peer, *cid))).await {
             match answer {
+                // That peer does not have the latest change of the pin yet.
+                Ok(info) if is_remote_by_earlier_pin(&info, &pin) => {
+                    global.add(self.entry(&pin, peer, TrackerStatus::PIN_QUEUED, now, ""));
+                }
                 Ok(info) => global.add(info),
                 Err(error) if error.kind == RpcErrorKind::Unauthorized => {}
                 Err(error) => global.add(self.entry(&pin, peer, TrackerStatus::CLUSTER_ERROR, now, &error.message)),
@@ -174,17 +178,21 @@ impl MainCluster {
         prepare: fn(Merge) -> Merge,
     ) -> PageStream<GlobalPinInfo, ClusterError> {
         let merge = async move {
-            let members = match self.asked().await {
-                Ok(members) => members,
-                Err(error) => return futures::stream::iter([Err(error)]).boxed(),
-            };
-            let absent = match self.held_by_absent(&members, filter) {
-                Ok(absent) => absent,
-                Err(error) => return futures::stream::iter([Err(error)]).boxed(),
-            };
+            // Just after a start, a member can be absent only because this peer has not heard from it yet.
+            if !self.held_by_absent(&self.asked().await?, filter)?.is_empty() {
+                self.wait_for_metrics().await?;
+            }
+            let members = self.asked().await?;
+            let absent = self.held_by_absent(&members, filter)?;
             let sources = members.into_iter().map(|peer| (peer, open(&self, peer))).collect();
-            prepare(Merge::new(self, sources)).with(absent).pages().await
+            Ok::<_, ClusterError>(prepare(Merge::new(self, sources)).with(absent).pages().await)
         };
-        futures::stream::once(merge).flatten().boxed()
+        futures::TryStreamExt::try_flatten(futures::stream::once(merge)).boxed()
     }
+}
+
+/// Whether a peer that should hold the pin reports `remote` because it still has other allocations for it.
+fn is_remote_by_earlier_pin(info: &PinInfo, pin: &Pin) -> bool {
+    let has_others = info.allocations.as_ref().is_some_and(|theirs| *theirs != pin.allocations);
+    info.status.status == TrackerStatus::REMOTE && has_others && info.created <= pin.timestamp
 }

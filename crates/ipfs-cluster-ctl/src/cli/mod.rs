@@ -397,6 +397,14 @@ pub(crate) struct PinAdd {
     #[arg(long, default_value = "recursive", value_name = "MODE")]
     pub(crate) mode: String,
 
+    /// Follow a name (/ipns/…): pin its new content whenever it changes. `pin rm` of the name ends this
+    #[arg(long, conflicts_with = "file")]
+    pub(crate) follow: bool,
+
+    /// With --follow, keep this many versions [default: 1]
+    #[arg(long, value_name = "N", requires = "follow", value_parser = clap::value_parser!(u32).range(1..=i64::from(cluster_types::follow::KEEP_MAX)))]
+    pub(crate) keep: Option<u32>,
+
     #[command(flatten)]
     pub(crate) wait: Wait,
     /// Pin a list: one CID a line, CSV with a header, or JSON lines; `-` is standard input
@@ -441,7 +449,7 @@ pub(crate) struct PinUpdate {
 
 #[derive(Debug, Args)]
 pub(crate) struct PinLs {
-    /// List only the pin with this CID
+    /// List only the pin with this CID, or the versions of a followed name (/ipns/…)
     #[arg(value_name = "CID", conflicts_with = "Search")]
     pub(crate) cid: Option<String>,
 

@@ -6,6 +6,7 @@ use super::{Context, bulk, search, show_all};
 use crate::cli::{Pin, PinAdd, PinLs, PinRm, PinUpdate};
 use crate::failure::{Doing, Failure};
 use crate::format::Show;
+use cluster_types::follow::{Followed, followed_path};
 use cluster_types::pin::PinTypeFilter;
 use cluster_types::{Cid, NameFilter, PinMode, PinOptions};
 use futures::TryStreamExt;
@@ -28,7 +29,12 @@ async fn add(context: &Context, mut args: PinAdd) -> Result<(), Failure> {
     if let Some(file) = &args.file {
         return bulk::run(context, file, Some(&options)).await;
     }
-    let pin = context.client.pin_path(&path(&args.path)?, &options).await?;
+    let mut path = path(&args.path)?;
+    if args.follow {
+        path = followed_path(&path).ok_or("only names can be followed: use /ipns/<name>").doing("reading --follow")?;
+        Followed { keep: args.keep.unwrap_or(1), ..Followed::default() }.set(&mut options, &path);
+    }
+    let pin = context.client.pin_path(&path, &options).await?;
     finish(context, &pin, &args.wait, Goal::Pinned).await
 }
 
@@ -38,6 +44,14 @@ async fn remove(context: &Context, args: PinRm) -> Result<(), Failure> {
     }
     let path = path(&args.path)?;
     let pin = context.client.unpin_path(&path).await?;
+    if let Some(path) = followed_path(&path).filter(|path| Followed::of(&pin.options, path).is_some()) {
+        eprintln!(
+            "Stopped following {path}. Its versions are unpinned, except those that a user or another name has pinned too."
+        );
+        if context.client.allocation(&pin.cid).await.is_ok() {
+            return Ok(());
+        }
+    }
     finish(context, &pin, &args.wait, Goal::Unpinned).await
 }
 
@@ -53,6 +67,9 @@ async fn update(context: &Context, args: PinUpdate) -> Result<(), Failure> {
 }
 
 async fn list(context: &Context, args: PinLs) -> Result<(), Failure> {
+    if let Some(path) = args.cid.as_deref().and_then(followed_path) {
+        return list_versions(context, &path).await;
+    }
     if let Some(text) = args.cid {
         let cid: Cid = text.parse().doing("parsing cid")?;
         context.client.allocation(&cid).await?.show(context.encoding);
@@ -80,4 +97,13 @@ async fn list(context: &Context, args: PinLs) -> Result<(), Failure> {
     // A peer of the reference sends all pins.
     let pins = pins.try_filter(|pin| std::future::ready(names.matches(&pin.options.name)));
     show_all(pins, context.encoding).await
+}
+
+/// Lists the versions of a followed name, the latest first.
+async fn list_versions(context: &Context, path: &str) -> Result<(), Failure> {
+    let version = |pin: &cluster_types::Pin| Followed::of(&pin.options, path).map(|followed| followed.version);
+    let all = context.client.allocations("").await?;
+    let mut versions: Vec<_> = all.try_filter(|pin| std::future::ready(version(pin).is_some())).try_collect().await?;
+    versions.sort_by_key(|pin| std::cmp::Reverse(version(pin)));
+    show_all(futures::stream::iter(versions.into_iter().map(Ok)), context.encoding).await
 }

@@ -86,6 +86,10 @@ pub(super) fn status(info: &GlobalPinInfo, columns: usize) -> String {
     peers.sort_by(|a, b| a.0.cmp(&b.0));
     let name = |(peer, info): &(String, &PinInfoShort)| match &*info.peername {
         "" => peer.clone(),
+        // Cloned machines have the same name. IDs differ at their ends.
+        name if peers.iter().filter(|(_, other)| *other.peername == *name).count() > 1 => {
+            format!("{name} …{}", &peer[peer.len().saturating_sub(6)..])
+        }
         name => name.to_owned(),
     };
     let widest = |texts: &mut dyn Iterator<Item = usize>| texts.max().unwrap_or(0);
@@ -148,5 +152,17 @@ mod tests {
         assert!(text.contains("    1 of 2 copies\n"), "{text}");
         assert!(text.contains("    > peer0  PINNED     -\n") && text.contains("    > p      PIN_ERROR  -\n"), "{text}");
         assert!(text.contains(&error));
+    }
+
+    #[test]
+    fn peers_with_the_same_name_get_the_ends_of_their_ids() {
+        let peers = [(); 2].map(|()| {
+            (cluster_types::PeerId::random(), PinInfoShort { peername: "vm".into(), ..PinInfoShort::default() })
+        });
+        let text = status(&GlobalPinInfo { peer_map: peers.clone().into(), ..GlobalPinInfo::default() }, 80);
+
+        for id in peers.map(|(id, _)| id.to_string()) {
+            assert!(text.contains(&format!("> vm …{}", &id[id.len() - 6..])), "{text}");
+        }
     }
 }

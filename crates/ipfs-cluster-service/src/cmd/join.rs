@@ -58,16 +58,16 @@ pub(super) fn as_existing_peer(
         return Ok(());
     }
     let invitation = check(address, environment, Some(&saved))?;
-    if invitation.secret == saved {
-        return remember(folder, &in_effect, invitation.member);
-    }
     if in_effect.raft.is_some() && !is_known {
-        let state = Offline::open(&in_effect, folder).doing(JOINING)?;
-        if state.raft_home(&me).doing(JOINING)?.is_some() {
+        let home = Offline::open(&in_effect, folder).and_then(|state| state.raft_home(&me)).doing(JOINING)?;
+        if home.is_some_and(|members| !peer_id_of(&invitation.member).is_some_and(|peer| members.contains(&peer))) {
             let text =
                 "this raft peer has pins or members of its own (run `state cleanup` first, which keeps a backup)";
             return Err(Failure::new(JOINING, text));
         }
+    }
+    if invitation.secret == saved {
+        return remember(folder, &in_effect, invitation.member);
     }
     let question = "This peer belongs to a cluster with another secret, and its pins will be merged into the new one. \
                     Continue? [y/n]: ";

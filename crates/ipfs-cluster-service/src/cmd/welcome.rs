@@ -46,7 +46,13 @@ impl Welcome {
         rows.extend(gateway.clone().map(|gateway| ("gateway", gateway)));
         rows.push(("IPFS", self.ipfs_node(node).await));
         let mut text = format!("Your peer is up. Ctrl-C stops it.\n\n{}", columns(&rows));
-        if let Some(ctl) = api.as_ref().map(ctl_command) {
+        if let Some(warning) = node.removal_warning() {
+            return format!("{text}\nWarning: {warning}.\n");
+        }
+        if let Some(mut ctl) = api.as_ref().map(ctl_command) {
+            if self.scheme == Some("https") {
+                ctl += " --https --no-check-certificate"; // The certificate is for another name than this machine's own.
+            }
             let read = gateway.map_or("ipfs cat CID".to_owned(), |gateway| format!("curl {gateway}/ipfs/CID"));
             let next = [
                 (format!("{ctl} add -r FOLDER"), "add a folder and pin it"),

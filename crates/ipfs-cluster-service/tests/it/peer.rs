@@ -34,9 +34,10 @@ pub(crate) fn free_port() -> u16 {
     }
 }
 
-/// The program `ipfs-cluster-service`.
+/// The program `ipfs-cluster-service`, or another build of it that `CLUSTER_TEST_SERVICE` names.
 pub(crate) fn service() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ipfs-cluster-service"));
+    let built = || env!("CARGO_BIN_EXE_ipfs-cluster-service").into();
+    let mut command = Command::new(std::env::var_os("CLUSTER_TEST_SERVICE").unwrap_or_else(built));
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default()).env("TZ", "UTC");
     // Tests run at the same time, and must not find each other's peers.
     command.env("CLUSTER_MDNSINTERVAL", "0s");

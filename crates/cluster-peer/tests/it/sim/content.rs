@@ -1,17 +1,20 @@
 //! Simulates what happens to content, and not only to pins: daemons fetch CIDs from each other, and lose them as soon
 //! as they are unpinned. Peers drain, are removed, crash, come back and join, in random order, while links are slow and
-//! disks fail. No step may leave a CID with fewer complete copies than its minimum, if it had that many before.
+//! disks fail or are damaged. In some worlds the peers have embedded nodes, which lose content to garbage collection and
+//! to torn writes. No step may leave a CID with fewer complete copies than its minimum, if it had that many before.
 
 use super::cluster::Cluster;
 use super::peer::{Peer, Setup, random_disk_fault, setup};
-use super::{Kind, check_seeds, raft, run_seeds};
+use super::{Kind, check_seeds, embedded, raft};
 use bytes::Bytes;
-use cluster_component::component::Cluster as _;
+use cluster_component::component::{Cluster as _, IpfsConnector};
+use cluster_component::ports::Block;
 use cluster_testkit::net::Faults;
 use cluster_testkit::{Chance, FakeConnector};
 use cluster_types::{Cid, DrainOrder, PeerId, Pin, PinOptions};
+use futures::StreamExt;
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +23,9 @@ const HEALING_MAX: Duration = Duration::from_secs(40 * 60);
 
 /// The maximum number of peers that ever join a cluster.
 const PEERS_MAX: usize = 6;
+
+/// One in this many worlds has embedded nodes.
+const EMBEDDED_EVERY: u64 = 4;
 
 /// A daemon, and whether it can be reached.
 type Shelf = (Arc<FakeConnector>, bool);
@@ -63,6 +69,9 @@ struct Item {
     needed: usize,
     /// Whether it has had enough copies.
     is_complete: bool,
+    blocks: Vec<Block>,
+    /// The embedded nodes that have pinned it, and have not lost a block of it since.
+    nodes: BTreeSet<usize>,
 }
 
 struct World {
@@ -87,7 +96,8 @@ impl World {
         let count = 4 + chance.place(2);
         let raft = (kind == Kind::Raft).then(|| raft::random_config(count, &chance));
         let rebroadcast_interval = cluster_crdt::CrdtConfig::default().rebroadcast_interval;
-        let setup = Setup { raft, rebroadcast_interval, repins: chance.below(2) == 0, heedless, ..setup(min, max) };
+        let (repins, embeds) = (chance.below(2) == 0, seed % EMBEDDED_EVERY == 1);
+        let setup = Setup { raft, rebroadcast_interval, repins, embeds, heedless, ..setup(min, max) };
         let cluster = Cluster::from_seed(seed, vec![setup.clone(); count]);
         let shelves = Shelves::default();
         cluster.peers.iter().for_each(|peer| shelves.add(peer.id, &peer.daemon));
@@ -109,9 +119,8 @@ impl World {
         let running = self.running();
         let by = running[self.chance.place(running.len())];
         let number = u8::try_from(self.items.len()).expect("there are few");
-        let mut bytes = vec![0x01, 0x55, 0x12, 0x20, 99, number];
-        bytes.resize(36, 7);
-        let cid = Cid::from_bytes(&bytes).expect("a CID");
+        let blocks = embedded::file(number);
+        let cid = blocks.last().expect("a root").cid;
         let asked = Pin::new(cid, PinOptions::default());
         let added = self.cluster.ask(by, move |c| async move { c.block_allocate(asked).await });
         let Ok(peers) = added else { return };
@@ -122,9 +131,8 @@ impl World {
         if stored.len() < peers.len() {
             return; // An upload to a peer that does not answer fails.
         }
-        for peer in &stored {
-            let daemon = Arc::clone(&self.shelves.lock()[peer].0);
-            daemon.world().blocks.insert(cid, Bytes::new());
+        if !stored.iter().all(|peer| self.upload(peer, cid, blocks.clone())) {
+            return;
         }
         let allocations = if self.setup.factor_min < 0 { Vec::new() } else { peers };
         let pin = Pin { allocations, ..Pin::new(cid, PinOptions::default()) };
@@ -132,8 +140,78 @@ impl World {
         self.note(format!("{by} adds item {number}: {:?}", pinned.as_ref().map(|pin| &pin.allocations)));
         if pinned.is_ok() {
             let needed = usize::try_from(self.setup.factor_min).unwrap_or(1);
-            self.items.push(Item { cid, needed, is_complete: false });
+            self.items.push(Item { cid, needed, is_complete: false, blocks, nodes: BTreeSet::new() });
         }
+    }
+
+    /// Returns whether the blocks are stored.
+    fn upload(&self, to: &PeerId, root: Cid, blocks: Vec<Block>) -> bool {
+        let peer = self.cluster.peers.iter().find(|peer| peer.id == *to).expect("a peer of this world");
+        let Some(node) = peer.node.as_ref().and_then(|node| node.running.clone()) else {
+            peer.daemon.world().blocks.insert(root, Bytes::new());
+            return true;
+        };
+        let put = async move { node.block_put(futures::stream::iter(blocks).map(Ok).boxed()).await };
+        self.cluster.scheduler.complete(HEALING_MAX, put).expect("it ends").is_ok()
+    }
+
+    fn copies(&self, item: &Item) -> usize {
+        if self.setup.embeds { item.nodes.len() } else { self.shelves.copies(&item.cid) }
+    }
+
+    /// Collects garbage at all embedded nodes, unless an upload is not pinned yet.
+    fn collect_garbage(&mut self) {
+        for number in self.running().into_iter().filter(|_| self.items.iter().all(|item| item.is_complete)) {
+            if let Some(node) = self.cluster.peers[number].node.as_ref().and_then(|node| node.running.clone()) {
+                let _the_disk_can_fail =
+                    self.cluster.scheduler.complete(HEALING_MAX, async move { node.repo_gc().await });
+            }
+        }
+    }
+
+    /// Reads the blocks at the embedded nodes: of the roots that they have newly pinned, or of `all`.
+    fn examine_nodes(&mut self, all: bool) -> Result<(), String> {
+        for (number, at) in
+            self.running().into_iter().flat_map(|n| (0..self.items.len()).map(move |at| (n, at))).collect::<Vec<_>>()
+        {
+            let (peer, item) = (&self.cluster.peers[number], &mut self.items[at]);
+            let Some(node) = &peer.node else { return Ok(()) };
+            let (is_pinned, is_known) = (peer.node_has_pinned(&item.cid), item.nodes.contains(&number));
+            if !(is_pinned && !is_known || is_known && all) {
+                continue;
+            }
+            match node.has(&item.blocks) {
+                Some(true) => item.nodes.insert(number),
+                _ if is_pinned => {
+                    return Err(self.told(&format!("{number} has pinned item {at}, and lacks a block of it")));
+                }
+                _ => item.nodes.remove(&number),
+            };
+        }
+        Ok(())
+    }
+
+    /// A bit flips in synced data, so the datastore is refused. As docs/durability.md says, the peer joins again without it.
+    fn damage_datastore(&mut self, number: usize) {
+        let is_calm = |peer: &Peer| {
+            let cluster = peer.cluster().filter(|_| peer.setup.join.is_empty() && !peer.is_disk_broken());
+            cluster.is_some_and(|cluster| *cluster.readiness().borrow())
+        };
+        let members = (0..self.cluster.peers.len()).filter(|n| !self.left.contains(n)).map(|n| &self.cluster.peers[n]);
+        let mut digests: Vec<_> =
+            members.clone().map(|peer| is_calm(peer).then(|| peer.consensus().state().digest().ok())).collect();
+        digests.dedup();
+        // Changes and orders that only this peer has would be lost with it.
+        if self.setup.embeds || digests.len() > 1 || digests.contains(&None) || !self.leaving.is_empty() {
+            return;
+        }
+        let join = members.filter(|peer| peer.setup.raft.is_some()).map(|peer| peer.id).collect();
+        self.note(format!("the datastore of {number} is damaged, and replaced by an empty one"));
+        self.cluster.change(number, |peer, ground| {
+            peer.crash(ground, true);
+            peer.setup.join = join;
+            peer.start(ground);
+        });
     }
 
     fn order(&mut self, order: DrainOrder) {
@@ -163,7 +241,7 @@ impl World {
     fn befall(&mut self) {
         let running = self.running();
         let Some(&number) = running.get(self.chance.place(running.len().max(1))) else { return self.restart_one() };
-        match self.chance.below(110) {
+        match self.chance.below(114) {
             0..30 => self.add(),
             30..42 => self.order(DrainOrder::Drain),
             42..50 => self.order(DrainOrder::Cancel),
@@ -191,7 +269,8 @@ impl World {
                 self.note(format!("the disk of {number}: {fault:?}"));
                 self.cluster.change(number, |peer, ground| peer.set_disk(fault, ground));
             }
-            106.. => {
+            110.. => self.damage_datastore(number),
+            106..110 => {
                 let delay_max_ms = 1 + self.chance.below(400);
                 self.note(format!("messages take up to {delay_max_ms} ms"));
                 self.cluster.net.set_faults(Faults { delay_max_ms, ..Faults::NONE });
@@ -232,6 +311,7 @@ impl World {
                 self.cluster.change(number, Peer::stop);
                 let peer = self.cluster.id(number);
                 self.shelves.lock().remove(&peer);
+                self.items.iter_mut().for_each(|item| item.nodes.retain(|node| *node != number));
                 self.left.push(number);
             } else if let Some(reason) = failure {
                 self.note(format!("{number} ends: {reason}"));
@@ -246,9 +326,10 @@ impl World {
     }
 
     fn check(&mut self) -> Result<(), String> {
+        self.examine_nodes(false)?;
         self.handle_exits()?;
         for at in 0..self.items.len() {
-            let copies = self.shelves.copies(&self.items[at].cid);
+            let copies = self.copies(&self.items[at]);
             let item = &mut self.items[at];
             if item.is_complete && copies < item.needed {
                 return Err(self.told(&format!("item {at} has {copies} copies")));
@@ -280,6 +361,8 @@ impl World {
             let span = Duration::from_millis(500 + self.chance.below(pause_max_ms));
             self.run_checked(span)?;
             self.befall();
+            self.collect_garbage();
+            self.examine_nodes(true)?;
         }
         self.heal()
     }
@@ -301,6 +384,8 @@ impl World {
         let until = self.cluster.scheduler.now() + HEALING_MAX;
         loop {
             self.run_checked(Duration::from_secs(20))?;
+            self.collect_garbage();
+            self.examine_nodes(true)?;
             let unfinished = self.unfinished();
             match unfinished {
                 None => return Ok(()),
@@ -315,7 +400,7 @@ impl World {
             let progress = self.cluster.ask(number, |c| async move { c.drain(None).await });
             return Some(format!("{number} was asked to leave, but is still a member: {progress:?}"));
         }
-        let copies = |item: &Item| self.shelves.copies(&item.cid);
+        let copies = |item: &Item| self.copies(item);
         let short = self.items.iter().position(|item| copies(item) < item.needed);
         short.map(|at| format!("item {at} has {} copies", copies(&self.items[at])))
     }
@@ -340,8 +425,18 @@ fn sim_content_with_raft_outlives_every_change_of_the_cluster() {
 
 #[test]
 fn sim_content_that_is_unpinned_without_confirmation_is_detected() {
-    for kind in [Kind::Crdt, Kind::Raft] {
-        let failures = run_seeds(0, 10, |seed| World::new(seed, kind, true).live());
-        assert!(failures.iter().any(|failure| failure.contains("copies")), "no world with {kind:?} has noticed it");
+    for (kind, remainder) in [(Kind::Crdt, 0), (Kind::Raft, 0), (Kind::Crdt, 1)] {
+        let noticed =
+            |n| World::new(n * EMBEDDED_EVERY + remainder, kind, true).live().is_err_and(|why| why.contains("copies"));
+        assert!((0..40).any(noticed), "no world with {kind:?} and seeds of remainder {remainder} has noticed it");
     }
+}
+
+#[test]
+fn sim_one_seed_has_one_history_with_embedded_nodes() {
+    let history = |seed| {
+        let mut world = World::new(seed * EMBEDDED_EVERY + 1, Kind::Crdt, false);
+        (world.live(), world.cluster.scheduler.mark())
+    };
+    (0..3).for_each(|seed| assert!(history(seed) == history(seed), "{seed}"));
 }

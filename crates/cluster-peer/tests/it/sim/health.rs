@@ -1,9 +1,10 @@
 //! What the report on the cluster says while copies are missing, lost or moving.
 
 use super::cluster::{Cluster, cid};
-use super::peer::setup;
+use super::peer::{Peer, setup};
 use cluster_component::component::Cluster as _;
-use cluster_types::{Condition, DrainOrder};
+use cluster_testkit::disk::DiskFault;
+use cluster_types::{Condition, DrainOrder, PinOptions, TrackerStatus};
 
 /// The condition, the pins below their minimum, and those without a copy.
 fn health(cluster: &Cluster) -> (Condition, u64, u64) {
@@ -63,4 +64,31 @@ fn a_peer_that_has_just_started_does_not_report_the_others_as_lost() {
     cluster.change(0, super::peer::Peer::start);
 
     assert_eq!(health(&cluster), (Condition::Ok, 0, 0));
+}
+
+#[test]
+fn a_peer_that_runs_after_its_removal_says_so() {
+    let mut cluster = Cluster::of(3, &setup(1, 1));
+    let removed = cluster.id(2);
+    cluster.ask(0, move |c| async move { c.peer_remove(removed).await }).expect("removed");
+    cluster.run(60);
+
+    cluster.change(2, Peer::stop);
+    cluster.change(2, Peer::start);
+    cluster.run(20);
+
+    let health = cluster.ask(2, |c| c.health()).expect("a report");
+    assert!(health.problems.iter().any(|problem| problem.contains("was removed")), "{health:?}");
+}
+
+/// Otherwise a client that waits for the new copy would stop waiting at once.
+#[test]
+fn a_new_holder_that_has_not_heard_of_the_change_is_not_remote() {
+    let mut cluster = with_one_copy();
+    let everywhere = PinOptions { replication_factor_min: -1, replication_factor_max: -1, ..PinOptions::default() };
+    cluster.change(2, |peer, ground| peer.set_disk(Some(DiskFault::Full), ground));
+
+    cluster.ask(0, |c| async move { c.pin(cid(1), everywhere).await }).expect("pinned");
+
+    assert_eq!(cluster.status(0, 1).peer_map[&cluster.id(2)].status, TrackerStatus::PIN_QUEUED);
 }

@@ -8,6 +8,8 @@
 mod cluster;
 mod content;
 mod derived;
+mod embedded;
+mod follow;
 mod health;
 mod ledger;
 mod log;

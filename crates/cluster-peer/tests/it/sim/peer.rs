@@ -1,10 +1,11 @@
 //! A peer of a simulated cluster. All its components are real, except for the network, the disk and the daemon.
 
+use super::embedded::{Served, SimNode, has_pinned, indexed_end};
 use super::raft::SimCourier;
 use cluster_component::component::{
     Cluster, Component, Consensus, Informer, IpfsConnector, PeerMonitor, PinTracker, StateRead,
 };
-use cluster_component::ports::{BlockExchange, Clock, Network, PubSub};
+use cluster_component::ports::{BlockExchange, Clock, LocalBlocks, Network, PubSub};
 use cluster_component::rpc::{Components, MethodInfo, Others, Rpc, RpcError, RpcErrorKind};
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
@@ -13,6 +14,7 @@ use cluster_core::pinset::leaving::Report;
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
 use cluster_crdt::{CrdtConfig, CrdtConsensus, ReplicaBlocks};
 use cluster_datastore::MemoryStore;
+use cluster_embedded::connector::Wanted;
 use cluster_peer::allocator::balanced::{BalancedAllocator, BalancedConfig};
 use cluster_peer::cluster::{ClusterConfig, MainCluster};
 use cluster_peer::informer::disk::{DiskConfig, DiskInformer};
@@ -48,6 +50,8 @@ pub(super) struct Setup {
     pub(super) join: Vec<PeerId>,
     /// Whether crdt collects changes for a while.
     pub(super) batches: bool,
+    /// Whether the peer has an embedded node instead of a daemon.
+    pub(super) embeds: bool,
     pub(super) factor_min: i32,
     pub(super) factor_max: i32,
     pub(super) repins: bool,
@@ -71,6 +75,7 @@ pub(super) fn setup(factor_min: i32, factor_max: i32) -> Setup {
         raft: None,
         join: Vec::new(),
         batches: false,
+        embeds: false,
         factor_min,
         factor_max,
         repins: false,
@@ -94,6 +99,7 @@ pub(super) fn random_disk_fault(chance: &Chance) -> Option<DiskFault> {
 pub(super) struct Peer {
     pub(super) id: PeerId,
     pub(super) daemon: Arc<FakeConnector>,
+    pub(super) node: Option<SimNode>,
     pub(super) clock: Arc<SimClock>,
     pub(super) setup: Setup,
     store: Arc<MemoryStore>,
@@ -174,11 +180,25 @@ impl Peer {
         let clock = ground.scheduler.clock(0);
         daemon.set_pace(Arc::clone(&clock) as Arc<dyn Clock>, Duration::from_millis(20 + ground.chance.below(400)));
         let store = Arc::new(MemoryStore::new());
-        Self { id: name_of(number), daemon, clock, setup, store, disk_broken: false, running: None }
+        Self {
+            id: name_of(number),
+            daemon,
+            node: setup.embeds.then(SimNode::new),
+            clock,
+            setup,
+            store,
+            disk_broken: false,
+            running: None,
+        }
     }
 
     pub(super) fn is_up(&self) -> bool {
         self.running.is_some()
+    }
+
+    /// Whether its embedded node has pinned this root.
+    pub(super) fn node_has_pinned(&self, root: &Cid) -> bool {
+        has_pinned(&self.store, root)
     }
 
     pub(super) fn is_disk_broken(&self) -> bool {
@@ -208,9 +228,7 @@ impl Peer {
         let group = ground.scheduler.new_group();
         let tasks = TaskScope::new(super::log::named(ground.scheduler.spawner(group), self.id, ground.scheduler));
         let port = ground.net.join(self.id);
-        port.serve(Arc::new(ReplicaBlocks(Arc::clone(&self.store) as Arc<dyn Datastore>)));
         let clock = Arc::clone(&self.clock) as Arc<dyn Clock>;
-        let connector = Arc::clone(&self.daemon) as Arc<dyn IpfsConnector>;
         let rpc = Rpc::among(self.id, Arc::new(ground.directory.clone()));
         ground.directory.listed().rpcs.insert(self.id, rpc.clone());
         let pubsub = Arc::clone(&port) as Arc<dyn PubSub>;
@@ -220,6 +238,18 @@ impl Peer {
             Some(config) => self.raft(config, &rpc, ground),
             None => self.crdt(&port, Arc::clone(&monitor)),
         };
+        let node = self.node.as_mut().map(|node| {
+            let (store, spawn) = (Arc::clone(&self.store), ground.scheduler.spawner(group));
+            let alone = cluster_embedded::Parts::alone(node.folder(), store, Arc::clone(&clock), spawn);
+            let wanted = Some(Wanted { pinset: consensus.state(), me: self.id });
+            node.open(cluster_embedded::Parts { exchange: Some(Arc::clone(&port) as _), wanted, ..alone })
+        });
+        let connector: Arc<dyn IpfsConnector> = match &node {
+            Some(node) => Arc::clone(node) as _,
+            None => Arc::clone(&self.daemon) as _,
+        };
+        let replica: Arc<dyn LocalBlocks> = Arc::new(ReplicaBlocks(Arc::clone(&self.store) as Arc<dyn Datastore>));
+        port.serve(Arc::new(Served([replica].into_iter().chain(node.as_ref().map(|node| node.blocks())).collect())));
         let whoami = {
             let (monitor, me) = (Arc::clone(&monitor), self.id);
             Arc::new(move || {
@@ -270,8 +300,9 @@ impl Peer {
             connector,
             monitor: Arc::clone(&monitor) as Arc<dyn PeerMonitor>,
         });
-        let components: Vec<Arc<dyn Component>> =
-            vec![Arc::clone(&consensus) as _, monitor, Arc::clone(&tracker) as _, Arc::clone(&cluster) as _];
+        let mut components: Vec<Arc<dyn Component>> = vec![Arc::clone(&consensus) as _, monitor];
+        components.extend(node.map(|node| node as _));
+        components.extend([Arc::clone(&tracker) as Arc<dyn Component>, Arc::clone(&cluster) as _]);
         for component in &components {
             let (component, tasks) = (Arc::clone(component), tasks.clone());
             let started = ground.scheduler.complete(START_MAX, async move { component.start(&tasks).await });
@@ -348,7 +379,12 @@ impl Peer {
         let Some(running) = self.running.take() else { return };
         let kept = ground.chance.below(self.store.unsynced() as u64 + 1) as usize;
         // The disk comes first, since nothing may be written while the tasks end.
+        let indexed = self.node.is_some().then(|| indexed_end(&self.store));
+        // A batch that is torn or has a flipped bit ends the journal.
         let left = self.store.crash_keeping(kept);
+        if let Some((node, indexed)) = self.node.as_mut().zip(indexed) {
+            node.tear(indexed.max(indexed_end(&left)), ground.chance);
+        }
         self.store = Arc::new(if forgets { MemoryStore::new() } else { left });
         self.disk_broken = false;
         ground.net.leave(&self.id);
@@ -393,6 +429,7 @@ impl Peer {
         ground.directory.listed().rpcs.remove(&self.id);
         ground.net.leave(&self.id);
         ground.scheduler.crash(group);
+        self.node.iter_mut().for_each(|node| node.running = None);
         self.store =
             Arc::new(if std::mem::take(&mut self.disk_broken) { self.store.crash() } else { self.store.reopen() });
     }

@@ -1,0 +1,67 @@
+//! A followed name in a cluster whose peers fail, or disagree about where it leads.
+
+use super::cluster::{Cluster, cid};
+use super::peer::setup;
+use cluster_component::component::Cluster as _;
+use cluster_types::follow::Followed;
+use cluster_types::{Condition, PinOptions};
+
+const PATH: &str = "/ipns/example.test";
+
+/// Three peers, of which the first has begun to follow the name when it led to item 1.
+fn following() -> Cluster {
+    let (cluster, mut options) = (Cluster::of(3, &setup(2, 2)), PinOptions::default());
+    point(&cluster, &[0, 1, 2], 1);
+    Followed { keep: 1, ..Followed::default() }.set(&mut options, PATH);
+    options.user_allocations = Some(vec![cluster.id(1), cluster.id(2)]);
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    cluster
+}
+
+fn point(cluster: &Cluster, peers: &[usize], item: u8) {
+    for number in peers {
+        cluster.peers[*number].daemon.world().paths.insert(PATH.into(), cid(item));
+    }
+}
+
+/// The items that are pinned after three minutes.
+fn pinned(cluster: &Cluster) -> Vec<u8> {
+    cluster.run(180);
+    (1..=3).filter(|item| cluster.stored(1, *item).is_some()).collect()
+}
+
+#[test]
+fn the_old_version_stays_until_the_new_one_has_all_its_copies() {
+    let cluster = following();
+    cluster.peers[2].daemon.world().unpinnable.insert(cid(2), "no".into());
+
+    point(&cluster, &[0], 2);
+    assert_eq!(pinned(&cluster), [1, 2]);
+
+    cluster.peers[2].daemon.world().unpinnable.clear();
+    cluster.run(300);
+    assert_eq!(pinned(&cluster), [2], "the other peers still get the old answer, and do not act on it");
+}
+
+#[test]
+fn other_peers_follow_the_name_while_the_first_is_absent() {
+    let mut cluster = following();
+    cluster.run(5);
+    cluster.crash(0);
+
+    point(&cluster, &[1, 2], 3);
+    cluster.run(60);
+
+    assert_eq!(pinned(&cluster), [3]);
+}
+
+#[test]
+fn a_name_that_cannot_be_resolved_keeps_its_pin_and_is_reported() {
+    let cluster = following();
+    cluster.peers[0].daemon.world().paths.clear();
+
+    assert_eq!(pinned(&cluster), [1]);
+
+    let health = cluster.ask(0, |c| c.health()).expect("a report");
+    assert!(health.status == Condition::Degraded && health.problems[0].contains(PATH), "{health:?}");
+}
