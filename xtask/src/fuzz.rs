@@ -6,10 +6,6 @@
 use crate::ci::cargo;
 use anyhow::{Context, Result, bail};
 
-/// The crates whose tests contain such readers.
-const PACKAGES: [&str; 7] =
-    ["dag", "bitswap", "cluster-http", "cluster-types", "cluster-core", "cluster-component", "cluster-datastore"];
-
 /// Compiler flags that count how often each part of the code is reached, and report what is compared.
 const COUNTERS: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
@@ -71,11 +67,7 @@ pub(crate) fn fuzz(args: impl Iterator<Item = String>) -> Result<()> {
 fn changed(count: u64, first: u64) -> Result<()> {
     let (count, first) = (count.to_string(), first.to_string());
     let variables = [("CLUSTER_FUZZ_COUNT", count.as_str()), ("CLUSTER_FUZZ_FIRST", &first)];
-    for package in PACKAGES {
-        let args = ["test", "--release", "--locked", "-p", package, "fuzz_", "--", "--nocapture"];
-        cargo(&args, &variables)?;
-    }
-    Ok(())
+    cargo(&["test", "--release", "--locked", "--workspace", "fuzz_", "--", "--nocapture"], &variables)
 }
 
 /// Fuzzes one reader. Inputs that reached new code are kept, and the next run begins with them.
@@ -97,7 +89,7 @@ fn guided(reader: &str, run: &Run) -> Result<()> {
     // The target is given explicitly: only then does cargo build programs that run during the build without counters,
     // which they cannot have. `--locked` is not used, because the lock file follows the needs of our crates.
     let mut args = vec!["run", "--release", "--manifest-path", "fuzz/Cargo.toml", "--target-dir", TARGET];
-    args.extend(["--target", "host-tuple", "--features", reader, "--bin", reader, "--"]);
+    args.extend(["--target", "host-tuple", "--bin", reader, "--"]);
     args.extend(LIMITS);
     args.extend(run.iter().map(String::as_str));
     cargo(&args, &[("RUSTFLAGS", COUNTERS), ("CLUSTER_FUZZ_SAMPLES", &inputs)]).with_context(|| {

@@ -13,6 +13,8 @@ pub mod config;
 pub mod consensus;
 mod fetching;
 mod following;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 pub mod graph;
 mod members;
 pub mod offline;

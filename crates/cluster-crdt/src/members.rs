@@ -22,7 +22,7 @@ const NOTES_MAX: usize = 1_000;
 
 /// A note about a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Note {
+pub(crate) struct Note {
     /// Nanoseconds since 1970, by the clock of the peer that made the note.
     at: i64,
     removed: bool,
@@ -164,7 +164,7 @@ fn key(peer: &PeerId) -> Vec<u8> {
 
 /// Encodes notes. Each one has: whether the peer was removed (1 byte), when (8 bytes), the length of its ID (1 byte),
 /// and its ID.
-fn encode<'a>(notes: impl IntoIterator<Item = (&'a PeerId, &'a Note)>) -> Vec<u8> {
+pub(crate) fn encode<'a>(notes: impl IntoIterator<Item = (&'a PeerId, &'a Note)>) -> Vec<u8> {
     let mut out = Vec::new();
     for (peer, note) in notes {
         let name = peer.to_bytes();
@@ -177,7 +177,7 @@ fn encode<'a>(notes: impl IntoIterator<Item = (&'a PeerId, &'a Note)>) -> Vec<u8
     out
 }
 
-fn decode(mut bytes: &[u8]) -> Result<BTreeMap<PeerId, Note>, NotesError> {
+pub(crate) fn decode(mut bytes: &[u8]) -> Result<BTreeMap<PeerId, Note>, NotesError> {
     let mut notes = BTreeMap::new();
     while let Some((head, rest)) = bytes.split_first_chunk::<10>() {
         let [removed, at @ .., length] = *head;

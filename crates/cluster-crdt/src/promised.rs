@@ -57,7 +57,7 @@ impl Promised {
     }
 }
 
-fn decode(key: &[u8], row: &[u8]) -> Option<(u64, LocalChange)> {
+pub(crate) fn decode(key: &[u8], row: &[u8]) -> Option<(u64, LocalChange)> {
     let (number, cid) = key.strip_prefix(PREFIX_PROMISED)?.split_first_chunk()?;
     let cid = Cid::from_bytes(cid).ok()?;
     let change = match row.split_first()? {

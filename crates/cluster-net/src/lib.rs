@@ -17,6 +17,8 @@ mod options;
 mod pubsub;
 
 pub use api_host::{ApiHost, ApiHostOptions};
+#[cfg(any(test, fuzzing))]
+pub use exchange::bulk::fuzzing;
 pub use exchange::{BULK_PROTOCOL, Exchange};
 pub use host::Host;
 pub use options::{

@@ -1,6 +1,9 @@
 //! The whole configuration of a peer: all sections of `service.json`. The sections that the file contains decide which
 //! components the peer has.
 
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+
 use crate::choice::{AllocatorChoice, ConnectorChoice, StateChoice, TrackerChoice, one_of};
 pub use crate::datastore::FjallConfig;
 use crate::datastore::OTHER_STORES;

@@ -41,6 +41,8 @@ mod wiring;
 
 pub use cluster_http::api::restapi::openapi::text as openapi;
 pub use cluster_peer::cluster::VERSION;
+#[cfg(any(test, fuzzing))]
+pub use import::reader::fuzzing as fuzzing_imports;
 
 /// The version of this project. [`VERSION`] is that of the reference, which clients compare.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");

@@ -15,6 +15,8 @@ pub mod config;
 pub mod consensus;
 mod disk;
 mod founding;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 mod identity;
 mod log;
 mod machine;

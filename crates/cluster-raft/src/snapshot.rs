@@ -165,7 +165,7 @@ fn unreadable(number: u64, piece: u32, reason: &str) -> StateError {
     StateError::Damaged { cid: format!("(raft snapshot {number}, piece {piece})"), reason: reason.to_owned() }
 }
 
-fn pins_of(data: &[u8], number: u64, piece: u32) -> Vec<Result<Pin, StateError>> {
+pub(crate) fn pins_of(data: &[u8], number: u64, piece: u32) -> Vec<Result<Pin, StateError>> {
     let (mut rest, mut pins) = (data, Vec::new());
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         let Some((bytes, after)) = after.split_at_checked(u32::from_be_bytes(*length) as usize) else {

@@ -292,15 +292,5 @@ mod tests {
             turned[bit / 8] ^= 1 << (bit % 8);
             prop_assert!(decode::<Proposal>(&turned).is_err());
         }
-
-        #[test]
-        fn bytes_of_any_kind_are_refused_without_a_panic(bytes in vec(any::<u8>(), 0..120)) {
-            let mut sealed = vec![FORMAT, 0, 0, 0, 0];
-            sealed[1..5].copy_from_slice(&crc32fast::hash(&bytes).to_be_bytes());
-            sealed.extend_from_slice(&bytes);
-            let _either = (decode::<Proposal>(&bytes), decode::<Proposal>(&sealed), decode::<Member>(&sealed));
-            let group = Group { from: Member::default(), number: 1, changes: bytes.into() };
-            let _either = group.read();
-        }
     }
 }

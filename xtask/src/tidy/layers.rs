@@ -54,8 +54,9 @@ const LAYERS: &[(&str, &[&str])] = &[
 const FOR_TESTS: &[&str] =
     &["cluster-testkit", "cluster-datastore", "cluster-client", "cluster-types", "dag", "cluster-peer"];
 
-/// Additional imports for the tests of single crates: whole clusters are simulated with a consensus.
-const FOR_TESTS_OF: &[(&str, &str)] = &[("cluster-peer", "cluster-crdt"), ("cluster-peer", "cluster-raft")];
+/// Additional imports for the tests of single crates: whole clusters are simulated with a consensus, and with the embedded node.
+const FOR_TESTS_OF: &[(&str, &str)] =
+    &[("cluster-peer", "cluster-crdt"), ("cluster-peer", "cluster-raft"), ("cluster-peer", "cluster-embedded")];
 
 /// External crates that only these of our crates may use. `dependencies.rs` has those that none may.
 const GUARDED: &[(&str, &[&str])] = &[

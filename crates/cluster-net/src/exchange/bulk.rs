@@ -5,6 +5,9 @@
 //! Each request has its own stream. Request and answer are protobuf messages, and each follows its length in four bytes
 //! (big-endian). An answer without blocks means that the peer does not have the requested block.
 
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+
 use super::Served;
 use crate::host::Host;
 use bytes::Bytes;
@@ -262,11 +265,16 @@ fn verified(cid: &Cid, answer: Answer) -> Result<Vec<Block>, String> {
     }
 }
 
-async fn answer(stream: &mut Duplex, question: Bytes, served: &Served) -> io::Result<()> {
+/// Returns the block that a request asks for, and how much below it.
+fn requested(question: Bytes) -> io::Result<(Cid, Below)> {
     let question = Question::decode(question).map_err(io::Error::other)?;
     let cid = Cid::from_bytes(&question.cid).map_err(io::Error::other)?;
     let known = question.known.iter().filter_map(|known| Cid::from_bytes(known).ok()).take(KNOWN_MAX).collect();
-    let below = Below { most: question.most.clamp(1, BLOCKS_MAX), known };
+    Ok((cid, Below { most: question.most.clamp(1, BLOCKS_MAX), known }))
+}
+
+async fn answer(stream: &mut Duplex, question: Bytes, served: &Served) -> io::Result<()> {
+    let (cid, below) = requested(question)?;
     let sources = served.all();
     let find = move || {
         let found = sources.iter().map(|source| source.get_below(&cid, &below, ANSWER_ENOUGH));

@@ -1,7 +1,7 @@
 //! Exchanges blocks with other peers: single blocks with all of them, by bitswap, and whole parts of the pinset's DAG
 //! with those that support the protocol in `bulk.rs`.
 
-mod bulk;
+pub(crate) mod bulk;
 
 use crate::host::Host;
 use crate::options::Serve;

@@ -1,5 +1,8 @@
 //! Reads the pins of an import: JSON objects one after the other, as `state export` writes them, or arrays of them.
 
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+
 use crate::state::OfflineError;
 use cluster_component::text::{json_problem, newlines, utf8_or_windows};
 use cluster_types::Pin;
