@@ -138,6 +138,11 @@ pub trait Network: Send + Sync + 'static {
     /// The peers that this one is connected to.
     fn connected(&self) -> BTreeSet<PeerId>;
 
+    /// The peers from the configuration and from earlier runs, which this one dials when it starts.
+    fn remembered(&self) -> Vec<PeerId> {
+        Vec::new()
+    }
+
     /// How many times other peers have subscribed to this one's [messages](PubSub::publish). An increase means that
     /// there is a new peer.
     fn arrivals(&self) -> u64;

@@ -244,6 +244,10 @@ impl Network for Host {
         lock(&self.shared.book).connected().clone()
     }
 
+    fn remembered(&self) -> Vec<PeerId> {
+        lock(&self.shared.book).worth_remembering(Instant::now()).into_iter().map(|(peer, _)| peer).collect()
+    }
+
     fn arrivals(&self) -> u64 {
         self.shared.arrivals.load(Ordering::Relaxed)
     }

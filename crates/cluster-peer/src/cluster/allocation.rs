@@ -42,20 +42,20 @@ impl MainCluster {
 
     /// Returns when no metrics are on their way, so that a peer that has just started knows who is present.
     pub(super) async fn wait_for_metrics(&self) -> Result<(), ClusterError> {
-        while self.are_metrics_coming(&self.choice().await?)? {
+        while self.are_metrics_coming(&self.choice().await?, &[])? {
             sleep(&*self.parts.clock, LOOKED_FOR_EVERY).await;
         }
         Ok(())
     }
 
-    /// Whether metrics of a peer that could take pins are on their way.
-    fn are_metrics_coming(&self, choice: &Choice) -> Result<bool, ClusterError> {
+    /// Whether metrics of a peer that could take pins are on their way. `dialed` are peers that may be connected soon.
+    fn are_metrics_coming(&self, choice: &Choice, dialed: &[PeerId]) -> Result<bool, ClusterError> {
         if self.parts.clock.now().mono >= *self.unheard_until.lock() {
             return Ok(false);
         }
         let mut others = self.missing(&choice.members)?;
         others.extend(self.parts.network.connected());
-        others.extend(&choice.members);
+        others.extend(choice.members.iter().chain(dialed));
         let gone = self.draining();
         let is_unheard = |peer: &PeerId| !gone.contains(peer) && !self.lacking(choice, peer).is_empty();
         Ok(others.iter().any(is_unheard))
@@ -68,7 +68,7 @@ impl MainCluster {
             let choice = self.choice().await?;
             let chosen = self.allocate_among(&choice, pin, self.state.get(&pin.cid)?.as_ref());
             if let Err(ClusterError::Allocation(AllocationError::TooFewPeers { .. })) = &chosen {
-                if self.are_metrics_coming(&choice)? {
+                if self.are_metrics_coming(&choice, &self.parts.network.remembered())? {
                     sleep(&*self.parts.clock, LOOKED_FOR_EVERY).await;
                     continue;
                 }
