@@ -6,12 +6,13 @@ use crate::connector::Wanted;
 use crate::names::{Keystore, Names};
 use crate::pins::Pins;
 use crate::sources::Sources;
-use crate::store::Blockstore;
+use crate::store::{BlockError, Blockstore};
+use bytes::Bytes;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Clock;
 use cluster_component::tasks::Spawn;
 use cluster_types::GoDuration;
-use cluster_types::store::Datastore;
+use cluster_types::store::{Batch, Datastore, Table};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -38,6 +39,16 @@ pub(crate) struct Own {
     pub(crate) wanted: Option<Wanted>,
     /// Held while the mutable file system is changed.
     pub(crate) editing: tokio::sync::Mutex<()>,
+}
+
+impl Own {
+    /// Sets a row of [`Table::BlockMeta`]. It is durable when this returns.
+    pub(crate) fn set_row(&self, key: Vec<u8>, value: impl Into<Bytes>) -> Result<(), BlockError> {
+        let mut batch = Batch::new();
+        batch.put(Table::BlockMeta, key, value);
+        self.datastore.write(batch)?;
+        Ok(self.datastore.sync()?)
+    }
 }
 
 impl Node {

@@ -13,7 +13,7 @@ use cluster_component::content::{ContentBytes, ContentKind};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ipfs_node::{Edit, FileAttributes, FileWrite, no_such_file};
 use cluster_types::Cid;
-use cluster_types::store::{Batch, Datastore, StoreError, Table};
+use cluster_types::store::{Datastore, StoreError, Table};
 use dag::hash::Naming;
 use dag::pb::{self, Attributes};
 use dag::tree::Entry;
@@ -142,9 +142,7 @@ impl Node {
         let root = change(self.files_root().await?).await?;
         let commit = self.blocking(move |node| {
             node.store.commit(&lease)?;
-            let mut batch = Batch::new();
-            batch.put(Table::BlockMeta, ROOT, root.to_bytes());
-            node.own.datastore.write(batch).and_then(|()| node.own.datastore.sync()).map_err(BlockError::from)
+            node.own.set_row(ROOT.to_vec(), root.to_bytes())
         });
         commit.await
     }

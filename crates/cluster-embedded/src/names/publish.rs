@@ -10,7 +10,7 @@ use crate::swarm::Host;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ipfs_node::Publication;
 use cluster_component::ports::sleep;
-use cluster_types::store::{Batch, Table};
+use cluster_types::store::Table;
 use cluster_types::{PeerId, Timestamp};
 use libp2p_identity::Keypair;
 use std::sync::Arc;
@@ -80,9 +80,7 @@ impl Node {
         let (_one_at_a_time, name) = (self.names.publishing.lock(), key.public().to_peer_id());
         let refused = |why| ConnectorError::Invalid(format!("cannot publish {name}: {why}"));
         let Some(record) = next(self.published(name)?).map_err(refused)? else { return Ok(None) };
-        let mut batch = Batch::new();
-        batch.put(Table::BlockMeta, row_key(name), record.bytes.clone());
-        self.own.datastore.write(batch).and_then(|()| self.own.datastore.sync()).map_err(BlockError::from)?;
+        self.own.set_row(row_key(name), record.bytes.clone())?;
         Ok(Some(record))
     }
 

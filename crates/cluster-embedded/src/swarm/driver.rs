@@ -101,7 +101,7 @@ impl Driver {
             .and_then(|others| cluster_transport::with_quic(others, key, options.meter))
             .map_err(|error| error.to_string())?;
         let with = cluster_transport::swarm_config().with_max_negotiating_inbound_streams(NEGOTIATING_MAX);
-        let gate = Arc::<Gate>::default();
+        let gate = Arc::clone(&shared.gate);
         let mut swarm = Swarm::new(gate.guard(transport), Behaviour::new(key, config, relay_client), me, with);
         let listened = addresses(&config.listen_multiaddresses);
         let setting = "ipfs_connector.embedded.swarm.listen_multiaddresses";

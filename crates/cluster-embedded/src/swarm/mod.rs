@@ -46,7 +46,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -132,8 +131,8 @@ struct Shared {
     known: watch::Sender<bool>,
     /// Whether it has an address at which the peers of its network can reach it, if only through a relay.
     has_address: watch::Sender<bool>,
-    /// Whether it is in the public network.
-    is_public: AtomicBool,
+    /// It is strict while the node is in the public network.
+    gate: Arc<gate::Gate>,
     /// Counts the bytes of all connections.
     meter: Meter,
     exchanged: Mutex<Exchanged>,
@@ -283,11 +282,8 @@ impl Host {
     }
 
     async fn dial(&self, peer: PeerId, addresses: Vec<Multiaddr>) -> Result<(), NetError> {
-        let (reply, answer) = oneshot::channel();
         let dial = async {
-            let order = Command::Connect { peer, addresses, reply };
-            self.orders.send(order).await.map_err(|_| stopped())?;
-            let dialed = answer.await.map_err(|_| stopped())?;
+            let dialed = self.ask(|reply| Command::Connect { peer, addresses, reply }).await?;
             dialed.map_err(|reason| NetError::Unreachable { peer, reason })
         };
         let late = || NetError::Unreachable { peer, reason: format!("it did not answer within {CONNECT_MAX:?}") };

@@ -13,7 +13,6 @@ use libp2p::core::transport::ListenerId;
 use libp2p::multiaddr::Protocol;
 use libp2p::relay;
 use std::collections::HashMap;
-use std::sync::atomic::Ordering;
 
 /// The number of relays at which the node listens. As in Kubo.
 const RELAYS: usize = 2;
@@ -123,7 +122,6 @@ impl Driver {
         self.set_roles();
         *lock(&self.shared.addresses) = all;
         let has_public = external.iter().any(|address| kind(address) == Kind::Public);
-        self.shared.is_public.store(self.gate.is_strict(), Ordering::Relaxed);
         self.shared.has_address.send_if_modified(|has| {
             let now = has_public || !self.gate.is_strict();
             std::mem::replace(has, now) != now

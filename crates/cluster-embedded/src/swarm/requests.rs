@@ -67,7 +67,7 @@ impl Host {
         }
     }
 
-    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Result<T, NetError> {
+    pub(super) async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Result<T, NetError> {
         let (reply, answer) = oneshot::channel();
         self.orders.send(command(reply)).await.map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())

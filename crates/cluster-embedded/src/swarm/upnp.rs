@@ -13,7 +13,6 @@ use libp2p::multiaddr::Protocol;
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::mpsc;
@@ -41,7 +40,7 @@ pub(super) async fn keep_forwarding(shared: Arc<Shared>, orders: mpsc::Sender<Co
         let own = lock(&shared.addresses).clone();
         let is_direct = |at: &Multiaddr| kind(at) == Kind::Public && !is_relayed(at) && !forwarded.contains(at);
         let has_private = own.iter().any(|at| kind(at) == Kind::Private);
-        if shared.is_public.load(Ordering::Relaxed) && has_private && !own.iter().any(is_direct) {
+        if shared.gate.is_strict() && has_private && !own.iter().any(is_direct) {
             let attempt =
                 timeout(ATTEMPT_MAX, forward(ROUTERS, &own)).await.unwrap_or_else(|_| Err("no router answered".into()));
             forwarded = attempt
