@@ -4,6 +4,9 @@ use crate::PeerId;
 use crate::cid::TEXT_MAX;
 use serde::de::{Deserialize, Deserializer, Error};
 
+/// The codec of a CID that is a peer ID or an IPNS name.
+pub const LIBP2P_KEY: u64 = 0x72;
+
 /// Reads a peer ID: in base58, or as the CID of a libp2p key.
 ///
 /// # Errors
@@ -16,8 +19,6 @@ pub fn parse(text: &str) -> Result<PeerId, PeerIdError> {
         let bytes = bs58::decode(text).into_vec().map_err(|e| PeerIdError(e.to_string()))?;
         return PeerId::from_bytes(&bytes).map_err(|e| PeerIdError(e.to_string()));
     }
-    /// The codec of a libp2p key.
-    const LIBP2P_KEY: u64 = 0x72;
     let cid: crate::Cid = text.parse().map_err(|e: crate::cid::CidError| PeerIdError(e.to_string()))?;
     if cid.codec() != LIBP2P_KEY {
         return Err(PeerIdError(format!("can't convert CID of type {:#x} to a peer ID", cid.codec())));

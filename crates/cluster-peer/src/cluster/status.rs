@@ -178,12 +178,14 @@ impl MainCluster {
         prepare: fn(Merge) -> Merge,
     ) -> PageStream<GlobalPinInfo, ClusterError> {
         let merge = async move {
+            let mut members = self.asked().await?;
+            let mut absent = self.held_by_absent(&members, filter)?;
             // Just after a start, a member can be absent only because this peer has not heard from it yet.
-            if !self.held_by_absent(&self.asked().await?, filter)?.is_empty() {
+            if !absent.is_empty() {
                 self.wait_for_metrics().await?;
+                members = self.asked().await?;
+                absent = self.held_by_absent(&members, filter)?;
             }
-            let members = self.asked().await?;
-            let absent = self.held_by_absent(&members, filter)?;
             let sources = members.into_iter().map(|peer| (peer, open(&self, peer))).collect();
             Ok::<_, ClusterError>(prepare(Merge::new(self, sources)).with(absent).pages().await)
         };

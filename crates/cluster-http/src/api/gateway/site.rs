@@ -12,9 +12,6 @@ use multibase::Base;
 /// The maximum length of a label in DNS.
 const LABEL_MAX: usize = 63;
 
-/// The codec of a CID that is an IPNS name.
-const LIBP2P_KEY: u64 = 0x72;
-
 /// What a host name serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Site {
@@ -148,7 +145,7 @@ fn is_name(text: &str) -> bool {
 /// Returns an IPNS name in its usual form, a CID in base36. `None` if the text is not the hash of a key.
 pub(super) fn key_name(text: &str) -> Option<String> {
     let hash = peer_id::parse(text).map(|id| *id.as_ref()).ok().or_else(|| Some(*text.parse::<Cid>().ok()?.hash()))?;
-    Some(multibase::encode(Base::Base36Lower, cid::Cid::new_v1(LIBP2P_KEY, hash).to_bytes()))
+    Some(multibase::encode(Base::Base36Lower, cid::Cid::new_v1(peer_id::LIBP2P_KEY, hash).to_bytes()))
 }
 
 /// Returns a root as one DNS label, which a wildcard certificate covers. `None` if the root is invalid.

@@ -88,7 +88,6 @@ fn of(command: &str) -> Options {
         _ if command.starts_with("files/") => return FILES,
         "routing/findprovs" => (&[("n", "num-providers")], &[]),
         "routing/provide" => (&[("r", "recursive")], &["recursive"]),
-        "object/patch/add-link" => (&[("p", "create")], &["create"]),
         "dag/export" => (&[], &["local-only"]),
         "routing/put" => (&[], &["allow-offline"]),
         _ => (&[], &[]),

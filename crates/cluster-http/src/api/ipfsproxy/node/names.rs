@@ -17,9 +17,6 @@ use std::time::Duration;
 /// Kubo's number for an event of the kind "value" in a routing query.
 const VALUE_EVENT: u8 = 5;
 
-/// The codec of a CID that is an IPNS name.
-const LIBP2P_KEY: u64 = 0x72;
-
 /// The defaults of a record. As in Kubo.
 const LIFETIME: Duration = Duration::from_secs(48 * 3_600);
 const TTL: Duration = Duration::from_secs(300);
@@ -151,7 +148,7 @@ fn writer(request: &ProxyRequest) -> Result<impl Fn(PeerId) -> String + Send + S
     Ok(move |id: PeerId| {
         base.map_or_else(
             || id.to_string(),
-            |base| multibase::encode(base, cid::Cid::new_v1(LIBP2P_KEY, *id.as_ref()).to_bytes()),
+            |base| multibase::encode(base, cid::Cid::new_v1(peer_id::LIBP2P_KEY, *id.as_ref()).to_bytes()),
         )
     })
 }

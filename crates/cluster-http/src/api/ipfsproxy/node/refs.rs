@@ -191,6 +191,7 @@ pub(super) async fn measure(node: &Node, mut walk: dag::links::Walk, fetches: bo
 /// `dag stat`: the size of each DAG, and of all of them without the blocks that they share.
 pub(super) async fn stat(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     let (mut each, mut sum, mut together) = (Vec::new(), 0, None::<dag::links::Walk>);
+    let mut all = Measured::default();
     for text in arguments(request, "root")? {
         let cid = resolve(node, &text).await?;
         let measured = measure(node, dag::links::Walk::new(*cid), true).await?;
@@ -199,11 +200,12 @@ pub(super) async fn stat(node: &Node, request: &ProxyRequest) -> Result<Answer, 
         );
         sum += measured.bytes;
         together.get_or_insert_with(|| dag::links::Walk::new(*cid)).also(*cid);
+        all = measured;
     }
-    let all = match together {
-        Some(walk) => measure(node, walk, true).await?,
-        None => Measured::default(),
-    };
+    // A single DAG shares nothing, and need not be read again.
+    if let Some(walk) = together.filter(|_| each.len() > 1) {
+        all = measure(node, walk, true).await?;
+    }
     Ok(request.object(&serde_json::json!({
         "UniqueBlocks": all.blocks, "TotalSize": all.bytes, "SharedSize": sum.saturating_sub(all.bytes),
         "Ratio": sum as f64 / all.bytes.max(1) as f64, "DagStats": each,
