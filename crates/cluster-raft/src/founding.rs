@@ -19,8 +19,9 @@ pub(crate) enum Said {
     New,
     /// It is in a cluster that has this peer as a member, and whose log is in use already.
     Member,
-    /// The same, and these two are the only members. So it has everything that was ever acknowledged.
-    Partner,
+    /// The same, and these two are the only members. So it has everything that was ever acknowledged. With the
+    /// identity of their cluster.
+    Partner(Option<ClusterId>),
     /// It is in another cluster, or in one without this peer.
     Elsewhere,
     /// It was in this peer's cluster, and is in one with another identity now.
@@ -35,7 +36,7 @@ impl Said {
         }
         match (hello.members.is_empty(), hello.members.contains(&me), hello.begun) {
             (true, ..) | (_, true, false) => Self::New,
-            (_, true, true) if hello.members.len() == 2 => Self::Partner,
+            (_, true, true) if hello.members.len() == 2 => Self::Partner(hello.cluster),
             (_, true, true) => Self::Member,
             (_, false, _) => Self::Elsewhere,
         }
@@ -50,8 +51,8 @@ pub(crate) enum Plan {
     /// Ask one of these members to add this peer.
     WaitToBeAdded(Vec<Member>),
     /// Accept messages from the only other member, and copy its data. It may need this peer's vote to become the
-    /// leader.
-    Listen,
+    /// leader. With the identity of their cluster.
+    Listen(Option<ClusterId>),
     /// Ask again later, for this reason.
     Wait(String),
 }
@@ -63,8 +64,8 @@ pub(crate) fn plan(said: &[(Member, Said)]) -> Plan {
     if !knowing.is_empty() {
         return Plan::WaitToBeAdded(knowing);
     }
-    if who(|said| *said == Said::Partner).next().is_some() {
-        return Plan::Listen;
+    if let Some((_, Said::Partner(cluster))) = said.iter().find(|(_, said)| matches!(said, Said::Partner(_))) {
+        return Plan::Listen(*cluster);
     }
     let majority = said.len().div_ceil(2) + 1;
     let silent: Vec<Member> = who(|said| matches!(said, Said::Nothing(_))).collect();
@@ -181,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_member_of_a_two_peer_cluster_listens_to_its_partner() {
-        assert_eq!(plan(&said(&[Said::Partner])), Plan::Listen);
+        assert_eq!(plan(&said(&[Said::Partner(None)])), Plan::Listen(None));
     }
 
     /// If a single other member began a new cluster by mistake, the user must not be advised to remove what may be the
@@ -211,10 +212,10 @@ mod tests {
         let (me, other, third) = (Member::from(1), Member::from(2), Member::from(3));
         let of = |members: &[Member], begun| {
             let members = members.iter().copied().collect();
-            Said::of(me, None, &Hello { members, progress: 0, begun, cluster: None })
+            Said::of(me, None, &Hello { members, begun, ..Hello::default() })
         };
         assert_eq!((of(&[], false), of(&[me, other], false)), (Said::New, Said::New));
-        assert_eq!((of(&[me, other], true), of(&[me, other, third], true)), (Said::Partner, Said::Member));
+        assert_eq!((of(&[me, other], true), of(&[me, other, third], true)), (Said::Partner(None), Said::Member));
         assert_eq!((of(&[other], false), of(&[other], true)), (Said::Elsewhere, Said::Elsewhere));
     }
 }

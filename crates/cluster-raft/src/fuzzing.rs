@@ -37,7 +37,7 @@ pub fn samples() -> Vec<Vec<u8>> {
         body(&Message::Install { snapshot: 1, pieces: 3, vote, meta, cluster: None }),
         body(&Message::ReadIndex(me)),
         body(&Answer::Append(Ok(AppendEntriesResponse::HigherVote(vote)))),
-        body(&Answer::Hello(Hello { members: [me].into(), progress: 1, begun: true, cluster: None })),
+        body(&Answer::Hello(Hello { members: [me].into(), progress: 1, begun: true, ..Hello::default() })),
         changes.to_vec(),
         piece,
     ]

@@ -8,6 +8,9 @@
 //!
 //! Members send the identity with their messages. A member refuses what comes from another cluster. If one of the two
 //! has no identity yet, the message is accepted, unless something else tells the clusters apart.
+//!
+//! A peer that joins has no identity until it has applied the log. The leader of a cluster that it once belonged to may reach it
+//! first. So the peer learns the identity with its welcome, and stores it before it accepts an entry.
 
 use crate::runtime::random;
 use crate::types::{Group, Member};

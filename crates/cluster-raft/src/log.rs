@@ -3,11 +3,13 @@
 //! ```text
 //! raft_log   index, 8 bytes big-endian → entry
 //! raft_meta  "vote", "committed", "purged", "number" → the value of this name      (other rows: see `snapshot`)
+//!            "joins" → the identity of the cluster that adds this peer (see `identity`)
 //!            "tracked" → empty: the index of the tracker belongs to this pinset
 //!            "anew" → empty; it exists while everything else is being removed, or a pinset imported
 //! ```
 
 use crate::disk::{Disk, FromStore};
+use crate::identity::ClusterId;
 use crate::types::{FormError, LogId, Member, StorageError, TypeConfig, check_form, decode, encode};
 use bytes::Bytes;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, StoreError, Table};
@@ -103,6 +105,16 @@ impl LogStore {
         self.write_meta("number", &first)?;
         self.store.sync()?;
         Ok(first)
+    }
+
+    /// The cluster that has welcomed this peer.
+    pub(crate) fn joins(&self) -> Result<Option<ClusterId>, LogError> {
+        Ok(self.meta::<Option<ClusterId>>("joins")?.flatten())
+    }
+
+    /// Stores the cluster that has welcomed this peer. That is durable before any entry of its log is.
+    pub(crate) fn set_joins(&self, cluster: Option<ClusterId>) -> Result<(), LogError> {
+        self.write_meta("joins", &cluster)
     }
 
     /// The highest term of any entry or vote here.

@@ -88,7 +88,7 @@ impl Members {
         if self.voters().contains(&member) {
             // A member that does not answer is a member anyway.
             return match hello {
-                Ok(hello) if hello.members.is_empty() => self.replace(member).await,
+                Ok(hello) if hello.members.is_empty() => self.replace(member, &hello).await,
                 Ok(hello) if self.is_elsewhere(&hello) => Err(foreign(member, &hello)),
                 _ => Ok(()),
             };
@@ -97,7 +97,7 @@ impl Members {
         if self.is_elsewhere(&hello) || (!hello.members.is_empty() && hello.members.is_disjoint(&ours)) {
             return Err(foreign(member, &hello));
         }
-        self.take_in(member).await
+        self.take_in(member, &hello).await
     }
 
     fn is_elsewhere(&self, hello: &Hello) -> bool {
@@ -107,27 +107,38 @@ impl Members {
     /// Adds a member again that has lost its data, and with it the entries that it had confirmed and its votes.
     /// Therefore a majority that does not include it must remove it first. In a cluster of two this is not needed: the
     /// other member has everything that was ever confirmed.
-    async fn replace(&self, member: Member) -> Result<(), MemberError> {
+    async fn replace(&self, member: Member, hello: &Hello) -> Result<(), MemberError> {
         tracing::warn!(%member, "a member has lost its raft state: adding it again");
         if self.voters().len() > 2 {
             let put_out = self.change(ChangeMembers::RemoveVoters([member].into()), false).await;
             put_out.map_err(|error| MemberError::Lost(member, Box::new(error)))?;
-            return self.take_in(member).await;
+            return self.take_in(member, hello).await;
         }
-        self.welcome(member).await?;
+        self.welcome(member, hello).await?;
         self.until_in_step(member).await
     }
 
-    async fn welcome(&self, member: Member) -> Result<(), MemberError> {
-        match ask(&*self.courier, member, &Message::Welcome, self.patience.network).await {
+    async fn welcome(&self, member: Member, hello: &Hello) -> Result<(), MemberError> {
+        let cluster = if hello.reads_welcome_to { self.identity().await } else { None };
+        let welcome = cluster.map_or(Message::Welcome, Message::WelcomeTo);
+        match ask(&*self.courier, member, &welcome, self.patience.network).await {
             Ok(Answer::Done) => Ok(()),
+            Ok(Answer::Refused(reason)) => Err(MemberError::Engine(format!("{member}: {reason}"))),
             Ok(_) => Err(MemberError::Engine(format!("{member} sent an unexpected response"))),
             Err(error) => Err(MemberError::Unreachable(member, error)),
         }
     }
 
-    async fn take_in(&self, member: Member) -> Result<(), MemberError> {
-        self.welcome(member).await?;
+    /// The identity of this cluster. One that was just founded gets it in a moment.
+    async fn identity(&self) -> Option<ClusterId> {
+        let mut metrics = self.engine.metrics();
+        let named = metrics.wait_for(|_| self.machine.cluster().is_some());
+        drop(in_time(self.patience.network / 2, named).await);
+        self.machine.cluster()
+    }
+
+    async fn take_in(&self, member: Member, hello: &Hello) -> Result<(), MemberError> {
+        self.welcome(member, hello).await?;
         let learner = ChangeMembers::AddNodes([(member, ())].into());
         self.change(learner, true).await?;
         if let Err(error) = self.until_in_step(member).await {

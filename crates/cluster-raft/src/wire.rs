@@ -105,6 +105,8 @@ pub(crate) enum Message {
     Removed,
     /// To a peer without data: you are about to be added, and nobody counts on what you may have confirmed before.
     Welcome,
+    /// The same, with the identity of the cluster: accept no other one from now on. Earlier versions cannot read this.
+    WelcomeTo(ClusterId),
 }
 
 impl Message {
@@ -116,6 +118,7 @@ impl Message {
             | Self::Install { vote, cluster, .. } => (vote.leader_id().voted_for(), *cluster),
             Self::Propose { from, cluster, .. } => (Some(*from), *cluster),
             Self::Piece { cluster, .. } => (None, *cluster),
+            Self::WelcomeTo(cluster) => (None, Some(*cluster)),
             _ => (None, None),
         }
     }
@@ -145,7 +148,7 @@ pub(crate) enum Answer {
 }
 
 /// What a peer says about itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
     /// The members of its cluster; empty if it is in none yet.
     pub(crate) members: BTreeSet<Member>,
@@ -156,6 +159,9 @@ pub(crate) struct Hello {
     /// The identity of its cluster, if it has one yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cluster: Option<ClusterId>,
+    /// Whether it can read [`Message::WelcomeTo`].
+    #[serde(default)]
+    pub(crate) reads_welcome_to: bool,
 }
 
 /// Why a member could not be asked.

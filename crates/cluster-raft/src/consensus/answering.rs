@@ -29,7 +29,9 @@ impl RaftConsensus {
         let running = self.running()?;
         let refused = |error: &dyn fmt::Display| Answer::Refused(error.to_string());
         let (sender, cluster) = message.sender();
-        if ClusterId::differ(cluster, running.machine.cluster()) {
+        // A peer that got nothing from the cluster that welcomed it can still join another one.
+        let is_free = matches!(message, Message::WelcomeTo(_)) && is_empty(&running);
+        if !is_free && ClusterId::differ(cluster, self.cluster(&running)) {
             self.log_unknown_peer(sender);
             return Ok(Answer::OtherCluster);
         }
@@ -38,11 +40,13 @@ impl RaftConsensus {
         }
         Ok(match message {
             Message::Hello => Answer::Hello(hello(&running)),
-            Message::Welcome => {
-                self.waits.store(false, Ordering::SeqCst);
-                self.removed.store(false, Ordering::SeqCst);
-                Answer::Done
-            }
+            Message::Welcome | Message::WelcomeTo(_) => match self.open_to(&running, cluster) {
+                Ok(()) => {
+                    self.removed.store(false, Ordering::SeqCst);
+                    Answer::Done
+                }
+                Err(error) => refused(&error),
+            },
             Message::Append { vote, prev_log_id, entries, leader_commit, .. } => {
                 // The engine does not check this, and would store a log with a hole.
                 let first = prev_log_id.map_or(0, |id| id.index.saturating_add(1));
@@ -227,6 +231,10 @@ fn give_up(file: &SnapshotFile) {
     }
 }
 
+fn is_empty(running: &Running) -> bool {
+    running.log.state().is_ok_and(|state| state.last_log_id.is_none())
+}
+
 fn is_member(running: &Running, member: Member) -> bool {
     running.engine.metrics().borrow().membership_config.nodes().any(|(node, ())| *node == member)
 }
@@ -235,7 +243,7 @@ fn hello(running: &Running) -> Hello {
     let metrics = running.engine.metrics().borrow().clone();
     let members = metrics.membership_config.nodes().map(|(member, ())| *member).collect();
     let begun = metrics.last_log_index.is_some_and(|last| last > 0);
-    Hello { members, progress: running.progress(), begun, cluster: running.machine.cluster() }
+    Hello { members, progress: running.progress(), begun, cluster: running.machine.cluster(), reads_welcome_to: true }
 }
 
 #[cfg(test)]
@@ -256,8 +264,7 @@ mod tests {
     use cluster_testkit::{Chance, TokioClock, TokioSpawn};
     use cluster_types::PeerId;
     use cluster_types::store::{DatastoreReadExt, Table};
-    use openraft::{CommittedLeaderId, SnapshotMeta, Vote};
-    use std::collections::BTreeSet;
+    use openraft::{CommittedLeaderId, Entry, EntryPayload, SnapshotMeta, Vote};
     use std::ops::ControlFlow;
     use std::sync::Arc;
     use std::time::Duration;
@@ -269,10 +276,7 @@ mod tests {
     impl Courier for Other {
         async fn ask(&self, peer: &PeerId, message: Bytes) -> Result<Bytes, NetError> {
             match decode(&message) {
-                Ok(Message::Hello) => {
-                    let hello = Hello { members: BTreeSet::new(), progress: 0, begun: false, cluster: None };
-                    Ok(encode(&Answer::Hello(hello)).expect("written"))
-                }
+                Ok(Message::Hello) => Ok(encode(&Answer::Hello(Hello::default())).expect("written")),
                 _ => Err(NetError::Unreachable { peer: *peer, reason: "it has nothing to say".into() }),
             }
         }
@@ -288,14 +292,18 @@ mod tests {
 
     /// A member of a cluster of two.
     fn member() -> Arc<RaftConsensus> {
+        peer(Arc::new(MemoryStore::new()), Vec::new())
+    }
+
+    fn peer(store: Arc<MemoryStore>, join: Vec<PeerId>) -> Arc<RaftConsensus> {
         let parts = Parts {
             me: Member::from(1).peer().expect("a peer"),
-            store: Arc::new(MemoryStore::new()),
+            store,
             state: Arc::new(DsState::empty(MemoryStore::volatile())),
             courier: Arc::new(Other),
             clock: Arc::new(TokioClock::default()),
             entropy: Arc::new(Chance::new(1)),
-            join: Vec::new(),
+            join,
             backups: None,
         };
         let other = Member::from(2).to_string();
@@ -358,6 +366,50 @@ mod tests {
 
         assert!(matches!(answer, Answer::Refused(_)));
         assert_eq!(pieces(), Ok(0));
+        consensus.shutdown().await;
+        tasks.stop().await;
+    }
+
+    fn identity(number: u64) -> ClusterId {
+        decode(&encode(&number).expect("written")).expect("an identity")
+    }
+
+    /// The first entry of the log of the cluster with this number, from its leader.
+    fn first_entry(number: u64) -> Message {
+        let leader = Member::from(number);
+        let entry = Entry { log_id: LogId::default(), payload: EntryPayload::Blank };
+        let (vote, cluster) = (Vote::new_committed(number, leader), Some(identity(number)));
+        Message::Append { vote, prev_log_id: None, entries: vec![entry], leader_commit: None, cluster }
+    }
+
+    async fn is_accepted(consensus: &RaftConsensus, message: Message) -> bool {
+        let answer = consensus.message(encode(&message).expect("written")).await.expect("answered");
+        match decode(&answer).expect("read") {
+            Answer::Done | Answer::Append(Ok(_)) => true,
+            Answer::OtherCluster => false,
+            _ => panic!("an unexpected answer"),
+        }
+    }
+
+    /// The leader of the cluster that a cleaned peer once belonged to still sends it entries.
+    #[tokio::test(start_paused = true)]
+    async fn a_joining_peer_accepts_only_the_cluster_that_welcomed_it_also_after_a_restart() {
+        let (store, tasks) = (Arc::new(MemoryStore::new()), TaskScope::new(Arc::new(TokioSpawn)));
+        let joining = || peer(Arc::clone(&store), Member::from(2).peer().into_iter().collect());
+        let consensus = joining();
+        Arc::clone(&consensus).start(&tasks).await.expect("started");
+
+        assert!(is_accepted(&consensus, Message::WelcomeTo(identity(4))).await);
+        assert!(is_accepted(&consensus, Message::WelcomeTo(identity(2))).await, "the first one has sent nothing");
+        assert!(!is_accepted(&consensus, first_entry(3)).await);
+        assert!(is_accepted(&consensus, first_entry(2)).await);
+        assert!(!is_accepted(&consensus, Message::WelcomeTo(identity(4))).await);
+        consensus.shutdown().await;
+
+        let consensus = joining();
+        Arc::clone(&consensus).start(&tasks).await.expect("started");
+        assert!(!is_accepted(&consensus, first_entry(3)).await);
+        assert!(is_accepted(&consensus, first_entry(2)).await);
         consensus.shutdown().await;
         tasks.stop().await;
     }

@@ -1,9 +1,10 @@
 //! How a peer without data gets into a cluster: `founding` decides what to do; this module asks the other members and
 //! carries the decision out.
 
-use super::{RaftConsensus, UPKEEP};
+use super::{RaftConsensus, Running, UPKEEP};
 use crate::founding::{self, Plan, Said, plan};
-use crate::identity::naming_group;
+use crate::identity::{ClusterId, naming_group};
+use crate::log::LogError;
 use crate::members::MemberChange;
 use crate::proposer::Order;
 use crate::runtime::sleep;
@@ -41,9 +42,9 @@ impl RaftConsensus {
                         UPKEEP
                     }
                 },
-                Plan::Listen => {
-                    self.listen();
-                    break;
+                Plan::Listen(cluster) => {
+                    self.listen(&running, cluster);
+                    UPKEEP
                 }
                 Plan::WaitToBeAdded(knowing) => {
                     tracing::warn!("this peer is a cluster member but has no raft state: asking to be added again");
@@ -69,18 +70,36 @@ impl RaftConsensus {
     /// Lets this peer, which has no data and is joining these members, vote for one of them if the two form a cluster.
     /// Without that vote, the other member cannot become the leader and add this peer.
     pub(super) async fn listen_to_partner(self: Arc<Self>, others: Vec<Member>) {
+        let Ok(running) = self.running() else { return };
         while self.waits.load(Ordering::SeqCst) {
-            if plan(&self.ask_all(&others).await) == Plan::Listen {
-                self.listen();
-            } else {
-                sleep(UPKEEP).await;
+            if let Plan::Listen(cluster) = plan(&self.ask_all(&others).await) {
+                self.listen(&running, cluster);
             }
+            sleep(UPKEEP).await;
         }
     }
 
-    fn listen(&self) {
-        tracing::warn!("this peer is one of two members and has no raft state: copying it from the other member");
+    fn listen(&self, running: &Running, cluster: Option<ClusterId>) {
+        match self.open_to(running, cluster) {
+            Ok(()) => tracing::warn!(
+                "this peer is one of two members and has no raft state: copying it from the other member"
+            ),
+            Err(error) => self.note_not_founded(error.to_string()),
+        }
+    }
+
+    /// Lets this peer, which has no data, accept raft messages: those of this cluster, if its identity is known.
+    pub(super) fn open_to(&self, running: &Running, cluster: Option<ClusterId>) -> Result<(), LogError> {
+        let mut joins = self.joins.lock();
+        running.log.set_joins(cluster)?;
+        *joins = cluster;
         self.waits.store(false, Ordering::SeqCst);
+        Ok(())
+    }
+
+    /// The identity of the cluster that this peer belongs to, or is joining.
+    pub(super) fn cluster(&self, running: &Running) -> Option<ClusterId> {
+        running.machine.cluster().or_else(|| *self.joins.lock())
     }
 
     fn note_not_founded(&self, why: String) {

@@ -9,7 +9,7 @@ mod starting;
 use self::answering::{Foreign, Receiving};
 use crate::config::RaftConfig;
 use crate::founding::{self, Said};
-use crate::identity::Told;
+use crate::identity::{ClusterId, Told};
 use crate::log::LogStore;
 use crate::machine::Machine;
 use crate::members::{ChangeOfMembers, MemberChange};
@@ -83,6 +83,8 @@ pub struct RaftConsensus {
     /// lost its disk, and with it the votes and entries that it had confirmed. So it refuses Raft messages until a
     /// leader that no longer counts on those sends it a `Welcome`.
     waits: AtomicBool,
+    /// The cluster that has welcomed this peer. It counts until the pinset has an identity.
+    joins: Mutex<Option<ClusterId>>,
     /// Why this peer is not in a cluster yet, if it is to found one with other members.
     not_founded: Mutex<Option<String>>,
     /// Others that take this peer for a member of their cluster.
@@ -146,6 +148,7 @@ impl RaftConsensus {
             removed: AtomicBool::new(false),
             leaves: AtomicBool::new(false),
             waits: AtomicBool::new(false),
+            joins: Mutex::default(),
             not_founded: Mutex::default(),
             foreign: Mutex::default(),
             told: Told::default(),

@@ -47,6 +47,13 @@ impl RaftConsensus {
         );
         let engine = engine.await.map_err(|e| damaged(&e))?;
         let mut founded = engine.is_initialized().await.map_err(|e| failed(e.to_string()))?;
+        let joins = log.joins().map_err(|e| damaged(&e))?;
+        if founded {
+            *self.joins.lock() = joins;
+        } else if joins.is_some() {
+            // Nothing came of that welcome.
+            log.set_joins(None).map_err(|e| failed(e.to_string()))?;
+        }
         let (me, founds) = (self.me(), self.parts.join.is_empty());
         let others = self.config.init_peers().into_iter().map(Member::new).filter(|other| *other != me);
         let others: BTreeSet<Member> = others.collect();
