@@ -11,6 +11,7 @@ use cluster_core::tracker::row::Row;
 use cluster_types::{Cid, IpfsPinStatus, Pin, PinInfo, Timestamp, TrackerStatus};
 use futures::StreamExt;
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -153,12 +154,12 @@ impl TrackerShell {
     }
 }
 
-/// What the daemon has pinned. Of each CID only the last twelve bytes are kept, so that a million pins take little
-/// memory. They are part of its hash: enough that no two CIDs are confused.
+/// What the daemon has pinned. Of each CID only a hash of eight bytes is kept, so that a million pins take little memory. Among 100
+/// million pins, a lost one is taken for another with a chance of 1 in 10^11.
 struct Held {
     /// The time before the daemon was asked.
     since: Timestamp,
-    items: BTreeSet<[u8; 13]>,
+    items: BTreeSet<u64>,
 }
 
 impl Held {
@@ -180,12 +181,23 @@ impl Held {
     }
 }
 
-/// The bytes that represent a CID and the way in which it is pinned.
-fn fingerprint(cid: &Cid, direct: bool) -> [u8; 13] {
-    let mut out = [0; 13];
-    let bytes = cid.to_bytes();
-    let tail = &bytes[bytes.len().saturating_sub(12)..];
-    out[..tail.len()].copy_from_slice(tail);
-    out[12] = u8::from(direct);
-    out
+/// Represents a CID and the way in which it is pinned. No part of a CID will do for that: an inlined one contains data, not a hash.
+fn fingerprint(cid: &Cid, direct: bool) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (cid, direct).hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_types::PinOptions;
+
+    #[test]
+    fn inlined_content_is_not_taken_for_other_content_that_ends_the_same() {
+        let inlined = |first: &str| format!("f01550015{first}{}", "20".repeat(20)).parse::<Cid>().expect("a CID");
+        let held = Held { since: Timestamp::ZERO, items: [fingerprint(&inlined("61"), false)].into() };
+
+        assert_eq!(["61", "62"].map(|first| held.has(&Pin::new(inlined(first), PinOptions::default()))), [true, false]);
+    }
 }
