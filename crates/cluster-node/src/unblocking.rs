@@ -79,6 +79,10 @@ impl Datastore for UnblockingStore {
         })
     }
 
+    fn reclaim(&self, table: Table) -> Result<(), StoreError> {
+        blocking(|| self.inner.reclaim(table))
+    }
+
     fn disk_bytes(&self) -> u64 {
         blocking(|| self.inner.disk_bytes())
     }

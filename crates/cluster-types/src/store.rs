@@ -270,6 +270,15 @@ pub trait Datastore: DatastoreRead {
     /// Bytes that the store uses on disk. 0 for stores in memory.
     fn disk_bytes(&self) -> u64;
 
+    /// Gives the space of the removed rows of a table back to the device, now instead of some day. This can take long. Reads and
+    /// writes go on meanwhile.
+    ///
+    /// # Errors
+    /// When the device fails. Nothing is lost by that.
+    fn reclaim(&self, _table: Table) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Sets many rows of a table. They must come in ascending order of their keys, each key once. A store on disk can
     /// write them straight to its files, which takes less work than batches. The rows are visible when this returns.
     /// They are never durable before what was written earlier.

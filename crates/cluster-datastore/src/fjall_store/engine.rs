@@ -137,6 +137,23 @@ impl Engine {
         if may_finish() { files.finish() } else { Ok(()) }
     }
 
+    /// Rewrites a table, without its removed rows.
+    pub(super) fn reclaim(&self, table: Table) -> fjall::Result<()> {
+        let Some(keyspace) = self.table(table) else { return Ok(()) };
+        self.flush_all(std::slice::from_ref(keyspace))?;
+        // The first pass finds the files of large values that nothing refers to, and the second drops them (`compaction/worker.rs`).
+        for _ in 0..if keyspace.is_kv_separated() { 2 } else { 1 } {
+            keyspace.major_compact()?;
+        }
+        self.release()
+    }
+
+    /// The engine keeps replaced memtables and files until the next memtable of any table is full. So this fills and writes one.
+    fn release(&self) -> fjall::Result<()> {
+        self.mark(0)?;
+        self.marks()?.rotate_memtable().map(drop)
+    }
+
     /// Whether a memtable waits to be written to a file. The engine syncs the journal for that, and blocks all writes meanwhile.
     pub(super) fn is_flushing(&self) -> bool {
         self.tables.iter().chain([&self.marks]).filter_map(OnceLock::get).any(|table| table.sealed_memtable_count() > 0)
@@ -175,10 +192,7 @@ impl Engine {
             return Ok(());
         }
         self.flush()?;
-        // The engine keeps a memtable that was written to a file in memory until the next memtable of any table is
-        // full. So we fill and write one more.
-        self.mark(0)?;
-        self.marks()?.rotate_memtable().map(drop)
+        self.release()
     }
 
     /// Writes every memtable to a file, so that the next open has no journal to replay. Returns whether that was done in
@@ -188,8 +202,11 @@ impl Engine {
         // By name, to include the tables of other versions. The engine syncs the journal before it writes a file.
         let names = self.db.list_keyspace_names();
         let keyspaces = names.iter().map(|name| self.db.keyspace(name, KeyspaceCreateOptions::default));
-        let keyspaces = keyspaces.collect::<fjall::Result<Vec<_>>>()?;
-        for keyspace in &keyspaces {
+        self.flush_all(&keyspaces.collect::<fjall::Result<Vec<_>>>()?)
+    }
+
+    fn flush_all(&self, keyspaces: &[Keyspace]) -> fjall::Result<bool> {
+        for keyspace in keyspaces {
             keyspace.rotate_memtable()?;
         }
         let deadline = Instant::now() + FLUSH_WAIT_MAX;

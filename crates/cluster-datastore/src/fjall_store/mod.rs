@@ -253,6 +253,11 @@ impl Datastore for FjallStore {
         folder::allocated_bytes(&self.path)
     }
 
+    fn reclaim(&self, table: Table) -> Result<(), StoreError> {
+        let reclaimed = self.engine()?.reclaim(table);
+        reclaimed.map_err(|e| self.explain(&e))
+    }
+
     fn load(&self, table: Table, rows: &mut dyn Iterator<Item = Row>) -> Result<(), StoreError> {
         let mut checked = Ok(());
         let mut valid = rows.map_while(|row| {
