@@ -51,6 +51,7 @@ async fn remove(context: &Context, args: PinRm) -> Result<(), Failure> {
         if context.client.allocation(&pin.cid).await.is_ok() {
             return Ok(());
         }
+        eprintln!("The latest version was:");
     }
     finish(context, &pin, &args.wait, Goal::Unpinned).await
 }
