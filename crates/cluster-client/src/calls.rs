@@ -9,7 +9,7 @@ use cluster_types::event::{Event, FeedRequest};
 use cluster_types::rebalance::Rebalance;
 use cluster_types::{
     AddParams, Added, Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainProgress, Explanation,
-    GlobalPinInfo, GlobalRepoGc, Metric, PeerId, PeerInfo, Pin, PinOptions, StateDigest, Version, pin_query,
+    GlobalPinInfo, GlobalRepoGc, Metric, PeerId, PeerInfo, Pin, PinOptions, StateDigest, StateInfo, Version, pin_query,
 };
 use futures::StreamExt;
 use http::Method;
@@ -295,6 +295,14 @@ impl Client {
     /// See [`ClientError`].
     pub async fn explain(&self, cid: &Cid) -> Result<Explanation, ClientError> {
         self.object(Ask::get(format!("/pins/{cid}/explain"))).await
+    }
+
+    /// Returns the size of the peer's pinset, and how far the compaction of its history is.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn state_info(&self) -> Result<StateInfo, ClientError> {
+        self.object(Ask::get("/state")).await
     }
 
     /// Returns the digest of the peer's pinset. Peers with equal pinsets have equal digests.

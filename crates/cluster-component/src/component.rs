@@ -192,6 +192,16 @@ pub trait Consensus: Component {
         false
     }
 
+    /// The bytes that its datastore takes on disk. It may wait for the disk.
+    fn disk_bytes(&self) -> u64 {
+        0
+    }
+
+    /// The size of the history, if this kind of consensus keeps one that grows.
+    fn history(&self) -> Option<cluster_types::HistoryInfo> {
+        None
+    }
+
     /// Removes everything that it has stored. Call it only before `start` or after `shutdown`.
     ///
     /// # Errors

@@ -1,11 +1,14 @@
 //! Section `consensus.crdt`.
 
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
+use cluster_core::crdt::agreement::Settings;
 use cluster_types::{GoDuration, PeerId, peer_id};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 const DEFAULT_QUEUE: i64 = 50_000;
+const DEFAULT_COMPACT_AFTER: u64 = 100_000;
 
 /// How this peer shares the pinset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +27,13 @@ pub struct CrdtConfig {
     /// How often the latest changes are announced again, for peers that missed them. Default `1m`.
     #[serde(skip_serializing_if = "is_default_rebroadcast")]
     pub rebroadcast_interval: GoDuration,
+    /// The history is compacted when its superfluous entries reach this number, and half the number of pins; 0: never, at
+    /// any member. Default 100000.
+    #[serde(skip_serializing_if = "is_default_compact_after")]
+    pub compact_after: u64,
+    /// How long compaction waits for an absent member. Default `720h`, 30 days.
+    #[serde(skip_serializing_if = "is_default_retention")]
+    pub history_retention: GoDuration,
     /// The metric by which a peer counts as a member of the cluster. Default `ping`.
     #[serde(skip_serializing_if = "is_ping")]
     pub peerset_metric: String,
@@ -59,6 +69,8 @@ impl Default for CrdtConfig {
             batching: Batching::default(),
             repair_interval: GoDuration::from_secs(3600),
             rebroadcast_interval: default_rebroadcast(),
+            compact_after: DEFAULT_COMPACT_AFTER,
+            history_retention: default_retention(),
             peerset_metric: "ping".into(),
             datastore_namespace: "/c".into(),
         }
@@ -71,6 +83,18 @@ fn default_rebroadcast() -> GoDuration {
 
 fn is_default_rebroadcast(value: &GoDuration) -> bool {
     *value == default_rebroadcast()
+}
+
+fn default_retention() -> GoDuration {
+    GoDuration::from_secs(30 * 24 * 3_600)
+}
+
+fn is_default_retention(value: &GoDuration) -> bool {
+    *value == default_retention()
+}
+
+fn is_default_compact_after(value: &u64) -> bool {
+    *value == DEFAULT_COMPACT_AFTER
 }
 
 fn is_ping(value: &str) -> bool {
@@ -95,6 +119,13 @@ pub enum Trust {
 }
 
 impl CrdtConfig {
+    /// A new peer becomes known by its pings, of which one may be lost.
+    pub(crate) fn compaction(&self, ping_interval: Duration) -> Settings {
+        let (retention, patience) =
+            (self.history_retention.get(), self.rebroadcast_interval.get().max(2 * ping_interval));
+        Settings { retention, patience, entries_min: self.compact_after }
+    }
+
     /// Returns which peers' changes are accepted.
     ///
     /// # Errors
@@ -117,6 +148,8 @@ impl ComponentConfig for CrdtConfig {
     const HIDDEN: &'static [(&'static str, &'static str)] = &[
         ("batching.max_queue_size", "50000"),
         ("rebroadcast_interval", "\"1m0s\""),
+        ("compact_after", "100000"),
+        ("history_retention", "\"720h0m0s\""),
         ("peerset_metric", "\"ping\""),
         ("datastore_namespace", "\"/c\""),
     ];
@@ -132,6 +165,9 @@ impl ComponentConfig for CrdtConfig {
         }
         if self.rebroadcast_interval.0 <= 0 {
             return wrong("crdt.rebroadcast_interval", "crdt.rebroadcast_interval is invalid");
+        }
+        if self.history_retention.0 <= 0 {
+            return wrong("crdt.history_retention", "crdt.history_retention must be positive, such as \"720h\"");
         }
         Ok(())
     }

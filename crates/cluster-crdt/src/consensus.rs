@@ -3,10 +3,11 @@
 
 use crate::announcing::Announcements;
 use crate::blocks::ReplicaBlocks;
+use crate::compaction;
 use crate::config::{CrdtConfig, Trust};
 use crate::fetching::{Fetching, Want};
 use crate::members::Notes;
-use crate::writer::{Answer, Grouping, Order, Orders, Outbound, Writer, WriterParts};
+use crate::writer::{Answer, Compacting, Grouping, Order, Orders, Outbound, Writer, WriterParts};
 use async_trait::async_trait;
 use cluster_component::burst::{Rarely, log_changes};
 use cluster_component::component::{Component, Consensus, Leadership, PinsetChange, StateRead};
@@ -14,10 +15,11 @@ use cluster_component::errors::{ConsensusError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{BlockExchange, Clock, PubSub, Topic, in_time, sleep};
 use cluster_component::tasks::TaskScope;
+use cluster_core::crdt::agreement::Peers;
 use cluster_core::crdt::delta::decode_heads;
 use cluster_core::crdt::{Event, LocalChange};
 use cluster_types::store::Datastore;
-use cluster_types::{Cid, PeerId, Pin};
+use cluster_types::{Cid, HistoryInfo, PeerId, Pin};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use md5::{Digest, Md5};
@@ -62,6 +64,8 @@ pub struct Parts {
     pub exchange: Arc<dyn BlockExchange>,
     /// The other members.
     pub members: Members,
+    /// How often members publish the metric by which they are known.
+    pub ping_interval: Duration,
     /// Measures how many orders wait, and how far behind this peer is.
     pub metrics: Arc<Metrics>,
 }
@@ -75,6 +79,7 @@ pub struct CrdtConsensus {
     /// Notified when there are new peers, which need the notes.
     greeted: Arc<Notify>,
     changes: broadcast::Sender<PinsetChange>,
+    compaction: Arc<compaction::Shared>,
     running: Mutex<Option<Running>>,
 }
 
@@ -101,7 +106,16 @@ impl CrdtConsensus {
         let (changes, _) = broadcast::channel(CHANGES_BEHIND_MAX);
         let notes = Arc::new(Notes::new(Arc::clone(&parts.store)));
         let (trust, greeted) = (Arc::new(RwLock::new(trust)), Arc::default());
-        Ok(Self { config, parts, trust, notes, greeted, changes, running: Mutex::new(None) })
+        Ok(Self {
+            config,
+            parts,
+            trust,
+            notes,
+            greeted,
+            changes,
+            compaction: Arc::default(),
+            running: Mutex::new(None),
+        })
     }
 
     fn orders(&self) -> Result<Orders, ConsensusError> {
@@ -190,6 +204,28 @@ impl CrdtConsensus {
         }
     }
 
+    fn start_compaction(&self, orders: &Orders, tasks: &TaskScope) {
+        let (members, trust, notes) =
+            (Arc::clone(&self.parts.members), Arc::clone(&self.trust), Arc::clone(&self.notes));
+        let peers = move || {
+            let trusted = match &*trust.read() {
+                Trust::All => None,
+                Trust::These(peers) => Some(peers.clone()),
+            };
+            Peers { present: members(), trusted, removed: notes.removed() }
+        };
+        let compaction = compaction::Tasks {
+            shared: Arc::clone(&self.compaction),
+            store: Arc::clone(&self.parts.store),
+            clock: Arc::clone(&self.parts.clock),
+            pubsub: Arc::clone(&self.parts.pubsub),
+            topic: Topic(format!("{}.history", self.config.cluster_name)),
+            orders: orders.clone(),
+            patience: self.config.compaction(self.parts.ping_interval).patience,
+        };
+        compaction.start(peers, tasks);
+    }
+
     fn start_network(
         &self,
         orders: &Orders,
@@ -267,7 +303,15 @@ impl Component for CrdtConsensus {
         let (queue, receiver) = mpsc::channel(queue);
         let announcements = Arc::<Announcements>::default();
         let (fetch, wants) = mpsc::unbounded_channel();
+        let shared = Arc::clone(&self.compaction);
+        let compacting = Compacting::load(
+            &*self.parts.store,
+            self.parts.me,
+            self.config.compaction(self.parts.ping_interval),
+            shared,
+        );
         let writer = Writer::open(WriterParts {
+            compacting: compacting.map_err(|e| failed(e.to_string()))?,
             store: Arc::clone(&self.parts.store),
             clock: Arc::clone(&self.parts.clock),
             orders: receiver,
@@ -296,6 +340,7 @@ impl Component for CrdtConsensus {
         self.start_upkeep(&orders, tasks);
         self.start_network(&orders, Arc::clone(&announcements), wants, tasks);
         self.start_notes(tasks);
+        self.start_compaction(&orders, tasks);
         *self.running.lock() = Some(Running { orders, end, announcements });
         Ok(())
     }
@@ -419,6 +464,14 @@ impl Consensus for CrdtConsensus {
 
     fn is_catching_up(&self) -> bool {
         self.parts.metrics.is_catching_up(self.parts.clock.now().mono)
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.parts.store.disk_bytes()
+    }
+
+    fn history(&self) -> Option<HistoryInfo> {
+        Some(self.compaction.info.lock().clone())
     }
 
     async fn clean(&self) -> Result<(), ConsensusError> {

@@ -13,7 +13,7 @@ use cluster_core::crdt::keys::{KEY_LEFT, PREFIX_MEMBER};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{PeerId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -65,6 +65,11 @@ impl Notes {
 
     pub(crate) fn is_removed(&self, peer: &PeerId) -> bool {
         self.notes().get(peer).is_some_and(|note| note.removed)
+    }
+
+    /// The peers that were removed or have left.
+    pub(crate) fn removed(&self) -> BTreeSet<PeerId> {
+        self.notes().iter().filter(|(_, note)| note.removed).map(|(peer, _)| *peer).collect()
     }
 
     /// Makes a note that is later than the existing one about this peer, even if that says the same: a peer that has

@@ -3,6 +3,10 @@
 //! busy peer writes large deltas, and an idle one answers at once. With the section `batching` a group stays open for
 //! longer, and its changes are acknowledged before it closes (`promised`).
 
+mod compacting;
+
+pub(crate) use self::compacting::Compacting;
+
 use crate::announcing::Announcements;
 use crate::fetching::Want;
 use crate::following::Following;
@@ -13,9 +17,10 @@ use cluster_component::component::PinsetChange;
 use cluster_component::errors::ConsensusError;
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, in_time};
+use cluster_core::crdt::agreement::{Peers, Report};
 use cluster_core::crdt::{Change, Effect, Event, LocalChange, Replica, ReplicaError};
-use cluster_types::Pin;
 use cluster_types::store::{Batch, Datastore, StoreError};
+use cluster_types::{PeerId, Pin};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
@@ -45,6 +50,10 @@ pub(crate) enum Order {
     Change(LocalChange, Answer),
     /// Pass this event, which comes from another peer or from the clock, to the replica.
     Event(Event),
+    /// Take note of another peer's report on its history.
+    Report(PeerId, Box<Report>),
+    /// These are the other peers now: decide about compaction, and publish a report.
+    Round(Box<Peers>),
     /// Close the group now, and answer once everything that was acknowledged is in the pinset.
     Close(Answer),
     /// Close the open group, and end.
@@ -120,6 +129,7 @@ pub(crate) struct Writer {
     /// Whether the store is marked dirty: blocks may be missing below the heads. The mark is removed once none is
     /// missing.
     dirty: bool,
+    compacting: Compacting,
 }
 
 /// What a [`Writer`] needs to run.
@@ -131,19 +141,21 @@ pub(crate) struct WriterParts {
     pub(crate) outbound: Outbound,
     pub(crate) grouping: Option<Grouping>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) compacting: Compacting,
 }
 
 impl Writer {
     /// Loads the replica from the store. Requests the blocks again that it still wanted when the peer stopped.
     pub(crate) fn open(parts: WriterParts) -> Result<Self, ReplicaError> {
-        let WriterParts { store, clock, orders, changes, outbound, grouping, metrics } = parts;
+        let WriterParts { store, clock, orders, changes, outbound, grouping, metrics, compacting } = parts;
         let since = clock.now().mono;
         let replica = Replica::load(&*store)?;
         for wanted in replica.wanted() {
             let _peer_is_alone = outbound.fetch.send(Want::new(wanted, Vec::new()));
         }
         let (promised, acknowledged) = Promised::load(&*store)?;
-        Ok(Self {
+        let mut writer = Self {
+            compacting,
             dirty: graph::is_dirty(&*store)?,
             store,
             replica,
@@ -162,7 +174,9 @@ impl Writer {
             clock,
             tells_of_missing: Rarely::default(),
             tells_of_refused: Rarely::default(),
-        })
+        };
+        writer.sign();
+        Ok(writer)
     }
 
     /// Runs until it gets [`Order::Stop`], or until all [`Orders`] are dropped.
@@ -183,7 +197,7 @@ impl Writer {
 
     /// Waits for the next order. Returns `None` if something else is due first.
     async fn next_order(&mut self) -> Option<Order> {
-        let due = self.group_closes_at().into_iter().chain(self.settles_at()).min();
+        let due = self.group_closes_at().into_iter().chain(self.settles_at()).chain(self.compacts_at()).min();
         // A timer takes up to a millisecond, even if its time has come.
         if self.is_repairing() || self.is_due(due) {
             return self.orders.try_recv().ok();
@@ -277,6 +291,9 @@ impl Writer {
         if self.is_repairing() {
             self.apply(Event::Repair);
         }
+        if !stop {
+            self.compact();
+        }
         let much = !self.replica.is_walking() || self.unsynced_changes.len() >= PENDING_MAX;
         if stop || (much && self.retry_at.is_none()) {
             self.settle();
@@ -308,6 +325,8 @@ impl Writer {
             match order {
                 Order::Change(change, answer) => self.group.push(Waiting { since, change, answer: Some(answer) }),
                 Order::Event(event) => events.push(event),
+                Order::Report(from, report) => self.hear(from, *report),
+                Order::Round(peers) => self.compacting.note_round(*peers),
                 Order::Close(closer) => self.closers.push(closer),
                 Order::Stop => return (events, true),
             }
@@ -428,6 +447,8 @@ impl Writer {
         self.note_unsynced(); // Forces a sync, which reopens a closed store.
         self.sync()?;
         self.replica = Replica::load(&*self.store).map_err(store_error)?;
+        self.sign();
+        self.reload_agreement()?;
         self.retry_at = None;
         self.dirty = false; // The repair was interrupted: the mark stays for the next start.
         for wanted in self.replica.wanted() {
@@ -448,6 +469,9 @@ impl Writer {
                 Effect::Changed(changes) => self.unsynced_changes.append(changes),
                 _ => {}
             }
+        }
+        if is_ours || has_blocks {
+            self.compacting.note_change(self.now());
         }
         if is_ours {
             self.promised.kept(&*self.store)?;
@@ -487,6 +511,7 @@ impl Writer {
                 Effect::Refused(cid, reason) if self.tells_of_refused.may_log() => {
                     tracing::warn!(%cid, reason, "ignoring an invalid pinset block");
                 }
+                Effect::Compacted => self.compacting.note_end(self.replica.progress().entries),
                 Effect::Write(_) | Effect::Changed(_) | Effect::Refused(..) => {}
             }
         }

@@ -268,6 +268,7 @@ fn consensus(
         pubsub: Arc::clone(&base.host) as Arc<dyn PubSub>,
         exchange: Arc::clone(&base.exchange) as Arc<dyn BlockExchange>,
         members: Arc::new(move || monitor.senders(&metric).into_iter().filter(|peer| *peer != me).collect()),
+        ping_interval: configuration.cluster.monitor_ping_interval.get(),
         metrics: Arc::clone(&base.metrics),
     };
     Ok(Arc::new(CrdtConsensus::new(configuration.crdt.clone(), parts)?))

@@ -39,6 +39,7 @@ pub mod placement;
 pub mod protobuf;
 pub mod rebalance;
 pub mod search;
+pub mod state;
 pub mod status;
 pub mod store;
 mod text_map;
@@ -63,6 +64,7 @@ pub use self::peer::{
 };
 pub use self::pin::{Pin, PinMode, PinOptions, PinType};
 pub use self::placement::Placement;
+pub use self::state::{CompactionStage, CompactionWait, HistoryInfo, StateInfo, WaitReason};
 pub use self::status::{GlobalPinInfo, PinInfo, PinInfoShort, PinProgress, TrackerStatus};
 pub use self::time::{Time, Timestamp};
 pub use libp2p_identity::PeerId;

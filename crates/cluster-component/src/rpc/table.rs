@@ -26,7 +26,8 @@ use cluster_types::{
     Alert, BandwidthByProtocol as Traffic, Cid as CidOf, ClusterHealth, ConnectGraph as ConnectGraphOf, DrainOrder,
     DrainProgress, DrainRequest, Explanation, GlobalPinInfo, GlobalRepoGc, Holding, IpfsId, IpfsPin, IpfsPinStatus,
     Metric, MetricName, Multiaddr, PeerId, PeerInfo, Pin as PinOf, PinInfo, PinOptions, PinsetReport,
-    RepoGc as RepoGcOf, RepoStat as RepoStatOf, StateDigest as StateDigestOf, TrackerStatus, Version as VersionOf,
+    RepoGc as RepoGcOf, RepoStat as RepoStatOf, StateDigest as StateDigestOf, StateInfo as StateInfoOf, TrackerStatus,
+    Version as VersionOf,
 };
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -112,6 +113,10 @@ macro_rules! rpc_table {
 /// A plain value as the answer of a row.
 fn value<T>(value: T) -> std::future::Ready<Result<T, RpcError>> {
     std::future::ready(Ok(value))
+}
+
+fn state_info(consensus: &dyn component::Consensus) -> Result<StateInfoOf, ClusterError> {
+    Ok(StateInfoOf { pins: consensus.state().len()?, disk_bytes: consensus.disk_bytes(), history: consensus.history() })
 }
 
 fn digest(consensus: &dyn component::Consensus) -> Result<StateDigestOf, ClusterError> {
@@ -225,6 +230,8 @@ rpc_table! {
         Trusted long RepoGCLocal (()) -> RepoGcOf = |c, ()| c.cluster.repo_gc_local();
         /// The digest of the pinset, and how far behind this peer is.
         Closed unary StateDigest (()) -> StateDigestOf = |c, ()| async move { digest(&*c.consensus) };
+        /// The size of the pinset and of its history, at this peer.
+        Closed unary StateInfo (()) -> StateInfoOf = |c, ()| async move { state_info(&*c.consensus) };
         /// Alerts about peers whose metrics have expired, newest first.
         Closed unary Alerts (()) -> Vec<Alert> = |c, ()| value(c.cluster.alerts());
         /// The ID and addresses of a peer's daemon, from the peer's latest ping.

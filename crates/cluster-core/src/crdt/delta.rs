@@ -1,9 +1,10 @@
 //! The messages of the CRDT: a delta (protocol buffers) is the data of a dag-pb node, whose links are the heads on
 //! which it was made.
 //!
-//! Nodes are written byte for byte as go-ds-crdt writes them. Reading is as lenient as there: links may lack their name
+//! Apart from their stamp, nodes are written byte for byte as go-ds-crdt writes them. Reading is as lenient as there: links may lack their name
 //! and size, and data may come before links.
 
+use super::stamp::Stamp;
 use cluster_types::Cid;
 use cluster_types::protobuf::{Malformed, Reader, Value};
 use ring::digest::{SHA256, digest};
@@ -15,6 +16,9 @@ const SHA2_256: u64 = 0x12;
 
 /// Maximum number of links of a node that is accepted.
 const LINKS_MAX: usize = 100_000;
+
+/// The field of a delta that has its stamp. It is far from those that go-ds-crdt uses.
+const STAMP: u64 = 1_000;
 
 /// An addition to the set, or a removal if `id` is set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -36,6 +40,8 @@ pub struct Delta {
     pub tombstones: Vec<Element>,
     /// The height of the node.
     pub priority: u64,
+    /// `None` in nodes of the reference, of earlier versions and of imports.
+    pub stamp: Option<Stamp>,
 }
 
 /// A node of the DAG: a delta on top of heads.
@@ -84,7 +90,7 @@ pub fn cid_of_multihash(bytes: &[u8]) -> Option<Cid> {
 }
 
 impl Delta {
-    /// Size of the delta in bytes without its priority. This is what the limit for deltas counts.
+    /// Size of the delta in bytes without its priority and its stamp. This is what the limit for deltas counts.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         let field = |len: usize| 1 + varint_len(len as u64) + len;
@@ -104,6 +110,11 @@ impl Delta {
             key(out, 3, 0);
             varint(out, self.priority);
         }
+        if let Some(stamp) = self.stamp.as_ref().map(Stamp::encode) {
+            key(out, STAMP, 2);
+            varint(out, stamp.len() as u64);
+            out.extend_from_slice(&stamp);
+        }
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, DeltaError> {
@@ -114,6 +125,8 @@ impl Delta {
                 (1, Value::Bytes(bytes)) => delta.elements.push(Element::decode(bytes)?),
                 (2, Value::Bytes(bytes)) => delta.tombstones.push(Element::decode(bytes)?),
                 (3, Value::Number(priority)) => delta.priority = priority,
+                // As for the reference, an invalid stamp is no reason to refuse the changes.
+                (STAMP, Value::Bytes(bytes)) => delta.stamp = Stamp::decode(bytes).ok(),
                 _ => {}
             }
         }

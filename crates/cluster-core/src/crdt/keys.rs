@@ -1,8 +1,8 @@
 //! The layout of the replica on disk. It is our own, not that of go-ds-crdt.
 //!
 //! ```text
-//! crdt_meta      "version"             → 1; 0 while everything is being removed or imported
-//!                "next"                → number of the next node, 8 bytes big-endian
+//! crdt_meta      "version"             → 1; 2 from the first compaction on; 0 while everything is being removed or imported
+//!                "next"                → serial number of the next node, 8 bytes big-endian
 //!                "count"               → number of pins, 8 bytes big-endian
 //!                "digest"              → digest of all pins, 32 bytes; written with the first change
 //!                "placed"              → the digest for which the rows "a" are right, 32 bytes
@@ -16,12 +16,20 @@
 //!                "left"                → when this peer last left by itself, 8 bytes big-endian, as in the note about it
 //!                "promised" + number, 8 bytes big-endian, + CID
 //!                                      → change of a group that is still open: 1 and the pin, or 0: unpinned
+//!                "size"                → entries of the history, and the first node that they include, 8 bytes big-endian each
+//!                "generation"          → generations, and the progress of forgetting; see `replica/history.rs`
+//!                "seen", "seen-late"   → the nodes that seals account for, and those that were merged late; see `seen.rs`
+//!                "z" + CID             → empty: this seal is not checked yet
+//!                "u" + number          → how this node is treated when its generation is forgotten; see `replica/forgetting.rs`
+//!                "r" + peer ID, "r"    → when this peer was last seen, and when compaction may begin; see `agreement.rs`
 //! crdt_index     multihash of a node   → number, 8 bytes big-endian, and 1 if it has been processed, else 0
 //! crdt_nodes     number                → multihash
 //! crdt_blocks    number                → block
 //! crdt_elements  sort key of a CID     → row (below). If the element's key is not a CID: 0xff + key
-//! crdt_tombs     multihash + key       → empty: this node's addition of the key has been removed
+//! crdt_tombs     multihash + key       → this node's addition of the key was removed before the node arrived: the generation of
+//!                                        the removal, 4 bytes big-endian, or empty for 0
 //!
+//! number:  25 bits generation │ 3 bits role │ 36 bits serial number
 //! row:  varint priority │ varint number of adders │ varint each adder's node number │ value to the end
 //! ```
 //!
@@ -29,12 +37,16 @@
 //! by number, because the 34 bytes of a node's hash would be repeated in every row.
 
 use super::delta::cid_of_multihash;
+use super::stamp::Generation;
 use cluster_types::Cid;
 use data_encoding::BASE32_NOPAD;
 use unsigned_varint::{decode, encode};
 
-/// The version of this layout.
+/// The version of this layout while all nodes are of generation 0. Earlier versions of the program can use it.
 pub const VERSION: u8 = 1;
+
+/// The version once there is a later generation.
+pub const VERSION_COMPACTED: u8 = 2;
 
 /// The version while everything is being removed or imported: if that is interrupted, the remains are not a valid
 /// replica.
@@ -77,14 +89,77 @@ pub const KEY_LEFT: &[u8] = b"left";
 /// How the key of a change begins whose group is still open.
 pub const PREFIX_PROMISED: &[u8] = b"promised";
 
+/// The key of the size of the history.
+pub const KEY_SIZE: &[u8] = b"size";
+
+/// The key of the generations.
+pub const KEY_GENERATION: &[u8] = b"generation";
+
+/// The key of the nodes that seals account for.
+pub const KEY_SEEN: &[u8] = b"seen";
+
+/// The key of the nodes that were merged after their compaction.
+pub const KEY_SEEN_LATE: &[u8] = b"seen-late";
+
+/// The first byte of the key of a seal that is not checked yet.
+pub const PREFIX_SEAL: &[u8] = b"z";
+
+/// The first byte of the key of a node's mark.
+pub const PREFIX_MARK: &[u8] = b"u";
+
+/// The first byte of the key of a peer in the roster.
+pub const PREFIX_ROSTER: &[u8] = b"r";
+
 /// Longest row key that is stored. The store accepts 65,535 bytes, and tombstones have a multihash before the row key.
 pub const ROW_KEY_BYTES_MAX: usize = 65_000;
 
 /// The first byte of a row key whose element key is not a CID. No sort key of a CID begins with it.
 const FOREIGN: u8 = 0xff;
 
-/// The number of a node.
+/// The number of a node at this peer. Nodes sort by their generation.
 pub type NodeNumber = u64;
+
+const SERIAL_BITS: u32 = 36;
+const ROLE_BITS: u32 = 3;
+
+/// What the additions of a node mean here.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// They are changes.
+    Change = 0,
+    /// They are copies, of nodes that this peer may lack.
+    Copy = 1,
+    /// They are copies of nodes that are all here. Each counts only as long as an original does.
+    CheckedCopy = 2,
+    /// They repeat additions that missed a compaction.
+    Late = 3,
+    /// Nothing: the node arrived after its generation was forgotten, and only ends walks.
+    Stub = 4,
+}
+
+/// The number of a node.
+#[must_use]
+pub fn node_number(generation: Generation, role: Role, serial: u64) -> NodeNumber {
+    first_number(generation) | (role as u64) << SERIAL_BITS | serial
+}
+
+/// No node of this generation has a lower number.
+#[must_use]
+pub fn first_number(generation: Generation) -> NodeNumber {
+    u64::from(generation) << (SERIAL_BITS + ROLE_BITS)
+}
+
+/// The generation of a node.
+#[must_use]
+pub fn generation_of(number: NodeNumber) -> Generation {
+    (number >> (SERIAL_BITS + ROLE_BITS)) as Generation
+}
+
+/// Whether a node has this role.
+#[must_use]
+pub fn has_role(number: NodeNumber, role: Role) -> bool {
+    (number >> SERIAL_BITS) % (1 << ROLE_BITS) == role as u64
+}
 
 /// The row key for the key of an element.
 #[must_use]

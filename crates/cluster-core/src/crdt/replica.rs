@@ -4,20 +4,32 @@
 //!
 //! As in go-ds-crdt 0.6.8, with one difference on disk: the blocks that a walk still needs are stored with each step,
 //! so that it goes on after a crash. go-ds-crdt forgets them.
+//!
+//! The history is compacted in the same steps: `history` has its state, `copying` fills a new generation, and `forgetting` removes
+//! the earlier ones.
 
 mod builder;
+mod copying;
+mod forgetting;
+mod history;
+mod pages;
+mod pending;
 mod stored;
 
 pub use self::builder::Builder;
+pub use self::history::{Decision, Lead, Progress};
 pub use self::stored::{pin_count, pin_digest, placements, read_digest};
 
+use self::history::{Durable, History};
+use self::pending::Pending;
 use self::stored::{counted_placements, number, read_totals, u64_of};
 use super::delta::{self, Delta, Element, Node};
 use super::keys::{
     KEY_COUNT, KEY_DIGEST, KEY_NEXT, KEY_PLACED, KEY_VERSION, NodeNumber, PREFIX_HEAD, PREFIX_PLACEMENT, PREFIX_WANTED,
-    VERSION, VERSION_REMOVING, block_key, cid_of_key, cid_of_row_key, key_of_cid,
+    Role, VERSION, VERSION_COMPACTED, VERSION_REMOVING, cid_of_key, cid_of_row_key, has_role, key_of_cid,
 };
-use super::set::{Merge, SetChange};
+use super::set::{Merge, SetChange, tombstone};
+use super::stamp::Purpose;
 use crate::pinset::PIN_BYTES_MAX;
 use crate::pinset::derived::Hook;
 use crate::pinset::totals::{self, Totals};
@@ -92,6 +104,10 @@ pub enum Event {
     /// Look for blocks that are missing below the heads. Each event does one part of that work
     /// ([`is_repairing`](Replica::is_repairing)).
     Repair,
+    /// This is what the members allow now.
+    Decided(Decision),
+    /// Do one part of a compaction ([`is_compacting`](Replica::is_compacting)).
+    Compact,
 }
 
 /// What the caller must do, in this order. An [`Effect::Write`] must be durable before local changes are acknowledged,
@@ -108,6 +124,8 @@ pub enum Effect {
     Fetch(Wanted),
     /// A block was invalid and was dropped, for this reason.
     Refused(Cid, String),
+    /// The history before the latest seal is removed.
+    Compacted,
 }
 
 /// A block that a walk needs next.
@@ -137,7 +155,7 @@ pub enum ReplicaError {
     Store(#[from] StoreError),
     /// The store was written by a version that this one does not know.
     #[error(
-        "the pinset uses storage layout version {0}, but this program supports version {VERSION}: use the program \
+        "the pinset uses storage layout version {0}, but this program supports versions up to {VERSION_COMPACTED}: use the program \
          that wrote it, or export the state with that program and import it with this one"
     )]
     UnknownVersion(u8),
@@ -170,6 +188,7 @@ pub struct Replica {
     seen: BTreeSet<Cid>,
     /// The repair that is under way, if there is one.
     repair: Option<Repair>,
+    history: History,
 }
 
 /// A pin that was removed here.
@@ -209,7 +228,7 @@ impl Replica {
     pub fn load(store: &dyn DatastoreRead) -> Result<Self, ReplicaError> {
         if let Some(version) = store.get(Table::CrdtMeta, KEY_VERSION)? {
             match version.first() {
-                Some(&VERSION) => {}
+                Some(&(VERSION | VERSION_COMPACTED)) => {}
                 Some(&VERSION_REMOVING) => return Err(ReplicaError::Removing),
                 other => return Err(ReplicaError::UnknownVersion(other.copied().unwrap_or(0))),
             }
@@ -221,6 +240,7 @@ impl Replica {
             None => read_totals(store)?,
         };
         let mut replica = Self { next_number: number(store, KEY_NEXT)?, totals, has_placements, ..Self::default() };
+        replica.history = History::load(store, replica.next_number)?;
         if !has_placements {
             replica.stale = counted_placements(store)?.into_keys().collect();
         }
@@ -287,7 +307,9 @@ impl Replica {
 
     /// Writes the totals, but only these placements.
     fn put_totals<'a>(&'a self, batch: &mut Batch, placements: impl Iterator<Item = &'a Placement>) {
-        batch.put(Table::CrdtMeta, KEY_VERSION, vec![VERSION]);
+        let version = if self.history.durable.generation == 0 { VERSION } else { VERSION_COMPACTED };
+        batch.put(Table::CrdtMeta, KEY_VERSION, vec![version]);
+        self.history.put_size(batch);
         batch.put(Table::CrdtMeta, KEY_NEXT, self.next_number.to_be_bytes().to_vec());
         batch.put(Table::CrdtMeta, KEY_COUNT, self.totals.pins.to_be_bytes().to_vec());
         batch.put(Table::CrdtMeta, KEY_DIGEST, self.totals.digest.to_bytes().to_vec());
@@ -323,10 +345,14 @@ impl Replica {
             Event::Heads(heads) => step.announced(&heads)?,
             Event::Blocks(blocks) => step.blocks(blocks)?,
             Event::Missing(cid) => step.missing(cid),
-            Event::Rebroadcast => step.rebroadcast(),
-            Event::Greet => step.announce = step.replica.heads.keys().copied().collect(),
+            Event::Rebroadcast => step.rebroadcast()?,
+            Event::Greet => step.announce = step.heads_to_announce()?,
             Event::Repair => step.repair()?,
+            Event::Decided(decision) => step.replica.history.decide(decision),
+            Event::Compact => step.compact()?,
         }
+        let implied = step.merge.take_implied();
+        step.remove_all(implied, Purpose::Change)?;
         step.end(effects);
         Ok(())
     }
@@ -337,8 +363,12 @@ struct Step<'a> {
     replica: &'a mut Replica,
     store: &'a dyn DatastoreRead,
     merge: Merge<'a>,
-    before: (BTreeMap<Cid, u64>, BTreeMap<Cid, Way>),
+    before: (BTreeMap<Cid, u64>, BTreeMap<Cid, Way>, Durable),
+    /// Whether the totals or the size of the history have changed.
     merged: bool,
+    /// The rows that are not written by `merge`, or derived from the replica.
+    rows: Batch,
+    is_compacted: bool,
     changes: Vec<Change>,
     announce: Vec<Cid>,
     fetch: Vec<Wanted>,
@@ -347,14 +377,16 @@ struct Step<'a> {
 
 impl<'a> Step<'a> {
     fn begin(replica: &'a mut Replica, store: &'a dyn DatastoreRead, hook: Hook) -> Self {
-        let before = (replica.heads.clone(), replica.wanted.clone());
-        let merge = Merge::new(store, replica.next_number, hook);
+        let before = (replica.heads.clone(), replica.wanted.clone(), replica.history.durable.clone());
+        let merge = Merge::new(store, replica.next_number, hook, replica.history.floor());
         Self {
             replica,
             store,
             merge,
             before,
             merged: false,
+            rows: Batch::new(),
+            is_compacted: false,
             changes: Vec::new(),
             announce: Vec::new(),
             fetch: Vec::new(),
@@ -368,11 +400,7 @@ impl<'a> Step<'a> {
             match change {
                 LocalChange::Put(cid, value) => {
                     self.replica.unpinned.remove(&cid);
-                    // Pins of other versions can be above the limit, and get new allocations here.
-                    if value.len() > PIN_BYTES_MAX {
-                        self.publish(std::mem::take(&mut pending))?;
-                    }
-                    pending.put(key_of_cid(&cid), value);
+                    self.put(key_of_cid(&cid), value, &mut pending)?;
                 }
                 LocalChange::Remove(cid) => {
                     let key = key_of_cid(&cid);
@@ -391,8 +419,27 @@ impl<'a> Step<'a> {
         self.publish(pending)
     }
 
+    fn put(&mut self, key: String, value: Vec<u8>, pending: &mut Pending) -> Result<(), StoreError> {
+        // Pins of other versions can be above the limit, and get new allocations here.
+        if value.len() > PIN_BYTES_MAX {
+            self.publish(pending.take())?;
+        }
+        pending.put(key, value);
+        Ok(())
+    }
+
     fn publish_if_full(&mut self, pending: &mut Pending) -> Result<(), StoreError> {
-        if pending.bytes < DELTA_BYTES_MAX { Ok(()) } else { self.publish(std::mem::take(pending)) }
+        if pending.is_full() { self.publish(pending.take()) } else { Ok(()) }
+    }
+
+    /// Publishes these tombstones, which are grouped by their keys.
+    fn remove_all(&mut self, tombstones: BTreeMap<String, Vec<Element>>, purpose: Purpose) -> Result<(), StoreError> {
+        let mut pending = Pending::new(purpose);
+        for (key, tombstones) in tombstones {
+            self.remove(key, tombstones, &mut pending)?;
+            self.publish_if_full(&mut pending)?;
+        }
+        self.publish(pending)
     }
 
     /// Adds the removal of a key. A pin that was renewed thousands of times has as many tombstones, and no block may be too
@@ -401,38 +448,55 @@ impl<'a> Step<'a> {
         while tombstones.len() > TOMBSTONES_MAX {
             let rest = tombstones.split_off(TOMBSTONES_MAX);
             pending.remove(key.clone(), tombstones);
-            self.publish(std::mem::take(pending))?;
+            self.publish(pending.take())?;
             tombstones = rest;
         }
         pending.remove(key, tombstones);
         Ok(())
     }
 
-    /// Makes a node of what is pending, on top of all heads.
+    /// Makes a node of what is pending, on top of the heads.
     fn publish(&mut self, pending: Pending) -> Result<(), StoreError> {
-        let Some(mut delta) = pending.into_delta() else { return Ok(()) };
+        let Some((mut delta, purpose)) = pending.into_delta() else { return Ok(()) };
         // What walks have brought so far is higher than the heads. A change is newer than both.
         let walked = self.replica.wanted.values().map(|way| way.height);
         let highest = self.replica.heads.values().copied().chain(walked).max().unwrap_or(0);
         delta.priority = highest.saturating_add(1).min(PRIORITY_MAX);
-        let node = Node { delta, links: self.replica.heads.keys().copied().collect() };
-        let block = node.encode();
-        let cid = delta::cid_of(&block);
-        self.take_in(&cid, block, &node.delta)?;
-        // Another peer can have made the same node, and announced it.
-        self.replica.wanted.remove(&cid);
-        self.replica.heads = BTreeMap::from([(cid, node.delta.priority)]);
-        node.links.into_iter().for_each(|link| self.take_over(link, cid, node.delta.priority));
-        self.replica.seen.insert(cid);
-        self.announce = vec![cid];
-        Ok(())
+        let links = self.heads_to_link()?;
+        self.publish_node(Node { delta, links }, purpose).map(drop)
     }
 
-    fn take_in(&mut self, cid: &Cid, block: Vec<u8>, delta: &Delta) -> Result<(), StoreError> {
-        let changed = self.merge.node(&cid.hash().to_bytes(), block, delta)?;
+    /// Stamps a node, merges it, and makes it a head in place of those that it links to.
+    fn publish_node(&mut self, mut node: Node, purpose: Purpose) -> Result<Cid, StoreError> {
+        node.delta.stamp = self.replica.history.stamp(purpose);
+        let block = node.encode();
+        let cid = delta::cid_of(&block);
+        let number = self.take_in(&cid, block, &node.delta)?;
+        self.mark_own_removals(number, &node.delta);
+        // Another peer can have made the same node, and announced it.
+        self.replica.wanted.remove(&cid);
+        for link in node.links {
+            self.replica.heads.remove(&link);
+            self.take_over(link, cid, node.delta.priority);
+        }
+        self.replica.heads.insert(cid, node.delta.priority);
+        self.replica.seen.insert(cid);
+        self.announce.retain(|head| self.replica.heads.contains_key(head));
+        self.announce.push(cid);
+        Ok(cid)
+    }
+
+    fn take_in(&mut self, cid: &Cid, block: Vec<u8>, delta: &Delta) -> Result<NodeNumber, StoreError> {
+        let place @ (_, role) = self.replica.history.place(&block, delta);
+        let purpose = delta.stamp.as_ref().map(|stamp| &stamp.purpose);
+        let counts = role != Role::Stub && purpose != Some(&Purpose::Cleanup);
+        let nothing = Delta::default();
+        let (number, changed) =
+            self.merge.node(&cid.hash().to_bytes(), block, if counts { delta } else { &nothing }, place)?;
+        self.replica.history.note(*cid, number, delta, &mut self.rows);
         self.merged = true;
         self.changes.extend(changed.into_iter().filter_map(pinset_change));
-        Ok(())
+        Ok(number)
     }
 
     fn announced(&mut self, heads: &[Cid]) -> Result<(), StoreError> {
@@ -465,12 +529,7 @@ impl<'a> Step<'a> {
         for (cid, block) in blocks {
             self.arrived(cid, &block, &mut late)?;
         }
-        let mut pending = Pending::default();
-        for (key, tombstones) in late {
-            self.remove(key, tombstones, &mut pending)?;
-            self.publish_if_full(&mut pending)?;
-        }
-        self.publish(pending)?;
+        self.remove_all(late, Purpose::Change)?;
         // Blocks that were requested on the way down may have arrived in the same event.
         let wanted = &self.replica.wanted;
         self.fetch.retain(|fetch| wanted.contains_key(&fetch.cid));
@@ -488,6 +547,7 @@ impl<'a> Step<'a> {
             self.replica.wanted.remove(&cid);
             return;
         }
+        self.replica.history.note_missing(&cid);
         self.fetch.push(Wanted { cid, most: BELOW_RESUMED });
         if self.replica.heads.insert(root, height).is_none() {
             self.announce.push(root);
@@ -534,14 +594,17 @@ impl<'a> Step<'a> {
                 return Ok(());
             }
         };
-        self.take_in(&cid, block.to_vec(), &node.delta)?;
+        if has_role(self.take_in(&cid, block.to_vec(), &node.delta)?, Role::Stub) {
+            self.replica.history.has_hole |= cid != way.root;
+            self.end_walk(&cid, way);
+            return Ok(());
+        }
         if !self.replica.unpinned.is_empty() {
             for element in &node.delta.elements {
                 let unpinned = cid_of_key(&element.key).and_then(|pin| self.replica.unpinned.get(&pin));
                 let is_earlier = |u: &Unpinned| u.at >= way.since && u.height >= node.delta.priority;
                 if unpinned.is_some_and(is_earlier) {
-                    let id = block_key(&cid.hash().to_bytes());
-                    let tombstone = Element { key: element.key.clone(), id, value: Vec::new() };
+                    let tombstone = tombstone(&element.key, &cid.hash().to_bytes());
                     late.entry(element.key.clone()).or_default().push(tombstone);
                 }
             }
@@ -561,9 +624,18 @@ impl<'a> Step<'a> {
         Ok(())
     }
 
+    /// Ends the walk that has led to this node, because the node is forgotten.
+    fn end_walk(&mut self, cid: &Cid, way: Way) {
+        if *cid != way.root {
+            self.replica.heads.insert(way.root, way.height);
+        }
+    }
+
     /// Continues below a node. Where the walk reaches a known node, its root becomes a head.
     fn descend(&mut self, child: Cid, way: Way) -> Result<(), StoreError> {
-        let processed = self.is_processed(&child)?;
+        let known = self.merge.number_of(&child.hash().to_bytes())?;
+        let processed = known.is_some_and(|(_, processed)| processed);
+        self.replica.history.has_hole |= known.is_some_and(|(number, _)| has_role(number, Role::Stub));
         let Way { root, height: root_height, .. } = way;
         self.take_over(child, root, root_height);
         if self.replica.heads.contains_key(&child) && child != root {
@@ -600,9 +672,10 @@ impl<'a> Step<'a> {
         *total = total.saturating_add(brought);
     }
 
-    fn rebroadcast(&mut self) {
+    fn rebroadcast(&mut self) -> Result<(), StoreError> {
         let seen = std::mem::take(&mut self.replica.seen);
-        self.announce = self.replica.heads.keys().filter(|head| !seen.contains(head)).copied().collect();
+        self.announce = self.heads_to_announce()?.into_iter().filter(|head| !seen.contains(head)).collect();
+        Ok(())
     }
 
     /// Continues the walk through the whole DAG, or begins one. Requests every node that has not been processed.
@@ -617,6 +690,7 @@ impl<'a> Step<'a> {
         {
             nodes += 1;
             match self.merge.number_of(&cid.hash().to_bytes())? {
+                Some((number, _)) if has_role(number, Role::Stub) => self.replica.history.has_hole = true,
                 Some((number, true)) => {
                     if !repair.visited.insert(number) {
                         continue;
@@ -648,7 +722,9 @@ impl<'a> Step<'a> {
         } else if self.merged {
             self.replica.put_totals(&mut batch, changed.placements());
         }
-        let (heads, wanted) = &self.before;
+        let (heads, wanted, durable) = &self.before;
+        batch.changes.extend(self.rows.changes);
+        self.replica.history.put_if_changed(durable, &mut batch);
         write_difference(&mut batch, PREFIX_HEAD, heads, &self.replica.heads, |height| height.to_be_bytes().to_vec());
         write_difference(&mut batch, PREFIX_WANTED, wanted, &self.replica.wanted, |way| {
             [way.height.to_be_bytes().as_slice(), &way.root.to_bytes()].concat()
@@ -664,52 +740,7 @@ impl<'a> Step<'a> {
         }
         effects.extend(self.fetch.into_iter().map(Effect::Fetch));
         effects.extend(self.refused.into_iter().map(|(cid, reason)| Effect::Refused(cid, reason)));
-    }
-}
-
-/// Local changes that go into the next delta.
-#[derive(Default)]
-struct Pending {
-    delta: Delta,
-    /// The position of each key among the additions.
-    keys: BTreeMap<String, usize>,
-    removed: BTreeSet<String>,
-    bytes: usize,
-    /// Whether there has been any change. If so, even an empty delta is published, as in go-ds-crdt.
-    touched: bool,
-}
-
-impl Pending {
-    /// A delta contains each key only once. go-ds-crdt keeps every addition of a batch, so that two replicas can end up
-    /// with different values: the last one in the list after merging, but the greatest one after a recomputation.
-    fn put(&mut self, key: String, value: Vec<u8>) {
-        self.touched = true;
-        if let Some(at) = self.keys.get(&key) {
-            self.delta.elements[*at].value = value;
-            return;
-        }
-        let element = Element { key: key.clone(), id: String::new(), value };
-        self.bytes += element.encoded_len();
-        self.keys.insert(key, self.delta.elements.len());
-        self.delta.elements.push(element);
-    }
-
-    /// As in go-ds-crdt: a removal drops the pending addition of the same key, and refers to the additions in the
-    /// store.
-    fn remove(&mut self, key: String, tombstones: Vec<Element>) {
-        if let Some(at) = self.keys.remove(&key) {
-            self.delta.elements.remove(at);
-            self.keys.values_mut().filter(|other| **other > at).for_each(|other| *other -= 1);
-        }
-        self.touched |= !tombstones.is_empty();
-        if self.removed.insert(key) {
-            self.bytes += tombstones.iter().map(Element::encoded_len).sum::<usize>();
-            self.delta.tombstones.extend(tombstones);
-        }
-    }
-
-    fn into_delta(self) -> Option<Delta> {
-        self.touched.then_some(self.delta)
+        effects.extend(self.is_compacted.then_some(Effect::Compacted));
     }
 }
 

@@ -4,15 +4,36 @@
 //! As in go-ds-crdt 0.6.8, `set.go`: tombstones are applied before elements. Each element of a delta is compared with
 //! the state before that delta; if a delta contains a key twice, the later element counts. Elements whose key is too
 //! long for the store are left out. The reference stores them but never lists them, because no CID is that long.
+//!
+//! A copy stands for the additions of its key in earlier generations, its originals. When these are all removed, the merge removes
+//! the copy too, and the other way round. Its caller publishes tombstones for that. So the set stays the one that go-ds-crdt computes
+//! from the same nodes.
 
 use super::delta::{Delta, Element, Node};
-use super::keys::{NodeNumber, ROW_KEY_BYTES_MAX, block_key};
+use super::keys::{NodeNumber, ROW_KEY_BYTES_MAX, Role, block_key, generation_of, has_role, node_number};
 use super::keys::{Row, cid_of_row_key, is_pin, multihash_of_block_key, row_key, tomb_key};
+use super::stamp::Generation;
 use crate::pinset::derived::Hook;
 use crate::pinset::totals::Changed;
+use bytes::Bytes;
 use cluster_types::Cid;
 use cluster_types::store::{Batch, DatastoreRead, StoreError, Table};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The most bytes of blocks whose additions a merge keeps in memory.
+const DECODED_BYTES_MAX: usize = 8 << 20;
+
+/// The height and the value of an addition. The greatest one wins.
+pub type Addition = (u64, Vec<u8>);
+
+/// How far the history is compacted.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Floor {
+    /// The generations before this one are forgotten, or being forgotten.
+    pub generation: Generation,
+    /// Whether a removal may drop their additions that it meets.
+    pub drops: bool,
+}
 
 /// A change of the pinset that a merge has caused.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,13 +56,19 @@ pub enum SetChange {
 pub struct Merge<'a> {
     store: &'a dyn DatastoreRead,
     rows: BTreeMap<Vec<u8>, Option<Row>>,
-    tombs: BTreeSet<Vec<u8>>,
+    tombs: BTreeMap<Vec<u8>, Generation>,
     numbers: BTreeMap<Vec<u8>, (NodeNumber, bool)>,
     blocks: BTreeMap<NodeNumber, Vec<u8>>,
     next_number: NodeNumber,
     hook: Hook,
     /// The rows that the hook has derived so far.
     derived: Batch,
+    floor: Floor,
+    /// By key, the tombstones for copies whose originals are removed, and for originals whose copy is.
+    implied: BTreeMap<String, Vec<Element>>,
+    /// The height and the values of nodes that were read, and the bytes of their blocks.
+    decoded: BTreeMap<NodeNumber, (u64, BTreeMap<String, Vec<u8>>)>,
+    decoded_bytes: usize,
 }
 
 impl std::fmt::Debug for Merge<'_> {
@@ -53,20 +80,24 @@ impl std::fmt::Debug for Merge<'_> {
 impl<'a> Merge<'a> {
     /// Begins a merge on top of what the store contains.
     #[must_use]
-    pub fn new(store: &'a dyn DatastoreRead, next_number: NodeNumber, hook: Hook) -> Self {
+    pub fn new(store: &'a dyn DatastoreRead, next_number: NodeNumber, hook: Hook, floor: Floor) -> Self {
         Self {
             store,
             rows: BTreeMap::new(),
-            tombs: BTreeSet::new(),
+            tombs: BTreeMap::new(),
             numbers: BTreeMap::new(),
             blocks: BTreeMap::new(),
             next_number,
             hook,
             derived: Batch::new(),
+            floor,
+            implied: BTreeMap::new(),
+            decoded: BTreeMap::new(),
+            decoded_bytes: 0,
         }
     }
 
-    /// The number that the next new node gets.
+    /// The serial number that the next new node gets.
     #[must_use]
     pub fn next_number(&self) -> NodeNumber {
         self.next_number
@@ -87,24 +118,41 @@ impl<'a> Merge<'a> {
         }))
     }
 
-    /// Merges a node: its block, its number and its changes. Returns the changes of the pinset, in order.
+    /// Merges a node: its block, its number and its changes. Returns its number, and the changes of the pinset, in order.
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub fn node(&mut self, multihash: &[u8], block: Vec<u8>, delta: &Delta) -> Result<Vec<SetChange>, StoreError> {
+    pub fn node(
+        &mut self,
+        multihash: &[u8],
+        block: Vec<u8>,
+        delta: &Delta,
+        (generation, role): (Generation, Role),
+    ) -> Result<(NodeNumber, Vec<SetChange>), StoreError> {
         let number = match self.number_of(multihash)? {
             Some((number, _)) => number,
             None => {
                 self.next_number += 1;
-                self.next_number - 1
+                node_number(generation, role, self.next_number - 1)
             }
         };
         self.numbers.insert(multihash.to_vec(), (number, true));
         self.blocks.insert(number, block);
         let mut changes = Vec::new();
-        self.tombstones(delta, &mut changes)?;
+        self.tombstones(delta, generation, &mut changes)?;
         self.elements(multihash, number, delta, &mut changes)?;
-        Ok(changes)
+        Ok((number, changes))
+    }
+
+    /// Takes the tombstones that follow from those that were merged, by key. They must be published with this merge.
+    pub fn take_implied(&mut self) -> BTreeMap<String, Vec<Element>> {
+        std::mem::take(&mut self.implied)
+    }
+
+    /// How many bytes of blocks were read to find values.
+    #[must_use]
+    pub fn decoded_bytes(&self) -> usize {
+        self.decoded_bytes
     }
 
     /// Returns the height of the node whose value an element has. `None` if there is no such element.
@@ -121,12 +169,18 @@ impl<'a> Merge<'a> {
     /// When the store cannot be read.
     pub fn tombstones_for(&mut self, text: &str) -> Result<Vec<Element>, StoreError> {
         let Some(row) = self.row(&row_key(text))? else { return Ok(Vec::new()) };
-        let mut tombs = Vec::with_capacity(row.adders.len());
+        self.tombstones_of(&row.adders, text)
+    }
+
+    /// Returns the tombstones that remove these additions of an element.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn tombstones_of(&self, adders: &[NodeNumber], text: &str) -> Result<Vec<Element>, StoreError> {
+        let mut tombs = Vec::with_capacity(adders.len());
         // Newest first, as in the recorded history of the reference. Readers do not depend on the order.
-        for adder in row.adders.into_iter().rev() {
-            if let Some(multihash) = self.multihash_of(adder)? {
-                tombs.push(Element { key: text.to_owned(), id: block_key(&multihash), value: Vec::new() });
-            }
+        for adder in adders.iter().rev() {
+            tombs.extend(self.multihash_of(*adder)?.map(|multihash| tombstone(text, &multihash)));
         }
         Ok(tombs)
     }
@@ -138,17 +192,15 @@ impl<'a> Merge<'a> {
         Ok(self.store.get(Table::CrdtNodes, &number.to_be_bytes())?.map(|bytes| bytes.to_vec()))
     }
 
-    fn row(&self, key: &[u8]) -> Result<Option<Row>, StoreError> {
+    /// Returns the row of an element.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn row(&self, key: &[u8]) -> Result<Option<Row>, StoreError> {
         if let Some(row) = self.rows.get(key) {
             return Ok(row.clone());
         }
-        match self.store.get(Table::CrdtElements, key)? {
-            None => Ok(None),
-            Some(bytes) => {
-                let damaged = || StoreError::Corrupt(format!("the row of {:?}", cid_of_row_key(key)));
-                Row::decode(&bytes).map(Some).ok_or_else(damaged)
-            }
-        }
+        self.store.get(Table::CrdtElements, key)?.map(|bytes| read_row(key, &bytes)).transpose()
     }
 
     fn set_row(&mut self, key: Vec<u8>, before: Option<&[u8]>, row: Option<Row>) {
@@ -158,7 +210,12 @@ impl<'a> Merge<'a> {
         self.rows.insert(key, row);
     }
 
-    fn tombstones(&mut self, delta: &Delta, changes: &mut Vec<SetChange>) -> Result<(), StoreError> {
+    fn tombstones(
+        &mut self,
+        delta: &Delta,
+        generation: Generation,
+        changes: &mut Vec<SetChange>,
+    ) -> Result<(), StoreError> {
         let mut by_key: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>> = BTreeMap::new();
         let mut order = Vec::new();
         for tomb in &delta.tombstones {
@@ -174,8 +231,15 @@ impl<'a> Merge<'a> {
             by_key.entry(key).or_default().insert(multihash);
         }
         for (key, text) in order {
-            let removed = by_key.remove(&key).unwrap_or_default();
-            self.remove(key, &text, &removed, changes)?;
+            let mut gone = BTreeSet::new();
+            for multihash in by_key.remove(&key).unwrap_or_default() {
+                match self.number_of(&multihash)? {
+                    // No node is merged twice, so this tombstone is not needed again.
+                    Some((number, true)) => drop(gone.insert(number)),
+                    _ => drop(self.tombs.insert(tomb_key(&multihash, &key), generation)),
+                }
+            }
+            changes.extend(self.remove(key, &text, &gone)?);
         }
         Ok(())
     }
@@ -184,47 +248,118 @@ impl<'a> Merge<'a> {
         &mut self,
         key: Vec<u8>,
         text: &str,
-        removed: &BTreeSet<Vec<u8>>,
-        changes: &mut Vec<SetChange>,
-    ) -> Result<(), StoreError> {
-        let mut gone = BTreeSet::new();
-        for multihash in removed {
-            self.tombs.insert(tomb_key(multihash, &key));
-            gone.extend(self.number_of(multihash)?.map(|(number, _)| number));
+        gone: &BTreeSet<NodeNumber>,
+    ) -> Result<Option<SetChange>, StoreError> {
+        let Some(mut row) = self.row(&key)? else { return Ok(None) };
+        if !row.adders.iter().any(|adder| gone.contains(adder)) {
+            return Ok(None);
         }
-        let Some(mut row) = self.row(&key)? else { return Ok(()) };
-        let adders = row.adders.len();
-        row.adders.retain(|adder| !gone.contains(adder));
-        if row.adders.len() == adders {
-            return Ok(());
+        let copies = row.adders.iter().filter(|adder| gone.contains(adder) && self.is_open_copy(**adder));
+        let copy = copies.copied().next_back();
+        let Floor { generation: floor, drops } = self.floor;
+        row.adders.retain(|adder| !gone.contains(adder) && (!drops || generation_of(*adder) >= floor));
+        if let Some(copy) = copy.filter(|copy| !originals(*copy, &row.adders).is_empty())
+            && let Some((_, value)) = self.best_of(&[copy], text)?
+        {
+            self.remove_originals(copy, (text, &value), &mut row)?;
         }
-        match self.best_of(&row.adders, text)? {
-            Some((priority, value)) => {
-                changes.push(SetChange::Put { key: key.clone(), value: value.clone() });
-                self.set_row(key, Some(&row.value), Some(Row { priority, value, adders: row.adders }));
-            }
-            None => {
-                changes.push(SetChange::Removed { key: key.clone() });
-                self.set_row(key, Some(&row.value), None);
-            }
-        }
-        Ok(())
+        self.set_winner(key, text, row).map(Some)
     }
 
-    /// The value that wins if only the additions of these nodes remain.
-    fn best_of(&self, adders: &[NodeNumber], text: &str) -> Result<Option<(u64, Vec<u8>)>, StoreError> {
+    /// Removes the originals of a removed copy from a row: a peer that has just joined knows only the copy. If they have another
+    /// value, one of them came too late for the copy, and they stay. Returns whether they were removed.
+    fn remove_originals(
+        &mut self,
+        copy: NodeNumber,
+        (text, value): (&str, &[u8]),
+        row: &mut Row,
+    ) -> Result<bool, StoreError> {
+        let originals = originals(copy, &row.adders).to_vec();
+        let is_same = self.best_of(&originals, text)?.is_some_and(|(_, best)| best == value);
+        if is_same {
+            let tombstones = self.tombstones_of(&originals, text)?;
+            self.implied.entry(text.to_owned()).or_default().extend(tombstones);
+            row.adders.drain(..originals.len());
+        }
+        Ok(is_same)
+    }
+
+    /// Whether this is a copy whose originals are here, unless they were removed.
+    fn is_open_copy(&self, adder: NodeNumber) -> bool {
+        has_role(adder, Role::CheckedCopy) && generation_of(adder) > self.floor.generation
+    }
+
+    /// Whether this is a copy, and none of these additions is an original of it, or repeats one.
+    fn is_dead_copy(&self, adder: NodeNumber, adders: &[NodeNumber]) -> bool {
+        self.is_open_copy(adder)
+            && originals(adder, adders).is_empty()
+            && !adders.iter().any(|other| has_role(*other, Role::Late))
+    }
+
+    /// Drops additions of an element, which has this row in the store. Returns the change if its value differs afterwards.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn forget(
+        &mut self,
+        (key, text): (Vec<u8>, &str),
+        stored: Row,
+        gone: &[NodeNumber],
+    ) -> Result<Option<SetChange>, StoreError> {
+        let Some(mut row) = self.rows.get(&key).cloned().unwrap_or(Some(stored)) else { return Ok(None) };
+        row.adders.retain(|adder| !gone.contains(adder));
+        let before = row.value.clone();
+        let change = self.set_winner(key, text, row)?;
+        Ok(Some(change).filter(|change| !matches!(change, SetChange::Put { value, .. } if *value == before)))
+    }
+
+    /// Stores a row that has lost additions, with the value of those that remain.
+    fn set_winner(&mut self, key: Vec<u8>, text: &str, mut row: Row) -> Result<SetChange, StoreError> {
+        // The oldest first: a copy can be the original of a later one.
+        while let Some(at) = row.adders.iter().position(|adder| self.is_dead_copy(*adder, &row.adders)) {
+            let tombstones = self.tombstones_of(&[row.adders.remove(at)], text)?;
+            self.implied.entry(text.to_owned()).or_default().extend(tombstones);
+        }
+        let Some((priority, value)) = self.best_of(&row.adders, text)? else {
+            self.set_row(key.clone(), Some(&row.value), None);
+            return Ok(SetChange::Removed { key });
+        };
+        self.set_row(key.clone(), Some(&row.value), Some(Row { priority, value: value.clone(), adders: row.adders }));
+        Ok(SetChange::Put { key, value })
+    }
+
+    /// Returns the addition that wins among those of these nodes.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn best_of(&mut self, adders: &[NodeNumber], text: &str) -> Result<Option<Addition>, StoreError> {
         let mut best = None;
         for adder in adders {
-            let block = match self.blocks.get(adder) {
-                Some(block) => Some(block.clone()),
-                None => self.store.get(Table::CrdtBlocks, &adder.to_be_bytes())?.map(|b| b.to_vec()),
-            };
-            let missing = || StoreError::Corrupt(format!("the block of node {adder}"));
-            let node = Node::decode(&block.ok_or_else(missing)?).map_err(|e| StoreError::Corrupt(e.to_string()))?;
-            let values = node.delta.elements.into_iter().filter(|e| e.key == text).map(|e| e.value);
-            best = best.max(values.max().map(|value| (node.delta.priority, value)));
+            if !self.decoded.contains_key(adder) {
+                self.decode(*adder)?;
+            }
+            let (priority, values) = &self.decoded[adder];
+            best = best.max(values.get(text).map(|value| (*priority, value.clone())));
         }
         Ok(best)
+    }
+
+    fn decode(&mut self, number: NodeNumber) -> Result<(), StoreError> {
+        let block = match self.blocks.get(&number) {
+            Some(block) => block.clone().into(),
+            None => read_block(self.store, number)?,
+        };
+        if (self.decoded_bytes + block.len()) / DECODED_BYTES_MAX > self.decoded_bytes / DECODED_BYTES_MAX {
+            self.decoded.clear();
+        }
+        self.decoded_bytes += block.len();
+        let (delta, mut values) = (read_node(&block)?.delta, BTreeMap::<_, Vec<u8>>::new());
+        for Element { key, value, .. } in delta.elements {
+            let greatest = values.entry(key).or_default();
+            *greatest = value.max(std::mem::take(greatest));
+        }
+        self.decoded.insert(number, (delta.priority, values));
+        Ok(())
     }
 
     fn elements(
@@ -242,10 +377,20 @@ impl<'a> Merge<'a> {
                 continue;
             }
             let tomb = tomb_key(multihash, &key);
-            if self.tombs.contains(&tomb) || self.store.get(Table::CrdtTombs, &tomb)?.is_some() {
+            if self.tombs.contains_key(&tomb) || self.store.get(Table::CrdtTombs, &tomb)?.is_some() {
+                if self.is_open_copy(number)
+                    && let Some(mut row) = self.row(&key)?
+                    && self.remove_originals(number, (&element.key, &element.value), &mut row)?
+                {
+                    changes.push(self.set_winner(key, &element.key, row)?);
+                }
                 continue;
             }
             let row = self.row(&key)?;
+            if self.is_dead_copy(number, row.as_ref().map_or(&[], |row| &row.adders)) {
+                self.implied.entry(element.key.clone()).or_default().push(tombstone(&element.key, multihash));
+                continue;
+            }
             let existed = row.as_ref().map(|row| row.value.clone());
             let current =
                 before.entry(key.clone()).or_insert_with(|| row.as_ref().map(|r| (r.priority, r.value.clone())));
@@ -282,11 +427,36 @@ impl<'a> Merge<'a> {
                 None => batch.delete(Table::CrdtElements, key),
             }
         }
-        for tomb in self.tombs {
-            batch.put(Table::CrdtTombs, tomb, Vec::new());
+        for (tomb, generation) in self.tombs {
+            let row = if generation == 0 { Vec::new() } else { generation.to_be_bytes().to_vec() };
+            batch.put(Table::CrdtTombs, tomb, row);
         }
         (batch, changed)
     }
+}
+
+/// Those of these additions, in ascending order, that are of earlier generations than this copy.
+fn originals(copy: NodeNumber, adders: &[NodeNumber]) -> &[NodeNumber] {
+    &adders[..adders.partition_point(|adder| generation_of(*adder) < generation_of(copy))]
+}
+
+/// The tombstone for the addition of this key by the node with this multihash.
+pub(super) fn tombstone(text: &str, multihash: &[u8]) -> Element {
+    Element { key: text.to_owned(), id: block_key(multihash), value: Vec::new() }
+}
+
+pub(super) fn read_row(key: &[u8], bytes: &[u8]) -> Result<Row, StoreError> {
+    Row::decode(bytes).ok_or_else(|| StoreError::Corrupt(format!("the row of {:?}", cid_of_row_key(key))))
+}
+
+pub(super) fn read_block(store: &dyn DatastoreRead, number: NodeNumber) -> Result<Bytes, StoreError> {
+    let block = store.get(Table::CrdtBlocks, &number.to_be_bytes())?;
+    block.ok_or_else(|| StoreError::Corrupt(format!("the block of node {number}")))
+}
+
+/// Decodes a block of the store, which was valid when it arrived.
+pub(super) fn read_node(block: &[u8]) -> Result<Node, StoreError> {
+    Node::decode(block).map_err(|error| StoreError::Corrupt(error.to_string()))
 }
 
 /// Adds the rows that translate between a node's multihash and its number.

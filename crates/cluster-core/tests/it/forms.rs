@@ -18,7 +18,7 @@ fn element() -> impl Strategy<Value = Element> {
 fn node() -> impl Strategy<Value = Node> {
     let delta = (vec(element(), 0..4), vec(element(), 0..4), any::<u64>());
     (delta, vec(cid(), 0..5)).prop_map(|((elements, tombstones, priority), links)| Node {
-        delta: Delta { elements, tombstones, priority },
+        delta: Delta { elements, tombstones, priority, stamp: None },
         links,
     })
 }

@@ -1,5 +1,6 @@
 //! Tests the state machines with recorded histories and in simulations.
 
+mod compaction;
 mod derived;
 mod forms;
 mod fuzz;

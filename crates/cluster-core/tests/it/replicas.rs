@@ -103,7 +103,7 @@ impl World {
                     peer.wanted.insert(wanted.cid);
                 }
                 Effect::Announce(heads) => announce = heads,
-                Effect::Changed(_) => {}
+                Effect::Changed(_) | Effect::Compacted => {}
                 Effect::Refused(cid, reason) => panic!("{cid} was refused: {reason}"),
             }
         }

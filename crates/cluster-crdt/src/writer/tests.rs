@@ -18,6 +18,13 @@ fn writer(store: &Arc<dyn Datastore>) -> (Writer, mpsc::Sender<Order>, mpsc::Unb
         outbound: Outbound { announce: Arc::default(), fetch },
         grouping: None,
         metrics: Arc::default(),
+        compacting: Compacting::load(
+            &**store,
+            PeerId::random(),
+            crate::CrdtConfig::default().compaction(Duration::ZERO),
+            Arc::default(),
+        )
+        .expect("loaded"),
     });
     (writer.expect("opened"), queue, fetched)
 }

@@ -59,6 +59,7 @@ async fn the_crdt_meets_the_contract() {
         pubsub: Arc::clone(&port) as Arc<dyn PubSub>,
         exchange: port,
         members: Arc::new(BTreeSet::new),
+        ping_interval: std::time::Duration::ZERO,
         metrics: Arc::default(),
     };
     let config = CrdtConfig { trusted_peers: Vec::new(), ..CrdtConfig::default() };

@@ -411,6 +411,10 @@ impl Consensus for RaftConsensus {
         running.log.disk.unless_failing(running.runtime.enter(self.catch_up(&running))).await?
     }
 
+    fn disk_bytes(&self) -> u64 {
+        self.parts.store.disk_bytes()
+    }
+
     async fn clean(&self) -> Result<(), ConsensusError> {
         if self.running().is_ok() {
             return Err(ConsensusError::Unsupported("consensus component is not shutdown".into()));

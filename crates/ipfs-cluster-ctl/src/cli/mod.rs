@@ -125,9 +125,11 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: Option<Health>,
     },
-    /// Inspect the pinset of the contacted peer
-    #[command(subcommand, arg_required_else_help = true)]
-    State(State),
+    /// Show the size of the contacted peer's pinset, and the state of compaction
+    State {
+        #[command(subcommand)]
+        command: Option<State>,
+    },
     /// Manage IPFS daemon
     #[command(subcommand, arg_required_else_help = true)]
     Ipfs(Ipfs),

@@ -2,6 +2,7 @@
 
 pub(crate) mod dot;
 pub(crate) mod human;
+mod state;
 mod table;
 mod text;
 

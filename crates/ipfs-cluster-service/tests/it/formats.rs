@@ -1,10 +1,11 @@
 //! Folders that earlier versions have written must open without loss. `data/formats` has one for each version of the
-//! layouts and each
-//! consensus: a peer with an embedded node, two files, and a pin whose content was never found. The CRDT peer was killed.
+//! layouts and each consensus: a peer with an embedded node, two files, and a pin whose content was never found. The CRDT peer was killed.
 //! `pins.json` in each is the list that the earlier version returned.
 
+use crate::compaction::{churn, eager, history_is, is_compact};
 use crate::embedded::get;
 use crate::peer::{Peer, use_own_ports};
+use crate::place::read;
 use serde_json::Value;
 use std::path::Path;
 
@@ -22,6 +23,10 @@ fn values(text: &str) -> Vec<Value> {
 fn opens_whole(name: &str) {
     let home = tempfile::tempdir().expect("home");
     unpack(name, home.path());
+    is_whole(&home);
+}
+
+fn is_whole(home: &tempfile::TempDir) {
     let before = values(&std::fs::read_to_string(home.path().join("pins.json")).expect("there"));
     assert_eq!(before.len(), 3);
 
@@ -49,4 +54,27 @@ fn proc_a_crdt_folder_of_version_1_opens_without_loss() {
 #[test]
 fn proc_a_raft_folder_of_version_1_opens_without_loss() {
     opens_whole("1-raft.tar.gz");
+}
+
+/// It was killed after a compaction, while the next generation was open.
+#[test]
+fn proc_a_crdt_folder_of_version_2_opens_without_loss() {
+    opens_whole("2-crdt.tar.gz");
+}
+
+#[test]
+fn proc_a_crdt_folder_of_version_1_is_compacted_without_loss() {
+    let home = tempfile::tempdir().expect("home");
+    unpack("1-crdt.tar.gz", home.path());
+    let mut file = read(home.path().join("service.json"));
+    eager(&mut file);
+    std::fs::write(home.path().join("service.json"), file.to_string()).expect("written");
+    let mut peer = Peer::start(home.path());
+    assert_eq!(history_is(&peer, |history| history.entries > 0).generation, 0);
+
+    churn(&peer);
+    history_is(&peer, is_compact);
+    peer.kill();
+
+    is_whole(&home);
 }

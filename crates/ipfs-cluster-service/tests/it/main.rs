@@ -2,6 +2,7 @@
 
 mod adds;
 mod clients;
+mod compaction;
 mod content;
 mod crash;
 mod crdt_cluster;

@@ -1,5 +1,6 @@
 //! Makes the replica of a whole pinset at once, for an import.
 
+use super::history::entries;
 use super::{DELTA_BYTES_MAX, Replica, write_difference};
 use crate::crdt::delta::{Delta, Element, Node, cid_of};
 use crate::crdt::keys::{PREFIX_HEAD, Row, key_of_cid};
@@ -49,9 +50,11 @@ impl Builder {
 
     fn node(&mut self) -> Batch {
         let (cids, elements) = (std::mem::take(&mut self.cids), std::mem::take(&mut self.elements));
-        let Replica { heads, next_number, totals, .. } = &mut self.replica;
+        let Replica { heads, next_number, totals, history, .. } = &mut self.replica;
         let (number, priority) = (*next_number, *next_number + 1);
-        let delta = Delta { elements, tombstones: Vec::new(), priority };
+        // Without a stamp, so that peers that import the same pins have the same nodes.
+        let delta = Delta { elements, priority, ..Delta::default() };
+        history.entries += entries(&delta);
         let node = Node { delta, links: heads.keys().copied().collect() };
         let block = node.encode();
         let head = cid_of(&block);

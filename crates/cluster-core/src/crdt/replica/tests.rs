@@ -157,7 +157,7 @@ fn elements_with_oversized_keys_are_skipped_and_the_others_merged() {
     let long = "k".repeat(usize::from(u16::MAX));
     let tombstone = Element { key: long.clone(), id: block_key(&pinned.hash().to_bytes()), value: Vec::new() };
     let elements = vec![element(long), element(key_of_cid(&pinned))];
-    let delta = Delta { elements, tombstones: vec![tombstone], priority: 1 };
+    let delta = Delta { elements, tombstones: vec![tombstone], priority: 1, stamp: None };
     let block = Node { delta, links: Vec::new() }.encode();
     let cid = delta::cid_of(&block);
 

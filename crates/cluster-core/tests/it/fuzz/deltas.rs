@@ -1,9 +1,12 @@
 //! Checks that hold for a replica, whatever other peers send. The programs in `fuzz/` use this file too.
 
+use cluster_core::crdt::agreement::Report;
 use cluster_core::crdt::delta::{cid_of, decode_heads, encode_heads};
 use cluster_core::crdt::keys::is_pin;
 use cluster_core::crdt::replica::{pin_count, pin_digest, read_digest};
-use cluster_core::crdt::{Effect, Event, Node, Replica};
+use cluster_core::crdt::seen::Seen;
+use cluster_core::crdt::stamp::{Purpose, Stamp};
+use cluster_core::crdt::{Delta, Effect, Event, Node, Replica};
 use cluster_datastore::MemoryStore;
 use cluster_types::store::{Datastore, DatastoreRead, Table};
 use serde_json::Value;
@@ -18,16 +21,33 @@ static HISTORY: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     nodes.map(|node| hex::decode(node["block_hex"].as_str().expect("a block")).expect("hexadecimal")).collect()
 });
 
-/// Blocks and an announcement of heads.
+/// Blocks, an announcement of heads and a report.
 pub(crate) fn samples() -> Vec<Vec<u8>> {
     let heads: Vec<_> = HISTORY.iter().map(|block| cid_of(block)).collect();
-    [&HISTORY[..], &[encode_heads(&heads)]].concat()
+    [&HISTORY[..], &[encode_heads(&heads), Report::default().encode()], &stamped()].concat()
 }
 
-/// Panics if these bytes, as an announcement or as a block, are read wrongly or make a replica inconsistent.
+/// The first block of the history, with each kind of stamp.
+fn stamped() -> Vec<Vec<u8>> {
+    let (node, mut seen) = (Node::decode(&HISTORY[0]).expect("a node"), Seen::default());
+    let with = |purpose| {
+        let stamp = Some(Stamp { generation: 1, author: 7, sequence: 3, purpose });
+        Node { delta: Delta { stamp, ..node.delta.clone() }, links: Vec::new() }
+    };
+    seen.insert(&HISTORY[0], &node.delta);
+    seen.insert(&[], &with(Purpose::Change).delta);
+    let purposes =
+        [Purpose::Copy(9), Purpose::Late, Purpose::Cleanup, Purpose::Merged(seen.clone()), Purpose::Seal(seen)];
+    purposes.into_iter().map(|purpose| with(purpose).encode()).collect()
+}
+
+/// Panics if these bytes, as an announcement, a report or a block, are read wrongly or make a replica inconsistent.
 pub(crate) fn check(bytes: &[u8]) {
     if let Ok(heads) = decode_heads(bytes) {
         assert_eq!(decode_heads(&encode_heads(&heads)), Ok(heads));
+    }
+    if let Ok(report) = Report::decode(bytes) {
+        assert_eq!(Report::decode(&report.encode()), Ok(report));
     }
     let Ok(node) = Node::decode(bytes) else { return };
     assert_eq!(Node::decode(&node.encode()), Ok(node));
@@ -38,6 +58,11 @@ pub(crate) fn check(bytes: &[u8]) {
         let cid = cid_of(block);
         step(&mut replica, &store, Event::Heads(vec![cid]));
         step(&mut replica, &store, Event::Blocks(vec![(cid, block.to_vec().into())]));
+    }
+    // The block may be a seal.
+    replica.sign(b"fuzzing");
+    while replica.is_compacting() {
+        step(&mut replica, &store, Event::Compact);
     }
     assert_eq!(Replica::load(&store).expect("loaded").heads(), replica.heads(), "the stored heads differ");
     assert_eq!(pin_digest(&store), read_digest(&store), "the digest does not match the pins");

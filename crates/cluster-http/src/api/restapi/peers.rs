@@ -152,6 +152,10 @@ pub(super) async fn indexes(api: &RestApi) -> Answer {
     answer::object(api.rpc.call::<Cluster::Indexes>(Target::Local, ()).await)
 }
 
+pub(super) async fn state(api: &RestApi) -> Answer {
+    answer::object(api.rpc.call::<Cluster::StateInfo>(Target::Local, ()).await)
+}
+
 pub(super) async fn state_digest(api: &RestApi) -> Answer {
     answer::object(api.rpc.call::<Cluster::StateDigest>(Target::Local, ()).await)
 }

@@ -48,6 +48,7 @@ table::routes! {
     Ready: GET [Is("health"), Is("ready")] ANYONE,
     Page: GET [Is("")] ANYONE,
     OpenApi: GET [Is("openapi.json")] READ,
+    State: GET [Is("state")] READ,
     StateDigest: GET [Is("state"), Is("digest")] READ,
     Explain: GET [Is("pins"), Any, Is("explain")] READ,
     ClusterHealth: GET [Is("health"), Is("cluster")] READ,

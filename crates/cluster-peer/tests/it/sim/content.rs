@@ -97,7 +97,15 @@ impl World {
         let raft = (kind == Kind::Raft).then(|| raft::random_config(count, &chance));
         let rebroadcast_interval = cluster_crdt::CrdtConfig::default().rebroadcast_interval;
         let (repins, embeds) = (chance.below(2) == 0, seed % EMBEDDED_EVERY == 1);
-        let setup = Setup { raft, rebroadcast_interval, repins, embeds, heedless, ..setup(min, max) };
+        let setup = Setup {
+            raft,
+            rebroadcast_interval,
+            compacts: seed.is_multiple_of(3),
+            repins,
+            embeds,
+            heedless,
+            ..setup(min, max)
+        };
         let cluster = Cluster::from_seed(seed, vec![setup.clone(); count]);
         let shelves = Shelves::default();
         cluster.peers.iter().for_each(|peer| shelves.add(peer.id, &peer.daemon));

@@ -50,6 +50,8 @@ pub(super) struct Setup {
     pub(super) join: Vec<PeerId>,
     /// Whether crdt collects changes for a while.
     pub(super) batches: bool,
+    /// Whether crdt compacts its history after a few changes.
+    pub(super) compacts: bool,
     /// Whether the peer has an embedded node instead of a daemon.
     pub(super) embeds: bool,
     pub(super) factor_min: i32,
@@ -75,6 +77,7 @@ pub(super) fn setup(factor_min: i32, factor_max: i32) -> Setup {
         raft: None,
         join: Vec::new(),
         batches: false,
+        compacts: false,
         embeds: false,
         factor_min,
         factor_max,
@@ -341,6 +344,9 @@ impl Peer {
             repair_interval: GoDuration::from_secs(60),
             ..CrdtConfig::default()
         };
+        if self.setup.compacts {
+            config.compact_after = 4;
+        }
         if self.setup.batches {
             (config.batching.max_batch_size, config.batching.max_batch_age) = (3, GoDuration::from_secs(4));
         }
@@ -353,6 +359,7 @@ impl Peer {
             pubsub: Arc::clone(port) as Arc<dyn PubSub>,
             exchange: Arc::clone(port) as Arc<dyn BlockExchange>,
             members: Arc::new(move || monitor.senders("ping")),
+            ping_interval: self.setup.ping_interval.get(),
             metrics: Arc::default(),
         };
         Arc::new(CrdtConsensus::new(config, parts).expect("names of peers"))

@@ -56,8 +56,16 @@ impl World {
         let (factor_min, factor_max) = [(-1, -1), (1, 2), (2, 2), (2, 3)][chance.place(4)];
         let repins = factor_min > 0 && chance.below(2) == 0;
         let raft = (kind == Kind::Raft).then(|| raft::random_config(count, &chance));
-        let mut setups =
-            vec![Setup { raft, repins, batches: chance.one_in(5), ..setup(factor_min, factor_max) }; count];
+        let mut setups = vec![
+            Setup {
+                raft,
+                repins,
+                batches: chance.one_in(5),
+                compacts: seed.is_multiple_of(2),
+                ..setup(factor_min, factor_max)
+            };
+            count
+        ];
         // Not by chance, so that the histories without a stranger do not depend on this.
         let stranger = (kind == Kind::Crdt && seed % 4 == 3).then_some(count);
         if stranger.is_some() {

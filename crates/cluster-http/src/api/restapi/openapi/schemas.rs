@@ -8,6 +8,15 @@ pub(super) fn schemas() -> Value {
     let maybe_texts = || json!({"type": ["array", "null"], "items": {"type": "string"}});
     let object = |properties: Value| json!({"type": "object", "properties": properties});
     let map = |values: Value| json!({"type": ["object", "null"], "additionalProperties": values});
+    let time = || json!({"type": "string", "format": "date-time"});
+    let history = object(json!({
+        "entries": {"type": "integer"}, "compacts_at": {"type": "integer"}, "generation": {"type": "integer"},
+        "stage": {"enum": ["idle", "comparing", "copying", "removing"]}, "pins_done": {"type": "integer"},
+        "waits_for": {"type": "array", "items": object(json!({
+            "peer": text(), "last_seen": time(), "until": {"oneOf": [time(), {"type": "null"}]},
+            "reason": {"enum": ["earlier_version", "absent", "no_majority", "no_report", "waits", "upgraded", "switched_off"]},
+        }))},
+    }));
     let waiting = || {
         let item = object(json!({"reason": text(), "pins": {"type": "integer"}, "example": text()}));
         json!({"type": "array", "items": item})
@@ -88,6 +97,9 @@ pub(super) fn schemas() -> Value {
             "bytes_done": {"type": "integer"}, "bytes_per_second": {"type": "integer"},
             "seconds_left": {"type": ["integer", "null"]},
             "waiting": waiting(),
+        })),
+        "StateInfo": object(json!({
+            "pins": {"type": "integer"}, "disk_bytes": {"type": "integer"}, "history": {"oneOf": [history, {"type": "null"}]},
         })),
         "StateDigest": object(json!({"pins": {"type": "integer"}, "digest": text(), "behind_seconds": {"type": "integer"}})),
         "MetricName": text(),

@@ -1,0 +1,503 @@
+//! Removes the generations before a seal, once all nodes below the seal are here.
+//!
+//! A peer that took part in the compaction only drops rows. One that missed it may have nodes that the seal does not account for.
+//! It makes their changes again, in the new generation. Each step stores how far it got, so a restart loses no work.
+//!
+//! ```text
+//! forgetting: 1 stage │ 2 next number │ 3 last key │ 4 real copies │ 5 has nodes │ 6 has kept nodes │ 7 unseen nodes
+//!             │ 8 has gaps
+//! ```
+
+use super::copying::Survey;
+use super::history::entries;
+use super::pages::{self, PAGE_BYTES, StoredElement, StoredNode};
+use super::{Pending, Step, Way, pinset_change};
+use crate::crdt::delta::{Delta, Element, Node};
+use crate::crdt::keys::{KEY_SEEN, KEY_SEEN_LATE, PREFIX_MARK, PREFIX_SEAL};
+use crate::crdt::keys::{NodeNumber, Role, first_number, generation_of, has_role, multihash_of_block_key, row_key};
+use crate::crdt::seen::Seen;
+use crate::crdt::set::{read_block, read_node};
+use crate::crdt::stamp::{Generation, Purpose, Stamp};
+use cluster_types::Cid;
+use cluster_types::protobuf::{Malformed, Reader, Value, Writer};
+use cluster_types::store::{StoreError, Table};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The height of a late addition that must lose against any other one, even a copy.
+const HIDDEN: u64 = 0;
+
+/// A walk through the nodes below a seal, to find those that are missing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Check {
+    waiting: Vec<Cid>,
+    visited: BTreeSet<NodeNumber>,
+    /// The height and the stamp of the seal, once it is read.
+    seal: Option<(u64, Stamp)>,
+    /// Whether the last of `waiting` is not here.
+    is_stuck: bool,
+    /// Whether no peer has it.
+    is_hopeless: bool,
+}
+
+/// How far the generations before the floor are forgotten.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Forgetting {
+    stage: Stage,
+    /// The next node, or the last row, of this stage.
+    next: NodeNumber,
+    key: Vec<u8>,
+    /// Unseen copies up to this generation count as additions: they come from a cluster with another history. The originals of
+    /// later ones are here, or the seal accounts for them.
+    real_copies: Generation,
+    has_nodes: bool,
+    has_kept: bool,
+    /// Whether some nodes of these generations never arrived.
+    has_gaps: bool,
+    /// The stamped nodes that the seal does not account for.
+    unseen: Seen,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+enum Stage {
+    /// Finds the nodes that the seal does not account for, and repeats their removals.
+    #[default]
+    Review,
+    /// Repeats the removals that this peer made in the new generation before their copies arrived.
+    OwnRemovals,
+    /// Repeats the additions that were not accounted for, and drops all old ones from the elements.
+    Elements,
+    /// Deletes the nodes.
+    Nodes,
+    /// Deletes their tombstones.
+    Tombstones,
+}
+
+const STAGES: [Stage; 5] = [Stage::Review, Stage::OwnRemovals, Stage::Elements, Stage::Nodes, Stage::Tombstones];
+
+/// What is special about a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mark {
+    /// This peer wrote it while a generation was open, and it has removals.
+    OwnRemovals = 1,
+    /// The seal does not account for it. Other peers ignore it, so its changes are made again.
+    Unseen = 2,
+    /// The same, but it has no stamp. Other peers merge it as it is, so it stays.
+    Kept = 3,
+}
+
+type LateValue = (Vec<u8>, bool);
+
+/// Tombstones, by their keys.
+type Removals = BTreeMap<String, Vec<Element>>;
+
+impl Step<'_> {
+    pub(super) fn mark_own_removals(&mut self, number: NodeNumber, delta: &Delta) {
+        if self.replica.history.is_open() && !delta.tombstones.is_empty() {
+            self.set_mark(number, Mark::OwnRemovals);
+        }
+    }
+
+    /// Continues the check of a seal, and carries the seal out if nothing is missing.
+    pub(super) fn check(&mut self, seal: Cid) -> Result<(), StoreError> {
+        let Some(mut check) = self.replica.history.seals.remove(&seal) else { return Ok(()) };
+        let (floor, mut bytes) = (self.replica.history.durable.floor, 0);
+        for _ in 0..self.replica.history.page_rows() {
+            let is_needed = check.seal.as_ref().is_none_or(|(_, stamp)| stamp.generation >= floor);
+            let Some(cid) = check.waiting.last().copied().filter(|_| is_needed && bytes < PAGE_BYTES) else { break };
+            let Some((number, true)) = self.merge.number_of(&cid.hash().to_bytes())? else {
+                check.is_stuck = true;
+                if let Some((height, _)) = check.seal.as_ref().filter(|_| !self.replica.wants(&cid)) {
+                    self.want(cid, Way { root: seal, height: *height, since: 0 });
+                }
+                break;
+            };
+            check.waiting.pop();
+            if !has_role(number, Role::Stub) && check.visited.insert(number) {
+                let block = read_block(self.store, number)?;
+                bytes += block.len();
+                let node = read_node(&block)?;
+                check.waiting.extend(node.links);
+                check.seal = check.seal.or(node.delta.stamp.map(|stamp| (node.delta.priority, stamp)));
+            }
+        }
+        match check.seal.as_ref().map(|(_, stamp)| stamp).filter(|stamp| stamp.generation >= floor) {
+            Some(stamp) if check.waiting.is_empty() => self.carry_out(stamp),
+            Some(_) => {
+                self.replica.history.seals.insert(seal, check);
+                return Ok(());
+            }
+            None => {} // It is forgotten itself.
+        }
+        self.rows.delete(Table::CrdtMeta, [PREFIX_SEAL, &seal.to_bytes()].concat());
+        Ok(())
+    }
+
+    fn carry_out(&mut self, stamp: &Stamp) {
+        let history = &mut self.replica.history;
+        match &stamp.purpose {
+            Purpose::Seal(seen) => {
+                if stamp.generation > history.durable.floor {
+                    let real_copies = if seen.covers(&history.seen) { 0 } else { history.durable.floor };
+                    history.durable.forgetting = Some(Forgetting { real_copies, ..Forgetting::default() });
+                    (history.durable.floor, history.has_hole) = (stamp.generation, false);
+                    (history.survey, history.copying, history.pins_done) = (Survey::default(), None, 0);
+                    // Those that wait for a node may be forgotten now.
+                    history.seals.values_mut().for_each(Check::retry);
+                }
+                history.seen.extend(seen);
+                self.rows.put(Table::CrdtMeta, KEY_SEEN, history.seen.encode());
+                if history.seen.covers(&history.seen_late) {
+                    history.seen_late = Seen::default();
+                }
+            }
+            Purpose::Merged(seen) => history.seen_late.extend(seen),
+            _ => {}
+        }
+        self.rows.put(Table::CrdtMeta, KEY_SEEN_LATE, history.seen_late.encode());
+    }
+
+    /// Does the next page of the current stage.
+    pub(super) fn forget(&mut self) -> Result<(), StoreError> {
+        let Some(mut at) = self.replica.history.durable.forgetting.clone() else { return Ok(()) };
+        let goes_on = match at.stage {
+            Stage::Review => self.review(&mut at)?,
+            Stage::OwnRemovals => self.review_own_removals(&mut at)?,
+            Stage::Elements => at.has_nodes && self.sweep(&mut at)?,
+            Stage::Nodes => self.delete_nodes(&mut at)?,
+            // A kept node may have removed additions that are still to come.
+            Stage::Tombstones => !at.has_kept && self.delete_tombstones(&mut at)?,
+        };
+        if !goes_on && at.stage == Stage::Elements && !at.unseen.is_empty() && !at.has_gaps {
+            // Other peers that were away may have the same nodes. If this one had gaps, they know better what these mean.
+            self.publish(Pending::empty(Purpose::Merged(at.unseen.clone())))?;
+        }
+        let next = STAGES.get(at.stage as usize + 1);
+        self.replica.history.durable.forgetting = match next {
+            _ if goes_on => Some(at),
+            Some(stage) => Some(Forgetting { stage: *stage, next: 0, key: Vec::new(), ..at }),
+            None => None,
+        };
+        self.is_compacted = !goes_on && next.is_none();
+        Ok(())
+    }
+
+    fn old_numbers(&self, from: NodeNumber) -> std::ops::Range<NodeNumber> {
+        from..first_number(self.replica.history.durable.floor)
+    }
+
+    /// Like the other stages, this returns whether there was a page.
+    fn review(&mut self, at: &mut Forgetting) -> Result<bool, StoreError> {
+        let page = pages::nodes(self.store, self.old_numbers(at.next), self.replica.history.page_rows())?;
+        let mut removals = Removals::new();
+        for stored @ StoredNode { number, node, .. } in &page {
+            (at.next, at.has_nodes, self.merged) = (number + 1, true, true);
+            let mark = self.classify(stored, at);
+            if mark.is_some() || !node.delta.tombstones.is_empty() && self.mark(*number)?.is_some() {
+                self.translate(&node.delta, &mut removals)?;
+            }
+            if mark == Some(Mark::Unseen) {
+                // They may name additions that other peers keep.
+                for tombstone in &node.delta.tombstones {
+                    removals.entry(tombstone.key.clone()).or_default().push(tombstone.clone());
+                }
+            }
+            mark.into_iter().for_each(|mark| self.set_mark(*number, mark));
+            if mark == Some(Mark::Kept) {
+                at.has_kept = true;
+                self.replica.history.has_hole = true; // Most likely.
+                continue;
+            }
+            let history = &mut self.replica.history;
+            history.entries = history.entries.saturating_sub(entries(&node.delta));
+            for link in &node.links {
+                at.has_gaps |= self.replica.wants(link);
+                self.cut_link(link, mark.is_some())?;
+            }
+        }
+        self.remove_all(removals, Purpose::Change)?;
+        Ok(!page.is_empty())
+    }
+
+    /// `None`: the node can simply be dropped.
+    fn classify(&self, StoredNode { number, block, node }: &StoredNode, at: &mut Forgetting) -> Option<Mark> {
+        if has_role(*number, Role::Stub) || self.replica.history.has_seen(block, &node.delta) {
+            return None;
+        }
+        let Some(stamp) = &node.delta.stamp else { return Some(Mark::Kept) };
+        at.unseen.insert(block, &node.delta);
+        let is_spare = match stamp.purpose {
+            Purpose::Copy(_) => stamp.generation > at.real_copies,
+            ref purpose => *purpose == Purpose::Cleanup,
+        };
+        (!is_spare).then_some(Mark::Unseen)
+    }
+
+    /// Gives up the link of a node that is dropped. A node below it that stays becomes a head.
+    fn cut_link(&mut self, link: &Cid, may_stay: bool) -> Result<(), StoreError> {
+        if let Some(way) = self.replica.wanted.remove(link) {
+            self.end_walk(link, way);
+        }
+        if may_stay && let Some((number, true)) = self.merge.number_of(&link.hash().to_bytes())? {
+            let block = read_block(self.store, number)?;
+            let delta = read_node(&block)?.delta;
+            if delta.stamp.is_none() && !self.replica.history.has_seen(&block, &delta) {
+                self.replica.heads.insert(*link, delta.priority);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds tombstones for the copies of what this delta has removed. A copy is recognized by its value.
+    fn translate(&mut self, delta: &Delta, removals: &mut Removals) -> Result<(), StoreError> {
+        if delta.stamp.as_ref().is_some_and(|stamp| stamp.purpose == Purpose::Cleanup) {
+            return Ok(());
+        }
+        let floor = self.replica.history.durable.floor;
+        for Element { key: text, id, .. } in &delta.tombstones {
+            let adders = self.merge.row(&row_key(text))?.map(|row| row.adders).unwrap_or_default();
+            let (mut old, mut copies): (Vec<_>, Vec<_>) =
+                adders.into_iter().partition(|adder| generation_of(*adder) < floor);
+            copies.retain(|adder| has_role(*adder, Role::Copy) || has_role(*adder, Role::Late));
+            let Some(multihash) = multihash_of_block_key(id).filter(|_| !copies.is_empty()) else { continue };
+            let Some((removed, true)) = self.merge.number_of(&multihash)? else { continue };
+            let Some((_, value)) = self.merge.best_of(&[removed], text)? else { continue };
+            // A copy may also stand for an equal addition that nobody has removed.
+            old.retain(|adder| has_role(*adder, Role::Change) || generation_of(*adder) <= generation_of(removed));
+            if self.with_value(&old, text, &value)?.is_empty() {
+                let copies = self.with_value(&copies, text, &value)?;
+                let tombstones = self.merge.tombstones_of(&copies.into_keys().collect::<Vec<_>>(), text)?;
+                removals.entry(text.clone()).or_default().extend(tombstones);
+            }
+        }
+        Ok(())
+    }
+
+    /// Those of these nodes that have added this value, with their heights.
+    fn with_value(
+        &mut self,
+        adders: &[NodeNumber],
+        text: &str,
+        value: &[u8],
+    ) -> Result<BTreeMap<NodeNumber, u64>, StoreError> {
+        let mut found = BTreeMap::new();
+        for adder in adders {
+            let equal = self.merge.best_of(&[*adder], text)?.filter(|(_, added)| added == value);
+            found.extend(equal.map(|(height, _)| (*adder, height)));
+        }
+        Ok(found)
+    }
+
+    fn review_own_removals(&mut self, at: &mut Forgetting) -> Result<bool, StoreError> {
+        let (floor, most) = (self.replica.history.durable.floor, self.replica.history.page_rows());
+        let numbers = at.next.max(first_number(floor))..NodeNumber::MAX;
+        let page = pages::numbered(self.store, (Table::CrdtMeta, PREFIX_MARK), numbers, most)?;
+        let (mut removals, mut bytes) = (Removals::new(), 0);
+        for (number, _) in &page {
+            at.next = number + 1;
+            let block = read_block(self.store, *number)?;
+            self.translate(&read_node(&block)?.delta, &mut removals)?;
+            if generation_of(*number) == floor {
+                self.rows.delete(Table::CrdtMeta, mark_key(*number));
+            }
+            bytes += block.len();
+            if bytes > PAGE_BYTES {
+                break;
+            }
+        }
+        self.remove_all(removals, Purpose::Change)?;
+        Ok(!page.is_empty())
+    }
+
+    fn sweep(&mut self, at: &mut Forgetting) -> Result<bool, StoreError> {
+        let page = pages::elements(self.store, &at.key, self.replica.history.page_rows())?;
+        let goes_on = !page.is_empty();
+        let (mut swept, mut repeated, mut hidden, mut cleanup) = (Vec::new(), Vec::new(), Vec::new(), Removals::new());
+        for element in page {
+            at.key.clone_from(&element.key);
+            self.replica.history.pins_done += 1;
+            let (gone, late) = self.sort_out(&element, at)?;
+            if gone.is_empty() {
+                continue;
+            }
+            let text = &element.text;
+            if let Some((value, wins)) = late {
+                (if wins { &mut repeated } else { &mut hidden }).push((text.clone(), value));
+            }
+            if self.replica.history.decision.has_earlier {
+                cleanup.insert(text.clone(), self.merge.tombstones_of(&gone, text)?);
+            }
+            swept.push((element, gone));
+            if self.merge.decoded_bytes() > 4 * PAGE_BYTES {
+                break;
+            }
+        }
+        // In this order, no peer sees a pin disappear for a moment: others merge the later node first.
+        self.remove_all(cleanup, Purpose::Cleanup)?;
+        let mut pending = if hidden.is_empty() { Pending::new(Purpose::Late) } else { Pending::empty(Purpose::Late) };
+        for (key, value) in hidden {
+            // The next node links to it, as to any other head.
+            let elements = vec![Element { key, id: String::new(), value }];
+            let delta = Delta { elements, priority: HIDDEN, ..Delta::default() };
+            self.publish_node(Node { delta, links: Vec::new() }, Purpose::Late)?;
+        }
+        for (text, value) in repeated {
+            self.put(text, value, &mut pending)?;
+            self.publish_if_full(&mut pending)?;
+        }
+        self.publish(pending)?;
+        for (StoredElement { key, text, row }, gone) in swept {
+            let change = self.merge.forget((key, &text), row, &gone)?;
+            self.merged |= change.is_some();
+            self.changes.extend(change.and_then(pinset_change));
+        }
+        Ok(goes_on)
+    }
+
+    /// Returns the additions of an element that are dropped; the value that must be added again, and whether it is to win.
+    fn sort_out(
+        &mut self,
+        StoredElement { text, row, .. }: &StoredElement,
+        at: &Forgetting,
+    ) -> Result<(Vec<NodeNumber>, Option<LateValue>), StoreError> {
+        let (mut gone, mut unseen, mut staying) = (Vec::new(), Vec::new(), Vec::new());
+        let floor = self.replica.history.durable.floor;
+        for &adder in &row.adders {
+            let is_old = generation_of(adder) < floor;
+            let mark = if is_old && !at.keeps_nothing() { self.mark(adder)? } else { None };
+            unseen.extend((mark == Some(Mark::Unseen)).then_some(adder));
+            (if is_old && mark != Some(Mark::Kept) { &mut gone } else { &mut staying }).push(adder);
+        }
+        let Some((height, value)) = self.merge.best_of(&unseen, text)? else { return Ok((gone, None)) };
+        // If the cluster has a version that this peer did not know, that one wins.
+        let wins = match self.merge.best_of(&staying, text)?.filter(|(height, _)| *height > HIDDEN) {
+            Some((_, current)) => {
+                let old = row.adders.partition_point(|adder| generation_of(*adder) < floor);
+                let known = self.with_value(&row.adders[..old], text, &current)?;
+                current == value || known.into_values().any(|earlier| (earlier, &current) < (height, &value))
+            }
+            None => true,
+        };
+        Ok((gone, Some((value, wins))))
+    }
+
+    fn delete_nodes(&mut self, at: &mut Forgetting) -> Result<bool, StoreError> {
+        let most = self.replica.history.page_rows();
+        let page = pages::numbered(self.store, (Table::CrdtNodes, &[]), self.old_numbers(at.next), most)?;
+        let mut deleted = BTreeSet::new();
+        for (number, multihash) in &page {
+            at.next = number + 1;
+            let mark = self.mark(*number)?;
+            mark.into_iter().for_each(|_| self.rows.delete(Table::CrdtMeta, mark_key(*number)));
+            if mark != Some(Mark::Kept) {
+                self.rows.delete(Table::CrdtIndex, multihash.clone());
+                self.rows.delete(Table::CrdtNodes, number.to_be_bytes().to_vec());
+                self.rows.delete(Table::CrdtBlocks, number.to_be_bytes().to_vec());
+                deleted.insert(&multihash[..]);
+            }
+        }
+        let is_deleted = |cid: &Cid| deleted.contains(&cid.hash().to_bytes()[..]);
+        self.replica.heads.retain(|head, _| !is_deleted(head));
+        for (cid, way) in self.replica.wanted.iter_mut().filter(|(_, way)| is_deleted(&way.root)) {
+            (way.root, way.height) = (*cid, 0);
+        }
+        // It may still have some of these nodes to look at.
+        self.replica.repair = None;
+        Ok(!page.is_empty())
+    }
+
+    fn delete_tombstones(&mut self, at: &mut Forgetting) -> Result<bool, StoreError> {
+        let page = pages::rows(self.store, Table::CrdtTombs, pages::after(&at.key), self.replica.history.page_rows())?;
+        for (key, generation) in &page {
+            at.key = key.to_vec();
+            let generation = generation.first_chunk().copied().map_or(0, Generation::from_be_bytes);
+            if generation < self.replica.history.durable.floor {
+                self.rows.delete(Table::CrdtTombs, key.clone());
+            }
+        }
+        Ok(!page.is_empty())
+    }
+
+    fn mark(&self, number: NodeNumber) -> Result<Option<Mark>, StoreError> {
+        let row = self.store.get(Table::CrdtMeta, &mark_key(number))?;
+        Ok(row.and_then(|row| {
+            [Mark::OwnRemovals, Mark::Unseen, Mark::Kept].into_iter().find(|mark| row == [*mark as u8][..])
+        }))
+    }
+
+    fn set_mark(&mut self, number: NodeNumber, mark: Mark) {
+        self.rows.put(Table::CrdtMeta, mark_key(number), vec![mark as u8]);
+    }
+}
+
+impl Check {
+    pub(super) fn new(seal: Cid) -> Self {
+        Self { waiting: vec![seal], visited: BTreeSet::new(), seal: None, is_stuck: false, is_hopeless: false }
+    }
+
+    pub(super) fn can_go_on(&self) -> bool {
+        !self.is_stuck
+    }
+
+    /// Whether this may still turn out to seal a generation.
+    pub(super) fn may_raise_floor(&self) -> bool {
+        !self.is_hopeless && self.seal.as_ref().is_none_or(|(_, stamp)| matches!(stamp.purpose, Purpose::Seal(_)))
+    }
+
+    pub(super) fn retry(&mut self) {
+        self.is_stuck = false;
+    }
+
+    pub(super) fn note_arrival(&mut self, cid: &Cid) {
+        if self.waiting.last() == Some(cid) {
+            (self.is_stuck, self.is_hopeless) = (false, false);
+        }
+    }
+
+    pub(super) fn note_missing(&mut self, cid: &Cid) {
+        self.is_hopeless |= self.waiting.last() == Some(cid);
+    }
+}
+
+impl Forgetting {
+    /// Whether it is known that all additions of the earlier generations are simply dropped.
+    pub(super) fn keeps_nothing(&self) -> bool {
+        self.stage >= Stage::Elements && !self.has_kept && self.unseen.is_empty()
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = Writer::default();
+        out.number(1, self.stage as u64);
+        out.number(2, self.next);
+        out.bytes(3, &self.key);
+        out.number(4, self.real_copies.into());
+        out.number(5, self.has_nodes.into());
+        out.number(6, self.has_kept.into());
+        out.bytes(7, &self.unseen.encode());
+        out.number(8, self.has_gaps.into());
+        out.0
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+        let (mut at, mut fields) = (Self::default(), Reader(bytes));
+        while let Some(field) = fields.field()? {
+            match field {
+                (1, Value::Number(stage)) => {
+                    at.stage = STAGES.into_iter().find(|known| *known as u64 == stage).ok_or(Malformed)?
+                }
+                (2, Value::Number(next)) => at.next = next,
+                (3, Value::Bytes(key)) => at.key = key.to_vec(),
+                (4, Value::Number(generation)) => at.real_copies = generation.try_into().map_err(|_| Malformed)?,
+                (5, Value::Number(flag)) => at.has_nodes = flag != 0,
+                (6, Value::Number(flag)) => at.has_kept = flag != 0,
+                (8, Value::Number(flag)) => at.has_gaps = flag != 0,
+                (7, Value::Bytes(unseen)) => at.unseen = Seen::decode(unseen)?,
+                _ => {}
+            }
+        }
+        Ok(at)
+    }
+}
+
+fn mark_key(number: NodeNumber) -> Vec<u8> {
+    [PREFIX_MARK, &number.to_be_bytes()].concat()
+}

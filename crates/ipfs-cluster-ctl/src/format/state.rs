@@ -1,0 +1,79 @@
+//! The text of `state`.
+
+use super::human;
+use super::text::Text;
+use cluster_types::{CompactionStage, CompactionWait, HistoryInfo, StateInfo, WaitReason};
+
+impl Text for StateInfo {
+    fn text(&self) -> String {
+        let mut lines =
+            vec![format!("Pins:        {}", self.pins), format!("Datastore:   {}", human::bytes(self.disk_bytes))];
+        if let Some(history) = &self.history {
+            lines.push(format!("History:     {} entries, from generation {}", history.entries, history.generation));
+            lines.push(format!("Compaction:  {}", stage(history, self.pins)));
+            lines.extend(history.waits_for.iter().map(|wait| format!("Waits for:   {} {}", wait.peer, reason(wait))));
+        }
+        lines.join("\n") + "\n"
+    }
+}
+
+fn stage(history: &HistoryInfo, pins: u64) -> String {
+    let done = match history.pins_done {
+        0 => String::new(),
+        done => format!(" ({} of {})", done.min(pins), human::count(pins, "pin")),
+    };
+    match history.stage {
+        CompactionStage::Comparing => "comparing the history with the other members".into(),
+        CompactionStage::Copying => format!("copying the pins to a new generation{done}"),
+        CompactionStage::Removing => format!("removing the old history{done}"),
+        _ if history.entries >= history.compacts_at => "due".into(),
+        _ => format!("not needed before {} entries", history.compacts_at),
+    }
+}
+
+fn reason(wait: &CompactionWait) -> String {
+    let (seen, until) = (wait.last_seen.trunc_secs(), wait.until.unwrap_or_default().trunc_secs());
+    match wait.reason {
+        WaitReason::EarlierVersion => {
+            format!(
+                "runs Go IPFS Cluster or an earlier version (last seen {seen}): upgrade it, or remove it with `peers rm`"
+            )
+        }
+        WaitReason::Absent => {
+            format!("is absent since {seen}: start it, remove it with `peers rm`, or wait until {until}")
+        }
+        WaitReason::NoMajority => {
+            format!("is absent since {seen}, and the others are no majority: start it, or remove it with `peers rm`")
+        }
+        WaitReason::NoReport => "has not reported on its history yet".into(),
+        WaitReason::Upgraded => {
+            format!("(this peer) has an upgraded or imported pinset, and looks for other members until {until}")
+        }
+        WaitReason::SwitchedOff => "(this peer) has consensus.crdt.compact_after set to 0".into(),
+        _ => "is waiting itself: run `state` at that peer".into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_types::{PeerId, Timestamp};
+
+    #[test]
+    fn the_text_names_the_peer_that_holds_compaction_back_and_what_to_do() {
+        let (peer, day) = (PeerId::random(), |days: i64| Timestamp::from_unix(days * 86_400, 7));
+        let waits_for =
+            vec![CompactionWait { peer, reason: WaitReason::Absent, last_seen: day(1), until: Some(day(3)) }];
+        let history =
+            HistoryInfo { entries: 900, compacts_at: 800, generation: 2, waits_for, ..HistoryInfo::default() };
+
+        assert_eq!(
+            StateInfo { pins: 5, disk_bytes: 2_000_000, history: Some(history) }.text(),
+            format!(
+                "Pins:        5\nDatastore:   2.0 MB\nHistory:     900 entries, from generation 2\nCompaction:  due\n\
+                 Waits for:   {peer} is absent since 1970-01-02T00:00:00Z: start it, remove it with `peers rm`, or wait until \
+                 1970-01-04T00:00:00Z\n"
+            )
+        );
+    }
+}
