@@ -9,6 +9,7 @@
 mod cluster;
 mod drain;
 mod raft;
+mod scale;
 mod search;
 
 use crate::ci::{cargo, target_folder};
@@ -45,8 +46,8 @@ struct Options {
 }
 
 /// The parts that can be measured separately: one peer, two peers with crdt, three peers with raft, adds, searches, the
-/// cost of what is derived from pins, and the removal of a peer.
-const PARTS: [&str; 7] = ["peer", "crdt", "raft", "adds", "search", "hook", "drain"];
+/// cost of what is derived from pins, the removal of a peer, and a large pinset that keeps changing.
+const PARTS: [&str; 8] = ["peer", "crdt", "raft", "adds", "search", "hook", "drain", "scale"];
 
 impl Options {
     fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
@@ -123,6 +124,9 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     }
     if options.wants("drain") {
         columns[0].extend(drain::measure(&contestants[0], &tools, options.pins)?);
+    }
+    if options.wants("scale") {
+        columns[0].extend(scale::measure(&contestants[0], &tools, options.pins)?);
     }
     print(&contestants, &columns);
     if options.wants("adds") {
@@ -360,7 +364,9 @@ impl Peer {
         ensure!(export.status()?.success(), "cannot generate {pins} pins");
         let begun = Instant::now();
         self.run(&["state", "import", "--force", &file.display().to_string()])?;
-        Ok(begun.elapsed())
+        let took = begun.elapsed();
+        fs::remove_file(file)?;
+        Ok(took)
     }
 
     fn start(&mut self) -> Result<()> {

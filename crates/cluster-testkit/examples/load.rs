@@ -2,6 +2,9 @@
 //!
 //! * `load 127.0.0.1:9094 pin COUNT CONNECTIONS [FIRST [PEERS]]` makes this many pins, from number FIRST. With PEERS, a
 //!   pin is only done when this many peers have pinned it.
+//! * `load 127.0.0.1:9094 churn COUNT RATE FIRST PINS` replaces this many of PINS pins, from number FIRST, with RATE changes per
+//!   second; 0: as fast as possible.
+//! * `load 127.0.0.1:9094 status COUNT PINS` asks for the status of this many of PINS pins.
 //! * `load 127.0.0.1:9094 list PATH` reads a list.
 //! * `load 127.0.0.1:9094 add MIB [TARGET]` adds one file.
 //! * `load 127.0.0.1:9094 tree FILES [TARGET]` adds one directory with this many small files.
@@ -27,6 +30,16 @@ fn main() {
     match (args.first(), args.get(1).map(String::as_str), number(2), number(3)) {
         (Some(host), Some("pin"), Some(count), Some(connections)) => {
             pin(host, count, connections, number(4).unwrap_or(0), number(5).unwrap_or(0))
+        }
+        (Some(host), Some("churn"), Some(count), Some(rate)) => {
+            let (first, pins) = (number(4).unwrap_or(0), number(5).unwrap_or(count));
+            send(host, (2 * count, 32, rate), |at| match at % 2 {
+                0 => format!("DELETE /pins/{}", cid(first + at / 2)),
+                _ => format!("POST /pins/{}?name=pin+{}", cid(first + pins + at / 2), first + pins + at / 2),
+            });
+        }
+        (Some(host), Some("status"), Some(count), Some(pins)) => {
+            send(host, (count, 1, 0), |at| format!("GET /pins/{}", cid(at * pins / count)));
         }
         (Some(host), Some("add"), Some(mib), _) => add(host, mib, args.get(3).map_or("/add", String::as_str)),
         (Some(host), Some("tree"), Some(files), _) => tree(host, files, args.get(3).map_or("/add", String::as_str)),
@@ -85,7 +98,7 @@ fn export(count: u64, peer: Option<&String>) {
 
 fn pin(host: &str, count: u64, connections: u64, first: u64, peers: u64) {
     let (next, begun) = (AtomicU64::new(first), Instant::now());
-    let mut times: Vec<Duration> = std::thread::scope(|scope| {
+    let times: Vec<Duration> = std::thread::scope(|scope| {
         let work = || {
             let mut times = Vec::new();
             let stream = TcpStream::connect(host).expect("the peer listens");
@@ -115,11 +128,42 @@ fn pin(host: &str, count: u64, connections: u64, first: u64, peers: u64) {
         let threads: Vec<_> = (0..connections).map(|_| scope.spawn(work)).collect();
         threads.into_iter().flat_map(|thread| thread.join().expect("a client")).collect()
     });
+    report(&format!("{count} pins, {connections} connections"), times, begun);
+}
+
+/// Sends numbered requests, at a rate per second unless that is 0.
+fn send(host: &str, (count, connections, rate): (u64, u64, u64), request: impl Fn(u64) -> String + Sync) {
+    let (next, begun) = (AtomicU64::new(0), Instant::now());
+    let work = || {
+        let mut stream = TcpStream::connect(host).expect("the peer listens");
+        stream.set_nodelay(true).expect("a socket option");
+        let mut reader = BufReader::new(stream.try_clone().expect("a second handle"));
+        let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|at| *at < count);
+        let timed = |at: u64| {
+            let due = Duration::from_micros((at * 1_000_000).checked_div(rate).unwrap_or(0));
+            std::thread::sleep(due.saturating_sub(begun.elapsed()));
+            let (text, asked) =
+                (format!("{} HTTP/1.1\r\nHost: {host}\r\nContent-Length: 0\r\n\r\n", request(at)), Instant::now());
+            stream.write_all(text.as_bytes()).expect("sent");
+            let (status, body) = answer(&mut reader);
+            assert!(status.contains(" 200 "), "{status}{body}");
+            asked.elapsed()
+        };
+        numbers.map(timed).collect::<Vec<_>>()
+    };
+    let times = std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..connections).map(|_| scope.spawn(work)).collect();
+        threads.into_iter().flat_map(|thread| thread.join().expect("a client")).collect()
+    });
+    report(&format!("{count} requests"), times, begun);
+}
+
+fn report(work: &str, mut times: Vec<Duration>, begun: Instant) {
     let elapsed = begun.elapsed().as_secs_f64();
     times.sort();
     let at = |share: f64| times[((times.len() - 1) as f64 * share) as usize].as_secs_f64() * 1_000.0;
     let rate = times.len() as f64 / elapsed;
-    println!("{count} pins, {connections} connections: {rate:.0}/s, p50 {:.2} ms, p99 {:.2} ms", at(0.5), at(0.99));
+    println!("{work}: {rate:.0}/s, p50 {:.2} ms, p99 {:.2} ms", at(0.5), at(0.99));
 }
 
 fn bulk(host: &str, count: u64, first: u64) {

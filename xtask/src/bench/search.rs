@@ -83,7 +83,7 @@ pub(super) fn cost(contestants: &[Contestant], tools: &Tools, pins: u64) -> Resu
 }
 
 impl Peer {
-    fn disk_bytes(&self) -> Result<u64> {
+    pub(super) fn disk_bytes(&self) -> Result<u64> {
         let output = Command::new("du").arg("-sk").arg(self.folder.path().join("peer")).output()?;
         Ok(String::from_utf8(output.stdout)?.split_whitespace().next().unwrap_or_default().parse::<u64>()? << 10)
     }

@@ -1,0 +1,83 @@
+//! One peer with a large pinset: its start, its answers, and its disk while all the time pins are replaced by others.
+
+use super::{Contestant, Figure, Peer, Process, TRACK_MAX, Tools};
+use anyhow::{Context, Result, ensure};
+use std::time::{Duration, Instant};
+
+/// Changes per second while latency is measured.
+const RATE: u64 = 1_000;
+
+/// The changes go on for this many compactions. The first one replaces the history of the import.
+const COMPACTIONS: u64 = 2;
+
+/// Larger pinsets are not changed: that would take hours.
+const CHANGED_PINS_MAX: u64 = 2_000_000;
+
+pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figure>> {
+    let mut figures = Vec::new();
+    let mut note = |work: &str, text: String| figures.push(Figure::noted(work, text));
+    let kubo = Process::fake_kubo(tools)?;
+    let mut peer = Peer::init(contestant, &kubo.address, &[])?;
+    peer.variables.extend([("CLUSTER_DISABLESEARCHINDEXES", "true"), ("CLUSTER_CRDT_HISTORYRETENTION", "1s")]);
+    note(&format!("state import of {pins}"), format!("{:.1} s", peer.import(tools, pins, None)?.as_secs_f64()));
+    let begun = Instant::now();
+    peer.start()?;
+    peer.wait_until_tracked()?;
+    note("tracking all of them", format!("{:.1} s, {}", begun.elapsed().as_secs_f64(), peer.resident()?));
+    peer.process = None;
+    let (fresh, begun) = (peer.disk_bytes()?, Instant::now());
+    peer.start()?;
+    note("start", format!("{:.2} s", begun.elapsed().as_secs_f64()));
+    note("disk", format!("{} bytes per pin", fresh / pins));
+    note("status of one pin", tools.load(&[&peer.api, "status", "5000", &pins.to_string()])?);
+    for path in ["/pins?filter=error", "/pins?filter=queued", "/allocations", "/pins?local=true"] {
+        note(&format!("GET {path}"), tools.load(&[&peer.api, "list", path])?);
+    }
+    note("memory after that", peer.resident()?);
+    if pins <= CHANGED_PINS_MAX {
+        churn(&peer, tools, pins, fresh, &mut note)?;
+    }
+    Ok(figures)
+}
+
+/// Replaces pins as fast as possible, but at a steady rate shortly before a compaction and during it.
+fn churn(peer: &Peer, tools: &Tools, pins: u64, fresh: u64, note: &mut impl FnMut(&str, String)) -> Result<()> {
+    let (mut replaced, mut peak, mut done, begun) = (0, 0, 0, Instant::now());
+    let (mut usual, mut during, mut compacting) = (Vec::new(), Vec::new(), Duration::ZERO);
+    let times = |bytes: u64| format!("{:.2} times that of the import", bytes as f64 / fresh as f64);
+    while done < COMPACTIONS {
+        ensure!(begun.elapsed() < 2 * TRACK_MAX, "the history was not compacted in time");
+        let history = peer.json("/state")?["history"].take();
+        let number = |name: &str| history[name].as_u64().with_context(|| format!("no {name} in {history}"));
+        let (is_idle, left) = (history["stage"] == "idle", number("compacts_at")?.saturating_sub(number("entries")?));
+        let has_ended = history["stage"] != "removing" && number("generation")? > done;
+        let (count, rate) =
+            if is_idle && !has_ended && left > 40 * RATE { (pins.min(10 * RATE), 0) } else { (5 * RATE / 2, RATE) };
+        let (args, asked) = ([count, rate, replaced, pins].map(|number| number.to_string()), Instant::now());
+        let figure = tools.load(&[&peer.api, "churn", &args[0], &args[1], &args[2], &args[3]])?;
+        replaced += count;
+        let p99 =
+            figure.rsplit(' ').nth(1).and_then(|ms| ms.parse::<f64>().ok()).context("no latency in the result")?;
+        if !is_idle || has_ended {
+            during.push(p99);
+            compacting += asked.elapsed();
+        } else if rate > 0 {
+            usual.push(p99);
+        }
+        let disk = peer.disk_bytes()?;
+        peak = peak.max(disk);
+        if has_ended {
+            done += 1;
+            note(&format!("disk after {} changes and compaction {done}", 2 * replaced), times(disk));
+        }
+    }
+    note("disk at its peak", times(peak));
+    note("time of a compaction", format!("{} s", compacting.as_secs() / COMPACTIONS));
+    for (when, mut p99) in [("before", usual), ("during", during)] {
+        p99.sort_by(f64::total_cmp);
+        let text = p99.last().map(|worst| format!("median {:.1} ms, worst {worst:.1} ms", p99[p99.len() / 2]));
+        note(&format!("p99 of each 5 s at {RATE} changes per second, {when} compactions"), text.unwrap_or_default());
+    }
+    note("memory after that", peer.resident()?);
+    Ok(())
+}
