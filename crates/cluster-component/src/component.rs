@@ -422,6 +422,15 @@ impl std::fmt::Debug for PartKind {
 /// A slot for one of the concurrent adds. Dropping it frees the slot.
 pub type AddTurn = Box<dyn Send + Sync>;
 
+/// When an add splits a directory into several blocks (a HAMT).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct DirectorySharding {
+    /// The size above which it does. `None`: 256 KiB. More than 2 MiB counts as 2 MiB, the size of the largest block.
+    pub above_bytes: Option<usize>,
+    /// Whether the size is that of the directory's block, and not only that of its names and CIDs.
+    pub counts_whole_block: bool,
+}
+
 /// Adds content: makes a DAG of it, stores the blocks at the peers that it is allocated to, and pins it.
 #[async_trait]
 pub trait Adder: Send + Sync + 'static {
@@ -449,6 +458,11 @@ pub trait Adder: Send + Sync + 'static {
     ) -> BoxStream<'static, Result<Added, ClusterError>> {
         let unsupported = ClusterError::Invalid("only-hash is not supported when adding to cluster".into());
         Box::pin(futures::stream::iter([Err(unsupported)]))
+    }
+
+    /// The same adder with another rule for large directories. `None` if it has only one.
+    fn with_sharding(&self, _sharding: DirectorySharding) -> Option<Arc<dyn Adder>> {
+        None
     }
 }
 

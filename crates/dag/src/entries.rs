@@ -24,8 +24,8 @@ pub(crate) struct Place(u64);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Packed<'a> {
     pub(crate) name: &'a str,
-    cid: &'a [u8],
-    tsize: u64,
+    pub(crate) cid: &'a [u8],
+    pub(crate) tsize: u64,
 }
 
 impl<'a> Packed<'a> {
@@ -48,11 +48,6 @@ impl<'a> Packed<'a> {
     pub(crate) fn entry(&self) -> Entry {
         let cid = Cid::try_from(self.cid).expect("the bytes of a CID");
         Entry { cid, tsize: self.tsize }
-    }
-
-    /// The length of its name and its CID together, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        self.name.len() + self.cid.len()
     }
 }
 

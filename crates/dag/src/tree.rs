@@ -1,6 +1,6 @@
 //! Builds directories: entries are added by path, and then made into blocks from the leaves up.
 
-use crate::entries::{Entries, Place};
+use crate::entries::{Entries, Packed, Place};
 pub use crate::hamt::Width;
 use crate::hamt::{self, Named, Trie};
 use crate::hash::Naming;
@@ -13,7 +13,7 @@ use cid::Cid;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-/// A directory is sharded if its names and CIDs take more bytes than this. As in Kubo: `HAMTShardingSize`.
+/// By default, a directory is sharded if its names and CIDs take more bytes than this. As in Kubo: `HAMTShardingSize`.
 const SHARDING_BYTES: usize = 256 << 10;
 
 /// The maximum number of nested directories. Trees are read, written and dropped recursively, which must fit the stack
@@ -58,17 +58,59 @@ pub struct Form {
     pub naming: Naming,
     /// The maximum number of entries of a directory that is not sharded, whatever its size in bytes. Default: no limit.
     pub links_max: Option<usize>,
+    /// The size above which a directory is sharded.
+    pub threshold: Threshold,
     /// The width of the nodes of a directory that is sharded.
     pub width: Width,
     /// Whether empty directories are left out, except the top one.
     pub skip_empty: bool,
 }
 
+/// The size above which a directory is sharded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Threshold {
+    /// The size. Default 256 KiB.
+    pub bytes: usize,
+    /// Whether it is that of the block that the directory would be, and not only that of its names and CIDs.
+    pub counts_whole_block: bool,
+}
+
+impl Default for Threshold {
+    fn default() -> Self {
+        Self { bytes: SHARDING_BYTES, counts_whole_block: false }
+    }
+}
+
+impl Threshold {
+    /// What an entry adds to the size of its directory.
+    fn of_entry(self, name: usize, cid: usize, tsize: u64) -> usize {
+        if !self.counts_whole_block {
+            return name + cid;
+        }
+        field_bytes(field_bytes(cid) + field_bytes(name) + 1 + varint_bytes(tsize))
+    }
+
+    /// The size of a directory without entries.
+    fn of_empty(self, attributes: Attributes) -> usize {
+        let unixfs = || UnixFs { attributes, ..UnixFs::new(Kind::Directory) };
+        if self.counts_whole_block { field_bytes(unixfs().encode().len()) } else { 0 }
+    }
+}
+
+/// The size of a protobuf field with this many bytes.
+fn field_bytes(length: usize) -> usize {
+    1 + varint_bytes(length as u64) + length
+}
+
+fn varint_bytes(number: u64) -> usize {
+    (number | 1).ilog2() as usize / 7 + 1
+}
+
 impl Form {
-    /// Whether a directory must be sharded. `bytes` is the size of its names and CIDs, `count` the number of
-    /// its entries.
+    /// Whether a directory must be sharded. `bytes` is its size as the threshold counts it, `count` the number of its
+    /// entries.
     fn is_large(&self, bytes: usize, count: usize) -> bool {
-        bytes > SHARDING_BYTES || self.links_max.is_some_and(|most| count > most)
+        (count > 0 && bytes > self.threshold.bytes) || self.links_max.is_some_and(|most| count > most)
     }
 }
 
@@ -243,13 +285,13 @@ impl Directory {
         form: &Form,
         out: &mut dyn FnMut(Block),
     ) -> Result<Entry, TreeError> {
-        let (mut bytes, mut count, mut small) = (0, 0, BTreeMap::new());
+        let (mut bytes, mut count, mut small) = (form.threshold.of_empty(self.attributes), 0, BTreeMap::new());
         for entry in Merge::new(&self.runs)? {
             let (named, several) = entry?;
             if several && names.contains(&named.name) {
                 return Err(TreeError::NotADirectory(below(path, &named.name)));
             }
-            bytes += named.name.len() + named.entry.cid.encoded_len();
+            bytes += form.threshold.of_entry(named.name.len(), named.entry.cid.encoded_len(), named.entry.tsize);
             count += 1;
             if !form.is_large(bytes, count) {
                 small.insert(named.name, named.entry);
@@ -263,10 +305,12 @@ impl Directory {
     }
 
     fn write(&self, path: &str, form: &Form, out: &mut dyn FnMut(Block)) -> Result<Entry, TreeError> {
-        let bytes: usize = self.entries.iter().map(|(_, packed)| packed.bytes()).sum();
+        let empty = form.threshold.of_empty(self.attributes);
+        let size = |packed: Packed<'_>| form.threshold.of_entry(packed.name.len(), packed.cid.len(), packed.tsize);
+        let bytes = empty + self.entries.iter().map(|(_, packed)| size(packed)).sum::<usize>();
         if form.is_large(bytes, self.entries.len()) {
             let by_hash = hamt::by_hash(&self.entries);
-            let bytes: usize = by_hash.iter().map(|(_, place)| self.entries.get(*place).bytes()).sum();
+            let bytes = empty + by_hash.iter().map(|(_, place)| size(self.entries.get(*place))).sum::<usize>();
             if form.is_large(bytes, by_hash.len()) {
                 let named = |(hash, place): &(u64, Place)| {
                     let packed = self.entries.get(*place);
@@ -395,5 +439,24 @@ mod tests {
         assert_eq!(told, Ok(Some(entry("b"))));
         tree.put("a/b", entry("a/b")).expect("put");
         assert_eq!(finished(tree), Err(TreeError::NotADirectory("a".into())));
+    }
+
+    #[test]
+    fn a_threshold_for_the_whole_block_is_exact() {
+        let made = |bytes: usize| {
+            let (mut directory, mut blocks) = (Directory::default(), Vec::new());
+            directory.set_attributes(Attributes { mode: 0o755, mtime: Some((1, 2)) });
+            for (length, tsize) in [(1, 0), (90, 127), (200, 128), (3, 1 << 40)] {
+                let cid = Naming::default().cid(DAG_PB, &[]);
+                directory.put(&"n".repeat(length), Entry { cid, tsize }).expect("put");
+            }
+            let form = Form { threshold: Threshold { bytes, counts_whole_block: true }, ..Form::default() };
+            directory.finish("", form, &mut |block| blocks.push(block), &mut |_, _| {}).expect("finished");
+            blocks
+        };
+        let plain = made(SHARDING_BYTES);
+
+        assert_eq!(made(plain[0].data.len()), plain);
+        assert_ne!(made(plain[0].data.len() - 1), plain);
     }
 }

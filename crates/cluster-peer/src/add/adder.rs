@@ -12,7 +12,7 @@ use super::destinations::Destinations;
 use super::entries::{Entries, Sink, gone};
 use super::sharded::Shards;
 use async_trait::async_trait;
-use cluster_component::component::{AddTurn, Adder, IpfsConnector, Part};
+use cluster_component::component::{AddTurn, Adder, DirectorySharding, IpfsConnector, Part};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, in_time};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
@@ -22,7 +22,7 @@ use dag::file::Options;
 use dag::hash::{HashFunction, INLINE_MAX, Naming};
 use dag::options::{Chunker, Layout};
 use dag::pb::Attributes;
-use dag::tree::{Form, Width};
+use dag::tree::{Form, Threshold, Width};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use std::fmt;
@@ -43,13 +43,18 @@ const TURN_MAX: Duration = Duration::from_secs(30);
 /// The error after that time.
 const BUSY: &str = "the peer is busy with 1000 other adds, and no slot became free within 30 s: try again later";
 
+/// A larger directory is always sharded, because other peers could not fetch its block.
+const THRESHOLD_MAX: usize = 2 << 20;
+
 /// Adds content to the cluster.
+#[derive(Clone)]
 pub struct BlockAdder {
     rpc: Rpc,
     connector: Arc<dyn IpfsConnector>,
     tasks: TaskScope,
     clock: Arc<dyn Clock>,
     turns: Arc<Semaphore>,
+    threshold: Threshold,
 }
 
 impl fmt::Debug for BlockAdder {
@@ -64,7 +69,8 @@ impl BlockAdder {
     /// a sharded add has failed.
     #[must_use]
     pub fn new(rpc: Rpc, connector: Arc<dyn IpfsConnector>, tasks: TaskScope, clock: Arc<dyn Clock>) -> Self {
-        Self { rpc, connector, tasks, clock, turns: Arc::new(Semaphore::new(ADDS_AT_ONCE)) }
+        let turns = Arc::new(Semaphore::new(ADDS_AT_ONCE));
+        Self { rpc, connector, tasks, clock, turns, threshold: Threshold::default() }
     }
 
     async fn run(
@@ -74,7 +80,7 @@ impl BlockAdder {
         told: mpsc::Sender<Result<Added, ClusterError>>,
     ) -> Result<(), ClusterError> {
         let options = options(&params)?;
-        let form = form(&params, options.naming)?;
+        let form = form(&params, options.naming, self.threshold)?;
         if params.shard {
             return self.sharded(&params, (options, form), parts, &told).await;
         }
@@ -170,9 +176,15 @@ impl Adder for BlockAdder {
     ) -> BoxStream<'static, Result<Added, ClusterError>> {
         lines_of(turn, move |told| async move {
             let options = options(&params)?;
-            let form = form(&params, options.naming)?;
+            let form = form(&params, options.naming, self.threshold)?;
             Entries::new(&params, (options, form), Sink::Nowhere, &told).read(parts).await.map(drop)
         })
+    }
+
+    fn with_sharding(&self, sharding: DirectorySharding) -> Option<Arc<dyn Adder>> {
+        let bytes = sharding.above_bytes.map_or(Threshold::default().bytes, |bytes| bytes.min(THRESHOLD_MAX));
+        let threshold = Threshold { bytes, counts_whole_block: sharding.counts_whole_block };
+        Some(Arc::new(Self { threshold, ..self.clone() }))
     }
 }
 
@@ -269,7 +281,7 @@ fn inline(beyond: &AddBeyond) -> Result<Option<usize>, ClusterError> {
 }
 
 /// Translates the parameters for directories.
-fn form(params: &AddParams, naming: Naming) -> Result<Form, ClusterError> {
+fn form(params: &AddParams, naming: Naming, threshold: Threshold) -> Result<Form, ClusterError> {
     let width = match params.beyond.hamt_fanout {
         None => Width::default(),
         Some(fanout) => Width::new(fanout).ok_or_else(|| {
@@ -278,7 +290,7 @@ fn form(params: &AddParams, naming: Naming) -> Result<Form, ClusterError> {
         })?,
     };
     let (links_max, skip_empty) = (params.beyond.directory_links_max, params.beyond.skip_empty_directories);
-    Ok(Form { naming, links_max, width, skip_empty })
+    Ok(Form { naming, links_max, threshold, width, skip_empty })
 }
 
 #[cfg(test)]

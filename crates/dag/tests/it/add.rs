@@ -41,6 +41,7 @@ fn form(case: &Value, naming: Naming) -> Form {
         links_max: number("max-directory-links").map(|most| most as usize),
         width: number("max-hamt-fanout").map_or_else(Width::default, |width| Width::new(width).expect("a width")),
         skip_empty: case["options"]["empty-dirs"].as_str() == Some("false"),
+        ..Form::default()
     }
 }
 
