@@ -118,6 +118,8 @@ pub struct ContentEntry {
 pub enum CarScope {
     /// The whole DAG.
     All,
+    /// The whole DAG, and also the blocks whose data is in their CID, as in Kubo's `dag export`.
+    Export,
     /// The bytes of a file (only this range, if one is given), or a directory without the content of its entries.
     Entity(Option<EntityBytes>),
     /// The root block only.
@@ -198,7 +200,7 @@ pub trait Content: Send + Sync + 'static {
     fn read(self: Arc<Self>, file: Cid, range: Range<u64>) -> ContentBytes;
 
     /// Returns a CAR file. It contains the blocks along the path, and then the DAG at its end, depth first. Blocks
-    /// whose data is in their CID are left out.
+    /// whose data is in their CID are left out, except by [`CarScope::Export`].
     fn car(self: Arc<Self>, root: Cid, names: String, scope: CarScope, duplicates: Duplicates) -> ContentBytes;
 
     /// As [`resolve`](Self::resolve), but the path can end at a value inside a block. Returns that block, and the keys

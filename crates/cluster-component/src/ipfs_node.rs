@@ -21,8 +21,20 @@ pub trait IpfsNode: Keys + Files + IpfsNetwork {
     /// When it cannot be determined what is needed.
     async fn remove_blocks(&self, cids: Vec<Cid>) -> Result<Vec<Removal>, ConnectorError>;
 
+    /// Walks over the blocks of a DAG, and fetches none. In a large DAG, a block can come more than once.
+    fn survey(&self, root: Cid) -> BoxStream<'static, Result<Surveyed, ConnectorError>>;
+
     /// Its settings, under the keys of Kubo's configuration.
     fn settings(&self) -> serde_json::Value;
+}
+
+/// Some blocks of a DAG.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Surveyed {
+    /// Those that the node has.
+    pub stored: Vec<Cid>,
+    /// Those that it does not have. The blocks below them are not known.
+    pub missing: Vec<Cid>,
 }
 
 /// What has happened to a block.

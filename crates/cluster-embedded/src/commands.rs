@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cluster_component::content::ContentBytes;
 use cluster_component::errors::{ConnectorError, NetError};
 use cluster_component::ipfs_node::{
-    Connection, Edit, FileWrite, Files, IpfsNetwork, IpfsNode, Keys, NewKey, Publication, Removal, Traffic,
+    Connection, Edit, FileWrite, Files, IpfsNetwork, IpfsNode, Keys, NewKey, Publication, Removal, Surveyed, Traffic,
 };
 use cluster_types::{Cid, Multiaddr, PeerId};
 use futures::StreamExt;
@@ -29,6 +29,10 @@ impl IpfsNode for EmbeddedContent {
             cids.iter().map(result).collect::<Result<_, BlockError>>()
         });
         remove.await
+    }
+
+    fn survey(&self, root: Cid) -> BoxStream<'static, Result<Surveyed, ConnectorError>> {
+        crate::listing::survey(std::sync::Arc::clone(&self.node), root)
     }
 
     fn settings(&self) -> serde_json::Value {

@@ -1,6 +1,7 @@
 //! Reads content: paths, directories, ranges of files, and CAR files. The readers come from the crate `dag`; this
 //! module gives them the blocks that they ask for.
 
+use crate::fetch::inlined_blocks;
 use crate::node::Node;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -174,10 +175,12 @@ impl Content for EmbeddedContent {
         let begin = async move {
             let mut way = Vec::new();
             let resolved = node.follow_seeing(root, &names, &mut |cid, data| way.extend(section(&cid, data))).await?;
+            let with_inlined = scope == CarScope::Export;
             let machine = node.car_machine(resolved.cid, scope, duplicates).await?;
             way.insert(0, dag::car::header(&resolved.cid));
-            let sent = (duplicates == Duplicates::LeftOut).then(HashSet::new);
-            let rest = pump(node, machine, Output::Sections(sent));
+            let may_repeat = !matches!(machine, Machine::Walk { .. });
+            let sent = (duplicates == Duplicates::LeftOut && may_repeat).then(HashSet::new);
+            let rest = pump(node, machine, Output::Sections { sent, with_inlined });
             Ok(stream::iter([Ok(Bytes::from(way.concat()))]).chain(rest))
         };
         stream::once(begin)
@@ -198,9 +201,11 @@ impl Node {
         duplicates: Duplicates,
     ) -> Result<Machine, ConnectorError> {
         let bytes = match (scope, duplicates) {
-            (CarScope::All, Duplicates::LeftOut) => return Ok(Machine::Walk { walk: Walk::new(*root), now: None }),
-            (CarScope::All, Duplicates::Sent) => {
-                return Ok(Machine::Walk { walk: Walk::with_duplicates(*root), now: None });
+            (CarScope::All | CarScope::Export, Duplicates::LeftOut) => {
+                return Ok(Machine::Walk { walk: Box::new(Walk::in_order(*root)), now: None });
+            }
+            (CarScope::All | CarScope::Export, Duplicates::Sent) => {
+                return Ok(Machine::Walk { walk: Box::new(Walk::with_duplicates(*root)), now: None });
             }
             (CarScope::Block, _) => return Ok(Machine::Block(Some(root))),
             (CarScope::Entity(bytes), _) => bytes,
@@ -230,7 +235,7 @@ fn section(cid: &Cid, data: &Bytes) -> Option<Bytes> {
 enum Machine {
     File(FileReader),
     List(List),
-    Walk { walk: Walk, now: Option<cid::Cid> },
+    Walk { walk: Box<Walk>, now: Option<cid::Cid> },
     Block(Option<Cid>),
 }
 
@@ -268,8 +273,13 @@ impl Machine {
 /// What is produced from the blocks.
 enum Output {
     Content,
-    /// Sections of a CAR file. With a set of the blocks that were sent, each block is sent only once.
-    Sections(Option<HashSet<Cid>>),
+    /// Sections of a CAR file.
+    Sections {
+        /// With a set of the blocks that were sent, each block is sent only once.
+        sent: Option<HashSet<Cid>>,
+        /// Whether blocks whose content is in their CID have sections too.
+        with_inlined: bool,
+    },
 }
 
 /// A reader that gets its blocks from the disk.
@@ -288,9 +298,10 @@ impl Pump {
         let bytes = self.machine.supply(data)?;
         match &mut self.output {
             Output::Content => out.extend_from_slice(&bytes),
-            Output::Sections(sent) => {
+            Output::Sections { sent, with_inlined } => {
                 if sent.as_mut().is_none_or(|sent| sent.insert(cid)) {
-                    section(&cid, data).iter().for_each(|section| out.extend_from_slice(section));
+                    let section = if *with_inlined { Some(dag::car::section(&cid, data)) } else { section(&cid, data) };
+                    section.iter().for_each(|section| out.extend_from_slice(section));
                 }
             }
         }
@@ -306,6 +317,10 @@ impl Pump {
             }
             let Some(cid) = self.machine.need() else { break };
             let Some(data) = self.node.store.get(&cid)? else { return Ok((self, out, Some(cid))) };
+            let inlined = inlined_blocks(&cid, &data);
+            if !inlined.is_empty() && !matches!(self.machine, Machine::Walk { .. }) {
+                self.node.store.put_verified(&inlined)?;
+            }
             self.take(cid, &data, &mut out)?;
         }
         Ok((self, out, None))
@@ -358,7 +373,11 @@ mod tests {
         }
 
         let machine = Machine::File(FileReader::new(root, 0..u64::MAX));
-        let pump = Pump { node: Arc::clone(&node), machine, output: Output::Sections(Some(HashSet::new())) };
+        let pump = Pump {
+            node: Arc::clone(&node),
+            machine,
+            output: Output::Sections { sent: Some(HashSet::new()), with_inlined: false },
+        };
         let (mut pump, sections, missing) = pump.read().expect("read");
 
         assert!(!sections.is_empty() && missing.is_none());

@@ -25,6 +25,13 @@ pub(crate) fn unwalkable(error: &LinksError) -> ConnectorError {
     ConnectorError::Invalid(error.to_string())
 }
 
+/// The blocks in the long CIDs of a node. They are stored whenever the node is read, since its reader asks for them next.
+/// No pin needs them, so they are garbage afterwards.
+pub(crate) fn inlined_blocks(cid: &Cid, data: &Bytes) -> Vec<(cid::Cid, Bytes)> {
+    let blocks = if cid.codec() == dag::DAG_PB { dag::pb::inlined_blocks(data) } else { Vec::new() };
+    blocks.into_iter().map(|block| (block.cid, block.data)).collect()
+}
+
 /// The result of one step of a walk.
 struct Step {
     walk: Walk,
@@ -167,9 +174,18 @@ impl Node {
 
     /// Returns a block for a reader, and fetches it if necessary. The timeout is that of requests.
     pub(crate) async fn read_block(self: &Arc<Self>, cid: Cid) -> Result<Bytes, ConnectorError> {
-        if let Some(data) = self.local(cid).await? {
-            return Ok(data);
+        let data = match self.local(cid).await? {
+            Some(data) => data,
+            None => self.fetch_block(cid).await?,
+        };
+        let inlined = inlined_blocks(&cid, &data);
+        if !inlined.is_empty() {
+            self.blocking(move |node| node.store.put_verified(&inlined)).await?;
         }
+        Ok(data)
+    }
+
+    async fn fetch_block(self: &Arc<Self>, cid: Cid) -> Result<Bytes, ConnectorError> {
         if self.sources.is_empty() {
             // The same text as Kubo's for a node that is offline.
             let text = format!("block was not found locally (offline): ipld: could not find {cid}");
@@ -182,8 +198,9 @@ impl Node {
             biased;
             data = in_time(&*self.clock, span, self.from_network(cid, Purpose::Read)) => data.unwrap_or_else(late),
             () = self.sources.nobody_has(&cid), if self.gives_up => {
-                // Clients recognize a missing block by the last words.
-                Err(ConnectorError::NotFound(format!("no connected member of the cluster has block {cid}: ipld: could not find {cid}")))
+                // Clients recognize a missing block by "not found", or by the last words.
+                let text = format!("block was not found at any connected member of the cluster: ipld: could not find {cid}");
+                Err(ConnectorError::NotFound(text))
             }
         }
     }

@@ -1,14 +1,16 @@
-//! Lists what is pinned, page by page.
+//! Lists what is pinned, and the blocks of a DAG, page by page.
 
 use crate::fetch::unwalkable;
 use crate::node::Node;
 use crate::pins::{Held, Pins};
 use crate::store::BlockError;
 use cluster_component::errors::ConnectorError;
+use cluster_component::ipfs_node::Surveyed;
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_types::{Cid, IpfsPin, IpfsPinStatus};
 use dag::links::Walk;
-use futures::{StreamExt, stream};
+use futures::StreamExt;
+use futures::stream::{self, BoxStream};
 use std::collections::HashSet;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -35,6 +37,36 @@ pub(crate) fn pages(node: Arc<Node>, kinds: Vec<IpfsPinStatus>) -> PageStream<Ip
             |mut receiver| async move { receiver.recv().await.map(|page| (Some(page), receiver)) },
         );
     stream::select(pages, stream::once(list)).filter_map(std::future::ready).boxed()
+}
+
+/// Lists the blocks of a DAG, by whether they are stored.
+pub(crate) fn survey(node: Arc<Node>, root: Cid) -> BoxStream<'static, Result<Surveyed, ConnectorError>> {
+    let page = |node: &Node, mut walk: Walk| {
+        let mut page = Surveyed::default();
+        for _ in 0..PAGE_MAX {
+            let Some(cid) = walk.next() else { return Ok(Some((page, None))) };
+            if visit(node, &mut walk, &cid)? { &mut page.stored } else { &mut page.missing }.push(Cid(cid));
+        }
+        Ok::<_, ConnectorError>(Some((page, Some(walk))))
+    };
+    let next = move |walk: Option<Walk>| {
+        let node = Arc::clone(&node);
+        async move {
+            let Some(walk) = walk else { return Ok(None) };
+            node.blocking(move |node| page(node, walk)).await
+        }
+    };
+    stream::try_unfold(Some(Walk::new(*root)), next).boxed()
+}
+
+/// Returns whether a block is stored. If so, the walk continues below it.
+fn visit(node: &Node, walk: &mut Walk, cid: &cid::Cid) -> Result<bool, ConnectorError> {
+    let Some(present) = node.store.present(cid)? else { return Ok(false) };
+    if !present.leaf && cid.codec() != dag::RAW {
+        let Some(data) = node.store.get(cid)? else { return Ok(false) };
+        walk.supply(cid, &data).map_err(|e| unwalkable(&e))?;
+    }
+    Ok(true)
 }
 
 /// Calls `tell` for every pin. An error from it stops the listing.
@@ -113,10 +145,8 @@ fn list_indirect(node: &Node, tell: &mut dyn FnMut(IpfsPin) -> bool) -> Result<b
             none => none.insert(Walk::of_each(*root)),
         };
         while let Some(cid) = walk.next() {
-            let Some(present) = node.store.present(&cid)? else { continue };
-            if !present.leaf && cid.codec() != dag::RAW {
-                let data = node.store.get(&cid)?.unwrap_or_default();
-                walk.supply(&cid, &data).map_err(|e| unwalkable(&e))?;
+            if !visit(node, walk, &cid)? {
+                continue;
             }
             let cid = Cid(cid);
             if !held.contains(&cid) && !tell(IpfsPin { cid, status: IpfsPinStatus::Indirect }) {

@@ -1,7 +1,7 @@
 //! Finds the links in DAG-CBOR without decoding it. As Kubo, this accepts what strict decoders refuse and old data has, such as
 //! map keys that are not UTF-8.
 
-use cid::Cid;
+use crate::inlined::Target;
 
 const BYTES: u8 = 2;
 const TEXT: u8 = 3;
@@ -13,7 +13,7 @@ const TAG: u8 = 6;
 const LINK: u64 = 42;
 
 /// Returns the links in their order. `None` unless the bytes are exactly one value.
-pub(crate) fn links(mut rest: &[u8]) -> Option<Vec<Cid>> {
+pub(crate) fn links(mut rest: &[u8]) -> Option<Vec<Target>> {
     let (mut links, mut values_left) = (Vec::new(), 1_u64);
     while values_left > 0 {
         values_left -= 1;
@@ -23,7 +23,7 @@ pub(crate) fn links(mut rest: &[u8]) -> Option<Vec<Cid>> {
             (MAP, count) => values_left = values_left.checked_add(count.checked_mul(2)?)?,
             (TAG, LINK) => {
                 let (BYTES, length) = head(&mut rest)? else { return None };
-                links.push(Cid::try_from(take(&mut rest, length)?.strip_prefix(&[0])?).ok()?);
+                links.push(Target::read(take(&mut rest, length)?.strip_prefix(&[0])?)?);
             }
             (TAG, _) => return None,
             _ => {}
@@ -49,7 +49,11 @@ fn take<'a>(rest: &mut &'a [u8], length: u64) -> Option<&'a [u8]> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use cid::Cid;
+
+    fn links(block: &[u8]) -> Option<Vec<Cid>> {
+        Some(super::links(block)?.iter().map(super::Target::cid).collect())
+    }
 
     #[test]
     fn links_are_found_below_keys_that_are_not_text_and_only_in_whole_values() {

@@ -1,6 +1,6 @@
 //! Finds the links in blocks of all known codecs, and walks along them through a DAG.
 
-use crate::pb::Node;
+use crate::inlined::Target;
 use crate::{DAG_PB, RAW};
 use bytes::Bytes;
 use cid::Cid;
@@ -42,7 +42,7 @@ pub enum LinksError {
     TooWide(Cid),
 }
 
-/// Returns the links in a block.
+/// Returns the links in a block. A link whose CID contains more than 64 bytes is replaced by the links in these bytes.
 ///
 /// # Errors
 /// When the block is damaged, or its codec is not known.
@@ -50,17 +50,26 @@ pub fn links_of(cid: &Cid, data: &Bytes) -> Result<Vec<Cid>, LinksError> {
     match cid.codec() {
         // These three codecs have no links.
         RAW | CBOR | JSON => Ok(Vec::new()),
-        DAG_PB => {
-            let node = Node::decode(data).map_err(|_| LinksError::Damaged(*cid, "dag-pb"))?;
-            Ok(node.links.into_iter().map(|link| link.cid).collect())
-        }
-        DAG_CBOR | DAG_JOSE => crate::cbor::links(data).ok_or(LinksError::Damaged(*cid, "dag-cbor")),
+        DAG_PB => cids(crate::pb::targets(data).ok_or(LinksError::Damaged(*cid, "dag-pb"))?),
+        DAG_CBOR | DAG_JOSE => cids(crate::cbor::links(data).ok_or(LinksError::Damaged(*cid, "dag-cbor"))?),
         DAG_JSON => {
             let links = DagJsonCodec::links(data).map_err(|_| LinksError::Damaged(*cid, "dag-json"))?;
             Ok(links.collect())
         }
         codec => Err(LinksError::UnknownCodec(*cid, codec)),
     }
+}
+
+/// The recursion ends, because an inlined block is shorter than its parent, and has at most 128 bytes.
+fn cids(targets: Vec<Target>) -> Result<Vec<Cid>, LinksError> {
+    let mut cids = Vec::with_capacity(targets.len());
+    for target in targets {
+        match target {
+            Target::Cid(cid) => cids.push(cid),
+            Target::Long(block) => cids.extend(links_of(&block.cid, &block.data)?),
+        }
+    }
+    Ok(cids)
 }
 
 /// The number of blocks that a walk remembers at a time, in addition to those with links: about 2 MB.
@@ -88,6 +97,8 @@ pub struct Walk {
     /// For walks to a limited depth: how many levels of links below a block belong to the walk, by [`short`] names.
     /// `None`: all.
     levels: Option<HashMap<u128, u32>>,
+    /// For walks in order: the blocks that were returned, by [`short`] names.
+    returned: Option<HashSet<u128>>,
     waiting: Vec<Cid>,
 }
 
@@ -114,7 +125,8 @@ impl Seen {
 }
 
 /// A short name of a block: the beginning of its digest, combined with the codec, which decides how the block is read.
-fn short(cid: &Cid) -> u128 {
+#[must_use]
+pub fn short(cid: &Cid) -> u128 {
     let digest = cid.hash().digest();
     let front = |bytes: &[u8]| bytes.first_chunk().map(|front| u128::from_le_bytes(*front));
     // Identity hashes contain the content itself, and different contents can begin alike.
@@ -138,7 +150,7 @@ impl Walk {
     }
 
     fn begin(root: Cid, seen: Option<Box<Seen>>) -> Self {
-        let mut walk = Self { root, seen, levels: None, waiting: Vec::new() };
+        let mut walk = Self { root, seen, levels: None, returned: None, waiting: Vec::new() };
         walk.also(root);
         walk
     }
@@ -147,6 +159,13 @@ impl Walk {
     #[must_use]
     pub fn with_duplicates(root: Cid) -> Self {
         Self::begin(root, None)
+    }
+
+    /// Starts a walk that visits each block once, at the first place where it occurs in depth-first order. (Other walks
+    /// visit it where they first see a link to it.) It takes 16 to 40 bytes of memory for each block.
+    #[must_use]
+    pub fn in_order(root: Cid) -> Self {
+        Self { returned: Some(HashSet::new()), ..Self::with_duplicates(root) }
     }
 
     /// Starts a walk that follows only `depth` levels of links. 0 means the root alone, and `None` means [all
@@ -186,7 +205,8 @@ impl Walk {
     /// Returns the next block, depth first. Blocks without links need not be supplied.
     #[allow(clippy::should_implement_trait)] // Not an iterator: between two calls the block is supplied.
     pub fn next(&mut self) -> Option<Cid> {
-        self.waiting.pop()
+        std::iter::from_fn(|| self.waiting.pop())
+            .find(|cid| self.returned.as_mut().is_none_or(|returned| returned.insert(short(cid))))
     }
 
     /// Supplies a block, so that its links are followed.
@@ -221,7 +241,7 @@ impl Walk {
 mod tests {
     use super::*;
     use crate::hash::Naming;
-    use crate::pb::Link;
+    use crate::pb::{Link, Node};
 
     fn node(links: &[Cid]) -> (Cid, Bytes) {
         let link = |cid: &Cid| Link { cid: *cid, name: String::new(), tsize: 0 };
@@ -253,6 +273,23 @@ mod tests {
         assert_eq!(visited(Walk::of_each(top.0)), count);
         assert!((count..count + 9).contains(&visited(Walk::new(top.0))));
         assert_eq!(visited(Walk::with_duplicates(top.0)), 3 * count + 2);
+    }
+
+    /// A client that verifies a CAR file while it arrives needs `shared` before `last`.
+    #[test]
+    fn a_walk_in_order_visits_a_shared_block_at_its_first_place() {
+        let [shared, last] = [b"1", b"2"].map(|data| Naming::default().cid(RAW, data));
+        let first = node(&[shared, last]);
+        let top = node(&[first.0, shared]);
+        let blocks = HashMap::from([first.clone(), top.clone()]);
+        let (mut walk, mut visited) = (Walk::in_order(top.0), Vec::new());
+
+        while let Some(cid) = walk.next() {
+            visited.push(cid);
+            walk.supply(&cid, blocks.get(&cid).unwrap_or(&Bytes::new())).expect("links");
+        }
+
+        assert_eq!(visited, [top.0, first.0, shared, last]);
     }
 
     /// The node `low` is below `middle`, and also directly below the top. Only the second way leaves a level for its

@@ -1,5 +1,8 @@
 //! Encodes and decodes dag-pb nodes and the UnixFS data in them. Output is always in the canonical form.
 
+use crate::Block;
+use crate::hash::INLINE_MAX;
+use crate::inlined::Target;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cid::Cid;
 use unsigned_varint::{decode, encode};
@@ -188,19 +191,61 @@ impl Node {
     /// Decodes a block.
     ///
     /// # Errors
-    /// When the block is not a dag-pb node.
+    /// When the block is not a dag-pb node, or a link has a CID that contains more than [`INLINE_MAX`] bytes.
     pub fn decode(block: &Bytes) -> Result<Self, NotDagPb> {
+        Self::decode_by(block, &mut |cid| Cid::try_from(cid).ok())
+    }
+
+    /// As [`decode`](Self::decode), but a link whose CID contains up to 128 bytes gets a substitute, which refers to one
+    /// of the [`inlined_blocks`]. Encoding the result then makes another block.
+    ///
+    /// # Errors
+    /// When the block is not a dag-pb node.
+    pub fn decode_for_reading(block: &Bytes) -> Result<Self, NotDagPb> {
+        Self::decode_by(block, &mut |cid| Target::read(cid).map(|target| target.cid()))
+    }
+
+    fn decode_by(block: &Bytes, read_cid: ReadCid<'_>) -> Result<Self, NotDagPb> {
         let mut node = Self::default();
         let mut fields = Fields { bytes: block.clone() };
         while let Some((number, value)) = fields.next()? {
             match (number, value) {
                 (1, Value::Bytes(bytes)) => node.data = bytes,
-                (2, Value::Bytes(bytes)) => node.links.push(link(bytes)?),
+                (2, Value::Bytes(bytes)) => node.links.push(link(bytes, read_cid)?),
                 _ => return Err(NotDagPb),
             }
         }
         Ok(node)
     }
+}
+
+/// Converts the binary CID of a link.
+type ReadCid<'a> = &'a mut dyn FnMut(&[u8]) -> Option<Cid>;
+
+/// Returns the blocks that the substitutes of [`Node::decode_for_reading`] refer to. A reader must be able to get them.
+/// This is much faster than decoding, and finds nothing in almost all nodes.
+#[must_use]
+pub fn inlined_blocks(block: &Bytes) -> Vec<Block> {
+    let values = |bytes: Bytes, wanted: u64| {
+        let mut fields = Fields { bytes };
+        std::iter::from_fn(move || fields.next().ok()?).filter_map(move |field| match field {
+            (number, Value::Bytes(bytes)) if number == wanted && bytes.len() > INLINE_MAX => Some(bytes),
+            _ => None,
+        })
+    };
+    let long = |cid: Bytes| if let Target::Long(block) = Target::read(&cid)? { Some(block) } else { None };
+    values(block.clone(), 2).flat_map(|link| values(link, 1)).filter_map(long).collect()
+}
+
+/// Returns what the links of a node refer to.
+pub(crate) fn targets(block: &Bytes) -> Option<Vec<Target>> {
+    let mut targets = Vec::new();
+    let mut note = |cid: &[u8]| {
+        targets.push(Target::read(cid)?);
+        targets.last().map(Target::cid)
+    };
+    Node::decode_by(block, &mut note).ok()?;
+    Some(targets)
 }
 
 fn mtime(bytes: Bytes) -> Option<(i64, u32)> {
@@ -216,12 +261,12 @@ fn mtime(bytes: Bytes) -> Option<(i64, u32)> {
     Some((seconds?, nanos)).filter(|_| nanos < 1_000_000_000)
 }
 
-fn link(bytes: Bytes) -> Result<Link, NotDagPb> {
+fn link(bytes: Bytes, read_cid: ReadCid<'_>) -> Result<Link, NotDagPb> {
     let (mut cid, mut name, mut tsize) = (None, String::new(), 0);
     let mut fields = Fields { bytes };
     while let Some((number, value)) = fields.next()? {
         match (number, value) {
-            (1, Value::Bytes(bytes)) => cid = Some(Cid::try_from(&bytes[..]).map_err(|_| NotDagPb)?),
+            (1, Value::Bytes(bytes)) => cid = Some(read_cid(&bytes).ok_or(NotDagPb)?),
             (2, Value::Bytes(bytes)) => name = String::from_utf8_lossy(&bytes).into_owned(),
             (3, Value::Number(size)) => tsize = size,
             _ => return Err(NotDagPb),

@@ -94,7 +94,7 @@ pub fn describe(cid: &Cid, block: &Bytes) -> Result<(Content, Attributes), ReadE
 }
 
 fn open(cid: &Cid, block: &Bytes) -> Result<(Node, UnixFs), ReadError> {
-    let node = if cid.codec() == DAG_PB { Node::decode(block).ok() } else { None };
+    let node = if cid.codec() == DAG_PB { Node::decode_for_reading(block).ok() } else { None };
     let read = node.and_then(|node| UnixFs::decode(&node.data).ok().map(|unixfs| (node, unixfs)));
     read.ok_or(ReadError::NotUnixFs(*cid))
 }
@@ -157,7 +157,9 @@ impl Resolve {
         }
         let Some(name) = self.rest.front().cloned() else { return Ok(()) };
         let missing = || ReadError::NoLink { name: name.clone(), parent: self.here };
-        let (node, unixfs) = open(&self.here, block).map_err(|_| missing())?;
+        let node = Node::decode_for_reading(block).ok().filter(|_| self.here.codec() == DAG_PB).ok_or_else(missing)?;
+        // As in Kubo: the links of a node without UnixFS data are followed by their names.
+        let unixfs = UnixFs::decode(&node.data).unwrap_or_else(|_| UnixFs::new(Kind::Directory));
         let find = |wanted: &str| node.links.iter().find(|link| link.name == wanted).map(|link| link.cid);
         let found = match unixfs.kind {
             Kind::Directory => find(&name),

@@ -1,12 +1,14 @@
 //! Reads files, directories and CAR files as a gateway does.
 
-use crate::support::{Made, bytes, file, node, put};
+use crate::support::{Made, bytes, file, node, put, read, recursive};
 use bytes::Bytes;
+use cluster_component::component::IpfsConnector;
 use cluster_component::content::{CarScope, Content, ContentEntry, ContentKind, Duplicates, EntityBytes};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Block;
 use cluster_types::Cid;
 use dag::hash::Naming;
+use dag::pb::{Kind, Link, Node, UnixFs};
 use dag::tree::{Directory, Entry};
 use futures::TryStreamExt;
 use std::sync::Arc;
@@ -78,4 +80,38 @@ async fn the_error_names_the_missing_block() {
     let error = all(Arc::clone(&content).read(root, 0..u64::MAX)).await.expect_err("a hole");
     assert!(matches!(&error, ConnectorError::NotFound(text) if text.contains(&blocks[0].cid.to_string())), "{error:?}");
     assert!(all(content.read(root, 1_000..5_000)).await.expect("without the hole") == bytes(3, 5_000)[1_000..]);
+}
+
+/// A dag-pb node with one link, whose CID contains a block.
+fn with_inlined(name: &str, codec: u8, inlined: &[u8], unixfs: &UnixFs) -> Bytes {
+    let field = |key: u8, bytes: &[u8]| {
+        let (low, high) = (bytes.len() as u8 & 0x7f, (bytes.len() >> 7) as u8);
+        [&if high == 0 { vec![key, low] } else { vec![key, low | 0x80, high] }[..], bytes].concat()
+    };
+    let cid = [&[1, codec][..], &field(0, inlined)].concat();
+    let link = [field(0x0a, &cid), field(0x12, name.as_bytes())].concat();
+    [field(0x12, &link), field(0x0a, &unixfs.encode())].concat().into()
+}
+
+#[tokio::test]
+async fn content_in_cids_of_up_to_128_bytes_is_pinned_and_read() {
+    let (made, directory, text) = (node(), UnixFs::new(Kind::Directory), bytes(4, 128));
+    let block = |data: Bytes| Block::claimed(Cid(Naming::default().cid(dag::DAG_PB, &data)), data);
+    let file = block(with_inlined("", 0x55, &text, &UnixFs { block_sizes: vec![128], ..UnixFs::new(Kind::File) }));
+    let name = "a name that makes its directory longer than 64 bytes";
+    let links = vec![Link { cid: *file.cid, name: name.into(), tsize: 0 }];
+    let top = block(with_inlined("sub", 0x70, &Node { links, data: directory.encode() }.encode(), &directory));
+    put(&made.node, &[top.clone(), file.clone()]).await;
+    let content = made.node.content();
+
+    made.node.pin(&recursive(top.cid), None).await.expect("pinned");
+    for _ in 0..2 {
+        made.node.repo_gc().await.expect("collected");
+        assert_eq!(content.resolve(&top.cid, &format!("sub/{name}")).await.map(|found| found.cid), Ok(file.cid));
+        assert_eq!(read(&made.node, file.cid).await, text);
+    }
+
+    let car = all(content.car(top.cid, String::new(), CarScope::All, Duplicates::LeftOut)).await;
+    let sections = [&top, &file].map(|block| dag::car::section(&block.cid, &block.data));
+    assert_eq!(car, Ok([&dag::car::header(&top.cid)[..], &sections.concat()].concat()));
 }

@@ -245,3 +245,15 @@ proptest! {
         read_everything(root, &blocks);
     }
 }
+
+#[test]
+fn a_path_follows_the_named_links_of_a_node_without_unixfs_data() {
+    let naming = dag::hash::Naming::default();
+    let below = naming.cid(dag::DAG_PB, &[]);
+    let links = vec![dag::pb::Link { cid: below, name: "a".into(), tsize: 0 }];
+    let block = dag::pb::Node { links, data: "anything".into() }.encode();
+    let mut resolve = dag::read::Resolve::new(naming.cid(dag::DAG_PB, &block), "a");
+
+    assert_eq!(resolve.supply(&block), Ok(()));
+    assert_eq!((resolve.need(), resolve.here()), (None, below));
+}

@@ -427,7 +427,7 @@ impl Serving<'_> {
         let word = if duplicates == Duplicates::Sent { "y" } else { "n" };
         // The tag contains everything that decides which blocks are sent, and in which order.
         let which = match scope {
-            CarScope::All => "all".to_owned(),
+            CarScope::All | CarScope::Export => "all".to_owned(),
             CarScope::Block => "block".to_owned(),
             CarScope::Entity(None) => "entity".to_owned(),
             CarScope::Entity(Some(bytes)) => format!("entity-{}-{}", bytes.from, bytes.to.unwrap_or(i64::MAX)),
