@@ -40,7 +40,10 @@ fn form(name: &str, content: &str) -> String {
 }
 
 async fn start(home: &tempfile::TempDir, connector: ConnectorChoice) -> Node {
-    let mut proxy = IpfsProxyConfig::default();
+    start_with(home, connector, IpfsProxyConfig::default()).await
+}
+
+async fn start_with(home: &tempfile::TempDir, connector: ConnectorChoice, mut proxy: IpfsProxyConfig) -> Node {
     proxy.listen_multiaddress.0 = vec![ANY_PORT.into()];
     if let ConnectorChoice::IpfsHttp(daemon) = &connector {
         proxy.node_multiaddress.clone_from(&daemon.node_multiaddress);
@@ -75,6 +78,44 @@ async fn what_a_daemon_imports_or_links_is_pinned_in_the_cluster() {
     assert_eq!((&added["Hash"], kubo.world().scripted.len()), (&json!(THREE), 0));
     let refused = post(&proxy, "add?to-files=/none/&stream-channels=false", &form("a", "")).await;
     assert_eq!(refused["Message"], "to-files: 404 page not found");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_daemon_is_asked_for_indirect_pins_and_for_the_defaults_of_add() {
+    let (home, kubo) = (tempfile::tempdir().expect("a folder"), FakeKubo::start());
+    let daemon = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
+    let config = IpfsProxyConfig { node_import_defaults: true, ..IpfsProxyConfig::default() };
+    let node = start_with(&home, ConnectorChoice::IpfsHttp(daemon), config).await;
+    let proxy = node.api_addresses()[0].clone();
+    let script = |command: &str, status: u16, rows: &[Value]| {
+        let body = rows.iter().map(|row| format!("{row}\n")).collect::<String>().into();
+        kubo.world().scripted.insert(format!("POST /api/v0/{command}"), Scripted { status, headers: Vec::new(), body });
+    };
+    let add = async |import: Value| {
+        script("config?arg=Import", 200, &[json!({ "Key": "Import", "Value": import })]);
+        post(&proxy, "add?w&stream-channels=false&pin=false", &form("a", "")).await
+    };
+
+    let plain = add(json!({ "CidVersion": 1 })).await;
+    let sharded = add(json!({ "CidVersion": 1, "UnixFSHAMTDirectorySizeThreshold": "1B" })).await;
+    assert_eq!([&plain[0]["Hash"], &sharded[0]["Hash"]], [THREE, THREE]);
+    assert_ne!(plain[1]["Hash"], sharded[1]["Hash"]);
+
+    let root = plain[1]["Hash"].as_str().expect("a CID");
+    post(&proxy, &format!("pin/add?arg={root}"), "").await;
+    let indirect = async |status: u16, rows: &[Value]| {
+        script(&format!("refs?arg={root}&recursive=true&unique=true&offline=true"), status, rows);
+        post(&proxy, "pin/ls?type=indirect", "").await
+    };
+    let missing = format!("block was not found locally (offline): ipld: could not find {TWO}");
+    let partly = [json!({ "Ref": THREE, "Err": "" }), json!({ "Ref": "", "Err": missing })];
+    assert_eq!(indirect(200, &partly).await, json!({ "Keys": { THREE: { "Type": "indirect" } } }));
+    assert_eq!(indirect(500, &[json!({ "Message": missing })]).await, json!({ "Keys": {} }));
+    assert_eq!(indirect(200, &[json!({ "Ref": "", "Err": "disk failed" })]).await["Message"], "disk failed");
+
+    script(&format!("resolve?arg=%2Fipfs%2F{root}%2Fb"), 500, &[json!({ "Message": "no link named b" })]);
+    assert_eq!(post(&proxy, &format!("pin/ls?arg={root}/b"), "").await["Message"], "no link named b");
     node.stop().await;
 }
 

@@ -297,6 +297,80 @@ fn proc_responses_have_the_names_fields_and_errors_that_kubos_clients_expect() {
 }
 
 #[test]
+fn proc_blocks_below_recursive_pins_are_listed_as_indirect_unless_they_have_a_pin() {
+    let home = tempfile::tempdir().expect("home");
+    let (_peer, port) = start(home.path());
+    let [first, second] = ZEROS_PARTS;
+    assert_eq!(form(port, "add", &"\0".repeat(300_000))["Hash"], ZEROS);
+    ok(port, &format!("pin/add?arg={second}&recursive=false"));
+    let kinds = |options: &str| {
+        let rows = rows(&ok(port, &format!("pin/ls?stream&{options}")));
+        let text = |value: &Value| value.as_str().expect("text").to_owned();
+        Value::Object(rows.iter().map(|row| (text(&row["Cid"]), row["Type"].clone())).collect())
+    };
+    let through = format!("indirect through {ZEROS}");
+
+    assert_eq!(kinds("type=all"), json!({ ZEROS: "recursive", first: "indirect", second: "direct" }));
+    assert_eq!(kinds(""), json!({ ZEROS: "recursive", second: "direct" }), "only the pinset");
+    assert_eq!(kinds("type=indirect"), json!({ first: "indirect" }));
+    assert_eq!(kinds(&format!("type=all&arg={first}&arg={second}")), json!({ first: through, second: "direct" }));
+    assert_eq!(kinds(&format!("type=indirect&arg={second}")), json!({ second: through }));
+    for other in [ZEROS, TEXT] {
+        assert!(post(port, &format!("pin/ls?type=indirect&arg={other}")).body.contains("is not pinned"));
+    }
+    let direct = post(port, &format!("pin/add?arg={ZEROS}&recursive=false")).body;
+    assert!(direct.contains(&format!("{ZEROS} already pinned recursively")), "{direct}");
+
+    ok(port, &format!("pin/add?arg={TEXT}"));
+    assert_eq!(kinds("type=indirect"), json!({ first: "indirect" }), "a missing root is no error");
+    let broken = json!({ "Cid": TEXT, "BadNodes": [{ "Cid": TEXT, "Err": format!("ipld: could not find {TEXT}") }] });
+    assert_eq!(rows(&ok(port, "pin/verify")), [broken]);
+    assert!(rows(&ok(port, "pin/verify?verbose")).contains(&json!({ "Cid": ZEROS, "Ok": true })));
+}
+
+#[test]
+fn proc_the_lines_of_an_add_have_the_mode_and_time_of_their_root() {
+    let home = tempfile::tempdir().expect("home");
+    let (_peer, port) = start(home.path());
+    let part = |(path, attributes, media): (&str, &str, &str)| {
+        let disposition = format!("Content-Disposition: form-data; name=\"file{attributes}\"; filename=\"{path}\"");
+        format!("--x\r\n{disposition}\r\nContent-Type: application/{media}\r\n\r\n\r\n")
+    };
+    let parts = [
+        ("d", "?mode=0750&mtime=5&mtime-nsecs=7", "x-directory"),
+        ("d%2Fa", "?mode=0600", "octet-stream"),
+        ("b", "?mtime=9", "octet-stream"),
+    ];
+    let added = |options: &str| {
+        let request = Request::post(url(port, &format!("add?{options}")));
+        let request = request.header("content-type", "multipart/form-data; boundary=x");
+        let body = format!("{}--x--\r\n", parts.map(part).concat());
+        let short =
+            |row: Value| json!([row["Name"], row["Hash"].is_string(), row["Mode"], row["Mtime"], row["MtimeNsecs"]]);
+        rows(&send(request.body(Full::from(body)).expect("a request")).body).into_iter().map(short).collect::<Vec<_>>()
+    };
+    let in_d = |name: &str, has_cid: bool| json!([name, has_cid, "0750", 5, 7]);
+    let b = |has_cid: bool| json!(["b", has_cid, null, 9, null]);
+
+    let with_progress = [in_d("d/a", false), in_d("d/a", true), in_d("d", true), b(false), b(true)];
+    assert_eq!(added("progress&preserve-mode&preserve-mtime"), with_progress, "empty files have progress too");
+    assert_eq!(added("silent"), [in_d("d", true), b(true)]);
+}
+
+#[test]
+fn proc_an_export_contains_the_blocks_that_are_in_cids() {
+    let home = tempfile::tempdir().expect("home");
+    let (_peer, port) = start(home.path());
+    let added = rows(&send(with_file(port, "add?w&inline&raw-leaves", "a", b"inlined")).body);
+    let root = added[1]["Hash"].as_str().expect("a CID");
+
+    let car = post(port, &format!("dag/export?arg={root}")).bytes;
+
+    // The root is inlined too. So the text is in the header, and in the CID and the data of both blocks.
+    assert_eq!(car.windows(7).filter(|bytes| bytes == b"inlined").count(), 5);
+}
+
+#[test]
 fn proc_go_clients_get_errors_in_a_trailer_without_asking_for_it() {
     use std::io::{Read, Write};
     let home = tempfile::tempdir().expect("home");

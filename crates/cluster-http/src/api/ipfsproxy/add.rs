@@ -1,19 +1,19 @@
 //! `add`: files go to the cluster, and the response has Kubo's form.
 
-use super::forward::Upstream;
+use super::access::Access;
 use super::options::CidFormat;
 use super::service::{Answer, Backend, Proxy, ProxyRequest};
-use super::{node, outlast};
+use super::{import, node, outlast};
 use crate::api::common::multipart;
 use crate::api::restapi::add as rest_add;
 use crate::server::RequestBody;
-use cluster_component::component::{Part, PartKind};
+use cluster_component::component::{Adder, Part, PartKind};
 use cluster_component::errors::ClusterError;
-use cluster_types::{AddParams, Added, Cid, pin_query};
+use cluster_types::{AddParams, Added, Cid, Timestamp, pin_query};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use http::header::{CACHE_CONTROL, CONNECTION};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderValue, StatusCode};
 use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
@@ -24,24 +24,24 @@ type Parts = BoxStream<'static, Result<Part, ClusterError>>;
 type Lines = BoxStream<'static, Result<Added, ClusterError>>;
 
 /// Adds content to the cluster, with those options of Kubo's `add` that make sense in a cluster.
-pub(super) async fn add(proxy: &Proxy, request: ProxyRequest, body: RequestBody) -> Answer {
-    let (boundary, params, copy) = match read(proxy, &request) {
+pub(super) async fn add(proxy: &Proxy, mut request: ProxyRequest, body: RequestBody) -> Answer {
+    let adder = adder(proxy, &mut request).await;
+    let (adder, (boundary, params, copy)) = match adder.and_then(|adder| Ok((adder, read(proxy, &request)?))) {
         Ok(read) => read,
         Err(text) => return request.error(StatusCode::INTERNAL_SERVER_ERROR, text),
     };
-    let turn = match proxy.adder.turn().await {
+    let turn = match adder.turn().await {
         Ok(turn) => turn,
         Err(busy) => return rest_add::later(request.error(StatusCode::SERVICE_UNAVAILABLE, busy.to_string())),
     };
-    let (streamed, adder, files) = (params.stream_channels, Arc::clone(&proxy.adder), Files::default());
-    let parts = files.watch(multipart::parts(multipart::begun(body, &request.parts.headers).await, boundary));
+    let (streamed, entries) = (params.stream_channels, Entries::new(&request, &params));
+    let parts = entries.watch(multipart::parts(multipart::begun(body, &request.parts.headers).await, boundary));
     let added = match copy {
         Some(copy) => copy.after(adder.add(turn, params, parts)),
         None if request.flag("only-hash", false) => adder.hash(turn, params, parts),
         None => adder.add(turn, params, parts),
     };
-    let cids = request.cids;
-    let added = outlast::stream(added.map_ok(move |added| written(files.named(added, cids), cids)));
+    let added = outlast::stream(added.map_ok(move |added| stream::iter(entries.lines(added)).map(Ok)).try_flatten());
     let failure = |failed: ClusterError| request.error(StatusCode::INTERNAL_SERVER_ERROR, failed.to_string());
     let mut response = if streamed {
         rest_add::as_lines(added, request.ending(), |line| [line, b"\n".to_vec()].concat(), failure).await
@@ -53,6 +53,18 @@ pub(super) async fn add(proxy: &Proxy, request: ProxyRequest, body: RequestBody)
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     headers.insert(CONNECTION, HeaderValue::from_static("close"));
     response
+}
+
+/// Returns the adder for a request. If the daemon sets the defaults, they are added to the options of the request.
+async fn adder(proxy: &Proxy, request: &mut ProxyRequest) -> Result<Arc<dyn Adder>, String> {
+    let (Backend::Daemon(daemon), true) = (&proxy.backend, proxy.imports_as_daemon) else {
+        return Ok(Arc::clone(&proxy.adder));
+    };
+    let section = daemon.0.call(import::COMMAND, &request.parts.headers).await;
+    let sharding = section.and_then(|section| import::apply(&section, &mut request.query));
+    let sharding =
+        sharding.map_err(|error| format!("cannot read Import in the IPFS daemon's configuration: {error}"))?;
+    Ok(proxy.adder.with_sharding(sharding).unwrap_or_else(|| Arc::clone(&proxy.adder)))
 }
 
 /// Reads the boundary of the form and the options. Options that contradict each other are refused, as by Kubo.
@@ -76,15 +88,11 @@ fn read(proxy: &Proxy, request: &ProxyRequest) -> Result<(String, AddParams, Opt
     if !path.starts_with('/') {
         return Err("to-files: paths must start with a leading slash".into());
     }
-    let owner = match &proxy.backend {
-        Backend::Daemon(daemon) => Owner::Daemon(Box::new((daemon.0.clone(), request.parts.headers.clone()))),
-        Backend::Node(node) => Owner::Node(Arc::clone(node)),
-    };
-    Ok((boundary, params, Some(ToFiles { owner, path })))
+    Ok((boundary, params, Some(ToFiles { owner: Access::new(&proxy.backend, request), path })))
 }
 
 /// A line in the response to Kubo's `add`.
-#[derive(Serialize)]
+#[derive(Serialize, Default)]
 struct Line {
     #[serde(rename = "Name")]
     name: String,
@@ -94,60 +102,122 @@ struct Line {
     bytes: Option<u64>,
     #[serde(rename = "Size", skip_serializing_if = "Option::is_none")]
     size: Option<String>,
+    #[serde(rename = "Mode", skip_serializing_if = "Option::is_none")]
+    mode: Option<String>,
+    #[serde(rename = "Mtime", skip_serializing_if = "Option::is_none")]
+    mtime: Option<i64>,
+    #[serde(rename = "MtimeNsecs", skip_serializing_if = "Option::is_none")]
+    mtime_nanos: Option<u32>,
 }
 
-/// Writes a line as JSON.
-fn written(added: Added, cids: CidFormat) -> Vec<u8> {
-    let (bytes, size) = ((added.bytes > 0).then_some(added.bytes), (added.size > 0).then(|| added.size.to_string()));
-    let line = Line { name: added.name, hash: added.cid.map(|cid| cids.text(cid)), bytes, size };
-    cluster_types::json::to_go_json(&line)
+/// Translates the lines of the adder into those of Kubo, which also depend on what was uploaded.
+#[derive(Clone)]
+struct Entries {
+    open: Arc<Mutex<Open>>,
+    cids: CidFormat,
+    wraps: bool,
+    shows_progress: bool,
+    /// Whether the files in directories get no line with their CID.
+    is_silent: bool,
 }
 
-/// The paths of the files that the adder has taken, and whose last line has not come yet. The adder's queue of lines
-/// limits their number.
-#[derive(Clone, Default)]
-struct Files(Arc<Mutex<VecDeque<String>>>);
+/// The entries that the adder has taken, and whose last line has not come yet. Its queue of lines limits their number.
+#[derive(Default)]
+struct Open {
+    /// The paths of files and symbolic links, each with whether a line of progress is due for it.
+    files: VecDeque<(String, bool)>,
+    /// The entries at the top level.
+    roots: VecDeque<Root>,
+}
 
-impl Files {
+/// As in Kubo, each line has the mode and the modification time that came with its root, whether they are stored or not.
+struct Root {
+    name: String,
+    mode: Option<u32>,
+    mtime: Option<Timestamp>,
+}
+
+impl Entries {
+    fn new(request: &ProxyRequest, params: &AddParams) -> Self {
+        let is_silent = request.flag("silent", false);
+        Self {
+            open: Arc::default(),
+            cids: request.cids,
+            wraps: params.wrap,
+            shows_progress: params.progress,
+            is_silent,
+        }
+    }
+
     fn watch(&self, parts: Parts) -> Parts {
-        let files = self.clone();
+        let (mut this, mut last) = (self.clone(), None::<String>);
         let note = move |part: &Part| {
-            if !matches!(part.kind, PartKind::Directory) {
-                files.0.lock().push_back(part.path.clone());
+            let (mut open, is_directory) = (this.open.lock(), matches!(part.kind, PartKind::Directory));
+            if !is_directory {
+                let has_progress = this.shows_progress && matches!(part.kind, PartKind::File(_));
+                open.files.push_back((part.path.clone(), has_progress));
             }
+            let name = part.path.split('/').next().unwrap_or("");
+            let is_top = name == part.path;
+            if !this.wraps && (last.as_deref() != Some(name) || (is_top && !is_directory)) {
+                let (mode, mtime) = if is_top { (part.mode, part.mtime) } else { (None, None) };
+                open.roots.push_back(Root { name: name.to_owned(), mode, mtime });
+                last = Some(name.to_owned());
+            }
+            // A directory without a name contains all other entries.
+            this.wraps |= is_directory && part.path.is_empty();
         };
         parts.inspect_ok(note).boxed()
     }
 
-    /// Names a line as Kubo does: progress has the whole path of its file, and a file without a name has its CID.
-    fn named(&self, mut added: Added, cids: CidFormat) -> Added {
-        let mut files = self.0.lock();
-        match (added.cid, files.front()) {
-            (None, Some(path)) => added.name.clone_from(path),
-            (Some(cid), Some(path)) if *path == added.name => {
-                files.pop_front();
-                if added.name.is_empty() {
-                    added.name = cids.text(cid);
+    /// As in Kubo: progress has the whole path of its file, an empty file has progress too, and a file without a name has
+    /// its CID.
+    fn lines(&self, added: Added) -> Vec<Vec<u8>> {
+        let mut open = self.open.lock();
+        let line =
+            |name: &str| Line { name: name.to_owned(), ..open.roots.front().map(Root::line).unwrap_or_default() };
+        let hash = added.cid.map(|cid| self.cids.text(cid));
+        let (bytes, size) =
+            ((added.bytes > 0).then_some(added.bytes), (added.size > 0).then(|| added.size.to_string()));
+        let (mut own, before) = (Line { hash: hash.clone(), bytes, size, ..line(&added.name) }, line(&added.name));
+        let (mut has_own, mut has_before) = (true, false);
+        let is_root = hash.is_some() && open.roots.front().is_some_and(|root| root.name == added.name);
+        if is_root {
+            open.roots.pop_front();
+        }
+        match (hash, open.files.front_mut()) {
+            (None, Some((path, is_due))) => (own.name, *is_due) = (path.clone(), false),
+            (Some(hash), Some((path, is_due))) if *path == added.name => {
+                (has_own, has_before) = (is_root || !self.is_silent, *is_due);
+                open.files.pop_front();
+                if own.name.is_empty() {
+                    own.name = hash;
                 }
             }
             _ => {}
         }
-        added
+        let lines = [has_before.then_some(before), has_own.then_some(own)];
+        lines.iter().flatten().map(cluster_types::json::to_go_json).collect()
+    }
+}
+
+impl Root {
+    fn line(&self) -> Line {
+        let mtime = self.mtime.filter(|time| !time.is_zero());
+        Line {
+            mode: self.mode.filter(|mode| *mode != 0).map(|mode| format!("0{mode:o}")),
+            mtime: mtime.map(|time| time.unix_secs()).filter(|seconds| *seconds != 0),
+            mtime_nanos: mtime.map(|time| time.subsec_nanos()).filter(|nanos| *nanos != 0),
+            ..Line::default()
+        }
     }
 }
 
 /// The option `to-files`: links what was added into the mutable file system of this peer.
 struct ToFiles {
-    owner: Owner,
+    owner: Access,
     /// A new entry, or an existing directory if it ends with a slash.
     path: String,
-}
-
-/// Who has the file system.
-enum Owner {
-    /// A daemon, with the headers of the client.
-    Daemon(Box<(Upstream, HeaderMap)>),
-    Node(node::Node),
 }
 
 impl ToFiles {
@@ -176,8 +246,8 @@ impl ToFiles {
             let to = if is_directory { format!("{}{name}", self.path) } else { self.path.clone() };
             let command = format!("files/cp?arg=/ipfs/{cid}&arg={}", utf8_percent_encode(&to, NON_ALPHANUMERIC));
             match &self.owner {
-                Owner::Daemon(daemon) => drop(daemon.0.call(&command, &daemon.1).await?),
-                Owner::Node(node) => node::link(node, *cid, &to).await?,
+                Access::Daemon(daemon) => drop(daemon.0.call(&command, &daemon.1).await?),
+                Access::Node(node) => node::link(node, *cid, &to).await?,
             }
         }
         Ok(())

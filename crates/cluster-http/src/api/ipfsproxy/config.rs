@@ -21,6 +21,10 @@ pub struct IpfsProxyConfig {
     /// and issued by an authority that the system or `SSL_CERT_FILE` trusts. Default `false`.
     #[serde(skip_serializing_if = "is_false")]
     pub node_https: bool,
+    /// Whether the section `Import` of the daemon's configuration sets the defaults of `add`, so that it returns the same
+    /// CIDs as the daemon. Default `false`.
+    #[serde(skip_serializing_if = "is_false")]
+    pub node_import_defaults: bool,
     /// The access log file, relative to the peer's folder. Empty: requests go to the main log.
     pub log_file: String,
     /// The timeout from the end of a request's headers to the end of its body; 0: none. Default `0s`.
@@ -54,6 +58,7 @@ impl Default for IpfsProxyConfig {
             listen_multiaddress: Strings(vec!["/ip4/127.0.0.1/tcp/9095".into()]),
             node_multiaddress: "/ip4/127.0.0.1/tcp/5001".into(),
             node_https: false,
+            node_import_defaults: false,
             log_file: String::new(),
             read_timeout: GoDuration(0),
             read_header_timeout: GoDuration::from_secs(5),
@@ -145,6 +150,7 @@ impl ComponentConfig for IpfsProxyConfig {
     const HIDDEN: &'static [(&'static str, &'static str)] = &[
         ("stall_timeout", "\"5m0s\""),
         ("node_https", "false"),
+        ("node_import_defaults", "false"),
         ("extract_headers_extra", "[]"),
         ("extract_headers_path", "\"/api/v0/version\""),
         ("extract_headers_ttl", "\"5m0s\""),

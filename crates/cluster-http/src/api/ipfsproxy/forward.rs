@@ -65,16 +65,29 @@ impl Upstream {
     /// # Errors
     /// When the daemon cannot be reached, or answers with an error.
     pub(super) async fn call(&self, command: &str, client: &HeaderMap) -> Result<Bytes, String> {
+        small(self.successful(command, client).await?).await
+    }
+
+    /// As [`call`](Self::call), for a response of any length.
+    pub(super) async fn stream(
+        &self,
+        command: &str,
+        client: &HeaderMap,
+    ) -> Result<BoxStream<'static, Result<Bytes, String>>, String> {
+        self.successful(command, client).await.map(pieces)
+    }
+
+    async fn successful(&self, command: &str, client: &HeaderMap) -> Result<Incoming, String> {
         let mut request = Request::post(format!("/api/v0/{command}"));
         if let Some(credentials) = client.get(AUTHORIZATION) {
             request = request.header(AUTHORIZATION, credentials);
         }
         let request = request.body(Empty::new().map_err(|never| match never {}).boxed_unsync());
         let (head, body) = self.send(request.map_err(|error| error.to_string())?).await?.into_parts();
-        let body = Limited::new(body, CALL_BYTES_MAX).collect().await.map_err(|error| error.to_string())?.to_bytes();
         if head.status.is_success() {
             return Ok(body);
         }
+        let body = small(body).await?;
         let error = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
         Err(error["Message"].as_str().map_or_else(|| String::from_utf8_lossy(&body).trim().to_owned(), str::to_owned))
     }
@@ -94,6 +107,10 @@ impl Upstream {
             }
         }
     }
+}
+
+async fn small(body: Incoming) -> Result<Bytes, String> {
+    Ok(Limited::new(body, CALL_BYTES_MAX).collect().await.map_err(|error| error.to_string())?.to_bytes())
 }
 
 /// Kubo sets this header when it sends raw bytes, such as the content of a file.

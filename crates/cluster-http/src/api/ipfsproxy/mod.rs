@@ -3,14 +3,18 @@
 //! embedded node if that takes the daemon's place.
 //!
 //! Reading order: [`config`], `service` (the path of a request), `options` (how options are read), `forward` and `dial` (requests to the daemon),
-//! `headers` (headers copied from the daemon), then `pins`, `add`, `put` and `repo` (intercepted commands), `outlast`
-//! (work that continues after the client disconnects), and `node` (commands of the embedded node).
+//! `headers` (headers copied from the daemon), then `pins`, `add`, `put` and `repo` (intercepted commands), with
+//! `access`, `indirect` and `import` (what they ask the daemon or the node), `outlast` (work that continues after the client disconnects),
+//! and `node` (commands of the embedded node).
 
+mod access;
 mod add;
 pub mod config;
 mod dial;
 mod forward;
 mod headers;
+mod import;
+mod indirect;
 mod node;
 mod options;
 mod outlast;

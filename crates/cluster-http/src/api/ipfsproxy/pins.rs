@@ -1,5 +1,7 @@
 //! Kubo's commands about pins, and what they do in a cluster.
 
+use super::access::Access;
+use super::indirect;
 use super::options::CidFormat;
 use super::service::{Answer, Proxy, ProxyRequest};
 use crate::api::common::multipart;
@@ -9,10 +11,12 @@ use cluster_component::errors::NOT_PINNED;
 use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_types::json::{to_go_json, write_go_json};
 use cluster_types::{Cid, IpfsPath, Pin, PinMode, PinOptions};
-use futures::StreamExt;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
 use http::header::TRAILER;
 use http::{HeaderValue, StatusCode};
 use serde::Serialize;
+use std::borrow::Cow;
 
 /// The maximum size of a list that is sent as one object.
 pub(super) const OBJECT_BYTES_MAX: usize = 256 << 20;
@@ -37,7 +41,7 @@ struct Line<'a> {
     #[serde(rename = "Name", skip_serializing_if = "str::is_empty")]
     name: &'a str,
     #[serde(rename = "Type")]
-    kind: &'static str,
+    kind: &'a str,
 }
 
 /// The beginning of an object with all pins.
@@ -47,7 +51,7 @@ const KEYS: &[u8] = b"{\"Keys\":{";
 #[derive(Serialize)]
 struct Key<'a> {
     #[serde(rename = "Type")]
-    kind: &'static str,
+    kind: &'a str,
     #[serde(rename = "Name", skip_serializing_if = "Option::is_none")]
     name: Option<&'a str>,
 }
@@ -101,7 +105,21 @@ pub(super) async fn add(proxy: &Proxy, request: &ProxyRequest, body: RequestBody
     let is_direct = !request.flag("recursive", true) || request.value("type") == "direct";
     let mode = if is_direct { PinMode::Direct } else { PinMode::Recursive };
     let options = PinOptions { mode, name: request.value("name").to_owned(), ..PinOptions::default() };
-    each(request, body, |path| proxy.rpc.call::<Cluster::PinPath>(Target::Local, (path, options.clone()))).await
+    each(request, body, |path| pin(&proxy.rpc, path, options.clone())).await
+}
+
+async fn pin(rpc: &Rpc, path: String, options: PinOptions) -> Result<Pin, RpcError> {
+    let pinned = rpc.call::<Cluster::PinPath>(Target::Local, (path.clone(), options)).await;
+    pinned.map_err(|error| if_pinned_recursively(error, &path))
+}
+
+/// Puts Kubo's words before the reference's error for a direct pin over a recursive one. Programs look for either text.
+fn if_pinned_recursively(error: RpcError, path: &str) -> RpcError {
+    if !error.message.contains("already pinned in recursive mode") {
+        return error;
+    }
+    let pinned = path.trim_start_matches("/ipfs/");
+    RpcError::new(error.kind, format!("pin: {pinned} already pinned recursively: {}", error.message))
 }
 
 pub(super) async fn remove(proxy: &Proxy, request: &ProxyRequest, body: RequestBody) -> Answer {
@@ -173,9 +191,29 @@ fn kind(pin: &Pin) -> &'static str {
     }
 }
 
+/// An entry of a list.
+struct Listed {
+    cid: Cid,
+    kind: Cow<'static, str>,
+    name: String,
+}
+
+impl Listed {
+    fn of(pin: Pin) -> Self {
+        Self { cid: pin.cid, kind: kind(&pin).into(), name: pin.options.name }
+    }
+
+    fn indirect(cid: Cid, kind: Cow<'static, str>) -> Self {
+        Self { cid, kind, name: String::new() }
+    }
+}
+
+type Pages = BoxStream<'static, Result<Vec<Listed>, String>>;
+
 /// Which pins are listed, and whether with their names.
+#[derive(Clone)]
 struct Wanted {
-    /// Kubo's option `type`. A cluster has no indirect pins.
+    /// Kubo's option `type`.
     kind: String,
     /// A text that must be part of the pin's name.
     name: String,
@@ -197,61 +235,89 @@ impl Wanted {
         (matches!(self.kind.as_str(), "" | "all") || self.kind == kind(pin)) && pin.options.name.contains(&self.name)
     }
 
-    fn line(&self, pin: &Pin) -> Vec<u8> {
-        let name = if self.with_names { pin.options.name.as_str() } else { "" };
-        to_go_json(&Line { cid: self.cids.text(pin.cid), name, kind: kind(pin) })
+    /// Without a type, only the pinset is read, as in the reference: walking over its content can take hours.
+    fn has_indirect(&self) -> bool {
+        matches!(self.kind.as_str(), "all" | "indirect") && self.name.is_empty()
+    }
+
+    fn line(&self, pin: &Listed) -> Vec<u8> {
+        let name = if self.with_names { pin.name.as_str() } else { "" };
+        to_go_json(&Line { cid: self.cids.text(pin.cid), name, kind: &pin.kind })
     }
 
     /// Appends pins to an object of keys that is not closed yet.
-    fn put<'a>(&self, pins: impl IntoIterator<Item = &'a Pin>, body: &mut Vec<u8>) {
+    fn put(&self, pins: &[Listed], body: &mut Vec<u8>) {
         for pin in pins {
             if !body.ends_with(b"{") {
                 body.push(b',');
             }
-            let key = Key { kind: kind(pin), name: self.with_names.then_some(pin.options.name.as_str()) };
+            let key = Key { kind: &pin.kind, name: self.with_names.then_some(pin.name.as_str()) };
             body.extend_from_slice(format!("\"{}\":", self.cids.text(pin.cid)).as_bytes());
             write_go_json(body, &key);
         }
     }
+
+    /// The wanted pins of the pinset, and then the indirect ones.
+    fn pages(&self, proxy: &Proxy, request: &ProxyRequest) -> Pages {
+        let (wanted, pinset) = (self.clone(), proxy.rpc.stream::<Cluster::Pins>(Target::Local, ()));
+        let pins = pinset.map_ok(move |page| page.into_iter().filter(|pin| wanted.has(pin)).map(Listed::of).collect());
+        let below =
+            self.has_indirect().then(|| indirect::list(proxy.rpc.clone(), Access::new(&proxy.backend, request)));
+        let listed = |page: Vec<Cid>| page.into_iter().map(|cid| Listed::indirect(cid, "indirect".into())).collect();
+        pins.map_err(|error| error.message).chain(stream::iter(below).flatten().map_ok(listed)).boxed()
+    }
 }
 
 pub(super) async fn list(proxy: &Proxy, request: &ProxyRequest) -> Answer {
-    let wanted = match Wanted::of(request) {
-        Ok(wanted) => wanted,
-        Err(wrong) => return request.error(StatusCode::INTERNAL_SERVER_ERROR, wrong),
-    };
-    match &request.arguments()[..] {
-        [] if streams(request) => as_lines(proxy, request, wanted),
-        [] => as_object(proxy, request, &wanted).await,
-        arguments => some(proxy, request, &wanted, arguments).await,
-    }
-}
-
-async fn some(proxy: &Proxy, request: &ProxyRequest, wanted: &Wanted, arguments: &[String]) -> Answer {
-    let mut pins = Vec::with_capacity(arguments.len());
-    for argument in arguments {
-        let cid = match cid_of(proxy, argument).await {
-            Ok(cid) => cid,
-            Err(error) => return request.error(StatusCode::INTERNAL_SERVER_ERROR, error),
-        };
-        match proxy.rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
-            Ok(pin) if wanted.has(&pin) => pins.push(pin),
-            Err(error) if error.kind != RpcErrorKind::NotFound => return request.failure(&error),
-            _ => {
-                let text = format!("path '{argument}' is not pinned");
-                return request.error(StatusCode::INTERNAL_SERVER_ERROR, text);
+    let answer = async {
+        let wanted = Wanted::of(request)?;
+        match &request.arguments()[..] {
+            [] if streams(request) => Ok(as_lines(request, wanted.pages(proxy, request), wanted)),
+            [] => as_object(request, wanted.pages(proxy, request), &wanted).await,
+            arguments => {
+                let pins = some(proxy, request, &wanted, arguments).await?;
+                if !streams(request) {
+                    return as_object(request, stream::iter([Ok(pins)]).boxed(), &wanted).await;
+                }
+                let lines = pins.iter().map(|pin| wanted.line(pin)).collect::<Vec<_>>().join(&b'\n');
+                Ok(request.answer(StatusCode::OK, buffered(lines)))
             }
         }
-    }
-    let body = if streams(request) {
-        pins.iter().map(|pin| wanted.line(pin)).collect::<Vec<_>>().join(&b'\n')
-    } else {
-        let mut body = KEYS.to_vec();
-        wanted.put(&pins, &mut body);
-        body.extend_from_slice(b"}}");
-        body
     };
-    request.answer(StatusCode::OK, buffered(body))
+    answer.await.unwrap_or_else(|error| request.error(StatusCode::INTERNAL_SERVER_ERROR, error))
+}
+
+/// Returns the pin of each argument. It is an error if one has none.
+async fn some(
+    proxy: &Proxy,
+    request: &ProxyRequest,
+    wanted: &Wanted,
+    arguments: &[String],
+) -> Result<Vec<Listed>, String> {
+    let not_pinned = |argument: &str| format!("path '{argument}' is not pinned");
+    let mut pins = Vec::with_capacity(arguments.len());
+    for argument in arguments {
+        let cid = cid_of(proxy, argument).await?;
+        pins.push(match proxy.rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
+            Ok(pin) if wanted.has(&pin) => (cid, Some(pin)),
+            // As in Kubo: a direct pin can also be an indirect one, but a recursive one cannot.
+            Ok(pin) if pin.options.mode == PinMode::Recursive => return Err(not_pinned(argument)),
+            Err(error) if error.kind != RpcErrorKind::NotFound => return Err(error.message),
+            _ if wanted.has_indirect() => (cid, None),
+            _ => return Err(not_pinned(argument)),
+        });
+    }
+    let others: Vec<Cid> = pins.iter().filter(|(_, pin)| pin.is_none()).map(|(cid, _)| *cid).collect();
+    let roots = match others.is_empty() {
+        true => Default::default(),
+        false => indirect::roots_above(&proxy.rpc, &Access::new(&proxy.backend, request), &others).await?,
+    };
+    let listed = |((cid, pin), argument): ((Cid, Option<Pin>), &String)| match (pin, roots.get(&cid)) {
+        (Some(pin), _) => Ok(Listed::of(pin)),
+        (None, Some(root)) => Ok(Listed::indirect(cid, format!("indirect through {}", wanted.cids.text(*root)).into())),
+        (None, None) => Err(not_pinned(argument)),
+    };
+    pins.into_iter().zip(arguments).map(listed).collect()
 }
 
 /// Returns the CID for an argument, which is a CID or a path.
@@ -262,38 +328,36 @@ async fn cid_of(proxy: &Proxy, argument: &str) -> Result<Cid, String> {
         Err(_) => {
             let path = path(argument)?.as_str().to_owned();
             let found = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, path).await;
-            found.map_err(|error| error.message)
+            found.map_err(|error| daemons_words(&error.message).to_owned())
         }
     }
 }
 
-async fn as_object(proxy: &Proxy, request: &ProxyRequest, wanted: &Wanted) -> Answer {
-    let mut pages = proxy.rpc.stream::<Cluster::Pins>(Target::Local, ());
+/// Removes what the connector puts before an error of the daemon: clients compare the whole text.
+fn daemons_words(error: &str) -> &str {
+    error.strip_prefix("IPFS error (").and_then(|rest| rest.split_once(". Message: ")).map_or(error, |(_, words)| words)
+}
+
+async fn as_object(request: &ProxyRequest, mut pages: Pages, wanted: &Wanted) -> Result<Answer, String> {
     let mut body = KEYS.to_vec();
-    while let Some(page) = pages.next().await {
-        match page {
-            Ok(page) => wanted.put(page.iter().filter(|pin| wanted.has(pin)), &mut body),
-            Err(error) => return request.failure(&error),
-        }
+    while let Some(page) = pages.try_next().await? {
+        wanted.put(&page, &mut body);
         if body.len() > OBJECT_BYTES_MAX {
-            let text = "the list is too long to buffer: use stream=true";
-            return request.error(StatusCode::INTERNAL_SERVER_ERROR, text);
+            return Err("the list is too long to buffer: use stream=true".into());
         }
     }
     body.extend_from_slice(b"}}");
-    request.answer(StatusCode::OK, buffered(body))
+    Ok(request.answer(StatusCode::OK, buffered(body)))
 }
 
-fn as_lines(proxy: &Proxy, request: &ProxyRequest, wanted: Wanted) -> Answer {
-    let pages = proxy.rpc.stream::<Cluster::Pins>(Target::Local, ());
-    let chunks = pages.map(move |page| {
-        let page = page.map_err(|error| error.message)?;
+fn as_lines(request: &ProxyRequest, pages: Pages, wanted: Wanted) -> Answer {
+    let chunks = pages.map_ok(move |page| {
         let mut chunk = Vec::with_capacity(page.len() * 96);
-        for pin in page.iter().filter(|pin| wanted.has(pin)) {
+        for pin in &page {
             chunk.extend_from_slice(&wanted.line(pin));
             chunk.push(b'\n');
         }
-        Ok(Bytes::from(chunk))
+        Bytes::from(chunk)
     });
     let mut response = request.answer(StatusCode::OK, request.lines(chunks));
     response.headers_mut().insert(TRAILER, HeaderValue::from_static("X-Stream-Error"));

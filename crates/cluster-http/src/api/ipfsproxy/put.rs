@@ -154,7 +154,7 @@ fn without_pin(request: &ProxyRequest) -> Result<Uri, String> {
 type Objects = BoxStream<'static, Result<Bytes, String>>;
 
 /// Splits the daemon's response into lines.
-fn objects(bytes: Objects) -> Objects {
+pub(super) fn objects(bytes: Objects) -> Objects {
     let lines = futures::stream::try_unfold((bytes, BytesMut::new()), |(mut bytes, mut held)| async move {
         loop {
             if let Some(end) = held.iter().position(|byte| *byte == b'\n') {

@@ -77,6 +77,8 @@ pub(super) struct Proxy {
     pub(super) backend: Backend,
     /// The folder of the peer.
     pub(super) folder: PathBuf,
+    /// Whether the daemon sets the defaults of `add`.
+    pub(super) imports_as_daemon: bool,
     journal: Journal,
 }
 
@@ -126,11 +128,12 @@ impl IpfsProxy {
         let log = AccessLog::named(LogName::IpfsProxy, folder, &config.log_file).map_err(|e| failed(e.to_string()))?;
         let Parts { rpc, adder, clock, metrics, tracer, .. } = parts;
         let journal = Journal::new(log, metrics, tracer);
+        let (folder, imports_as_daemon) = (folder.to_owned(), config.node_import_defaults);
         Ok(Self {
             listeners,
             limits: config.timeouts().limits(config.max_header_bytes),
             backend: named.to_owned(),
-            handler: Arc::new(Proxy { rpc, adder, clock, backend, folder: folder.to_owned(), journal }),
+            handler: Arc::new(Proxy { rpc, adder, clock, backend, folder, imports_as_daemon, journal }),
         })
     }
 }

@@ -11,7 +11,7 @@ pub(super) async fn id(rpc: &Rpc, node: &Node, request: &ProxyRequest) -> Result
     let me = rpc.call::<Cluster::ID>(Target::Local, ()).await?;
     let id = me.ipfs.id.map(|id| id.to_string()).ok_or_else(|| Refused::failed(me.ipfs.error))?;
     if let Some(other) = request.arguments().into_iter().find(|argument| *argument != id) {
-        return Err(Refused::failed(format!("cannot look up {other}: this node reports only its own identity ({id})")));
+        return id_of_other(node, request, &other).await;
     }
     let mut addresses: Vec<String> = me.ipfs.addresses.unwrap_or_default().iter().map(ToString::to_string).collect();
     if addresses.is_empty() {
@@ -22,6 +22,22 @@ pub(super) async fn id(rpc: &Rpc, node: &Node, request: &ProxyRequest) -> Result
     let agent = format!("ipfs-cluster/{}/embedded", me.version);
     Ok(request
         .object(&json!({ "ID": id, "PublicKey": key, "Addresses": addresses, "AgentVersion": agent, "Protocols": [] })))
+}
+
+/// Another peer has the addresses that are found for it, and the public key that its ID contains, if any.
+async fn id_of_other(node: &Node, request: &ProxyRequest, text: &str) -> Result<Answer, Refused> {
+    let peer = cluster_types::peer_id::parse(text).map_err(|_| Refused::failed("invalid peer id"))?;
+    let found = interfaces(node)?.find_peer(peer).await?;
+    if found.is_empty() {
+        return Err(Refused::failed("routing: not found"));
+    }
+    let addresses: Vec<String> =
+        found.iter().map(|address| format!("{}/p2p/{peer}", cluster_transport::split(address).0)).collect();
+    let hash = peer.as_ref();
+    let key = if hash.code() == 0 { STANDARD.encode(hash.digest()) } else { String::new() };
+    Ok(request.object(
+        &json!({ "ID": peer.to_string(), "PublicKey": key, "Addresses": addresses, "AgentVersion": "", "Protocols": [] }),
+    ))
 }
 
 pub(super) async fn addresses(rpc: &Rpc, request: &ProxyRequest) -> Result<Answer, Refused> {

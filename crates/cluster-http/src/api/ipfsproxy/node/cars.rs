@@ -35,7 +35,7 @@ pub(super) async fn export(node: &Node, request: &ProxyRequest) -> Result<Answer
 }
 
 fn whole(node: &Node, root: Cid) -> ContentBytes {
-    Arc::clone(node).car(root, String::new(), CarScope::All, Duplicates::LeftOut)
+    Arc::clone(node).car(root, String::new(), CarScope::Export, Duplicates::LeftOut)
 }
 
 /// Stores the blocks of CAR files at this peer. The cluster pins each root whose DAG is then complete here.

@@ -135,7 +135,9 @@ fn one_by_one(path: &str, links: &[Link]) -> Bytes {
 async fn links(node: &Node, cid: Cid, look: Look) -> Result<Links, Refused> {
     if node.kind(&cid).await? != ContentKind::Directory {
         let parts = match cid.codec() {
-            dag::DAG_PB => pb::Node::decode(&node.block(&cid).await?).map_err(|e| Refused::failed(e.to_string()))?,
+            dag::DAG_PB => {
+                pb::Node::decode_for_reading(&node.block(&cid).await?).map_err(|e| Refused::failed(e.to_string()))?
+            }
             _ => pb::Node::default(),
         };
         let entry = |link: pb::Link| ContentEntry { name: link.name, cid: Cid(link.cid), size: link.tsize };

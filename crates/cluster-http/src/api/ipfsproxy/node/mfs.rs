@@ -62,7 +62,7 @@ pub(super) async fn list(node: &Node, request: &ProxyRequest) -> Result<Answer, 
 pub(super) async fn read(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     let [path] = exactly(request, ["path"])?;
     let (offset, count) = (number(request, "offset")?.unwrap_or(0), number(request, "count")?.unwrap_or(u64::MAX));
-    let cid = find(node, &path).await?;
+    let cid = find(node, &path).await.map_err(|Refused(status, text)| Refused(status, format!("{path}: {text}")))?;
     let ContentKind::File(size) = node.kind(&cid).await? else {
         return Err(Refused::failed(format!("{path} was not a file")));
     };

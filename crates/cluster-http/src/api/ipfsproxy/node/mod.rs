@@ -125,6 +125,7 @@ pub(super) async fn answer(rpc: &Rpc, node: &Node, command: &str, request: &Prox
             mfs::edit(node, command, request).await
         }
         "refs/local" => refs::local(node, request).await,
+        "pin/verify" => refs::verify(rpc, node, request).await,
         "dag/stat" => refs::stat(node, request).await,
         "block/rm" => blocks::remove(node, request).await,
         "key/list" | "key/ls" | "key/rm" | "key/rename" | "key/gen" | "key/import" | "key/sign" | "key/verify" => {

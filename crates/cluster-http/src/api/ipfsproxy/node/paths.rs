@@ -90,7 +90,7 @@ pub(super) async fn stat(node: &Node, request: &ProxyRequest) -> Result<Answer, 
 async fn sizes(node: &Node, cid: Cid) -> Result<(usize, u64), Refused> {
     let block = node.block(&cid).await?;
     let links = match cid.codec() {
-        dag::DAG_PB => pb::Node::decode(&block).map_err(|error| Refused::failed(error.to_string()))?.links,
+        dag::DAG_PB => pb::Node::decode_for_reading(&block).map_err(|error| Refused::failed(error.to_string()))?.links,
         _ => Vec::new(),
     };
     Ok((links.len(), links.iter().fold(block.len() as u64, |total, link| total.saturating_add(link.tsize))))

@@ -1,9 +1,11 @@
-//! `refs`: the links below one or several roots, in depth-first order.
+//! Walks over DAGs: `refs` (the links below some roots, in depth-first order), `dag stat` and `pin verify`.
 
-use super::{Node, Refused, arguments, as_lines, line, resolve};
+use super::{Node, Refused, arguments, as_lines, interfaces, line, resolve};
+use crate::api::ipfsproxy::indirect::held_roots;
 use crate::api::ipfsproxy::options::CidFormat;
 use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
 use bytes::Bytes;
+use cluster_component::rpc::Rpc;
 use cluster_types::Cid;
 use dag::{links, pb};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -16,6 +18,9 @@ const SEEN_MAX: usize = 4 << 20;
 
 /// The maximum depth of a walk. On each level, the links of a block stay in memory until the walk has passed them.
 const DEPTH_MAX: usize = 1_024;
+
+/// The most missing blocks that `pin verify` names for one pin.
+const MISSING_MAX: usize = 1_000;
 
 #[derive(Serialize)]
 struct Row<'a> {
@@ -154,7 +159,7 @@ impl Walk {
         }
         let data = self.node.block(&cid).await.map_err(|error| error.to_string())?;
         let found: Vec<(Cid, String)> = if cid.codec() == dag::DAG_PB {
-            let node = pb::Node::decode(&data).map_err(|error| format!("{cid}: {error}"))?;
+            let node = pb::Node::decode_for_reading(&data).map_err(|error| format!("{cid}: {error}"))?;
             node.links.into_iter().map(|link| (Cid(link.cid), link.name)).collect()
         } else {
             let found = links::links_of(&cid, &data).map_err(|error| error.to_string())?;
@@ -210,6 +215,31 @@ pub(super) async fn stat(node: &Node, request: &ProxyRequest) -> Result<Answer, 
         "UniqueBlocks": all.blocks, "TotalSize": all.bytes, "SharedSize": sum.saturating_sub(all.bytes),
         "Ratio": sum as f64 / all.bytes.max(1) as f64, "DagStats": each,
     })))
+}
+
+/// `pin verify`: reports the recursive pins of this peer whose blocks are not all stored, and with `verbose` also the others.
+pub(super) async fn verify(rpc: &Rpc, node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
+    let (verbose, quiet) = (request.flag("verbose", false), request.flag("quiet", false));
+    if verbose && quiet {
+        return Err(Refused::wrong("options verbose and quiet are not compatible"));
+    }
+    let (node, cids) = (interfaces(node)?, request.cids);
+    let rows = held_roots(rpc).try_filter_map(move |root| {
+        let missing = node.survey(root).map_ok(|page| stream::iter(page.missing).map(Ok::<_, String>));
+        async move {
+            let bad = |cid| serde_json::json!({ "Cid": cids.text(cid), "Err": format!("ipld: could not find {cid}") });
+            let missing = missing.map_err(|error| error.to_string()).try_flatten().take(MISSING_MAX);
+            let missing: Vec<_> = missing.map_ok(bad).try_collect().await?;
+            let row = match missing.is_empty() {
+                true if !verbose => return Ok(None),
+                true => serde_json::json!({ "Cid": cids.text(root), "Ok": true }),
+                false if quiet => serde_json::json!({ "Cid": cids.text(root) }),
+                false => serde_json::json!({ "Cid": cids.text(root), "BadNodes": missing }),
+            };
+            Ok(Some(Bytes::from(line(&row))))
+        }
+    });
+    as_lines(request, rows.boxed()).await
 }
 
 #[cfg(test)]
