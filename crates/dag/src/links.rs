@@ -132,7 +132,8 @@ pub fn short(cid: &Cid) -> u128 {
     // Identity hashes contain the content itself, and different contents can begin alike.
     let own = (cid.hash().code() != 0).then(|| front(digest)).flatten();
     let name = own.or_else(|| front(&Sha256::digest(digest))).unwrap_or_default();
-    name ^ u128::from(cid.codec())
+    // The hash function tells an inlined block from a stored one with the same content.
+    name ^ u128::from(cid.codec()) ^ (u128::from(cid.hash().code()) << 64)
 }
 
 impl Walk {
@@ -290,6 +291,19 @@ mod tests {
         }
 
         assert_eq!(visited, [top.0, first.0, shared, last]);
+    }
+
+    /// Otherwise the stored block would be neither fetched nor kept.
+    #[test]
+    fn an_inlined_block_does_not_hide_a_stored_one_with_the_same_content() {
+        let [inlined, stored] = [Some(9), None].map(|inline| Naming { inline, ..Naming::default() }.cid(RAW, b"same"));
+        let top = node(&[stored, inlined]);
+        let mut walk = Walk::new(top.0);
+
+        assert_eq!(walk.next(), Some(top.0));
+        walk.supply(&top.0, &top.1).expect("links");
+
+        assert_eq!([walk.next(), walk.next()], [Some(stored), Some(inlined)]);
     }
 
     /// The node `low` is below `middle`, and also directly below the top. Only the second way leaves a level for its
