@@ -1,3 +1,5 @@
+//! Tests of the rules by which members hold compaction back.
+
 use super::*;
 use cluster_datastore::MemoryStore;
 use cluster_types::store::Datastore;
