@@ -3,7 +3,9 @@
 use super::Context;
 use crate::cli::Health;
 use crate::failure::{Doing, Failure};
+use crate::format::state::NamedState;
 use crate::format::{Show, dot};
+use cluster_client::Client;
 use cluster_types::{Condition, graph_svg};
 use std::path::Path;
 
@@ -16,6 +18,18 @@ pub(super) async fn cluster(context: &Context) -> Result<(), Failure> {
         Condition::Degraded => Err(Failure::Shown(1)),
         Condition::Critical => Err(Failure::Shown(2)),
     }
+}
+
+pub(super) async fn state(client: &Client) -> Result<NamedState, Failure> {
+    let state = client.state_info().await?;
+    let waits = state.history.as_ref().is_some_and(|history| !history.waits_for.is_empty());
+    // Without names, the IDs will do.
+    let peers =
+        if waits { client.cluster_health().await.map(|health| health.peers).unwrap_or_default() } else { Vec::new() };
+    Ok(NamedState {
+        state,
+        names: peers.into_iter().filter_map(|member| Some((member.peer?, member.peername))).collect(),
+    })
 }
 
 pub(super) async fn run(context: &Context, command: Health) -> Result<(), Failure> {

@@ -84,7 +84,7 @@ async fn command(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Health { command: None } => health::cluster(context).await?,
         Command::Health { command: Some(command) } => health::run(context, command).await?,
         Command::Explain { cid } => client.explain(&cid.parse().doing("parsing CID")?).await?.show(*encoding),
-        Command::State { command: None } => client.state_info().await?.show(*encoding),
+        Command::State { command: None } => health::state(client).await?.show(*encoding),
         Command::State { command: Some(State::Digest) } => client.state_digest().await?.show(*encoding),
         Command::Completions { .. } | Command::Commands | Command::H { .. } | Command::Man { .. } => {} // Done by `run`: they need no peer.
         Command::Ipfs(Ipfs::Gc { local }) => client.repo_gc(local).await?.show(*encoding),

@@ -2,7 +2,7 @@
 
 pub(crate) mod dot;
 pub(crate) mod human;
-mod state;
+pub(crate) mod state;
 mod table;
 mod text;
 

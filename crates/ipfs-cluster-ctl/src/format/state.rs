@@ -2,28 +2,52 @@
 
 use super::human;
 use super::text::Text;
-use cluster_types::{CompactionStage, CompactionWait, HistoryInfo, StateInfo, WaitReason};
+use cluster_cli::terminal::harmless;
+use cluster_types::{CompactionStage, CompactionWait, HistoryInfo, PeerId, StateInfo, WaitReason};
+use serde::Serialize;
+use std::collections::BTreeMap;
 
-impl Text for StateInfo {
+/// The state, with the names of the peers that it mentions. Its JSON is that of the state alone.
+#[derive(Serialize)]
+#[serde(transparent)]
+pub(crate) struct NamedState {
+    pub(crate) state: StateInfo,
+    #[serde(skip)]
+    pub(crate) names: BTreeMap<PeerId, String>,
+}
+
+impl Text for NamedState {
     fn text(&self) -> String {
-        let mut lines =
-            vec![format!("Pins:        {}", self.pins), format!("Datastore:   {}", human::bytes(self.disk_bytes))];
-        if let Some(history) = &self.history {
+        let StateInfo { pins, disk_bytes, history } = &self.state;
+        let mut lines = vec![format!("Pins:        {pins}"), format!("Datastore:   {}", human::bytes(*disk_bytes))];
+        if let Some(history) = history {
             lines.push(format!("History:     {} entries, from generation {}", history.entries, history.generation));
-            lines.push(format!("Compaction:  {}", stage(history, self.pins)));
-            lines.extend(history.waits_for.iter().map(|wait| format!("Waits for:   {} {}", wait.peer, reason(wait))));
+            lines.push(format!("Compaction:  {}", stage(history, *pins)));
+            lines.extend(
+                history.waits_for.iter().map(|wait| format!("Waits for:   {} {}", self.name(&wait.peer), reason(wait))),
+            );
         }
         lines.join("\n") + "\n"
+    }
+}
+
+impl NamedState {
+    fn name(&self, peer: &PeerId) -> String {
+        let name = self.names.get(peer).filter(|name| !name.is_empty());
+        name.map_or_else(|| peer.to_string(), |name| format!("{} ({peer})", harmless(name)))
     }
 }
 
 fn stage(history: &HistoryInfo, pins: u64) -> String {
     let done = match history.pins_done {
         0 => String::new(),
-        done => format!(" ({} of {})", done.min(pins), human::count(pins, "pin")),
+        done => format!(" ({done} of {})", human::count(pins, "pin")),
     };
     match history.stage {
         CompactionStage::Comparing => "comparing the history with the other members".into(),
+        CompactionStage::Copying if done.is_empty() => {
+            "one member copies the pins to a new generation, and waits a minute for new peers".into()
+        }
         CompactionStage::Copying => format!("copying the pins to a new generation{done}"),
         CompactionStage::Removing => format!("removing the old history{done}"),
         _ if history.entries >= history.compacts_at => "due".into(),
@@ -47,9 +71,9 @@ fn reason(wait: &CompactionWait) -> String {
         }
         WaitReason::NoReport => "has not reported on its history yet".into(),
         WaitReason::Upgraded => {
-            format!("(this peer) has an upgraded or imported pinset, and looks for other members until {until}")
+            format!("has an upgraded or imported pinset, and looks for other members until {until}")
         }
-        WaitReason::SwitchedOff => "(this peer) has consensus.crdt.compact_after set to 0".into(),
+        WaitReason::SwitchedOff => "has consensus.crdt.compact_after set to 0".into(),
         _ => "is waiting itself: run `state` at that peer".into(),
     }
 }
@@ -57,7 +81,7 @@ fn reason(wait: &CompactionWait) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_types::{PeerId, Timestamp};
+    use cluster_types::Timestamp;
 
     #[test]
     fn the_text_names_the_peer_that_holds_compaction_back_and_what_to_do() {
@@ -68,10 +92,14 @@ mod tests {
             HistoryInfo { entries: 900, compacts_at: 800, generation: 2, waits_for, ..HistoryInfo::default() };
 
         assert_eq!(
-            StateInfo { pins: 5, disk_bytes: 2_000_000, history: Some(history) }.text(),
+            NamedState {
+                state: StateInfo { pins: 5, disk_bytes: 2_000_000, history: Some(history) },
+                names: [(peer, "oslo".into())].into()
+            }
+            .text(),
             format!(
                 "Pins:        5\nDatastore:   2.0 MB\nHistory:     900 entries, from generation 2\nCompaction:  due\n\
-                 Waits for:   {peer} is absent since 1970-01-02T00:00:00Z: start it, remove it with `peers rm`, or wait until \
+                 Waits for:   oslo ({peer}) is absent since 1970-01-02T00:00:00Z: start it, remove it with `peers rm`, or wait until \
                  1970-01-04T00:00:00Z\n"
             )
         );
