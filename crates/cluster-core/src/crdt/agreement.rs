@@ -4,7 +4,7 @@
 //! ```text
 //! report: 1 validity in milliseconds │ 2 cut │ 3 coordinator │ 4 waits
 //! "r" + peer ID → when it was last seen, in seconds since 1970, 8 bytes big-endian; its kind, 1 byte
-//! "r"           → no compaction before this time, the same
+//! "r"           → the same about this peer: when its roster began, and whether its history is older
 //! ```
 
 use super::keys::{KEY_NEXT, PREFIX_ROSTER};
@@ -83,9 +83,12 @@ pub struct Agreement {
     me: PeerId,
     settings: Settings,
     roster: BTreeMap<PeerId, Member>,
-    not_before: Option<Timestamp>,
+    /// When the roster began.
+    begun: Option<Timestamp>,
     /// Whether the history is older than the roster.
     is_upgraded: bool,
+    /// When this run made its first decision.
+    started: Option<Duration>,
     /// The cuts of the members, and since when none has changed.
     cuts: Option<(BTreeSet<Cut>, Duration)>,
     /// The cut that all members have, and since when.
@@ -122,7 +125,8 @@ impl Agreement {
     /// # Errors
     /// When the store cannot be read.
     pub fn load(store: &dyn DatastoreRead, me: PeerId, settings: Settings) -> Result<Self, StoreError> {
-        let (mut roster, mut not_before) = (BTreeMap::new(), None);
+        let (mut roster, mut begun) = (BTreeMap::new(), None);
+        let mut is_upgraded = store.get(Table::CrdtMeta, KEY_NEXT)?.is_some();
         store.scan_prefix(Table::CrdtMeta, PREFIX_ROSTER, &mut |key, row| {
             let Some((seconds, kind)) = row.split_first_chunk() else { return ControlFlow::Continue(()) };
             let seen = Timestamp::from_unix(i64::from_be_bytes(*seconds), 0);
@@ -131,7 +135,7 @@ impl Agreement {
                 .find(|known| kind == [*known as u8])
                 .unwrap_or(Kind::Unknown);
             match &key[PREFIX_ROSTER.len()..] {
-                [] => not_before = Some(seen),
+                [] => (begun, is_upgraded) = (Some(seen), kind == Kind::Earlier),
                 peer => {
                     let member = Member { kind, stored: Some((seen, kind)), ..Member::new(seen) };
                     roster.extend(PeerId::from_bytes(peer).map(|peer| (peer, member)));
@@ -139,12 +143,12 @@ impl Agreement {
             }
             ControlFlow::Continue(())
         })?;
-        let is_upgraded = store.get(Table::CrdtMeta, KEY_NEXT)?.is_some();
         Ok(Self {
             me,
             settings,
             roster,
-            not_before,
+            begun,
+            started: None,
             is_upgraded,
             cuts: None,
             agreed: None,
@@ -250,11 +254,13 @@ impl Agreement {
         now: Time,
         rows: &mut Batch,
     ) -> Vec<CompactionWait> {
-        let not_before = *self.not_before.get_or_insert_with(|| {
-            let wait = if self.is_upgraded { GETTING_TO_KNOW.min(self.settings.retention) } else { Duration::ZERO };
-            let not_before = now.wall.saturating_add(wait).trunc_secs();
-            rows.put(Table::CrdtMeta, PREFIX_ROSTER, row(not_before, Kind::Unknown));
-            not_before
+        self.begun.get_or_insert_with(|| {
+            rows.put(
+                Table::CrdtMeta,
+                PREFIX_ROSTER,
+                row(now.wall, if self.is_upgraded { Kind::Earlier } else { Kind::Compacts }),
+            );
+            now.wall.trunc_secs()
         });
         // Two parts of a cluster must not compact on their own: the copies of one would undo the removals of the other.
         let is_here = |peer: &PeerId| *peer == self.me || voters.contains_key(peer);
@@ -268,17 +274,23 @@ impl Agreement {
         };
         let own = match self.settings.entries_min {
             0 => Some(WaitReason::SwitchedOff),
-            _ => (now.wall < not_before).then_some(WaitReason::Upgraded),
+            _ => self.knows_members_at().filter(|at| now.wall < *at).map(|_| WaitReason::Upgraded),
         };
         let reasons = self.roster.iter().filter_map(reason).chain(own.map(|reason| (self.me, reason)));
         reasons.map(|(peer, reason)| self.wait(peer, reason, now)).collect()
+    }
+
+    /// When a peer whose history is older than its roster has had time to see the members.
+    fn knows_members_at(&self) -> Option<Timestamp> {
+        let begun = self.begun.filter(|_| self.is_upgraded)?;
+        Some(begun.saturating_add(GETTING_TO_KNOW.min(self.settings.retention)))
     }
 
     fn wait(&self, peer: PeerId, reason: WaitReason, now: Time) -> CompactionWait {
         let last_seen = self.roster.get(&peer).map_or(now.wall, |member| member.seen);
         let until = match reason {
             WaitReason::Absent => Some(last_seen.saturating_add(self.settings.retention)),
-            WaitReason::Upgraded => self.not_before,
+            WaitReason::Upgraded => self.knows_members_at(),
             _ => None,
         };
         CompactionWait { peer, reason, last_seen, until }
@@ -293,12 +305,14 @@ impl Agreement {
         self.cuts.as_ref().is_some_and(|(cuts, since)| cuts.len() == 1 || now.mono >= *since + wait)
     }
 
-    /// Each generation that is given up leaves its copies on the disk until another one is sealed.
+    /// Each generation that is given up leaves its copies on the disk until another one is sealed. Just after a start, a member that
+    /// would be the coordinator may not be known yet.
     fn may_open(&mut self, own: &Progress, now: Time) -> bool {
         let same = self.generation.filter(|(generation, _)| *generation == own.generation);
         let (_, since) = *self.generation.insert(same.unwrap_or((own.generation, now.mono)));
         let unsealed = (own.generation - own.floor).min(DOUBLED_MAX);
-        now.mono >= since + self.settings.patience * ((1 << unsealed) - 1)
+        let (started, patience) = (*self.started.get_or_insert(now.mono), self.settings.patience);
+        now.mono >= (started + patience).max(since + patience * ((1 << unsealed) - 1))
     }
 }
 

@@ -16,12 +16,12 @@
 //!                "left"                → when this peer last left by itself, 8 bytes big-endian, as in the note about it
 //!                "promised" + number, 8 bytes big-endian, + CID
 //!                                      → change of a group that is still open: 1 and the pin, or 0: unpinned
-//!                "size"                → entries of the history, and the first node that they include, 8 bytes big-endian each
+//!                "size"                → entries of the history; the first node that they include, and the next; 8 bytes big-endian each
 //!                "generation"          → generations, and the progress of forgetting; see `replica/history.rs`
 //!                "seen", "seen-late"   → the nodes that seals account for, and those that were merged late; see `seen.rs`
 //!                "z" + CID             → empty: this seal is not checked yet
 //!                "u" + number          → how this node is treated when its generation is forgotten; see `replica/forgetting.rs`
-//!                "r" + peer ID, "r"    → when this peer was last seen, and when compaction may begin; see `agreement.rs`
+//!                "r" + peer ID, "r"    → when that peer was last seen, and when this roster began; see `agreement.rs`
 //! crdt_index     multihash of a node   → number, 8 bytes big-endian, and 1 if it has been processed, else 0
 //! crdt_nodes     number                → multihash
 //! crdt_blocks    number                → block
@@ -135,6 +135,8 @@ pub enum Role {
     Late = 3,
     /// Nothing: the node arrived after its generation was forgotten, and only ends walks.
     Stub = 4,
+    /// They are changes of an earlier generation, which arrived after this peer had a cut. So copies may not stand for them.
+    AfterCut = 5,
 }
 
 /// The number of a node.

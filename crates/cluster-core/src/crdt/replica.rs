@@ -309,7 +309,7 @@ impl Replica {
     fn put_totals<'a>(&'a self, batch: &mut Batch, placements: impl Iterator<Item = &'a Placement>) {
         let version = if self.history.durable.generation == 0 { VERSION } else { VERSION_COMPACTED };
         batch.put(Table::CrdtMeta, KEY_VERSION, vec![version]);
-        self.history.put_size(batch);
+        self.history.put_size(self.next_number, batch);
         batch.put(Table::CrdtMeta, KEY_NEXT, self.next_number.to_be_bytes().to_vec());
         batch.put(Table::CrdtMeta, KEY_COUNT, self.totals.pins.to_be_bytes().to_vec());
         batch.put(Table::CrdtMeta, KEY_DIGEST, self.totals.digest.to_bytes().to_vec());
@@ -487,6 +487,8 @@ impl<'a> Step<'a> {
     }
 
     fn take_in(&mut self, cid: &Cid, block: Vec<u8>, delta: &Delta) -> Result<NodeNumber, StoreError> {
+        let unstamped = self.replica.history.ignores_stamps.then(|| Delta { stamp: None, ..delta.clone() });
+        let delta = unstamped.as_ref().unwrap_or(delta);
         let place @ (_, role) = self.replica.history.place(&block, delta);
         let purpose = delta.stamp.as_ref().map(|stamp| &stamp.purpose);
         let counts = role != Role::Stub && purpose != Some(&Purpose::Cleanup);
@@ -680,6 +682,11 @@ impl<'a> Step<'a> {
 
     /// Continues the walk through the whole DAG, or begins one. Requests every node that has not been processed.
     fn repair(&mut self) -> Result<(), StoreError> {
+        // The nodes that are about to be dropped would take the place of heads that stay.
+        if self.replica.history.durable.forgetting.is_some() {
+            self.replica.repair = None;
+            return Ok(());
+        }
         let heads = self.replica.heads.iter().rev().map(|(head, height)| (*head, *head, *height));
         let begin = || Repair { waiting: heads.collect(), visited: BTreeSet::new() };
         let mut repair = self.replica.repair.take().unwrap_or_else(begin);

@@ -274,12 +274,13 @@ impl<'a> Merge<'a> {
         (text, value): (&str, &[u8]),
         row: &mut Row,
     ) -> Result<bool, StoreError> {
-        let originals = originals(copy, &row.adders).to_vec();
+        let mut originals = originals(copy, &row.adders).to_vec();
+        originals.retain(|adder| !has_role(*adder, Role::AfterCut) && !has_role(*adder, Role::Late));
         let is_same = self.best_of(&originals, text)?.is_some_and(|(_, best)| best == value);
         if is_same {
             let tombstones = self.tombstones_of(&originals, text)?;
             self.implied.entry(text.to_owned()).or_default().extend(tombstones);
-            row.adders.drain(..originals.len());
+            row.adders.retain(|adder| !originals.contains(adder));
         }
         Ok(is_same)
     }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! stamp: 1 generation │ 2 author │ 3 sequence │ at most one of: 4 copy: cut │ 5 late │ 6 cleanup │ 7 seal: seen │ 8 merged: seen
+//!        │ 9 open
 //! ```
 
 use super::seen::Seen;
@@ -35,6 +36,8 @@ pub enum Purpose {
     /// It has changes that were made in its generation.
     #[default]
     Change,
+    /// It begins its generation.
+    Open,
     /// It adds pins again that the nodes of this cut have added.
     Copy(Cut),
     /// It adds pins again whose additions missed a compaction.
@@ -56,6 +59,7 @@ impl Stamp {
         match &self.purpose {
             Purpose::Change => {}
             Purpose::Copy(cut) => out.required_number(4, *cut),
+            Purpose::Open => out.number(9, 1),
             Purpose::Late => out.number(5, 1),
             Purpose::Cleanup => out.number(6, 1),
             Purpose::Seal(seen) => out.bytes(7, &seen.encode()),
@@ -79,6 +83,7 @@ impl Stamp {
                 (6, _) => stamp.purpose = Purpose::Cleanup,
                 (7, Value::Bytes(seen)) => stamp.purpose = Purpose::Seal(Seen::decode(seen)?),
                 (8, Value::Bytes(seen)) => stamp.purpose = Purpose::Merged(Seen::decode(seen)?),
+                (9, _) => stamp.purpose = Purpose::Open,
                 _ => {}
             }
         }

@@ -124,7 +124,6 @@ impl Writer {
         if info.stage == CompactionStage::Idle && stage != CompactionStage::Idle {
             tracing::info!(entries, pins = self.replica.pin_count(), "compacting the history of the pinset");
         }
-        let pins_done = if stage == CompactionStage::Idle { 0 } else { pins_done };
         *info = HistoryInfo {
             entries,
             compacts_at,

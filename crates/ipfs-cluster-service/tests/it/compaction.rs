@@ -100,7 +100,9 @@ fn proc_state_names_the_absent_member_and_its_removal_lets_compaction_begin() {
     all_see(&peers, 1);
     history_is(&peers[0], |history| history.waits_for.is_empty());
     peers[1].kill();
-    until(&peers[0], &["state"], |answer| answer.contains(&format!("Waits for:   {} is absent since", places[1].id)));
+    until(&peers[0], &["state"], |answer| {
+        answer.contains(&format!("Waits for:   peer2 ({}) is absent since", places[1].id))
+    });
 
     churn(&peers[0]);
     until(&peers[0], &["state"], |answer| answer.contains("Compaction:  due"));
@@ -135,8 +137,8 @@ fn proc_peers_of_the_reference_can_join_before_during_and_after_a_compaction() {
         let mut peer = Peer::start_by(program(&programs, "ipfs-cluster-service"), place.path(), &[], READY);
         has(&peer, &[(1, "old"), (number, "old")]);
         churn(&ours[1]);
-        let waits = format!("{} runs Go IPFS Cluster", place.id);
-        until(&ours[0], &["state"], |answer| answer.contains(&waits));
+        let is_named = |line: &str| line.contains(&place.id) && line.contains("runs Go IPFS Cluster");
+        until(&ours[0], &["state"], |answer| answer.lines().any(is_named));
 
         // Removals reach it, whatever it has merged, and so do its own.
         unpin(&ours[0], number);

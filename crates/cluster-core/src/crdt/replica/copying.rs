@@ -50,8 +50,9 @@ impl Step<'_> {
     pub(super) fn open(&mut self) -> Result<(), StoreError> {
         let history = &mut self.replica.history;
         history.enter(history.durable.generation + 1);
-        history.copying = Some(Copying::default());
-        self.publish(Pending::empty(Purpose::Change))
+        self.publish(Pending::empty(Purpose::Open))?;
+        self.replica.history.copying = Some(Copying::default());
+        Ok(())
     }
 
     pub(super) fn survey(&mut self) -> Result<(), StoreError> {
@@ -59,7 +60,9 @@ impl Step<'_> {
         let (generation, most) = (history.durable.generation, history.page_rows());
         let survey = &mut history.survey;
         let page = pages::nodes(self.store, survey.next..first_number(generation), most)?;
-        for stored in page.iter().filter(|stored| !has_role(stored.number, Role::Stub)) {
+        // An earlier version gives old numbers to all nodes.
+        let is_old = |delta: &Delta| delta.stamp.as_ref().is_none_or(|stamp| stamp.generation < generation);
+        for stored in page.iter().filter(|stored| !has_role(stored.number, Role::Stub) && is_old(&stored.node.delta)) {
             survey.sum = survey.sum.wrapping_add(fingerprint(&stored.block));
             survey.seen.insert(&stored.block, &stored.node.delta);
         }

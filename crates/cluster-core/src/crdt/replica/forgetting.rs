@@ -51,7 +51,7 @@ pub(super) struct Forgetting {
     real_copies: Generation,
     has_nodes: bool,
     has_kept: bool,
-    /// Whether some nodes of these generations never arrived.
+    /// Whether this peer may lack nodes that give the unseen ones their meaning.
     has_gaps: bool,
     /// The stamped nodes that the seal does not account for.
     unseen: Seen,
@@ -81,7 +81,7 @@ enum Mark {
     OwnRemovals = 1,
     /// The seal does not account for it. Other peers ignore it, so its changes are made again.
     Unseen = 2,
-    /// The same, but it has no stamp. Other peers merge it as it is, so it stays.
+    /// The same, but it has no stamp; or it is of a later generation, and an earlier version has numbered it. It stays, as at all peers.
     Kept = 3,
 }
 
@@ -141,6 +141,10 @@ impl Step<'_> {
                     history.durable.forgetting = Some(Forgetting { real_copies, ..Forgetting::default() });
                     (history.durable.floor, history.has_hole) = (stamp.generation, false);
                     (history.survey, history.copying, history.pins_done) = (Survey::default(), None, 0);
+                    self.replica.repair = None;
+                    if !history.is_open() {
+                        history.durable.cuts.clear();
+                    }
                     // Those that wait for a node may be forgotten now.
                     history.seals.values_mut().for_each(Check::retry);
                 }
@@ -193,7 +197,7 @@ impl Step<'_> {
             (at.next, at.has_nodes, self.merged) = (number + 1, true, true);
             let mark = self.classify(stored, at);
             if mark.is_some() || !node.delta.tombstones.is_empty() && self.mark(*number)?.is_some() {
-                self.translate(&node.delta, &mut removals)?;
+                self.translate(&node.delta, &mut removals, at)?;
             }
             if mark == Some(Mark::Unseen) {
                 // They may name additions that other peers keep.
@@ -220,16 +224,24 @@ impl Step<'_> {
 
     /// `None`: the node can simply be dropped.
     fn classify(&self, StoredNode { number, block, node }: &StoredNode, at: &mut Forgetting) -> Option<Mark> {
-        if has_role(*number, Role::Stub) || self.replica.history.has_seen(block, &node.delta) {
-            return None;
+        if self.stays(*number, block, &node.delta) {
+            return Some(Mark::Kept);
         }
-        let Some(stamp) = &node.delta.stamp else { return Some(Mark::Kept) };
+        let is_seen = has_role(*number, Role::Stub) || self.replica.history.has_seen(block, &node.delta);
+        let stamp = node.delta.stamp.as_ref().filter(|_| !is_seen)?;
         at.unseen.insert(block, &node.delta);
         let is_spare = match stamp.purpose {
             Purpose::Copy(_) => stamp.generation > at.real_copies,
             ref purpose => *purpose == Purpose::Cleanup,
         };
         (!is_spare).then_some(Mark::Unseen)
+    }
+
+    /// Whether a node belongs to the history that remains, whatever its number is.
+    fn stays(&self, number: NodeNumber, block: &[u8], delta: &Delta) -> bool {
+        let history = &self.replica.history;
+        let by_stamp = delta.stamp.as_ref().map(|stamp| stamp.generation >= history.durable.floor);
+        !has_role(number, Role::Stub) && by_stamp.unwrap_or_else(|| !history.has_seen(block, delta))
     }
 
     /// Gives up the link of a node that is dropped. A node below it that stays becomes a head.
@@ -240,7 +252,7 @@ impl Step<'_> {
         if may_stay && let Some((number, true)) = self.merge.number_of(&link.hash().to_bytes())? {
             let block = read_block(self.store, number)?;
             let delta = read_node(&block)?.delta;
-            if delta.stamp.is_none() && !self.replica.history.has_seen(&block, &delta) {
+            if self.stays(number, &block, &delta) {
                 self.replica.heads.insert(*link, delta.priority);
             }
         }
@@ -248,7 +260,7 @@ impl Step<'_> {
     }
 
     /// Adds tombstones for the copies of what this delta has removed. A copy is recognized by its value.
-    fn translate(&mut self, delta: &Delta, removals: &mut Removals) -> Result<(), StoreError> {
+    fn translate(&mut self, delta: &Delta, removals: &mut Removals, at: &mut Forgetting) -> Result<(), StoreError> {
         if delta.stamp.as_ref().is_some_and(|stamp| stamp.purpose == Purpose::Cleanup) {
             return Ok(());
         }
@@ -257,12 +269,17 @@ impl Step<'_> {
             let adders = self.merge.row(&row_key(text))?.map(|row| row.adders).unwrap_or_default();
             let (mut old, mut copies): (Vec<_>, Vec<_>) =
                 adders.into_iter().partition(|adder| generation_of(*adder) < floor);
-            copies.retain(|adder| has_role(*adder, Role::Copy) || has_role(*adder, Role::Late));
+            copies
+                .retain(|adder| [Role::Copy, Role::CheckedCopy, Role::Late].iter().any(|role| has_role(*adder, *role)));
             let Some(multihash) = multihash_of_block_key(id).filter(|_| !copies.is_empty()) else { continue };
-            let Some((removed, true)) = self.merge.number_of(&multihash)? else { continue };
+            let Some((removed, true)) = self.merge.number_of(&multihash)? else {
+                at.has_gaps = true;
+                continue;
+            };
             let Some((_, value)) = self.merge.best_of(&[removed], text)? else { continue };
             // A copy may also stand for an equal addition that nobody has removed.
-            old.retain(|adder| has_role(*adder, Role::Change) || generation_of(*adder) <= generation_of(removed));
+            let is_change = |adder| has_role(adder, Role::Change) || has_role(adder, Role::AfterCut);
+            old.retain(|adder| is_change(*adder) || generation_of(*adder) <= generation_of(removed));
             if self.with_value(&old, text, &value)?.is_empty() {
                 let copies = self.with_value(&copies, text, &value)?;
                 let tombstones = self.merge.tombstones_of(&copies.into_keys().collect::<Vec<_>>(), text)?;
@@ -295,7 +312,7 @@ impl Step<'_> {
         for (number, _) in &page {
             at.next = number + 1;
             let block = read_block(self.store, *number)?;
-            self.translate(&read_node(&block)?.delta, &mut removals)?;
+            self.translate(&read_node(&block)?.delta, &mut removals, at)?;
             if generation_of(*number) == floor {
                 self.rows.delete(Table::CrdtMeta, mark_key(*number));
             }
@@ -331,6 +348,7 @@ impl Step<'_> {
                 break;
             }
         }
+        at.has_gaps |= !hidden.is_empty();
         // In this order, no peer sees a pin disappear for a moment: others merge the later node first.
         self.remove_all(cleanup, Purpose::Cleanup)?;
         let mut pending = if hidden.is_empty() { Pending::new(Purpose::Late) } else { Pending::empty(Purpose::Late) };
@@ -400,8 +418,6 @@ impl Step<'_> {
         for (cid, way) in self.replica.wanted.iter_mut().filter(|(_, way)| is_deleted(&way.root)) {
             (way.root, way.height) = (*cid, 0);
         }
-        // It may still have some of these nodes to look at.
-        self.replica.repair = None;
         Ok(!page.is_empty())
     }
 

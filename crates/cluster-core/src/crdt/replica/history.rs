@@ -8,7 +8,7 @@ use super::copying::{Copying, Survey};
 use super::forgetting::{Check, Forgetting};
 use super::pages::{self, PAGE_ROWS};
 use super::{Replica, Step, for_each};
-use crate::crdt::delta::Delta;
+use crate::crdt::delta::{Delta, cid_of};
 use crate::crdt::keys::{KEY_GENERATION, KEY_SEEN, KEY_SEEN_LATE, KEY_SIZE, PREFIX_SEAL};
 use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role};
 use crate::crdt::seen::{Seen, fingerprint};
@@ -70,7 +70,7 @@ pub struct Progress {
     pub due_at: u64,
     /// What this peer does.
     pub stage: CompactionStage,
-    /// How many pins it has copied, or freed from earlier generations, in this stage.
+    /// How many pins it has copied, or freed from earlier generations, if it is doing that.
     pub pins_done: u64,
 }
 
@@ -98,6 +98,7 @@ pub(super) struct History {
     pub(super) has_hole: bool,
     /// The rows of a page. `None`: [`PAGE_ROWS`].
     page_rows: Option<usize>,
+    pub(super) ignores_stamps: bool,
 }
 
 /// The row "generation".
@@ -105,7 +106,7 @@ pub(super) struct History {
 pub(super) struct Durable {
     pub(super) generation: Generation,
     pub(super) floor: Generation,
-    /// The cuts that this peer has had, the latest last.
+    /// The cuts that this peer has had since all generations were sealed, the latest last.
     pub(super) cuts: Vec<Cut>,
     pub(super) forgetting: Option<Forgetting>,
 }
@@ -141,6 +142,11 @@ impl Replica {
         self.history.page_rows = Some(rows.max(1));
     }
 
+    /// Merges nodes as the versions without compaction do, for simulations of mixed clusters.
+    pub fn ignore_stamps(&mut self) {
+        self.history.ignores_stamps = true;
+    }
+
     /// Whether there is something to do for an [`Event::Compact`](super::Event::Compact).
     #[must_use]
     pub fn is_compacting(&self) -> bool {
@@ -151,14 +157,16 @@ impl Replica {
     #[must_use]
     pub fn progress(&self) -> Progress {
         let History { durable, entries, pins_done, copying, .. } = &self.history;
-        let stage = match copying {
-            _ if durable.forgetting.is_some() => CompactionStage::Removing,
+        let stage = match durable.forgetting {
+            Some(_) => CompactionStage::Removing,
             _ if !self.history.is_open() => CompactionStage::Idle,
             _ if self.history.cut().is_none() || self.history.decision.agreed.is_none() => CompactionStage::Comparing,
             _ => CompactionStage::Copying,
         };
         let (generation, floor, cut) = (durable.generation, durable.floor, self.history.cut());
-        Progress { generation, floor, cut, entries: *entries, due_at: self.due_at(), stage, pins_done: *pins_done }
+        let is_counting = durable.forgetting.is_some() || copying.as_ref().is_some_and(|copying| !copying.is_done);
+        let pins_done = if is_counting { (*pins_done).min(self.totals.pins) } else { 0 };
+        Progress { generation, floor, cut, entries: *entries, due_at: self.due_at(), stage, pins_done }
     }
 
     /// A compaction writes each pin once more, so it waits until that removes at least half as much.
@@ -203,10 +211,13 @@ impl Replica {
 impl History {
     /// `next_number` is the serial number of the next node.
     pub(super) fn load(store: &dyn DatastoreRead, next_number: u64) -> Result<Self, StoreError> {
-        let size = store.get(Table::CrdtMeta, KEY_SIZE)?;
-        let size = size.as_deref().and_then(|row| Some((*row.first_chunk()?, *row.get(8..)?.first_chunk()?)));
+        let size = store.get(Table::CrdtMeta, KEY_SIZE)?.unwrap_or_default();
         let (entries, uncounted) =
-            size.map_or((0, next_number), |(a, b)| (u64::from_be_bytes(a), u64::from_be_bytes(b)));
+            match size.as_chunks().0.iter().map(|bytes| u64::from_be_bytes(*bytes)).collect::<Vec<_>>()[..] {
+                [entries, uncounted, next] if next == next_number => (entries, uncounted),
+                // An earlier version has added nodes.
+                _ => (0, next_number),
+            };
         let mut seals = BTreeMap::new();
         for_each(store, PREFIX_SEAL, |seal, _| drop(seals.insert(seal, Check::new(seal))))?;
         Ok(Self {
@@ -220,8 +231,14 @@ impl History {
         })
     }
 
-    pub(super) fn put_size(&self, batch: &mut Batch) {
-        batch.put(Table::CrdtMeta, KEY_SIZE, [self.entries.to_be_bytes(), self.uncounted.to_be_bytes()].concat());
+    pub(super) fn put_size(&self, next_number: u64, batch: &mut Batch) {
+        if !self.ignores_stamps {
+            batch.put(
+                Table::CrdtMeta,
+                KEY_SIZE,
+                [self.entries, self.uncounted, next_number].map(u64::to_be_bytes).concat(),
+            );
+        }
     }
 
     pub(super) fn put_if_changed(&self, before: &Durable, batch: &mut Batch) {
@@ -271,20 +288,21 @@ impl History {
 
     /// Where a new node belongs.
     pub(super) fn place(&self, block: &[u8], delta: &Delta) -> (Generation, Role) {
-        let Durable { floor, ref cuts, .. } = self.durable;
+        let Durable { generation, floor, ref cuts, .. } = self.durable;
+        let change = |of| (of, if of < generation && !cuts.is_empty() { Role::AfterCut } else { Role::Change });
         match &delta.stamp {
             // If the cluster has not seen it, its author makes its changes again.
             Some(stamp) if stamp.generation < floor => (floor, Role::Stub),
             Some(stamp) => match stamp.purpose {
-                _ if stamp.generation == 0 => (0, Role::Change),
+                _ if stamp.generation == 0 => change(0),
                 Purpose::Copy(cut) if cuts.contains(&cut) => (stamp.generation, Role::CheckedCopy),
                 Purpose::Copy(_) => (stamp.generation, Role::Copy),
                 Purpose::Late => (stamp.generation, Role::Late),
-                _ => (stamp.generation, Role::Change),
+                _ => change(stamp.generation),
             },
             None if floor > 0 && self.has_seen(block, delta) => (floor, Role::Stub),
             // It may link to any node, and the next seal may account for it.
-            None => (floor, Role::Change),
+            None => change(floor),
         }
     }
 
@@ -295,12 +313,22 @@ impl History {
         if has_role(number, Role::Stub) {
             return;
         }
-        if generation_of(number) > self.durable.generation {
-            self.enter(generation_of(number));
-        } else if generation_of(number) < self.durable.generation {
+        if generation_of(number) < self.durable.generation {
             self.survey = Survey::default();
             // A node without a stamp may remove additions of the open generation, which would come back without it.
             self.copying.take_if(|copying| copying.has_begun() || delta.stamp.is_none());
+        }
+        // Two coordinators that did not hear of each other have opened the same generation.
+        let opens = |stamp: &Stamp| stamp.purpose == Purpose::Open && stamp.generation == self.durable.generation;
+        if delta.stamp.as_ref().is_some_and(opens) {
+            self.copying = None;
+        }
+        self.note_stamp(cid, delta, rows);
+    }
+
+    fn note_stamp(&mut self, cid: Cid, delta: &Delta, rows: &mut Batch) {
+        if let Some(stamp) = delta.stamp.as_ref().filter(|stamp| stamp.generation > self.durable.generation) {
+            self.enter(stamp.generation);
         }
         if let Some(Stamp { purpose: Purpose::Seal(_) | Purpose::Merged(_), .. }) = delta.stamp {
             self.seals.insert(cid, Check::new(cid));
@@ -365,7 +393,8 @@ impl Step<'_> {
         Ok(heads)
     }
 
-    /// Counts some of the nodes that an earlier version has written, from the last one down.
+    /// Counts some of the nodes that an earlier version has written, from the last one down. It has taken them all for generation 0,
+    /// also if it joined after a compaction.
     fn count(&mut self) -> Result<(), StoreError> {
         let history = &mut self.replica.history;
         let (mut nodes, mut bytes) = (0, 0);
@@ -374,10 +403,11 @@ impl Step<'_> {
             nodes += 1;
             for stored in pages::nodes(self.store, history.uncounted..history.uncounted + 1, 1)? {
                 history.entries += entries(&stored.node.delta);
+                history.note_stamp(cid_of(&stored.block), &stored.node.delta, &mut self.rows);
                 bytes += stored.block.len();
             }
         }
-        history.put_size(&mut self.rows);
+        self.merged = true;
         Ok(())
     }
 }

@@ -57,7 +57,7 @@ struct Peer {
     agreement: Agreement,
     /// The blocks that it fetches, and how often it has asked in vain.
     wanted: BTreeMap<Cid, u32>,
-    /// Until then it is an earlier version: it neither stamps nor reports.
+    /// Until then it is an earlier version: it knows neither stamps nor reports.
     upgrades_at: u64,
 }
 
@@ -89,6 +89,8 @@ pub(super) struct World<'a> {
     last_changed_by: BTreeMap<Cid, usize>,
     /// The values that were added again after a compaction, and by whom.
     repeated: BTreeSet<(Vec<u8>, usize)>,
+    /// Those that lost against the version of the cluster.
+    hidden: BTreeSet<Vec<u8>>,
     /// The members that each peer counts, and whether one has led a compaction without a true majority.
     known: [BTreeSet<PeerId>; PEERS],
     is_split: bool,
@@ -104,9 +106,12 @@ impl<'a> World<'a> {
     pub(super) fn new(seed: u64, fault: Fault, tally: &'a mut Tally) -> Self {
         let chance = Chance::new(seed);
         let upgrades_at = if chance.one_in(4) { 40 } else { 0 };
-        let peers = (0..PEERS).map(|at| Peer::new(at, chance.below(upgrades_at + 1))).collect();
+        let mut peers: Vec<_> = (0..PEERS).map(|at| Peer::new(at, chance.below(upgrades_at + 1))).collect();
         let plain = if chance.one_in(4) { chance.below(220) } else { u64::MAX };
         let starts_at = [0, 0, 0, if chance.one_in(2) { 45 + chance.below(170) } else { 0 }, plain];
+        if starts_at[3] > 0 && chance.one_in(2) {
+            peers[3].upgrades_at = starts_at[3] + chance.below(25);
+        }
         let mut world = Self {
             chance,
             fault,
@@ -124,6 +129,7 @@ impl<'a> World<'a> {
             values: 0,
             last_changed_by: BTreeMap::new(),
             repeated: BTreeSet::new(),
+            hidden: BTreeSet::new(),
             is_split: false,
             leaders: BTreeSet::new(),
             known: Default::default(),
@@ -254,6 +260,8 @@ impl<'a> World<'a> {
         if is_upgraded {
             let seed = if self.fault == Fault::RepeatsAuthors { 0 } else { self.chance.next() };
             peer.replica.sign(&seed.to_be_bytes());
+        } else {
+            peer.replica.ignore_stamps();
         }
         self.pings[at] = Default::default();
     }
@@ -331,7 +339,7 @@ impl<'a> World<'a> {
                     self.is_plain_stale |= self.reaches(at, PLAIN) && progress.floor < sealed && progress.cut.is_none();
                     self.broadcast(at, || Message::Heads(heads.clone()));
                 }
-                Effect::Changed(changes) if !is_local => self.check_changes(at, &changes),
+                Effect::Changed(changes) if !is_local && self.is_upgraded(at) => self.check_changes(at, &changes),
                 Effect::Changed(_) => {}
                 Effect::Fetch(wanted) => drop(self.peers[at].wanted.insert(wanted.cid, 0)),
                 Effect::Refused(cid, reason) => panic!("{cid} was refused: {reason}"),
@@ -350,6 +358,9 @@ impl<'a> World<'a> {
             match delta.stamp {
                 Some(Stamp { purpose: Purpose::Late, .. }) => {
                     self.tally.late_pins += delta.elements.len() as u64;
+                    self.hidden.extend(
+                        delta.elements.iter().filter(|_| delta.priority == 0).map(|element| element.value.clone()),
+                    );
                     self.repeated.extend(delta.elements.into_iter().map(|element| (element.value, at)));
                 }
                 Some(Stamp { purpose: Purpose::Copy(_) | Purpose::Seal(_), .. }) => {
@@ -482,6 +493,10 @@ impl<'a> World<'a> {
                 {
                     self.tally.repeated_by_others += 1
                 }
+                // It lost against a version that another absent peer had removed.
+                None if expected.as_ref().is_some_and(|value| self.hidden.contains(value)) => {
+                    self.tally.repeated_by_others += 1
+                }
                 found => {
                     let [expected, found] =
                         [expected.as_ref(), found].map(|value| value.and_then(|value| value.last()));
@@ -504,8 +519,8 @@ impl<'a> World<'a> {
         self.peers.iter().for_each(|peer| newcomer.want(&peer.replica.heads().keys().copied().collect::<Vec<_>>()));
         while let Some(cid) = newcomer.wanted.first().copied() {
             // An earlier version has missed a compaction. Only the next one closes that hole, and the plain peer holds it back.
-            let is_above = |(_, node): &(Bytes, Node)| node.delta.stamp.is_none() && node.links.contains(&cid);
-            if self.is_up(PLAIN) && self.block(0, &cid).is_none() && newcomer.nodes.values().any(is_above) {
+            let is_unstamped = |(_, node): &(Bytes, Node)| node.delta.stamp.is_none();
+            if self.is_up(PLAIN) && self.block(0, &cid).is_none() && newcomer.nodes.values().any(is_unstamped) {
                 return Ok(());
             }
             newcomer.merge(cid, self.block(0, &cid).ok_or(format!("node {} below the heads is missing", short(&cid)))?);

@@ -36,8 +36,14 @@ fn stamped() -> Vec<Vec<u8>> {
     };
     seen.insert(&HISTORY[0], &node.delta);
     seen.insert(&[], &with(Purpose::Change).delta);
-    let purposes =
-        [Purpose::Copy(9), Purpose::Late, Purpose::Cleanup, Purpose::Merged(seen.clone()), Purpose::Seal(seen)];
+    let purposes = [
+        Purpose::Open,
+        Purpose::Copy(9),
+        Purpose::Late,
+        Purpose::Cleanup,
+        Purpose::Merged(seen.clone()),
+        Purpose::Seal(seen),
+    ];
     purposes.into_iter().map(|purpose| with(purpose).encode()).collect()
 }
 
