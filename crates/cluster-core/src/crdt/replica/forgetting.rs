@@ -269,8 +269,10 @@ impl Step<'_> {
             let adders = self.merge.row(&row_key(text))?.map(|row| row.adders).unwrap_or_default();
             let (mut old, mut copies): (Vec<_>, Vec<_>) =
                 adders.into_iter().partition(|adder| generation_of(*adder) < floor);
-            copies
-                .retain(|adder| [Role::Copy, Role::CheckedCopy, Role::Late].iter().any(|role| has_role(*adder, *role)));
+            // A checked copy stands for every change that is here, also for those whose values it hides.
+            let is_change = |adder| has_role(adder, Role::Change) || has_role(adder, Role::AfterCut);
+            let is_spare = |adder| has_role(adder, Role::CheckedCopy) && !old.iter().copied().any(is_change);
+            copies.retain(|adder| has_role(*adder, Role::Copy) || has_role(*adder, Role::Late) || is_spare(*adder));
             let Some(multihash) = multihash_of_block_key(id).filter(|_| !copies.is_empty()) else { continue };
             let Some((removed, true)) = self.merge.number_of(&multihash)? else {
                 at.has_gaps = true;
@@ -278,7 +280,6 @@ impl Step<'_> {
             };
             let Some((_, value)) = self.merge.best_of(&[removed], text)? else { continue };
             // A copy may also stand for an equal addition that nobody has removed.
-            let is_change = |adder| has_role(adder, Role::Change) || has_role(adder, Role::AfterCut);
             old.retain(|adder| is_change(*adder) || generation_of(*adder) <= generation_of(removed));
             if self.with_value(&old, text, &value)?.is_empty() {
                 let copies = self.with_value(&copies, text, &value)?;
