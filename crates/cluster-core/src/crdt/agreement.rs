@@ -186,6 +186,10 @@ impl Agreement {
         let waits = !waits_for.is_empty();
         let waiting = voters.iter().filter(|(_, report)| !waits && report.is_some_and(|report| report.waits));
         waits_for.extend(waiting.map(|(peer, _)| self.wait(*peer, WaitReason::Waits, now)));
+        if 2 * (voters.values().flatten().count() + 1) <= all.len() {
+            // Those that are here are no majority, so time alone ends no wait for the others.
+            waits_for.iter_mut().filter(|wait| wait.reason == WaitReason::Absent).for_each(|wait| wait.until = None);
+        }
         waits_for.sort_by_key(|wait| wait.last_seen);
 
         let (is_free, mut reports) = (waits_for.is_empty(), voters.values().flatten());

@@ -46,7 +46,7 @@ fn stage(history: &HistoryInfo, pins: u64) -> String {
     match history.stage {
         CompactionStage::Comparing => "comparing the history with the other members".into(),
         CompactionStage::Copying if done.is_empty() => {
-            "one member copies the pins to a new generation, and waits a minute for new peers".into()
+            "one member copies the pins to a new generation, and waits for new peers to appear".into()
         }
         CompactionStage::Copying => format!("copying the pins to a new generation{done}"),
         CompactionStage::Removing => format!("removing the old history{done}"),
@@ -63,10 +63,10 @@ fn reason(wait: &CompactionWait) -> String {
                 "runs Go IPFS Cluster or an earlier version (last seen {seen}): upgrade it, or remove it with `peers rm`"
             )
         }
-        WaitReason::Absent => {
+        WaitReason::Absent if wait.until.is_some() => {
             format!("is absent since {seen}: start it, remove it with `peers rm`, or wait until {until}")
         }
-        WaitReason::NoMajority => {
+        WaitReason::Absent | WaitReason::NoMajority => {
             format!("is absent since {seen}, and the others are no majority: start it, or remove it with `peers rm`")
         }
         WaitReason::NoReport => "has not reported on its history yet".into(),
