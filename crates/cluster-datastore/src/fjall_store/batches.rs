@@ -8,6 +8,7 @@
 //! first batch with at least that number was synced. A mark needs no sync of its own: the next one stores it.
 
 use fjall::SeqNo;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use xxhash_rust::xxh3::xxh3_64;
@@ -19,6 +20,15 @@ const START: u8 = 1;
 const ITEM: u8 = 2;
 const END: u8 = 3;
 const TRAILER: [u8; 4] = [b'F', b'J', b'L', 3];
+
+/// The kinds of items that this store writes, and how their values can be stored.
+const PUT: u8 = 0;
+const DELETE: u8 = 1;
+const UNCOMPRESSED: u8 = 0;
+const LZ4: u8 = 1;
+
+/// No data shrinks more than this with LZ4.
+const LZ4_RATIO_MAX: usize = 255;
 
 /// The bytes of the start of a batch, and of its end.
 const START_BYTES: usize = 13;
@@ -82,6 +92,71 @@ impl Reader {
     }
 }
 
+/// A change of a row, as it stands in a journal.
+pub(super) struct Item<'a> {
+    /// The engine's number of its table.
+    pub(super) table: u64,
+    pub(super) key: &'a [u8],
+    head: &'a [u8; ITEM_HEAD_BYTES],
+    stored: &'a [u8],
+}
+
+impl Item<'_> {
+    /// The new value. `None`: the row is deleted.
+    pub(super) fn value(&self) -> io::Result<Option<Cow<'_, [u8]>>> {
+        let invalid = || io::Error::new(io::ErrorKind::InvalidData, "unsupported item in the journal");
+        let length = Head::of(self.head).value_bytes;
+        match (self.head[1], self.head[2]) {
+            (DELETE, _) => Ok(None),
+            (PUT, UNCOMPRESSED) => Ok(Some(self.stored.into())),
+            (PUT, LZ4) if length / LZ4_RATIO_MAX <= self.stored.len() => {
+                let value = lz4_flex::decompress(self.stored, length).ok().filter(|value| value.len() == length);
+                Ok(Some(value.ok_or_else(invalid)?.into()))
+            }
+            _ => Err(invalid()),
+        }
+    }
+}
+
+/// The items of [`Contents::needed`], in order.
+pub(super) fn items(mut journal: &[u8]) -> impl Iterator<Item = Item<'_>> {
+    std::iter::from_fn(move || {
+        loop {
+            match *journal.first()? {
+                START => journal = journal.get(START_BYTES..)?,
+                END => journal = journal.get(END_BYTES..)?,
+                _ => break,
+            }
+        }
+        let (head, rest) = journal.split_first_chunk()?;
+        let Head { table, key_bytes, stored_bytes, .. } = Head::of(head);
+        let (key, rest) = rest.split_at_checked(key_bytes)?;
+        let (stored, rest) = rest.split_at_checked(stored_bytes)?;
+        journal = rest;
+        Some(Item { table, key, head, stored })
+    })
+}
+
+/// The numbers before the key of an item.
+struct Head {
+    table: u64,
+    key_bytes: usize,
+    value_bytes: usize,
+    stored_bytes: usize,
+}
+
+impl Head {
+    fn of(head: &[u8; ITEM_HEAD_BYTES]) -> Self {
+        let number = |bytes: &[u8]| bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte));
+        Self {
+            table: number(&head[3..11]),
+            key_bytes: number(&head[11..13]) as usize,
+            value_bytes: number(&head[13..17]) as usize,
+            stored_bytes: number(&head[17..]) as usize,
+        }
+    }
+}
+
 #[derive(Default)]
 struct Batch {
     number: SeqNo,
@@ -108,12 +183,10 @@ impl Batch {
         self.items.clear();
         for _ in 0..items {
             let head @ [ITEM, ..]: [u8; ITEM_HEAD_BYTES] = bytes(journal)? else { return Ok(false) };
-            let table = u64::from_le_bytes(bytes(&mut &head[3..])?);
-            let (key, value) =
-                (u16::from_le_bytes(bytes(&mut &head[11..])?), u32::from_le_bytes(bytes(&mut &head[17..])?));
+            let Head { table, key_bytes, stored_bytes, .. } = Head::of(&head);
             self.body.extend_from_slice(&head);
             // A damaged length can have any value, so no memory is reserved for it.
-            journal.by_ref().take(u64::from(key) + u64::from(value)).read_to_end(&mut self.body)?;
+            journal.by_ref().take(key_bytes as u64 + stored_bytes as u64).read_to_end(&mut self.body)?;
             self.items.push((table, self.body.len()));
         }
         let [END] = bytes(journal)? else { return Ok(false) };
@@ -160,6 +233,7 @@ pub fn read_any_journal(bytes: &[u8]) {
     reader.was_synced(&bytes[contents.whole as usize..]);
     let again = Reader::default().read(&mut &contents.needed[..]).expect("memory can be read");
     assert_eq!(again.needed, contents.needed);
+    items(&contents.needed).for_each(|item| drop(item.value()));
 }
 
 #[cfg(test)]

@@ -7,19 +7,20 @@
 //! After a failed sync, Linux marks the pages as clean: they can be read for a while, but no later sync stores them. This
 //! process may not know of that failure, so the engine never appends to a journal that it finds: it gets a new copy.
 
-use super::batches::{Contents, Reader};
+use super::batches::{Contents, Reader, items};
 use super::error::from_io;
 use super::folder::sync_folder;
 use super::options::FjallOptions;
+use super::view::View;
 use cluster_types::store::StoreError;
-use fjall::{AbstractTree, KeyspaceCreateOptions, SeqNo};
+use fjall::SeqNo;
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 /// The file that the engine locks to keep other processes out.
-const ENGINE_LOCK: &str = "lock";
+pub(super) const ENGINE_LOCK: &str = "lock";
 
 /// The file with the last end of a journal that was cut.
 const CUT: &str = "journal.cut";
@@ -27,12 +28,17 @@ const CUT: &str = "journal.cut";
 /// Smaller journals are replayed in less time than it takes to find out which of their rows are needed.
 const FILTERED_FROM_BYTES: u64 = 2 << 20;
 
+/// Fewer rows than these are replayed in less time than it takes to write them to files.
+const STORED_FROM_BYTES: usize = 512 << 10;
+
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Journals that were checked, and end with a complete batch.
 #[derive(Default)]
 pub(super) struct Checked {
     journals: Vec<(PathBuf, Contents)>,
+    /// The tables, and the last batch of the journals. `None` if the journals are small.
+    view: Option<(View, SeqNo)>,
     _lock: Option<File>,
 }
 
@@ -51,7 +57,8 @@ pub(super) fn check(store: &Path, options: &FjallOptions, refused_from: Option<S
         paths.extend((length > 0).then_some(path));
         bytes += length;
     }
-    let flushed = if bytes < FILTERED_FROM_BYTES { BTreeMap::new() } else { flushed(store, options) };
+    let (view, flushed) = (bytes >= FILTERED_FROM_BYTES).then(|| open_view(store, options)).flatten().unzip();
+    let flushed = flushed.unwrap_or_default();
     let (mut reader, mut journals) = (Reader { flushed, refused_from, last: None }, Vec::new());
     let mut torn: Option<(PathBuf, u64, Vec<u8>)> = None;
     for path in paths {
@@ -79,21 +86,36 @@ pub(super) fn check(store: &Path, options: &FjallOptions, refused_from: Option<S
         );
         cut(&path, at).map_err(io)?;
     }
-    Ok(Checked { journals, _lock: Some(lock) })
+    Ok(Checked { journals, view: view.zip(reader.last), _lock: Some(lock) })
 }
 
 impl Checked {
-    /// Replaces each journal by a new file with the rows that are still needed. Nothing must be written to the store unless
-    /// this succeeds.
-    pub(super) fn replace(self, store: &Path) -> io::Result<()> {
-        let new = store.join("journal.new");
+    /// Replaces each journal by a new file with the rows that are still needed. If these are many, they are written to the files
+    /// of their tables instead. Nothing must be written to the store unless this succeeds.
+    pub(super) fn replace(mut self, store: &Path) -> io::Result<()> {
+        let (new, is_stored) = (store.join("journal.new"), self.store_rows());
         for (path, contents) in &self.journals {
-            write_new(&new, &contents.needed)?;
+            write_new(&new, if is_stored { &[] } else { &contents.needed })?;
             fs::rename(&new, path)?;
             sync_folder(store)?;
         }
         Ok(())
     }
+
+    /// Returns whether all rows are in files now.
+    fn store_rows(&mut self) -> bool {
+        let needed = self.journals.iter().map(|(_, contents)| &contents.needed[..]);
+        let is_much = needed.clone().map(<[u8]>::len).sum::<usize>() >= STORED_FROM_BYTES;
+        let Some((view, last)) = self.view.take().filter(|_| is_much) else { return false };
+        let stored = view.store(needed.flat_map(items), last);
+        stored.inspect_err(|error| tracing::debug!(%error, "replaying the journal")).is_ok()
+    }
+}
+
+/// Returns the tables, and the last batch in the files of each; nothing if that cannot be found out.
+fn open_view(store: &Path, options: &FjallOptions) -> Option<(View, BTreeMap<u64, SeqNo>)> {
+    let opened = View::open(store, options).and_then(|view| view.flushed().map(|flushed| (view, flushed)));
+    opened.inspect_err(|error| tracing::debug!(%error, "replaying the whole journal")).ok()
 }
 
 /// The journal to which the engine writes.
@@ -158,36 +180,6 @@ fn read(reader: &mut Reader, path: &Path) -> io::Result<(Contents, Vec<u8>)> {
     }
     rest.truncate(rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
     Ok((contents, rest))
-}
-
-/// Returns the last batch that is in the files of each table; nothing if that cannot be found out.
-///
-/// The engine reports this only after it has replayed its journals. So it opens a second folder, without threads, which has
-/// an empty journal and a link to the tables.
-fn flushed(store: &Path, options: &FjallOptions) -> BTreeMap<u64, SeqNo> {
-    let view = store.join("view");
-    let read = || -> fjall::Result<_> {
-        fs::create_dir(&view)?;
-        std::os::unix::fs::symlink("../keyspaces", view.join("keyspaces"))?;
-        fs::copy(store.join("version"), view.join("version"))?;
-        File::create(view.join(ENGINE_LOCK))?;
-        File::create(view.join("0.jnl"))?;
-        let db = options.builder(&view).worker_threads_unchecked(0).open()?;
-        let mut flushed = BTreeMap::new();
-        for name in db.list_keyspace_names() {
-            let table = db.keyspace(&name, KeyspaceCreateOptions::default)?;
-            let number = table.path().file_name().and_then(|name| name.to_str()?.parse::<u64>().ok());
-            if let Some((number, last)) = number.zip(table.tree.get_highest_persisted_seqno()) {
-                sync_folder(table.path())?; // The process may have ended before it did this.
-                flushed.insert(number, last);
-            }
-        }
-        Ok(flushed)
-    };
-    let _not_there = fs::remove_dir_all(&view);
-    let flushed = read().inspect_err(|error| tracing::debug!(%error, "replaying the whole journal"));
-    let _removed_next_time = fs::remove_dir_all(&view);
-    flushed.unwrap_or_default()
 }
 
 /// Writes a file durably, or not at all.

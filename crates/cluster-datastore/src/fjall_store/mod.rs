@@ -8,6 +8,7 @@ mod journal;
 mod options;
 mod reviving;
 mod unsynced;
+mod view;
 
 pub use self::batches::read_any_journal;
 pub(crate) use self::error::check_keys;
