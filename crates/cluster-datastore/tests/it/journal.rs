@@ -4,7 +4,7 @@ use super::fjall::{copy, journal, noise, open, put};
 use cluster_datastore::{FjallOptions, FjallStore};
 use cluster_testkit::Chance;
 use cluster_testkit::disk::{Disk, DiskFault, LostPages};
-use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
+use cluster_types::store::{Batch, Datastore, DatastoreReadExt, Row, StoreError, Table};
 use std::fs;
 use std::ops::Bound;
 use std::path::Path;
@@ -123,6 +123,85 @@ fn a_start_after_a_kill_replays_only_what_is_not_in_files() {
 
     assert_eq!(rows(&store), 41);
     assert!(killed.len() > 4_000_000 && journal(folder.path()).metadata().expect("length").len() < 1_000);
+}
+
+/// Replaces and deletes rows of three tables. Some values are so large that the journal compresses them.
+fn change_much(store: &FjallStore, chance: &Chance) {
+    for _ in 0..400 {
+        let mut batch = Batch::new();
+        for table in CHANGED {
+            let (key, length) = (vec![chance.below(200) as u8], [10, 3_000, 20_000][chance.place(3)]);
+            match chance.one_in(4) {
+                true => batch.delete(table, key),
+                false => batch.put(table, key, [noise(chance.next() as u32, length / 2), vec![0; length / 2]].concat()),
+            }
+        }
+        store.write(batch).expect("written");
+    }
+    store.sync().expect("synced");
+}
+
+const CHANGED: [Table; 3] = [Table::Pins, Table::Status, Table::CrdtBlocks];
+
+fn contents(store: &FjallStore) -> [Vec<Row>; 3] {
+    CHANGED.map(|table| store.page(table, Bound::Unbounded, usize::MAX).expect("read"))
+}
+
+/// What a kill leaves of this closed store after many changes, and the rows that it had.
+fn killed_after_changes(folder: &Path, seed: u64) -> (TempDir, [Vec<Row>; 3]) {
+    // An open store rewrites its tables in the background, so they are copied first.
+    let (killed, store) = (copy_of(folder), open(folder).expect("open"));
+    change_much(&store, &Chance::new(seed));
+    fs::copy(journal(folder), journal(killed.path())).expect("copy");
+    (killed, contents(&store))
+}
+
+fn empty_store() -> TempDir {
+    let folder = tempfile::tempdir().expect("folder");
+    drop(open(folder.path()).expect("open"));
+    folder
+}
+
+#[test]
+fn a_large_journal_is_written_to_files_and_every_row_keeps_its_last_value() {
+    let mut folder = empty_store();
+    for seed in 0..3 {
+        let (killed, expected) = killed_after_changes(folder.path(), seed);
+
+        let store = open(killed.path()).expect("open");
+
+        assert!(contents(&store) == expected, "seed {seed}");
+        assert!(journal(killed.path()).metadata().expect("length").len() < 1_000, "seed {seed}");
+        drop(store);
+        folder = killed;
+    }
+}
+
+#[test]
+fn a_large_journal_loses_nothing_if_it_cannot_be_written_to_files() {
+    Disk::of_this_test(|disk| {
+        let (killed, expected) = killed_after_changes(empty_store().path(), 3);
+
+        disk.set(Some(DiskFault::Full));
+        assert!(contents(&open(killed.path()).expect("open")) == expected);
+        disk.set(Some(DiskFault::FailingSyncs));
+        drop(open(killed.path()));
+        disk.set(None);
+
+        assert!(contents(&open(killed.path()).expect("open")) == expected);
+    });
+}
+
+/// The process can end before it has emptied the journal.
+#[test]
+fn a_journal_whose_rows_are_in_files_changes_nothing() {
+    let (killed, expected) = killed_after_changes(empty_store().path(), 4);
+    let whole = fs::read(journal(killed.path())).expect("read");
+    drop(open(killed.path()).expect("open"));
+
+    fs::write(journal(killed.path()), whole).expect("write");
+
+    assert!(contents(&open(killed.path()).expect("open")) == expected);
 }
 
 /// Faults also hit the threads that write and compact files. The journal grows beyond the size at which a new one begins.
