@@ -21,14 +21,15 @@ pub struct FjallOptions {
     pub journal_bytes: u64,
     /// The number of files that are kept open. Default 128, at least 10.
     pub open_files_max: usize,
-    /// The number of threads that write files and compact them. Default 2: with only one, a long compaction would delay
-    /// the writing of memtables.
+    /// The number of threads that write files and compact them. Default 4. With one, a long compaction would delay the writing of
+    /// memtables. With more, the first one never compacts: it puts such work back into the queue, in a busy loop until another
+    /// thread is free (fjall, `worker_pool.rs`). So there must be enough of them that one usually is.
     pub threads: usize,
 }
 
 impl Default for FjallOptions {
     fn default() -> Self {
-        Self { cache_bytes: 8 * MIB, memtable_bytes: 8 * MIB, journal_bytes: 64 * MIB, open_files_max: 128, threads: 2 }
+        Self { cache_bytes: 8 * MIB, memtable_bytes: 8 * MIB, journal_bytes: 64 * MIB, open_files_max: 128, threads: 4 }
     }
 }
 
