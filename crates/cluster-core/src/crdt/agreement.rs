@@ -89,15 +89,19 @@ pub struct Agreement {
     is_upgraded: bool,
     /// When this run made its first decision.
     started: Option<Duration>,
-    /// The cuts of the members, and since when none has changed.
-    cuts: Option<(BTreeSet<Cut>, Duration)>,
-    /// The cut that all members have, and since when.
-    agreed: Option<(Cut, Duration)>,
+    /// The cuts of the members.
+    cuts: Steady<BTreeSet<Cut>>,
+    /// The cut that all members have.
+    agreed: Steady<Cut>,
     /// When they last had the same one. After a start, that may have been just before.
     last_agreed: Option<Duration>,
-    /// The generation that is written, and since when.
-    generation: Option<(Generation, Duration)>,
+    /// The generation that is written.
+    generation: Steady<Generation>,
 }
+
+/// A value, and since when it is unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+struct Steady<T>(Option<(T, Duration)>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Member {
@@ -150,10 +154,10 @@ impl Agreement {
             begun,
             started: None,
             is_upgraded,
-            cuts: None,
-            agreed: None,
+            cuts: Steady::default(),
+            agreed: Steady::default(),
             last_agreed: None,
-            generation: None,
+            generation: Steady::default(),
         })
     }
 
@@ -182,7 +186,7 @@ impl Agreement {
         let me = Some(self.me).filter(|me| !peers.removed.contains(me));
         let coordinator = voters.keys().copied().chain(me).min();
 
-        let mut waits_for = self.own_waits(&all, &voters, now, rows);
+        let mut waits_for = self.own_waits(&all, &voters, now);
         let waits = !waits_for.is_empty();
         let waiting = voters.iter().filter(|(_, report)| !waits && report.is_some_and(|report| report.waits));
         waits_for.extend(waiting.map(|(peer, _)| self.wait(*peer, WaitReason::Waits, now)));
@@ -196,7 +200,6 @@ impl Agreement {
         let cuts = reports.clone().map(|report| report.cut).chain([own.cut]).collect::<Option<BTreeSet<Cut>>>();
         let is_final = self.are_final(cuts.filter(|_| is_free), now);
         let agreed = own.cut.filter(|_| is_final);
-        self.agreed = agreed.map(|cut| self.agreed.filter(|(before, _)| *before == cut).unwrap_or((cut, now.mono)));
         let may_open = self.may_open(own, now);
         let lead = match coordinator == Some(self.me) {
             false => Lead::Other,
@@ -205,7 +208,7 @@ impl Agreement {
             true => Lead::Continuing,
         };
         let Settings { patience, entries_min, .. } = self.settings;
-        let is_settled = self.agreed.is_some_and(|(_, since)| now.mono >= since + patience);
+        let is_settled = self.agreed.note(agreed, now).is_some_and(|unchanged| unchanged >= patience);
         let last_agreed = *self.last_agreed.insert(self.last_agreed.filter(|_| agreed.is_none()).unwrap_or(now.mono));
         let shows_earlier_heads = now.mono >= last_agreed + patience;
         let has_earlier =
@@ -218,6 +221,11 @@ impl Agreement {
     }
 
     fn update_roster(&mut self, peers: &Peers, now: Time, rows: &mut Batch) {
+        if self.begun.is_none() {
+            self.begun = Some(now.wall.trunc_secs());
+            let kind = if self.is_upgraded { Kind::Earlier } else { Kind::Compacts };
+            rows.put(Table::CrdtMeta, PREFIX_ROSTER, row(now.wall, kind));
+        }
         // Peers that the configuration lists are members before they were seen.
         for peer in peers.present.iter().chain(peers.trusted.iter().flatten()).filter(|peer| **peer != self.me) {
             let is_gone = peers.removed.contains(peer) && !peers.present.contains(peer);
@@ -252,20 +260,11 @@ impl Agreement {
 
     /// The reasons for which this peer holds compaction back.
     fn own_waits(
-        &mut self,
+        &self,
         all: &BTreeSet<PeerId>,
         voters: &BTreeMap<PeerId, Option<Report>>,
         now: Time,
-        rows: &mut Batch,
     ) -> Vec<CompactionWait> {
-        self.begun.get_or_insert_with(|| {
-            rows.put(
-                Table::CrdtMeta,
-                PREFIX_ROSTER,
-                row(now.wall, if self.is_upgraded { Kind::Earlier } else { Kind::Compacts }),
-            );
-            now.wall.trunc_secs()
-        });
         // Two parts of a cluster must not compact on their own: the copies of one would undo the removals of the other.
         let is_here = |peer: &PeerId| *peer == self.me || voters.contains_key(peer);
         let has_majority = 2 * (voters.len() + 1) > all.len();
@@ -303,20 +302,28 @@ impl Agreement {
     /// Whether the cuts of the members are equal, or will never be. Parts of a cluster that have compacted on their own can disagree
     /// for good about what is forgotten. A member with another cut than the coordinator is then treated as if it had been absent.
     fn are_final(&mut self, cuts: Option<BTreeSet<Cut>>, now: Time) -> bool {
-        let same = self.cuts.take().filter(|(before, _)| Some(before) == cuts.as_ref());
-        self.cuts = same.or(cuts.map(|cuts| (cuts, now.mono)));
-        let wait = self.settings.patience * DISAGREEMENT;
-        self.cuts.as_ref().is_some_and(|(cuts, since)| cuts.len() == 1 || now.mono >= *since + wait)
+        let are_equal = cuts.as_ref().is_some_and(|cuts| cuts.len() == 1);
+        self.cuts
+            .note(cuts, now)
+            .is_some_and(|unchanged| are_equal || unchanged >= self.settings.patience * DISAGREEMENT)
     }
 
     /// Each generation that is given up leaves its copies on the disk until another one is sealed. Just after a start, a member that
     /// would be the coordinator may not be known yet.
     fn may_open(&mut self, own: &Progress, now: Time) -> bool {
-        let same = self.generation.filter(|(generation, _)| *generation == own.generation);
-        let (_, since) = *self.generation.insert(same.unwrap_or((own.generation, now.mono)));
+        let unchanged = self.generation.note(Some(own.generation), now).unwrap_or_default();
         let unsealed = (own.generation - own.floor).min(DOUBLED_MAX);
         let (started, patience) = (*self.started.get_or_insert(now.mono), self.settings.patience);
-        now.mono >= (started + patience).max(since + patience * ((1 << unsealed) - 1))
+        now.mono >= started + patience && unchanged >= patience * ((1 << unsealed) - 1)
+    }
+}
+
+impl<T: PartialEq> Steady<T> {
+    /// Takes the current value, and returns for how long it has been the same.
+    fn note(&mut self, value: Option<T>, now: Time) -> Option<Duration> {
+        let same = self.0.take().filter(|(before, _)| Some(before) == value.as_ref());
+        self.0 = same.or(value.map(|value| (value, now.mono)));
+        self.0.as_ref().map(|(_, since)| now.mono.saturating_sub(*since))
     }
 }
 

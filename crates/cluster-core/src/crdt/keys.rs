@@ -157,6 +157,12 @@ pub fn generation_of(number: NodeNumber) -> Generation {
     (number >> (SERIAL_BITS + ROLE_BITS)) as Generation
 }
 
+/// Splits ascending numbers into those of earlier generations than this one, and the others.
+#[must_use]
+pub fn split_at_generation(numbers: &[NodeNumber], generation: Generation) -> (&[NodeNumber], &[NodeNumber]) {
+    numbers.split_at(numbers.partition_point(|number| generation_of(*number) < generation))
+}
+
 /// Whether a node has this role.
 #[must_use]
 pub fn has_role(number: NodeNumber, role: Role) -> bool {

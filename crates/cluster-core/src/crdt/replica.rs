@@ -458,12 +458,16 @@ impl<'a> Step<'a> {
     /// Makes a node of what is pending, on top of the heads.
     fn publish(&mut self, pending: Pending) -> Result<(), StoreError> {
         let Some((mut delta, purpose)) = pending.into_delta() else { return Ok(()) };
-        // What walks have brought so far is higher than the heads. A change is newer than both.
-        let walked = self.replica.wanted.values().map(|way| way.height);
-        let highest = self.replica.heads.values().copied().chain(walked).max().unwrap_or(0);
-        delta.priority = highest.saturating_add(1).min(PRIORITY_MAX);
+        delta.priority = self.next_height();
         let links = self.heads_to_link()?;
         self.publish_node(Node { delta, links }, purpose).map(drop)
+    }
+
+    /// What walks have brought so far is higher than the heads. A change is newer than both.
+    fn next_height(&self) -> u64 {
+        let walked = self.replica.wanted.values().map(|way| way.height);
+        let highest = self.replica.heads.values().copied().chain(walked).max().unwrap_or(0);
+        highest.saturating_add(1).min(PRIORITY_MAX)
     }
 
     /// Stamps a node, merges it, and makes it a head in place of those that it links to.

@@ -11,7 +11,7 @@
 
 use super::delta::{Delta, Element, Node};
 use super::keys::{NodeNumber, ROW_KEY_BYTES_MAX, Role, block_key, generation_of, has_role, node_number};
-use super::keys::{Row, cid_of_row_key, is_pin, multihash_of_block_key, row_key, tomb_key};
+use super::keys::{Row, cid_of_row_key, is_pin, multihash_of_block_key, row_key, split_at_generation, tomb_key};
 use super::stamp::Generation;
 use crate::pinset::derived::Hook;
 use crate::pinset::totals::Changed;
@@ -438,7 +438,7 @@ impl<'a> Merge<'a> {
 
 /// Those of these additions, in ascending order, that are of earlier generations than this copy.
 fn originals(copy: NodeNumber, adders: &[NodeNumber]) -> &[NodeNumber] {
-    &adders[..adders.partition_point(|adder| generation_of(*adder) < generation_of(copy))]
+    split_at_generation(adders, generation_of(copy)).0
 }
 
 /// The tombstone for the addition of this key by the node with this multihash.

@@ -5,14 +5,14 @@ use super::history::CUTS_MAX;
 use super::pages::{self, PAGE_BYTES, StoredElement};
 use super::{Pending, Step};
 use crate::crdt::delta::{Delta, Element, Node};
-use crate::crdt::keys::{NodeNumber, Role, first_number, generation_of, has_role};
+use crate::crdt::keys::{NodeNumber, Role, first_number, has_role, split_at_generation};
 use crate::crdt::seen::{Seen, fingerprint};
 use crate::crdt::stamp::{Cut, Purpose};
 use cluster_types::Cid;
 use cluster_types::store::StoreError;
 
-/// The height of copies. It is the lowest, so that a copy never hides a change.
-const WEAK: u64 = 1;
+/// The height of copies. No change is lower, so a copy never hides one.
+pub(super) const WEAK: u64 = 1;
 
 /// A pass over the nodes of earlier generations. It begins again when one more arrives.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -119,7 +119,7 @@ impl Step<'_> {
         StoredElement { text, row, .. }: StoredElement,
     ) -> Result<Option<(u64, Element)>, StoreError> {
         let generation = self.replica.history.durable.generation;
-        let (old, new) = row.adders.split_at(row.adders.partition_point(|adder| generation_of(*adder) < generation));
+        let (old, new) = split_at_generation(&row.adders, generation);
         let copy = if new.is_empty() {
             Some((WEAK, row.value))
         } else {

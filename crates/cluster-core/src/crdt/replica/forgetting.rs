@@ -8,15 +8,15 @@
 //!             │ 8 has gaps
 //! ```
 
-use super::copying::Survey;
+use super::copying::{Survey, WEAK};
 use super::history::entries;
 use super::pages::{self, PAGE_BYTES, StoredElement, StoredNode};
-use super::{Pending, Step, Way, pinset_change};
+use super::{DELTA_BYTES_MAX, PRIORITY_MAX, Pending, Step, Way, pinset_change};
 use crate::crdt::delta::{Delta, Element, Node};
-use crate::crdt::keys::{KEY_SEEN, KEY_SEEN_LATE, PREFIX_MARK, PREFIX_SEAL};
+use crate::crdt::keys::{KEY_SEEN, KEY_SEEN_LATE, PREFIX_MARK, PREFIX_SEAL, split_at_generation};
 use crate::crdt::keys::{NodeNumber, Role, first_number, generation_of, has_role, multihash_of_block_key, row_key};
 use crate::crdt::seen::Seen;
-use crate::crdt::set::{read_block, read_node};
+use crate::crdt::set::{Addition, read_block, read_node};
 use crate::crdt::stamp::{Generation, Purpose, Stamp};
 use cluster_types::Cid;
 use cluster_types::protobuf::{Malformed, Reader, Value, Writer};
@@ -84,8 +84,6 @@ enum Mark {
     /// The same, but it has no stamp; or it is of a later generation, and an earlier version has numbered it. It stays, as at all peers.
     Kept = 3,
 }
-
-type LateValue = (Vec<u8>, bool);
 
 /// Tombstones, by their keys.
 type Removals = BTreeMap<String, Vec<Element>>;
@@ -267,8 +265,8 @@ impl Step<'_> {
         let floor = self.replica.history.durable.floor;
         for Element { key: text, id, .. } in &delta.tombstones {
             let adders = self.merge.row(&row_key(text))?.map(|row| row.adders).unwrap_or_default();
-            let (mut old, mut copies): (Vec<_>, Vec<_>) =
-                adders.into_iter().partition(|adder| generation_of(*adder) < floor);
+            let (old, copies) = split_at_generation(&adders, floor);
+            let (mut old, mut copies) = (old.to_vec(), copies.to_vec());
             // A checked copy stands for every change that is here, also for those whose values it hides.
             let is_change = |adder| has_role(adder, Role::Change) || has_role(adder, Role::AfterCut);
             let is_spare = |adder| has_role(adder, Role::CheckedCopy) && !old.iter().copied().any(is_change);
@@ -329,7 +327,8 @@ impl Step<'_> {
     fn sweep(&mut self, at: &mut Forgetting) -> Result<bool, StoreError> {
         let page = pages::elements(self.store, &at.key, self.replica.history.page_rows())?;
         let goes_on = !page.is_empty();
-        let (mut swept, mut repeated, mut hidden, mut cleanup) = (Vec::new(), Vec::new(), Vec::new(), Removals::new());
+        let (mut swept, mut repeated, mut cleanup) =
+            (Vec::new(), BTreeMap::<u64, Vec<Element>>::new(), Removals::new());
         for element in page {
             at.key.clone_from(&element.key);
             self.replica.history.pins_done += 1;
@@ -338,8 +337,8 @@ impl Step<'_> {
                 continue;
             }
             let text = &element.text;
-            if let Some((value, wins)) = late {
-                (if wins { &mut repeated } else { &mut hidden }).push((text.clone(), value));
+            if let Some((height, value)) = late {
+                repeated.entry(height).or_default().push(Element { key: text.clone(), id: String::new(), value });
             }
             if self.replica.history.decision.has_earlier {
                 cleanup.insert(text.clone(), self.merge.tombstones_of(&gone, text)?);
@@ -349,21 +348,10 @@ impl Step<'_> {
                 break;
             }
         }
-        at.has_gaps |= !hidden.is_empty();
+        at.has_gaps |= repeated.contains_key(&HIDDEN);
         // In this order, no peer sees a pin disappear for a moment: others merge the later node first.
         self.remove_all(cleanup, Purpose::Cleanup)?;
-        let mut pending = if hidden.is_empty() { Pending::new(Purpose::Late) } else { Pending::empty(Purpose::Late) };
-        for (key, value) in hidden {
-            // The next node links to it, as to any other head.
-            let elements = vec![Element { key, id: String::new(), value }];
-            let delta = Delta { elements, priority: HIDDEN, ..Delta::default() };
-            self.publish_node(Node { delta, links: Vec::new() }, Purpose::Late)?;
-        }
-        for (text, value) in repeated {
-            self.put(text, value, &mut pending)?;
-            self.publish_if_full(&mut pending)?;
-        }
-        self.publish(pending)?;
+        self.repeat(repeated)?;
         for (StoredElement { key, text, row }, gone) in swept {
             let change = self.merge.forget((key, &text), row, &gone)?;
             self.merged |= change.is_some();
@@ -372,12 +360,33 @@ impl Step<'_> {
         Ok(goes_on)
     }
 
-    /// Returns the additions of an element that are dropped; the value that must be added again, and whether it is to win.
+    /// Publishes additions again, which are grouped by their heights.
+    fn repeat(&mut self, additions: BTreeMap<u64, Vec<Element>>) -> Result<(), StoreError> {
+        let Some(highest) = additions.keys().next_back() else { return Ok(()) };
+        let (top, mut links) = (self.next_height().max(highest + 1).min(PRIORITY_MAX), self.heads_to_link()?);
+        for (priority, mut elements) in additions {
+            while !elements.is_empty() {
+                let mut bytes = 0;
+                let fits = |element: &&Element| {
+                    bytes += element.encoded_len();
+                    bytes <= DELTA_BYTES_MAX
+                };
+                let rest = elements.split_off(elements.iter().take_while(fits).count().max(1));
+                let delta = Delta { elements: std::mem::replace(&mut elements, rest), priority, ..Delta::default() };
+                links = vec![self.publish_node(Node { delta, links }, Purpose::Late)?];
+            }
+        }
+        // The next change must be higher than all of them, and than the heads below them.
+        self.publish_node(Node { delta: Delta { priority: top, ..Delta::default() }, links }, Purpose::Late).map(drop)
+    }
+
+    /// Returns the additions of an element that are dropped, and the one that must be made again. That one keeps its height if it
+    /// can, so it does not replace a later change that is still on its way here.
     fn sort_out(
         &mut self,
         StoredElement { text, row, .. }: &StoredElement,
         at: &Forgetting,
-    ) -> Result<(Vec<NodeNumber>, Option<LateValue>), StoreError> {
+    ) -> Result<(Vec<NodeNumber>, Option<Addition>), StoreError> {
         let (mut gone, mut unseen, mut staying) = (Vec::new(), Vec::new(), Vec::new());
         let floor = self.replica.history.durable.floor;
         for &adder in &row.adders {
@@ -388,15 +397,18 @@ impl Step<'_> {
         }
         let Some((height, value)) = self.merge.best_of(&unseen, text)? else { return Ok((gone, None)) };
         // If the cluster has a version that this peer did not know, that one wins.
-        let wins = match self.merge.best_of(&staying, text)?.filter(|(height, _)| *height > HIDDEN) {
-            Some((_, current)) => {
-                let old = row.adders.partition_point(|adder| generation_of(*adder) < floor);
-                let known = self.with_value(&row.adders[..old], text, &current)?;
-                current == value || known.into_values().any(|earlier| (earlier, &current) < (height, &value))
+        let least = match self.merge.best_of(&staying, text)?.filter(|(height, _)| *height > HIDDEN) {
+            Some((_, current)) if current == value => WEAK + 1,
+            Some((above, current)) => {
+                let known = self.with_value(split_at_generation(&row.adders, floor).0, text, &current)?;
+                if !known.into_values().any(|earlier| (earlier, &current) < (height, &value)) {
+                    return Ok((gone, Some((HIDDEN, value))));
+                }
+                (above + 1).min(PRIORITY_MAX)
             }
-            None => true,
+            None => WEAK + 1,
         };
-        Ok((gone, Some((value, wins))))
+        Ok((gone, Some((height.max(least), value))))
     }
 
     fn delete_nodes(&mut self, at: &mut Forgetting) -> Result<bool, StoreError> {

@@ -12,7 +12,7 @@ use crate::crdt::delta::{Delta, cid_of};
 use crate::crdt::keys::{KEY_GENERATION, KEY_SEEN, KEY_SEEN_LATE, KEY_SIZE, PREFIX_SEAL};
 use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role};
 use crate::crdt::seen::{Seen, fingerprint};
-use crate::crdt::set::Floor;
+use crate::crdt::set::{Floor, read_node};
 use crate::crdt::stamp::{Cut, GENERATION_MAX, Generation, Purpose, Stamp};
 use cluster_types::protobuf::{Malformed, Reader, Value, Writer};
 use cluster_types::store::{Batch, DatastoreRead, StoreError, Table};
@@ -401,11 +401,13 @@ impl Step<'_> {
         while history.uncounted > 0 && nodes < history.page_rows() && bytes < pages::PAGE_BYTES {
             history.uncounted -= 1;
             nodes += 1;
-            for stored in pages::nodes(self.store, history.uncounted..history.uncounted + 1, 1)? {
-                history.entries += entries(&stored.node.delta);
-                history.note_stamp(cid_of(&stored.block), &stored.node.delta, &mut self.rows);
-                bytes += stored.block.len();
+            let Some(block) = self.store.get(Table::CrdtBlocks, &history.uncounted.to_be_bytes())? else { continue };
+            let delta = read_node(&block)?.delta;
+            history.entries += entries(&delta);
+            if delta.stamp.is_some() {
+                history.note_stamp(cid_of(&block), &delta, &mut self.rows);
             }
+            bytes += block.len();
         }
         self.merged = true;
         Ok(())

@@ -2,6 +2,7 @@
 //! join, are removed and return; some start as an earlier version, and one may never compact (`plain`).
 
 mod plain;
+mod returning;
 mod world;
 
 use self::world::{Fault, Tally, World};

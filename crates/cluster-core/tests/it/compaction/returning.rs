@@ -1,0 +1,82 @@
+//! Peers that return after they have missed a compaction, step by step.
+
+use cluster_core::crdt::delta::cid_of;
+use cluster_core::crdt::keys::element_value;
+use cluster_core::crdt::replica::{Decision, Lead};
+use cluster_core::crdt::{Effect, Event, LocalChange, Replica};
+use cluster_datastore::MemoryStore;
+use cluster_types::store::{Datastore, DatastoreRead, Table};
+
+struct Peer(MemoryStore, Replica);
+
+impl Peer {
+    fn new(seed: u8) -> Self {
+        let mut replica = Replica::default();
+        replica.sign(&[seed]);
+        Self(MemoryStore::new(), replica)
+    }
+
+    fn step(&mut self, event: Event) {
+        let mut effects = Vec::new();
+        self.1.step(event, &self.0, &mut effects).expect("stepped");
+        for effect in effects {
+            if let Effect::Write(batch) = effect {
+                self.0.write(batch).expect("written");
+            }
+        }
+    }
+
+    fn pin(&mut self, content: &str, value: &str) {
+        self.step(Event::Local(vec![LocalChange::Put(cid_of(content.as_bytes()), value.into())]));
+    }
+
+    fn value(&self, content: &str) -> Option<String> {
+        let row = self.0.get(Table::CrdtElements, &cid_of(content.as_bytes()).sort_key()).expect("read")?;
+        String::from_utf8(element_value(&row)?.to_vec()).ok()
+    }
+
+    /// Merges the history of another peer, and does the work that follows from it.
+    fn hear(&mut self, other: &Self) {
+        self.step(Event::Heads(other.1.heads().keys().copied().collect()));
+        while let Some(wanted) = self.1.wanted().pop() {
+            let number = other.0.get(Table::CrdtIndex, &wanted.cid.hash().to_bytes()).expect("read").expect("a node");
+            let block = other.0.get(Table::CrdtBlocks, &number[..8]).expect("read").expect("a block");
+            self.step(Event::Blocks(vec![(wanted.cid, block)]));
+        }
+        while self.1.is_compacting() {
+            self.step(Event::Compact);
+        }
+    }
+
+    fn compact_alone(&mut self) {
+        while self.1.progress().floor == 0 || self.1.is_compacting() {
+            let progress = self.1.progress();
+            let lead = if progress.generation == 0 { Lead::Opening } else { Lead::Continuing };
+            let decision =
+                Decision { is_free: true, is_settled: true, lead, agreed: progress.cut, ..Decision::default() };
+            self.step(Event::Decided(decision));
+            self.step(Event::Compact);
+        }
+    }
+}
+
+#[test]
+fn of_two_missed_changes_the_later_wins_whoever_repeats_them() {
+    let [mut cluster, mut later, mut earlier] = [1, 2, 3].map(Peer::new);
+    cluster.pin("a", "first");
+    later.hear(&cluster);
+    later.pin("a", "second");
+    earlier.hear(&later);
+    later.pin("a", "third");
+    // Its heads are higher now than those of all others.
+    (0..20).for_each(|number| earlier.pin("b", &number.to_string()));
+    cluster.compact_alone();
+
+    for returning in [&mut later, &mut earlier] {
+        returning.hear(&cluster);
+    }
+    cluster.hear(&later);
+    cluster.hear(&earlier);
+
+    assert_eq!([cluster.value("a"), cluster.value("b")], [Some("third".into()), Some("19".into())]);
+}
