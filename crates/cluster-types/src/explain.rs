@@ -114,7 +114,9 @@ fn explained(peer: PeerId, short: &PinInfoShort, should_hold: bool) -> Explained
 fn advice(short: &PinInfoShort) -> &'static str {
     let error = short.error.to_ascii_lowercase();
     let says = |phrases: &[&str]| phrases.iter().any(|phrase| error.contains(phrase));
-    match short.status {
+    // A retry that has fetched nothing yet has the same problem as the attempt before it.
+    let is_stuck = short.status == TrackerStatus::PINNING && short.progress.is_none() && !error.is_empty();
+    match if is_stuck { TrackerStatus::PIN_ERROR } else { short.status } {
         TrackerStatus::PIN_ERROR if says(FULL) => {
             "The disk of the IPFS daemon is full: free up space (`ipfs-cluster-ctl ipfs gc`), or pin elsewhere."
         }
@@ -124,7 +126,8 @@ fn advice(short: &PinInfoShort) -> &'static str {
         }
         TrackerStatus::PIN_ERROR if says(NOT_FOUND) => {
             "No provider was found for the content: check that a node that has it is online, or pass its address in the \
-             `origins` option of `POST /pins/{cid}`. The pin is retried automatically."
+             `origins` option of `POST /pins/{cid}`. A Kubo and an embedded node can fetch from each other only if that node has \
+             joined the IPFS network. The pin is retried automatically."
         }
         TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR | TrackerStatus::CLUSTER_ERROR if says(DAEMON_SILENT) => {
             "The IPFS daemon does not answer: check that it is running at the address set in `ipfs_connector`. The \
@@ -135,7 +138,7 @@ fn advice(short: &PinInfoShort) -> &'static str {
              with `ipfs-cluster-ctl peers rm`."
         }
         TrackerStatus::CLUSTER_ERROR => "The peer cannot determine the status: check its log.",
-        TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR => {
+        TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR if !is_stuck => {
             "The operation is retried automatically; run `ipfs-cluster-ctl recover` to retry now."
         }
         TrackerStatus::UNEXPECTEDLY_UNPINNED => {
@@ -144,10 +147,12 @@ fn advice(short: &PinInfoShort) -> &'static str {
         }
         TrackerStatus::PINNING if short.progress.is_some() => "",
         // The attempt that is under way is counted too.
-        TrackerStatus::PINNING if short.attempt_count > 1 => "An earlier attempt failed; the pin is being retried.",
+        TrackerStatus::PIN_ERROR | TrackerStatus::PINNING if is_stuck || short.attempt_count > 1 => {
+            "An earlier attempt failed; the pin is being retried."
+        }
         TrackerStatus::PINNING => {
-            "The peer is searching for the content; no blocks have arrived yet. An embedded node finds public content only \
-             after `ipfs-cluster-service up --public`."
+            "The peer is searching for the content; no blocks have arrived yet. If none arrive, the attempt fails with a reason \
+             after `pin_timeout`."
         }
         TrackerStatus::REMOTE if !short.error.is_empty() => {
             "The content is kept here until enough of the allocated peers have pinned it."
@@ -219,6 +224,8 @@ mod tests {
             (TrackerStatus::UNPIN_ERROR, format!("{silent} context deadline exceeded"), "daemon does not answer"),
             (pin, format!("{refused} protobuf: (PBNode) invalid wireType, expected 2, got 5"), "recover"),
             (cluster, format!("could not get pinset from IPFS: {silent} EOF"), "daemon does not answer"),
+            (TrackerStatus::PINNING, late.into(), "No provider"),
+            (TrackerStatus::PINNING, format!("{refused} invalid block"), "being retried"),
             (cluster, "context deadline exceeded".into(), "peer does not answer"),
             (cluster, unreachable.into(), "peers rm"),
             (cluster, "error reading the status index: damaged".into(), "its log"),

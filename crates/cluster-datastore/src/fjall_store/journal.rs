@@ -156,7 +156,7 @@ pub(super) fn empty(store: &Path) -> io::Result<()> {
 fn damaged(store: &Path, journal: &Path, at: u64) -> StoreError {
     StoreError::Corrupt(format!(
         "{} is damaged at byte {at}, among changes that were acknowledged. Nothing was changed. Check the disk. Then restore \
-         a backup, or move {} away and join the cluster again with `daemon --bootstrap`. If there is neither, see \"A damaged \
+         a backup, or move {} away and join the cluster again with `up --join ADDRESS`. If there is neither, see \"A damaged \
          datastore\" in docs/durability.md",
         journal.display(),
         store.display()

@@ -520,6 +520,6 @@ impl MainCluster {
 pub(super) fn too_few(needed: i64, available: usize) -> String {
     format!(
         "too few other peers ({available} of {needed}) can take them: add a peer, or pin them again with a lower replication \
-         factor"
+         factor (sharded content must be unpinned and added again)"
     )
 }

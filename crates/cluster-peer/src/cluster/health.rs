@@ -12,7 +12,8 @@ use cluster_core::pinset::leaving::{KEPT, Report};
 use cluster_types::drain::count_waiting;
 use cluster_types::health::{BelowMinimum, Copying, MemberHealth, PinsetState, Presence};
 use cluster_types::{
-    Cid, ClusterHealth, Condition, GlobalPinInfo, PeerId, Pin, PinsetReport, Placement, Timestamp, TrackerStatus,
+    Cid, ClusterHealth, Condition, GlobalPinInfo, PeerId, Pin, PinInfoShort, PinsetReport, Placement, Timestamp,
+    TrackerStatus,
 };
 use futures::StreamExt;
 use futures::future::join_all;
@@ -221,7 +222,7 @@ impl MainCluster {
                 let Some(cid) = item.cid else { continue };
                 let pin = self.state.get(&cid)?;
                 count_copying(&mut health.copying, &item);
-                for short in item.peer_map.values().filter(|short| short.status.intersects(FAILED)) {
+                for short in item.peer_map.values().filter(|short| has_error(short)) {
                     let text = if short.error.is_empty() { short.status.to_string() } else { short.error.clone() };
                     count_waiting(&mut health.errors, &cause(&text, &cid.to_string()), cid);
                 }
@@ -309,12 +310,18 @@ impl MainCluster {
         }
         let failed: u64 = health.errors.iter().map(|error| error.pins).sum();
         if failed > 0 {
-            let advice = "see `ipfs-cluster-ctl status --filter error`";
+            let advice = "see `ipfs-cluster-ctl explain CID`";
             problems.push((Condition::Degraded, format!("{} an error: {advice}", pins_have(failed))));
         }
         health.status = problems.iter().map(|(condition, _)| *condition).max().unwrap_or_default();
         health.problems = problems.into_iter().map(|(_, text)| text).collect();
     }
+}
+
+/// A retry can take minutes to fail again. The error counts meanwhile.
+fn has_error(short: &PinInfoShort) -> bool {
+    let is_retried = short.status == TrackerStatus::PINNING && !short.error.is_empty();
+    short.status.intersects(FAILED) || is_retried
 }
 
 fn pins_have(count: u64) -> String {
@@ -379,4 +386,17 @@ impl Incomplete {
 /// The text of an error without the CID of its pin, so that equal errors are counted together.
 fn cause(error: &str, cid: &str) -> String {
     error.replace(cid, "…")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_counts_while_its_pin_is_retried() {
+        let first = PinInfoShort { status: TrackerStatus::PINNING, ..PinInfoShort::default() };
+        let retry = PinInfoShort { error: "no progress".into(), ..first.clone() };
+
+        assert_eq!([first, retry].each_ref().map(has_error), [false, true]);
+    }
 }

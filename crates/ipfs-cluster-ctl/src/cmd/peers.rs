@@ -113,6 +113,10 @@ async fn draining(client: &Client) -> Result<Vec<PeerId>, Failure> {
 async fn remove(client: &Client, name: &str, no_wait: bool) -> Result<(), Failure> {
     let peer = &find(client, name).await?;
     let before = client.peer_drain_progress(peer).await;
+    if matches!(before, Ok(DrainProgress { answers: false, removes: false, .. })) && is_unknown(client, peer).await {
+        let reason = format!("no member has the ID {peer} (`ipfs-cluster-ctl health` and `state` list the members)");
+        return Err(Failure::local("removing the peer", reason));
+    }
     if let Ok(DrainProgress { answers: false, only_copies, .. }) = before
         && !confirm(name, only_copies)?
     {
@@ -131,6 +135,13 @@ async fn remove(client: &Client, name: &str, no_wait: bool) -> Result<(), Failur
         _ => eprintln!("{name} is not a member any more"),
     }
     Ok(())
+}
+
+/// Whether a peer is certainly neither a member, nor holds pins, nor holds compaction back.
+async fn is_unknown(client: &Client, peer: &PeerId) -> bool {
+    let (Ok(health), Ok(state)) = (client.cluster_health().await, client.state_info().await) else { return false };
+    let awaited = state.history.into_iter().flat_map(|history| history.waits_for).map(|wait| wait.peer);
+    !health.peers.iter().filter_map(|member| member.peer).chain(awaited).any(|known| known == *peer)
 }
 
 /// Prints how many pins would be lost by removing an unreachable peer. On a terminal, asks for confirmation.

@@ -77,9 +77,12 @@ pub(super) fn status(info: &GlobalPinInfo, columns: usize) -> String {
         "" => format!("{cid}:\n"),
         name => format!("{cid} | {}:\n", cut(name, columns.saturating_sub(cid.len() + 4).max(NAME))),
     };
-    // If the pin is allocated to certain peers, some of which do not hold it, the count says so.
+    // If the pin is allocated to certain peers, some of which do not hold it, the count says so. A follower, and `--local`, report
+    // only one peer.
+    let allocations =
+        info.allocations.as_ref().filter(|peers| peers.iter().all(|peer| info.peer_map.contains_key(peer)));
     let pinned = info.peer_map.values().filter(|peer| peer.status == TrackerStatus::PINNED).count();
-    if let Some(wanted) = info.allocations.as_ref().map(Vec::len).filter(|wanted| pinned < *wanted) {
+    if let Some(wanted) = allocations.map(Vec::len).filter(|wanted| pinned < *wanted) {
         out.push_str(&format!("    {pinned} of {wanted} copies\n"));
     }
     let mut peers: Vec<_> = info.peer_map.iter().map(|(peer, info)| (peer.to_string(), info)).collect();
@@ -145,13 +148,16 @@ mod tests {
             (cluster_types::PeerId::random(), short)
         };
         let peers = [peer("peer0", TrackerStatus::PINNED, ""), peer("p", TrackerStatus::PIN_ERROR, &error)];
-        let allocations = Some(vec![cluster_types::PeerId::random(); 2]);
-        let info = GlobalPinInfo { peer_map: peers.into(), allocations, ..GlobalPinInfo::default() };
+        let allocations = Some(peers.iter().map(|(id, _)| *id).collect());
+        let mut info = GlobalPinInfo { peer_map: peers.into(), allocations, ..GlobalPinInfo::default() };
         let text = status(&info, 80);
 
         assert!(text.contains("    1 of 2 copies\n"), "{text}");
         assert!(text.contains("    > peer0  PINNED     -\n") && text.contains("    > p      PIN_ERROR  -\n"), "{text}");
         assert!(text.contains(&error));
+
+        info.peer_map.pop_first();
+        assert!(!status(&info, 80).contains("copies"), "the other peer was not asked");
     }
 
     #[test]

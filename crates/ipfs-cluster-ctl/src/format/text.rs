@@ -218,11 +218,7 @@ impl Text for ClusterHealth {
         if self.copying.copies > 0 {
             let time = self.copying.seconds_left.map_or_else(|| "not known yet".to_owned(), human::span);
             let fetched = human::bytes(self.copying.bytes_fetched);
-            line!(
-                out,
-                "Being copied: {}, {fetched} fetched, time left: {time}",
-                human::count(self.copying.copies, "pin")
-            );
+            line!(out, "Copies being made: {}, {fetched} fetched, time left: {time}", self.copying.copies);
         }
         line!(out, "Peers:");
         for peer in &self.peers {
