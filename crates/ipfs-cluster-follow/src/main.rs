@@ -36,7 +36,9 @@ fn main() -> ExitCode {
         Order::Man(folder) => shell::manual(&folder),
         Order::Clusters(folder) => cmd::clusters::run(&folder),
         Order::Info(follower) => cmd::info::run(&follower),
-        Order::Init { follower, url, gateway } => cmd::init::run(&follower, url.as_deref(), &gateway),
+        Order::Init { follower, url, gateway } => {
+            cmd::init::run(&follower, url.as_deref(), &gateway).map(|()| cmd::init::print_next_step(&follower))
+        }
         Order::Run { follower, init, gateway, embedded } => {
             cmd::run::run(&follower, init.as_deref(), &gateway, embedded.as_deref())
         }

@@ -24,9 +24,16 @@ pub(crate) fn run(follower: &Follower, url: Option<&str>, gateway: &str) -> Resu
     println!("Configuration written to {}.", folder.service_json().display());
     let name = follower.name();
     println!("Cluster \"{name}\" follower peer initialized.\n");
-    println!("You can now use \"ipfs-cluster-follow {name} run\" to start a follower peer for this cluster.");
-    println!("(Remember to start your IPFS daemon before)");
     Ok(())
+}
+
+/// Prints how to run a follower that was set up but not started.
+pub(crate) fn print_next_step(follower: &Follower) {
+    println!(
+        "You can now use \"ipfs-cluster-follow {} run\" to start a follower peer for this cluster.",
+        follower.name()
+    );
+    println!("(Remember to start your IPFS daemon before)");
 }
 
 /// The URL of the configuration. A name without a scheme is resolved by the gateway.
