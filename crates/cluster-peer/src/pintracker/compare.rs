@@ -6,11 +6,11 @@ use super::share::OwnShare;
 use super::shell::TrackerShell;
 use cluster_component::PageStream;
 use cluster_component::errors::{ConnectorError, StateError, TrackerError};
+use cluster_component::tasks::blocking;
 use cluster_core::tracker::machine::{Aim, Event, is_news, stands_as};
 use cluster_core::tracker::row::Row;
 use cluster_types::{Cid, IpfsPinStatus, Pin, PinInfo, Timestamp, TrackerStatus};
 use futures::StreamExt;
-use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -77,11 +77,12 @@ impl TrackerShell {
 
     async fn held_by_daemon(&self) -> Result<Held, ConnectorError> {
         let kinds = [IpfsPinStatus::Recursive, IpfsPinStatus::Direct];
-        let mut held = Held { since: self.now(), items: BTreeSet::new() };
+        let mut held = Held { since: self.now(), items: Vec::new() };
         let mut pages = Arc::clone(&self.parts.connector).pin_ls(&kinds);
         while let Some(page) = pages.next().await {
             held.items.extend(page?.iter().map(|pin| fingerprint(&pin.cid, pin.status == IpfsPinStatus::Direct)));
         }
+        blocking(|| held.items.sort_unstable());
         Ok(held)
     }
 
@@ -159,7 +160,8 @@ impl TrackerShell {
 struct Held {
     /// The time before the daemon was asked.
     since: Timestamp,
-    items: BTreeSet<u64>,
+    /// Sorted. A tree would take half as much again.
+    items: Vec<u64>,
 }
 
 impl Held {
@@ -167,7 +169,7 @@ impl Held {
     fn has(&self, pin: &Pin) -> bool {
         let held = |status: IpfsPinStatus| {
             status.satisfies(pin.max_depth)
-                && self.items.contains(&fingerprint(&pin.cid, status == IpfsPinStatus::Direct))
+                && self.items.binary_search(&fingerprint(&pin.cid, status == IpfsPinStatus::Direct)).is_ok()
         };
         held(IpfsPinStatus::Recursive) || held(IpfsPinStatus::Direct)
     }
