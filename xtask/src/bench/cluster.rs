@@ -47,7 +47,7 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Resu
 }
 
 /// Waits until both peers report the same pinset.
-fn in_step(peers: &[Peer; 2]) -> Result<()> {
+pub(super) fn in_step(peers: &[Peer; 2]) -> Result<()> {
     let begun = Instant::now();
     while peers[0].json("/state/digest")? != peers[1].json("/state/digest")? {
         ensure!(begun.elapsed() < TRACK_MAX, "the peers did not converge in time");

@@ -1,5 +1,6 @@
 //! One peer with a large pinset: its start, its answers, and its disk while all the time pins are replaced by others.
 
+use super::cluster::{in_step, introduce};
 use super::{Contestant, Figure, Peer, Process, TRACK_MAX, Tools};
 use anyhow::{Context, Result, ensure};
 use std::time::{Duration, Instant};
@@ -10,15 +11,27 @@ const RATE: u64 = 1_000;
 /// The changes go on for this many compactions. The first one replaces the history of the import.
 const COMPACTIONS: u64 = 2;
 
+const WITHOUT_INDEXES: (&str, &str) = ("CLUSTER_DISABLESEARCHINDEXES", "true");
+
 /// Larger pinsets are not changed: that would take hours.
 const CHANGED_PINS_MAX: u64 = 2_000_000;
+
+/// A raft peer gets at most this many pins, and replaces them all this many times.
+const RAFT_PINS_MAX: u64 = 100_000;
+const RAFT_ROUNDS: u64 = 5;
 
 pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figure>> {
     let mut figures = Vec::new();
     let mut note = |work: &str, text: String| figures.push(Figure::noted(work, text));
     let kubo = Process::fake_kubo(tools)?;
-    let mut peer = Peer::init(contestant, &kubo.address, &[])?;
-    peer.variables.extend([("CLUSTER_DISABLESEARCHINDEXES", "true"), ("CLUSTER_CRDT_HISTORYRETENTION", "1s")]);
+    let newcomers_kubo = Process::fake_kubo(tools)?;
+    let mut peers =
+        [Peer::init(contestant, &kubo.address, &[])?, Peer::init(contestant, &newcomers_kubo.address, &[])?];
+    introduce(&peers)?;
+    for peer in &mut peers {
+        peer.variables.extend([WITHOUT_INDEXES, ("CLUSTER_CRDT_HISTORYRETENTION", "1s")]);
+    }
+    let peer = &mut peers[0];
     note(&format!("state import of {pins}"), format!("{:.1} s", peer.import(tools, pins, None)?.as_secs_f64()));
     let begun = Instant::now();
     peer.start()?;
@@ -35,9 +48,39 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Resu
     }
     note("memory after that", peer.resident()?);
     if pins <= CHANGED_PINS_MAX {
-        churn(&peer, tools, pins, fresh, &mut note)?;
+        churn(peer, tools, pins, fresh, &mut note)?;
     }
+    let begun = Instant::now();
+    peers[1].start()?;
+    in_step(&peers)?;
+    let (took, entries) = (begun.elapsed().as_secs_f64(), peers[1].json("/state")?["history"]["entries"].take());
+    note("a new peer joins then", format!("listed after {took:.1} s, from {entries} entries of history"));
+    drop(peers);
+    note("raft", churn_with_raft(contestant, tools, pins.min(RAFT_PINS_MAX))?);
     Ok(figures)
+}
+
+/// Returns the disk space of a raft peer after each replacement of all its pins.
+fn churn_with_raft(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<String> {
+    let kubo = Process::fake_kubo(tools)?;
+    let mut peer = Peer::init(contestant, &kubo.address, &["--consensus", "raft"])?;
+    peer.variables.push(WITHOUT_INDEXES);
+    peer.import(tools, pins, None)?;
+    peer.start()?;
+    peer.wait_until_tracked()?;
+    peer.restart(false)?;
+    let (fresh, mut sizes) = (peer.disk_bytes()?, Vec::new());
+    for round in 0..RAFT_ROUNDS {
+        let (count, first) = (pins.to_string(), (round * pins).to_string());
+        tools.load(&[&peer.api, "churn", &count, "0", &first, &count])?;
+        sizes.push(format!("{}", peer.disk_bytes()? / 1_000_000));
+    }
+    Ok(format!(
+        "{} MB after an import of {pins}; {} MB after each {} changes",
+        fresh / 1_000_000,
+        sizes.join(", "),
+        2 * pins
+    ))
 }
 
 /// Replaces pins as fast as possible, but at a steady rate shortly before a compaction and during it.

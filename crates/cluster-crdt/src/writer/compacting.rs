@@ -13,6 +13,11 @@ use std::time::Duration;
 /// While changes come in, compaction rests this many times as long as it has worked. Otherwise it does not rest.
 const REST: u32 = 3;
 
+/// The rows of a page of work while changes come in, and otherwise. A change waits for at most one page, but each page ends with a
+/// sync.
+const PAGE_ROWS_BUSY: usize = 125;
+const PAGE_ROWS_IDLE: usize = 500;
+
 /// A peer counts as busy for this long after a change.
 const BUSY_FOR: Duration = Duration::from_secs(1);
 
@@ -109,15 +114,17 @@ impl Writer {
         }
         let begun = self.now();
         if self.is_due(self.compacts_at()) {
+            let is_busy = begun < self.compacting.busy_until;
+            self.replica.set_page_rows(if is_busy { PAGE_ROWS_BUSY } else { PAGE_ROWS_IDLE });
             self.apply(Event::Compact);
             let ended = self.now();
-            let rest = if ended < self.compacting.busy_until { (ended - begun) * REST } else { Duration::ZERO };
-            self.compacting.rests_until = ended + rest;
+            self.compacting.rests_until = if is_busy { ended + (ended - begun) * REST } else { ended };
         }
         let (now, before) = (self.replica.progress(), self.compacting.decided_at);
         if (now.generation, now.floor, now.cut) != (before.generation, before.floor, before.cut) {
             self.decide();
         }
+        // The decision can change the stage.
         let Progress { floor: generation, entries, due_at: compacts_at, stage, pins_done, .. } =
             self.replica.progress();
         let mut info = self.compacting.shared.info.lock();

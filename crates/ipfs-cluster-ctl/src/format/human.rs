@@ -22,6 +22,17 @@ pub(crate) fn count(number: u64, thing: &str) -> String {
     if number == 1 { format!("1 {thing}") } else { format!("{number} {thing}s") }
 }
 
+/// The name of a peer among others, or its ID. Cloned machines have the same name; IDs differ at their ends.
+pub(crate) fn peer<'a>(id: &str, name: &str, all_names: impl Iterator<Item = &'a str>) -> String {
+    match name {
+        "" => id.to_owned(),
+        _ if all_names.filter(|other| *other == name).count() > 1 => {
+            format!("{name} …{}", &id[id.len().saturating_sub(6)..])
+        }
+        _ => name.to_owned(),
+    }
+}
+
 /// A length of time: `3 seconds`, `2 minutes`.
 pub(crate) fn span(secs: u64) -> String {
     const MINUTE: u64 = 60;

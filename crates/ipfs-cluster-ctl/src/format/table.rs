@@ -1,6 +1,7 @@
 //! Lists for people at a terminal: usual values are left out, columns are aligned, and lines are not longer than the
 //! terminal is wide. Programs get the reference's texts instead.
 
+use super::human;
 use super::text::{date, progress, status_word};
 use cluster_cli::terminal::{cell, cut};
 use cluster_types::{GlobalPinInfo, Pin, PinInfoShort, PinMode, PinType, Timestamp, TrackerStatus};
@@ -87,14 +88,8 @@ pub(super) fn status(info: &GlobalPinInfo, columns: usize) -> String {
     }
     let mut peers: Vec<_> = info.peer_map.iter().map(|(peer, info)| (peer.to_string(), info)).collect();
     peers.sort_by(|a, b| a.0.cmp(&b.0));
-    let name = |(peer, info): &(String, &PinInfoShort)| match &*info.peername {
-        "" => peer.clone(),
-        // Cloned machines have the same name. IDs differ at their ends.
-        name if peers.iter().filter(|(_, other)| *other.peername == *name).count() > 1 => {
-            format!("{name} …{}", &peer[peer.len().saturating_sub(6)..])
-        }
-        name => name.to_owned(),
-    };
+    let all_names = || peers.iter().map(|(_, info)| &*info.peername);
+    let name = |(peer, info): &(String, &PinInfoShort)| human::peer(peer, &info.peername, all_names());
     let widest = |texts: &mut dyn Iterator<Item = usize>| texts.max().unwrap_or(0);
     let names = widest(&mut peers.iter().map(|peer| name(peer).chars().count())).min(columns / 3);
     let words = widest(&mut peers.iter().map(|(_, info)| status_word(info.status).len()));

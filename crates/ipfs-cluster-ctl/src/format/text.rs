@@ -177,7 +177,8 @@ impl Text for Explanation {
         }
         line!(out, "{}", self.summary);
         for peer in &self.peers {
-            let name = if peer.peername.is_empty() { peer.peer.to_string() } else { peer.peername.clone() };
+            let all_names = self.peers.iter().map(|other| other.peername.as_str());
+            let name = human::peer(&peer.peer.to_string(), &peer.peername, all_names);
             let allocation = if peer.should_hold { "allocated" } else { "not allocated" };
             let progress = peer.progress.map(progress).unwrap_or_default();
             line!(

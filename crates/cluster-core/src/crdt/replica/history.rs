@@ -137,7 +137,7 @@ impl Replica {
         self.history.author = Some((fingerprint(&all), 0));
     }
 
-    /// Limits the rows that one [`Event::Compact`](super::Event::Compact) reads. Simulations use small pages.
+    /// Limits the rows that one [`Event::Compact`](super::Event::Compact) reads.
     pub fn set_page_rows(&mut self, rows: usize) {
         self.history.page_rows = Some(rows.max(1));
     }
