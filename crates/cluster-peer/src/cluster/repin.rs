@@ -12,7 +12,7 @@ use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
 use cluster_core::allocate::Shortage;
 use cluster_core::allocate::closest::is_closest;
 use cluster_core::allocate::replace::Loss;
-use cluster_types::{Cid, PeerId, Pin, Placement};
+use cluster_types::{PeerId, Pin, PinType, Placement};
 use futures::StreamExt;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -135,20 +135,26 @@ impl MainCluster {
         let mut choice = self.choice().await?;
         choice.members.remove(&peer);
         let gone = BTreeSet::from([peer]);
-        let (mut stuck, mut example, mut pages) = (0_usize, None::<Cid>, self.pins_of(peer));
+        let (mut stuck, mut example, mut pages) = (0_usize, None::<Pin>, self.pins_of(peer));
         while let Some(page) = pages.next().await {
             for pin in page? {
                 if self.replaced(&choice, &pin, &gone)?.is_err() {
                     stuck += 1;
-                    example.get_or_insert(pin.cid);
+                    example.get_or_insert(pin);
                 }
             }
         }
-        let Some(cid) = example else { return Ok(()) };
+        let Some(Pin { cid, kind, options, .. }) = example else { return Ok(()) };
+        let lower = match kind {
+            PinType::Shard => format!(
+                "add the sharded content of {:?} again with fewer copies, after unpinning its root (`pin ls --filter meta-pin`)",
+                options.name
+            ),
+            _ => "pin again with a lower replication factor".into(),
+        };
         let pins = if stuck == 1 { format!("the pin {cid}") } else { format!("{stuck} pins, such as {cid},") };
         Err(ClusterError::Invalid(format!(
-            "cannot remove {peer}: {pins} would have fewer copies than the minimum. Add a peer, or pin again with a lower \
-             replication factor. Nothing was changed"
+            "cannot remove {peer}: {pins} would have fewer copies than the minimum. Add a peer, or {lower}. Nothing was changed"
         )))
     }
 

@@ -125,6 +125,8 @@ fn configuration(follower: &Follower, embedded: Option<&str>) -> Result<Configur
     // As in the reference: a follower has no APIs for pinning.
     configuration.ipfsproxy = None;
     configuration.pinsvcapi = None;
+    // The publisher must not make this machine post to addresses of its choice.
+    configuration.webhooks = Default::default();
     let doing = "error applying environmental variables to restapi configuration";
     let environment = Environment::of_process();
     environment.and_then(|environment| configuration.apply(&environment)).map_err(|e| e.message).doing(doing)?;
@@ -201,6 +203,16 @@ mod tests {
         assert_eq!(node(without_a_size), expected);
         expected.storage_max = "5GB".into();
         assert_eq!(node(taken(&published, Some("5GB"))), expected);
+    }
+
+    #[test]
+    fn published_webhooks_are_ignored() {
+        let mut published = Configuration::new();
+        published.webhooks.endpoints.push(Default::default());
+        published.webhooks.endpoints[0].url = "http://127.0.0.1:1/hook".into();
+        published.webhooks.endpoints[0].secret = format!("whsec_{}", "A".repeat(32));
+
+        assert_eq!(taken(&published, None).webhooks, Configuration::new().webhooks);
     }
 
     /// Otherwise the publisher could overwrite any file with the peerstore, or make the follower serve metrics.

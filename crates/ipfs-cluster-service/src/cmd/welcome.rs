@@ -17,6 +17,7 @@ pub(super) struct Welcome {
     is_public: Option<bool>,
     uses_raft: bool,
     has_secret: bool,
+    joins: bool,
 }
 
 impl Welcome {
@@ -35,6 +36,7 @@ impl Welcome {
             },
             uses_raft: configuration.raft.is_some(),
             has_secret: configuration.cluster.secret.bytes().is_some(),
+            joins: member.is_some(),
         }
     }
 
@@ -46,7 +48,8 @@ impl Welcome {
         rows.extend(gateway.clone().map(|gateway| ("gateway", gateway)));
         rows.push(("IPFS", self.ipfs_node(node).await));
         let mut text = format!("Your peer is up. Ctrl-C stops it.\n\n{}", columns(&rows));
-        if let Some(warning) = node.removal_warning() {
+        // A removed peer that joins is a member again in a moment.
+        if let Some(warning) = node.removal_warning().filter(|_| !self.joins) {
             return format!("{text}\nWarning: {warning}.\n");
         }
         if let Some(mut ctl) = api.as_ref().map(ctl_command) {
