@@ -380,6 +380,7 @@ impl MainCluster {
     fn note_progress(&self, drain: Drain, pace: &Pace, measured: Measured, elapsed: Duration, is_drained: bool) {
         let (left, done) = (measured.left, pace.done());
         let state = if is_drained { DrainState::Drained } else { DrainState::Draining };
+        let is_blocked = measured.waiting.iter().any(|waiting| waiting.reason.starts_with(TOO_FEW));
         let mut progress = self.own_drain.progress.lock();
         if is_drained && progress.state != DrainState::Drained {
             tracing::info!(pins = done.pins, bytes = done.bytes, "drained: other peers hold all content of this peer");
@@ -397,7 +398,7 @@ impl MainCluster {
             bytes_left: left.bytes,
             bytes_done: done.bytes,
             bytes_per_second: pace.bytes_per_second(elapsed),
-            seconds_left: pace.seconds_left(elapsed),
+            seconds_left: pace.seconds_left(elapsed).filter(|_| !is_blocked),
             waiting: measured.waiting,
         };
     }
@@ -516,10 +517,13 @@ impl MainCluster {
     }
 }
 
+/// How the reason begins for pins that only the operator can free.
+const TOO_FEW: &str = "too few other peers";
+
 /// The reason why pins cannot be moved.
 pub(super) fn too_few(needed: i64, available: usize) -> String {
     format!(
-        "too few other peers ({available} of {needed}) can take them: add a peer, or pin them again with a lower replication \
+        "{TOO_FEW} ({available} of {needed}) can take them: add a peer, or pin them again with a lower replication \
          factor (sharded content must be unpinned and added again)"
     )
 }

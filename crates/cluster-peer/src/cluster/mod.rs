@@ -124,7 +124,7 @@ pub struct MainCluster {
     replaces: Notify,
     /// The members whose removal after a drain was requested at this peer, and when.
     removals: Mutex<BTreeMap<PeerId, Duration>>,
-    /// The members that were present since the start.
+    /// The trusted members that were present since the start. Followers come and go, and nobody misses them.
     seen: Mutex<BTreeSet<PeerId>>,
     repairs: Mutex<Repairs>,
     followed: Mutex<follow::Names>,

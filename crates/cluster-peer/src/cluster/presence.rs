@@ -33,7 +33,7 @@ impl MainCluster {
             }
             (known, known_pins) = (draining, pins);
             let Ok(present) = self.members_present().await else { continue };
-            self.seen.lock().extend(&present);
+            self.seen.lock().extend(present.iter().filter(|peer| self.parts.consensus.trusts(peer)));
             self.absences.lock().retain(|peer, _| !present.contains(peer));
             if let Err(error) = self.finish_removals(&known).await {
                 tracing::warn!(%error, "a removal could not be finished yet");

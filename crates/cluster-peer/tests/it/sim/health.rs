@@ -1,7 +1,7 @@
 //! What the report on the cluster says while copies are missing, lost or moving.
 
 use super::cluster::{Cluster, cid};
-use super::peer::{Peer, setup};
+use super::peer::{Peer, Setup, name_of, setup};
 use cluster_component::component::Cluster as _;
 use cluster_testkit::disk::DiskFault;
 use cluster_types::{Condition, DrainOrder, PinOptions, TrackerStatus};
@@ -54,6 +54,21 @@ fn a_new_pin_whose_only_holder_was_removed_is_critical_while_it_is_retried() {
     others.into_iter().for_each(|daemon| daemon.hold(cid(1)));
     cluster.run(60);
     assert_eq!(health(&cluster), (Condition::Critical, 1, 1));
+}
+
+#[test]
+fn a_stopped_peer_without_pins_is_missed_only_if_it_is_trusted() {
+    let trusted = vec![name_of(0).to_string(), name_of(1).to_string()];
+    let mut cluster = Cluster::of(3, &Setup { trusted, ..setup(1, 1) });
+    cluster.run(30);
+
+    cluster.crash(2);
+    cluster.run(120);
+    assert_eq!(health(&cluster), (Condition::Ok, 0, 0));
+
+    cluster.crash(1);
+    cluster.run(120);
+    assert_eq!(health(&cluster), (Condition::Degraded, 0, 0));
 }
 
 #[test]
