@@ -89,8 +89,6 @@ pub(super) struct World<'a> {
     last_changed_by: BTreeMap<Cid, usize>,
     /// The values that were added again after a compaction, and by whom.
     repeated: BTreeSet<(Vec<u8>, usize)>,
-    /// Those that lost against the version of the cluster.
-    hidden: BTreeSet<Vec<u8>>,
     /// The members that each peer counts, and whether one has led a compaction without a true majority.
     known: [BTreeSet<PeerId>; PEERS],
     is_split: bool,
@@ -129,7 +127,6 @@ impl<'a> World<'a> {
             values: 0,
             last_changed_by: BTreeMap::new(),
             repeated: BTreeSet::new(),
-            hidden: BTreeSet::new(),
             is_split: false,
             leaders: BTreeSet::new(),
             known: Default::default(),
@@ -358,9 +355,6 @@ impl<'a> World<'a> {
             match delta.stamp {
                 Some(Stamp { purpose: Purpose::Late, .. }) => {
                     self.tally.late_pins += delta.elements.len() as u64;
-                    self.hidden.extend(
-                        delta.elements.iter().filter(|_| delta.priority == 0).map(|element| element.value.clone()),
-                    );
                     self.repeated.extend(delta.elements.into_iter().map(|element| (element.value, at)));
                 }
                 Some(Stamp { purpose: Purpose::Copy(_) | Purpose::Seal(_), .. }) => {
@@ -491,10 +485,6 @@ impl<'a> World<'a> {
                 Some(found)
                     if self.repeated.iter().any(|(value, by)| value == found && *by != self.last_changed_by[cid]) =>
                 {
-                    self.tally.repeated_by_others += 1
-                }
-                // It lost against a version that another absent peer had removed.
-                None if expected.as_ref().is_some_and(|value| self.hidden.contains(value)) => {
                     self.tally.repeated_by_others += 1
                 }
                 found => {
