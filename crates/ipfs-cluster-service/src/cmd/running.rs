@@ -63,10 +63,12 @@ fn client(api: Option<&RestApiConfig>) -> Result<Client, String> {
     }
     let variable = |name| std::env::var(name).ok().filter(|text| !text.is_empty());
     let mut users = api.basic_auth_credentials.iter().flatten();
-    if let Some((user, password)) = variable("CLUSTER_CREDENTIALS").as_ref().and_then(|text| text.split_once(':')) {
-        client = client.basic_auth(user, password);
-    } else if let Some(token) = variable("CLUSTER_TOKEN") {
+    if let Some(token) = variable("CLUSTER_TOKEN") {
         client = client.token(token.trim());
+    } else if let Some((user, password)) =
+        variable("CLUSTER_CREDENTIALS").as_ref().and_then(|text| text.split_once(':'))
+    {
+        client = client.basic_auth(user, password);
     } else if let Some((user, password)) = users.find(|(_, password)| !password.is_empty()) {
         client = client.basic_auth(user, password);
     }

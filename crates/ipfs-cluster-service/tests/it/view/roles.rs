@@ -1,6 +1,7 @@
 //! Users, roles and tokens.
 
 use super::{ask, lone, send};
+use crate::peer::{CtlRun, ctl};
 use crate::pins::cid;
 use crate::place::read;
 use base64::Engine;
@@ -77,4 +78,28 @@ fn proc_a_token_lasts_through_restarts_until_it_is_revoked_or_the_password_chang
     peer.kill();
     place.configure(&[], |file| file["api"]["restapi"]["users"]["pia"]["password"] = json!("another"));
     assert_eq!(peer.again().ctl(&["-f", "--token", &second, "id"]).code, 2);
+}
+
+/// Otherwise somebody who tries a token for reading would act with the password in their environment.
+#[test]
+fn proc_a_password_wins_against_a_token_only_as_a_flag_against_a_variable() {
+    let (_place, peer) = lone(&[], add_users);
+    let token = peer.ctl(&["-f", "--basic-auth", "rex:secret", "token", "create", "reading"]).stdout;
+    let logins = [("--basic-auth", "CLUSTER_CREDENTIALS", "ada:secret"), ("--token", "CLUSTER_TOKEN", token.trim())];
+    let may_collect = |as_flags: [bool; 2]| {
+        let mut command = ctl();
+        for ((flag, variable, value), is_flag) in logins.into_iter().zip(as_flags) {
+            if is_flag {
+                command.args([flag, value])
+            } else {
+                command.env(variable, value)
+            };
+        }
+        CtlRun::of(command.args(["-f", "--host", &peer.api, "ipfs", "gc"])).code == 0
+    };
+
+    assert_eq!(
+        [[true, false], [true, true], [false, true], [false, false]].map(may_collect),
+        [true, false, false, false]
+    );
 }
