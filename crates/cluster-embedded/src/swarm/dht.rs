@@ -104,8 +104,9 @@ pub(super) fn to_note(told: &[Multiaddr], connected_at: &Multiaddr, dialed: bool
     let near = kind(connected_at);
     let at = split(connected_at).0;
     let fits = |address: &&Multiaddr| !is_relayed(address) && is_supported(address) && kind(address) >= near;
-    // A DNS name is left out, because it may refer to a more local address.
-    let others = told.iter().filter(|address| **address != at && !is_named(address));
+    // A DNS name is left out, because it may refer to a more local address. A peer that has dialed this node has usually
+    // done so from the port at which it listens, so that address counts if the peer announces it.
+    let others = told.iter().filter(|address| !(is_named(address) || dialed && **address == at));
     Some(&at).filter(|_| dialed).into_iter().chain(others).filter(fits).take(ADDRESSES_MAX).cloned().collect()
 }
 
@@ -197,5 +198,11 @@ mod tests {
         let named = dialed[0].clone().with_p2p(PeerId::random()).expect("unnamed");
         assert_eq!(to_note(&told, &named, true), [&dialed[..], &told[2..3]].concat());
         assert_eq!(to_note(&told, &told[2], true), told[2..3]);
+    }
+
+    #[test]
+    fn a_peer_that_dials_from_its_listening_port_is_noted_at_that_address() {
+        let told = addresses(&["/ip4/10.0.0.1/udp/4001/quic-v1"]);
+        assert_eq!(to_note(&told, &told[0], false), told);
     }
 }

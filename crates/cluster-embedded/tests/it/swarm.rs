@@ -429,6 +429,26 @@ async fn nodes_without_public_addresses_find_providers_in_the_local_dht() {
     }
 }
 
+/// The hub dials nobody, so it knows the other node only from a connection that came from that node's own port.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_announces_content_to_peers_that_have_dialed_it() {
+    let (hub, other) = (Member::start(open_to_others()).await, Member::start(open_to_others()).await);
+    other.connect(hub.address().await).await;
+    let network = hub.made.node.content().node().expect("a whole node");
+    let (root, _) = file(&bytes(32, 10));
+
+    let announced = async {
+        while network.provide(root).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), announced).await.expect("the hub knows a peer of the DHT");
+
+    for member in [other, hub] {
+        member.stop().await;
+    }
+}
+
 /// Members that answer that they have nothing.
 struct Empty;
 
