@@ -1,5 +1,5 @@
 //! Stores blocks. They are sent in multipart forms that are produced while they are sent; all blocks of a form have the
-//! same kind of CID.
+//! same kind of CID. Of many blocks, only the first ones go this way, and the others are [imported](super::import).
 
 use super::IpfsHttp;
 use crate::daemon::RequestBody;
@@ -11,7 +11,7 @@ use cluster_types::Cid;
 use dag::links;
 use futures::future::select_all;
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt, stream};
+use futures::{FutureExt, Stream, StreamExt, stream};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use serde::de::IgnoredAny;
@@ -21,16 +21,22 @@ use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
 /// The number of blocks that may wait to be sent in each form.
-const AHEAD: usize = 3;
+pub(super) const AHEAD: usize = 3;
 
 /// The most forms that are sent at the same time. Kubo syncs the blocks of a form one after the other, so several forms
 /// are faster. A few blocks go in one form.
 const FORMS_MAX: usize = 4;
 
+/// The number of blocks after which the daemon is asked whether it imports the rest. Fewer are not worth that request.
+const BEFORE_IMPORT: usize = 16;
+
 /// The multicodec of the identity hash: the "hash" is the data itself.
 const IDENTITY: u64 = 0x00;
 
-const BOUNDARY: &str = "------------------------cluster7d1b9f0c4e2a";
+pub(super) const BOUNDARY: &str = "------------------------cluster7d1b9f0c4e2a";
+
+/// Blocks to be stored.
+pub(super) type Source<'a> = &'a mut (dyn Stream<Item = Result<Block, ClusterError>> + Send + Unpin);
 
 /// What the daemon must know to give a block the same CID.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -97,16 +103,23 @@ impl IpfsHttp {
         let is_stored = |block: &Result<Block, _>| {
             futures::future::ready(!matches!(block, Ok(block) if block.cid.hash().code() == IDENTITY))
         };
-        let mut blocks = stream::iter([first]).chain(blocks).filter(is_stored).boxed();
+        let mut blocks = stream::iter([first]).chain(blocks).filter(is_stored).fuse();
+        self.put_runs(&mut blocks.by_ref().take(BEFORE_IMPORT)).await?;
+        let Some(next) = blocks.next().await.transpose().map_err(cut)? else { return Ok(()) };
+        let mut rest = stream::iter([Ok(next)]).chain(blocks);
+        if self.can_import().await? { self.import(&mut rest).await } else { self.put_runs(&mut rest).await }
+    }
+
+    async fn put_runs(&self, blocks: Source<'_>) -> Result<(), ConnectorError> {
         let mut next = blocks.next().await.transpose().map_err(cut)?;
         while let Some(first) = next {
-            next = self.put_run(first, &mut blocks).await?;
+            next = self.put_run(first, blocks).await?;
         }
         Ok(())
     }
 
     /// Sends blocks as long as they have the same kind of CID as the first. Returns the first block of another kind.
-    async fn put_run(&self, first: Block, blocks: &mut Blocks) -> Result<Option<Block>, ConnectorError> {
+    async fn put_run(&self, first: Block, blocks: Source<'_>) -> Result<Option<Block>, ConnectorError> {
         let kind = Kind::of(&first.cid);
         let call = kind.call()?;
         let (mut forms, mut answers) = (Vec::new(), FuturesUnordered::new());
@@ -126,11 +139,18 @@ impl IpfsHttp {
             other = next.take_if(|block| Kind::of(&block.cid) != kind);
         }
         drop(forms); // This ends each form.
-        // Only a few blocks are still on their way, so each answer must come within the normal timeout.
+        self.last_answers(answers).await.map(|()| other)
+    }
+
+    /// Only a few blocks are still on their way, so each answer must come within the normal timeout.
+    pub(super) async fn last_answers(
+        &self,
+        mut answers: FuturesUnordered<impl Future<Output = Result<(), ConnectorError>>>,
+    ) -> Result<(), ConnectorError> {
         while let Some(answer) = self.unless_halted(answers.next()).await? {
             answer?;
         }
-        Ok(other)
+        Ok(())
     }
 
     async fn put_form(&self, call: &str, blocks: mpsc::Receiver<Block>) -> Result<(), ConnectorError> {
@@ -141,7 +161,10 @@ impl IpfsHttp {
 
     /// Limits how long the daemon may take, as for any request. A suspended daemon keeps its connections open. Without
     /// this limit, an add that sends the same blocks to other peers would wait for it too.
-    fn unless_halted<T>(&self, work: impl Future<Output = T>) -> impl Future<Output = Result<T, ConnectorError>> {
+    pub(super) fn unless_halted<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> impl Future<Output = Result<T, ConnectorError>> {
         let timeout = self.timeout();
         let halted = move || {
             let text = format!("the IPFS daemon accepted no block and sent no response for {} s", timeout.as_secs());
@@ -171,7 +194,7 @@ async fn room(forms: &[mpsc::Sender<Block>]) {
 }
 
 /// Waits for `awaited` while requests are in flight. If one of them fails, this returns its error.
-async fn beside<T>(
+pub(super) async fn beside<T>(
     answers: &mut FuturesUnordered<impl Future<Output = Result<(), ConnectorError>>>,
     awaited: impl Future<Output = T>,
 ) -> Result<T, ConnectorError> {
@@ -186,16 +209,16 @@ async fn beside<T>(
 }
 
 /// The error if the blocks ended with an error.
-fn cut(error: ClusterError) -> ConnectorError {
+pub(super) fn cut(error: ClusterError) -> ConnectorError {
     ConnectorError::Invalid(error.to_string())
 }
 
-fn head(cid: &Cid) -> Bytes {
+pub(super) fn head(cid: &Cid) -> Bytes {
     let disposition = format!("Content-Disposition: form-data; name=\"file\"; filename=\"{cid}\"");
     format!("--{BOUNDARY}\r\n{disposition}\r\nContent-Type: application/octet-stream\r\n\r\n").into()
 }
 
-fn end() -> Bytes {
+pub(super) fn end() -> Bytes {
     format!("--{BOUNDARY}--\r\n").into()
 }
 

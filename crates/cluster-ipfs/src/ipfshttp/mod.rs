@@ -1,9 +1,10 @@
 //! The connector `ipfshttp`, for a Kubo daemon that runs next to the peer.
 //!
 //! This file has the component and the small requests. `pins` has everything about pins, except for what is special about
-//! those of `shards`. `blocks` stores blocks.
+//! those of `shards`. `blocks` stores blocks, and `import` many of them.
 
 mod blocks;
+mod import;
 mod pins;
 mod shards;
 mod swarm;

@@ -1,4 +1,4 @@
-//! Tests how blocks are stored if the daemon hangs.
+//! Tests how many blocks are stored, and what happens if the daemon hangs.
 
 use bytes::Bytes;
 use cluster_component::component::IpfsConnector;
@@ -6,13 +6,15 @@ use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Block;
 use cluster_component::rpc::Rpc;
 use cluster_ipfs::{IpfsHttp, IpfsHttpConfig, Parts};
+use cluster_testkit::kubo::FakeKubo;
 use cluster_testkit::{ManualClock, eventually};
 use cluster_types::{Cid, PeerId};
 use futures::channel::{mpsc, oneshot};
 use futures::{FutureExt, StreamExt, stream};
+use parking_lot::Mutex;
 use std::pin::pin;
 use std::sync::Arc;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 /// A connector, and a daemon that hangs after it has read the beginning of a request. The receiver gets a message at
@@ -79,4 +81,79 @@ async fn a_silent_daemon_times_out_once_it_has_all_blocks() {
 
     let given_up = put.now_or_never().expect("an end").expect_err("nothing is known to be stored");
     assert!(matches!(given_up, ConnectorError::Stalled(_)), "{given_up:?}");
+}
+
+/// Different blocks of this size, which are not valid in their codec.
+pub(crate) fn numbered(count: u32, bytes: usize) -> Vec<Block> {
+    let block = |number: u32| {
+        let mut data = format!("block {number}").into_bytes();
+        data.resize(bytes, b'.');
+        Block::verified(Cid(dag::hash::Naming::default().cid(dag::DAG_PB, &data)), data.into())
+    };
+    (0..count).map(block).collect()
+}
+
+async fn put_at(node_multiaddress: String, blocks: Vec<Block>) -> Result<(), ConnectorError> {
+    let clock = Arc::new(ManualClock::default());
+    let parts = Parts { rpc: Rpc::new(PeerId::random()), clock, metrics: Arc::default() };
+    let connector = IpfsHttp::new(IpfsHttpConfig { node_multiaddress, ..IpfsHttpConfig::default() }, parts);
+    connector.expect("an address").block_put(stream::iter(blocks).map(Ok).boxed()).await
+}
+
+/// A daemon that confirms up to `most` blocks of an import. Returns its address, and the numbers of blocks in its imports.
+async fn importing(most: usize) -> (String, Arc<Mutex<Vec<usize>>>) {
+    let (listener, imports) =
+        (TcpListener::bind("127.0.0.1:0").await.expect("a port"), Arc::<Mutex<Vec<_>>>::default());
+    let address = format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().expect("an address").port());
+    let noted = Arc::clone(&imports);
+    let serve = move |mut socket: tokio::net::TcpStream, noted: Arc<Mutex<Vec<usize>>>| async move {
+        let mut request = Vec::new();
+        while !request.ends_with(b"\r\n0\r\n\r\n") {
+            assert_ne!(socket.read_buf(&mut request).await.expect("a request"), 0);
+        }
+        let count = request.windows(6).filter(|bytes| bytes == b"block ").count();
+        if request.starts_with(b"POST /api/v0/dag/import?") {
+            noted.lock().push(count);
+        }
+        let body = format!("{{\"Stats\":{{\"BlockCount\":{}}}}}\n", count.min(most));
+        let answer = format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        socket.write_all(answer.as_bytes()).await.expect("sent");
+    };
+    drop(tokio::spawn(async move {
+        loop {
+            drop(tokio::spawn(serve(listener.accept().await.expect("a connection").0, Arc::clone(&noted))));
+        }
+    }));
+    (address, imports)
+}
+
+#[tokio::test]
+async fn all_but_the_first_blocks_are_imported_in_files_of_limited_size() {
+    for (count, bytes, files) in [(16, 20, &[][..]), (2_100, 20, &[0, 36, 1_024, 1_024]), (49, 256 << 10, &[0, 1, 32])]
+    {
+        let (address, imports) = importing(usize::MAX).await;
+
+        assert_eq!(put_at(address, numbered(count, bytes)).await, Ok(()));
+
+        imports.lock().sort_unstable();
+        assert_eq!(*imports.lock(), files);
+    }
+}
+
+#[tokio::test]
+async fn an_import_fails_unless_the_daemon_confirms_every_block() {
+    let (address, _) = importing(3).await;
+
+    let failed = put_at(address, numbered(20, 20)).await.expect_err("one block is missing");
+
+    assert!(failed.to_string().contains("has not confirmed all blocks"), "{failed}");
+}
+
+#[tokio::test]
+async fn a_daemon_that_does_not_import_gets_all_blocks_one_by_one() {
+    let kubo = FakeKubo::start();
+
+    assert_eq!(put_at(kubo.multiaddr(), numbered(40, 20)).await, Ok(()));
+
+    assert_eq!(kubo.world().blocks.len(), 40);
 }

@@ -7,6 +7,7 @@ use cluster_ipfs::{IpfsHttp, IpfsHttpConfig, Parts};
 use cluster_testkit::{ManualClock, RealKubo};
 use cluster_types::{Cid, IpfsPin, IpfsPinStatus, PeerId, Pin, PinOptions};
 use dag::cover::Cover;
+use futures::StreamExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,4 +74,16 @@ async fn a_kubo_keeps_the_blocks_of_its_shard_and_no_others() {
     second.unpin(&shard.pin.cid).await.expect("unpinned");
     kubo.run(&["repo", "gc"]);
     assert!(stored(&kubo).is_disjoint(&added));
+}
+
+#[tokio::test]
+async fn imported_blocks_are_found_under_their_own_cids() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (connector, blocks) = (connector_to(&kubo), crate::blocks::numbered(60, 256 << 10));
+
+    connector.block_put(futures::stream::iter(blocks.clone()).map(Ok).boxed()).await.expect("stored");
+
+    for block in blocks {
+        assert!(connector.block_get(&block.cid).await == Ok(block.data), "{}", block.cid);
+    }
 }

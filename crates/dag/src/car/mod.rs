@@ -36,6 +36,14 @@ pub fn section(cid: &Cid, data: &[u8]) -> Bytes {
     prefixed(&[&cid.to_bytes(), data])
 }
 
+/// What comes before the data in the section of a block with this hash and length, if it is declared as raw. This is for
+/// writers that do not copy the data.
+#[must_use]
+pub fn raw_section_start(hash: &cid::multihash::Multihash<64>, data_bytes: usize) -> Bytes {
+    let cid = Cid::new_v1(crate::RAW, *hash).to_bytes();
+    [encode::u64((cid.len() + data_bytes) as u64, &mut encode::u64_buffer()), &cid].concat().into()
+}
+
 fn prefixed(parts: &[&[u8]]) -> Bytes {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     let mut out = BytesMut::with_capacity(length + 10);
