@@ -3,6 +3,7 @@
 use crate::daemon::NodeAddress;
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
 use cluster_types::{GoDuration, Networks};
+use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 
 /// The address of the IPFS daemon, and the timeouts of requests to it.
@@ -13,6 +14,10 @@ pub struct IpfsHttpConfig {
     /// reference.
     #[serde(default)]
     pub node_multiaddress: String,
+    /// The header `Authorization` of requests to the daemon, such as `Bearer TOKEN`, if its `API.Authorizations` requires
+    /// one. Set the key of this name in `api.ipfsproxy` too. Empty: none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub node_authorization: String,
     /// Delay after startup before the daemon is connected to those of the other peers; 0: never. Default `30s`.
     pub connect_swarms_delay: GoDuration,
     /// Timeout of a request to the daemon. Default `5m`.
@@ -43,6 +48,7 @@ impl Default for IpfsHttpConfig {
     fn default() -> Self {
         Self {
             node_multiaddress: "/ip4/127.0.0.1/tcp/5001".into(),
+            node_authorization: String::new(),
             connect_swarms_delay: GoDuration::from_secs(30),
             ipfs_request_timeout: GoDuration::from_secs(300),
             pin_timeout: GoDuration::from_secs(120),
@@ -55,11 +61,24 @@ impl Default for IpfsHttpConfig {
     }
 }
 
+impl IpfsHttpConfig {
+    /// The value of the header `Authorization`, if there is one.
+    pub(crate) fn credentials(&self) -> Result<Option<HeaderValue>, ConfigError> {
+        let key = "ipfshttp.node_authorization";
+        let invalid = |_| ConfigError::new(key, format!("{key} contains a control character, such as a line break"));
+        Some(&self.node_authorization)
+            .filter(|text| !text.is_empty())
+            .map(|text| text.parse().map_err(invalid))
+            .transpose()
+    }
+}
+
 impl ComponentConfig for IpfsHttpConfig {
     const SECTION: Section = Section::IpfsConnector;
     const KEY: &'static str = "ipfshttp";
+    const SECRETS: &'static [&'static str] = &["node_authorization"];
     const HIDDEN: &'static [(&'static str, &'static str)] =
-        &[("unpin_disable", "false"), ("origin_networks", r#"["0.0.0.0/0","::/0"]"#)];
+        &[("node_authorization", "\"\""), ("unpin_disable", "false"), ("origin_networks", r#"["0.0.0.0/0","::/0"]"#)];
 
     fn validate(&self) -> Result<(), ConfigError> {
         cluster_types::address::parse(&self.node_multiaddress).map_err(|e| {
@@ -81,6 +100,7 @@ impl ComponentConfig for IpfsHttpConfig {
             let key = "ipfshttp.origin_networks";
             ConfigError::new(key, format!("{key} {error}"))
         })?;
+        self.credentials()?;
         let address = NodeAddress::parse(&self.node_multiaddress);
         address.map(drop).map_err(|error| ConfigError::new("ipfshttp.node_multiaddress", error))
     }

@@ -10,7 +10,7 @@ use cluster_component::errors::{ConnectorError, root_cause};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, in_time, sleep};
 use futures::FutureExt;
-use http::header::{CONTENT_TYPE, HOST, TE};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, TE};
 use http::{HeaderValue, Method, Request, Response, Uri, Version};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Empty};
@@ -44,6 +44,7 @@ pub(crate) struct Daemon {
     clock: Arc<dyn Clock>,
     failures: Arc<AtomicU32>,
     metrics: Arc<Metrics>,
+    credentials: Option<HeaderValue>,
 }
 
 #[derive(Deserialize)]
@@ -58,7 +59,12 @@ impl Daemon {
         let dialer = Dialer { address: Arc::clone(&address), clock: Arc::clone(&clock) };
         let client =
             Client::builder(TokioExecutor::new()).pool_max_idle_per_host(IDLE_MAX).set_host(false).build(dialer);
-        Self { address, client, clock, failures: Arc::default(), metrics: Arc::default() }
+        Self { address, client, clock, failures: Arc::default(), metrics: Arc::default(), credentials: None }
+    }
+
+    /// Sends this value of the header `Authorization` with each request.
+    pub(crate) fn authorized(self, credentials: Option<HeaderValue>) -> Self {
+        Self { credentials, ..self }
     }
 
     /// Counts the requests in these metrics.
@@ -136,6 +142,9 @@ impl Daemon {
             .header(TE, HeaderValue::from_static("trailers"));
         if let Some(content_type) = content_type {
             request = request.header(CONTENT_TYPE, content_type);
+        }
+        if let Some(credentials) = &self.credentials {
+            request = request.header(AUTHORIZATION, credentials);
         }
         let asked = Asked::new(Arc::clone(&self.metrics), Arc::clone(&self.clock));
         let request = request.body(asked.sending(body)).map_err(invalid)?;

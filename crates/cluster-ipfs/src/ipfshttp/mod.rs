@@ -122,13 +122,15 @@ impl IpfsHttp {
     /// Creates the connector. It does nothing until it is started.
     ///
     /// # Errors
-    /// If the address of the daemon, or a network of `origin_networks`, is not valid.
+    /// If the address of the daemon, its credentials, or a network of `origin_networks`, is not valid.
     pub fn new(config: IpfsHttpConfig, parts: Parts) -> Result<Self, StartError> {
         let failed = |reason| StartError { component: "ipfshttp", reason };
         let address = NodeAddress::parse(&config.node_multiaddress).map_err(failed)?;
         let origins = Networks::parse(&config.origin_networks).map_err(|error| failed(error.to_string()))?;
         let (ready, _) = watch::channel(false);
+        let credentials = config.credentials().map_err(|error| failed(error.message))?;
         let daemon = Daemon::new(address, Arc::clone(&parts.clock)).counted(Arc::clone(&parts.metrics));
+        let daemon = daemon.authorized(credentials);
         Ok(Self {
             config,
             daemon,
