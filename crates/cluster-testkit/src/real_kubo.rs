@@ -35,6 +35,15 @@ impl RealKubo {
     /// When it does not start.
     #[must_use]
     pub fn start(routing: &str) -> Option<Self> {
+        Self::start_with(routing, &[])
+    }
+
+    /// As [`start`](Self::start), with more keys of its configuration, each with its value as JSON.
+    ///
+    /// # Panics
+    /// When it does not start.
+    #[must_use]
+    pub fn start_with(routing: &str, settings: &[(&str, &str)]) -> Option<Self> {
         let program = Self::program()?;
         let folder = tempfile::tempdir().expect("temp folder");
         let mut kubo = Self { program, folder, daemon: None };
@@ -53,6 +62,7 @@ impl RealKubo {
             // Older versions do not know all of these keys.
             let _unknown = kubo.command(&["config", "--json", key, value]).output();
         }
+        settings.iter().for_each(|(key, value)| kubo.run(&["config", "--json", key, value]));
         let mut daemon = kubo.command(&["daemon"]);
         let mut daemon = daemon.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("ipfs runs");
         let mut lines = BufReader::new(daemon.stdout.take().expect("piped")).lines().map_while(Result::ok);

@@ -5,6 +5,7 @@ use cluster_node::config::{Configuration, EmbeddedConfig, IpfsHttpConfig, IpfsPr
 use cluster_node::folder::Folder;
 use cluster_node::identity::Identity;
 use cluster_node::node::Node;
+use cluster_testkit::RealKubo;
 use cluster_testkit::kubo::{FakeKubo, Scripted};
 use cluster_types::Multiaddr;
 use multiaddr::Protocol;
@@ -20,18 +21,24 @@ const THREE: &str = "bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku
 
 /// Sends a command and returns its answer, which must be one JSON value. With HTTP/1.0, answers have no chunks.
 async fn post(proxy: &Multiaddr, command: &str, form: &str) -> Value {
+    let answer = exchange(proxy, command, "", form).await;
+    let (_, body) = answer.split_once("\r\n\r\n").expect("a head");
+    serde_json::from_str(body).unwrap_or_else(|error| panic!("{command}: {error}: {answer}"))
+}
+
+/// Sends a command with more lines of headers, and returns the whole answer.
+async fn exchange(proxy: &Multiaddr, command: &str, headers: &str, form: &str) -> String {
     let port = proxy.iter().find_map(|part| if let Protocol::Tcp(port) = part { Some(port) } else { None });
     let mut stream = TcpStream::connect(("127.0.0.1", port.expect("a port"))).await.expect("it listens");
     let request = format!(
-        "POST /api/v0/{command} HTTP/1.0\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\
+        "POST /api/v0/{command} HTTP/1.0\r\nHost: x\r\n{headers}Connection: close\r\nContent-Length: {}\r\n\
          Content-Type: multipart/form-data; boundary=b\r\n\r\n{form}",
         form.len()
     );
     stream.write_all(request.as_bytes()).await.expect("sent");
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.expect("an answer");
-    let (_, body) = answer.split_once("\r\n\r\n").expect("a head");
-    serde_json::from_str(body).unwrap_or_else(|error| panic!("{command}: {error}: {answer}"))
+    answer
 }
 
 /// A form with one part.
@@ -45,7 +52,9 @@ async fn start(home: &tempfile::TempDir, connector: ConnectorChoice) -> Node {
 
 async fn start_with(home: &tempfile::TempDir, connector: ConnectorChoice, mut proxy: IpfsProxyConfig) -> Node {
     proxy.listen_multiaddress.0 = vec![ANY_PORT.into()];
-    if let ConnectorChoice::IpfsHttp(daemon) = &connector {
+    if let ConnectorChoice::IpfsHttp(daemon) = &connector
+        && proxy.node_multiaddress == IpfsProxyConfig::default().node_multiaddress
+    {
         proxy.node_multiaddress.clone_from(&daemon.node_multiaddress);
     }
     let mut configuration =
@@ -163,5 +172,131 @@ async fn all_arguments_and_options_of_kubo_commands_are_used() {
     let folder = wrapped[1]["Hash"].as_str().expect("it is added");
     assert_eq!(ask(format!("pin/ls?arg=/ipfs/{folder}/f&names=true")).await, greeting);
     assert_eq!(ask(format!("pin/ls?arg={folder}/f&names=true")).await, greeting);
+    node.stop().await;
+}
+
+/// Starts a peer with a fake daemon. Returns the address of its proxy too.
+async fn with_daemon(home: &tempfile::TempDir, config: IpfsProxyConfig) -> (FakeKubo, Node, Multiaddr) {
+    let kubo = FakeKubo::start();
+    let daemon = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
+    let node = start_with(home, ConnectorChoice::IpfsHttp(daemon), config).await;
+    let proxy = node.api_addresses()[0].clone();
+    (kubo, node, proxy)
+}
+
+fn script(kubo: &FakeKubo, request: &str, status: u16, body: &str) {
+    let answer = Scripted { status, headers: Vec::new(), body: body.to_owned().into() };
+    kubo.world().scripted.insert(request.to_owned(), answer);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pin_with_a_timeout_waits_for_its_content_and_stays_in_the_pinset() {
+    let home = tempfile::tempdir().expect("a folder");
+    let (kubo, node, proxy) = with_daemon(&home, IpfsProxyConfig::default()).await;
+    kubo.world().missing.extend([TWO.to_owned(), THREE.to_owned()]);
+
+    assert_eq!(post(&proxy, &format!("pin/add?arg={ONE}&timeout=1m"), "").await, json!({ "Pins": [ONE] }));
+    assert!(kubo.world().recursive.contains(ONE));
+    assert_eq!(post(&proxy, &format!("pin/add?arg={TWO}"), "").await, json!({ "Pins": [TWO] }));
+    let late = post(&proxy, &format!("pin/add?arg={THREE}&timeout=1s"), "").await;
+
+    assert_eq!(late["Message"], "context deadline exceeded");
+    assert_eq!(post(&proxy, "pin/ls", "").await["Keys"][THREE]["Type"], "recursive");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_like_kubo_reports_failed_pins_and_lists_indirect_ones_by_default() {
+    const ROOT: &str = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn";
+    let home = tempfile::tempdir().expect("a folder");
+    let (kubo, node, proxy) = with_daemon(&home, IpfsProxyConfig { like_kubo: true, ..Default::default() }).await;
+
+    assert_eq!(post(&proxy, &format!("pin/add?arg={ROOT}"), "").await, json!({ "Pins": [ROOT] }));
+    assert!(kubo.world().recursive.contains(ROOT));
+    let refs = format!("POST /api/v0/refs?arg={ROOT}&recursive=true&unique=true&offline=true");
+    script(&kubo, &refs, 200, &json!({ "Ref": ONE }).to_string());
+    let all = json!({ "Keys": { ROOT: { "Type": "recursive" }, ONE: { "Type": "indirect" } } });
+    assert_eq!(post(&proxy, "pin/ls", "").await, all);
+
+    kubo.world().refuse_pins = Some("the disk is full".into());
+    assert_eq!(post(&proxy, &format!("pin/add?arg={TWO}"), "").await["Message"], "the disk is full");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_daemon_adds_in_place_is_pinned_in_the_cluster() {
+    let home = tempfile::tempdir().expect("a folder");
+    let (kubo, node, proxy) = with_daemon(&home, IpfsProxyConfig::default()).await;
+    let add = async |given: &str, passed_on: &str, status: u16, answer: Value| {
+        script(&kubo, &format!("POST /api/v0/add?{passed_on}"), status, &answer.to_string());
+        assert_eq!(post(&proxy, &format!("add?{given}"), &form("f", "")).await, answer);
+    };
+
+    add("nocopy=True&pin-name=big&silent", "nocopy=True&pin=false", 200, json!({ "Name": "f", "Hash": ONE })).await;
+    add("pin=False&nocopy", "pin=false&nocopy", 200, json!({ "Name": "f", "Hash": TWO })).await;
+    add("nocopy&n", "nocopy&n&pin=false", 200, json!({ "Name": "f", "Hash": THREE })).await;
+    add("inline&inline-limit=129", "inline&inline-limit=129&pin=false", 500, json!({ "Message": "too large" })).await;
+
+    let named = json!({ "Keys": { ONE: { "Type": "recursive", "Name": "big" } } });
+    assert_eq!(post(&proxy, "pin/ls?names", "").await, named);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_with_credentials_pins_only_with_the_consent_of_the_daemon() {
+    let home = tempfile::tempdir().expect("a folder");
+    let config = IpfsProxyConfig { node_authorization: "Bearer peer".into(), ..IpfsProxyConfig::default() };
+    let (kubo, node, proxy) = with_daemon(&home, config).await;
+    let command = format!("pin/add?arg={ONE}");
+
+    script(&kubo, &format!("OPTIONS /api/v0/{command}"), 401, "who is this");
+    let refused = exchange(&proxy, &command, "", "").await;
+    assert!(refused.contains(" 401 ") && refused.ends_with("who is this"), "{refused}");
+    assert_eq!(post(&proxy, "pin/ls", "").await, json!({ "Keys": {} }));
+    node.stop().await;
+
+    let (home, unreachable) = (tempfile::tempdir().expect("a folder"), "/unix/nonexistent/api.sock".to_owned());
+    let daemon = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
+    let config = IpfsProxyConfig {
+        node_multiaddress: unreachable,
+        node_authorization: "Bearer peer".into(),
+        ..Default::default()
+    };
+    let node = start_with(&home, ConnectorChoice::IpfsHttp(daemon), config).await;
+    let refused = exchange(&node.api_addresses()[0], &command, "", "").await;
+    assert!(refused.contains(" 502 "), "{refused}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_authorizations_of_a_kubo_decide_who_can_use_the_cluster() {
+    let allowed = json!({
+        "peer": { "AuthSecret": "bearer:peer", "AllowedPaths": ["/api/v0"] },
+        "uploads": { "AuthSecret": "bearer:uploads", "AllowedPaths": ["/api/v0/add"] },
+    });
+    let Some(kubo) = RealKubo::start_with("none", &[("API.Authorizations", &allowed.to_string())]) else { return };
+    let (home, node_authorization) = (tempfile::tempdir().expect("a folder"), "Bearer peer".to_owned());
+    let config = IpfsProxyConfig {
+        node_authorization: node_authorization.clone(),
+        node_import_defaults: true,
+        ..Default::default()
+    };
+    let daemon = IpfsHttpConfig { node_multiaddress: kubo.api(), node_authorization, ..IpfsHttpConfig::default() };
+    let node = start_with(&home, ConnectorChoice::IpfsHttp(daemon), config).await;
+    let proxy = node.api_addresses()[0].clone();
+
+    for (token, command, status) in [
+        ("uploads", "add", "200"),
+        ("uploads", "pin/ls", "403"),
+        ("uploads", "id", "403"),
+        ("unknown", "add", "403"),
+        ("peer", "pin/ls", "200"),
+        ("", "add", "403"),
+        ("", "id", "403"),
+    ] {
+        let header = if token.is_empty() { String::new() } else { format!("Authorization: Bearer {token}\r\n") };
+        let answer = exchange(&proxy, command, &header, &form("f", "hello")).await;
+        assert_eq!(answer.split(' ').nth(1), Some(status), "{token} {command}: {answer}");
+    }
     node.stop().await;
 }

@@ -3,7 +3,7 @@
 use super::access::Access;
 use super::options::CidFormat;
 use super::service::{Answer, Backend, Proxy, ProxyRequest};
-use super::{import, node, outlast};
+use super::{delegate, import, node, outlast};
 use crate::api::common::multipart;
 use crate::api::restapi::add as rest_add;
 use crate::server::RequestBody;
@@ -25,6 +25,9 @@ type Lines = BoxStream<'static, Result<Added, ClusterError>>;
 
 /// Adds content to the cluster, with those options of Kubo's `add` that make sense in a cluster.
 pub(super) async fn add(proxy: &Proxy, mut request: ProxyRequest, body: RequestBody) -> Answer {
+    if let (Backend::Daemon(daemon), Some(params)) = (&proxy.backend, delegate::params(proxy, &request)) {
+        return delegate::add(&proxy.rpc, &daemon.0, &request, params, body).await;
+    }
     let adder = adder(proxy, &mut request).await;
     let (adder, (boundary, params, copy)) = match adder.and_then(|adder| Ok((adder, read(proxy, &request)?))) {
         Ok(read) => read,
@@ -73,6 +76,7 @@ fn read(proxy: &Proxy, request: &ProxyRequest) -> Result<(String, AddParams, Opt
     let boundary = boundary.map_err(|wrong| format!("error reading request: {}", wrong.0))?;
     let params = pin_query::kubo_add_params_from_query(&request.query, proxy.clock.now().wall);
     let params = params.map_err(|wrong| format!("error parsing options:{wrong}"))?;
+    request.wording.check_hash(&params)?;
     let only_hash = request.flag("only-hash", false);
     if (params.no_pin || only_hash) && !request.value("pin-name").is_empty() {
         return Err("pin-name option requires pin to be set".into());

@@ -6,7 +6,7 @@ use crate::api::common::timeouts::{HEADER_BYTES_MIN, Timeouts};
 use crate::server::check_address;
 use cluster_component::config::{ComponentConfig, ConfigError, Section, Strings};
 use cluster_types::{GoDuration, Multiaddr};
-use http::HeaderName;
+use http::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 
 /// Where the proxy listens, and which daemon is behind it.
@@ -21,10 +21,18 @@ pub struct IpfsProxyConfig {
     /// and issued by an authority that the system or `SSL_CERT_FILE` trusts. Default `false`.
     #[serde(skip_serializing_if = "is_false")]
     pub node_https: bool,
+    /// The header `Authorization` of the proxy's own requests to the daemon, such as `Bearer TOKEN`. If it is set, clients
+    /// can use a command of the cluster only when the daemon accepts their credentials for it. Empty: none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub node_authorization: String,
     /// Whether the section `Import` of the daemon's configuration sets the defaults of `add`, so that it returns the same
     /// CIDs as the daemon. Default `false`.
     #[serde(skip_serializing_if = "is_false")]
     pub node_import_defaults: bool,
+    /// Whether the proxy behaves like Kubo where that differs from the reference: `pin add` waits for the content, `pin ls`
+    /// without a type includes indirect pins, and errors have only Kubo's text. Default `false`.
+    #[serde(skip_serializing_if = "is_false")]
+    pub like_kubo: bool,
     /// The access log file, relative to the peer's folder. Empty: requests go to the main log.
     pub log_file: String,
     /// The timeout from the end of a request's headers to the end of its body; 0: none. Default `0s`.
@@ -58,7 +66,9 @@ impl Default for IpfsProxyConfig {
             listen_multiaddress: Strings(vec!["/ip4/127.0.0.1/tcp/9095".into()]),
             node_multiaddress: "/ip4/127.0.0.1/tcp/5001".into(),
             node_https: false,
+            node_authorization: String::new(),
             node_import_defaults: false,
+            like_kubo: false,
             log_file: String::new(),
             read_timeout: GoDuration(0),
             read_header_timeout: GoDuration::from_secs(5),
@@ -132,6 +142,19 @@ impl IpfsProxyConfig {
         cluster_types::address::parse(&self.node_multiaddress).map_err(wrong)
     }
 
+    /// Returns the value of the header `Authorization` for the daemon, if there is one.
+    ///
+    /// # Errors
+    /// When it cannot be the value of a header.
+    pub(super) fn credentials(&self) -> Result<Option<HeaderValue>, ConfigError> {
+        let key = "ipfsproxy.node_authorization";
+        let invalid = |_| ConfigError::new(key, format!("{key} contains a control character, such as a line break"));
+        Some(&self.node_authorization)
+            .filter(|text| !text.is_empty())
+            .map(|text| text.parse().map_err(invalid))
+            .transpose()
+    }
+
     /// Returns the names of the extra headers that are copied from the daemon's responses.
     ///
     /// # Errors
@@ -147,10 +170,13 @@ impl IpfsProxyConfig {
 impl ComponentConfig for IpfsProxyConfig {
     const SECTION: Section = Section::Api;
     const KEY: &'static str = "ipfsproxy";
+    const SECRETS: &'static [&'static str] = &["node_authorization"];
     const HIDDEN: &'static [(&'static str, &'static str)] = &[
         ("stall_timeout", "\"5m0s\""),
         ("node_https", "false"),
+        ("node_authorization", "\"\""),
         ("node_import_defaults", "false"),
+        ("like_kubo", "false"),
         ("extract_headers_extra", "[]"),
         ("extract_headers_path", "\"/api/v0/version\""),
         ("extract_headers_ttl", "\"5m0s\""),
@@ -172,6 +198,7 @@ impl ComponentConfig for IpfsProxyConfig {
         }
         let key = "ipfsproxy.node_multiaddress";
         Dialer::new(&self.node_address()?).map_err(|error| ConfigError::new(key, format!("{key}: {error}")))?;
+        self.credentials()?;
         self.extra_header_names().map(drop)
     }
 }

@@ -40,13 +40,15 @@ const HOPS: [HeaderName; 6] = [
 pub(super) struct Upstream {
     authority: String,
     client: Client<Dialer, UpstreamBody>,
+    /// The header `Authorization` of the proxy's own requests. It is never added to those of a client.
+    pub(super) credentials: Option<HeaderValue>,
 }
 
 impl Upstream {
-    pub(super) fn new(dialer: Dialer) -> Self {
+    pub(super) fn new(dialer: Dialer, credentials: Option<HeaderValue>) -> Self {
         let mut builder = Client::builder(TokioExecutor::new());
         builder.pool_max_idle_per_host(IDLE_CONNECTIONS);
-        Self { authority: dialer.authority(), client: builder.build(dialer) }
+        Self { authority: dialer.authority(), client: builder.build(dialer), credentials }
     }
 
     /// Sends a request to the daemon.
@@ -60,7 +62,8 @@ impl Upstream {
         self.client.request(request).await.map_err(|error| root_cause(&error))
     }
 
-    /// Sends a command without a body, with the credentials in a client's headers. Returns the response.
+    /// Sends a command without a body, with the proxy's credentials, or else with those in a client's headers. Returns the
+    /// response.
     ///
     /// # Errors
     /// When the daemon cannot be reached, or answers with an error.
@@ -79,7 +82,7 @@ impl Upstream {
 
     async fn successful(&self, command: &str, client: &HeaderMap) -> Result<Incoming, String> {
         let mut request = Request::post(format!("/api/v0/{command}"));
-        if let Some(credentials) = client.get(AUTHORIZATION) {
+        if let Some(credentials) = self.credentials.as_ref().or(client.get(AUTHORIZATION)) {
             request = request.header(AUTHORIZATION, credentials);
         }
         let request = request.body(Empty::new().map_err(|never| match never {}).boxed_unsync());
@@ -109,7 +112,7 @@ impl Upstream {
     }
 }
 
-async fn small(body: Incoming) -> Result<Bytes, String> {
+pub(super) async fn small(body: Incoming) -> Result<Bytes, String> {
     Ok(Limited::new(body, CALL_BYTES_MAX).collect().await.map_err(|error| error.to_string())?.to_bytes())
 }
 
@@ -225,7 +228,7 @@ mod tests {
             }
         });
         let address = format!("/ip4/127.0.0.1/tcp/{port}").parse().expect("a multiaddr");
-        let upstream = Upstream::new(Dialer::new(&address).expect("TCP"));
+        let upstream = Upstream::new(Dialer::new(&address).expect("TCP"), None);
 
         for _ in 0..3 {
             let nothing = Empty::new().map_err(|never| match never {}).boxed_unsync();

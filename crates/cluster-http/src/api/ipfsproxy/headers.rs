@@ -1,14 +1,16 @@
 //! The headers that the proxy's responses copy from the daemon. Those of CORS are requested for each request, others
-//! are cached.
+//! are cached. The request for the CORS headers also shows whether the daemon accepts the client's credentials.
 
-use super::forward::{Upstream, UpstreamBody};
+use super::forward::{Upstream, UpstreamBody, small};
+use super::service::Answer;
+use crate::server::{ResponseBody, buffered, empty};
 use cluster_types::GoDuration;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS,
-    ACCESS_CONTROL_REQUEST_METHOD, CONTENT_TYPE, ORIGIN, SERVER, USER_AGENT, VARY,
+    ACCESS_CONTROL_REQUEST_METHOD, AUTHORIZATION, CONTENT_TYPE, ORIGIN, SERVER, USER_AGENT, VARY, WWW_AUTHENTICATE,
 };
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Empty};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
@@ -17,6 +19,9 @@ const SERVED_BY: HeaderValue = HeaderValue::from_static(concat!("ipfs-cluster/ip
 
 /// Headers that the daemon adds for browsers.
 const CORS: [HeaderName; 3] = [ACCESS_CONTROL_ALLOW_ORIGIN, VARY, ACCESS_CONTROL_ALLOW_CREDENTIALS];
+
+/// How Kubo's answer begins if its `API.Authorizations` do not allow a request.
+const DENIED: &[u8] = b"Kubo RPC Access Denied";
 
 /// The headers of every response that the proxy makes itself.
 pub(super) fn own() -> HeaderMap {
@@ -42,11 +47,14 @@ impl Extracted {
     }
 
     /// Returns the headers for the response to this request. If the daemon does not answer, this is logged.
-    pub(super) async fn of(&self, request: &Parts, upstream: &Upstream) -> HeaderMap {
-        let mut headers = cors(request, upstream).await;
+    ///
+    /// # Errors
+    /// When the client is not authorized for this command. The error is the response.
+    pub(super) async fn of(&self, request: &Parts, upstream: &Upstream) -> Result<HeaderMap, Box<Answer>> {
+        let mut headers = cors(request, upstream).await?;
         headers.extend(self.remembered(upstream).await);
         headers.extend(own());
-        headers
+        Ok(headers)
     }
 
     async fn remembered(&self, upstream: &Upstream) -> HeaderMap {
@@ -56,8 +64,11 @@ impl Extracted {
         {
             return headers.clone();
         }
-        let request = Request::builder().method(Method::POST).uri(&self.path).body(nothing());
-        let answer = match request {
+        let mut request = Request::builder().method(Method::POST).uri(&self.path);
+        if let Some(credentials) = &upstream.credentials {
+            request = request.header(AUTHORIZATION, credentials);
+        }
+        let answer = match request.body(nothing()) {
             Ok(request) => upstream.send(request).await,
             Err(error) => Err(error.to_string()),
         };
@@ -91,24 +102,42 @@ pub(super) fn is_cross_origin(asked: &HeaderMap, allowed: &HeaderMap) -> bool {
     is_of_page && !allowed.contains_key(ACCESS_CONTROL_ALLOW_ORIGIN)
 }
 
-/// Asks the daemon which CORS headers it would send in the response to this request.
-async fn cors(asked: &Parts, upstream: &Upstream) -> HeaderMap {
+/// Asks the daemon which CORS headers it would send in the response to this request. Kubo checks the credentials and the
+/// path before the method, so it refuses this question if it would refuse the request.
+///
+/// If the proxy has credentials, a client needs the daemon's consent. Otherwise only Kubo's explicit denial stops it, so that
+/// pinning works while the daemon is down, as in the reference.
+async fn cors(asked: &Parts, upstream: &Upstream) -> Result<HeaderMap, Box<Answer>> {
     let mut request = Request::new(nothing());
     *request.method_mut() = Method::OPTIONS;
     *request.uri_mut() = asked.uri.clone();
-    for origin in asked.headers.get_all(ORIGIN) {
-        request.headers_mut().append(ORIGIN, origin.clone());
-    }
+    *request.headers_mut() = picked(&asked.headers, &[ORIGIN, AUTHORIZATION]);
     if let Ok(method) = HeaderValue::from_str(asked.method.as_str()) {
         request.headers_mut().insert(ACCESS_CONTROL_REQUEST_METHOD, method);
     }
-    match upstream.send(request).await {
-        Ok(answer) => picked(answer.headers(), &CORS),
+    let needs_consent = upstream.credentials.is_some();
+    let (head, body) = match upstream.send(request).await {
+        Ok(answer) => answer.into_parts(),
         Err(error) => {
             tracing::error!(target: "ipfsproxy", "error setting CORS headers: {error}");
-            HeaderMap::new()
+            return if needs_consent { Err(refusal(StatusCode::BAD_GATEWAY, empty())) } else { Ok(HeaderMap::new()) };
+        }
+    };
+    if !head.status.is_success() {
+        let text = small(body).await.unwrap_or_default();
+        if needs_consent || text.starts_with(DENIED) {
+            let mut refusal = refusal(head.status, buffered(text.to_vec()));
+            *refusal.headers_mut() = picked(&head.headers, &[CONTENT_TYPE, WWW_AUTHENTICATE]);
+            return Err(refusal);
         }
     }
+    Ok(picked(&head.headers, &CORS))
+}
+
+fn refusal(status: StatusCode, body: ResponseBody) -> Box<Answer> {
+    let mut answer = Response::new(body);
+    *answer.status_mut() = status;
+    Box::new(answer)
 }
 
 fn picked(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {

@@ -4,10 +4,10 @@ use super::access::Access;
 use super::indirect;
 use super::options::CidFormat;
 use super::service::{Answer, Proxy, ProxyRequest};
+use super::wording::Wording;
 use crate::api::common::multipart;
 use crate::server::{RequestBody, buffered};
 use bytes::Bytes;
-use cluster_component::errors::NOT_PINNED;
 use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_types::json::{to_go_json, write_go_json};
 use cluster_types::{Cid, IpfsPath, Pin, PinMode, PinOptions};
@@ -22,13 +22,13 @@ use std::borrow::Cow;
 pub(super) const OBJECT_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Serialize)]
-struct Pins {
+pub(super) struct Pins {
     #[serde(rename = "Pins")]
     pins: Vec<String>,
 }
 
 impl Pins {
-    fn answer(request: &ProxyRequest, cids: Vec<Cid>) -> Answer {
+    pub(super) fn answer(request: &ProxyRequest, cids: Vec<Cid>) -> Answer {
         request.object(&Self { pins: cids.into_iter().map(|cid| request.cids.text(cid)).collect() })
     }
 }
@@ -78,72 +78,52 @@ async fn paths(request: &ProxyRequest, body: RequestBody) -> Result<Vec<IpfsPath
     if paths.is_empty() { path("").map(|path| vec![path]) } else { Ok(paths) }
 }
 
-/// Applies a change to the path of each argument, one after the other. As in Kubo: if one fails, the changes before it
-/// remain.
-async fn each<F>(request: &ProxyRequest, body: RequestBody, change: impl Fn(String) -> F) -> Answer
+/// Applies a change to the path of each argument, one after the other, and returns the CIDs. As in Kubo: if one fails, the
+/// changes before it remain.
+async fn each<F>(
+    request: &ProxyRequest,
+    body: RequestBody,
+    change: impl Fn(String) -> F,
+) -> Result<Vec<Cid>, Box<Answer>>
 where
-    F: Future<Output = Result<Pin, RpcError>>,
+    F: Future<Output = Result<Pin, String>>,
 {
-    let paths = match paths(request, body).await {
-        Ok(paths) => paths,
-        Err(error) => {
-            return request.error(StatusCode::INTERNAL_SERVER_ERROR, format!("Error parsing IPFS Path: {error}"));
-        }
-    };
-    let mut pins = Vec::with_capacity(paths.len());
+    let failed = |text: String| Box::new(request.error(StatusCode::INTERNAL_SERVER_ERROR, text));
+    let paths = paths(request, body).await.map_err(|error| failed(request.wording.invalid_path(error)))?;
+    let mut cids = Vec::with_capacity(paths.len());
     for path in paths {
-        match change(path.as_str().to_owned()).await {
-            Ok(pin) => pins.push(pin.cid),
-            Err(error) => return request.failure(&error),
-        }
+        cids.push(change(path.as_str().to_owned()).await.map_err(failed)?.cid);
     }
-    Pins::answer(request, pins)
+    Ok(cids)
 }
 
-pub(super) async fn add(proxy: &Proxy, request: &ProxyRequest, body: RequestBody) -> Answer {
+/// Adds the pins to the pinset, and returns their CIDs. The error is the response.
+pub(super) async fn add(proxy: &Proxy, request: &ProxyRequest, body: RequestBody) -> Result<Vec<Cid>, Box<Answer>> {
     // Kubo calls this option `recursive`, the reference calls it `type`.
     let is_direct = !request.flag("recursive", true) || request.value("type") == "direct";
     let mode = if is_direct { PinMode::Direct } else { PinMode::Recursive };
-    let options = PinOptions { mode, name: request.value("name").to_owned(), ..PinOptions::default() };
-    each(request, body, |path| pin(&proxy.rpc, path, options.clone())).await
-}
-
-async fn pin(rpc: &Rpc, path: String, options: PinOptions) -> Result<Pin, RpcError> {
-    let pinned = rpc.call::<Cluster::PinPath>(Target::Local, (path.clone(), options)).await;
-    pinned.map_err(|error| if_pinned_recursively(error, &path))
-}
-
-/// Puts Kubo's words before the reference's error for a direct pin over a recursive one. Programs look for either text.
-fn if_pinned_recursively(error: RpcError, path: &str) -> RpcError {
-    if !error.message.contains("already pinned in recursive mode") {
-        return error;
-    }
-    let pinned = path.trim_start_matches("/ipfs/");
-    RpcError::new(error.kind, format!("pin: {pinned} already pinned recursively: {}", error.message))
+    let options = &PinOptions { mode, name: request.value("name").to_owned(), ..PinOptions::default() };
+    let pin = |path: String| async move {
+        let pinned = proxy.rpc.call::<Cluster::PinPath>(Target::Local, (path.clone(), options.clone())).await;
+        pinned.map_err(|error| request.wording.of_pin(&error.message, &path))
+    };
+    each(request, body, pin).await
 }
 
 pub(super) async fn remove(proxy: &Proxy, request: &ProxyRequest, body: RequestBody) -> Answer {
-    if !request.flag("recursive", true) {
-        return each(request, body, |path| unpin_direct(&proxy.rpc, path)).await;
-    }
-    each(request, body, |path| unpin(&proxy.rpc, path)).await
-}
-
-/// Puts Kubo's words before the reference's error for a CID that is not in the pinset. Programs look for either text.
-fn if_not_pinned(error: RpcError) -> RpcError {
-    if error.message != NOT_PINNED {
-        return error;
-    }
-    RpcError::new(error.kind, format!("not pinned or pinned indirectly: {NOT_PINNED}"))
-}
-
-async fn unpin(rpc: &Rpc, path: String) -> Result<Pin, RpcError> {
-    rpc.call::<Cluster::UnpinPath>(Target::Local, path).await.map_err(if_not_pinned)
+    let unpin = |path: String| async move {
+        let unpinned = match request.flag("recursive", true) {
+            true => proxy.rpc.call::<Cluster::UnpinPath>(Target::Local, path).await,
+            false => unpin_direct(&proxy.rpc, path).await,
+        };
+        unpinned.map_err(|error| request.wording.of_unpin(&error.message))
+    };
+    each(request, body, unpin).await.map_or_else(|refusal| *refusal, |cids| Pins::answer(request, cids))
 }
 
 async fn unpin_direct(rpc: &Rpc, path: String) -> Result<Pin, RpcError> {
     let cid = rpc.call::<IPFSConnector::Resolve>(Target::Local, path).await?;
-    let pin = rpc.call::<Cluster::PinGet>(Target::Local, cid).await.map_err(if_not_pinned)?;
+    let pin = rpc.call::<Cluster::PinGet>(Target::Local, cid).await?;
     if pin.options.mode == PinMode::Recursive {
         return Err(RpcError::new(RpcErrorKind::Invalid, format!("{cid} is pinned recursively")));
     }
@@ -165,7 +145,7 @@ pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Answer {
     };
     match exchange(proxy, request, &from, &to).await {
         Ok(pins) => Pins::answer(request, pins),
-        Err(error) => request.failure(&error),
+        Err(error) => request.error(StatusCode::INTERNAL_SERVER_ERROR, request.wording.of_update(&error.message)),
     }
 }
 
@@ -222,8 +202,9 @@ struct Wanted {
 }
 
 impl Wanted {
-    fn of(request: &ProxyRequest) -> Result<Self, String> {
-        let (kind, name) = (request.value("type").to_owned(), request.value("name").to_owned());
+    fn of(proxy: &Proxy, request: &ProxyRequest) -> Result<Self, String> {
+        let kind = if request.value("type").is_empty() && proxy.is_like_kubo { "all" } else { request.value("type") };
+        let (kind, name) = (kind.to_owned(), request.value("name").to_owned());
         if !["", "all", "direct", "indirect", "recursive"].contains(&kind.as_str()) {
             return Err(format!("invalid type '{kind}', must be one of {{direct, indirect, recursive, all}}"));
         }
@@ -270,7 +251,7 @@ impl Wanted {
 
 pub(super) async fn list(proxy: &Proxy, request: &ProxyRequest) -> Answer {
     let answer = async {
-        let wanted = Wanted::of(request)?;
+        let wanted = Wanted::of(proxy, request)?;
         match &request.arguments()[..] {
             [] if streams(request) => Ok(as_lines(request, wanted.pages(proxy, request), wanted)),
             [] => as_object(request, wanted.pages(proxy, request), &wanted).await,
@@ -328,14 +309,9 @@ async fn cid_of(proxy: &Proxy, argument: &str) -> Result<Cid, String> {
         Err(_) => {
             let path = path(argument)?.as_str().to_owned();
             let found = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, path).await;
-            found.map_err(|error| daemons_words(&error.message).to_owned())
+            found.map_err(|error| Wording::Kubo.of_daemon(&error.message))
         }
     }
-}
-
-/// Removes what the connector puts before an error of the daemon: clients compare the whole text.
-fn daemons_words(error: &str) -> &str {
-    error.strip_prefix("IPFS error (").and_then(|rest| rest.split_once(". Message: ")).map_or(error, |(_, words)| words)
 }
 
 async fn as_object(request: &ProxyRequest, mut pages: Pages, wanted: &Wanted) -> Result<Answer, String> {

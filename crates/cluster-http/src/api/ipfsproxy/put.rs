@@ -104,51 +104,67 @@ impl Put {
 /// Sends the content to the daemon, and lets the cluster pin the result. If the daemon answers with an error, it is
 /// passed on.
 pub(super) async fn put(rpc: &Rpc, upstream: &Upstream, request: ProxyRequest, body: RequestBody, what: Put) -> Answer {
-    if !matches!(request.value("encoding"), "" | "json") {
-        return request.error(StatusCode::BAD_REQUEST, "only the encoding json is supported when the cluster pins");
-    }
-    let mut passed_on = Request::new(body.boxed_unsync());
-    *passed_on.method_mut() = request.parts.method.clone();
-    *passed_on.uri_mut() = match what {
+    let uri = match what {
         // The daemon reports the roots of CAR files only if it pins them.
-        Put::Block | Put::Car => request.parts.uri.clone(),
+        Put::Block | Put::Car => request.parts.uri.to_string(),
         // The cluster pins it, so the daemon need not.
-        Put::Dag => match without_pin(&request) {
-            Ok(uri) => uri,
-            Err(error) => return request.error(StatusCode::INTERNAL_SERVER_ERROR, error),
-        },
+        Put::Dag => without_pin(&request, &[]),
     };
-    *passed_on.headers_mut() = request.parts.headers.clone();
-    passed_on.headers_mut().remove(CONNECTION);
-    passed_on.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
-    let from = match upstream.send(passed_on).await {
-        Ok(from) => from,
-        Err(error) => return request.error(StatusCode::INTERNAL_SERVER_ERROR, error),
+    let (objects, rpc) = match send(upstream, &request, uri, body).await {
+        Ok(objects) => (objects, rpc.clone()),
+        Err(refusal) => return *refusal,
     };
-    if from.status() != StatusCode::OK {
-        let status = from.status();
-        let (_, body) = answer(from, request.takes_trailers()).into_parts();
-        return request.answer(status, body);
-    }
-    let objects = objects(pieces(from.into_body()));
-    let rpc = rpc.clone();
     let chunks = match what {
         Put::Car => outlast::stream(objects.and_then(move |line| imported(rpc.clone(), line))),
         Put::Block | Put::Dag => pinned(objects, rpc, what),
     };
-    let mut response = request.answer(StatusCode::OK, chunked(ahead_of_client(chunks), request.ending()));
+    streamed(&request, chunks)
+}
+
+/// Passes on a request to this URI of the daemon, and returns the lines of its answer. The error is the response.
+pub(super) async fn send(
+    upstream: &Upstream,
+    request: &ProxyRequest,
+    uri: String,
+    body: RequestBody,
+) -> Result<Objects, Box<Answer>> {
+    if !matches!(request.value("encoding"), "" | "json") {
+        let text = "only the encoding json is supported when the cluster pins";
+        return Err(request.error(StatusCode::BAD_REQUEST, text).into());
+    }
+    let failed = |error: String| request.error(StatusCode::INTERNAL_SERVER_ERROR, error);
+    let mut passed_on = Request::new(body.boxed_unsync());
+    *passed_on.method_mut() = request.parts.method.clone();
+    *passed_on.uri_mut() = uri.parse::<Uri>().map_err(|error| failed(error.to_string()))?;
+    *passed_on.headers_mut() = request.parts.headers.clone();
+    passed_on.headers_mut().remove(CONNECTION);
+    passed_on.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
+    let from = upstream.send(passed_on).await.map_err(failed)?;
+    if from.status() != StatusCode::OK {
+        let status = from.status();
+        let (_, body) = answer(from, request.takes_trailers()).into_parts();
+        return Err(request.answer(status, body).into());
+    }
+    Ok(objects(pieces(from.into_body())))
+}
+
+/// A response with these lines.
+pub(super) fn streamed(request: &ProxyRequest, lines: Objects) -> Answer {
+    let mut response = request.answer(StatusCode::OK, chunked(ahead_of_client(lines), request.ending()));
     response.headers_mut().insert(TRAILER, HeaderValue::from_static("X-Stream-Error"));
     response
 }
 
-/// The path and the query of the request, with `pin=false`.
-fn without_pin(request: &ProxyRequest) -> Result<Uri, String> {
-    let uri = &request.parts.uri;
-    let pair = |pair: &str| {
-        if query::parse(pair).iter().any(|(name, _)| name == "pin") { "pin=false".to_owned() } else { pair.to_owned() }
-    };
-    let query: Vec<String> = uri.query().unwrap_or("").split('&').map(pair).collect();
-    format!("{}?{}", uri.path(), query.join("&")).parse().map_err(|error: http::uri::InvalidUri| error.to_string())
+/// The path and the query of the request, with `pin=false`, and without these other options.
+pub(super) fn without_pin(request: &ProxyRequest, others: &[&str]) -> String {
+    let has = |pair: &str, option: &str| query::parse(pair).iter().any(|(name, _)| name == option);
+    let given =
+        request.parts.uri.query().unwrap_or("").split('&').filter(|pair| !others.iter().any(|other| has(pair, other)));
+    let mut pairs: Vec<&str> = given.map(|pair| if has(pair, "pin") { "pin=false" } else { pair }).collect();
+    if !pairs.contains(&"pin=false") {
+        pairs.push("pin=false");
+    }
+    format!("{}?{}", request.parts.uri.path(), pairs.join("&"))
 }
 
 type Objects = BoxStream<'static, Result<Bytes, String>>;

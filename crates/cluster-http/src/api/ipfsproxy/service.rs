@@ -7,7 +7,8 @@ use super::forward::{Upstream, with_error_line};
 use super::headers::{Extracted, is_cross_origin};
 use super::options::{self, CidFormat};
 use super::put::{self, Put};
-use super::{add, node, outlast, pins, repo};
+use super::wording::Wording;
+use super::{add, node, outlast, pins, repo, waiting};
 use crate::api::common::query;
 use crate::server::{
     self, AccessLog, Ending, Handler, Journal, Limits, Listeners, LogName, RequestBody, ResponseBody, buffered, chunked,
@@ -79,6 +80,8 @@ pub(super) struct Proxy {
     pub(super) folder: PathBuf,
     /// Whether the daemon sets the defaults of `add`.
     pub(super) imports_as_daemon: bool,
+    /// Whether commands about pins behave like Kubo's, where that differs from the reference.
+    pub(super) is_like_kubo: bool,
     journal: Journal,
 }
 
@@ -107,7 +110,8 @@ impl Backend {
         let dialer = if config.node_https { plain.with_tls(cluster_transport::web_tls())? } else { plain };
         let extra = config.extra_header_names().map_err(|e| e.message)?;
         let extracted = Extracted::new(extra, &config.extract_headers_path, config.extract_headers_ttl);
-        Ok(Self::Daemon(Box::new((Upstream::new(dialer), extracted))))
+        let credentials = config.credentials().map_err(|e| e.message)?;
+        Ok(Self::Daemon(Box::new((Upstream::new(dialer, credentials), extracted))))
     }
 }
 
@@ -128,12 +132,13 @@ impl IpfsProxy {
         let log = AccessLog::named(LogName::IpfsProxy, folder, &config.log_file).map_err(|e| failed(e.to_string()))?;
         let Parts { rpc, adder, clock, metrics, tracer, .. } = parts;
         let journal = Journal::new(log, metrics, tracer);
-        let (folder, imports_as_daemon) = (folder.to_owned(), config.node_import_defaults);
+        let (folder, imports_as_daemon, is_like_kubo) =
+            (folder.to_owned(), config.node_import_defaults, config.like_kubo);
         Ok(Self {
             listeners,
             limits: config.timeouts().limits(config.max_header_bytes),
             backend: named.to_owned(),
-            handler: Arc::new(Proxy { rpc, adder, clock, backend, folder, imports_as_daemon, journal }),
+            handler: Arc::new(Proxy { rpc, adder, clock, backend, folder, imports_as_daemon, is_like_kubo, journal }),
         })
     }
 }
@@ -213,12 +218,21 @@ pub(super) struct ProxyRequest {
     pub(super) in_path: Option<String>,
     /// The headers that every response to this request has.
     pub(super) headers: HeaderMap,
+    /// Whose texts its errors have.
+    pub(super) wording: Wording,
 }
 
 impl ProxyRequest {
     /// Reads the options of a command. The error is the response to invalid ones.
-    fn new(command: &str, parts: Head, pairs: &query::Pairs, headers: HeaderMap) -> Result<Self, Box<Answer>> {
-        let mut request = Self { parts, query: Vec::new(), cids: CidFormat::default(), in_path: None, headers };
+    fn new(
+        command: &str,
+        parts: Head,
+        pairs: &query::Pairs,
+        headers: HeaderMap,
+        wording: Wording,
+    ) -> Result<Self, Box<Answer>> {
+        let mut request =
+            Self { parts, query: Vec::new(), cids: CidFormat::default(), in_path: None, headers, wording };
         let read = options::normalized(command, pairs).map_err(|invalid| match command {
             // As in the reference.
             "add" => {
@@ -366,6 +380,18 @@ impl Handler for Proxy {
 }
 
 impl Proxy {
+    /// Reads a request. The reference has no embedded node, so no client of one expects the reference's errors.
+    fn request(
+        &self,
+        command: &str,
+        parts: Head,
+        pairs: &query::Pairs,
+        headers: HeaderMap,
+    ) -> Result<ProxyRequest, Box<Answer>> {
+        let is_kubos = self.is_like_kubo || matches!(self.backend, Backend::Node(_));
+        ProxyRequest::new(command, parts, pairs, headers, if is_kubos { Wording::Kubo } else { Wording::Reference })
+    }
+
     /// Answers requests that concern pins, and passes on the others.
     async fn choose(
         self: &Arc<Self>,
@@ -381,7 +407,7 @@ impl Proxy {
                 let (upstream, extracted) = &**daemon;
                 let (parts, body) = request.into_parts();
                 let headers = extracted.of(&parts, upstream).await;
-                let request = match ProxyRequest::new(ours.name(), parts, &pairs, headers) {
+                let request = match headers.and_then(|headers| self.request(ours.name(), parts, &pairs, headers)) {
                     Ok(request) => request,
                     Err(refusal) => return *refusal,
                 };
@@ -399,7 +425,7 @@ impl Proxy {
                 let (parts, body) = request.into_parts();
                 let command =
                     ours.as_ref().map_or_else(|| path.strip_prefix(COMMANDS).unwrap_or(""), |ours| ours.name());
-                let request = match ProxyRequest::new(command, parts, &pairs, super::headers::own()) {
+                let request = match self.request(command, parts, &pairs, super::headers::own()) {
                     Ok(request) => request,
                     Err(refusal) => return *refusal,
                 };
@@ -432,7 +458,11 @@ impl Proxy {
         match command {
             Command::PinAdd(argument) => {
                 request.in_path = argument;
-                outlast::work(async move { pins::add(&this, &request, body).await }).await
+                let work = async move { (pins::add(&this, &request, body).await, request) };
+                match outlast::work(work).await {
+                    (Ok(cids), request) => waiting::answer(self, &request, cids).await,
+                    (Err(refusal), _) => *refusal,
+                }
             }
             Command::PinRm(argument) => {
                 request.in_path = argument;
