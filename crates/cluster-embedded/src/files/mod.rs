@@ -154,7 +154,7 @@ impl Node {
                 let way = Way::to(self, root, path, parents.then_some(&naming)).await?;
                 match way.found {
                     Some(_) if parents && way.is_directory().await? => Ok(root),
-                    Some(_) => Err(invalid(format!("cannot create {}: file already exists", text(path)))),
+                    Some(_) => Err(invalid("file already exists")),
                     None => {
                         let attributes = with_attributes(Attributes::NONE, attributes);
                         let new = Directory { attributes, ..Directory::new(naming(way.naming())) };

@@ -472,3 +472,86 @@ fn proc_the_command_line_of_kubo_works_against_the_embedded_node() {
     assert!(!ipfs(&["pin", "ls"], "").contains(&block));
     ipfs(&["swarm", "peers"], "");
 }
+
+#[test]
+fn proc_get_announces_the_size_of_its_content() {
+    let (home, source) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("source"));
+    tree(&source.path().join("d"));
+    let (peer, port) = start(home.path());
+    assert_eq!(peer.ctl(&["add", "-r", source.path().join("d").to_str().expect("a path")]).code, 0);
+
+    let size = |path: &str| post(port, &format!("get?arg={ROOT}/{path}")).headers["x-content-length"].clone();
+
+    assert_eq!(["a.txt", "a.txt&compress", "link", "sub"].map(size), ["6", "6", "5", "300185"]);
+}
+
+/// Some programs compare the whole text.
+#[test]
+fn proc_errors_of_the_embedded_node_have_only_kubos_text() {
+    let home = tempfile::tempdir().expect("home");
+    let (_peer, port) = start(home.path());
+    let data = form(port, "dag/put?pin", "{}")["Cid"]["/"].take();
+    let data = data.as_str().expect("a CID");
+    ok(port, "files/mkdir?arg=/d");
+
+    for (command, text) in [
+        (format!("pin/rm?arg={SUB}"), "not pinned or pinned indirectly"),
+        (format!("pin/update?arg={SUB}&arg={data}"), "'from' cid was not recursively pinned already"),
+        ("pin/add?arg=x".into(), "invalid path \"x\": path does not have enough components"),
+        (format!("dag/get?arg={data}/k"), "key not found: \"k\""),
+        ("add?hash=md0".into(), "unrecognized hash function: \"md0\""),
+        ("add?hash=blake3&cid-version=0".into(), "CIDv0 only supports sha2-256"),
+        ("dag/import".into(), "unexpected EOF"),
+        ("files/mkdir?arg=/d".into(), "file already exists"),
+        ("config?arg=X".into(), "failed to get config value: \"X not found\""),
+    ] {
+        // The commands about pins would read a file as more arguments.
+        let has_file = !command.starts_with("pin/");
+        let answer = if has_file { send(with_file(port, &command, "f", b"hello")) } else { post(port, &command) };
+        assert_eq!(rows(&answer.body)[0]["Message"], text, "{command}");
+    }
+    assert_eq!(rows(&ok(port, &format!("block/rm?arg={data}")))[0]["Error"], "pinned: recursive");
+}
+
+#[test]
+fn proc_files_rm_tries_every_path_and_reports_each_failure() {
+    let home = tempfile::tempdir().expect("home");
+    let (_peer, port) = start(home.path());
+    let command = "files/rm?arg=/none&arg=/d&recursive";
+    ok(port, "files/mkdir?arg=/d");
+
+    let with_trailer = send(Request::post(url(port, command)).header("te", "trailers").body(Full::default()).unwrap());
+    let without = post(port, command);
+
+    assert_eq!((with_trailer.status, rows(&with_trailer.body)), (200, vec![json!("/none: file does not exist")]));
+    let both = json!("/none: file does not exist; /d: file does not exist");
+    assert_eq!((without.status, &rows(&without.body)[0]["Message"]), (500, &both));
+}
+
+#[test]
+fn proc_multibase_text_is_converted_up_to_a_limit() {
+    let home = tempfile::tempdir().expect("home");
+    let (_peer, port) = start(home.path());
+    let convert =
+        |command: &str, data: &str| send(with_file(port, &format!("multibase/{command}"), "f", data.as_bytes()));
+
+    assert_eq!(convert("encode", "hi").body, "uaGk");
+    assert_eq!(convert("transcode?b=base16", "uaGk").body, "f6869");
+    assert_eq!(convert("decode", "f6869\n").body, "hi");
+    for (command, data) in [("decode", "?"), ("encode?b=base7", "hi"), ("encode?b=z", &"a".repeat(20_000))] {
+        assert_eq!(convert(command, data).status, 500, "{command}");
+    }
+}
+
+#[test]
+fn proc_an_indirect_pin_is_listed_with_each_version_of_its_cid() {
+    let home = tempfile::tempdir().expect("home");
+    let (_peer, port) = start(home.path());
+    for version in [0, 1] {
+        send(with_file(port, &format!("add?w&raw-leaves=false&cid-version={version}"), "a", b"hello\n"));
+    }
+
+    let listed = rows(&ok(port, "pin/ls?type=indirect&stream"));
+
+    assert!(listed.len() == 2 && listed.iter().any(|row| row["Cid"] == TEXT), "{listed:?}");
+}

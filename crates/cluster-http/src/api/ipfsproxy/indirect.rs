@@ -31,16 +31,21 @@ pub(super) fn list(rpc: Rpc, access: Access) -> Pages {
     let pages = async move {
         let (mut seen, mut pins) = (HashSet::new(), rpc.stream::<Cluster::Pins>(Target::Local, ()));
         while let Some(page) = pins.try_next().await.map_err(|error| error.message)? {
-            seen.extend(page.iter().map(|pin| short(&pin.cid)));
+            seen.extend(page.iter().map(|pin| name(&pin.cid)));
         }
         let unseen = move |mut page: Vec<Cid>| {
-            page.retain(|cid| seen.insert(short(cid)));
+            page.retain(|cid| seen.insert(name(cid)));
             let too_many = || format!("there are more than {SEEN_MAX} pins and indirect pins: use type=recursive");
             ready(if seen.len() > SEEN_MAX { Err(too_many()) } else { Ok(page) })
         };
         Ok::<_, String>(held_roots(&rpc).map_ok(move |root| below(&access, root)).try_flatten().and_then(unseen))
     };
     stream::once(pages).try_flatten().boxed()
+}
+
+/// A short name of a CID. As in Kubo, a block is listed with each version of its CID that a link has.
+fn name(cid: &Cid) -> u128 {
+    short(cid) ^ (u128::from(cid.version() == cid::Version::V0) << 127)
 }
 
 /// Finds a recursive pin above each of these blocks. Those without one are not in the result.

@@ -163,6 +163,11 @@ const BASES: [(&str, Base); 13] = [
     ("base64urlpad", Base::Base64UrlPad),
 ];
 
+/// The base with this name, or with this letter.
+pub(super) fn base(name: &str) -> Option<Base> {
+    BASES.iter().find(|(long, base)| *long == name || name.chars().eq([base.code()])).map(|(_, base)| *base)
+}
+
 /// How CIDs are written in a response: the options `cid-base` and `upgrade-cidv0-in-output`.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct CidFormat {
@@ -174,7 +179,7 @@ impl CidFormat {
     /// Reads the options. As in Kubo, a base implies version 1, except in the commands about single blocks.
     pub(super) fn of(command: &str, pairs: &Pairs) -> Result<Self, String> {
         let name = query::first(pairs, "cid-base");
-        let known = BASES.iter().find(|(long, base)| *long == name || name.chars().eq([base.code()]));
+        let known = base(name);
         if known.is_none() && !name.is_empty() {
             return Err(format!("option cid-base: unsupported multibase encoding {name:?}"));
         }
@@ -182,7 +187,7 @@ impl CidFormat {
             "" => known.is_some() && !command.starts_with("block/"),
             value => value == "true",
         };
-        Ok(Self { base: known.map(|(_, base)| *base), upgrade })
+        Ok(Self { base: known, upgrade })
     }
 
     pub(super) fn text(self, cid: Cid) -> String {

@@ -67,6 +67,6 @@ pub(super) fn config(node: &Node, command: &str, request: &ProxyRequest) -> Resu
         ));
     };
     let value = key.split('.').try_fold(&settings, |value: &Value, name| value.get(name));
-    let value = value.ok_or_else(|| Refused::failed(format!("failed to get config value: {key} not found")))?;
+    let value = value.ok_or_else(|| Refused::failed(format!("failed to get config value: \"{key} not found\"")))?;
     Ok(request.object(&json!({ "Key": key, "Value": value })))
 }

@@ -10,12 +10,13 @@ use bytes::{Bytes, BytesMut};
 use cluster_component::component::{Part, PartKind};
 use cluster_component::ipfs_node::Removal;
 use cluster_component::ports::Block;
-use cluster_component::rpc::{IPFSConnector, Rpc, Target};
-use cluster_types::Cid;
+use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, Target};
+use cluster_types::{Cid, PinMode};
 use dag::hash::{HashFunction, Naming};
 use dag::{DAG_PB, RAW, links, pb};
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
+use serde_json::json;
 use std::sync::Arc;
 
 /// The maximum size of a new block. Bitswap cannot carry larger ones.
@@ -58,26 +59,33 @@ pub(super) async fn stat(node: &Node, request: &ProxyRequest) -> Result<Answer, 
 }
 
 /// Removes blocks that nothing needs. The response has a line for each, with its error if it stays.
-pub(super) async fn remove(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
+pub(super) async fn remove(rpc: &Rpc, node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     let mut cids = Vec::new();
     for text in arguments(request, "cid")? {
         cids.push(resolve(node, &text).await?);
     }
     let removals = interfaces(node)?.remove_blocks(cids.clone()).await?;
-    let result = |(cid, removal): (Cid, Removal)| {
-        let error = match removal {
-            Removal::Missing if !request.flag("force", false) => format!("ipld: could not find {cid}"),
-            Removal::Needed => {
-                "pinned, or in use: the block is needed by a pin, the mutable file system or an add".into()
+    let mut results = Vec::new();
+    for (cid, removal) in cids.into_iter().zip(removals) {
+        let hash = request.cids.text(cid);
+        results.push(match removal {
+            Removal::Missing if !request.flag("force", false) => {
+                json!({ "Hash": hash, "Error": format!("ipld: could not find {cid}") })
             }
-            _ if request.flag("quiet", false) => return None,
-            _ => return Some(serde_json::json!({ "Hash": request.cids.text(cid) })),
-        };
-        Some(serde_json::json!({ "Hash": request.cids.text(cid), "Error": error }))
-    };
-    let lines: Vec<_> =
-        cids.into_iter().zip(removals).filter_map(result).map(|result| Ok(line(&result).into())).collect();
-    as_lines(request, stream::iter(lines).boxed()).await
+            Removal::Needed => json!({ "Hash": hash, "Error": why_needed(rpc, cid).await }),
+            _ if request.flag("quiet", false) => continue,
+            _ => json!({ "Hash": hash }),
+        });
+    }
+    as_lines(request, stream::iter(results).map(|result| Ok(line(&result).into())).boxed()).await
+}
+
+async fn why_needed(rpc: &Rpc, cid: Cid) -> &'static str {
+    match rpc.call::<Cluster::PinGet>(Target::Local, cid).await.map(|pin| pin.options.mode) {
+        Ok(PinMode::Recursive) => "pinned: recursive",
+        Ok(PinMode::Direct) => "pinned: direct",
+        Err(_) => "pinned, or in use: the block is needed by a pin, the mutable file system or an add",
+    }
 }
 
 /// How the CIDs of new blocks are made.
@@ -158,7 +166,7 @@ async fn hold(rpc: &Rpc, node: &Node, block: &Block) -> Result<(), String> {
 /// Responds with a node of a DAG, or a value in it: in the codec in which it is stored, or as DAG-JSON or DAG-CBOR if
 /// this program can convert it.
 pub(super) async fn dag_get(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
-    let (cid, keys) = locate(node, &arguments(request, "ref")?[0]).await?;
+    let (cid, keys) = locate(node, &arguments(request, "ref")?[0]).await.map_err(if_missing_key)?;
     let mut data = node.block(&cid).await?;
     let mut stored = CODECS.iter().find(|(_, codec)| *codec == cid.codec()).map_or("unknown", |(name, _)| name);
     if !keys.is_empty() {
@@ -174,6 +182,13 @@ pub(super) async fn dag_get(node: &Node, request: &ProxyRequest) -> Result<Answe
     };
     let length = bytes.len() as u64;
     as_bytes(request, stream::iter([Ok(bytes)]).boxed(), length, "text/plain").await
+}
+
+/// As in Kubo: `dag get` reports a missing key, not a missing link, unless the block is one of dag-pb.
+fn if_missing_key(Refused(status, text): Refused) -> Refused {
+    let missing = text.strip_prefix("no link named ").and_then(|rest| rest.rsplit_once(" under "));
+    let key = missing.filter(|(_, parent)| parent.parse::<Cid>().is_ok_and(|parent| parent.codec() != DAG_PB));
+    Refused(status, key.map_or_else(|| text.clone(), |(key, _)| format!("key not found: {key}")))
 }
 
 #[derive(Serialize)]

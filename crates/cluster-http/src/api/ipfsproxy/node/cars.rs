@@ -11,7 +11,7 @@ use cluster_component::content::{CarScope, ContentBytes, Duplicates};
 use cluster_component::ports::Block;
 use cluster_component::rpc::{IPFSConnector, Rpc, Target};
 use cluster_types::{Cid, GoDuration};
-use dag::car::read::{Item, Reader};
+use dag::car::read::{CarError, Item, Reader};
 use futures::channel::mpsc;
 use futures::stream::{self, BoxStream};
 use futures::{SinkExt, StreamExt, TryStreamExt};
@@ -84,7 +84,7 @@ async fn store(rpc: &Rpc, files: BoxStream<'static, Result<Part, String>>) -> Re
         rpc.upload::<IPFSConnector::BlockStream>(Target::Local, all).await.map_err(|error| error.message)
     };
     let (read, stored) = futures::join!(read(files, sender), upload);
-    stored.and(read.map_err(|error| format!("import failed: {error}")))
+    stored.and(read)
 }
 
 async fn read(
@@ -94,17 +94,24 @@ async fn read(
     let mut contents = Contents::default();
     while let Some(part) = files.try_next().await? {
         let PartKind::File(mut pieces) = part.kind else { return Err(format!("{:?} is not a file", part.path)) };
-        let mut reader = Reader::default();
+        let (mut reader, mut has_header) = (Reader::default(), false);
         while let Some(piece) = pieces.try_next().await.map_err(|error| error.to_string())? {
             let mut items = Vec::new();
-            reader.push(&piece, &mut |item| items.push(item)).map_err(|error| error.to_string())?;
+            let pushed = reader.push(&piece, &mut |item| items.push(item));
+            has_header |= !items.is_empty();
+            pushed.map_err(|error| invalid(&error, has_header))?;
             for item in items {
                 contents.take(item, &mut to).await?;
             }
         }
-        reader.finish().map_err(|error| error.to_string())?;
+        reader.finish().map_err(|error| invalid(&error, has_header))?;
     }
     Ok(contents)
+}
+
+/// As in Kubo: an import has begun only after the header of a file.
+fn invalid(error: &CarError, has_header: bool) -> String {
+    if has_header { format!("import failed: {error}") } else { error.to_string() }
 }
 
 impl Contents {

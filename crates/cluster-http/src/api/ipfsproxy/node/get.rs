@@ -1,6 +1,6 @@
 //! `get`: files and directories, packed in the form that Kubo's command line unpacks.
 
-use super::{Chunks, Node, Refused, arguments, as_raw, number, resolve};
+use super::{Chunks, Node, Refused, arguments, as_bytes, number, paths, resolve};
 use crate::api::archive::pack;
 use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
 use bytes::Bytes;
@@ -17,9 +17,10 @@ pub(super) async fn get(node: &Node, request: &ProxyRequest) -> Result<Answer, R
     let path = arguments(request, "ipfs-path")?.swap_remove(0);
     let cid = resolve(node, &path).await?;
     let name = path.trim_end_matches('/').rsplit('/').next().unwrap_or_default().to_owned();
+    let kind = node.kind(&cid).await?;
     let bytes = match compression {
         // As in Kubo: a single file is compressed without a tar file around it, unless `archive` is set.
-        Some(_) if !request.flag("archive", false) => match node.kind(&cid).await? {
+        Some(_) if !request.flag("archive", false) => match kind {
             ContentKind::File(size) => Arc::clone(node).read(cid, 0..size).map_err(|error| error.to_string()).boxed(),
             _ => return Err(Refused::failed("file is not regular")),
         },
@@ -29,7 +30,13 @@ pub(super) async fn get(node: &Node, request: &ProxyRequest) -> Result<Answer, R
         Some(compression) => (compressed(bytes, compression), "application/gzip"),
         None => (bytes, "application/x-tar"),
     };
-    as_raw(request, bytes, media).await
+    // As in Kubo: this is the size of the content, for a progress bar, and not that of the response.
+    let size = match kind {
+        ContentKind::File(size) => size,
+        ContentKind::Symlink(target) => target.len() as u64,
+        _ => paths::sizes(node, cid).await?.1,
+    };
+    as_bytes(request, bytes, size, media).await
 }
 
 /// Returns the level of compression, or `None` if the response is not compressed.

@@ -1,6 +1,8 @@
 //! `files`: the mutable file system (MFS). Every change is durable at once, so the option `flush` has no effect.
 
-use super::{Node, Refused, arguments, as_bytes, done, exactly, first_part, interfaces, number, resolve};
+use super::{
+    Node, Refused, arguments, as_bytes, as_lines, done, exactly, first_part, interfaces, line, number, resolve,
+};
 use crate::api::ipfsproxy::pins::OBJECT_BYTES_MAX;
 use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
 use crate::server::RequestBody;
@@ -128,18 +130,25 @@ pub(in crate::api::ipfsproxy) async fn link(node: &Node, cid: Cid, path: &str) -
     link.await.map_err(|Refused(_, text)| text)
 }
 
+/// As in Kubo: every path is tried, and the response has a line for each failure. Clients that would miss the error in the trailer
+/// get the failures with a status.
 pub(super) async fn remove(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
-    let force = request.flag("force", false);
+    let (force, mut failures) = (request.flag("force", false), Vec::new());
+    let recursive = force || request.flag("recursive", false);
     for path in arguments(request, "path")? {
-        match interfaces(node)?
-            .edit(names(&path)?, Edit::Remove { recursive: force || request.flag("recursive", false) })
-            .await
-        {
-            Err(error) if force && error == no_such_file() => {}
-            removed => removed.map_err(|error| Refused::failed(format!("{path}: {error}")))?,
+        match interfaces(node)?.edit(names(&path)?, Edit::Remove { recursive }).await {
+            Err(error) if !(force && error == no_such_file()) => failures.push(format!("{path}: {error}")),
+            _ => {}
         }
     }
-    Ok(done(request))
+    match (failures.is_empty(), request.takes_trailers()) {
+        (true, _) => Ok(done(request)),
+        (false, false) => Err(Refused::failed(failures.join("; "))),
+        (false, true) => {
+            let lines = failures.into_iter().map(|failure| Ok(line(&failure).into()));
+            as_lines(request, futures::stream::iter(lines.chain([Err("can't remove some files".into())])).boxed()).await
+        }
+    }
 }
 
 pub(super) async fn flush(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {

@@ -3,9 +3,10 @@
 //!
 //! Reading order: `files` (`cat`, `ls`), `get`, `refs`, `blocks` (`block`, `dag get`, `dag put`), `cars` (`dag import`,
 //! `dag export`), `paths` (`resolve`, `files stat`), `mfs` (the other `files` commands), `names` (`key`, `name publish`, records),
-//! `network` (`swarm`, `routing`, `stats`), `about` (`id`, `version`, `config`).
+//! `network` (`swarm`, `routing`, `stats`), `about` (`id`, `version`, `config`), `bases` (`multibase`).
 
 mod about;
+mod bases;
 mod blocks;
 mod cars;
 mod files;
@@ -127,10 +128,11 @@ pub(super) async fn answer(rpc: &Rpc, node: &Node, command: &str, request: &Prox
         "refs/local" => refs::local(node, request).await,
         "pin/verify" => refs::verify(rpc, node, request).await,
         "dag/stat" => refs::stat(node, request).await,
-        "block/rm" => blocks::remove(node, request).await,
+        "block/rm" => blocks::remove(rpc, node, request).await,
         "key/list" | "key/ls" | "key/rm" | "key/rename" | "key/gen" | "key/import" | "key/sign" | "key/verify" => {
             names::key(node, command, request, body).await
         }
+        "multibase/encode" | "multibase/decode" | "multibase/transcode" => bases::convert(command, request, body).await,
         "name/publish" => names::publish(node, request).await,
         "routing/put" => names::put_record(node, request, body).await,
         "routing/get" => names::get_record(node, request).await,
@@ -263,7 +265,7 @@ async fn as_raw(request: &ProxyRequest, bytes: Chunks, media: &'static str) -> R
     Ok(answer)
 }
 
-/// A response with `length` bytes of content.
+/// A response for `length` bytes of content.
 async fn as_bytes(request: &ProxyRequest, bytes: Chunks, length: u64, media: &'static str) -> Result<Answer, Refused> {
     let mut answer = as_raw(request, bytes, media).await?;
     answer.headers_mut().insert(LENGTH, HeaderValue::from(length));

@@ -87,7 +87,7 @@ pub(super) async fn stat(node: &Node, request: &ProxyRequest) -> Result<Answer, 
 }
 
 /// The number of links in a block, and the size of its whole DAG in bytes.
-async fn sizes(node: &Node, cid: Cid) -> Result<(usize, u64), Refused> {
+pub(super) async fn sizes(node: &Node, cid: Cid) -> Result<(usize, u64), Refused> {
     let block = node.block(&cid).await?;
     let links = match cid.codec() {
         dag::DAG_PB => pb::Node::decode_for_reading(&block).map_err(|error| Refused::failed(error.to_string()))?.links,
