@@ -6,7 +6,7 @@ use crate::frame::{FrameError, read_body, read_length, write_message};
 use crate::ledger::Ledger;
 use crate::message::{BLOCK_MAX, Message, Presence, Want};
 use crate::outbox::Outbox;
-use crate::wants::{Ask, Wants};
+use crate::wants::{Ask, Wants, cancellation};
 use bytes::Bytes;
 use cid::Cid;
 use futures::StreamExt;
@@ -37,6 +37,9 @@ const TICK: Duration = Duration::from_millis(250);
 /// The timeout for opening a stream.
 const OPEN_MAX: Duration = Duration::from_secs(30);
 
+/// The pause before the second attempt to open a stream.
+const REOPEN_AFTER: Duration = Duration::from_millis(200);
+
 /// How many threads may look for blocks and read them for peers at a time. The process keeps the other threads for
 /// itself, however many peers ask.
 const READS_AT_ONCE: usize = 16;
@@ -47,6 +50,9 @@ const RECEIVE_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// A stream to a peer is closed when nothing was sent for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
+
+/// The block whose want a greeting cancels: the empty one. It is hashed, because Kubo disconnects peers that name inlined blocks.
+const GREETING: &str = "bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku";
 
 /// A two-way stream of bytes.
 pub trait Link: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -205,6 +211,16 @@ impl Bitswap {
     #[must_use]
     pub fn givers(&self) -> BTreeSet<PeerId> {
         self.state().wants.givers().iter().copied().collect()
+    }
+
+    /// Sends a peer a message without an effect. After one failure to send, Kubo asks a peer for nothing more, until it gets a
+    /// message from it (boxo's `MarkUnresponsive` and `OnMessage`).
+    pub fn greet(&self, peer: PeerId) {
+        let (mut state, cid) = (self.state(), GREETING.parse().expect("the constant is a CID"));
+        // Otherwise the want is the message.
+        if !state.waiting.contains_key(&cid) {
+            self.put(&mut state, vec![Ask { peer, entry: cancellation(cid) }]);
+        }
     }
 
     fn want(&self, cid: Cid) -> Result<(watch::Receiver<Option<Bytes>>, Caller<'_>), Busy> {
@@ -411,10 +427,22 @@ impl Bitswap {
         {
             return Ok(());
         }
-        let (mut link, version) = timeout(OPEN_MAX, self.network.open(peer)).await??;
+        let (mut link, version) = timeout(OPEN_MAX, self.open(peer)).await??;
         write_message(&mut link, message, version).await?;
         *stream = Some((link, version));
         Ok(())
+    }
+
+    /// Opens a stream. A peer can have several connections, most of all after hole punching, and the chosen one may just be
+    /// closing. So this is retried once if the peer is still connected.
+    async fn open(&self, peer: PeerId) -> io::Result<(Box<dyn Link>, Version)> {
+        match self.network.open(peer).await {
+            Err(_) if self.network.peers().contains(&peer) => {
+                tokio::time::sleep(REOPEN_AFTER).await;
+                self.network.open(peer).await
+            }
+            opened => opened,
+        }
     }
 
     /// Returns the next message to a peer. Blocks are read only now, so that waiting blocks take no memory.

@@ -291,7 +291,7 @@ impl<P: Copy + Ord> Wanted<P> {
     }
 }
 
-fn cancellation(cid: Cid) -> Entry {
+pub(crate) fn cancellation(cid: Cid) -> Entry {
     Entry { cid, priority: 0, cancel: true, want: Want::Block, send_dont_have: false }
 }
 

@@ -81,11 +81,13 @@ type Side = Compat<DuplexStream>;
 /// A network in memory. [`connect`](Self::connect) returns the streams that will be opened to a peer.
 struct Wires {
     peers: Mutex<BTreeMap<PeerId, (Version, mpsc::UnboundedSender<Side>)>>,
+    /// Whether the next attempt to open a stream fails.
+    fails_once: Mutex<bool>,
 }
 
 impl Wires {
     fn new() -> Arc<Self> {
-        Arc::new(Self { peers: Mutex::default() })
+        Arc::new(Self { peers: Mutex::default(), fails_once: Mutex::default() })
     }
 
     fn connect(&self, peer: PeerId, version: Version) -> mpsc::UnboundedReceiver<Side> {
@@ -105,7 +107,7 @@ impl Network for Wires {
     }
 
     fn open(&self, peer: PeerId) -> BoxFuture<'static, io::Result<(Box<dyn Link>, Version)>> {
-        let to = self.peers.lock().get(&peer).cloned();
+        let to = self.peers.lock().get(&peer).cloned().filter(|_| !std::mem::take(&mut *self.fails_once.lock()));
         Box::pin(async move {
             let (version, streams) = to.ok_or(io::ErrorKind::NotConnected)?;
             let (ours, theirs) = tokio::io::duplex(1 << 20);
@@ -412,4 +414,26 @@ async fn an_unfinished_message_times_out_but_an_idle_stream_does_not() {
     far.write_all(&[0x80, 0x80, 0x04, 1, 2, 3]).await.expect("taken");
 
     timeout(Duration::from_secs(700), serving).await.expect("given up").expect("no panic");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_greeting_is_a_message_that_asks_for_nothing() {
+    let peer = Peer::new();
+    let mut other = Played::at(&peer, Version::V1_2_0);
+
+    peer.bitswap.greet(other.name);
+
+    let message = other.hears().await;
+    assert!(!message.full && matches!(message.wants[..], [Entry { cancel: true, .. }]), "{message:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_is_not_lost_with_one_connection_of_a_peer() {
+    let peer = Peer::new();
+    let mut other = Played::at(&peer, Version::V1_2_0);
+    *peer.wires.fails_once.lock() = true;
+
+    peer.bitswap.greet(other.name);
+
+    assert_eq!(other.hears().await.wants.len(), 1);
 }

@@ -45,6 +45,9 @@ const LOST_FOR: Duration = Duration::from_secs(600);
 /// The most peers of this kind that are remembered.
 const LOST_MAX: usize = 64;
 
+/// How long after hole punching a peer is greeted. By then, it knows which connections were closed.
+const GREET_AFTER: Duration = Duration::from_secs(1);
+
 /// A connected peer.
 pub(super) struct Standing {
     since: Instant,
@@ -222,7 +225,7 @@ impl Driver {
                     ConnectedPoint::Listener { local_addr, .. } if endpoint.is_relayed() => local_addr,
                     direct => direct.get_remote_address(),
                 };
-                self.connected(peer_id, address.clone(), endpoint.is_dialer());
+                self.connected(peer_id, address.clone(), endpoint.is_dialer(), tasks);
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, num_established, cause, .. } => {
                 self.silences.forget(connection_id);
@@ -262,11 +265,12 @@ impl Driver {
         }
     }
 
-    fn connected(&mut self, peer: PeerId, address: Multiaddr, dialed: bool) {
+    fn connected(&mut self, peer: PeerId, address: Multiaddr, dialed: bool, tasks: &TaskScope) {
         if let Some(standing) = self.standing.get_mut(&peer) {
             if is_relayed(&standing.address) && !is_relayed(&address) {
                 tracing::debug!(%peer, %address, "now connected without a relay");
                 (standing.address, standing.dialed) = (address, dialed);
+                self.greet_later(peer, tasks);
             }
             return;
         }
@@ -276,6 +280,16 @@ impl Driver {
         self.standing.insert(peer, standing);
         lock(&self.shared.connected).insert(peer);
         self.trim(peer);
+    }
+
+    /// Hole punching tries TCP and QUIC at once. If both succeed, the library closes the later connection, on which a Kubo may
+    /// have sent its wants already. It sends them again when it is greeted.
+    fn greet_later(&self, peer: PeerId, tasks: &TaskScope) {
+        let bitswap = Arc::clone(&self.bitswap);
+        tasks.spawn_until_stopped("ipfs greeting", async move {
+            tokio::time::sleep(GREET_AFTER).await;
+            bitswap.greet(peer);
+        });
     }
 
     /// Answers those who wait for a connection to this peer. That happens when its protocols are known, so that their next
