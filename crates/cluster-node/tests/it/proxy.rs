@@ -201,6 +201,7 @@ async fn a_pin_with_a_timeout_waits_for_its_content_and_stays_in_the_pinset() {
     let late = post(&proxy, &format!("pin/add?arg={THREE}&timeout=1s"), "").await;
 
     assert_eq!(late["Message"], "context deadline exceeded");
+    assert_eq!(post(&proxy, &format!("pin/update?arg={TWO}&arg={THREE}&timeout=1s"), "").await, late);
     assert_eq!(post(&proxy, "pin/ls", "").await["Keys"][THREE]["Type"], "recursive");
     node.stop().await;
 }

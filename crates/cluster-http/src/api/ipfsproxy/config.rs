@@ -29,7 +29,7 @@ pub struct IpfsProxyConfig {
     /// CIDs as the daemon. Default `false`.
     #[serde(skip_serializing_if = "is_false")]
     pub node_import_defaults: bool,
-    /// Whether the proxy behaves like Kubo where that differs from the reference: `pin add` waits for the content, `pin ls`
+    /// Whether the proxy behaves like Kubo where that differs from the reference: new pins wait for their content, `pin ls`
     /// without a type includes indirect pins, and errors have only Kubo's text. Default `false`.
     #[serde(skip_serializing_if = "is_false")]
     pub like_kubo: bool,

@@ -130,7 +130,8 @@ async fn unpin_direct(rpc: &Rpc, path: String) -> Result<Pin, RpcError> {
     rpc.call::<Cluster::Unpin>(Target::Local, cid).await
 }
 
-pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Answer {
+/// Changes the pinset, and returns the old and the new CID. The error is the response.
+pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Result<Vec<Cid>, Box<Answer>> {
     let mut arguments = request.arguments().into_iter();
     let mut next = |name: &str| match arguments.next() {
         None => Err(request.error(StatusCode::BAD_REQUEST, format!("argument {name:?} is required"))),
@@ -139,14 +140,10 @@ pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Answer {
             request.error(StatusCode::INTERNAL_SERVER_ERROR, text)
         }),
     };
-    let (from, to) = match next("from-path").and_then(|from| Ok((from, next("to-path")?))) {
-        Ok(both) => both,
-        Err(refusal) => return refusal,
-    };
-    match exchange(proxy, request, &from, &to).await {
-        Ok(pins) => Pins::answer(request, pins),
-        Err(error) => request.error(StatusCode::INTERNAL_SERVER_ERROR, request.wording.of_update(&error.message)),
-    }
+    let (from, to) = (next("from-path")?, next("to-path")?);
+    let failed =
+        |error: RpcError| request.error(StatusCode::INTERNAL_SERVER_ERROR, request.wording.of_update(&error.message));
+    Ok(exchange(proxy, request, &from, &to).await.map_err(failed)?)
 }
 
 async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: &IpfsPath, to: &IpfsPath) -> Result<Vec<Cid>, RpcError> {

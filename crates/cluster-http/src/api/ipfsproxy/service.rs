@@ -460,7 +460,7 @@ impl Proxy {
                 request.in_path = argument;
                 let work = async move { (pins::add(&this, &request, body).await, request) };
                 match outlast::work(work).await {
-                    (Ok(cids), request) => waiting::answer(self, &request, cids).await,
+                    (Ok(cids), request) => waiting::answer(self, &request, &cids, &cids).await,
                     (Err(refusal), _) => *refusal,
                 }
             }
@@ -474,7 +474,10 @@ impl Proxy {
             }
             Command::PinUpdate(argument) => {
                 request.in_path = argument;
-                outlast::work(async move { pins::update(&this, &request).await }).await
+                match outlast::work(async move { (pins::update(&this, &request).await, request) }).await {
+                    (Ok(cids), request) => waiting::answer(self, &request, &cids, &cids[1..]).await,
+                    (Err(refusal), _) => *refusal,
+                }
             }
             Command::Add => add::add(self, request, body).await,
             Command::RepoStat => repo::stat(self, &request).await,
