@@ -190,20 +190,21 @@ fn script(kubo: &FakeKubo, request: &str, status: u16, body: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pin_with_a_timeout_waits_for_its_content_and_stays_in_the_pinset() {
-    let home = tempfile::tempdir().expect("a folder");
-    let (kubo, node, proxy) = with_daemon(&home, IpfsProxyConfig::default()).await;
-    kubo.world().missing.extend([TWO.to_owned(), THREE.to_owned()]);
+async fn a_pin_waits_for_its_content_only_like_kubo_and_stays_in_the_pinset() {
+    for like_kubo in [false, true] {
+        let home = tempfile::tempdir().expect("a folder");
+        let (kubo, node, proxy) = with_daemon(&home, IpfsProxyConfig { like_kubo, ..Default::default() }).await;
+        kubo.world().missing.insert(TWO.to_owned());
 
-    assert_eq!(post(&proxy, &format!("pin/add?arg={ONE}&timeout=1m"), "").await, json!({ "Pins": [ONE] }));
-    assert!(kubo.world().recursive.contains(ONE));
-    assert_eq!(post(&proxy, &format!("pin/add?arg={TWO}"), "").await, json!({ "Pins": [TWO] }));
-    let late = post(&proxy, &format!("pin/add?arg={THREE}&timeout=1s"), "").await;
+        let answer = post(&proxy, &format!("pin/add?arg={TWO}&timeout=3s"), "").await;
 
-    assert_eq!(late["Message"], "context deadline exceeded");
-    assert_eq!(post(&proxy, &format!("pin/update?arg={TWO}&arg={THREE}&timeout=1s"), "").await, late);
-    assert_eq!(post(&proxy, "pin/ls", "").await["Keys"][THREE]["Type"], "recursive");
-    node.stop().await;
+        match like_kubo {
+            true => assert_eq!(answer["Message"], "context deadline exceeded"),
+            false => assert_eq!(answer, json!({ "Pins": [TWO] })),
+        }
+        assert_eq!(post(&proxy, "pin/ls?type=recursive", "").await["Keys"][TWO]["Type"], "recursive");
+        node.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,5 @@
 //! The wait of `pin add` and `pin update` for the content. Kubo answers when it has the content, and the reference when the pin is in the pinset.
 
-use super::options;
 use super::pins::Pins;
 use super::service::{Answer, Proxy, ProxyRequest};
 use cluster_component::ports::sleep;
@@ -13,11 +12,10 @@ use std::time::Duration;
 const PAUSE_FIRST: Duration = Duration::from_millis(4);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Answers with `cids`. It first waits for the content of the `new` pins if the proxy behaves like Kubo, or if the
-/// client has said how long it wants to wait. The pins stay in the pinset, however the wait ends.
+/// Answers with `cids`. If the proxy behaves like Kubo, it first waits for the content of the `new` pins. The pins stay in the
+/// pinset, however the wait ends.
 pub(super) async fn answer(proxy: &Proxy, request: &ProxyRequest, cids: &[Cid], new: &[Cid]) -> Answer {
-    let has_timeout = options::timeout(&request.query).ok().flatten().is_some_and(|timeout| timeout.0 > 0);
-    if proxy.is_like_kubo || has_timeout {
+    if proxy.is_like_kubo {
         for cid in new {
             if let Err(error) = until_pinned(proxy, *cid).await {
                 return request.error(StatusCode::INTERNAL_SERVER_ERROR, request.wording.of_daemon(&error));
