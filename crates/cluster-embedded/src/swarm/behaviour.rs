@@ -2,6 +2,8 @@
 
 use super::config::{Dht, SwarmConfig};
 use super::dht::{self, Table};
+use super::gate::Gate;
+use super::lan::Lan;
 use bitswap::PROTOCOLS;
 use cluster_transport::streams;
 use libp2p::autonat::v1 as autonat;
@@ -10,6 +12,7 @@ use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::swarm::{NetworkBehaviour, StreamProtocol};
 use libp2p::{dcutr, identify, ping, relay};
 use libp2p_identity::Keypair;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The most connections to one peer. One is enough, but both peers can dial at the same time, with each transport and
@@ -38,7 +41,7 @@ pub(super) struct Behaviour {
     ping: ping::Behaviour,
     pub(super) streams: streams::Behaviour,
     pub(super) dht: Toggle<dht::Behaviour>,
-    pub(super) lan_dht: Toggle<dht::Behaviour>,
+    pub(super) lan_dht: Toggle<Lan>,
     pub(super) autonat: autonat::Behaviour,
     relay_client: relay::client::Behaviour,
     pub(super) relay: Toggle<relay::Behaviour>,
@@ -46,13 +49,18 @@ pub(super) struct Behaviour {
 }
 
 impl Behaviour {
-    pub(super) fn new(key: &Keypair, config: &SwarmConfig, relay_client: relay::client::Behaviour) -> Self {
+    pub(super) fn new(
+        key: &Keypair,
+        config: &SwarmConfig,
+        relay_client: relay::client::Behaviour,
+        gate: Arc<Gate>,
+    ) -> Self {
         let me = key.public().to_peer_id();
         let protocols = PROTOCOLS.into_iter().map(StreamProtocol::new).collect();
         let identify = identify::Config::new_with_signed_peer_record(PROTOCOL_VERSION.into(), key)
             .with_push_listen_addr_updates(true)
             .with_agent_version(concat!("ipfs-cluster-embedded/", env!("CARGO_PKG_VERSION")).into());
-        let dht = |table| (config.dht != Dht::Off).then(|| dht::behaviour(me, table)).into();
+        let dht = |table| (config.dht != Dht::Off).then(|| dht::behaviour(me, table));
         let probes = autonat::Config {
             boot_delay: PROBE_AFTER,
             retry_interval: PROBE_AGAIN,
@@ -64,8 +72,8 @@ impl Behaviour {
             identify: identify::Behaviour::new(identify),
             ping: ping::Behaviour::new(ping::Config::new().with_interval(PING_EVERY).with_timeout(PING_EVERY)),
             streams: streams::Behaviour::new(protocols),
-            dht: dht(Table::Wan),
-            lan_dht: dht(Table::Lan),
+            dht: dht(Table::Wan).into(),
+            lan_dht: dht(Table::Lan).map(|dht| Lan { dht, gate }).into(),
             autonat: autonat::Behaviour::new(me, probes),
             relay_client,
             // The library limits each relayed connection to 2 minutes and 128 KiB, as Kubo does.

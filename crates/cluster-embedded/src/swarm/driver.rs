@@ -105,7 +105,8 @@ impl Driver {
             .map_err(|error| error.to_string())?;
         let with = cluster_transport::swarm_config().with_max_negotiating_inbound_streams(NEGOTIATING_MAX);
         let gate = Arc::clone(&shared.gate);
-        let mut swarm = Swarm::new(gate.guard(transport), Behaviour::new(key, config, relay_client), me, with);
+        let behaviour = Behaviour::new(key, config, relay_client, Arc::clone(&gate));
+        let mut swarm = Swarm::new(gate.guard(transport), behaviour, me, with);
         let listened = addresses(&config.listen_multiaddresses);
         let setting = "ipfs_connector.embedded.swarm.listen_multiaddresses";
         cluster_transport::listen_where(&mut swarm, &listened, setting, gate::is_supported).await?;
@@ -340,8 +341,10 @@ impl Driver {
                 standing.listens = dht::to_note(&info.listen_addrs, &standing.address, standing.dialed);
                 standing.relays = info.protocols.contains(&relay::HOP_PROTOCOL_NAME);
                 let listens = standing.listens.clone();
-                // Public Kubos offer the local DHT too.
-                let is_local = kind(&standing.address) != Kind::Public && !self.gate.is_strict();
+                // Public Kubos offer the local DHT too, and their connections can seem to come from a private address, as
+                // behind Docker's proxy. So in the public network, a neighbour is one that this node has dialed directly.
+                let is_direct = standing.dialed && !is_relayed(&standing.address);
+                let is_local = kind(&standing.address) != Kind::Public && (is_direct || !self.gate.is_strict());
                 for table in Table::BOTH {
                     let answers = info.protocols.contains(&table.protocol()) && (table == Table::Wan || is_local);
                     self.note_in_table(table, peer_id, if answers { &listens } else { &[] });

@@ -1,9 +1,10 @@
 //! Decides which addresses are dialed. In the public network, strangers also announce private addresses, real or
 //! invented. A node that dials them connects to machines in its own neighbourhood, and may be reported for abuse.
 
-use cluster_transport::{Connections, Kind, is_named, is_quic, kind};
+use cluster_transport::{Connections, Kind, is_named, is_quic, kind, split};
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -14,6 +15,8 @@ pub(super) struct Gate {
     strict: AtomicBool,
     /// Whether the address that is dialed now comes from the operator, and not from a stranger.
     open: AtomicBool,
+    /// The addresses of the peer that is dialed now, as far as neighbours have reported them.
+    vouched: Mutex<Vec<Multiaddr>>,
 }
 
 impl Gate {
@@ -35,6 +38,11 @@ impl Gate {
         dialed
     }
 
+    /// Allows these addresses, unless they are names, until the next call.
+    pub(super) fn vouch_for(&self, addresses: &[Multiaddr]) {
+        *self.vouched.lock() = addresses.iter().map(|address| split(address).0).collect();
+    }
+
     /// Returns connections that are dialed only if this gate allows the address.
     pub(super) fn guard(self: &Arc<Self>, connections: Connections) -> Connections {
         let gate = Arc::clone(self);
@@ -44,7 +52,7 @@ impl Gate {
     fn lets(&self, address: &Multiaddr) -> bool {
         let open = self.open.load(Ordering::Relaxed) || !self.is_strict();
         // A DNS name is refused, because its owner can make it refer to a private address.
-        open || (kind(address) == Kind::Public && !is_named(address))
+        open || !is_named(address) && (kind(address) == Kind::Public || self.vouched.lock().contains(&split(address).0))
     }
 }
 
@@ -97,6 +105,11 @@ mod tests {
         gate.set_strict(true);
         assert!(!dials(near) && !dials("/ip4/127.0.0.1/tcp/1") && !dials("/dns4/localhost/tcp/1") && dials(far));
         assert!(gate.through(|| dials(near)));
+        assert!(!dials(near));
+        let named = "/dns4/localhost/tcp/1";
+        gate.vouch_for(&[near, named].map(|text| text.parse().expect(text)));
+        assert!(dials(near) && !dials(named) && !dials("/ip4/10.0.0.1/tcp/2"));
+        gate.vouch_for(&[]);
         assert!(!dials(near));
     }
 }

@@ -9,6 +9,7 @@ mod config;
 mod dht;
 mod driver;
 mod gate;
+mod lan;
 mod origins;
 mod pace;
 mod provide;

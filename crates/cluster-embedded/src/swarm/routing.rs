@@ -18,7 +18,7 @@ impl Driver {
     pub(super) fn table(&mut self, table: Table) -> Option<&mut dht::Behaviour> {
         match table {
             Table::Wan => self.swarm.behaviour_mut().dht.as_mut(),
-            Table::Lan => self.swarm.behaviour_mut().lan_dht.as_mut(),
+            Table::Lan => self.swarm.behaviour_mut().lan_dht.as_mut().map(|lan| &mut lan.dht),
         }
     }
 

@@ -429,6 +429,26 @@ async fn nodes_without_public_addresses_find_providers_in_the_local_dht() {
     }
 }
 
+/// The public node reaches the holder only at a private address, which it has from its neighbour.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_public_node_finds_providers_in_the_local_dht_too() {
+    let hub = Member::start(open_to_others()).await;
+    let peers = vec![hub.address().await.to_string()];
+    let knowing = || SwarmConfig { peers: peers.clone(), dht: Dht::Client, ..open_to_others() };
+    let announce_multiaddresses = vec!["/ip4/192.0.2.1/tcp/4001".to_owned()];
+    let (holder, public) =
+        (Member::start(knowing()).await, Member::start(SwarmConfig { announce_multiaddresses, ..knowing() }).await);
+    let (root, blocks) = file(&bytes(37, 1_000));
+    put(&holder.made.node, &blocks).await;
+    holder.pin(&recursive(root)).await.expect("all blocks are stored");
+
+    public.pin(&recursive(root)).await.expect("found and fetched");
+
+    for member in [public, holder, hub] {
+        member.stop().await;
+    }
+}
+
 /// The hub dials nobody, so it knows the other node only from a connection that came from that node's own port.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_announces_content_to_peers_that_have_dialed_it() {
