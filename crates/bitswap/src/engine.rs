@@ -100,6 +100,8 @@ pub struct Bitswap {
     reads: Semaphore,
     /// Notified when an outbox has something to send, but no task that sends it.
     due: Notify,
+    /// Notified when this node or a peer wants something. Without that, there are no ticks.
+    wanted: Notify,
     began: Instant,
 }
 
@@ -155,6 +157,7 @@ impl Bitswap {
             state: Mutex::default(),
             reads: Semaphore::new(READS_AT_ONCE),
             due: Notify::new(),
+            wanted: Notify::new(),
             began: Instant::now(),
         }
     }
@@ -245,6 +248,7 @@ impl Bitswap {
 
     /// Puts messages to peers into their outboxes, from where they are sent.
     fn put(&self, state: &mut State, asks: Vec<Ask<PeerId>>) {
+        self.wanted.notify_one();
         for Ask { peer, entry } in asks {
             let outbox = state.outboxes.entry(peer).or_default();
             outbox.put(entry);
@@ -295,6 +299,7 @@ impl Bitswap {
         }
         self.put(&mut state, asks);
         if message.full || !message.wants.is_empty() {
+            self.wanted.notify_one();
             let outbox = state.outboxes.entry(peer).or_default();
             outbox.ledger.take(&message, |cid| sizes.get(cid).copied());
             if outbox.is_due() {
@@ -330,7 +335,16 @@ impl Bitswap {
         loop {
             ticks.tick().await;
             self.tick().await;
+            if self.is_idle() {
+                self.wanted.notified().await;
+                ticks.reset();
+            }
         }
+    }
+
+    fn is_idle(&self) -> bool {
+        let state = self.state();
+        state.wants.is_empty() && state.outboxes.is_empty()
     }
 
     async fn keep_sending(self: &Arc<Self>) {
