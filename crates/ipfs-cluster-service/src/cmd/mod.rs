@@ -51,6 +51,9 @@ pub(crate) fn run(cli: Cli, command: Command) -> Result<(), Failure> {
     }
 }
 
+/// The folder of a peer, in the home folder.
+const DEFAULT_FOLDER: &str = ".ipfs-cluster";
+
 /// The given folder, or `~/.ipfs-cluster`. In a file for containers, an unset variable results in an empty text.
 fn folder(given: Option<OsString>) -> Result<Folder, Failure> {
     let path = match given.filter(|path| !path.is_empty()) {
@@ -58,7 +61,7 @@ fn folder(given: Option<OsString>) -> Result<Folder, Failure> {
         None => {
             let home = std::env::home_dir().filter(|home| !home.as_os_str().is_empty());
             let text = "no home folder found: set --config FOLDER or IPFS_CLUSTER_PATH";
-            home.ok_or_else(|| Failure::new("finding the configuration folder", text))?.join(".ipfs-cluster")
+            home.ok_or_else(|| Failure::new("finding the configuration folder", text))?.join(DEFAULT_FOLDER)
         }
     };
     let absolute = std::path::absolute(&path).map_err(|e| Failure::new("finding the configuration folder", e))?;

@@ -6,6 +6,7 @@ use cluster_node::folder::Folder;
 use cluster_node::node::Node;
 use cluster_types::Multiaddr;
 use std::net::{IpAddr, UdpSocket};
+use std::path::Path;
 
 /// The parts of the message that are known before the start.
 pub(super) struct Welcome {
@@ -18,6 +19,8 @@ pub(super) struct Welcome {
     uses_raft: bool,
     has_secret: bool,
     joins: bool,
+    /// The flag that other commands need for this peer, with a space before it. Empty for the default folder.
+    folder_flag: String,
 }
 
 impl Welcome {
@@ -37,6 +40,7 @@ impl Welcome {
             uses_raft: configuration.raft.is_some(),
             has_secret: configuration.cluster.secret.bytes().is_some(),
             joins: member.is_some(),
+            folder_flag: folder_flag(folder.path(), std::env::home_dir().as_deref()),
         }
     }
 
@@ -85,12 +89,22 @@ impl Welcome {
         let command = format!("ipfs-cluster-service up --join {address}/p2p/{}{consensus}", node.id());
         match self.has_secret {
             true => format!(
-                "\nTo add a machine, run this there. It asks for the secret, which `ipfs-cluster-service config secret` \
-                 prints here:\n\n  {command}\n"
+                "\nTo add a machine, run this there. It asks for the secret, which `ipfs-cluster-service{} config secret` \
+                 prints here:\n\n  {command}\n",
+                self.folder_flag
             ),
             false => format!("\nTo add a machine, run this there:\n\n  {command} --no-secret\n"),
         }
     }
+}
+
+fn folder_flag(folder: &Path, home: Option<&Path>) -> String {
+    if home.is_some_and(|home| home.join(super::DEFAULT_FOLDER) == folder) {
+        return String::new();
+    }
+    let path = folder.display().to_string();
+    let is_plain = path.chars().all(|character| character.is_alphanumeric() || "/._-".contains(character));
+    if is_plain { format!(" --config {path}") } else { format!(" --config '{}'", path.replace('\'', r"'\''")) }
 }
 
 /// Aligns pairs of texts in two columns.
@@ -158,5 +172,13 @@ mod tests {
         assert_eq!(reachable(&addresses[..4], None).as_deref(), Some(texts[2]));
         assert_eq!(reachable(&addresses, None).as_deref(), Some(texts[4]));
         assert_eq!(reachable(&addresses[..2], route), None);
+    }
+
+    /// Without the flag, the command prints the secret of another peer.
+    #[test]
+    fn commands_name_a_folder_that_is_not_the_default() {
+        let flag = |folder: &str| folder_flag(Path::new(folder), Some(Path::new("/home/ada")));
+
+        assert_eq!(["/home/ada/.ipfs-cluster", "/srv/raft", "/a b"].map(flag), ["", " --config /srv/raft", " --config '/a b'"]);
     }
 }
