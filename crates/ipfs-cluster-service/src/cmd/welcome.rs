@@ -179,6 +179,9 @@ mod tests {
     fn commands_name_a_folder_that_is_not_the_default() {
         let flag = |folder: &str| folder_flag(Path::new(folder), Some(Path::new("/home/ada")));
 
-        assert_eq!(["/home/ada/.ipfs-cluster", "/srv/raft", "/a b"].map(flag), ["", " --config /srv/raft", " --config '/a b'"]);
+        assert_eq!(
+            ["/home/ada/.ipfs-cluster", "/srv/raft", "/a b"].map(flag),
+            ["", " --config /srv/raft", " --config '/a b'"]
+        );
     }
 }
