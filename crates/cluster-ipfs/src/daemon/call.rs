@@ -15,7 +15,7 @@ use http::{HeaderValue, Method, Request, Response, Uri, Version};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Empty};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::client::legacy::connect::{Connected, Connection, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde::Deserialize;
 use std::future::Future;
@@ -140,6 +140,7 @@ impl Daemon {
             .header(HOST, &self.address.host)
             // The daemon reports late errors in trailers after the body, but only to clients that accept trailers.
             .header(TE, HeaderValue::from_static("trailers"));
+        let has_body = content_type.is_some();
         if let Some(content_type) = content_type {
             request = request.header(CONTENT_TYPE, content_type);
         }
@@ -147,14 +148,22 @@ impl Daemon {
             request = request.header(AUTHORIZATION, credentials);
         }
         let asked = Asked::new(Arc::clone(&self.metrics), Arc::clone(&self.clock));
-        let request = request.body(asked.sending(body)).map_err(invalid)?;
+        let mut request = request.body(asked.sending(body)).map_err(invalid)?;
+        let connection = has_body.then(|| capture_connection(&mut request));
         let response = self.client.request(request).await.map_err(|error| {
             self.failures.fetch_add(1, Ordering::Relaxed);
             ConnectorError::Unavailable(format!("{}: {}", self.shown(path), root_cause(&error)))
         })?;
         self.failures.store(0, Ordering::Relaxed);
         let response = asked.answered(response);
-        if response.status().is_success() { Ok(response) } else { Err(refusal(path, response).await) }
+        if response.status().is_success() {
+            return Ok(response);
+        }
+        // A server that refuses a request without reading its body may close the connection unannounced. The pool must not reuse it.
+        if let Some(connection) = connection {
+            connection.connection_metadata().iter().for_each(Connected::poison);
+        }
+        Err(refusal(path, response).await)
     }
 }
 
