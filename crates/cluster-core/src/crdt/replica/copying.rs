@@ -1,6 +1,7 @@
 //! Fills a new generation. The coordinator opens it, and from then on the earlier ones do not grow. Each member surveys them. When
 //! all have the same cut, the coordinator copies the pins that these generations have added, and seals the new one.
 
+use super::forgetting::HIDDEN;
 use super::history::CUTS_MAX;
 use super::pages::{self, PAGE_BYTES, StoredElement};
 use super::{Pending, Step};
@@ -89,7 +90,10 @@ impl Step<'_> {
         for element in page {
             copying.key.clone_from(&element.key);
             self.replica.history.pins_done += 1;
+            let hidden = self.hidden_in(&element)?;
             let Some((priority, copy)) = self.copy_of(element)? else { continue };
+            let hidden = hidden.filter(|value| *value != copy.value);
+            deltas.extend(hidden.map(|value| (HIDDEN, vec![Element { value, ..copy.clone() }])));
             // A hidden value can be far larger than the one in the page.
             if priority == WEAK && bytes + copy.encoded_len() <= 2 * PAGE_BYTES {
                 bytes += copy.encoded_len();
@@ -111,6 +115,18 @@ impl Step<'_> {
         }
         self.replica.history.copying = Some(copying);
         Ok(())
+    }
+
+    /// The value of a late addition that has lost against another one. It gets a copy of its own: a peer that is still absent may
+    /// have removed the other one, and the pin must outlive that.
+    fn hidden_in(&mut self, StoredElement { text, row, .. }: &StoredElement) -> Result<Option<Vec<u8>>, StoreError> {
+        let (old, _) = split_at_generation(&row.adders, self.replica.history.durable.generation);
+        for adder in old.iter().filter(|adder| row.adders.len() > 1 && !has_role(**adder, Role::Change)) {
+            if let Some((HIDDEN, value)) = self.merge.best_of(&[*adder], text)? {
+                return Ok(Some(value));
+            }
+        }
+        Ok(None)
     }
 
     /// The copy that stands for the additions of an element in earlier generations, and its height.

@@ -24,7 +24,7 @@ use cluster_types::store::{StoreError, Table};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The height of a late addition that must lose against any other one, even a copy.
-const HIDDEN: u64 = 0;
+pub(super) const HIDDEN: u64 = 0;
 
 /// A walk through the nodes below a seal, to find those that are missing.
 #[derive(Debug, Clone, PartialEq, Eq)]

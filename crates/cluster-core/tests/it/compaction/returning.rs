@@ -49,9 +49,10 @@ impl Peer {
     }
 
     fn compact_alone(&mut self) {
-        while self.1.progress().floor == 0 || self.1.is_compacting() {
+        let before = self.1.progress().floor;
+        while self.1.progress().floor == before || self.1.is_compacting() {
             let progress = self.1.progress();
-            let lead = if progress.generation == 0 { Lead::Opening } else { Lead::Continuing };
+            let lead = if progress.generation == before { Lead::Opening } else { Lead::Continuing };
             let decision =
                 Decision { is_free: true, is_settled: true, lead, agreed: progress.cut, ..Decision::default() };
             self.step(Event::Decided(decision));
@@ -79,4 +80,26 @@ fn of_two_missed_changes_the_later_wins_whoever_repeats_them() {
     cluster.hear(&earlier);
 
     assert_eq!([cluster.value("a"), cluster.value("b")], [Some("third".into()), Some("19".into())]);
+}
+
+#[test]
+fn a_missed_addition_that_has_lost_outlives_a_missed_removal_of_the_winner() {
+    let [mut cluster, mut adding, mut removing] = [1, 2, 3].map(Peer::new);
+    cluster.pin("a", "first");
+    removing.hear(&cluster);
+    removing.step(Event::Local(vec![LocalChange::Remove(cid_of(b"a"))]));
+    adding.pin("a", "second");
+    cluster.compact_alone();
+    adding.hear(&cluster);
+    cluster.hear(&adding);
+    assert_eq!(cluster.value("a"), Some("first".into()));
+    for round in 0..2 {
+        (0..9).for_each(|number| cluster.pin("b", &format!("{round} {number}")));
+        cluster.compact_alone();
+    }
+
+    removing.hear(&cluster);
+    cluster.hear(&removing);
+
+    assert_eq!(cluster.value("a"), Some("second".into()));
 }
