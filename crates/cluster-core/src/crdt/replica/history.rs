@@ -5,7 +5,7 @@
 //! ```
 
 use super::copying::{Copying, Survey};
-use super::forgetting::{Check, Forgetting};
+use super::forgetting::{Check, Forgetting, HIDDEN};
 use super::pages::{self, PAGE_ROWS};
 use super::{Replica, Step, for_each};
 use crate::crdt::delta::{Delta, cid_of};
@@ -123,9 +123,12 @@ enum Work {
 }
 
 /// The entries of a node: itself, its additions and its removals. Each takes about the same space. A node with copies does not
-/// count itself, so that a compaction never makes the next one due.
+/// count itself, and hidden copies do not count at all, so that a compaction never makes the next one due.
 pub(super) fn entries(delta: &Delta) -> u64 {
     let is_copy = matches!(delta.stamp, Some(Stamp { purpose: Purpose::Copy(_), .. }));
+    if is_copy && delta.priority == HIDDEN {
+        return 0;
+    }
     (usize::from(!is_copy) + delta.elements.len() + delta.tombstones.len()) as u64
 }
 

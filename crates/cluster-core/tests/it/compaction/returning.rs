@@ -98,6 +98,8 @@ fn a_missed_addition_that_has_lost_outlives_a_missed_removal_of_the_winner() {
         cluster.compact_alone();
     }
 
+    assert!(cluster.1.progress().entries < 5, "two pins, and the nodes that open and seal: {:?}", cluster.1.progress());
+
     removing.hear(&cluster);
     cluster.hear(&removing);
 
