@@ -60,11 +60,11 @@ pub(crate) fn install() -> Result<Clients> {
             continue;
         }
         // An unfinished earlier installation is useless.
-        let _not_there = std::fs::remove_dir_all(&place);
+        let _missing = std::fs::remove_dir_all(&place);
         match install(&place) {
             Ok(()) => std::fs::write(&done, wanted)?,
             Err(error) => {
-                let _not_there = std::fs::remove_dir_all(&place);
+                let _missing = std::fs::remove_dir_all(&place);
                 left_out.push(format!("clients in {name}, which could not be installed ({error:#})"));
             }
         }

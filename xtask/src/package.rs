@@ -29,7 +29,7 @@ pub(crate) fn package(args: impl Iterator<Item = String>) -> Result<()> {
 
 /// Writes both packages to `out`. Without `dpkg-deb`, only the tarball.
 pub(crate) fn write_packages(programs: &Path, out: &Path) -> Result<()> {
-    let _not_there = fs::remove_dir_all(out);
+    let _missing = fs::remove_dir_all(out);
     fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
     let (stage, name) =
         (tempfile::tempdir_in(out)?, format!("ipfs-cluster-{RELEASE}-linux-{}", std::env::consts::ARCH));

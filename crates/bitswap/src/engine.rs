@@ -40,7 +40,7 @@ const OPEN_MAX: Duration = Duration::from_secs(30);
 /// The pause before the second attempt to open a stream.
 const REOPEN_AFTER: Duration = Duration::from_millis(200);
 
-/// How many threads may look for blocks and read them for peers at a time. The process keeps the other threads for
+/// How many threads can look for blocks and read them for peers at a time. The process keeps the other threads for
 /// itself, however many peers ask.
 const READS_AT_ONCE: usize = 16;
 
@@ -505,7 +505,7 @@ impl Bitswap {
         tokio::task::spawn_blocking(work).await.unwrap_or_default()
     }
 
-    /// Whether the task that sends to this peer may end, because there is nothing to send.
+    /// Whether the task that sends to this peer can end, because there is nothing to send.
     fn rests(&self, peer: PeerId) -> bool {
         let mut state = self.state();
         let Some(outbox) = state.outboxes.get_mut(&peer) else { return true };
@@ -527,7 +527,7 @@ impl Bitswap {
     }
 }
 
-/// Reads the next message of a stream. It may take any time to begin, but must then arrive within [`RECEIVE_MAX`].
+/// Reads the next message of a stream. It can take any time to begin, but must then arrive within [`RECEIVE_MAX`].
 async fn next_message(stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<Message>, FrameError> {
     let Some(length) = read_length(stream).await? else { return Ok(None) };
     let late = |_| FrameError::Io(io::ErrorKind::TimedOut.into());

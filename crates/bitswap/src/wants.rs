@@ -369,7 +369,7 @@ mod tests {
         assert_eq!(told(&mut asks), [(3, 'b')]);
         assert!(wants.block(2, &awaited, NOW, &mut asks));
 
-        // A peer that sent blocks before goes away.
+        // A peer that sent blocks before disconnects.
         asks.clear();
         let gone = cid("gone");
         wants.want(gone, PATIENCE, &mut asks);

@@ -1,4 +1,4 @@
-//! Accepts arguments in the form that users of the reference know: any name may have one dash or two, and flags may
+//! Accepts arguments in the form that users of the reference know: any name can have one dash or two, and flags can
 //! have the value `=true` or `=false`.
 
 use clap::Command;

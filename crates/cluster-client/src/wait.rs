@@ -81,7 +81,7 @@ impl Client {
         self.watch_until(wait, |_| {}).await
     }
 
-    /// As [`wait_for`](Self::wait_for), but calls `seen` with each answer. *Cancel safety:* may be dropped at any time.
+    /// As [`wait_for`](Self::wait_for), but calls `seen` with each answer. *Cancel safety:* can be dropped at any time.
     ///
     /// # Errors
     /// When the pin failed at a peer, or when a request failed.

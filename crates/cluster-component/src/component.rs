@@ -434,7 +434,7 @@ pub struct DirectorySharding {
 /// Adds content: makes a DAG of it, stores the blocks at the peers that it is allocated to, and pins it.
 #[async_trait]
 pub trait Adder: Send + Sync + 'static {
-    /// Waits until one more add may begin. Call it before reading any of the content.
+    /// Waits until one more add can begin. Call it before reading any of the content.
     ///
     /// # Errors
     /// When no slot became free in time: retry later.

@@ -25,7 +25,7 @@ pub trait Clock: Send + Sync + 'static {
     /// The present time.
     fn now(&self) -> Time;
 
-    /// Waits until the monotonic time is `at`. *Cancel safety:* it may be dropped at any time.
+    /// Waits until the monotonic time is `at`. *Cancel safety:* it can be dropped at any time.
     async fn sleep_until(&self, at: Duration);
 }
 

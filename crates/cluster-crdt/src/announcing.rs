@@ -58,7 +58,7 @@ impl Announcements {
     }
 
     /// Announces heads as they are added.
-    pub(crate) async fn tell(self: Arc<Self>, pubsub: Arc<dyn PubSub>, topic: Topic, clock: Arc<dyn Clock>) {
+    pub(crate) async fn keep_publishing(self: Arc<Self>, pubsub: Arc<dyn PubSub>, topic: Topic, clock: Arc<dyn Clock>) {
         let mut last = Vec::new();
         loop {
             let span = (!last.is_empty()).then_some(ONCE_MORE);
@@ -127,8 +127,9 @@ mod tests {
             let (announcements, clock) = (Arc::new(Announcements::default()), Arc::new(ManualClock::default()));
             let (note, said) = unbounded_channel();
             let clocked = Arc::clone(&clock) as Arc<dyn Clock>;
-            let telling = Arc::clone(&announcements).tell(Arc::new(Slow(note)), Topic("t".into()), clocked);
-            Self { announcements, clock, said, _task: tokio::spawn(telling) }
+            let publishing =
+                Arc::clone(&announcements).keep_publishing(Arc::new(Slow(note)), Topic("t".into()), clocked);
+            Self { announcements, clock, said, _task: tokio::spawn(publishing) }
         }
 
         /// Returns the next heads that are announced, and answers the announcement with this result.

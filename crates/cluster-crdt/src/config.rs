@@ -50,7 +50,7 @@ pub struct Batching {
     pub max_batch_size: i64,
     /// A batch is committed when it reaches this age. 0: no batching. Default `0s`.
     pub max_batch_age: GoDuration,
-    /// The most changes that may wait to be written. Default 50000.
+    /// The most changes that can wait to be written. Default 50000.
     #[serde(skip_serializing_if = "is_default_queue")]
     pub max_queue_size: i64,
 }

@@ -31,11 +31,11 @@ use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 
-/// How many changes a subscriber may be behind. A slower one gets a `Resync` instead of the changes that it missed. The
+/// How many changes a subscriber can be behind. A slower one gets a `Resync` instead of the changes that it missed. The
 /// memory for all of them is allocated at once, about 150 bytes each.
 const CHANGES_BEHIND_MAX: usize = 4_096;
 
-/// The most orders that may wait for the writer, whatever the configuration says.
+/// The most orders that can wait for the writer, whatever the configuration says.
 const QUEUE_MAX: usize = 1_000_000;
 
 /// How long a stopping peer keeps serving its last changes.
@@ -174,13 +174,13 @@ impl CrdtConsensus {
             loop {
                 // `None`: the interval is over.
                 let _either_way = in_time(&*clock, interval, greeted.notified()).await;
-                notes.tell(&*pubsub, &topic).await;
+                notes.publish(&*pubsub, &topic).await;
             }
         });
     }
 
     async fn publish_notes(&self) {
-        self.notes.tell(&*self.parts.pubsub, &self.notes_topic()).await;
+        self.notes.publish(&*self.parts.pubsub, &self.notes_topic()).await;
     }
 
     /// Starts the tasks that announce heads again and look for missing blocks, each at its own interval.
@@ -261,8 +261,8 @@ impl CrdtConsensus {
                 }
             }
         });
-        let telling = announcements.tell(pubsub, self.topic(), Arc::clone(&self.parts.clock));
-        tasks.spawn_until_stopped("crdt-announce", telling);
+        let publishing = announcements.keep_publishing(pubsub, self.topic(), Arc::clone(&self.parts.clock));
+        tasks.spawn_until_stopped("crdt-announce", publishing);
         let (clock, blocks) = (Arc::clone(&self.parts.clock), ReplicaBlocks(Arc::clone(&self.parts.store)));
         let fetching = Fetching { exchange, clock, orders: orders.clone(), blocks };
         tasks.spawn_until_stopped("crdt-fetch", fetching.run(wants));
@@ -346,7 +346,7 @@ impl Component for CrdtConsensus {
     }
 
     /// Changes that were requested before this are written and acknowledged, and the other members get some time to fetch
-    /// them: this peer may never come back. Later ones are refused.
+    /// them: this peer may never start again. Later ones are refused.
     async fn shutdown(&self) {
         let running = self.running.lock().take();
         let Some(running) = running else { return };

@@ -124,11 +124,11 @@ impl Fetching {
         match self.exchange.get_below(cid, &below).await {
             Ok(blocks) => {
                 let blocks = blocks.into_iter().map(|block| (block.cid, block.data)).collect();
-                self.tell(Event::Blocks(blocks)).await;
+                self.report(Event::Blocks(blocks)).await;
                 Ok(())
             }
             Err(_) if want.tries >= TRIES_MAX => {
-                self.tell(Event::Missing(*cid)).await;
+                self.report(Event::Missing(*cid)).await;
                 Ok(())
             }
             Err(error) => {
@@ -138,7 +138,7 @@ impl Fetching {
         }
     }
 
-    async fn tell(&self, event: Event) {
+    async fn report(&self, event: Event) {
         let mut order = Order::Event(event);
         // If the queue is full, local work goes first.
         while let Err(TrySendError::Full(back)) = self.orders.try_send(order) {

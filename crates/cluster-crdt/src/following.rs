@@ -12,7 +12,7 @@ use std::time::Duration;
 const HEADS_MAX: usize = 1_024;
 
 /// How often the progress is logged while this peer is behind.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// The announced heads that are not completely here yet.
 pub(crate) struct Following {
@@ -49,7 +49,7 @@ impl Following {
                 self.heads.entry(*head).or_insert(now);
             }
         }
-        self.tell();
+        self.update_metric();
         if is_first && !self.heads.is_empty() {
             self.received();
         }
@@ -77,7 +77,7 @@ impl Following {
             }
             missing
         });
-        self.tell();
+        self.update_metric();
     }
 
     /// Logs the progress for the operator: always the first time that this peer has caught up, and later if it takes
@@ -92,7 +92,7 @@ impl Following {
         };
         let (last, had) = self.told.unwrap_or((*since, 0));
         let now = self.clock.now().mono;
-        if now >= last + TELL_EVERY && had != pins {
+        if now >= last + LOG_EVERY && had != pins {
             self.told = Some((now, pins));
             tracing::info!(pins, "syncing the pinset from the other peers");
         }
@@ -101,10 +101,10 @@ impl Following {
     /// Call this when no peer has this head: it is no longer measured.
     pub(crate) fn forget(&mut self, head: &Cid) {
         self.heads.remove(head);
-        self.tell();
+        self.update_metric();
     }
 
-    fn tell(&self) {
+    fn update_metric(&self) {
         self.metrics.follows_since(self.heads.values().min().copied());
     }
 }

@@ -152,7 +152,7 @@ impl Notes {
     }
 
     /// Publishes all notes, if there are any. A peer that misses them gets them the next time.
-    pub(crate) async fn tell(&self, pubsub: &dyn PubSub, topic: &Topic) {
+    pub(crate) async fn publish(&self, pubsub: &dyn PubSub, topic: &Topic) {
         let message = encode(self.notes().iter());
         if message.is_empty() {
             return;
@@ -246,13 +246,17 @@ mod tests {
 
         let (me, nobody) = (PeerId::random(), |_: &Notes, _: &Notes| {});
         let removes = |other: &Notes, _: &Notes| other.set(me, true, at(1)).expect("noted");
-        let tells = |other: &Notes, mine: &Notes| {
+        let notifies = |other: &Notes, mine: &Notes| {
             removes(other, mine);
             mine.hear(&encode(other.notes().iter())).expect("heard");
         };
-        let cases: [(Happens, Happens, bool); 4] =
-            [(&nobody, &nobody, true), (&tells, &nobody, false), (&nobody, &removes, false), (&nobody, &tells, false)];
-        for (number, (before, since, comes_back)) in cases.into_iter().enumerate() {
+        let cases: [(Happens, Happens, bool); 4] = [
+            (&nobody, &nobody, true),
+            (&notifies, &nobody, false),
+            (&nobody, &removes, false),
+            (&nobody, &notifies, false),
+        ];
+        for (number, (before, since, rejoins)) in cases.into_iter().enumerate() {
             let ((mine, store), (other, _)) = (notes(), notes());
             mine.come_back(me).expect("the first start");
             before(&other, &mine);
@@ -268,7 +272,7 @@ mod tests {
             other.hear(&encode(mine.notes().iter())).expect("heard");
             mine.hear(&said).expect("heard");
 
-            assert_eq!((mine.is_removed(&me), other.is_removed(&me)), (!comes_back, !comes_back), "case {number}");
+            assert_eq!((mine.is_removed(&me), other.is_removed(&me)), (!rejoins, !rejoins), "case {number}");
         }
     }
 
@@ -276,10 +280,10 @@ mod tests {
     #[test]
     fn a_peer_that_left_with_an_earlier_version_rejoins_once() {
         let ((notes, _), me) = (notes(), PeerId::random());
-        for (number, comes_back) in [(10, true), (20, false)] {
+        for (number, rejoins) in [(10, true), (20, false)] {
             notes.set(me, true, at(number)).expect("noted");
             notes.come_back(me).expect("noted");
-            assert_eq!(notes.is_removed(&me), !comes_back);
+            assert_eq!(notes.is_removed(&me), !rejoins);
         }
     }
 

@@ -123,9 +123,9 @@ pub(crate) struct Writer {
     /// Measures how far this peer is behind the others.
     following: Following,
     /// Limits the log lines about heads that nobody has.
-    tells_of_missing: Rarely,
+    missing_log: Rarely,
     /// Limits the log lines about invalid blocks.
-    tells_of_refused: Rarely,
+    refused_log: Rarely,
     /// Whether the store is marked dirty: blocks may be missing below the heads. The mark is removed once none is
     /// missing.
     dirty: bool,
@@ -172,8 +172,8 @@ impl Writer {
             retry_wait: RETRY_MIN,
             following: Following::new(metrics, Arc::clone(&clock)),
             clock,
-            tells_of_missing: Rarely::default(),
-            tells_of_refused: Rarely::default(),
+            missing_log: Rarely::default(),
+            refused_log: Rarely::default(),
         };
         writer.sign();
         Ok(writer)
@@ -410,7 +410,7 @@ impl Writer {
                     self.following.received();
                 }
                 if let Some(head) = missing.filter(|cid| !self.replica.wants(cid)) {
-                    if self.tells_of_missing.may_log() {
+                    if self.missing_log.may_log() {
                         tracing::warn!(%head, "giving up on an announced head that no peer provides");
                     }
                     self.following.forget(&head);
@@ -508,7 +508,7 @@ impl Writer {
                     let known = self.replica.heads().keys().copied().collect();
                     let _peer_is_alone = self.outbound.fetch.send(Want::new(wanted, known));
                 }
-                Effect::Refused(cid, reason) if self.tells_of_refused.may_log() => {
+                Effect::Refused(cid, reason) if self.refused_log.may_log() => {
                     tracing::warn!(%cid, reason, "ignoring an invalid pinset block");
                 }
                 Effect::Compacted => self.compacting.note_end(self.replica.progress().entries),

@@ -164,7 +164,7 @@ impl LocalBlocks for OwnBlocks {
     }
 }
 
-/// Returns how much space the blocks may take.
+/// Returns how much space the blocks can take.
 pub(crate) fn limits(config: &EmbeddedConfig) -> Limits {
     Limits {
         most: Size::parse(&config.storage_max).unwrap_or(Limits::NONE.most),
@@ -338,11 +338,11 @@ impl IpfsConnector for Embedded {
 }
 
 /// Called with each root. An error from it stops the listing.
-type Tell<'a> = &'a mut dyn FnMut(Root) -> Result<(), BlockError>;
+type OnRoot<'a> = &'a mut dyn FnMut(Root) -> Result<(), BlockError>;
 
 impl Node {
     /// Lists everything that must stay: the pins, what this peer should pin, and the mutable file system.
-    pub(crate) fn roots(&self, root: Tell<'_>) -> Result<(), BlockError> {
+    pub(crate) fn roots(&self, root: OnRoot<'_>) -> Result<(), BlockError> {
         listing::each_pin(&self.pins, &mut |held| match held.status {
             IpfsPinStatus::Direct => root(Root::Single(*held.cid)),
             _ => root(Root::Pinned(*held.cid, held.depth)),
@@ -353,7 +353,7 @@ impl Node {
 }
 
 impl Wanted {
-    fn roots(&self, root: Tell<'_>) -> Result<(), BlockError> {
+    fn roots(&self, root: OnRoot<'_>) -> Result<(), BlockError> {
         let mut after = None;
         loop {
             let unreadable = |e| StoreError::Io(format!("cannot read the pinset, so nothing was removed: {e}"));

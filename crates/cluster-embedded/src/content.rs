@@ -20,7 +20,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// After this many bytes, no more is read from the disk until the reader has taken them. One block may exceed the
+/// After this many bytes, no more is read from the disk until the reader has taken them. One block can exceed the
 /// limit.
 const READ: usize = 512 << 10;
 

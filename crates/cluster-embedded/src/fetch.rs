@@ -14,7 +14,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of blocks that are visited between two progress reports. This runs on a thread that may block on the
+/// The number of blocks that are visited between two progress reports. This runs on a thread that can block on the
 /// disk.
 const STEP_BLOCKS: usize = 2_048;
 

@@ -15,7 +15,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// How many pages may wait for the reader.
+/// How many pages can wait for the reader.
 const PAGES_AHEAD: usize = 2;
 
 /// The number of pins that are read at a time.
@@ -69,14 +69,14 @@ fn visit(node: &Node, walk: &mut Walk, cid: &cid::Cid) -> Result<bool, Connector
     Ok(true)
 }
 
-/// Calls `tell` for every pin. An error from it stops the listing.
-pub(crate) fn each_pin(pins: &Pins, tell: &mut dyn FnMut(Held) -> Result<(), BlockError>) -> Result<(), BlockError> {
+/// Calls `report` for every pin. An error from it stops the listing.
+pub(crate) fn each_pin(pins: &Pins, report: &mut dyn FnMut(Held) -> Result<(), BlockError>) -> Result<(), BlockError> {
     let mut after = None;
     loop {
         let page = pins.page(after.as_ref(), ROOTS)?;
         let last = page.len() < ROOTS;
         after = page.last().map(|pin| pin.cid);
-        page.into_iter().try_for_each(&mut *tell)?;
+        page.into_iter().try_for_each(&mut *report)?;
         if last {
             return Ok(());
         }
@@ -88,15 +88,15 @@ type Pages = mpsc::Sender<Result<Vec<IpfsPin>, ConnectorError>>;
 /// Sends pages until everything is listed, or nobody reads them any more.
 fn list_pins(node: &Node, kinds: &[IpfsPinStatus], pages: &Pages) -> Result<(), ConnectorError> {
     let mut page = Vec::new();
-    let mut tell = |pin: IpfsPin| {
+    let mut report = |pin: IpfsPin| {
         page.push(pin);
         let full = page.len() == PAGE_MAX;
         !full || pages.blocking_send(Ok(std::mem::take(&mut page))).is_ok()
     };
     for kind in kinds {
         let goes_on = match kind {
-            IpfsPinStatus::Indirect => list_indirect(node, &mut tell)?,
-            kind => list_roots(node, *kind, &mut tell)?,
+            IpfsPinStatus::Indirect => list_indirect(node, &mut report)?,
+            kind => list_roots(node, *kind, &mut report)?,
         };
         if !goes_on {
             return Ok(());
@@ -108,14 +108,18 @@ fn list_pins(node: &Node, kinds: &[IpfsPinStatus], pages: &Pages) -> Result<(), 
     Ok(())
 }
 
-fn list_roots(node: &Node, kind: IpfsPinStatus, tell: &mut dyn FnMut(IpfsPin) -> bool) -> Result<bool, ConnectorError> {
+fn list_roots(
+    node: &Node,
+    kind: IpfsPinStatus,
+    report: &mut dyn FnMut(IpfsPin) -> bool,
+) -> Result<bool, ConnectorError> {
     let mut after = None;
     loop {
         let page = node.pins.page(after.as_ref(), ROOTS).map_err(BlockError::from)?;
         let last = page.len() < ROOTS;
         after = page.last().map(|pin| pin.cid);
         let pins = page.into_iter().map(|held| IpfsPin { cid: held.cid, status: held.status });
-        if !pins.filter(|pin| pin.status == kind && !node.pins.is_incomplete(&pin.cid)).all(&mut *tell) {
+        if !pins.filter(|pin| pin.status == kind && !node.pins.is_incomplete(&pin.cid)).all(&mut *report) {
             return Ok(false);
         }
         if last {
@@ -126,7 +130,7 @@ fn list_roots(node: &Node, kind: IpfsPinStatus, tell: &mut dyn FnMut(IpfsPin) ->
 
 /// Lists the blocks that belong to recursive pins and are not pinned themselves. For a shard, this includes every
 /// stored block below it, even if it belongs to another shard.
-fn list_indirect(node: &Node, tell: &mut dyn FnMut(IpfsPin) -> bool) -> Result<bool, ConnectorError> {
+fn list_indirect(node: &Node, report: &mut dyn FnMut(IpfsPin) -> bool) -> Result<bool, ConnectorError> {
     let (mut roots, mut held) = (Vec::new(), HashSet::new());
     each_pin(&node.pins, &mut |pin| {
         held.insert(pin.cid);
@@ -149,7 +153,7 @@ fn list_indirect(node: &Node, tell: &mut dyn FnMut(IpfsPin) -> bool) -> Result<b
                 continue;
             }
             let cid = Cid(cid);
-            if !held.contains(&cid) && !tell(IpfsPin { cid, status: IpfsPinStatus::Indirect }) {
+            if !held.contains(&cid) && !report(IpfsPin { cid, status: IpfsPinStatus::Indirect }) {
                 return Ok(false);
             }
         }

@@ -31,7 +31,7 @@ pub struct Repository {
 }
 
 impl Repository {
-    /// Opens the node's folder, and creates it if it does not exist. No other process may have it open.
+    /// Opens the node's folder, and creates it if it does not exist. No other process can have it open.
     ///
     /// # Errors
     /// When the folder or the datastore cannot be used.

@@ -12,14 +12,14 @@ use libp2p::swarm::{NetworkBehaviour, StreamProtocol};
 use libp2p::{dcutr, gossipsub, identify, ping, relay};
 use std::time::Duration;
 
-/// How many connections one peer may have. One is enough, but there are two when both sides dial, and a third during
+/// How many connections one peer can have. One is enough, but there are two when both sides dial, and a third during
 /// hole punching.
 const PER_PEER_MAX: u32 = 8;
 
-/// How many connections may be in setup at the same time, in each direction.
+/// How many connections can be in setup at the same time, in each direction.
 const PENDING_MAX: u32 = 256;
 
-/// How often each peer is pinged, and how long it may take to answer. After three failures in a row the connection is
+/// How often each peer is pinged, and how long it can take to answer. After three failures in a row the connection is
 /// closed. Without this, it would take a quarter of an hour until a dead connection is noticed.
 const PING_EVERY: Duration = Duration::from_secs(10);
 

@@ -19,7 +19,7 @@ const MESSAGE_MAX: usize = 4 << 20;
 /// How many peers are asked at the same time, as in the reference.
 const ASKED_AT_A_TIME: NonZeroUsize = NonZeroUsize::new(10).expect("ten is not zero");
 
-/// How long a search may take. The callers that need its result give up earlier.
+/// How long a search can take. The callers that need its result give up earlier.
 const SEARCH_MAX: Duration = Duration::from_secs(30);
 
 /// The behaviour for one DHT.

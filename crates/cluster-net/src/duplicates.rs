@@ -28,7 +28,7 @@ pub(crate) const PROTOCOL: &str = "/ipfs-cluster/alive/1.0.0";
 /// ones.
 const ASKED: usize = 3;
 
-/// How long an exchange may take.
+/// How long an exchange can take.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// After this many rounds without a new sign of life, the other peer counts as stopped.
@@ -38,7 +38,7 @@ const SILENT_ROUNDS: u32 = 6;
 /// of that peer, on a machine whose clock was set back meanwhile.
 const SHOWN_ROUNDS: u32 = 4;
 
-/// The largest message, in bytes, and how many signs of life of one peer ID it may contain. Usually there is one.
+/// The largest message, in bytes, and how many signs of life of one peer ID it can contain. Usually there is one.
 const MESSAGE_MAX: u64 = 16 << 10;
 const SAME_ID_MAX: usize = 4;
 

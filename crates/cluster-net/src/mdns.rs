@@ -53,7 +53,7 @@ impl Running {
         Ok(Self { daemon, events, told: BTreeMap::new() })
     }
 
-    fn tell(&mut self, address: &Multiaddr, me: PeerId) -> Result<(), mdns_sd::Error> {
+    fn register(&mut self, address: &Multiaddr, me: PeerId) -> Result<(), mdns_sd::Error> {
         let Some(ip) = ip(address) else { return Ok(()) };
         // A unique name of 40 characters. The reference uses 32 to 63 random ones.
         let name: String = PeerId::random().to_string().to_lowercase().chars().rev().take(40).collect();
@@ -88,7 +88,7 @@ impl Mdns {
         }
         for address in wanted.iter().filter(|address| !running.told.contains_key(address)).cloned().collect::<Vec<_>>()
         {
-            if let Err(error) = running.tell(&address, self.me) {
+            if let Err(error) = running.register(&address, self.me) {
                 tracing::debug!(%address, %error, "cannot announce an address by mDNS");
             }
         }

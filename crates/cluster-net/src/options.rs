@@ -28,7 +28,7 @@ pub struct Options {
     pub key: Keypair,
     /// The agent version that other peers see.
     pub agent: String,
-    /// The secret that the peers of the cluster share. `None`: anybody may connect.
+    /// The secret that the peers of the cluster share. `None`: anybody can connect.
     pub secret: Option<[u8; 32]>,
     /// How connections are secured. Default: noise and TLS are both offered.
     pub security: Security,
@@ -46,13 +46,13 @@ pub struct Options {
     pub mdns: bool,
     /// How many connections to keep.
     pub connections: Connections,
-    /// What all connections together may use. `None`: no limit.
+    /// What all connections together can use. `None`: no limit.
     pub resources: Option<Resources>,
     /// Whether it relays connections for other peers, once it can be reached from everywhere. Default: yes.
     pub relay_hop: bool,
     /// From where it can be reached. Default (`None`): it asks other peers.
     pub reachability: Option<Reachability>,
-    /// How long a dial may take. Default 3 s.
+    /// How long a dial can take. Default 3 s.
     pub dial_timeout: Duration,
     /// How often it looks for another running peer with the same identity. Default 5 s.
     pub duplicates_every: Duration,
@@ -110,7 +110,7 @@ impl Default for Connections {
     }
 }
 
-/// What all connections together may use.
+/// What all connections together can use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Resources {
     /// Memory in bytes. As in the reference, each MiB allows one inbound connection.

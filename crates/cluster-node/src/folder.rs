@@ -91,7 +91,7 @@ impl Folder {
         made.map_err(|e| io::Error::new(e.kind(), format!("cannot create {}: {}", self.0.display(), io_text(&e))))
     }
 
-    /// Writes a file that only the owner may read. The file is replaced in one step, so it is never half written. Only
+    /// Writes a file that only the owner can read. The file is replaced in one step, so it is never half written. Only
     /// if it is mounted (into a container, for example) or is a link to a file elsewhere, that file is overwritten
     /// instead, and keeps its owner and mode.
     ///

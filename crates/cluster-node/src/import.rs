@@ -24,7 +24,7 @@ const RUN_BYTES: usize = 16 << 20;
 /// How many bytes of each run are read at a time. An import of 100 million pins has some 2,000 runs.
 const READ_AHEAD: usize = 32 << 10;
 
-/// How many parts of the pins may wait for the next thread, and how many rows a sorted part has.
+/// How many parts of the pins can wait for the next thread, and how many rows a sorted part has.
 const PARTS_AHEAD: usize = 4;
 const PART_ROWS: usize = 1_000;
 

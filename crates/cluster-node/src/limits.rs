@@ -2,7 +2,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the limit of open files to the maximum that this process may set. Most systems start with 1,024, for the sake
+/// Raises the limit of open files to the maximum that this process can set. Most systems start with 1,024, for the sake
 /// of old programs. But here each connection needs one, and so does each file of the datastore.
 pub fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// it.
 const AGENT: &str = concat!("ipfs-cluster-rust/", env!("CARGO_PKG_VERSION"));
 
-/// The smallest default for the memory that connections may use, as in the reference.
+/// The smallest default for the memory that connections can use, as in the reference.
 const MEMORY_MIN_BYTES: u64 = 1 << 30;
 
 /// The limit of file descriptors that is assumed if the system does not report one.
@@ -68,7 +68,7 @@ fn memory_bytes() -> Option<u64> {
     line.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// Returns how many file descriptors this process may have, as Linux reports it.
+/// Returns how many file descriptors this process can have, as Linux reports it.
 fn descriptors() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/self/limits").ok()?;
     text.lines().find_map(|line| line.strip_prefix("Max open files"))?.split_whitespace().next()?.parse().ok()

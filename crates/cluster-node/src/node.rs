@@ -266,7 +266,7 @@ pub(crate) fn close(store: &Store) {
     }
 }
 
-/// How long the IPFS daemon may take to answer a simple question.
+/// How long the IPFS daemon can take to answer a simple question.
 const DAEMON_ANSWERS: Duration = Duration::from_secs(5);
 
 /// How often to check whether the datastore is idle.

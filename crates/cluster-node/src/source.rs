@@ -27,7 +27,7 @@ const BYTES_MAX: usize = 1 << 20;
 /// How many redirects are followed, as in the reference.
 const REDIRECTS_MAX: usize = 10;
 
-/// How long fetching may take: an IPNS name has to be resolved first.
+/// How long fetching can take: an IPNS name has to be resolved first.
 const ANSWER_MAX: Duration = Duration::from_secs(120);
 
 /// The same if there is an earlier configuration. Service managers wait 90 seconds for a start.
@@ -105,7 +105,7 @@ pub(crate) fn keep(url: &str, configuration: &Document, folder: &Folder) {
     }
 }
 
-/// Fetches the configuration at this URL. A URL without a scheme counts as HTTP. This blocks, but may be called from
+/// Fetches the configuration at this URL. A URL without a scheme counts as HTTP. This blocks, but can be called from
 /// anywhere, also from async code, because it uses its own thread.
 ///
 /// # Errors

@@ -286,7 +286,7 @@ fn connector(
         clock: Arc::clone(&base.clock),
         spawn: Arc::new(TokioSpawn::current()),
         exchange: Some(Arc::clone(&base.exchange) as Arc<dyn BlockExchange>),
-        // A limited peer may abandon a pin that is only partly fetched, and garbage collection must then remove its
+        // A limited peer can abandon a pin that is only partly fetched, and garbage collection must then remove its
         // blocks. Nobody adds content at such a peer.
         wanted: limited(configuration).is_none().then(|| Wanted { pinset: consensus.state(), me: base.me }),
         metrics: Arc::clone(&base.metrics),

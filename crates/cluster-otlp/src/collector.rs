@@ -20,7 +20,7 @@ use std::time::Duration;
 /// The largest answer that is accepted, in bytes. It is empty unless spans were rejected.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// How long the collector may take for one request.
+/// How long the collector can take for one request.
 const REQUEST_MAX: Duration = Duration::from_secs(5);
 
 /// Sends requests to the collector.

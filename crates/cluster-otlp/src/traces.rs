@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// The most spans that may wait to be sent, about 500 bytes each. When the queue is full, further spans are dropped and
+/// The most spans that can wait to be sent, about 500 bytes each. When the queue is full, further spans are dropped and
 /// counted.
 const QUEUE_MAX: usize = 8_192;
 
@@ -31,10 +31,10 @@ const BATCH_MAX: usize = 512;
 /// How long spans wait, so that more can be sent in the same request.
 const GATHER: Duration = Duration::from_secs(1);
 
-/// How long sending one batch may take. After that it is dropped, and the next one is sent.
+/// How long sending one batch can take. After that it is dropped, and the next one is sent.
 const BATCH_FOR: Duration = Duration::from_secs(10);
 
-/// How long the last batches may take when the peer stops.
+/// How long the last batches can take when the peer stops.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// The peer that the traces come from.

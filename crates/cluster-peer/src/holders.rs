@@ -16,7 +16,7 @@ pub type AskPeer = Arc<dyn Fn(PeerId, Vec<Cid>) -> BoxFuture<'static, Vec<Report
 /// The timeout for an answer.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 
-/// The bytes of the CIDs in one request. Requests that any peer may send are limited to 4 KiB.
+/// The bytes of the CIDs in one request. Requests that any peer can send are limited to 4 KiB.
 const QUESTION_BYTES_MAX: usize = 3_500;
 
 /// The bytes that a CID needs in a request in addition to its own.

@@ -19,7 +19,7 @@ pub struct RaftConfig {
     /// How long to wait for a leader. Default `15s`.
     #[serde(deserialize_with = "or_leader")]
     pub wait_for_leader_timeout: GoDuration,
-    /// How long another peer may take to answer. Default `10s`.
+    /// How long another peer can take to answer. Default `10s`.
     #[serde(deserialize_with = "or_network")]
     pub network_timeout: GoDuration,
     /// A failed change is retried until `wait_for_leader_timeout` is over, and at least this many times. Default 1; if

@@ -1,4 +1,4 @@
-//! Decides whether a peer without data may found a cluster with the other members in its configuration. The peer asks
+//! Decides whether a peer without data can found a cluster with the other members in its configuration. The peer asks
 //! them first.
 //!
 //! The peer may have been a member before, and have lost its disk with all that it had confirmed. If it simply voted
@@ -142,7 +142,7 @@ pub(crate) fn elsewhere(said: &[(Member, Said)]) -> String {
 
 /// Explains why a former member finds no leader. Returns `None` unless most of the other members are in a cluster
 /// without this peer.
-pub(crate) fn put_out(said: &[(Member, Said)]) -> Option<String> {
+pub(crate) fn why_removed(said: &[(Member, Said)]) -> Option<String> {
     let without = names(said, &Said::Elsewhere);
     (without.len() * 2 > said.len()).then(|| {
         format!(
@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn a_peer_counts_as_removed_when_most_of_the_others_say_so() {
         let silent = || Said::Nothing("gone".into());
-        let is_out = |words: &[Said]| put_out(&said(words)).is_some();
+        let is_out = |words: &[Said]| why_removed(&said(words)).is_some();
 
         assert!(is_out(&[Said::Elsewhere]) && is_out(&[Said::Elsewhere, Said::Elsewhere]));
         assert!(is_out(&[Said::Elsewhere, Said::Elsewhere, silent()]));
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn a_member_in_another_cluster_does_not_imply_that_this_peer_was_removed() {
         let words = said(&[Said::Foreign]);
-        assert_eq!(put_out(&words), None);
+        assert_eq!(why_removed(&words), None);
         let advice = elsewhere(&words);
         assert!(advice.contains("on that member, run state cleanup") && !advice.contains("join"), "{advice}");
     }

@@ -45,12 +45,12 @@ const REPORTED_MAX: usize = 100;
 
 /// The peers of other clusters that were already logged.
 #[derive(Debug, Default)]
-pub(crate) struct Told(Mutex<BTreeSet<Member>>);
+pub(crate) struct LoggedPeers(Mutex<BTreeSet<Member>>);
 
-impl Told {
+impl LoggedPeers {
     /// Records that this peer is logged. Returns whether this is the first time.
     pub(crate) fn is_first(&self, peer: Member) -> bool {
-        let mut told = self.0.lock();
-        told.len() < REPORTED_MAX && told.insert(peer)
+        let mut logged = self.0.lock();
+        logged.len() < REPORTED_MAX && logged.insert(peer)
     }
 }

@@ -21,7 +21,7 @@ use std::future::ready;
 use std::ops::{Bound, ControlFlow, RangeBounds};
 use std::sync::Arc;
 
-/// About how many bytes of entries one message to another peer may have. The limit begins with the least, is doubled
+/// About how many bytes of entries one message to another peer can have. The limit begins with the least, is doubled
 /// each time a message arrives, and halved when one does not arrive in time. The reason: a slow link carries little
 /// within `network_timeout`.
 const MESSAGE_BYTES: usize = 1 << 20;

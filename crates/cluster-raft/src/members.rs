@@ -60,7 +60,7 @@ pub(crate) enum MemberChange {
 /// A membership change, and where to send its result.
 pub(crate) type ChangeOfMembers = (MemberChange, oneshot::Sender<Answer>);
 
-/// The most membership changes that may wait while another one is made.
+/// The most membership changes that can wait while another one is made.
 pub(crate) const CHANGES_OF_MEMBERS_MAX: usize = 64;
 
 /// Changes members, one change at a time.
@@ -97,7 +97,7 @@ impl Members {
         if self.is_elsewhere(&hello) || (!hello.members.is_empty() && hello.members.is_disjoint(&ours)) {
             return Err(foreign(member, &hello));
         }
-        self.take_in(member, &hello).await
+        self.admit(member, &hello).await
     }
 
     fn is_elsewhere(&self, hello: &Hello) -> bool {
@@ -110,9 +110,9 @@ impl Members {
     async fn replace(&self, member: Member, hello: &Hello) -> Result<(), MemberError> {
         tracing::warn!(%member, "a member has lost its raft state: adding it again");
         if self.voters().len() > 2 {
-            let put_out = self.change(ChangeMembers::RemoveVoters([member].into()), false).await;
-            put_out.map_err(|error| MemberError::Lost(member, Box::new(error)))?;
-            return self.take_in(member, hello).await;
+            let removed = self.change(ChangeMembers::RemoveVoters([member].into()), false).await;
+            removed.map_err(|error| MemberError::Lost(member, Box::new(error)))?;
+            return self.admit(member, hello).await;
         }
         self.welcome(member, hello).await?;
         self.until_in_step(member).await
@@ -137,7 +137,7 @@ impl Members {
         self.machine.cluster()
     }
 
-    async fn take_in(&self, member: Member, hello: &Hello) -> Result<(), MemberError> {
+    async fn admit(&self, member: Member, hello: &Hello) -> Result<(), MemberError> {
         self.welcome(member, hello).await?;
         let learner = ChangeMembers::AddNodes([(member, ())].into());
         self.change(learner, true).await?;

@@ -3,7 +3,7 @@
 //! Deadlines and heartbeats are separate: each message has `network_timeout`, and while the leader waits for an answer, it
 //! goes on sending heartbeats. So a long or slow link delays changes, but causes neither failures nor elections.
 
-use crate::identity::{ClusterId, Told};
+use crate::identity::{ClusterId, LoggedPeers};
 use crate::machine::Machine;
 use crate::runtime::{Instant, sleep, spawn_for};
 use crate::snapshot::{SnapshotError, SnapshotFile};
@@ -24,7 +24,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest time that a member may take to install a large snapshot.
+/// The longest time that a member can take to install a large snapshot.
 const INSTALL_MAX: Duration = Duration::from_secs(600);
 
 /// The wait before a piece that was not answered is sent again.
@@ -47,7 +47,7 @@ pub(crate) struct Network {
     pub(crate) courier: Arc<dyn Courier>,
     pub(crate) machine: Arc<Machine>,
     /// The members that turned out to be in another cluster.
-    pub(crate) told: Arc<Told>,
+    pub(crate) logged: Arc<LoggedPeers>,
     /// The deadline of each message.
     pub(crate) timeout: Duration,
     /// How often a member gets a heartbeat while its answer to a message is outstanding.
@@ -84,7 +84,7 @@ impl Link {
     async fn ask(&self, message: Message, within: Duration) -> Result<Answer, AskError> {
         let answer = ask(&*self.network.courier, self.target, &message, within).await;
         if let Err(error @ AskError::OtherCluster(_)) = &answer
-            && self.network.told.is_first(self.target)
+            && self.network.logged.is_first(self.target)
         {
             tracing::error!("{error}");
         }

@@ -155,7 +155,7 @@ const TERMS_AHEAD: u64 = 1 << 20;
 /// log. Members that import the same pins, with the same members, agree with each other. Returns the number of pins. If
 /// this is interrupted, the peer refuses what is left until this or [`clean`] is done again.
 ///
-/// If there is only one member, former ones may come back that were believed lost. They would be elected by the members
+/// If there is only one member, former ones may restart that were believed lost. They would be elected by the members
 /// that join from now on, because their logs are longer, and pins would get lost. So the new log begins at a term that
 /// theirs have not reached.
 ///

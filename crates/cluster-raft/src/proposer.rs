@@ -21,14 +21,14 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 /// The most orders that are committed together.
 const GROUP_MAX: usize = 2_000;
 
-/// About how many bytes of changes one log entry may have: a few hundred pins. An entry is sent as a whole, and must
+/// About how many bytes of changes one log entry can have: a few hundred pins. An entry is sent as a whole, and must
 /// arrive within `network_timeout`, over slow links too.
 const GROUP_BYTES: usize = 64 << 10;
 
-/// The most orders that may wait in the queue.
+/// The most orders that can wait in the queue.
 pub(crate) const QUEUE_MAX: usize = 50_000;
 
-/// The most groups that may be confirmed by the leader and not yet applied here. When there are so many, the next one
+/// The most groups that can be confirmed by the leader and not yet applied here. When there are so many, the next one
 /// waits.
 const UNSEEN_MAX: usize = 8;
 

@@ -45,7 +45,7 @@ pub(crate) struct SnapshotFile {
     number: u64,
     pub(crate) pieces: u32,
     handled: Arc<AtomicU64>,
-    /// All copies of this value share it, so that its count tells whether somebody still reads the snapshot.
+    /// All copies of this value share it, so that its count shows whether somebody still reads the snapshot.
     users: Arc<()>,
 }
 

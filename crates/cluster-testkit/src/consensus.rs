@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::broadcast;
 
-/// How many changes a subscriber may be behind. A slower one gets a `Resync`.
+/// How many changes a subscriber can be behind. A slower one gets a `Resync`.
 const BEHIND_MAX: usize = 1_024;
 
 /// The fake consensus. It runs as soon as it is created.

@@ -261,7 +261,7 @@ fn written(scripted: Scripted) -> Response<Body> {
     response
 }
 
-/// The response to the preflight request of a browser. As in Kubo: pages from the daemon's own origin may send `POST`
+/// The response to the preflight request of a browser. As in Kubo: pages from the daemon's own origin can send `POST`
 /// requests.
 fn preflight(asked: &HeaderMap) -> Response<Body> {
     let mut response = response(StatusCode::NO_CONTENT, "");

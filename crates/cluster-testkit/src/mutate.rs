@@ -42,19 +42,19 @@ pub fn fuzz(reader: &str, samples: &[impl AsRef<[u8]>], mut read: impl FnMut(&[u
         read(sample);
     }
     for at in first..first.saturating_add(count) {
-        let telling = Telling { reader, at };
+        let report = PanicReport { reader, at };
         read(&changed(&samples, at));
-        drop(telling);
+        drop(report);
     }
 }
 
 /// Prints the number of the input at which `read` panics.
-struct Telling<'a> {
+struct PanicReport<'a> {
     reader: &'a str,
     at: u64,
 }
 
-impl Drop for Telling<'_> {
+impl Drop for PanicReport<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let Self { reader, at } = self;

@@ -30,7 +30,7 @@ const LINE_MAX: usize = 256;
 /// empty name.
 const LINES_MAX: usize = 64;
 
-/// How long a connection may take to send its queued data when we close it. A peer that is gone accepts nothing, and
+/// How long a connection can take to send its queued data when we close it. A peer that is gone accepts nothing, and
 /// the system notices that only after a quarter of an hour.
 const CLOSING_MAX: Duration = Duration::from_secs(5);
 

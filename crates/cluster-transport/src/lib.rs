@@ -54,10 +54,10 @@ use std::num::NonZeroU8;
 use std::time::Duration;
 use tcp::Tcp;
 
-/// How long a connection may take from its first byte until it is secured and multiplexed.
+/// How long a connection can take from its first byte until it is secured and multiplexed.
 const SETUP_MAX: Duration = Duration::from_secs(10);
 
-/// How many streams a connection may carry. A peer that opens more loses the connection, so this is higher than what
+/// How many streams a connection can carry. A peer that opens more loses the connection, so this is higher than what
 /// the protocols allow for each peer.
 const STREAMS_MAX: usize = 1_024;
 
@@ -77,7 +77,7 @@ pub fn swarm_config() -> libp2p::swarm::Config {
 /// The options for making connections.
 #[derive(Clone, Default)]
 pub struct Options {
-    /// The secret that the peers of a private network share. `None`: anybody may connect.
+    /// The secret that the peers of a private network share. `None`: anybody can connect.
     pub secret: Option<[u8; 32]>,
     /// How connections are secured.
     pub security: Security,

@@ -14,7 +14,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::net::TcpSocket;
 
-/// How long the system may take to report the addresses that it listens on.
+/// How long the system can take to report the addresses that it listens on.
 const LISTEN_MAX: Duration = Duration::from_secs(10);
 
 /// Listens on all addresses that it can, and waits until the system has reported the real ones. `setting` is the name

@@ -14,7 +14,7 @@ use libp2p::multiaddr::Protocol;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-/// How many levels of `/dnsaddr` are followed: a record may contain another `/dnsaddr`.
+/// How many levels of `/dnsaddr` are followed: a record can contain another `/dnsaddr`.
 const DEPTH_MAX: usize = 4;
 
 /// How many addresses are returned. Further ones are ignored.

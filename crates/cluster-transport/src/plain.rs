@@ -17,16 +17,16 @@ use libp2p::{Swarm, identify, ping};
 use libp2p_identity::Keypair;
 use std::time::Duration;
 
-/// How many connections one peer may have. One is enough, but there are two when both sides dial.
+/// How many connections one peer can have. One is enough, but there are two when both sides dial.
 const PER_PEER_MAX: u32 = 8;
 
-/// How many connections may be in setup at the same time, in each direction.
+/// How many connections can be in setup at the same time, in each direction.
 const PENDING_MAX: u32 = 256;
 
-/// How many incoming connections may be open at the same time.
+/// How many incoming connections can be open at the same time.
 const INCOMING_MAX: u32 = 1_024;
 
-/// How many new streams of one connection may negotiate their protocol at the same time. More of them wait in the
+/// How many new streams of one connection can negotiate their protocol at the same time. More of them wait in the
 /// multiplexer.
 const NEGOTIATING_MAX: usize = 64;
 

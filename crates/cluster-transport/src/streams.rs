@@ -22,7 +22,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How long both sides may take to agree on a protocol.
+/// How long both sides can take to agree on a protocol.
 const NEGOTIATION_MAX: Duration = Duration::from_secs(10);
 
 /// Why a stream was not opened.

@@ -16,7 +16,7 @@ pub struct AddressError {
 const TEXT_MAX: usize = 4096;
 
 /// Reads a multiaddr. Everything after `/unix/` is the path of the socket; the library would take only one segment.
-/// Peer IDs may also be given as CIDs.
+/// Peer IDs can also be given as CIDs.
 ///
 /// # Errors
 /// When the text is not a multiaddr.

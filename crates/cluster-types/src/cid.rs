@@ -209,7 +209,7 @@ fn parse_text(text: &str) -> Result<Cid, CidError> {
         return Err(CidError::TooShort);
     }
     let invalid = |fault: Cow<'_, str>| CidError::Invalid(fault.into_owned());
-    // People paste paths and links, so the CID may follow `/ipfs/`.
+    // People paste paths and links, so the CID can follow `/ipfs/`.
     let text = text.split_once("/ipfs/").map_or(text, |(_, cid)| cid);
     if text.len() > TEXT_MAX {
         return Err(invalid(format!("too long ({} characters)", text.len()).into()));

@@ -67,7 +67,7 @@ pub struct IpfsPin {
 pub struct RepoStat {
     /// Bytes in use.
     pub repo_size: u64,
-    /// Bytes it may use.
+    /// Bytes it can use.
     pub storage_max: u64,
 }
 

@@ -96,7 +96,7 @@ pub struct PingNotes {
     /// Whether the peer is draining: it gets no new pins, and its pins are moved to others.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
-    /// Whether the peer was removed, and stops after this ping. A peer that is only silent may rejoin.
+    /// Whether the peer was removed, and stops after this ping. A peer that is only silent can rejoin.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub left: bool,
 }

@@ -1,5 +1,5 @@
 //! Networks that clients can make a peer connect to. Clients choose the origins of their pins, but the operator decides
-//! which networks a peer may reach for them.
+//! which networks a peer can reach for them.
 
 use crate::Multiaddr;
 use multiaddr::Protocol;
@@ -58,7 +58,7 @@ impl Network {
     }
 }
 
-/// The networks that clients may use: the public Internet, and those in this list.
+/// The networks that clients can use: the public Internet, and those in this list.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Networks(Vec<Network>);
 
@@ -80,7 +80,7 @@ impl Networks {
         texts.iter().map(network).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Whether clients may use any address.
+    /// Whether clients can use any address.
     #[must_use]
     pub fn is_everywhere(&self) -> bool {
         let has_all = |is_v4: bool| self.0.iter().any(|network| network.bits == 0 && network.base.is_ipv4() == is_v4);

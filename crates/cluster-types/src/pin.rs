@@ -166,7 +166,7 @@ pub struct PinOptions {
     pub shard_size: u64,
     /// Peers that the client prefers for this pin. Never stored.
     pub user_allocations: Option<Vec<PeerId>>,
-    /// When the pin expires and may be removed. [`Timestamp::ZERO`]: never.
+    /// When the pin expires and can be removed. [`Timestamp::ZERO`]: never.
     #[serde(deserialize_with = "or_default")]
     pub expire_at: Timestamp,
     /// Any keys and values that the client wants to keep with the pin.

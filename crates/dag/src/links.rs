@@ -23,7 +23,7 @@ pub const CBOR: u64 = 0x51;
 /// The codec of plain JSON data, which has no links.
 pub const JSON: u64 = 0x0200;
 
-/// The maximum number of links that may wait to be followed in a walk. They take 1.5 GB, and are as many as a block of
+/// The maximum number of links that can wait to be followed in a walk. They take 1.5 GB, and are as many as a block of
 /// 2 MiB has at each of 250 levels.
 const WAITING_MAX: usize = 16 << 20;
 
@@ -37,7 +37,7 @@ pub enum LinksError {
     /// The codec is not known, so its links cannot be found.
     #[error("unsupported codec 0x{1:x} in {0} (supported: dag-pb, dag-cbor, dag-json, dag-jose, cbor, json, raw)")]
     UnknownCodec(Cid, u64),
-    /// More links wait to be followed than a walk may remember.
+    /// More links wait to be followed than a walk can remember.
     #[error("the DAG below {0} is too wide to walk")]
     TooWide(Cid),
 }
@@ -132,7 +132,7 @@ pub fn short(cid: &Cid) -> u128 {
     // Identity hashes contain the content itself, and different contents can begin alike.
     let own = (cid.hash().code() != 0).then(|| front(digest)).flatten();
     let name = own.or_else(|| front(&Sha256::digest(digest))).unwrap_or_default();
-    // The hash function tells an inlined block from a stored one with the same content.
+    // The hash function distinguishes an inlined block from a stored one with the same content.
     name ^ u128::from(cid.codec()) ^ (u128::from(cid.hash().code()) << 64)
 }
 

@@ -45,7 +45,7 @@ pub enum ChunkerError {
     /// The text is not a valid `rabin` chunker.
     #[error("invalid chunker {0}: use rabin, rabin-AVERAGE or rabin-MIN-AVERAGE-MAX, with 16 ≤ MIN < AVERAGE < MAX")]
     Rabin(String),
-    /// Pieces would be empty, or larger than a block may be.
+    /// Pieces would be empty, or larger than a block can be.
     #[error("invalid chunker {0}: the chunk size must be between 1 and {SIZE_MAX} bytes")]
     Size(String),
 }
@@ -83,7 +83,7 @@ impl Chunker {
     fn rabin(text: &str) -> Result<Self, ChunkerError> {
         let wrong = || ChunkerError::Rabin(text.to_owned());
         let number = |part: &str, label: &str| {
-            // As in Kubo: numbers may have labels, as in rabin-min:16-avg:1024-max:8192.
+            // As in Kubo: numbers can have labels, as in rabin-min:16-avg:1024-max:8192.
             let digits = part.strip_prefix(label).and_then(|rest| rest.strip_prefix(':')).unwrap_or(part);
             digits.parse::<usize>().map_err(|_| wrong())
         };

@@ -14,7 +14,7 @@ use std::ops::Range;
 /// The maximum number of levels below the root of a file or directory. No honest DAG has nearly as many.
 const DEPTH_MAX: usize = 64;
 
-/// How many blocks of a file may be known and not yet visited. This takes 16 MiB. Files have some hundred links in a
+/// How many blocks of a file can be known and not yet visited. This takes 16 MiB. Files have some hundred links in a
 /// node, but nothing keeps a node of each level from having 40,000.
 const WAITING_MAX: usize = 131_072;
 
@@ -289,7 +289,7 @@ struct Piece {
 }
 
 impl FileReader {
-    /// Starts to read this range of bytes. A range may reach beyond the end of the file: the reader stops there.
+    /// Starts to read this range of bytes. A range can reach beyond the end of the file: the reader stops there.
     #[must_use]
     pub fn new(root: Cid, range: Range<u64>) -> Self {
         Self { range, waiting: vec![Piece { cid: root, start: 0, size: None, depth: 0 }] }

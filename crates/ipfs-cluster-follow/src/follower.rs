@@ -108,7 +108,7 @@ impl Follower {
     }
 }
 
-/// Waits for the answer of a follower, with a timeout. This does not limit how long a stream may be read.
+/// Waits for the answer of a follower, with a timeout. This does not limit how long a stream can be read.
 pub(crate) async fn in_time<T>(answer: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
     let late = |_| ClientError::Transport(format!("no answer within {} s", ANSWER_MAX.as_secs()));
     tokio::time::timeout(ANSWER_MAX, answer).await.map_err(late)?

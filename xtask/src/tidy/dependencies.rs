@@ -21,7 +21,7 @@ const LICENCES: &[&str] = &[
     "Zlib",
 ];
 
-/// Crates that no other crate may bring in, each with the reason.
+/// Crates that no other crate can bring in, each with the reason.
 const BANNED: &[(&str, &str)] = &[
     ("openssl", "rustls is the only allowed TLS library"),
     ("openssl-sys", "rustls is the only allowed TLS library"),

@@ -1,6 +1,6 @@
-//! Rules for single files: how they begin, what they must not contain, and where they may be.
+//! Rules for single files: how they begin, what they must not contain, and where they can be.
 
-/// Texts that no file may contain, each with the reason.
+/// Texts that no file can contain, each with the reason.
 fn forbidden() -> [(String, &'static str); 4] {
     // They are put together here, so that this file does not contain them.
     [

@@ -1,9 +1,9 @@
-//! Which crate may import which: the map in ARCHITECTURE.md as data, compared with the manifests.
+//! Which crate can import which: the map in ARCHITECTURE.md as data, compared with the manifests.
 
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-/// Each crate, and which of our crates it may import.
+/// Each crate, and which of our crates it can import.
 const LAYERS: &[(&str, &[&str])] = &[
     ("cluster-types", &[]),
     ("dag", &[]),
@@ -50,7 +50,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
-/// What every crate may import for its tests.
+/// What every crate can import for its tests.
 const FOR_TESTS: &[&str] =
     &["cluster-testkit", "cluster-datastore", "cluster-client", "cluster-types", "dag", "cluster-peer"];
 
@@ -58,7 +58,7 @@ const FOR_TESTS: &[&str] =
 const FOR_TESTS_OF: &[(&str, &str)] =
     &[("cluster-peer", "cluster-crdt"), ("cluster-peer", "cluster-raft"), ("cluster-peer", "cluster-embedded")];
 
-/// External crates that only these of our crates may use. `dependencies.rs` has those that none may.
+/// External crates that only these of our crates can use. `dependencies.rs` has those that none can.
 const GUARDED: &[(&str, &[&str])] = &[
     ("fjall", &["cluster-datastore"]),
     ("libp2p", &["cluster-transport", "cluster-net", "cluster-embedded"]),

@@ -22,13 +22,13 @@ fn entry(want: Want, cancel: bool, priority: i32, send_dont_have: bool) -> Entry
 fn messages_match_the_reference_byte_for_byte() {
     let cid = "0a24 01701220 c3c4733ec8affd06cf9e9ff50ffc6bcd2ec85a6170004bb709669c31de94391a";
     let wants = |wants: Vec<Entry>| Message { wants, ..Message::default() };
-    let tells = |presence| Message { presences: vec![(recorded_cid(), presence)], ..Message::default() };
+    let with_presence = |presence| Message { presences: vec![(recorded_cid(), presence)], ..Message::default() };
     let cases = [
         (wants(vec![entry(Want::Have, false, i32::MAX, false)]), format!("0a30 0a2e {cid} 10ffffffff07 2001")),
         (wants(vec![entry(Want::Block, false, i32::MAX - 1, true)]), format!("0a30 0a2e {cid} 10feffffff07 2801")),
         (wants(vec![entry(Want::Block, true, 0, false)]), format!("0a2a 0a28 {cid} 1801")),
-        (tells(Presence::Have), format!("0a00 2226 {cid}")),
-        (tells(Presence::DontHave), format!("0a00 2228 {cid} 1001")),
+        (with_presence(Presence::Have), format!("0a00 2226 {cid}")),
+        (with_presence(Presence::DontHave), format!("0a00 2228 {cid} 1001")),
     ];
     for (message, hex) in cases {
         assert_eq!(Bytes::from(message.encode(Version::V1_2_0)), bytes(&hex));

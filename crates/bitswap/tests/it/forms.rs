@@ -17,9 +17,9 @@ fn cid() -> impl Strategy<Value = Cid> {
 
 fn entry() -> impl Strategy<Value = Entry> {
     (cid(), any::<i32>(), any::<bool>(), any::<bool>(), any::<bool>()).prop_map(
-        |(cid, priority, cancel, have, tell)| {
+        |(cid, priority, cancel, have, send_dont_have)| {
             let want = if have { Want::Have } else { Want::Block };
-            Entry { cid, priority, cancel, want, send_dont_have: tell }
+            Entry { cid, priority, cancel, want, send_dont_have }
         },
     )
 }

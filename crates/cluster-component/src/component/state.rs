@@ -140,7 +140,7 @@ pub trait State: StateRead {
     ) -> Result<(), StateError>;
 
     /// Visits every pin of a snapshot, and returns the mark that belongs to it. Changes made meanwhile are not seen.
-    /// The visitor may stop it with an error.
+    /// The visitor can stop it with an error.
     ///
     /// # Errors
     /// When the store cannot be read, a stored pin is damaged, or the visitor returns an error.

@@ -103,7 +103,7 @@ fn collect<C: ComponentConfig>(
         let variable = environment::name(&at.variable, key);
         let (path, raw) = (format!("{}.{key}", at.path), find(given, key).filter(|v| !v.is_null()));
         let secret = C::SECRETS.contains(&format!("{}{key}", at.within).as_str());
-        // The defaults decide, because a map of tags or users in the file may have as many entries as a struct has
+        // The defaults decide, because a map of tags or users in the file can have as many entries as a struct has
         // fields.
         match (value, at.known.get(key)) {
             (Value::Object(inner), Some(Value::Object(known))) if is_fixed(known) && !secret => {

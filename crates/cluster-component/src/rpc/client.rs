@@ -37,7 +37,7 @@ pub struct Components {
 }
 
 impl Components {
-    /// Checks whether a peer may call this method.
+    /// Checks whether a peer can call this method.
     ///
     /// # Errors
     /// When it may not.
@@ -167,7 +167,7 @@ fn followed_pages<T: Send + 'static>(pages: PageStream<T, RpcError>, asking: Ask
 }
 
 /// The attributes of a call's span at either side, with OpenTelemetry's names. `peer` is the other side.
-pub(super) fn told_of(method: &str, peer: &PeerId) -> Vec<(&'static str, Value)> {
+pub(super) fn span_attributes(method: &str, peer: &PeerId) -> Vec<(&'static str, Value)> {
     let (service, name) = method.split_once('.').unwrap_or(("", method));
     let text = |text: &str| Value::Text(text.to_owned());
     vec![
@@ -231,7 +231,7 @@ impl Rpc {
     fn asking(&self, method: &'static str, peer: &PeerId) -> Asking {
         let begin = |tracer: &Tracer| {
             let begun = tracer.call(|| format!("rpc/{method}"))?;
-            Some(told_of(method, peer).into_iter().fold(begun, |begun, (key, value)| begun.with(key, value)))
+            Some(span_attributes(method, peer).into_iter().fold(begun, |begun, (key, value)| begun.with(key, value)))
         };
         Asking { timer: self.timer(method, CallSide::Asked), span: self.tracer(method).and_then(begin) }
     }

@@ -8,7 +8,7 @@ use crate::errors::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RpcErrorKind {
-    /// Nothing: this peer may not call the method.
+    /// Nothing: this peer cannot call the method.
     Unauthorized,
     /// Nothing: the callee does not know the method.
     NoSuchMethod,

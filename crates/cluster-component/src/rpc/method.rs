@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use std::sync::Arc;
 
-/// Which other peers may call a method.
+/// Which other peers can call a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Policy {
     /// Any peer of the network.
@@ -40,7 +40,7 @@ pub enum Shape {
 pub struct MethodInfo {
     /// `Service.Method`, as on the wire.
     pub name: &'static str,
-    /// Which other peers may call it.
+    /// Which other peers can call it.
     pub policy: Policy,
     /// How it travels.
     pub shape: Shape,

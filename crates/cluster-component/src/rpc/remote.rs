@@ -29,7 +29,7 @@ const LONG_ANSWER_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The timeout for sending a request.
 const SEND_MAX: Duration = Duration::from_secs(60);
 
-/// How long a kept stream may be idle before it is closed. The other side waits longer.
+/// How long a kept stream can be idle before it is closed. The other side waits longer.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// Maximum number of idle streams for one peer and method. More of them can be in use at the same time.
@@ -54,7 +54,7 @@ struct Outgoing {
     other: Other,
 }
 
-/// The other peer, and the clock that limits how long it may take.
+/// The other peer, and the clock that limits how long it can take.
 #[derive(Clone)]
 struct Other {
     clock: Arc<dyn Clock>,

@@ -1,7 +1,7 @@
 //! Answers the calls of other peers.
 
 use super::bytes::{Counted, Passed};
-use super::client::{Components, Rpc, told_of};
+use super::client::{Components, Rpc, span_attributes};
 use super::codec::{HEAD_MAX, ReadError, Response, ServiceId, VALUE_MAX, Values};
 use super::error::{RpcError, RpcErrorKind};
 use super::method::{MethodInfo, Policy, Shape, StreamMethod, UnaryMethod, UploadMethod};
@@ -29,7 +29,7 @@ const TRANSFER_MAX: Duration = Duration::from_secs(60);
 /// only after five minutes without progress (`stall_timeout`).
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// How long a kept stream may be idle. This is longer than callers keep one.
+/// How long a kept stream can be idle. This is longer than callers keep one.
 const KEPT_FOR: Duration = Duration::from_secs(90);
 
 /// The error for callers that are refused because there are too many calls.
@@ -70,7 +70,7 @@ pub(super) fn streaming<M: StreamMethod>(
     question: Option<&[u8]>,
 ) -> Result<PageStream<Vec<u8>, RpcError>, Malformed> {
     let form = M::FORM.ok_or(NO_FORM)?;
-    // Callers may leave out an empty request. It is read as the empty value.
+    // Callers can leave out an empty request. It is read as the empty value.
     let request = (form.read_request)(question.unwrap_or(&[0xc0]))?;
     let write = move |page: Vec<M::Resp>| page.iter().map(|value| (form.write_response)(value)).collect();
     Ok(M::run(components, request).map(move |page| page.map(write)).boxed())
@@ -193,7 +193,7 @@ impl Rpc {
         done
     }
 
-    /// Returns the components and the row, if this peer may call the method.
+    /// Returns the components and the row, if this peer can call the method.
     fn admit(&self, peer: &PeerId, service: &ServiceId) -> Result<(Arc<Components>, &'static Served), RpcError> {
         let missing = |what: &str, name: &str| {
             RpcError::new(RpcErrorKind::NoSuchMethod, format!("rpc: can't find {what} {name}"))
@@ -351,7 +351,7 @@ pub(super) async fn question(
 
 /// The span of an answered call.
 fn told(method: &str, peer: &PeerId, done: &Result<(), Gone>, failed: Option<&RpcError>) -> Answered {
-    let mut attributes = told_of(method, peer);
+    let mut attributes = span_attributes(method, peer);
     if let Some(failed) = failed {
         attributes.push(("error.type", Value::Text(failed.kind.word().to_owned())));
     }

@@ -106,7 +106,7 @@ impl Metrics {
             return None;
         }
         let (name, peer) = (metric.name.clone(), metric.peer);
-        let tells_clock = name == CLOCK_METRIC;
+        let is_clock = name == CLOCK_METRIC;
         let by_peer = self.windows.entry(name.clone()).or_default();
         let sent = Some(metric.received_at).filter(|sent| clock == ClockOf::Sender && !sent.is_zero());
         let arrival = Arrival { expire: metric.expire, wall: now.wall, clock, sent };
@@ -127,7 +127,7 @@ impl Metrics {
         let expire = if reading.differs { now.wall.saturating_add(reading.lifetime) } else { metric.expire };
         let until = now.mono.saturating_add(reading.lifetime);
         by_peer.insert(peer, Latest { metric: Metric { expire, received_at: now.wall, ..metric }, until, arrivals });
-        if tells_clock { self.note_skew(peer, reading.ahead_nanos?, until) } else { None }
+        if is_clock { self.note_skew(peer, reading.ahead_nanos?, until) } else { None }
     }
 
     fn note_skew(&mut self, peer: PeerId, ahead_nanos: i64, until: Duration) -> Option<Skew> {

@@ -31,7 +31,7 @@ fn ping(peer: PeerId, sent: f64, ahead: f64) -> Metric {
 }
 
 /// Like [`ping`], but with the send time, which this program includes.
-fn telling(peer: PeerId, sent: f64, ahead: f64) -> Metric {
+fn clock_metric(peer: PeerId, sent: f64, ahead: f64) -> Metric {
     Metric { received_at: wall(1_000.0 + sent + ahead), ..ping(peer, sent, ahead) }
 }
 
@@ -111,9 +111,11 @@ fn the_lifetime_of_a_metric_with_a_send_time_does_not_depend_on_renewals() {
         let mut news = Vec::new();
         let sent = [0.0, 7.0, 14.0, 21.0, 28.0, 35.0, 42.0, 60.0];
         for sent in sent {
-            let telling = telling(peer, sent, ahead);
-            let ping =
-                Metric { expire: telling.received_at.saturating_add(Duration::from_secs_f64(lifetime)), ..telling };
+            let clock_metric = clock_metric(peer, sent, ahead);
+            let ping = Metric {
+                expire: clock_metric.received_at.saturating_add(Duration::from_secs_f64(lifetime)),
+                ..clock_metric
+            };
             news.extend(metrics.add(ping, ClockOf::Sender, at(1_000.0 + sent)));
             let alive = |after: f64| metrics.latest("ping", at(1_000.0 + sent + after)).len();
             assert_eq!((alive(lifetime - 0.1), alive(lifetime + 0.1)), (1, 0), "{ahead} s, after {sent} s");
@@ -127,7 +129,7 @@ fn the_lifetime_of_a_metric_with_a_send_time_does_not_depend_on_renewals() {
 fn a_delay_is_not_mistaken_for_clock_skew() {
     let (peer, mut metrics) = (PeerId::random(), Metrics::default());
     for (sent, delay) in [(0.0, 5.0), (15.0, 5.0), (30.0, 0.1), (45.0, 9.0), (60.0, 9.0)] {
-        let news = metrics.add(telling(peer, sent, 0.0), ClockOf::Sender, at(1_000.0 + sent + delay));
+        let news = metrics.add(clock_metric(peer, sent, 0.0), ClockOf::Sender, at(1_000.0 + sent + delay));
         assert!(news.is_none(), "{news:?}");
     }
 }
@@ -150,7 +152,7 @@ fn a_peer_whose_clock_is_set_back_stays_a_member() {
     let (peer, mut metrics) = (PeerId::random(), Metrics::default());
     for number in 0..16_u32 {
         let (sent, ahead) = (f64::from(number) * 15.0, if number < 8 { 0.0 } else { -3_900.0 });
-        metrics.add(telling(peer, sent, ahead), ClockOf::Sender, at(1_000.0 + sent));
+        metrics.add(clock_metric(peer, sent, ahead), ClockOf::Sender, at(1_000.0 + sent));
         assert_eq!(metrics.latest("ping", at(1_000.0 + sent + 29.9)).len(), 1, "ping {number}");
     }
 }

@@ -1,4 +1,4 @@
-//! The rules of the pinset: which pins are allowed, how they are completed, when they may be removed.
+//! The rules of the pinset: which pins are allowed, how they are completed, when they can be removed.
 //!
 //! As in the reference: `cluster.go`, setupPin, checkPinType, setupReplicationFactor, PinUpdate, Unpin. Errors have the
 //! reference's texts, because clients compare them.
@@ -152,7 +152,7 @@ pub fn update(existing: &Pin, to: Cid, request: &PinOptions, now: Timestamp) -> 
     Ok(pin)
 }
 
-/// Checks that a pin may be removed by itself.
+/// Checks that a pin can be removed by itself.
 ///
 /// # Errors
 /// When it is a part of another pin. The text is the reference's.

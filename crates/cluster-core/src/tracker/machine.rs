@@ -243,7 +243,7 @@ impl Tracker {
     /// Handles an event. `jitter` is a random number, by which waits differ.
     ///
     /// # Errors
-    /// When the store cannot be read; the event may be given again.
+    /// When the store cannot be read; the event can be given again.
     pub fn step(
         &mut self,
         now: Timestamp,

@@ -102,7 +102,7 @@ impl Writer {
 
     /// When the next part of a compaction is due.
     pub(super) fn compacts_at(&self) -> Option<Duration> {
-        // The first decision says whether some peers must be told what is forgotten.
+        // The first decision says whether some peers must be notified of what is forgotten.
         let may = self.retry_at.is_none() && self.compacting.peers.is_some();
         (may && self.replica.is_compacting()).then_some(self.compacting.rests_until)
     }

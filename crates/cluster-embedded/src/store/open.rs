@@ -172,7 +172,7 @@ fn renew(folder: &Path, segment: &Path) -> Result<(), BlockError> {
     let copied =
         File::create(&copy).and_then(|to| write_again(segment, &to)).and_then(|()| std::fs::rename(&copy, segment));
     let renewed = copied.or_else(|error| {
-        let _not_there = std::fs::remove_file(&copy);
+        let _missing = std::fs::remove_file(&copy);
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
                 write_again(segment, &OpenOptions::new().write(true).open(segment)?)

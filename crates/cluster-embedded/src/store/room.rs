@@ -1,18 +1,18 @@
-//! Limits the space that blocks may take: to a number of bytes, and so that some space on the device stays free for
+//! Limits the space that blocks can take: to a number of bytes, and so that some space on the device stays free for
 //! others, such as the peer's datastore.
 
 use super::error::BlockError;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// How many bytes may be written before the free space on the device is read again.
+/// How many bytes can be written before the free space on the device is read again.
 const UNLOOKED_MAX: u64 = 32 << 20;
 
 /// The limits of the space for blocks. Shares are of the device's size at the moment, because a device can grow while the
 /// node is running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// The most that blocks may take.
+    /// The most that blocks can take.
     pub most: Size,
     /// What must stay free on the device.
     pub reserved: Size,
@@ -47,9 +47,9 @@ impl Size {
 pub(super) struct Room {
     folder: PathBuf,
     limits: Limits,
-    /// How much may be written before the device is measured again.
+    /// How much can be written before the device is measured again.
     unlooked: AtomicU64,
-    /// The most bytes that blocks may take, when the device was last measured.
+    /// The most bytes that blocks can take, when the device was last measured.
     most: AtomicU64,
     refusals: AtomicU64,
 }
@@ -59,7 +59,7 @@ struct Measured {
     /// Free space, including the reserved bytes.
     free: u64,
     reserved: u64,
-    /// The most that blocks may take.
+    /// The most that blocks can take.
     most: u64,
 }
 
@@ -76,7 +76,7 @@ impl Room {
         Ok(Measured { free, reserved: self.limits.reserved.bytes(size), most: self.limits.most.bytes(size) })
     }
 
-    /// The free bytes on the device. A collection may also use the reserved ones, because it frees more than it takes.
+    /// The free bytes on the device. A collection can also use the reserved ones, because it frees more than it takes.
     pub(super) fn on_device(&self) -> Result<u64, BlockError> {
         Ok(self.measure()?.free)
     }

@@ -50,7 +50,7 @@ pub struct SwarmConfig {
     pub reprovide_interval: GoDuration,
     /// The most connections. Above this, the oldest are closed, except those to `peers`. Default 200.
     pub connections_max: u32,
-    /// Private networks such as `10.0.0.0/8` in which the origins of pins may be. Public addresses are always allowed.
+    /// Private networks such as `10.0.0.0/8` in which the origins of pins can be. Public addresses are always allowed.
     pub origin_networks: Vec<String>,
     /// The most bytes of blocks that are fetched from the IPFS network per second, such as `10MB`. Empty: no limit.
     pub download_max: String,

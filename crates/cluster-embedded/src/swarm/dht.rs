@@ -129,7 +129,7 @@ struct Find {
 }
 
 impl Questions {
-    /// Whether a search for this block may be started. A block is not searched for twice at the same time, and the
+    /// Whether a search for this block can be started. A block is not searched for twice at the same time, and the
     /// number of searches is limited.
     pub(super) fn may_find(&self, key: &kad::RecordKey, purpose: Purpose) -> bool {
         let of_readers = self.finds.values().filter(|find| find.purpose == Purpose::Read).count();
@@ -159,7 +159,7 @@ impl Questions {
         self.finds.remove(&id);
     }
 
-    /// Whether a search for the addresses of this peer may be started.
+    /// Whether a search for the addresses of this peer can be started.
     pub(super) fn may_route(&self, peer: &PeerId) -> bool {
         self.routes.len() < FINDS_AT_ONCE && self.routes.values().all(|other| other != peer)
     }

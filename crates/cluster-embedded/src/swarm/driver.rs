@@ -31,7 +31,7 @@ const STREAMS_PER_PEER_MAX: usize = 16;
 /// The most streams of all peers that are served at a time. Each may be receiving a message of 4 MiB.
 const STREAMS_MAX: usize = 512;
 
-/// The most streams of one connection that may be negotiating a protocol at a time. Further ones wait in the
+/// The most streams of one connection that can be negotiating a protocol at a time. Further ones wait in the
 /// multiplexer.
 const NEGOTIATING_MAX: usize = 64;
 

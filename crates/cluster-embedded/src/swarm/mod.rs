@@ -51,13 +51,13 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
-/// The most commands that may wait for the swarm. Callers wait for the result, so this limits the number of callers.
+/// The most commands that can wait for the swarm. Callers wait for the result, so this limits the number of callers.
 const COMMANDS_MAX: usize = 256;
 
 /// The timeout for connecting to a peer.
 const CONNECT_MAX: Duration = Duration::from_secs(20);
 
-/// How many blocks pins and readers may request at a time. Further requests wait, in the order in which they were made.
+/// How many blocks pins and readers can request at a time. Further requests wait, in the order in which they were made.
 ///
 /// A request for a block that nobody has keeps its turn until the timeout. So there are many turns for readers:
 /// otherwise a few dead links would delay everybody. But other peers remember only 1,024 requests of ours, and those of
@@ -76,7 +76,7 @@ fn turns(most: usize, bytes_per_second: Option<u64>) -> Semaphore {
 /// The largest block that peers exchange, in bytes.
 const BLOCK_MAX: u64 = 2 << 20;
 
-/// The timeout for a block. After it, the next waiting request gets its turn, and the block may be requested again.
+/// The timeout for a block. After it, the next waiting request gets its turn, and the block can be requested again.
 const GET_MAX: Duration = Duration::from_secs(30);
 
 /// How long connected peers are asked for a block before other peers that have it are searched for.
@@ -275,7 +275,7 @@ impl Host {
     /// Connects to a peer that a client has named, if it is not connected yet.
     ///
     /// # Errors
-    /// As [`connect`](Self::connect), and when clients may not use this address.
+    /// As [`connect`](Self::connect), and when clients cannot use this address.
     pub(crate) async fn connect_to_origin(&self, address: &Multiaddr) -> Result<(), NetError> {
         let (rest, peer) = whose(address)?;
         let reachable = self.origins.reachable(&rest).await.map_err(NetError::Closed)?;
@@ -306,7 +306,7 @@ impl Host {
     /// Fetches a block from any peer that is connected or found. It waits if too many blocks are requested already.
     ///
     /// # Errors
-    /// When no peer has sent it in time. The caller may retry later.
+    /// When no peer has sent it in time. The caller can retry later.
     pub(crate) async fn get(&self, cid: &Cid, purpose: Purpose) -> Result<Block, NetError> {
         let turns = match purpose {
             Purpose::Pin => &self.pins,

@@ -1,13 +1,13 @@
-//! Decides which origins of pins the node may connect to. Clients choose the origins, but the operator decides which
-//! networks they may reach through this node.
+//! Decides which origins of pins the node can connect to. Clients choose the origins, but the operator decides which
+//! networks they can reach through this node.
 
 use cluster_transport::{Names, is_named};
 use cluster_types::{Multiaddr, Networks};
 
-/// The most addresses that the name of one origin may refer to.
+/// The most addresses that the name of one origin can refer to.
 const ADDRESSES_MAX: usize = 16;
 
-/// The networks that clients may use: the public network, and these.
+/// The networks that clients can use: the public network, and these.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Origins {
     networks: Networks,

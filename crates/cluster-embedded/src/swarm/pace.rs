@@ -26,7 +26,7 @@ impl Pace {
         Self { bytes_per_second: bytes_per_second.max(1), free_at: Mutex::new(Instant::now()) }
     }
 
-    /// Counts transferred bytes. Returns when the same stream may continue.
+    /// Counts transferred bytes. Returns when the same stream can continue.
     fn passed(&self, bytes: usize) -> Instant {
         let takes = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
         let mut free_at = self.free_at.lock();
@@ -44,7 +44,7 @@ struct Lane {
 }
 
 impl Lane {
-    /// Ready when the stream may transfer something.
+    /// Ready when the stream can transfer something.
     fn poll_free(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Some(waiting) = &mut self.waiting {
             ready!(waiting.as_mut().poll(cx));
@@ -53,7 +53,7 @@ impl Lane {
         Poll::Ready(())
     }
 
-    /// Returns how many of these bytes may be transferred at once.
+    /// Returns how many of these bytes can be transferred at once.
     fn most(&self, bytes: usize) -> usize {
         if self.pace.is_some() { bytes.min(PIECE) } else { bytes }
     }

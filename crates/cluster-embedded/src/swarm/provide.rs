@@ -57,7 +57,7 @@ impl Provider {
             // New roots come first, because they have never been announced.
             tokio::select! {
                 biased;
-                Some(cid) = self.fresh.recv() => self.tell_fresh(Some(cid)).await,
+                Some(cid) = self.fresh.recv() => self.announce_fresh(Some(cid)).await,
                 () = clock.sleep_until(due) => {
                     due = self.clock.now().mono.saturating_add(self.interval);
                     if !self.round().await {
@@ -87,9 +87,9 @@ impl Provider {
             let mut roots: Vec<Cid> = page.into_iter().map(|pin| pin.cid).collect();
             roots.sort_by_cached_key(place);
             for batch in roots.chunks(BATCH) {
-                let (succeeded, others) = self.tell(batch.to_vec()).await;
+                let (succeeded, others) = self.announce(batch.to_vec()).await;
                 (told, failed) = (told + succeeded, failed + others);
-                self.tell_fresh(None).await;
+                self.announce_fresh(None).await;
             }
             if last {
                 tracing::info!(roots = told, failed, "announced the pinned roots in the DHT");
@@ -98,19 +98,19 @@ impl Provider {
         }
     }
 
-    async fn tell_fresh(&mut self, first: Option<Cid>) {
+    async fn announce_fresh(&mut self, first: Option<Cid>) {
         let mut batch: Vec<Cid> = first.into_iter().collect();
         while batch.len() < BATCH
             && let Ok(cid) = self.fresh.try_recv()
         {
             batch.push(cid);
         }
-        self.tell(batch).await;
+        self.announce(batch).await;
     }
 
     /// Announces these roots. Returns how many announcements succeeded, and how many failed.
-    async fn tell(&self, roots: Vec<Cid>) -> (usize, usize) {
-        let tell = |cid: Cid| async move {
+    async fn announce(&self, roots: Vec<Cid>) -> (usize, usize) {
+        let announce = |cid: Cid| async move {
             let (reply, answer) = oneshot::channel();
             let order = Command::Provide { cid, reply };
             let sent = self.orders.send(order).await.is_ok();
@@ -120,7 +120,7 @@ impl Provider {
             }
             matches!(outcome, Some(Ok(())))
         };
-        let outcomes: Vec<bool> = stream::iter(roots).map(tell).buffer_unordered(AT_ONCE).collect().await;
+        let outcomes: Vec<bool> = stream::iter(roots).map(announce).buffer_unordered(AT_ONCE).collect().await;
         let told = outcomes.iter().filter(|told| **told).count();
         (told, outcomes.len() - told)
     }

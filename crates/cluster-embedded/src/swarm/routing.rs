@@ -138,7 +138,7 @@ impl Driver {
                 for found in peers.into_iter().filter(|found| found.peer_id.to_bytes() == key) {
                     found.addrs.iter().for_each(|address| self.pass_on(table, id, address.to_vec()));
                     if is_holder {
-                        let _not_there = self.dial(found.peer_id, found.addrs);
+                        let _unreachable = self.dial(found.peer_id, found.addrs);
                     }
                 }
             }

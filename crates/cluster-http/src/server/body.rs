@@ -117,7 +117,7 @@ impl Body for RequestBody {
 // As the reference's HTTP server.
 const LEFT_MAX: usize = 256 << 10;
 
-/// How long the client may take to send them.
+/// How long the client can take to send them.
 const LEFT_WITHIN: Duration = Duration::from_secs(1);
 
 /// Discards the unread rest of a body. Returns whether the connection can be reused. A client that waits for `100

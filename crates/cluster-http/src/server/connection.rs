@@ -85,10 +85,10 @@ pub(crate) const STALL: Duration = Duration::from_secs(300);
 /// The pause after the system refused to accept a connection. The usual reason is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a client may continue to send a request that the server does not read any more.
+/// How long a client can continue to send a request that the server does not read any more.
 const LINGER: Duration = Duration::from_secs(10);
 
-/// How long the remaining responses may take when the server stops.
+/// How long the remaining responses can take when the server stops.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Answers requests. `from` is the client: an IP address, `@` for a unix socket, or the ID of a peer over libp2p.
@@ -277,7 +277,7 @@ async fn exchange<I: Cut, H: Handler>(
         .max_buf_size(BUFFER_BYTES.max(limits.header_bytes + HEADER_SLACK))
         .serve_connection(Watched { io, watch: Arc::clone(&watch), target }, service);
     // The end of the connection is checked first, so that a connection that has ended is not reported as late.
-    // Only a connection that has ended by itself may linger.
+    // Only a connection that has ended by itself can linger.
     let (is_whole, may_linger) = tokio::select! {
         biased;
         ended = &mut connection => {
@@ -315,10 +315,10 @@ async fn exchange<I: Cut, H: Handler>(
 /// yet, because most clients send their whole request first.
 async fn linger<I: Read + Write + Unpin>(mut io: I) {
     let _already = poll_fn(|cx| Pin::new(&mut io).poll_shutdown(cx)).await;
-    let mut passed_over = vec![0; 16 << 10];
+    let mut skipped = vec![0; 16 << 10];
     loop {
         let more = poll_fn(|cx| {
-            let mut buf = ReadBuf::new(&mut passed_over);
+            let mut buf = ReadBuf::new(&mut skipped);
             let read = ready!(Pin::new(&mut io).poll_read(cx, buf.unfilled()));
             Poll::Ready(read.is_ok() && !buf.filled().is_empty())
         });
@@ -362,9 +362,9 @@ mod tests {
     /// Sends an endless response, and reports when it is dropped.
     struct Endless(mpsc::Sender<()>);
 
-    struct Told(mpsc::Sender<()>);
+    struct DropSignal(mpsc::Sender<()>);
 
-    impl Drop for Told {
+    impl Drop for DropSignal {
         fn drop(&mut self) {
             let _nobody_waits = self.0.try_send(());
         }
@@ -372,7 +372,7 @@ mod tests {
 
     impl Handler for Endless {
         async fn handle(self: Arc<Self>, _: Arc<str>, _: Request<RequestBody>) -> Response<ResponseBody> {
-            let told = Told(self.0.clone());
+            let told = DropSignal(self.0.clone());
             let pieces = futures::stream::repeat(Bytes::from_static(&[b'x'; 64 << 10]));
             let pieces = pieces.map(move |piece| {
                 let _until_dropped = &told;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 /// How many addresses are kept. A peer with a fixed port has only few.
 const MAX: usize = 8;
 
-/// An address may be replaced when no peer has seen us at its IP address for this long. Peers report every five minutes
+/// An address can be replaced when no peer has seen us at its IP address for this long. Peers report every five minutes
 /// where they see us.
 const GIVES_WAY: Duration = Duration::from_secs(15 * 60);
 

@@ -33,7 +33,7 @@ pub const PROTOCOL: &str = "/ipfs-cluster/bulk/1.0.0";
 /// The largest request, in bytes.
 const QUESTION_MAX: usize = 64 << 10;
 
-/// How many known heads a request may contain. There are as many heads as peers that wrote at the same time.
+/// How many known heads a request can contain. There are as many heads as peers that wrote at the same time.
 const KNOWN_MAX: usize = 1_000;
 
 /// When the blocks of an answer have this many bytes, no more are added.
@@ -42,18 +42,18 @@ const ANSWER_ENOUGH: usize = 4 << 20;
 /// The largest answer, in bytes: [`ANSWER_ENOUGH`], and the last block, which may exceed it.
 const ANSWER_MAX: usize = ANSWER_ENOUGH + (3 << 20);
 
-/// How many blocks an answer may contain.
+/// How many blocks an answer can contain.
 const BLOCKS_MAX: u32 = 4_000;
 
 /// How many answers are prepared at the same time. Together they use at most this many times [`ANSWER_MAX`] bytes of
 /// memory.
 const ANSWERS_AT_ONCE: usize = 8;
 
-/// How many of these answers may be for the same peer. A peer that does not read its answers must not block those of
+/// How many of these answers can be for the same peer. A peer that does not read its answers must not block those of
 /// others.
 const ANSWERS_EACH: usize = 2;
 
-/// How long an answer may take. A peer that sends its request or reads its answer more slowly is not served, because it
+/// How long an answer can take. A peer that sends its request or reads its answer more slowly is not served, because it
 /// no longer waits for the answer.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 

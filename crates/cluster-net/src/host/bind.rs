@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::mpsc;
 
-/// How many new streams of one connection may negotiate their protocol at the same time. More of them wait in the
+/// How many new streams of one connection can negotiate their protocol at the same time. More of them wait in the
 /// multiplexer.
 const NEGOTIATING_MAX: usize = 256;
 

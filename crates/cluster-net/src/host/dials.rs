@@ -57,7 +57,7 @@ impl Dials {
 
     /// Notifies all callers that the peer is connected.
     pub(super) fn connected(&mut self, peer: &PeerId) {
-        self.tell(peer, Ok(()));
+        self.notify(peer, Ok(()));
     }
 
     /// Notes that a dial has failed. If no other dial or search is running, and other peers were asked already, all
@@ -108,10 +108,10 @@ impl Dials {
     /// Gives all callers the error of the last dial, because nothing is left to try.
     pub(super) fn report_reason(&mut self, peer: &PeerId) {
         let reason = self.0.get(peer).map(|dial| dial.reason.clone()).unwrap_or_default();
-        self.tell(peer, Err(reason));
+        self.notify(peer, Err(reason));
     }
 
-    fn tell(&mut self, peer: &PeerId, outcome: Result<(), String>) {
+    fn notify(&mut self, peer: &PeerId, outcome: Result<(), String>) {
         for waiting in self.0.remove(peer).into_iter().flat_map(|dial| dial.waiting) {
             let _caller_is_gone = waiting.send(outcome.clone());
         }

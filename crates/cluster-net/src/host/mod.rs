@@ -38,11 +38,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 
-/// How many commands may be queued for the driver. Each caller waits for the answer to its command, so this limits the
+/// How many commands can be queued for the driver. Each caller waits for the answer to its command, so this limits the
 /// number of callers; further ones wait for room.
 const COMMANDS_MAX: usize = 256;
 
-/// How long both sides may take to agree on a protocol, once there is a connection.
+/// How long both sides can take to agree on a protocol, once there is a connection.
 const OPEN_MAX: Duration = Duration::from_secs(10);
 
 /// The peers that are not disconnected when there are too many connections.

@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// How many messages may wait.
+/// How many messages can wait.
 const MESSAGES_MAX: usize = 4_096;
 
-/// How many bytes of messages may wait.
+/// How many bytes of messages can wait.
 const BYTES_MAX: usize = 16 << 20;
 
 /// A queue that drops the oldest messages when its reader is too slow, because newer ones contain more recent

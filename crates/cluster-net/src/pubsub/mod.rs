@@ -21,8 +21,8 @@ const AUTHOR_BYTES: usize = 16;
 
 /// Returns the ID of a message: the first bytes of the author's peer ID, and the author's message counter.
 ///
-/// As go: `DefaultMsgIdFn` of the cluster does the same. The IDs must be equal, because peers use them to tell each
-/// other which messages they have.
+/// As go: `DefaultMsgIdFn` of the cluster does the same. The IDs must be equal, because peers use them to notify each
+/// other of the messages they have.
 fn message_id(message: &Message) -> MessageId {
     let mut id = message.source.map(|author| author.to_bytes()).unwrap_or_default();
     id.truncate(AUTHOR_BYTES);

@@ -22,7 +22,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Sleep;
 
-/// How often a connection that may send checks for new messages while it has no stream: the library does not wake it.
+/// How often a connection that can send checks for new messages while it has no stream: the library does not wake it.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// The same while it has a stream. The stream may have broken, which only the library knows. The library drops forwarded

@@ -196,7 +196,7 @@ async fn invalid_answers_are_rejected() {
     let mut whole = u32::try_from(answer.len()).expect("short").to_be_bytes().to_vec();
     whole.extend(&answer);
     for lie in [whole, vec![0xff; 64], vec![0, 0, 0, 9, 1], Vec::new()] {
-        let serve: Serve = Arc::new(move |_, stream| tell(stream, lie.clone()).boxed());
+        let serve: Serve = Arc::new(move |_, stream| send_lie(stream, lie.clone()).boxed());
         let (liar, one) = (Member::with(Vec::new(), Some(serve)).await, Member::whole(Vec::new()).await);
         let honest = Member::with(vec![truth.clone()], None).await;
         join(&liar, &one).await;
@@ -209,9 +209,9 @@ async fn invalid_answers_are_rejected() {
     }
 }
 
-async fn tell(mut stream: Duplex, lie: Vec<u8>) {
+async fn send_lie(mut stream: Duplex, lie: Vec<u8>) {
     let mut question = [0; 4];
     stream.read_exact(&mut question).await.expect("a question");
-    let _told_or_not = stream.write_all(&lie).await;
-    let _told_or_not = stream.close().await;
+    let _sent_or_not = stream.write_all(&lie).await;
+    let _sent_or_not = stream.close().await;
 }

@@ -16,7 +16,7 @@ const SERVED_MAX: usize = 512;
 const LONG_ANSWER: &str = "/test/long-answer";
 
 #[tokio::test]
-async fn eight_mebibytes_come_back_unchanged() {
+async fn eight_mebibytes_are_echoed_unchanged() {
     let (one, two) = (Peer::start(options()).await, Peer::start(options()).await);
     one.connect(&two).await;
     let sent: Vec<u8> = (0..8_usize << 20).map(|n| (n * n / 7 % 251) as u8).collect();

@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 
-/// The number of lines that may wait for the client to read them.
+/// The number of lines that can wait for the client to read them.
 const LINES_AHEAD: usize = 1_024;
 
 /// The number of adds that run at the same time. With a low limit, a few slow uploads, which can take hours, would
@@ -41,7 +41,7 @@ const ADDS_AT_ONCE: usize = 1_000;
 const TURN_MAX: Duration = Duration::from_secs(30);
 
 /// The error after that time.
-const BUSY: &str = "the peer is busy with 1000 other adds, and no slot became free within 30 s: try again later";
+const BUSY: &str = "the peer is busy with 1000 other adds, and no slot became free within 30 s: retry later";
 
 /// A larger directory is always sharded, because other peers could not fetch its block.
 const THRESHOLD_MAX: usize = 2 << 20;

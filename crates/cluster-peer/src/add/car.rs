@@ -11,7 +11,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use std::collections::BTreeMap;
 
-/// The maximum number of roots that one CAR file may have.
+/// The maximum number of roots that one CAR file can have.
 const ROOTS_MAX: usize = 1_000;
 
 /// The advice if there is more than one root in a sharded add. (The contents of CAR files cannot be wrapped in a
@@ -73,7 +73,7 @@ impl Entries<'_> {
             return Err(ClusterError::Body("empty car, no roots".into()));
         }
         for root in &roots {
-            self.tell_of(name, Cid(*root), bytes, sizes.get(root).copied().unwrap_or(0)).await?;
+            self.report_cid(name, Cid(*root), bytes, sizes.get(root).copied().unwrap_or(0)).await?;
         }
         Ok(roots.into_iter().map(Cid).collect())
     }

@@ -53,7 +53,7 @@ impl Cutter {
             self.bytes += chunk.len();
             self.chunks.push(chunk);
             if self.bytes >= self.work_bytes {
-                self.give_away();
+                self.start_hashing();
             }
             while self.working.len() > self.working_max || self.working.front().is_some_and(JoinHandle::is_finished) {
                 self.worked(made).await?;
@@ -62,7 +62,7 @@ impl Cutter {
         Ok(())
     }
 
-    fn give_away(&mut self) {
+    fn start_hashing(&mut self) {
         self.bytes = 0;
         let chunks = std::mem::take(&mut self.chunks);
         self.working.push_back(tokio::task::spawn_blocking(move || Chunk::into_leaves(chunks)));
@@ -84,7 +84,7 @@ impl Cutter {
     /// Ends the file. The remaining blocks are appended to `made`.
     pub(super) async fn finish(mut self, made: &mut Vec<Block>) -> Result<FileRoot, ClusterError> {
         if self.bytes >= WORK_BYTES {
-            self.give_away();
+            self.start_hashing();
         }
         while !self.working.is_empty() {
             self.worked(made).await?;

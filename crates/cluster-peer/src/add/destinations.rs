@@ -12,7 +12,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use tokio::sync::mpsc;
 
-/// The number of blocks that may wait for each peer. With the largest blocks, this is 32 MiB at most.
+/// The number of blocks that can wait for each peer. With the largest blocks, this is 32 MiB at most.
 const BLOCKS_AHEAD: usize = 16;
 
 /// The sending ends of the streams. Dropping this ends all streams in the regular way.

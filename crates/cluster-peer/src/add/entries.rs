@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 /// The client receives a progress line each time this many bytes were read.
 const PROGRESS_BYTES: u64 = 262_144;
 
-/// The number of finished directory blocks that may wait to be sent.
+/// The number of finished directory blocks that can wait to be sent.
 const DIRECTORIES_AHEAD: usize = 16;
 
 /// The results of building directories, in order.
@@ -149,7 +149,7 @@ impl<'a> Entries<'a> {
             }
             PartKind::File(bytes) => self.file(&part.path, attributes, bytes).await?,
         };
-        self.tell(&part.path, entry).await?;
+        self.report(&part.path, entry).await?;
         if part.path.is_empty() && !self.params.wrap {
             return Ok(Some(Cid(entry.cid)));
         }
@@ -219,11 +219,11 @@ impl<'a> Entries<'a> {
         self.line(Added { name: below.to_owned(), bytes, ..Added::default() }).await
     }
 
-    async fn tell(&self, path: &str, entry: Entry) -> Result<(), ClusterError> {
-        self.tell_of(path, Cid(entry.cid), 0, entry.tsize).await
+    async fn report(&self, path: &str, entry: Entry) -> Result<(), ClusterError> {
+        self.report_cid(path, Cid(entry.cid), 0, entry.tsize).await
     }
 
-    pub(super) async fn tell_of(&self, path: &str, cid: Cid, bytes: u64, size: u64) -> Result<(), ClusterError> {
+    pub(super) async fn report_cid(&self, path: &str, cid: Cid, bytes: u64, size: u64) -> Result<(), ClusterError> {
         let allocations = match &self.sink {
             Sink::Whole(_, allocations) => allocations.to_vec(),
             Sink::Sharded(shards) => shards.allocations().to_vec(),
@@ -268,7 +268,7 @@ impl<'a> Entries<'a> {
         while let Some(made) = made.recv().await {
             match made {
                 Made::Block(block) => self.send(vec![block]).await?,
-                Made::Directory(path, entry) => self.tell(&path, entry).await?,
+                Made::Directory(path, entry) => self.report(&path, entry).await?,
             }
         }
         work.await.map_err(|_| ClusterError::Shutdown)?.map_err(|error| ClusterError::Body(error.to_string()))

@@ -29,7 +29,7 @@ impl Scratch for Temporary {
 /// Limits the memory that a directory tree uses.
 #[derive(Debug)]
 pub(super) struct Room {
-    /// The number of bytes of entries that may be in memory.
+    /// The number of bytes of entries that can be in memory.
     held_max: usize,
     held: usize,
     /// The temporary file. It is created when it is needed; the operating system removes it when the last user is gone.

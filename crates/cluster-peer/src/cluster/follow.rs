@@ -1,4 +1,4 @@
-//! Follows names: pins the content that a name leads to now, and unpins earlier versions once that is complete. The rules are in
+//! Follows names: pins the content that a name resolves to now, and unpins earlier versions once that is complete. The rules are in
 //! `cluster_core::pinset::follow`.
 
 use super::MainCluster;
@@ -118,14 +118,14 @@ impl MainCluster {
         let template = versions.iter().map(|(pin, _)| pin).find(|pin| follow::is_exclusive(pin)).unwrap_or(latest);
         let existing = self.state.get(&cid)?;
         if existing.as_ref().is_some_and(|existing| existing.kind != PinType::Data) {
-            return Err(ClusterError::Invalid(format!("it leads to {cid}, which is pinned in shards")));
+            return Err(ClusterError::Invalid(format!("it resolves to {cid}, which is pinned in shards")));
         }
         let (next, now) = (self.after(Some(*followed), followed.keep), self.parts.clock.now().wall);
         let pin = follow::next_version(template, cid, existing, path, next, now);
         self.check_identity()?;
         self.commit(&pin, now).await?;
         self.note_followed(&pin);
-        tracing::info!(path, %cid, version = next.version, "a followed name leads to new content");
+        tracing::info!(path, %cid, version = next.version, "a followed name resolves to new content");
         Ok(self.parts.consensus.wait_for_sync().await?)
     }
 

@@ -160,8 +160,8 @@ impl MainCluster {
         tracing::info!(%peer, pins = moved, "a peer was removed");
         // A leader notifies the peer itself. Also, the peer may be in another cluster by now, and this call would
         // remove it from that one.
-        let is_told = self.parts.consensus.leadership() != Leadership::EveryPeer;
-        if peer != self.parts.rpc.me() && !is_gone && !is_told {
+        let is_notified = self.parts.consensus.leadership() != Leadership::EveryPeer;
+        if peer != self.parts.rpc.me() && !is_gone && !is_notified {
             self.ask_to_leave(peer).await;
         }
         self.parts.network.protect(&peer, false);
@@ -195,8 +195,8 @@ impl MainCluster {
     /// Notifies a removed peer that it was removed. It also learns that from the other peers; a peer of the reference
     /// ignores this call.
     async fn ask_to_leave(&self, peer: PeerId) {
-        let telling = self.parts.rpc.call::<ConsensusRpc::RmPeer>(Target::Peer(peer), peer);
-        match in_time(&*self.parts.clock, ANSWER_MAX, telling).await {
+        let notifying = self.parts.rpc.call::<ConsensusRpc::RmPeer>(Target::Peer(peer), peer);
+        match in_time(&*self.parts.clock, ANSWER_MAX, notifying).await {
             Some(Ok(())) => {}
             Some(Err(error)) => tracing::warn!(%peer, %error, "cannot notify the peer of its removal"),
             None => tracing::warn!(%peer, "timed out notifying the peer of its removal"),
@@ -208,7 +208,7 @@ impl MainCluster {
         let me = self.parts.rpc.me();
         // While a new member of a cluster with a history catches up, it sees the members of earlier days, without
         // itself. If it was removed while it was down, this fails, and the loop below finds out.
-        let _is_told_elsewhere = self.parts.consensus.ready().await;
+        let _is_logged_elsewhere = self.parts.consensus.ready().await;
         loop {
             sleep(&*self.parts.clock, self.config.peer_watch_interval.get()).await;
             if matches!(self.parts.consensus.peers().await, Ok(peers) if !peers.contains(&me)) {

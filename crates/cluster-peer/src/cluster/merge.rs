@@ -1,7 +1,7 @@
 //! Merges the status streams of many members into one. Each stream is in the listing order (`source` makes sure of
 //! that), so the merge needs only constant memory.
 //!
-//! If the list of a member fails, each later item has the error as the status at that member. If no item follows, the
+//! If the list of a member fails, each later pin has the error as the status at that member. If no pin follows, the
 //! merged list itself ends with the error: otherwise it would look complete.
 
 use super::MainCluster;
@@ -15,7 +15,7 @@ use futures::{Stream, StreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The number of items that one listing may hold in memory, over all members, to sort lists that come unsorted. They
+/// The number of pins that one listing can hold in memory, over all members, to sort lists that come unsorted. They
 /// take about 100 MB until the listing ends.
 const SORTED_MAX: usize = 131_072;
 
@@ -26,9 +26,9 @@ pub(super) struct Merge {
     /// How many of the sources are lists of members.
     members: usize,
     failed: BTreeMap<PeerId, RpcError>,
-    /// The latest error that no item has reported yet.
+    /// The latest error that no pin has reported yet.
     unreported: Option<RpcError>,
-    /// The pinset, listed instead if no member can report the status of its items.
+    /// The pinset, listed instead if no member can report the status of its pins.
     pinset: Option<PageStream<PinInfo, RpcError>>,
 }
 
@@ -103,7 +103,7 @@ impl Merge {
                 }
             }
             let key = self.sources.iter().filter_map(Source::key).min().map(<[u8]>::to_vec);
-            // This is decided before the first item: later, some members have reported what they could.
+            // This is decided before the first pin: later, some members have reported what they could.
             let pinset = self.pinset.take().filter(|_| self.failed.len() >= self.members);
             match (key, pinset) {
                 (_, Some(pins)) => self.sources.push(Source::ordered(self.cluster.parts.rpc.me(), pins)),
@@ -127,7 +127,7 @@ impl Merge {
         self.failed.insert(peer, error);
     }
 
-    /// Builds the item with this key: the status from each member, and an error for each member that could not be
+    /// Builds the status of the pin with this key: the status from each member, and an error for each member that could not be
     /// asked.
     fn item(&mut self, key: &[u8]) -> GlobalPinInfo {
         let mut global = GlobalPinInfo::default();

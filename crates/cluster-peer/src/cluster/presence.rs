@@ -49,7 +49,7 @@ impl MainCluster {
     }
 
     /// Whether a peer was removed, or has left. Where every peer can change the pinset, one that is silent for a while
-    /// is not a member either, but it may come back with the only copies.
+    /// is not a member either, but it may rejoin with the only copies.
     pub(super) async fn has_left(&self, peer: &PeerId) -> Result<bool, ClusterError> {
         if self.parts.consensus.leadership() != Leadership::EveryPeer {
             return Ok(!self.parts.consensus.peers().await?.contains(peer));

@@ -27,7 +27,7 @@ const MOVES_AT_ONCE: usize = 4;
 /// How often the new holders are asked whether they have their copies.
 const ASKED_EVERY: Duration = Duration::from_secs(2);
 
-/// How long a copy may take before the next one begins.
+/// How long a copy can take before the next one begins.
 const COPY_MAX: Duration = Duration::from_secs(3600);
 
 /// A copy that is to be moved.

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a peer that sends no pings may take to answer a call, before it counts as lost.
+/// How long a peer that sends no pings can take to answer a call, before it counts as lost.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of one pass over the pinset.

@@ -1,6 +1,6 @@
 //! The status stream of one member, brought into the listing order, which the merge needs.
 //!
-//! A peer that runs this program answers in that order. A peer of the reference may not: the items that it is working
+//! A peer that runs this program answers in that order. A peer of the reference may not: the pins that it is working
 //! on come in the random order of a Go map. The protocol does not reveal which of the two a peer is. Therefore the
 //! beginning of each stream is read ahead: if it is out of order, the whole list is sorted, up to a limit.
 
@@ -17,7 +17,7 @@ use std::time::Duration;
 /// sorted. It is practically impossible that a longer, unsorted list begins with so many items in order by chance.
 const PROBE: usize = PAGE_MAX;
 
-/// How long another peer may send nothing before this peer gives up on its list. All other lists wait meanwhile. A peer
+/// How long another peer can send nothing before this peer gives up on its list. All other lists wait meanwhile. A peer
 /// of the reference sends nothing until its daemon has listed all pins, which may take five minutes.
 const SILENCE_MAX: Duration = Duration::from_secs(330);
 
@@ -29,7 +29,7 @@ pub(super) struct Source {
     /// The largest key that was read so far.
     last: Option<Vec<u8>>,
     stage: Stage,
-    /// The number of items that may be held in memory to sort an unsorted list.
+    /// The number of items that can be held in memory to sort an unsorted list.
     sorted_max: usize,
 }
 
@@ -50,7 +50,7 @@ impl Source {
     }
 
     /// The stream of another peer, which may be out of order. If the peer sends nothing for [`SILENCE_MAX`], it counts
-    /// as unreachable. An unsorted list may have at most `sorted_max` items.
+    /// as unreachable. An unsorted list can have at most `sorted_max` items.
     pub(super) fn unknown(
         peer: PeerId,
         pages: PageStream<PinInfo, RpcError>,
@@ -265,7 +265,7 @@ mod tests {
         assert!(error.is_some_and(|text| text.contains("unsorted") && text.contains("local=true")));
     }
 
-    /// What was merged already stays correct: after an item, none may follow that belongs before it.
+    /// What was merged already stays correct: after an item, none can follow that belongs before it.
     #[test]
     fn a_list_ends_at_a_late_out_of_order_entry() {
         let mut infos: Vec<_> = (0..3_000).map(|n| info(n, "")).collect();

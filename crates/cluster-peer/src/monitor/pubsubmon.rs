@@ -122,7 +122,7 @@ impl PubsubMonitor {
         }
     }
 
-    /// Receives the metrics of other peers. A peer may only report metrics of its own: others are dropped. (The
+    /// Receives the metrics of other peers. A peer can only report metrics of its own: others are dropped. (The
     /// reference accepts them.)
     async fn listen(self: Arc<Self>, mut messages: BoxStream<'static, Message>) {
         while let Some(message) = messages.next().await {
@@ -271,15 +271,15 @@ mod tests {
         });
         let tasks = TaskScope::new(Arc::new(TokioSpawn));
         Arc::clone(&monitor).start(&tasks).await.expect("started");
-        let mut told_after = async |secs| {
+        let mut alerted_after = async |secs| {
             cluster_testkit::until_idle().await; // The monitor begins to wait.
             manual.advance(Duration::from_secs(secs));
             cluster_testkit::until_idle().await;
             alerts.next().now_or_never().is_some()
         };
 
-        assert!(!told_after(75).await, "nobody could be heard");
-        assert!(!told_after(15).await && !told_after(15).await);
-        assert!(told_after(15).await, "it is still silent");
+        assert!(!alerted_after(75).await, "nobody could be heard");
+        assert!(!alerted_after(15).await && !alerted_after(15).await);
+        assert!(alerted_after(15).await, "it is still silent");
     }
 }

@@ -89,7 +89,7 @@ impl TrackerShell {
     /// Finds CIDs that the daemon has lost, and CIDs that it has although their rows say otherwise. Returns whether the
     /// daemon has listed its pins.
     pub(super) async fn compare_with_daemon(self: &Arc<Self>) -> bool {
-        self.tell_of_mine(|held, pin, row| Some(Event::Observed(pin.cid, held.news(pin, row?, self.now())?))).await
+        self.report_own_pins(|held, pin, row| Some(Event::Observed(pin.cid, held.news(pin, row?, self.now())?))).await
     }
 
     /// Retries failed pins, and CIDs that the daemon turns out to have lost: for this, the daemon lists all its pins.
@@ -128,12 +128,12 @@ impl TrackerShell {
     pub(super) async fn take_over_what_is_held(self: &Arc<Self>) {
         // An error means that the connector is being stopped. Then this task is stopped too.
         let _ready = self.parts.connector.ready().await;
-        self.tell_of_mine(|held, pin, row| (row.is_none() && held.has(pin)).then_some(Event::Held(pin.cid))).await;
+        self.report_own_pins(|held, pin, row| (row.is_none() && held.has(pin)).then_some(Event::Held(pin.cid))).await;
     }
 
     /// Compares the CIDs that this peer should pin with the daemon's list of pins, and applies the events that follow.
     /// Returns whether the daemon has listed its pins.
-    async fn tell_of_mine(self: &Arc<Self>, event: impl Fn(&Held, &Pin, Option<&Row>) -> Option<Event>) -> bool {
+    async fn report_own_pins(self: &Arc<Self>, event: impl Fn(&Held, &Pin, Option<&Row>) -> Option<Event>) -> bool {
         let held = match self.held_by_daemon().await {
             Ok(held) => held,
             Err(error) => {

@@ -58,7 +58,7 @@ const REST: u32 = 4;
 /// What the other peers have said about pins that belong to them.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
-    /// CIDs that may be unpinned: the peers that were asked, and when.
+    /// CIDs that can be unpinned: the peers that were asked, and when.
     confirmed: Mutex<BTreeMap<Cid, (Vec<PeerId>, Timestamp)>>,
     /// The peers that did not answer, and when.
     silent: Mutex<BTreeMap<PeerId, Timestamp>>,
@@ -92,7 +92,7 @@ impl Confirmations {
         silent.get(peer).is_some_and(|since| *since <= now && now < since.saturating_add(SILENCE))
     }
 
-    /// Remembers a peer that did not answer, and forgets those that may be asked again.
+    /// Remembers a peer that did not answer, and forgets those that can be asked again.
     fn note(&self, peer: PeerId, is_silent: bool, now: Timestamp) {
         let mut silent = self.silent.lock();
         silent.retain(|_, since| now < since.saturating_add(SILENCE));
@@ -134,7 +134,7 @@ impl TrackerShell {
         known.unwrap_or_else(|| format!("{KEPT}: waiting for the peers that must hold it first to confirm a copy"))
     }
 
-    /// Asks the other peers about the CIDs that they must hold before this peer may unpin them, as long as there are
+    /// Asks the other peers about the CIDs that they must hold before this peer can unpin them, as long as there are
     /// any.
     pub(super) async fn keep_confirming(self: Arc<Self>) {
         let mut wait = ROUND_MIN;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The size of one generation of the cache, in rows of a few hundred bytes each. There are two generations.
 const GENERATION_MAX: usize = 8_192;
 
-/// A datastore with a cache for the table `Status`. Nobody else may write to that table.
+/// A datastore with a cache for the table `Status`. Nobody else can write to that table.
 pub(super) struct Rows {
     store: Arc<dyn Datastore>,
     /// Changes that were recorded but are not in the store yet.

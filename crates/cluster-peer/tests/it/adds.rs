@@ -52,7 +52,7 @@ async fn an_add_waits_for_a_slot_with_a_timeout() {
     assert!(poll!(&mut late).is_pending());
     world.clock.advance(Duration::from_secs(30));
     let refused = late.now_or_never().expect("an answer").err().expect("no turn").to_string();
-    assert!(refused.contains("try again later"), "{refused}");
+    assert!(refused.contains("retry later"), "{refused}");
 }
 
 #[tokio::test]

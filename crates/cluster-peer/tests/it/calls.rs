@@ -1,4 +1,4 @@
-//! Tests calls between two peers: which calls share a stream, and how long a stream may pause.
+//! Tests calls between two peers: which calls share a stream, and how long a stream can pause.
 
 use crate::informers::World;
 use async_trait::async_trait;

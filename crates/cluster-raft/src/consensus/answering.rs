@@ -141,7 +141,7 @@ impl RaftConsensus {
     /// Logs once that a peer of another cluster treats this peer as a member.
     fn log_unknown_peer(&self, sender: Option<Member>) {
         // A piece of a snapshot does not name its sender. The leader sends other messages too.
-        if let Some(sender) = sender.filter(|sender| self.told.is_first(*sender)) {
+        if let Some(sender) = sender.filter(|sender| self.logged.is_first(*sender)) {
             tracing::error!(
                 "{sender} treats this peer as a member of its cluster, but this peer belongs to another cluster, \
                  which is unaffected. To move this peer there: run state export, state cleanup and daemon \
@@ -187,7 +187,7 @@ impl RaftConsensus {
                  address of a member, then add the exported pins",
             );
         }
-        if self.foreign.lock().is_to_be_told(Instant::now()) {
+        if self.foreign.lock().should_log(Instant::now()) {
             tracing::error!("{reason}");
         }
         Some(reason)
@@ -199,17 +199,17 @@ impl RaftConsensus {
 pub(super) struct Foreign {
     /// The first and the last time, without a longer pause in between.
     seen: Option<(Instant, Instant)>,
-    is_told: bool,
+    is_logged: bool,
 }
 
 impl Foreign {
     /// Records an occurrence. Returns whether to log it: once, and only if it goes on. A member that is
     /// leaving does this for a moment.
-    fn is_to_be_told(&mut self, now: Instant) -> bool {
+    fn should_log(&mut self, now: Instant) -> bool {
         const PAUSE: Duration = Duration::from_secs(10);
         let first = self.seen.filter(|(_, last)| now - *last < PAUSE).map_or(now, |(first, _)| first);
         self.seen = Some((first, now));
-        !self.is_told && now - first >= PAUSE && !std::mem::replace(&mut self.is_told, true)
+        !self.is_logged && now - first >= PAUSE && !std::mem::replace(&mut self.is_logged, true)
     }
 }
 

@@ -11,7 +11,7 @@ use cluster_types::PeerId;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The longest time that adding a member may take.
+/// The longest time that adding a member can take.
 const MEMBERS_MAX: Duration = Duration::from_secs(3_600);
 
 impl RaftConsensus {
@@ -21,14 +21,14 @@ impl RaftConsensus {
         let running = self.running()?;
         let patience = self.patience();
         let mut said = "context deadline exceeded".to_owned();
-        let (mut told, mut others) = (None, 0);
+        let (mut named, mut others) = (None, 0);
         let until = Instant::now() + patience.leader;
         for attempt in 0.. {
             if attempt > usize::try_from(patience.retries).unwrap_or(usize::MAX) && Instant::now() >= until {
                 break;
             }
             let next = outside.get(attempt % outside.len().max(1)).copied().map(Member::new);
-            let known = told.take().or_else(|| leader(&running.engine)).or(next);
+            let known = named.take().or_else(|| leader(&running.engine)).or(next);
             let asked = match known {
                 Some(member) => member,
                 None => match wait_for_leader(&running.engine, patience.leader).await? {
@@ -62,7 +62,7 @@ impl RaftConsensus {
                 Answer::Done => return Ok(()),
                 Answer::NotLeader(leader) => {
                     said = format!("{asked} is not the leader");
-                    told = leader;
+                    named = leader;
                 }
                 Answer::Refused(reason) => return Err(ConsensusError::Busy(reason)),
                 _ => said = format!("{asked} sent an unexpected response"),

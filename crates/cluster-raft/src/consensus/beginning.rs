@@ -136,7 +136,7 @@ impl RaftConsensus {
             if self.wait_for_sync().await.is_ok() && running.machine.cluster().is_none() {
                 let (answer, answered) = oneshot::channel();
                 if running.orders.try_send(Order::Forwarded(group.clone(), answer)).is_ok() {
-                    let _tried_again = answered.await; // If it failed, the cluster still has no identity.
+                    let _retried = answered.await; // If it failed, the cluster still has no identity.
                 }
             }
             if running.machine.cluster().is_none() {

@@ -9,7 +9,7 @@ mod starting;
 use self::answering::{Foreign, Receiving};
 use crate::config::RaftConfig;
 use crate::founding::{self, Said};
-use crate::identity::{ClusterId, Told};
+use crate::identity::{ClusterId, LoggedPeers};
 use crate::log::LogStore;
 use crate::machine::Machine;
 use crate::members::{ChangeOfMembers, MemberChange};
@@ -39,7 +39,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{broadcast, mpsc, oneshot};
 
-/// How many changes a subscriber may be behind. A slower one gets a `Resync` instead of the changes that it missed. The
+/// How many changes a subscriber can be behind. A slower one gets a `Resync` instead of the changes that it missed. The
 /// memory for all of them is allocated at once, about 150 bytes each.
 const CHANGES_BEHIND_MAX: usize = 4_096;
 
@@ -90,7 +90,7 @@ pub struct RaftConsensus {
     /// Others that take this peer for a member of their cluster.
     foreign: Mutex<Foreign>,
     /// The same, if their cluster has another identity.
-    told: Told,
+    logged: LoggedPeers,
     receiving: tokio::sync::Mutex<Option<Receiving>>,
 }
 
@@ -151,7 +151,7 @@ impl RaftConsensus {
             joins: Mutex::default(),
             not_founded: Mutex::default(),
             foreign: Mutex::default(),
-            told: Told::default(),
+            logged: LoggedPeers::default(),
             receiving: tokio::sync::Mutex::new(None),
         }
     }
@@ -187,10 +187,10 @@ impl RaftConsensus {
         log.disk.unless_failing(answered).await?.unwrap_or(Err(ConsensusError::NotRunning))
     }
 
-    /// Asks the other members whether they are in a cluster without this peer. If so, returns a text that tells the user
+    /// Asks the other members whether they are in a cluster without this peer. If so, returns a text that explains
     /// what to do.
-    async fn put_out(&self, running: &Running) -> Option<String> {
-        founding::put_out(&self.ask_members(running).await)
+    async fn why_removed(&self, running: &Running) -> Option<String> {
+        founding::why_removed(&self.ask_members(running).await)
     }
 
     /// Asks the other members who they are.
@@ -209,7 +209,7 @@ impl RaftConsensus {
         }
         loop {
             sleep(ASK_MEMBERS_EVERY).await;
-            if let Some(why) = self.put_out(running).await {
+            if let Some(why) = self.why_removed(running).await {
                 return why;
             }
         }
@@ -224,7 +224,7 @@ impl RaftConsensus {
             sleep(ASK_MEMBERS_EVERY).await;
             if !is_led()
                 && members(&running).contains(&self.me())
-                && let Some(why) = self.put_out(&running).await
+                && let Some(why) = self.why_removed(&running).await
                 && !is_led()
             {
                 // A removal can take effect after its request has timed out, and then nobody notifies the peer.
@@ -276,7 +276,7 @@ impl RaftConsensus {
     /// Explains why there is no leader, and what to do.
     async fn no_leader(&self, running: &Running) -> String {
         let said = self.ask_members(running).await;
-        if let Some(why) = founding::put_out(&said) {
+        if let Some(why) = founding::why_removed(&said) {
             return why;
         }
         let members = members(running);
@@ -451,7 +451,7 @@ impl Consensus for RaftConsensus {
     }
 }
 
-/// The longest time that this peer may take to catch up, even with a snapshot of millions of pins.
+/// The longest time that this peer can take to catch up, even with a snapshot of millions of pins.
 const SYNC_MAX: Duration = Duration::from_secs(600);
 
 /// How often a peer that is catching up asks the members whether it is still one of them.

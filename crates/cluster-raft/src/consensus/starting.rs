@@ -38,7 +38,7 @@ impl RaftConsensus {
             Network {
                 courier: Arc::clone(&courier),
                 machine: Arc::clone(&machine),
-                told: Arc::default(),
+                logged: Arc::default(),
                 timeout: self.config.network_timeout.get(),
                 heartbeat: self.config.heartbeat_timeout.get() / 2,
             },

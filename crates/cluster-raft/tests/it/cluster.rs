@@ -179,7 +179,7 @@ async fn a_partitioned_peer_does_not_block_the_others_and_catches_up() {
     for at in 0..3 {
         has_all(&world, at, 0..30).await;
     }
-    assert_eq!(world.leader().await, leader, "a peer that comes back does not depose the leader");
+    assert_eq!(world.leader().await, leader, "a peer that rejoins does not depose the leader");
     world.stop_all().await;
 }
 
@@ -595,7 +595,7 @@ async fn the_last_member_cannot_be_removed() {
     world.stop_all().await;
 }
 
-/// Without a majority, no call may hang: the error says which members must run.
+/// Without a majority, no call can hang: the error says which members must run.
 #[tokio::test(start_paused = true)]
 async fn a_start_without_a_majority_ends_in_a_clear_error() {
     let mut world = World::started(55, 3, Kind::Disk).await;

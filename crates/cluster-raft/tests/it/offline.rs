@@ -143,11 +143,11 @@ async fn a_pinset_imported_alone_is_replicated_to_peers_that_join() {
 async fn a_peer_that_imports_for_all_members_waits_for_the_others_to_import_too() {
     let mut world = World::new(64, 3, Kind::Disk);
     let members: BTreeSet<_> = (1..=3).map(peer).collect();
-    let take_in = |world: &World, at: usize| {
+    let import_at = |world: &World, at: usize| {
         let store: Arc<dyn Datastore> = world.peers[at].store.clone();
         offline::import(&store, &state_of(&store, Kind::Disk), &members, &mut pins(0..40)).expect("imported");
     };
-    take_in(&world, 0);
+    import_at(&world, 0);
     for at in 0..3 {
         world.start(at).await.expect("started");
     }
@@ -157,7 +157,7 @@ async fn a_peer_that_imports_for_all_members_waits_for_the_others_to_import_too(
     assert!(said[0].contains("no leader was elected") && said[1].contains("has lost its raft state"), "{said:?}");
 
     world.stop(1).await;
-    take_in(&world, 1);
+    import_at(&world, 1);
     world.start(1).await.expect("restarted");
     for at in 0..3 {
         world.at(at).ready().await.expect("ready: two of three are a majority, and add the third");

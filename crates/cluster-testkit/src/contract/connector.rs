@@ -29,7 +29,7 @@ where
     }
     holds_a_single_block_when_asked_for_that(make().await.0).await;
     takes_a_recursive_pin_for_a_direct_one(&*make().await.0).await;
-    holds_many_items_that_come_at_the_same_time(make().await.0).await;
+    holds_many_pins_that_arrive_at_the_same_time(make().await.0).await;
     collects_what_is_not_held_and_nothing_else(&*make().await.0).await;
     resolves_paths(&*make().await.0).await;
 }
@@ -90,15 +90,15 @@ async fn gives_back_the_blocks_that_it_was_given(connector: &dyn IpfsConnector) 
         assert_eq!(connector.block_get(&block.cid).await, Ok(block.data));
     }
     let unknown = "bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy".parse().expect("a CID");
-    let error = connector.block_get(&unknown).await.expect_err("not there");
+    let error = connector.block_get(&unknown).await.expect_err("missing");
     assert!(error.is_retryable(), "the block can arrive later: {error:?}");
 }
 
 async fn refuses_blocks_whose_end_never_comes(connector: &dyn IpfsConnector) {
-    let cut = ClusterError::Body("the client went away".into());
+    let cut = ClusterError::Body("the client disconnected".into());
     let blocks = stream::iter([Ok(block(0)), Err(cut)]).boxed();
     let error = connector.block_put(blocks).await.expect_err("a truncated stream must fail");
-    assert!(matches!(&error, ConnectorError::Invalid(text) if text.contains("the client went away")), "{error:?}");
+    assert!(matches!(&error, ConnectorError::Invalid(text) if text.contains("the client disconnected")), "{error:?}");
 }
 
 async fn holds_what_is_pinned_until_it_is_unpinned(connector: Arc<dyn IpfsConnector>, max_depth: i32) {
@@ -143,7 +143,7 @@ async fn takes_a_recursive_pin_for_a_direct_one(connector: &dyn IpfsConnector) {
     assert!(connector.pin_ls_cid(&direct).await.expect("it answers").satisfies(direct.max_depth));
 }
 
-async fn holds_many_items_that_come_at_the_same_time(connector: Arc<dyn IpfsConnector>) {
+async fn holds_many_pins_that_arrive_at_the_same_time(connector: Arc<dyn IpfsConnector>) {
     connector.block_put(stream_of(all_blocks())).await.expect("stored");
     let pins: Vec<Pin> = all_blocks().iter().map(|block| pin(block.cid, PinMode::Recursive)).collect();
 

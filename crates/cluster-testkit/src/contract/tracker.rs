@@ -30,8 +30,8 @@ pub struct Subject {
 pub async fn run(make: &mut dyn FnMut() -> futures::future::BoxFuture<'static, Subject>) {
     pins_and_unpins_what_the_pinset_says(make().await).await;
     leaves_to_others_what_is_theirs(make().await).await;
-    shows_work_and_failure_and_tries_again(make().await).await;
-    asks_the_daemon_about_one_item(make().await).await;
+    shows_work_and_failure_and_retries(make().await).await;
+    asks_the_daemon_about_one_pin(make().await).await;
     lists_in_order_and_by_filter(make().await).await;
     knows_nothing_of_what_is_not_pinned(make().await).await;
 }
@@ -76,7 +76,7 @@ async fn leaves_to_others_what_is_theirs(subject: Subject) {
     assert_eq!(subject.daemon.holds(&cid(1)), None);
 }
 
-async fn shows_work_and_failure_and_tries_again(subject: Subject) {
+async fn shows_work_and_failure_and_retries(subject: Subject) {
     subject.daemon.hold(cid(1));
     (subject.log_pin)(pin(1, "slow"));
     reaches(&subject, cid(1), TrackerStatus::PINNING).await;
@@ -99,7 +99,7 @@ async fn shows_work_and_failure_and_tries_again(subject: Subject) {
     reaches(&subject, cid(2), TrackerStatus::PINNED).await;
 }
 
-async fn asks_the_daemon_about_one_item(subject: Subject) {
+async fn asks_the_daemon_about_one_pin(subject: Subject) {
     (subject.log_pin)(pin(1, "one"));
     reaches(&subject, cid(1), TrackerStatus::PINNED).await;
 

@@ -1,4 +1,4 @@
-//! A peer that is not trusted gets no answer to calls that only trusted peers may make.
+//! A peer that is not trusted gets no answer to calls that only trusted peers can make.
 
 use super::WorldView;
 use cluster_component::rpc::{METHODS, Policy};

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast;
 
-/// How many messages a subscriber of a topic may be behind. A slower one misses the oldest.
+/// How many messages a subscriber of a topic can be behind. A slower one misses the oldest.
 const BEHIND_MAX: usize = 128;
 
 /// How long a call waits for a peer that does not answer.
@@ -33,7 +33,7 @@ const NO_ANSWER: Duration = Duration::from_secs(5);
 /// How often a block is requested before it counts as missing.
 const ASKED_MAX: usize = 3;
 
-/// About how many bytes of blocks one answer may have.
+/// About how many bytes of blocks one answer can have.
 const ANSWER_BYTES: usize = 1 << 20;
 
 /// Accepts a stream that another peer has opened.

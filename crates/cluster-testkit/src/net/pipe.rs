@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
-/// The most bytes that may be written and not yet read.
+/// The most bytes that can be written and not yet read.
 const ON_THE_WAY_MAX: usize = 64 * 1024;
 
 /// One direction of a stream.

@@ -10,17 +10,17 @@ use libp2p::{Multiaddr, PeerId, Swarm};
 use libp2p_identity::Keypair;
 use std::fmt;
 
-/// How many streams of one peer may be open at the same time. Further ones are reset.
+/// How many streams of one peer can be open at the same time. Further ones are reset.
 const PER_PEER_MAX: usize = 128;
 
-/// How many streams of all peers together may be open at the same time.
+/// How many streams of all peers together can be open at the same time.
 const ALL_MAX: usize = 1_024;
 
 /// The options of a [`Callee`].
 pub struct CalleeOptions {
     /// Its private key, which also determines its peer ID.
     pub key: Keypair,
-    /// The secret that a peer must have to connect. `None`: anybody may connect.
+    /// The secret that a peer must have to connect. `None`: anybody can connect.
     pub secret: Option<[u8; 32]>,
     /// The addresses to listen on.
     pub listen: Vec<Multiaddr>,

@@ -13,11 +13,11 @@ use std::fmt;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// How many orders may be queued. Each caller waits for the answer to its order, so this limits the number of callers;
+/// How many orders can be queued. Each caller waits for the answer to its order, so this limits the number of callers;
 /// further ones wait for room.
 const ORDERS_MAX: usize = 64;
 
-/// How long it may take to open a stream, including the connection if there is none yet.
+/// How long it can take to open a stream, including the connection if there is none yet.
 const OPEN_MAX: Duration = Duration::from_secs(30);
 
 /// The options of a [`Caller`]. Each caller gets a new random key, and so a new peer ID.

@@ -144,7 +144,7 @@ fn no_file_makes_the_reader_panic() {
                 let _refused_or_not = read(&changed, 777);
             }
             let cut = read(&file[..at], 777);
-            // Version 2 records its length. A file of version 1 may end after any block.
+            // Version 2 records its length. A file of version 1 can end after any block.
             assert!(cut.is_err() || file == files[1], "it ends after {at} bytes");
         }
     }

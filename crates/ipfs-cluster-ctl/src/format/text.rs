@@ -17,7 +17,7 @@ pub(crate) trait Text {
     /// The text form: one or more complete lines.
     fn text(&self) -> String;
 
-    /// The form for people, at a terminal with this many columns. Names come from others, so nothing in them may reach
+    /// The form for people, at a terminal with this many columns. Names come from others, so nothing in them can reach
     /// the terminal as a command.
     fn fitted(&self, _columns: usize) -> String {
         self.text()

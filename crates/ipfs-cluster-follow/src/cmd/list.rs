@@ -29,17 +29,17 @@ async fn online(client: &Client) -> Result<bool, ClientError> {
         Err(ClientError::Transport(_)) => return Ok(false),
         answer => answer?,
     };
-    while let Some(item) = items.try_next().await? {
-        print_item(&item);
+    while let Some(pin) = items.try_next().await? {
+        print_pin(&pin);
     }
     Ok(true)
 }
 
-fn print_item(item: &GlobalPinInfo) {
-    let cid = item.cid.map(|cid| cid.to_string()).unwrap_or_default();
-    for here in item.peer_map.values() {
+fn print_pin(pin: &GlobalPinInfo) {
+    let cid = pin.cid.map(|cid| cid.to_string()).unwrap_or_default();
+    for here in pin.peer_map.values() {
         let error = if here.error.is_empty() { String::new() } else { format!(" ({})", here.error) };
-        print_line(&here.status.to_string(), &cid, &format!("{}{error}", item.name));
+        print_line(&here.status.to_string(), &cid, &format!("{}{error}", pin.name));
     }
 }
 

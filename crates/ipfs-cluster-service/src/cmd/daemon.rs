@@ -84,13 +84,13 @@ pub(super) fn run_then(
     joining: &Joining,
     started: impl AsyncFnOnce(&Node),
 ) -> Result<(), Failure> {
-    let comes_back = configuration.cluster.leave_on_shutdown;
+    let rejoins = configuration.cluster.leave_on_shutdown;
     configuration.cluster.leave_on_shutdown |= joining.leave;
     let identity = load_identity(folder)?;
     let runtime = cluster_node::ports::runtime().doing("starting cluster")?;
     if !joining.addresses.is_empty() {
         join(&mut configuration, joining, &identity, folder, &runtime)?;
-    } else if comes_back && configuration.raft.is_some() {
+    } else if rejoins && configuration.raft.is_some() {
         join_again(&mut configuration, &identity, folder)?;
     }
     runtime.block_on(async {

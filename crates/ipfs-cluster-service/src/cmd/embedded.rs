@@ -17,18 +17,18 @@ pub(crate) fn import(folder: &Folder, args: &EmbeddedImport) -> Result<(), Failu
     let doing = "opening the embedded repository";
     let _lock = folder.lock().doing("obtaining execution lock")?;
     let repository = Repository::open(&load(folder)?, folder).doing(doing)?;
-    let mut told = Told::default();
+    let mut printer = Printer::default();
     let imported = match &args.kubo {
-        Some(address) => import_kubo(&repository, address, &mut told),
-        None => args.car.iter().try_for_each(|path| import_car(&repository, path, &mut told)),
+        Some(address) => import_kubo(&repository, address, &mut printer),
+        None => args.car.iter().try_for_each(|path| import_car(&repository, path, &mut printer)),
     };
-    told.progress.done();
+    printer.progress.done();
     // The repository is closed properly even after an error, so that the next start is fast. If both fail, the error of
     // the import is reported.
     let closed = repository.close().doing("closing the embedded repository");
-    tracing::info!(pinned = told.pinned, were_pinned = told.were_pinned, failed = told.failed, "import ended");
+    tracing::info!(pinned = printer.pinned, were_pinned = printer.were_pinned, failed = printer.failed, "import ended");
     imported.and(closed)?;
-    match told.failed {
+    match printer.failed {
         0 => Ok(()),
         1 => Err(Failure::new("importing", "1 pin could not be imported: fix the error above and retry")),
         count => {
@@ -38,30 +38,31 @@ pub(crate) fn import(folder: &Folder, args: &EmbeddedImport) -> Result<(), Failu
     }
 }
 
-fn import_car(repository: &Repository, path: &Path, told: &mut Told) -> Result<(), Failure> {
+fn import_car(repository: &Repository, path: &Path, printer: &mut Printer) -> Result<(), Failure> {
     let failed = |reason: String| Failure::of(format!("importing {}", path.display()), reason);
     let mut file: Box<dyn Read> = if path == Path::new("-") {
-        told.progress = Progress::without_end();
+        printer.progress = Progress::without_end();
         Box::new(io::stdin().lock())
     } else {
         let file = File::open(path).map_err(|e| failed(io_text(&e)))?;
         let metadata = file.metadata().map_err(|e| failed(io_text(&e)))?;
-        told.progress = if metadata.is_file() { Progress::new(metadata.len(), true) } else { Progress::without_end() };
+        printer.progress =
+            if metadata.is_file() { Progress::new(metadata.len(), true) } else { Progress::without_end() };
         Box::new(file)
     };
-    told.by_pins = false;
-    let imported = repository.import_car(&mut file, told).map_err(|e| failed(e.to_string()));
-    told.progress.done();
+    printer.by_pins = false;
+    let imported = repository.import_car(&mut file, printer).map_err(|e| failed(e.to_string()));
+    printer.progress.done();
     imported
 }
 
-fn import_kubo(repository: &Repository, address: &str, told: &mut Told) -> Result<(), Failure> {
+fn import_kubo(repository: &Repository, address: &str, printer: &mut Printer) -> Result<(), Failure> {
     let failed = |reason: &dyn std::fmt::Display| Failure::of(format!("importing from {address}"), reason);
-    repository.import_kubo(address, told).map_err(|e| failed(&e))
+    repository.import_kubo(address, printer).map_err(|e| failed(&e))
 }
 
 /// The output for the user: roots on standard output, progress and errors on standard error.
-struct Told {
+struct Printer {
     progress: Progress,
     /// Whether the progress bar counts pins instead of bytes.
     by_pins: bool,
@@ -71,14 +72,14 @@ struct Told {
     failed: u64,
 }
 
-impl Default for Told {
+impl Default for Printer {
     fn default() -> Self {
         let progress = Progress::new(0, false);
         Self { progress, by_pins: false, bytes: 0, pinned: 0, were_pinned: 0, failed: 0 }
     }
 }
 
-impl Watcher for Told {
+impl Watcher for Printer {
     fn read(&mut self, bytes: u64) {
         self.bytes += bytes;
         if self.by_pins {

@@ -18,7 +18,7 @@ pub(super) fn export(folder: &Folder, file: Option<&Path>) -> Result<(), Failure
     let client = client(configuration.restapi.as_ref()).doing(doing)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().doing(doing)?;
     runtime.block_on(async {
-        let mut pins = client.allocations("").await.map_err(not_there).doing(doing)?;
+        let mut pins = client.allocations("").await.map_err(describe_failure).doing(doing)?;
         let (mut out, progress) = (Output::open(file)?, export_bar(file));
         let written = async {
             let (mut out, mut line) = (progress.watch(&mut out), Vec::new());
@@ -39,7 +39,7 @@ pub(super) fn export(folder: &Folder, file: Option<&Path>) -> Result<(), Failure
     Ok(())
 }
 
-fn not_there(error: ClientError) -> String {
+fn describe_failure(error: ClientError) -> String {
     match error {
         ClientError::Transport(reason) => {
             format!("cannot reach the peer: {reason}. If it is not running, export without --running")

@@ -16,7 +16,7 @@ use std::time::Instant;
 /// Size in bytes of the added file: it has several leaves.
 const LENGTH: usize = 3 << 20;
 
-/// Maximum number of bytes that segments without blocks may use.
+/// Maximum number of bytes that segments without blocks can use.
 const EMPTY_MAX: u64 = 1_000;
 
 fn part(name: &str, content: &[u8]) -> Vec<u8> {

@@ -11,7 +11,7 @@ use std::time::Instant;
 /// Size of the large file in bytes. Without optimisation, adding it takes several seconds.
 const LARGE: usize = 64 << 20;
 
-/// Maximum bytes of memory that an add may use, however large the content is.
+/// Maximum bytes of memory that an add can use, however large the content is.
 const MEMORY_MAX: u64 = 64 << 20;
 
 pub(crate) fn init(folder: &Path) {

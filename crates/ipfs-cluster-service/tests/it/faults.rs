@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 /// Rounds of a run without a given length.
 const ROUNDS: usize = 3;
 
-/// The longest time for which a raft cluster with a majority may acknowledge nothing, even on a busy machine.
+/// The longest time for which a raft cluster with a majority can acknowledge nothing, even on a busy machine.
 const WITHOUT_WRITES_MAX: Duration = Duration::from_secs(30);
 
 /// The options in environment variables.

@@ -10,10 +10,10 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Size in bytes of the file whose import is interrupted. It is far larger than the memory that an import may use.
+/// Size in bytes of the file whose import is interrupted. It is far larger than the memory that an import can use.
 const LARGE: usize = 96 << 20;
 
-/// Maximum bytes of memory that an import may use, in addition to the program's own.
+/// Maximum bytes of memory that an import can use, in addition to the program's own.
 const MEMORY_MAX: u64 = 64 << 20;
 
 /// The path of a CAR file that was recorded from Kubo.
@@ -119,7 +119,7 @@ fn proc_invalid_car_files_are_reported_with_the_reason_and_pin_nothing() {
     let foreign = [&header(&root)[..], sections(&other_root, &other)].concat();
     let foreign = written(home.path(), "foreign.car", &foreign);
     let empty = written(home.path(), "empty.car", b"");
-    let not_there = home.path().join("not-there.car").to_str().expect("a path").to_owned();
+    let missing_file = home.path().join("not-there.car").to_str().expect("a path").to_owned();
 
     for (file, reason) in [
         (&without_root, format!("the DAG of {root} is incomplete: block {root} is neither in the import")),
@@ -132,7 +132,7 @@ fn proc_invalid_car_files_are_reported_with_the_reason_and_pin_nothing() {
         (&recorded("version_3"), "not a valid CAR file of version 1 or 2: invalid car version: 3".to_owned()),
         (&recorded("garbage"), "truncated, or not a CAR file".to_owned()),
         (&empty, "it is empty".to_owned()),
-        (&not_there, "no such file".to_owned()),
+        (&missing_file, "no such file".to_owned()),
     ] {
         let run = import(home.path(), &["--car", file]);
         let begin = format!("error importing {file}: ");

@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
-/// Number of open connections, if the process may open this many files.
+/// Number of open connections, if the process can open this many files.
 const IDLE: usize = 10_000;
 
 /// Maximum memory for one connection. Measured: 26 KiB.
@@ -47,7 +47,7 @@ fn is_served(peer: &Peer) -> bool {
     ask(peer, "GET /version", b"\r\n") == "HTTP/1.1 200 OK"
 }
 
-/// The program as most systems start it: with a low limit for open files, which it may raise.
+/// The program as most systems start it: with a low limit for open files, which it can raise.
 fn service_with_few_files() -> Command {
     let mut shell = Command::new("sh");
     shell.args(["-c", "ulimit -S -n 1024 && exec \"$0\" \"$@\""]);

@@ -111,18 +111,18 @@ impl Machines {
 
     /// Runs a script with these arguments in the namespace that contains the machines.
     pub(crate) fn run(&self, script: &str, args: &[&str]) {
-        let output = self.beside().args(["sh", "-ec", script, "sh"]).args(args).output().expect("nsenter runs");
+        let output = self.in_namespace().args(["sh", "-ec", script, "sh"]).args(args).output().expect("nsenter runs");
         assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
     }
 
     /// Returns a command that runs this program on a machine. Its files are the same as everywhere.
     pub(crate) fn on(&self, name: &str, program: &Command) -> Command {
-        let mut command = self.beside();
+        let mut command = self.in_namespace();
         command.args(["ip", "netns", "exec", name]);
         run_by(command, program)
     }
 
-    fn beside(&self) -> Command {
+    fn in_namespace(&self) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["--preserve-credentials", "--user", "--net", "--mount", "--target"]);
         command.arg(self.keeper.id().to_string());

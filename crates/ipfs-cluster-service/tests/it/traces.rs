@@ -23,35 +23,35 @@ const ANSWERING: i32 = 2;
 const ASKING: i32 = 3;
 
 /// A span, with the name of the service that sent it.
-type Told = (String, Span);
+type Reported = (String, Span);
 
 /// Receives spans by OTLP over HTTP.
 struct Collector {
     endpoint: String,
-    told: Arc<Mutex<Vec<Told>>>,
+    reported: Arc<Mutex<Vec<Reported>>>,
 }
 
 impl Collector {
     fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
-        let told = Arc::<Mutex<Vec<Told>>>::default();
-        let all = Arc::clone(&told);
+        let reported = Arc::<Mutex<Vec<Reported>>>::default();
+        let all = Arc::clone(&reported);
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let all = Arc::clone(&all);
                 std::thread::spawn(move || while take(&stream, &all).is_some() {});
             }
         });
-        Self { endpoint, told }
+        Self { endpoint, reported }
     }
 
-    fn spans(&self) -> Vec<Told> {
-        self.told.lock().clone()
+    fn spans(&self) -> Vec<Reported> {
+        self.reported.lock().clone()
     }
 
     /// Waits until the received spans are right.
-    fn until(&self, right: impl Fn(&[Told]) -> bool) -> Vec<Told> {
+    fn until(&self, right: impl Fn(&[Reported]) -> bool) -> Vec<Reported> {
         let begun = Instant::now();
         loop {
             let spans = self.spans();
@@ -66,7 +66,7 @@ impl Collector {
 }
 
 /// Reads one request, and answers it.
-fn take(mut stream: &TcpStream, all: &Mutex<Vec<Told>>) -> Option<()> {
+fn take(mut stream: &TcpStream, all: &Mutex<Vec<Reported>>) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let mut head = Vec::new();
     loop {
@@ -140,10 +140,10 @@ fn proc_a_pin_across_two_peers_is_one_trace() {
     pin(&peers[0], &item);
     until(&peers[0], &["status", &item], |answer| answer.matches(": PINNED").count() == 2);
 
-    let about = |(_, span): &&Told| text(&span.attributes, "cid").as_deref() == Some(item.as_str());
-    let told = collector.until(|told| told.iter().filter(about).count() >= 3);
-    let trace = told.iter().find(about).expect("told").1.trace_id.clone();
-    let all = collector.until(|told| told.iter().filter(|(_, span)| span.trace_id == trace).count() >= 7);
+    let about = |(_, span): &&Reported| text(&span.attributes, "cid").as_deref() == Some(item.as_str());
+    let reported = collector.until(|reported| reported.iter().filter(about).count() >= 3);
+    let trace = reported.iter().find(about).expect("reported").1.trace_id.clone();
+    let all = collector.until(|reported| reported.iter().filter(|(_, span)| span.trace_id == trace).count() >= 7);
     let of = |service: &str, name: &str| {
         let mut found = all.iter().filter(|(s, span)| s == service && span.name == name && span.trace_id == trace);
         found.next().unwrap_or_else(|| panic!("{service} did not report {name}: {all:#?}")).1.clone()
@@ -164,14 +164,16 @@ fn proc_a_pin_across_two_peers_is_one_trace() {
     // of its own.
     assert_eq!(peers[0].ctl(&["status"]).code, 0);
     let list = "rpc/PinTracker.StatusAll";
-    let named = |told: &[Told], service: &str, name: &str| {
-        told.iter().filter(|(s, span)| s == service && span.name == name).map(|(_, span)| span.clone()).next()
+    let named = |reported: &[Reported], service: &str, name: &str| {
+        reported.iter().filter(|(s, span)| s == service && span.name == name).map(|(_, span)| span.clone()).next()
     };
-    let both = |told: &[Told]| named(told, "test-one", list).is_some() && named(told, "test-two", list).is_some();
-    let told = collector.until(both);
-    let asked = named(&told, "test-one", list).expect("told");
-    let answered = named(&told, "test-two", list).expect("told");
-    let request = told.iter().find(|(_, span)| span.span_id == asked.parent_span_id).expect("of a request");
+    let both = |reported: &[Reported]| {
+        named(reported, "test-one", list).is_some() && named(reported, "test-two", list).is_some()
+    };
+    let reported = collector.until(both);
+    let asked = named(&reported, "test-one", list).expect("reported");
+    let answered = named(&reported, "test-two", list).expect("reported");
+    let request = reported.iter().find(|(_, span)| span.span_id == asked.parent_span_id).expect("of a request");
     assert_eq!((request.1.name.as_str(), &request.1.trace_id), ("GET StatusAll", &asked.trace_id));
     assert_eq!(text(&asked.attributes, "peer").as_deref(), Some(places[1].id.as_str()));
     assert_eq!(text(&answered.attributes, "peer").as_deref(), Some(places[0].id.as_str()));
@@ -180,14 +182,14 @@ fn proc_a_pin_across_two_peers_is_one_trace() {
     // A peer sends its last spans before it ends.
     assert_eq!(peers[1].ctl(&["version"]).code, 0);
     assert!(peers.iter_mut().all(|peer| peer.stop().success()));
-    let version = |(service, span): &Told| service == "test-two" && span.name == "GET Version";
+    let version = |(service, span): &Reported| service == "test-two" && span.name == "GET Version";
     assert!(collector.spans().iter().any(version), "the last span is lost");
 }
 
 #[test]
 fn proc_without_a_collector_a_peer_works_normally_and_warns_once() {
     let place = Place::new(&[], "127.0.0.1");
-    let nobody = Collector { endpoint: "http://127.0.0.1:1".into(), told: Arc::default() };
+    let nobody = Collector { endpoint: "http://127.0.0.1:1".into(), reported: Arc::default() };
     place.configure(&[], tracing(&nobody, "alone", 1.0));
     let mut peer = Peer::start(place.path());
     let item = cid(8).to_string();

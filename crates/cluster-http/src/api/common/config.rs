@@ -188,7 +188,7 @@ fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Er
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// Reads an object, or a text such as `user:password,user2:password2`, which an environment variable may contain.
+/// Reads an object, or a text such as `user:password,user2:password2`, which an environment variable can contain.
 fn credentials<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<BTreeMap<String, String>>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
@@ -211,7 +211,7 @@ fn credentials<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<BTre
     }
 }
 
-/// Reads headers. The values of a header are a list, or a single text, which an environment variable may contain.
+/// Reads headers. The values of a header are a list, or a single text, which an environment variable can contain.
 fn headers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, Vec<String>>, D::Error> {
     let given = Option::<BTreeMap<String, Strings>>::deserialize(deserializer)?.unwrap_or_default();
     Ok(given.into_iter().map(|(name, values)| (name, values.0)).collect())

@@ -134,7 +134,7 @@ fn is_host(origin: &HeaderValue, host: Option<&HeaderValue>) -> bool {
     origin.zip(host).is_some_and(|((_, origin), host)| host == origin)
 }
 
-/// An allowed origin may contain one `*`, which stands for any text, also for an empty one.
+/// An allowed origin can contain one `*`, which stands for any text, also for an empty one.
 fn matches_origin(allowed: &str, origin: &str) -> bool {
     match allowed.split_once('*') {
         None => allowed == origin,

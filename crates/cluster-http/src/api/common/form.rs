@@ -60,7 +60,7 @@ pub(super) struct Form {
 impl Form {
     pub(super) fn new(body: Body, boundary: &str) -> Self {
         let delimiter = Finder::new(format!("\r\n--{boundary}").as_bytes()).into_owned();
-        // The first boundary may be at the very beginning, without a line break before it.
+        // The first boundary can be at the very beginning, without a line break before it.
         Self { body, come: Bytes::from_static(b"\r\n"), delimiter, line_break: "\r\n", at: At::Preamble }
     }
 
@@ -166,7 +166,7 @@ fn begun(bytes: &[u8], delimiter: &[u8]) -> usize {
     begin.map_or(0, |at| tail.len() - at)
 }
 
-/// Parses the headers of a part. After the boundary there may be blanks, and then comes a line break. Each header ends
+/// Parses the headers of a part. After the boundary there can be blanks, and then comes a line break. Each header ends
 /// in a line break too, and the last line is empty.
 fn head(bytes: &[u8], line_break: &str) -> Result<HeaderMap, FormError> {
     let text = std::str::from_utf8(bytes).map_err(|_| malformed("the headers of a part are not UTF-8"))?;

@@ -21,7 +21,7 @@ pub(super) const PAGE: &str = "public, max-age=604800, stale-while-revalidate=26
 const PATH: HeaderName = HeaderName::from_static("x-ipfs-path");
 const ROOTS: HeaderName = HeaderName::from_static("x-ipfs-roots");
 
-/// As in boxo: pages of any origin may read content.
+/// As in boxo: pages of any origin can read content.
 const CORS: [(HeaderName, &str); 4] = [
     (header::ACCESS_CONTROL_ALLOW_HEADERS, "Content-Type, Range, User-Agent, X-Requested-With"),
     (header::ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD, OPTIONS"),

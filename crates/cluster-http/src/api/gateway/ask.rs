@@ -19,7 +19,7 @@ pub(super) enum Form {
     Files,
     /// The block of the CID.
     Raw,
-    /// A CAR file: its scope, the word for the order of its blocks, and whether a block may be in it more than once.
+    /// A CAR file: its scope, the word for the order of its blocks, and whether a block can be in it more than once.
     Car(CarScope, &'static str, Duplicates),
     /// Data in this codec.
     Data(&'static str),

@@ -54,7 +54,7 @@ async fn find(rpc: &Rpc, id: &str, when_gone: &str) -> Result<Pin, Answer> {
 }
 
 /// The error when a client changes a pin that does not exist. The text is that of the reference.
-const NOT_THERE: &str = "pin is not part of the pinset";
+const NOT_IN_PINSET: &str = "pin is not part of the pinset";
 
 pub(super) async fn get(rpc: &Rpc, id: &str) -> Answer {
     let pin = match find(rpc, id, "pin not found").await {
@@ -73,7 +73,7 @@ pub(super) async fn replace(rpc: &Rpc, id: &str, body: RequestBody) -> Answer {
         Ok(wanted) => wanted,
         Err(refusal) => return refusal,
     };
-    let old = match find(rpc, id, NOT_THERE).await {
+    let old = match find(rpc, id, NOT_IN_PINSET).await {
         Ok(old) => old,
         Err(refusal) => return refusal,
     };
@@ -114,7 +114,7 @@ pub(super) fn successor(old: &Pin, wanted: &Wanted) -> Pin {
 }
 
 pub(super) async fn remove(rpc: &Rpc, id: &str) -> Answer {
-    let pin = match find(rpc, id, NOT_THERE).await {
+    let pin = match find(rpc, id, NOT_IN_PINSET).await {
         Ok(pin) => pin,
         Err(refusal) => return refusal,
     };

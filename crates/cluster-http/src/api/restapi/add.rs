@@ -168,7 +168,7 @@ mod tests {
     #[async_trait]
     impl Adder for Full {
         async fn turn(&self) -> Result<AddTurn, ClusterError> {
-            Err(ClusterError::NotReady("try again later"))
+            Err(ClusterError::NotReady("retry later"))
         }
 
         fn add(
@@ -207,6 +207,6 @@ mod tests {
 
         let answer = String::from_utf8_lossy(&answer).to_lowercase();
         assert!(answer.starts_with("http/1.1 503 ") && answer.contains("\r\nretry-after: 30\r\n"), "{answer}");
-        assert!(answer.contains("try again later"), "{answer}");
+        assert!(answer.contains("retry later"), "{answer}");
     }
 }

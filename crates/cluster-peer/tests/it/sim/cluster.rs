@@ -11,7 +11,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// More than any request may take, in simulated time.
+/// More than any request can take, in simulated time.
 const ORDER_MAX: Duration = Duration::from_secs(400);
 
 pub(super) struct Cluster {

@@ -1,7 +1,7 @@
 //! Simulates what happens to content, and not only to pins: daemons fetch CIDs from each other, and lose them as soon
-//! as they are unpinned. Peers drain, are removed, crash, come back and join, in random order, while links are slow and
+//! as they are unpinned. Peers drain, are removed, crash, restart and join, in random order, while links are slow and
 //! disks fail or are damaged. In some worlds the peers have embedded nodes, which lose content to garbage collection and
-//! to torn writes. No step may leave a CID with fewer complete copies than its minimum, if it had that many before.
+//! to torn writes. No step can leave a CID with fewer complete copies than its minimum, if it had that many before.
 
 use super::cluster::Cluster;
 use super::peer::{Peer, Setup, random_disk_fault, setup};
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a cluster may take until everything is as it should be.
+/// How long a cluster can take until everything is as it should be.
 const HEALING_MAX: Duration = Duration::from_secs(40 * 60);
 
 /// The maximum number of peers that ever join a cluster.
@@ -145,7 +145,7 @@ impl World {
         let allocations = if self.setup.factor_min < 0 { Vec::new() } else { peers };
         let pin = Pin { allocations, ..Pin::new(cid, PinOptions::default()) };
         let pinned = self.cluster.ask(by, move |c| async move { c.pin_object(pin).await });
-        self.note(format!("{by} adds item {number}: {:?}", pinned.as_ref().map(|pin| &pin.allocations)));
+        self.note(format!("{by} adds content {number}: {:?}", pinned.as_ref().map(|pin| &pin.allocations)));
         if pinned.is_ok() {
             let needed = usize::try_from(self.setup.factor_min).unwrap_or(1);
             self.items.push(Item { cid, needed, is_complete: false, blocks, nodes: BTreeSet::new() });
@@ -191,7 +191,7 @@ impl World {
             match node.has(&item.blocks) {
                 Some(true) => item.nodes.insert(number),
                 _ if is_pinned => {
-                    return Err(self.told(&format!("{number} has pinned item {at}, and lacks a block of it")));
+                    return Err(self.told(&format!("{number} has pinned content {at}, and lacks a block of it")));
                 }
                 _ => item.nodes.remove(&number),
             };
@@ -340,7 +340,7 @@ impl World {
             let copies = self.copies(&self.items[at]);
             let item = &mut self.items[at];
             if item.is_complete && copies < item.needed {
-                return Err(self.told(&format!("item {at} has {copies} copies")));
+                return Err(self.told(&format!("content {at} has {copies} copies")));
             }
             item.is_complete |= copies >= item.needed;
         }
@@ -410,7 +410,7 @@ impl World {
         }
         let copies = |item: &Item| self.copies(item);
         let short = self.items.iter().position(|item| copies(item) < item.needed);
-        short.map(|at| format!("item {at} has {} copies", copies(&self.items[at])))
+        short.map(|at| format!("content {at} has {} copies", copies(&self.items[at])))
     }
 }
 

@@ -8,7 +8,7 @@ use cluster_types::{Condition, PinOptions};
 
 const PATH: &str = "/ipns/example.test";
 
-/// Three peers, of which the first has begun to follow the name when it led to item 1.
+/// Three peers, of which the first has begun to follow the name when it resolved to CID 1.
 fn following() -> Cluster {
     let (cluster, mut options) = (Cluster::of(3, &setup(2, 2)), PinOptions::default());
     point(&cluster, &[0, 1, 2], 1);
@@ -24,7 +24,7 @@ fn point(cluster: &Cluster, peers: &[usize], item: u8) {
     }
 }
 
-/// The items that are pinned after three minutes.
+/// The CIDs that are pinned after three minutes.
 fn pinned(cluster: &Cluster) -> Vec<u8> {
     cluster.run(180);
     (1..=3).filter(|item| cluster.stored(1, *item).is_some()).collect()

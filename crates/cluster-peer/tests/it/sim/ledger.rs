@@ -13,7 +13,7 @@ struct Entry {
     pending: u32,
     /// Whether several requests were in flight at the same time. Then it is not known which of them came last.
     overlapped: bool,
-    /// Whether the pin expires, so that other peers may unpin it.
+    /// Whether the pin expires, so that other peers can unpin it.
     expires: bool,
 }
 
@@ -50,7 +50,7 @@ impl Ledger {
         }
     }
 
-    /// Call this if a peer never comes back. Changes that only this peer has acknowledged may be lost.
+    /// Call this if a peer never restarts. Changes that only this peer has acknowledged may be lost.
     pub(super) fn forget(&self, peer: &PeerId) {
         let mut entries = self.entries();
         entries.values_mut().filter(|entry| entry.peer == *peer).for_each(|entry| entry.expected = Expected::Unknown);

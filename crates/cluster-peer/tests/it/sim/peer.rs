@@ -38,7 +38,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// More than a start or a stop may take, in simulated time.
+/// More than a start or a stop can take, in simulated time.
 const START_MAX: Duration = Duration::from_secs(120);
 
 /// The configuration of the peers of a world.
@@ -385,7 +385,7 @@ impl Peer {
     pub(super) fn crash(&mut self, ground: &Ground<'_>, forgets: bool) {
         let Some(running) = self.running.take() else { return };
         let kept = ground.chance.below(self.store.unsynced() as u64 + 1) as usize;
-        // The disk comes first, since nothing may be written while the tasks end.
+        // The disk comes first, since nothing can be written while the tasks end.
         let indexed = self.node.is_some().then(|| indexed_end(&self.store));
         // A batch that is torn or has a flipped bit ends the journal.
         let left = self.store.crash_keeping(kept);

@@ -737,10 +737,10 @@ fn pinning_again_follows_the_factors() {
     assert!(short.to_string().starts_with(text), "{short}");
 }
 
-/// A peer comes back after its pin was moved to another peer, which cannot get the content. Returns how many daemons
+/// A peer restarts after its pin was moved to another peer, which cannot get the content. Returns how many daemons
 /// have the content during that time, and for each peer whether its daemon has what it should after the other peer
 /// could get the content.
-fn comes_back(heedless: bool) -> (usize, Vec<bool>) {
+fn restart_after_move(heedless: bool) -> (usize, Vec<bool>) {
     let mut cluster = Cluster::of(3, &Setup { repins: true, heedless, ..setup(1, 1) });
     let holder = cluster.pin(0, 1).allocations[0];
     cluster.run(20);
@@ -769,7 +769,7 @@ fn comes_back(heedless: bool) -> (usize, Vec<bool>) {
 /// The peer can have the only copy, although the pin is allocated to another peer by then.
 #[test]
 fn a_restarted_peer_keeps_content_that_others_do_not_have_yet() {
-    assert_eq!(comes_back(false), (1, vec![true; 3]));
+    assert_eq!(restart_after_move(false), (1, vec![true; 3]));
     // The planted fault: the peer does not ask the others.
-    assert_eq!(comes_back(true).0, 0);
+    assert_eq!(restart_after_move(true).0, 0);
 }

@@ -39,7 +39,7 @@ fn a_peer_is_not_drained_while_it_alone_is_pinning_a_pin_for_all_peers() {
     cluster.run(2);
     let state = |cluster: &Cluster| cluster.ask(0, |c| async move { c.drain(None).await }).expect("known").state;
 
-    cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("told");
+    cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("accepted");
     cluster.run(60);
     assert_eq!(state(&cluster), DrainState::Draining);
 
@@ -57,7 +57,7 @@ fn a_peer_that_crashes_while_it_is_being_removed_has_not_left() {
     cluster.pin_at(0, 1, leaving);
     cluster.run(5);
     (0..4).filter(|number| *number != 1).for_each(|number| cluster.peers[number].daemon.hold(cid(1)));
-    cluster.ask(0, move |c| async move { c.peer_remove(leaving).await }).expect("told");
+    cluster.ask(0, move |c| async move { c.peer_remove(leaving).await }).expect("accepted");
     cluster.run(5);
 
     cluster.crash(1);
@@ -87,7 +87,7 @@ fn a_peer_that_has_heard_no_ping_yet_removes_nobody_with_the_only_copy() {
     cluster.change(0, Peer::start);
     cluster.run(10);
 
-    cluster.ask(0, move |c| async move { c.peer_remove(holder).await }).expect("told");
+    cluster.ask(0, move |c| async move { c.peer_remove(holder).await }).expect("accepted");
 
     cluster.run(60);
     assert!(!cluster.is_removed(1), "nobody else has the content");
@@ -100,7 +100,7 @@ fn a_peer_is_not_drained_while_its_tracker_does_not_know_that_a_pin_has_moved() 
     cluster.pin_at(0, 1, cluster.id(0));
     cluster.run(5);
     cluster.peers[1..].iter().for_each(|peer| peer.daemon.hold(cid(1)));
-    cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("told");
+    cluster.ask(0, |c| async move { c.drain(Some(DrainOrder::Drain)).await }).expect("accepted");
 
     cluster.change(0, |peer, ground| peer.set_disk(Some(DiskFault::FailingSyncs), ground));
     cluster.run(60);

@@ -13,7 +13,7 @@ use cluster_testkit::{Chance, Net, Scheduler};
 use cluster_types::{Cid, PeerId, PinOptions};
 use std::time::Duration;
 
-/// How long a cluster may take to become healthy. Trackers compare every twelve minutes, and failed pins wait up to
+/// How long a cluster can take to become healthy. Trackers compare every twelve minutes, and failed pins wait up to
 /// ten.
 const HEALING_MAX: Duration = Duration::from_secs(40 * 60);
 
@@ -40,7 +40,7 @@ pub(super) struct World {
     ledger: Ledger,
     repins: bool,
     planted: Planted,
-    /// A peer that never comes back.
+    /// A peer that never restarts.
     lost: Option<usize>,
     /// A follower that the others do not trust.
     stranger: Option<usize>,
@@ -99,7 +99,7 @@ impl World {
         self.change(number, |peer, ground| peer.set_disk(fault, ground));
     }
 
-    /// Lets time pass, and restarts peers that found no leader at their start, as a service manager does. No fault may end a
+    /// Lets time pass, and restarts peers that found no leader at their start, as a service manager does. No fault can end a
     /// peer in another way.
     fn run_for(&mut self, span: Duration) -> Result<(), String> {
         self.scheduler.run_for(span);

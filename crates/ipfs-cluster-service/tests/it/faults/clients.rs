@@ -88,14 +88,14 @@ impl Crowd {
     /// CIDs, and one that shares CIDs with others.
     pub(super) fn work(&self) -> Working {
         let (stop, stopped) = watch::channel(false);
-        let told = watch::channel(Told { last: Instant::now(), pause: Pause::default() }).0;
+        let told = watch::channel(Acknowledged { last: Instant::now(), pause: Pause::default() }).0;
         let mut tasks = Vec::new();
         for at in 0..self.shared.clients.len() {
             let worker =
                 || Worker { at, shared: Arc::clone(&self.shared), stopped: stopped.clone(), told: told.clone() };
-            tasks.push(tokio::spawn(worker().own_items()));
+            tasks.push(tokio::spawn(worker().own_pins()));
             if self.is_raft {
-                tasks.push(tokio::spawn(worker().shared_items()));
+                tasks.push(tokio::spawn(worker().shared_pins()));
             }
         }
         Working { stop, told, tasks }
@@ -149,7 +149,7 @@ impl Crowd {
 }
 
 /// What has happened in a round so far.
-struct Told {
+struct Acknowledged {
     /// The time of the last acknowledged change.
     last: Instant,
     pause: Pause,
@@ -158,7 +158,7 @@ struct Told {
 /// Clients that are working.
 pub(super) struct Working {
     stop: watch::Sender<bool>,
-    told: watch::Sender<Told>,
+    told: watch::Sender<Acknowledged>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -215,7 +215,7 @@ struct Worker {
     at: usize,
     shared: Arc<Shared>,
     stopped: watch::Receiver<bool>,
-    told: watch::Sender<Told>,
+    told: watch::Sender<Acknowledged>,
 }
 
 impl Worker {
@@ -226,7 +226,7 @@ impl Worker {
         &clients[if elsewhere { self.shared.chance.place(clients.len()) } else { self.at }]
     }
 
-    fn tell(&self, end: End) {
+    fn report(&self, end: End) {
         self.told.send_modify(|told| match end {
             End::Done => {
                 told.pause.acknowledged += 1;
@@ -242,7 +242,7 @@ impl Worker {
         *self.stopped.borrow()
     }
 
-    async fn own_items(self) {
+    async fn own_pins(self) {
         let at = self.at as u64;
         let mut own: Vec<u64> = lock(&self.shared.ledger).all_pinned();
         let count = self.shared.clients.len() as u64;
@@ -266,7 +266,7 @@ impl Worker {
         if end == End::Done {
             lock(&self.shared.ledger).pinned(item);
         }
-        self.tell(end);
+        self.report(end);
         end == End::Done
     }
 
@@ -278,10 +278,10 @@ impl Worker {
             End::Nothing => lock(&self.shared.ledger).pinned(item),
             End::Unknown => {}
         }
-        self.tell(end);
+        self.report(end);
     }
 
-    async fn shared_items(self) {
+    async fn shared_pins(self) {
         while !self.is_stopped() {
             let item = lock(&self.shared.items).any(&self.shared.chance);
             let (client, asked) = (self.client(), self.shared.began.elapsed());
@@ -291,13 +291,13 @@ impl Worker {
                     if end != End::Nothing {
                         self.shared.note(item, Op::Write(None), asked, end == End::Done);
                     }
-                    self.tell(end);
+                    self.report(end);
                 }
                 1..5 => {
                     let value = self.shared.value();
                     let end = end_of(client.pin(&cid(item), &named(&value.to_string()))).await;
                     self.shared.note(item, Op::Write(Some(value)), asked, end == End::Done);
-                    self.tell(end);
+                    self.report(end);
                 }
                 _ => self.read(client, item, asked).await,
             }
@@ -310,7 +310,7 @@ impl Worker {
         let (barrier, name) = (cid(BARRIERS + self.at as u64), self.shared.value().to_string());
         let begun = Instant::now();
         let end = end_of(client.pin(&barrier, &named(&name))).await;
-        self.tell(end);
+        self.report(end);
         if end == End::Done
             && begun.elapsed() < BARRIER_MAX
             && let Ok(Ok(value)) = tokio::time::timeout(ORDER_MAX, value_of(client, &cid(item))).await

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// busy machine.
 const AGREE_MAX: Duration = Duration::from_secs(120);
 
-/// Maximum memory that a peer may use. With some hundred pins, it needs a tenth of this.
+/// Maximum memory that a peer can use. With some hundred pins, it needs a tenth of this.
 const MEMORY_MAX: u64 = 1 << 30;
 
 /// Lines of each peer's log that are shown if something is wrong.

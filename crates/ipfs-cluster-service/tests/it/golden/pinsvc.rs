@@ -13,7 +13,7 @@ const FORM: &str = "the form is the specification's: POST answers 202, a wrong q
 /// Content that other recordings have added. It is pinned here, but was never added.
 const NEVER_ADDED: &str = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN";
 
-/// How long pinning a small block may take.
+/// How long pinning a small block can take.
 const SETTLED_WITHIN: Duration = Duration::from_secs(10);
 
 #[test]

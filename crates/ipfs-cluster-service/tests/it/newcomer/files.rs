@@ -21,7 +21,7 @@ fn a_peer_reads_its_files_in_every_encoding() {
         let save = |name: &str, text: &str| {
             std::fs::write(home.path().join(name), encode(&text.replace('\n', "\r\n"))).unwrap()
         };
-        let _not_there = std::fs::remove_file(home.path().join("identity.json"));
+        let _missing = std::fs::remove_file(home.path().join("identity.json"));
         save("secret", &format!("{} \n", SECRET.to_uppercase()));
         run(&["init", "-f", "--secret-file", "secret"]);
         for name in ["service.json", "identity.json"] {
