@@ -113,14 +113,15 @@ async fn draining(client: &Client) -> Result<Vec<PeerId>, Failure> {
 async fn remove(client: &Client, name: &str, no_wait: bool) -> Result<(), Failure> {
     let peer = &find(client, name).await?;
     let before = client.peer_drain_progress(peer).await;
-    if matches!(before, Ok(DrainProgress { answers: false, removes: false, .. })) && is_unknown(client, peer).await {
-        let reason = format!("no member has the ID {peer} (`ipfs-cluster-ctl health` and `state` list the members)");
-        return Err(Failure::local("removing the peer", reason));
-    }
-    if let Ok(DrainProgress { answers: false, only_copies, .. }) = before
-        && !confirm(name, only_copies)?
-    {
-        return Err(Failure::local("removing the peer", "nothing was changed"));
+    if let Ok(DrainProgress { answers: false, only_copies, .. }) = before {
+        if only_copies == 0 && is_unlisted(client, peer).await {
+            eprintln!(
+                "warning: neither `ipfs-cluster-ctl health` nor `state` lists {peer}: the peer is stopped and has no pins, \
+                 it was already removed, or the ID is wrong"
+            );
+        } else if !confirm(name, only_copies)? {
+            return Err(Failure::local("removing the peer", "nothing was changed"));
+        }
     }
     client.peer_rm(peer).await?;
     // Peers of the reference and earlier versions do not support draining. They remove a peer immediately.
@@ -137,8 +138,9 @@ async fn remove(client: &Client, name: &str, no_wait: bool) -> Result<(), Failur
     Ok(())
 }
 
-/// Whether a peer is certainly neither a member, nor holds pins, nor holds compaction back.
-async fn is_unknown(client: &Client, peer: &PeerId) -> bool {
+/// Whether no report lists a peer. It must still be removed: a stopped follower without pins is listed only
+/// until the peer that is asked restarts.
+async fn is_unlisted(client: &Client, peer: &PeerId) -> bool {
     let (Ok(health), Ok(state)) = (client.cluster_health().await, client.state_info().await) else { return false };
     let awaited = state.history.into_iter().flat_map(|history| history.waits_for).map(|wait| wait.peer);
     !health.peers.iter().filter_map(|member| member.peer).chain(awaited).any(|known| known == *peer)

@@ -78,6 +78,32 @@ pub(crate) fn lists(peer: &Peer, count: usize) {
     until(peer, &["pin", "ls"], |answer| answer.lines().count() == count);
 }
 
+#[test]
+fn proc_removing_a_peer_that_nothing_lists_succeeds_with_a_warning() {
+    let _alone = ALONE.blocking_lock();
+    // Compaction waits for an absent peer only if that is trusted.
+    let places = places(2, |file| {
+        hasty(file);
+        file["consensus"]["crdt"]["trusted_peers"] = json!([]);
+    });
+    let mut peers: Vec<Peer> = places.iter().map(Place::start).collect();
+    until(&peers[0], &["health"], |health| health.contains("peer2"));
+    let (stopped, unknown) = (places[1].id.as_str(), cluster_types::PeerId::random().to_string());
+    // A peer lists the missing members that it has seen since its start.
+    for peer in peers.iter_mut().rev() {
+        peer.stop();
+    }
+    let peer = places[0].start();
+
+    for id in [stopped, stopped, &unknown] {
+        let removed = peer.ctl(&["peers", "rm", id]);
+
+        assert!(removed.code == 0 && removed.stdout.is_empty() && removed.stderr.contains("warning"), "{removed:?}");
+        let progress = peer.ctl(&["--enc", "json", "peers", "drain", id, "--status"]).stdout;
+        assert_eq!(serde_json::from_str::<Value>(&progress).expect("JSON")["removes"], true, "{progress}");
+    }
+}
+
 /// A batch that stays open for an hour makes nobody wait, and nothing in it is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn proc_pins_in_an_open_batch_are_acknowledged_durable_and_can_be_unpinned() {

@@ -45,8 +45,6 @@ fn proc_a_rebalance_uses_a_new_machine_and_its_loss_is_critical_until_the_conten
 
     drop(joined);
     old.until(&["health"], "4 pins have no copy at any present peer", 1);
-    let unknown = old.run(ctl(), &["peers", "rm", &cluster_types::PeerId::random().to_string()]);
-    assert!(unknown.code == 1 && unknown.stderr.contains("no member has the ID"), "{unknown:?}");
     let removed = old.run(ctl(), &["peers", "rm", "m2"]);
     assert!(removed.code == 0 && removed.stderr.contains("4 pins would have no copy left"), "{removed:?}");
     old.until(&["health"], "4 pins have no copy at any present peer", 1);
