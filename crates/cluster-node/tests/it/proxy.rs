@@ -28,16 +28,26 @@ async fn post(proxy: &Multiaddr, command: &str, form: &str) -> Value {
 
 /// Sends a command with more lines of headers, and returns the whole answer.
 async fn exchange(proxy: &Multiaddr, command: &str, headers: &str, form: &str) -> String {
+    let head = format!("POST /api/v0/{command} HTTP/1.0\r\n{headers}Content-Length: {}\r\n", form.len());
+    send(proxy, &head, form).await
+}
+
+/// Sends a request that begins with these lines, and returns the whole answer.
+async fn send(proxy: &Multiaddr, head: &str, form: &str) -> String {
     let port = proxy.iter().find_map(|part| if let Protocol::Tcp(port) = part { Some(port) } else { None });
     let mut stream = TcpStream::connect(("127.0.0.1", port.expect("a port"))).await.expect("it listens");
-    let request = format!(
-        "POST /api/v0/{command} HTTP/1.0\r\nHost: x\r\n{headers}Connection: close\r\nContent-Length: {}\r\n\
-         Content-Type: multipart/form-data; boundary=b\r\n\r\n{form}",
-        form.len()
-    );
+    let request =
+        format!("{head}Host: x\r\nConnection: close\r\nContent-Type: multipart/form-data; boundary=b\r\n\r\n{form}");
     stream.write_all(request.as_bytes()).await.expect("sent");
     let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("an answer");
+    // After the last chunk, the connection stays open while the body of the request is incomplete.
+    while !(answer.contains("\r\n0\r\n") && answer.ends_with("\r\n\r\n")) {
+        let mut piece = Vec::new();
+        if stream.read_buf(&mut piece).await.expect("an answer") == 0 {
+            break;
+        }
+        answer.push_str(&String::from_utf8_lossy(&piece));
+    }
     answer
 }
 
@@ -299,6 +309,118 @@ async fn the_authorizations_of_a_kubo_decide_who_can_use_the_cluster() {
         let header = if token.is_empty() { String::new() } else { format!("Authorization: Bearer {token}\r\n") };
         let answer = exchange(&proxy, command, &header, &form("f", "hello")).await;
         assert_eq!(answer.split(' ').nth(1), Some(status), "{token} {command}: {answer}");
+    }
+    node.stop().await;
+}
+
+/// The JSON lines of an answer.
+async fn lines(proxy: &Multiaddr, command: &str) -> Vec<Value> {
+    let answer = exchange(proxy, command, "", "").await;
+    let (_, body) = answer.split_once("\r\n\r\n").expect("a head");
+    body.lines().map(|line| serde_json::from_str(line).expect(&answer)).collect()
+}
+
+/// Sends a command over HTTP/1.1, and returns the whole answer with its trailers.
+async fn with_trailers(proxy: &Multiaddr, command: &str, form: &str, length: usize) -> String {
+    let headers = format!("TE: trailers\r\nContent-Length: {length}\r\n");
+    send(proxy, &format!("POST /api/v0/{command} HTTP/1.1\r\n{headers}"), form).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn progress_is_reported_while_a_pin_waits_for_its_content() {
+    let home = tempfile::tempdir().expect("a folder");
+    let (kubo, node, proxy) = with_daemon(&home, IpfsProxyConfig { like_kubo: true, ..Default::default() }).await;
+
+    let done = lines(&proxy, &format!("pin/add?arg={ONE}&progress")).await;
+    assert_eq!(done.last(), Some(&json!({ "Pins": [ONE] })));
+
+    kubo.world().stuck_pins = Some("{\"Progress\":7,\"Bytes\":900}\n");
+    let stuck = with_trailers(&proxy, &format!("pin/add?arg={TWO}&progress=true&timeout=5s"), "", 0).await;
+    assert!(stuck.contains(" 200 ") && stuck.contains("{\"Progress\":7,\"Bytes\":900}\n"), "{stuck}");
+    assert!(stuck.contains(": context deadline exceeded") && !stuck.contains("Pins"), "{stuck}");
+
+    kubo.world().stuck_pins = None;
+    kubo.world().refuse_pins = Some("the disk is full".into());
+    let failed = with_trailers(&proxy, &format!("pin/add?arg={THREE}&progress=true"), "", 0).await;
+    assert!(failed.contains("the disk is full") && !failed.contains("Pins"), "{failed}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_timeout_also_ends_an_add_whose_answer_has_begun() {
+    let home = tempfile::tempdir().expect("a folder");
+    let (_kubo, node, proxy) = with_daemon(&home, IpfsProxyConfig::default()).await;
+    let upload = form("f", "the end of this file never arrives");
+
+    let answer = with_trailers(&proxy, "add?timeout=1s", &upload[..upload.len() - 12], upload.len()).await;
+
+    assert!(answer.contains("context deadline exceeded"), "{answer}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_garbage_collection_lists_no_blocks() {
+    let home = tempfile::tempdir().expect("a folder");
+    let (kubo, node, proxy) = with_daemon(&home, IpfsProxyConfig::default()).await;
+
+    for (options, expected) in [("", vec![json!({ "Key": { "/": ONE } })]), ("?silent", Vec::new())] {
+        kubo.world().blocks.insert(ONE.to_owned(), "hello world".into());
+        assert_eq!(lines(&proxy, &format!("repo/gc{options}")).await, expected);
+        assert!(kubo.world().blocks.is_empty());
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_offline_pin_needs_all_its_blocks_in_the_embedded_node() {
+    let home = tempfile::tempdir().expect("a folder");
+    let embedded = EmbeddedConfig { gateway_multiaddress: String::new(), ..EmbeddedConfig::default() };
+    let node = start(&home, ConnectorChoice::Embedded(embedded)).await;
+    let proxy = node.api_addresses()[0].clone();
+    let ask = async |command: String| post(&proxy, &command, "").await;
+    let partial = post(&proxy, "dag/put", &form("f", &json!({ "link": { "/": TWO } }).to_string())).await;
+    let partial = partial["Cid"]["/"].as_str().expect("it is stored");
+    let added = post(&proxy, "add?w&pin=false&stream-channels=false", &form("f", "hello")).await;
+    let [file, folder] = [0, 1].map(|at| added[at]["Hash"].as_str().expect("it is added"));
+
+    assert_eq!(ask(format!("pin/add?arg={folder}/f&offline")).await, json!({ "Pins": [file] }));
+    for command in [
+        format!("pin/add?arg={TWO}&offline=true"),
+        format!("pin/add?arg={TWO}&local=true&recursive=false"),
+        format!("pin/add?arg={partial}&offline"),
+        format!("pin/update?arg={file}&arg={partial}&offline"),
+    ] {
+        let refused = ask(command).await;
+        assert!(refused["Message"].as_str().is_some_and(|text| text.contains(TWO)), "{refused}");
+    }
+    assert_eq!(ask(format!("pin/add?arg={partial}&offline&recursive=false")).await, json!({ "Pins": [partial] }));
+
+    let pinset = json!({ "Keys": { file: { "Type": "recursive" }, partial: { "Type": "direct" } } });
+    assert_eq!(ask("pin/ls".into()).await, pinset);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_offline_pin_needs_its_content_in_the_daemon_or_in_the_pinset() {
+    let home = tempfile::tempdir().expect("a folder");
+    let (kubo, node, proxy) = with_daemon(&home, IpfsProxyConfig::default()).await;
+    let ask = async |command: String| post(&proxy, &format!("{command}&offline=true"), "").await;
+    let refs = format!("POST /api/v0/refs?arg={ONE}&recursive=true&unique=true&offline=true");
+    let missing = format!("ipld: could not find {TWO}");
+
+    script(&kubo, &refs, 200, &json!({ "Ref": "", "Err": missing }).to_string());
+    assert_eq!(ask(format!("pin/add?arg={ONE}")).await["Message"], format!("cannot pin {ONE} offline: {missing}"));
+    assert_eq!(post(&proxy, "pin/ls", "").await, json!({ "Keys": {} }));
+
+    script(&kubo, &refs, 200, &json!({ "Ref": TWO }).to_string());
+    assert_eq!(ask(format!("pin/add?arg={ONE}")).await, json!({ "Pins": [ONE] }));
+    assert_eq!(ask(format!("pin/add?arg={ONE}&name=again")).await, json!({ "Pins": [ONE] }), "the daemon is not asked");
+
+    let resolve = format!("POST /api/v0/resolve?arg=%2Fipfs%2F{THREE}%2Ff&offline=true");
+    for command in ["pin/ls", "pin/rm"] {
+        script(&kubo, &resolve, 200, &json!({ "Path": format!("/ipfs/{ONE}") }).to_string());
+        let answer = ask(format!("{command}?arg={THREE}/f")).await;
+        assert!(answer.to_string().contains(ONE), "{answer}");
     }
     node.stop().await;
 }

@@ -45,6 +45,7 @@ pub(super) async fn add(proxy: &Proxy, mut request: ProxyRequest, body: RequestB
         None => adder.add(turn, params, parts),
     };
     let added = outlast::stream(added.map_ok(move |added| stream::iter(entries.lines(added)).map(Ok)).try_flatten());
+    let added = request.until_timeout(added, ClusterError::NotReady);
     let failure = |failed: ClusterError| request.error(StatusCode::INTERNAL_SERVER_ERROR, failed.to_string());
     let mut response = if streamed {
         rest_add::as_lines(added, request.ending(), |line| [line, b"\n".to_vec()].concat(), failure).await

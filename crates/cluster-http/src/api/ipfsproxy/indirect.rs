@@ -14,6 +14,7 @@ use http::HeaderMap;
 use serde::Deserialize;
 use std::collections::{HashMap, HashSet};
 use std::future::ready;
+use std::sync::Arc;
 
 /// The maximum number of CIDs that a list remembers, so that it has none twice. They take about 500 MB.
 const SEEN_MAX: usize = 14 << 20;
@@ -22,7 +23,7 @@ const SEEN_MAX: usize = 14 << 20;
 const PAGE: usize = 1_024;
 
 /// Kubo's words for a block that it does not have.
-const MISSING: &str = "ipld: could not find";
+pub(super) const MISSING: &str = "ipld: could not find";
 
 type Pages = BoxStream<'static, Result<Vec<Cid>, String>>;
 
@@ -82,8 +83,9 @@ fn below(access: &Access, root: Cid) -> Pages {
             pages.map_ok(|page| page.stored).map_err(|error| error.to_string()).boxed()
         }
         Access::Daemon(daemon) => {
-            let daemon = daemon.clone();
-            stream::once(async move { refs(&daemon.0, &daemon.1, root).await }).try_flatten().boxed()
+            let is_missing = |row: &Result<Cid, String>| row.as_ref().is_err_and(|error| error.contains(MISSING));
+            let stored = refs(Arc::clone(daemon), root).filter(move |row| ready(!is_missing(row)));
+            stored.ready_chunks(PAGE).map(|page| page.into_iter().collect()).boxed()
         }
     }
 }
@@ -98,20 +100,17 @@ struct Row {
     error: String,
 }
 
-/// Asks the daemon. It stops at the first block that it does not have.
-async fn refs(daemon: &Upstream, client: &HeaderMap, root: Cid) -> Result<Pages, String> {
+/// Asks the daemon for the blocks below a root. It ends with an error at the first block that it does not have.
+pub(super) fn refs(daemon: Arc<(Upstream, HeaderMap)>, root: Cid) -> BoxStream<'static, Result<Cid, String>> {
     let command = format!("refs?arg={root}&recursive=true&unique=true&offline=true");
-    let bytes = match daemon.stream(&command, client).await {
-        Err(error) if error.contains(MISSING) => return Ok(stream::empty().boxed()),
-        bytes => bytes?,
-    };
+    let lines = async move { daemon.0.stream(&command, &daemon.1).await.map(objects) };
     let read = |line: Bytes| {
         ready(match serde_json::from_slice::<Row>(&line) {
             Err(error) => Err(format!("invalid response from the IPFS daemon: {error}")),
-            Ok(row) if !row.error.is_empty() && !row.error.contains(MISSING) => Err(row.error),
+            Ok(row) if !row.error.is_empty() => Err(row.error),
             // A CID that is too long to be read contains its block, and needs no pin.
             Ok(row) => Ok(row.cid.parse::<Cid>().ok()),
         })
     };
-    Ok(objects(bytes).try_filter_map(read).ready_chunks(PAGE).map(|page| page.into_iter().collect()).boxed())
+    stream::once(lines).try_flatten().try_filter_map(read).boxed()
 }

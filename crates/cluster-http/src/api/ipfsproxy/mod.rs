@@ -5,7 +5,7 @@
 //! Reading order: [`config`], `service` (the path of a request), `options` (how options are read), `forward` and `dial` (requests to the daemon),
 //! `headers` (headers copied from the daemon), then `pins`, `add`, `put` and `repo` (intercepted commands), with
 //! `access`, `indirect` and `import` (what they ask the daemon or the node), `outlast` (work that continues after the client disconnects),
-//! `waiting` (the end of `pin add` and `pin update`), `delegate` (adds that only the daemon can do), `wording` (texts of errors), and `node` (commands of the embedded node).
+//! `offline` (pins without the network), `waiting` (the end of `pin add` and `pin update`), `delegate` (adds that only the daemon can do), `wording` (texts of errors), and `node` (commands of the embedded node).
 
 mod access;
 mod add;
@@ -17,6 +17,7 @@ mod headers;
 mod import;
 mod indirect;
 mod node;
+mod offline;
 mod options;
 mod outlast;
 mod pins;

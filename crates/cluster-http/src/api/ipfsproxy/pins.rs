@@ -1,10 +1,10 @@
 //! Kubo's commands about pins, and what they do in a cluster.
 
 use super::access::Access;
-use super::indirect;
 use super::options::CidFormat;
 use super::service::{Answer, Proxy, ProxyRequest};
 use super::wording::Wording;
+use super::{indirect, offline};
 use crate::api::common::multipart;
 use crate::server::{RequestBody, buffered};
 use bytes::Bytes;
@@ -28,8 +28,8 @@ pub(super) struct Pins {
 }
 
 impl Pins {
-    pub(super) fn answer(request: &ProxyRequest, cids: Vec<Cid>) -> Answer {
-        request.object(&Self { pins: cids.into_iter().map(|cid| request.cids.text(cid)).collect() })
+    pub(super) fn new(request: &ProxyRequest, cids: &[Cid]) -> Self {
+        Self { pins: cids.iter().map(|cid| request.cids.text(*cid)).collect() }
     }
 }
 
@@ -83,7 +83,7 @@ async fn paths(request: &ProxyRequest, body: RequestBody) -> Result<Vec<IpfsPath
 async fn each<F>(
     request: &ProxyRequest,
     body: RequestBody,
-    change: impl Fn(String) -> F,
+    change: impl Fn(IpfsPath) -> F,
 ) -> Result<Vec<Cid>, Box<Answer>>
 where
     F: Future<Output = Result<Pin, String>>,
@@ -92,7 +92,7 @@ where
     let paths = paths(request, body).await.map_err(|error| failed(request.wording.invalid_path(error)))?;
     let mut cids = Vec::with_capacity(paths.len());
     for path in paths {
-        cids.push(change(path.as_str().to_owned()).await.map_err(failed)?.cid);
+        cids.push(change(path).await.map_err(failed)?.cid);
     }
     Ok(cids)
 }
@@ -102,23 +102,28 @@ pub(super) async fn add(proxy: &Proxy, request: &ProxyRequest, body: RequestBody
     // Kubo calls this option `recursive`, the reference calls it `type`.
     let is_direct = !request.flag("recursive", true) || request.value("type") == "direct";
     let mode = if is_direct { PinMode::Direct } else { PinMode::Recursive };
-    let options = &PinOptions { mode, name: request.value("name").to_owned(), ..PinOptions::default() };
-    let pin = |path: String| async move {
-        let pinned = proxy.rpc.call::<Cluster::PinPath>(Target::Local, (path.clone(), options.clone())).await;
+    let pin = |path: IpfsPath| async move {
+        let (path, is_here) = offline::path_to_pin(proxy, request, &path, mode).await?;
+        // This peer is preferred for the allocation if it is known to have the blocks.
+        let user_allocations = is_here.then(|| vec![proxy.rpc.me()]);
+        let options =
+            PinOptions { mode, name: request.value("name").to_owned(), user_allocations, ..PinOptions::default() };
+        let pinned = proxy.rpc.call::<Cluster::PinPath>(Target::Local, (path.clone(), options)).await;
         pinned.map_err(|error| request.wording.of_pin(&error.message, &path))
     };
     each(request, body, pin).await
 }
 
 pub(super) async fn remove(proxy: &Proxy, request: &ProxyRequest, body: RequestBody) -> Answer {
-    let unpin = |path: String| async move {
+    let unpin = |path: IpfsPath| async move {
+        let path = offline::path(proxy, request, &path).await?;
         let unpinned = match request.flag("recursive", true) {
             true => proxy.rpc.call::<Cluster::UnpinPath>(Target::Local, path).await,
             false => unpin_direct(&proxy.rpc, path).await,
         };
         unpinned.map_err(|error| request.wording.of_unpin(&error.message))
     };
-    each(request, body, unpin).await.map_or_else(|refusal| *refusal, |cids| Pins::answer(request, cids))
+    each(request, body, unpin).await.map_or_else(|refusal| *refusal, |cids| request.object(&Pins::new(request, &cids)))
 }
 
 async fn unpin_direct(rpc: &Rpc, path: String) -> Result<Pin, RpcError> {
@@ -141,15 +146,16 @@ pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Result<Vec<
         }),
     };
     let (from, to) = (next("from-path")?, next("to-path")?);
-    let failed =
-        |error: RpcError| request.error(StatusCode::INTERNAL_SERVER_ERROR, request.wording.of_update(&error.message));
-    Ok(exchange(proxy, request, &from, &to).await.map_err(failed)?)
+    let failed = |error: String| request.error(StatusCode::INTERNAL_SERVER_ERROR, request.wording.of_update(&error));
+    let from = offline::path(proxy, request, &from).await.map_err(failed)?;
+    let (to, _) = offline::path_to_pin(proxy, request, &to, PinMode::Recursive).await.map_err(failed)?;
+    Ok(exchange(proxy, request, from, to).await.map_err(|error| failed(error.message))?)
 }
 
-async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: &IpfsPath, to: &IpfsPath) -> Result<Vec<Cid>, RpcError> {
-    let from = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, from.as_str().to_owned()).await?;
+async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: String) -> Result<Vec<Cid>, RpcError> {
+    let from = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, from).await?;
     let options = PinOptions { pin_update: Some(from), ..PinOptions::default() };
-    let pinned = proxy.rpc.call::<Cluster::PinPath>(Target::Local, (to.as_str().to_owned(), options)).await?;
+    let pinned = proxy.rpc.call::<Cluster::PinPath>(Target::Local, (to, options)).await?;
     // If a pin is updated to itself, it must not be removed.
     if request.flag("unpin", true) && pinned.cid != from {
         proxy.rpc.call::<Cluster::Unpin>(Target::Local, from).await?;
@@ -275,7 +281,7 @@ async fn some(
     let not_pinned = |argument: &str| format!("path '{argument}' is not pinned");
     let mut pins = Vec::with_capacity(arguments.len());
     for argument in arguments {
-        let cid = cid_of(proxy, argument).await?;
+        let cid = cid_of(proxy, request, argument).await?;
         pins.push(match proxy.rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
             Ok(pin) if wanted.has(&pin) => (cid, Some(pin)),
             // As in Kubo: a direct pin can also be an indirect one, but a recursive one cannot.
@@ -299,12 +305,12 @@ async fn some(
 }
 
 /// Returns the CID for an argument, which is a CID or a path.
-async fn cid_of(proxy: &Proxy, argument: &str) -> Result<Cid, String> {
+async fn cid_of(proxy: &Proxy, request: &ProxyRequest, argument: &str) -> Result<Cid, String> {
     match argument.parse::<Cid>() {
         Ok(cid) => Ok(cid),
         Err(error) if !argument.contains('/') => Err(error.to_string()),
         Err(_) => {
-            let path = path(argument)?.as_str().to_owned();
+            let path = offline::path(proxy, request, &path(argument)?).await?;
             let found = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, path).await;
             found.map_err(|error| Wording::Kubo.of_daemon(&error.message))
         }

@@ -75,18 +75,22 @@ struct Removed {
 }
 
 /// As in the reference: the response has a line for each block that any member removed. With `stream-errors`, errors
-/// are in these lines; otherwise they all come at the end.
+/// are in these lines; otherwise they all come at the end, and `silent` leaves out the lines, as in Kubo.
 pub(super) async fn gc(proxy: &Proxy, request: &ProxyRequest) -> Answer {
     let collected = match proxy.rpc.call::<Cluster::RepoGC>(Target::Local, ()).await {
         Ok(collected) => collected,
         Err(error) => return request.failure(&error),
     };
     let within = request.flag("stream-errors", false);
+    let is_silent = !within && request.is_on("silent");
     let (mut lines, mut errors) = (Vec::new(), String::new());
     for key in collected.peer_map.into_values().flat_map(|peer| peer.keys) {
         let RepoGcKey { key, error } = key;
         if !error.is_empty() && !within {
             errors.push_str(&format!("{error}; "));
+        }
+        if is_silent {
+            continue;
         }
         let error = if within { error } else { String::new() };
         let removed = Removed { key: key.map(|cid| DagLink { cid }), error };

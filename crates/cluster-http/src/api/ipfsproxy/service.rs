@@ -24,16 +24,20 @@ use cluster_component::rpc::{Rpc, RpcError};
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
 use cluster_types::Multiaddr;
-use futures::Stream;
+use futures::{Stream, StreamExt, stream};
 use http::request::Parts as Head;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use serde::Serialize;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use tokio::time::{Instant, timeout_at};
 
 /// The path below which Kubo's commands are.
 const COMMANDS: &str = "/api/v0/";
+
+/// The error after a client's `timeout`, as in Kubo.
+const LATE: &str = "context deadline exceeded";
 
 /// The response to a request.
 pub(super) type Answer = Response<ResponseBody>;
@@ -220,6 +224,8 @@ pub(super) struct ProxyRequest {
     pub(super) headers: HeaderMap,
     /// Whose texts its errors have.
     pub(super) wording: Wording,
+    /// When the `timeout` of a command of the cluster ends.
+    deadline: Option<Instant>,
 }
 
 impl ProxyRequest {
@@ -231,8 +237,15 @@ impl ProxyRequest {
         headers: HeaderMap,
         wording: Wording,
     ) -> Result<Self, Box<Answer>> {
-        let mut request =
-            Self { parts, query: Vec::new(), cids: CidFormat::default(), in_path: None, headers, wording };
+        let mut request = Self {
+            parts,
+            query: Vec::new(),
+            cids: CidFormat::default(),
+            in_path: None,
+            headers,
+            wording,
+            deadline: None,
+        };
         let read = options::normalized(command, pairs).map_err(|invalid| match command {
             // As in the reference.
             "add" => {
@@ -265,6 +278,30 @@ impl ProxyRequest {
         }
     }
 
+    /// Reads a boolean that is not listed in `options.rs`. An invalid value counts as off, as in the reference.
+    pub(super) fn is_on(&self, key: &str) -> bool {
+        self.query.iter().find(|(name, _)| name == key).is_some_and(|(_, value)| options::boolean(value) == Some(true))
+    }
+
+    /// Whether nothing must be fetched. `local` is Kubo's older name of the option; in `add`, it is another one.
+    pub(super) fn is_offline(&self) -> bool {
+        ["offline", "local", "L"].into_iter().any(|key| self.is_on(key))
+    }
+
+    /// Ends the items of a response with an error when the client's `timeout` is over.
+    pub(super) fn until_timeout<T: Send + 'static, E: Send + 'static>(
+        &self,
+        items: impl Stream<Item = Result<T, E>> + Send + 'static,
+        error: fn(&'static str) -> E,
+    ) -> stream::BoxStream<'static, Result<T, E>> {
+        let Some(deadline) = self.deadline else { return items.boxed() };
+        let next = move |mut items: stream::BoxStream<'static, Result<T, E>>| async move {
+            let item = timeout_at(deadline, items.next()).await.map_err(|_| error(LATE))?;
+            Ok(item.transpose()?.map(|item| (item, items)))
+        };
+        stream::try_unfold(items.boxed(), next).boxed()
+    }
+
     /// Whether `dag import` pins the roots.
     pub(super) fn pins_roots(&self) -> bool {
         self.flag("pin-roots", !self.flag("local-only", false))
@@ -276,6 +313,7 @@ impl ProxyRequest {
 
     /// The body of a list of JSON lines. An error is in a trailer, or else in the last line.
     pub(super) fn lines(&self, chunks: impl Stream<Item = Result<Bytes, String>> + Send + 'static) -> ResponseBody {
+        let chunks = self.until_timeout(chunks, String::from);
         if self.takes_trailers() { chunked(chunks, self.ending()) } else { with_error_line(chunks) }
     }
 
@@ -439,18 +477,25 @@ impl Proxy {
     }
 
     /// Answers a command of the cluster, within the client's timeout. A change that has begun is still completed.
-    async fn answer(self: &Arc<Self>, command: Command, request: ProxyRequest, body: RequestBody) -> Answer {
+    async fn answer(self: &Arc<Self>, command: Command, mut request: ProxyRequest, body: RequestBody) -> Answer {
         let encoding = request.value("encoding");
         if !matches!(encoding, "" | "json") {
             return request.error(StatusCode::BAD_REQUEST, format!("encoding {encoding:?} is not supported: use json"));
         }
-        let timeout = match options::check_supported(&request.query).and_then(|()| options::timeout(&request.query)) {
-            Ok(Some(timeout)) if timeout.0 > 0 => timeout.get(),
-            Ok(_) => return self.run(command, request, body).await,
-            Err(text) => return request.error(StatusCode::BAD_REQUEST, text),
-        };
-        let late = request.error(StatusCode::INTERNAL_SERVER_ERROR, "context deadline exceeded");
-        tokio::time::timeout(timeout, self.run(command, request, body)).await.unwrap_or(late)
+        request.deadline =
+            match options::check_supported(&request.query).and_then(|()| options::timeout(&request.query)) {
+                Ok(timeout) => timeout.filter(|timeout| timeout.0 > 0).map(|timeout| Instant::now() + timeout.get()),
+                Err(text) => return request.error(StatusCode::BAD_REQUEST, text),
+            };
+        if request.query.iter().any(|(name, _)| name == "fast-provide-root")
+            || command == Command::Add && request.is_on("offline")
+        {
+            let text = "fast-provide-root, and offline in add, have no effect: each peer announces its pins as it is configured";
+            tracing::warn!(target: "ipfsproxy", "{text}");
+        }
+        let Some(deadline) = request.deadline else { return self.run(command, request, body).await };
+        let late = request.error(StatusCode::INTERNAL_SERVER_ERROR, LATE);
+        timeout_at(deadline, self.run(command, request, body)).await.unwrap_or(late)
     }
 
     async fn run(self: &Arc<Self>, command: Command, mut request: ProxyRequest, body: RequestBody) -> Answer {
@@ -460,7 +505,9 @@ impl Proxy {
                 request.in_path = argument;
                 let work = async move { (pins::add(&this, &request, body).await, request) };
                 match outlast::work(work).await {
-                    (Ok(cids), request) => waiting::answer(self, &request, &cids, &cids).await,
+                    (Ok(cids), request) => {
+                        waiting::answer(self, &request, &cids, &cids, request.is_on("progress")).await
+                    }
                     (Err(refusal), _) => *refusal,
                 }
             }
@@ -475,7 +522,7 @@ impl Proxy {
             Command::PinUpdate(argument) => {
                 request.in_path = argument;
                 match outlast::work(async move { (pins::update(&this, &request).await, request) }).await {
-                    (Ok(cids), request) => waiting::answer(self, &request, &cids, &cids[1..]).await,
+                    (Ok(cids), request) => waiting::answer(self, &request, &cids, &cids[1..], false).await,
                     (Err(refusal), _) => *refusal,
                 }
             }

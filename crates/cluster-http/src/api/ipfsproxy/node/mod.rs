@@ -159,7 +159,7 @@ pub(super) async fn answer(rpc: &Rpc, node: &Node, command: &str, request: &Prox
 /// the configuration says.
 fn patience(request: &ProxyRequest) -> Result<Option<GoDuration>, Refused> {
     options::check_supported(&request.query).map_err(Refused::wrong)?;
-    if request.flag("offline", false) {
+    if request.is_offline() {
         return Ok(Some(GoDuration::default()));
     }
     options::timeout(&request.query).map_err(Refused::wrong)
@@ -204,6 +204,11 @@ async fn root_of(node: &Node, text: &str) -> Result<RootedPath, Refused> {
 async fn resolve(node: &Node, text: &str) -> Result<Cid, Refused> {
     let path = root_of(node, text).await?;
     Ok(node.resolve(&path.root, &path.names).await?.cid)
+}
+
+/// Resolves a path to its CID, and fetches no block for that.
+pub(super) async fn resolve_offline(node: &Node, text: &str) -> Result<Cid, String> {
+    resolve(&Arc::clone(node).within(GoDuration::default()), text).await.map_err(|Refused(_, text)| text)
 }
 
 /// Resolves a path to the last block on it, and the keys that lead to a value in this block.
