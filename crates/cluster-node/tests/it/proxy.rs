@@ -255,6 +255,21 @@ async fn what_a_daemon_adds_in_place_is_pinned_in_the_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_add_with_a_minimum_above_its_maximum_stores_nothing() {
+    let home = tempfile::tempdir().expect("a folder");
+    let (kubo, node, proxy) = with_daemon(&home, IpfsProxyConfig::default()).await;
+
+    for kind in ["shard=false", "shard=true", "nocopy=true"] {
+        let refused =
+            post(&proxy, &format!("add?replication-min=3&replication-max=2&{kind}"), &form("f", "hello")).await;
+        assert_eq!(refused["Message"], "cluster.replication_factor_min is larger than max", "{kind}");
+    }
+
+    assert!(kubo.world().blocks.is_empty());
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_proxy_with_credentials_pins_only_with_the_consent_of_the_daemon() {
     let home = tempfile::tempdir().expect("a folder");
     let config = IpfsProxyConfig { node_authorization: "Bearer peer".into(), ..IpfsProxyConfig::default() };

@@ -6,7 +6,7 @@ use super::service::{Answer, Proxy, ProxyRequest};
 use super::{outlast, put};
 use crate::server::RequestBody;
 use bytes::Bytes;
-use cluster_component::rpc::{Cluster, Rpc, Target};
+use cluster_component::rpc::{Cluster, Rpc, RpcErrorKind, Target};
 use cluster_types::{AddFormat, AddParams, Cid, Pin, PinMode, PinOptions, pin_query};
 use dag::hash::INLINE_MAX;
 use futures::stream::{self, BoxStream};
@@ -32,6 +32,15 @@ pub(super) async fn add(
     body: RequestBody,
 ) -> Answer {
     let pins = !params.no_pin && !request.flag("only-hash", false);
+    if pins {
+        // Invalid options of the pin are refused before the daemon stores anything. Other obstacles can be gone by then.
+        let probe = Pin::new(Cid(Default::default()), params.pin.clone());
+        if let Err(error) = rpc.call::<Cluster::BlockAllocate>(Target::Local, probe).await
+            && error.kind == RpcErrorKind::Invalid
+        {
+            return request.failure(&error);
+        }
+    }
     // Kubo refuses a name without a pin, and with `silent` it does not report a root that is a file.
     let uri = put::without_pin(request, if pins { &["pin-name", "silent"] } else { &[] });
     let lines = match put::send(daemon, request, uri, body).await {
