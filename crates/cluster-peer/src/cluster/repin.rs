@@ -88,7 +88,7 @@ impl MainCluster {
                     healed.short += usize::from(again_in.is_none());
                     continue;
                 }
-                match loss.replaced(&self.free_peers(&choice, &pin)?) {
+                match loss.replaced(&self.successors(&choice, &pin, &loss, &mut answers).await?) {
                     Ok(allocations) => moves.push((pin, allocations)),
                     Err(_) => healed.short += 1,
                 }
@@ -107,14 +107,12 @@ impl MainCluster {
         let mut choice = self.choice().await?;
         choice.members.remove(&peer);
         let gone = BTreeSet::from([peer]);
-        let (mut moved, mut pages) = (0, self.pins_of(peer));
+        let (mut moved, mut answers, mut pages) = (0, BTreeMap::new(), self.pins_of(peer));
         while let Some(page) = pages.next().await {
             let mut moves = Vec::new();
             for pin in page? {
-                let allocations = match self.replaced(&choice, &pin, &gone)? {
-                    Ok(allocations) => allocations,
-                    Err(_) => loss(&choice.members, &pin, &gone).left_with(&self.free_peers(&choice, &pin)?),
-                };
+                let loss = loss(&choice.members, &pin, &gone);
+                let allocations = loss.left_with(&self.successors(&choice, &pin, &loss, &mut answers).await?);
                 moves.push((pin, allocations));
             }
             moved += self.log_all(moves).await?;
@@ -165,6 +163,26 @@ impl MainCluster {
         gone: &BTreeSet<PeerId>,
     ) -> Result<Result<Vec<PeerId>, Shortage>, ClusterError> {
         Ok(loss(&choice.members, pin, gone).replaced(&self.free_peers(choice, pin)?))
+    }
+
+    /// Returns the peers that could take a pin, the best first. Those that do not answer a call come last: a peer that has
+    /// just stopped still has valid metrics. Only as many are called as the pin needs. `known` has the answers of earlier calls.
+    async fn successors(
+        &self,
+        choice: &Choice,
+        pin: &Pin,
+        loss: &Loss<'_>,
+        known: &mut BTreeMap<PeerId, bool>,
+    ) -> Result<Vec<PeerId>, ClusterError> {
+        let mut order = self.free_peers(choice, pin)?;
+        loop {
+            order.sort_by_key(|peer| known.get(peer) == Some(&false));
+            let chosen = loss.left_with(&order);
+            let Some(peer) = order.iter().find(|peer| chosen.contains(peer) && !known.contains_key(peer)) else {
+                return Ok(order);
+            };
+            known.insert(*peer, self.answers(peer).await);
+        }
     }
 
     /// Logs pins with new allocations, together, so that they share a sync. Returns how many. A pin that was changed or

@@ -225,6 +225,28 @@ fn a_peer_that_leaves_on_shutdown_does_not_rejoin_after_a_removal() {
     assert!(cluster.is_removed(2) && !cluster.members(0).contains(&gone));
 }
 
+/// A peer that has just stopped still has valid metrics.
+#[test]
+fn the_pins_of_a_removed_peer_go_to_peers_that_answer() {
+    for has_stopped in [false, true] {
+        let mut cluster = Cluster::of(3, &setup(1, 1));
+        let (staying, gone) = (cluster.id(0), cluster.id(1));
+        (0..20).for_each(|item| drop(cluster.pin_at(0, item, gone)));
+        cluster.run(5);
+        cluster.crash(2);
+        if has_stopped {
+            cluster.crash(1);
+        }
+
+        cluster.ask(0, move |c| async move { c.peer_remove(gone).await }).expect("the peer is removed");
+        cluster.run(2 * REMOVED_AFTER);
+
+        let allocations: Vec<_> =
+            (0..20).filter_map(|item| cluster.stored(0, item)).map(|pin| pin.allocations).collect();
+        assert_eq!(allocations, vec![vec![staying]; 20], "has stopped: {has_stopped}");
+    }
+}
+
 #[test]
 fn a_peer_that_is_needed_is_not_removed() {
     let cluster = Cluster::of(2, &setup(2, 2));
