@@ -1,7 +1,7 @@
 //! The configuration of the connector: section `ipfs_connector.ipfshttp`.
 
 use crate::daemon::NodeAddress;
-use cluster_component::config::{ComponentConfig, ConfigError, Section};
+use cluster_component::config::{ComponentConfig, ConfigError, Section, header_value};
 use cluster_types::{GoDuration, Networks};
 use http::HeaderValue;
 use serde::{Deserialize, Serialize};
@@ -64,12 +64,7 @@ impl Default for IpfsHttpConfig {
 impl IpfsHttpConfig {
     /// The value of the header `Authorization`, if there is one.
     pub(crate) fn credentials(&self) -> Result<Option<HeaderValue>, ConfigError> {
-        let key = "ipfshttp.node_authorization";
-        let invalid = |_| ConfigError::new(key, format!("{key} contains a control character, such as a line break"));
-        Some(&self.node_authorization)
-            .filter(|text| !text.is_empty())
-            .map(|text| text.parse().map_err(invalid))
-            .transpose()
+        header_value("ipfshttp.node_authorization", &self.node_authorization)
     }
 }
 

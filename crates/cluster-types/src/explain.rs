@@ -115,21 +115,22 @@ fn advice(short: &PinInfoShort) -> &'static str {
     let error = short.error.to_ascii_lowercase();
     let says = |phrases: &[&str]| phrases.iter().any(|phrase| error.contains(phrase));
     // A retry that has fetched nothing yet has the same problem as the attempt before it.
-    let is_stuck = short.status == TrackerStatus::PINNING && short.progress.is_none() && !error.is_empty();
-    match if is_stuck { TrackerStatus::PIN_ERROR } else { short.status } {
-        TrackerStatus::PIN_ERROR if says(FULL) => {
+    let cannot_pin = short.status == TrackerStatus::PIN_ERROR || short.is_retrying() && short.progress.is_none();
+    let has_failed = cannot_pin || matches!(short.status, TrackerStatus::UNPIN_ERROR | TrackerStatus::CLUSTER_ERROR);
+    match short.status {
+        _ if cannot_pin && says(FULL) => {
             "The disk of the IPFS daemon is full: free up space (`ipfs-cluster-ctl ipfs gc`), or pin elsewhere."
         }
-        TrackerStatus::PIN_ERROR if says(&["not connected to the ipfs network"]) => {
+        _ if cannot_pin && says(&["not connected to the ipfs network"]) => {
             "No member has the content. Upload it with `ipfs-cluster-ctl add`, or connect the peer to the public IPFS \
              network with `ipfs-cluster-service up --public`. The pin is retried automatically."
         }
-        TrackerStatus::PIN_ERROR if says(NOT_FOUND) => {
+        _ if cannot_pin && says(NOT_FOUND) => {
             "No provider was found for the content: check that a node that has it is online, or pass its address in the \
              `origins` option of `POST /pins/{cid}`. A Kubo and an embedded node can fetch from each other only if that node has \
              joined the IPFS network. The pin is retried automatically."
         }
-        TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR | TrackerStatus::CLUSTER_ERROR if says(DAEMON_SILENT) => {
+        _ if has_failed && says(DAEMON_SILENT) => {
             "The IPFS daemon does not answer: check that it is running at the address set in `ipfs_connector`. The \
              operation is retried automatically."
         }
@@ -138,7 +139,7 @@ fn advice(short: &PinInfoShort) -> &'static str {
              with `ipfs-cluster-ctl peers rm`."
         }
         TrackerStatus::CLUSTER_ERROR => "The peer cannot determine the status: check its log.",
-        TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR if !is_stuck => {
+        TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR => {
             "The operation is retried automatically; run `ipfs-cluster-ctl recover` to retry now."
         }
         TrackerStatus::UNEXPECTEDLY_UNPINNED => {
@@ -147,7 +148,7 @@ fn advice(short: &PinInfoShort) -> &'static str {
         }
         TrackerStatus::PINNING if short.progress.is_some() => "",
         // The attempt that is under way is counted too.
-        TrackerStatus::PIN_ERROR | TrackerStatus::PINNING if is_stuck || short.attempt_count > 1 => {
+        TrackerStatus::PINNING if short.is_retrying() || short.attempt_count > 1 => {
             "An earlier attempt failed; the pin is being retried."
         }
         TrackerStatus::PINNING => {

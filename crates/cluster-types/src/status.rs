@@ -176,6 +176,14 @@ pub struct PinInfoShort {
     pub retry_at: Option<Timestamp>,
 }
 
+impl PinInfoShort {
+    /// Whether the peer is pinning again after an attempt that failed with [`error`](Self::error).
+    #[must_use]
+    pub fn is_retrying(&self) -> bool {
+        self.status == TrackerStatus::PINNING && !self.error.is_empty()
+    }
+}
+
 fn is_empty(addresses: &[Multiaddr]) -> bool {
     addresses.is_empty()
 }

@@ -5,15 +5,13 @@ mod cmd;
 mod failure;
 mod format;
 
-use clap::{CommandFactory, Parser};
-use cluster_cli::args::as_defined;
 use std::process::ExitCode;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
 fn main() -> ExitCode {
     cluster_cli::pipe::end_without_readers();
-    let cli = match cli::Cli::try_parse_from(as_defined(&cli::Cli::command(), std::env::args_os())) {
+    let cli = match cli::Cli::read() {
         Ok(cli) => cli,
         Err(error) => return cli::refuse(&error),
     };

@@ -5,6 +5,7 @@ mod document;
 mod effective;
 mod environment;
 mod error;
+mod header;
 mod section;
 mod strings;
 
@@ -12,6 +13,7 @@ pub use document::{Document, Loaded, nearest};
 pub use effective::{Effective, Origin, section_path, variable};
 pub use environment::Environment;
 pub use error::ConfigError;
+pub use header::header_value;
 pub use section::{ComponentConfig, Section};
 pub use strings::Strings;
 

@@ -412,12 +412,12 @@ async fn a_public_node_dials_configured_peers_at_private_addresses() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn nodes_without_public_addresses_find_providers_in_the_local_dht() {
+/// Checks that a node which announces these addresses fetches from a provider. Both know only a hub, by `knowing`.
+async fn find_provider_through_hub(knowing: fn(Vec<String>) -> SwarmConfig, announce_multiaddresses: Vec<String>) {
     let hub = Member::start(open_to_others()).await;
-    let bootstrap = vec![hub.address().await.to_string()];
-    let knowing = || SwarmConfig { bootstrap: bootstrap.clone(), dht: Dht::Client, ..open_to_others() };
-    let (holder, wanter) = (Member::start(knowing()).await, Member::start(knowing()).await);
+    let config = SwarmConfig { dht: Dht::Client, ..knowing(vec![hub.address().await.to_string()]) };
+    let holder = Member::start(config.clone()).await;
+    let wanter = Member::start(SwarmConfig { announce_multiaddresses, ..config }).await;
     let (root, blocks) = file(&bytes(31, 1_000));
     put(&holder.made.node, &blocks).await;
     holder.pin(&recursive(root)).await.expect("all blocks are stored");
@@ -429,24 +429,16 @@ async fn nodes_without_public_addresses_find_providers_in_the_local_dht() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_without_public_addresses_find_providers_in_the_local_dht() {
+    find_provider_through_hub(|bootstrap| SwarmConfig { bootstrap, ..open_to_others() }, Vec::new()).await;
+}
+
 /// The public node reaches the holder only at a private address, which it has from its neighbour.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_public_node_finds_providers_in_the_local_dht_too() {
-    let hub = Member::start(open_to_others()).await;
-    let peers = vec![hub.address().await.to_string()];
-    let knowing = || SwarmConfig { peers: peers.clone(), dht: Dht::Client, ..open_to_others() };
-    let announce_multiaddresses = vec!["/ip4/192.0.2.1/tcp/4001".to_owned()];
-    let (holder, public) =
-        (Member::start(knowing()).await, Member::start(SwarmConfig { announce_multiaddresses, ..knowing() }).await);
-    let (root, blocks) = file(&bytes(37, 1_000));
-    put(&holder.made.node, &blocks).await;
-    holder.pin(&recursive(root)).await.expect("all blocks are stored");
-
-    public.pin(&recursive(root)).await.expect("found and fetched");
-
-    for member in [public, holder, hub] {
-        member.stop().await;
-    }
+    let public = vec!["/ip4/192.0.2.1/tcp/4001".to_owned()];
+    find_provider_through_hub(|peers| SwarmConfig { peers, ..open_to_others() }, public).await;
 }
 
 /// The hub dials nobody, so it knows the other node only from a connection that came from that node's own port.
@@ -457,12 +449,7 @@ async fn a_node_announces_content_to_peers_that_have_dialed_it() {
     let network = hub.made.node.content().node().expect("a whole node");
     let (root, _) = file(&bytes(32, 10));
 
-    let announced = async {
-        while network.provide(root).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(20), announced).await.expect("the hub knows a peer of the DHT");
+    eventually("the hub knows a peer of the DHT", || futures::executor::block_on(network.provide(root)).is_ok()).await;
 
     for member in [other, hub] {
         member.stop().await;

@@ -320,8 +320,7 @@ impl MainCluster {
 
 /// A retry can take minutes to fail again. The error counts meanwhile.
 fn has_error(short: &PinInfoShort) -> bool {
-    let is_retried = short.status == TrackerStatus::PINNING && !short.error.is_empty();
-    short.status.intersects(FAILED) || is_retried
+    short.status.intersects(FAILED) || short.is_retrying()
 }
 
 fn pins_have(count: u64) -> String {

@@ -4,7 +4,8 @@ mod search;
 
 pub(crate) use self::search::Search;
 use clap::error::ErrorKind;
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::parser::ValueSource;
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use cluster_types::access::Role;
 use cluster_types::event::Cursor;
 use cluster_types::{Cid, GoDuration};
@@ -67,6 +68,9 @@ pub(crate) struct Cli {
     /// Authenticate with a token instead of a password; implies --https unless --force-http is given
     #[arg(long, env = "CLUSTER_TOKEN", hide_env_values = true, value_name = "TOKEN")]
     pub(crate) token: Option<String>,
+    /// Whether a password wins against a token: only as a flag against a variable, because a token has no more rights.
+    #[arg(skip)]
+    pub(crate) prefers_password: bool,
 
     /// Allow sending credentials over plain HTTP
     #[arg(short, long)]
@@ -82,6 +86,17 @@ pub(crate) struct Cli {
 
     #[command(subcommand)]
     pub(crate) command: Command,
+}
+
+impl Cli {
+    /// Reads the arguments and the environment of this process.
+    pub(crate) fn read() -> Result<Self, clap::Error> {
+        let command = Self::command();
+        let arguments = cluster_cli::args::as_defined(&command, std::env::args_os());
+        let matches = command.try_get_matches_from(arguments)?;
+        let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        Ok(Self { prefers_password: is_flag("basic_auth") && !is_flag("token"), ..Self::from_arg_matches(&matches)? })
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -113,17 +113,11 @@ fn secret(text: &str) -> Result<[u8; 32], Failure> {
         .doing("creating API client")
 }
 
-/// Chooses between a password and a token. A flag wins against a variable. Otherwise the token does, which has no more rights.
-fn is_password_meant(credentials: &str, token: &str) -> bool {
-    let is_variable = |name, value| std::env::var(name).is_ok_and(|text| text == value);
-    !is_variable("CLUSTER_CREDENTIALS", credentials) && is_variable("CLUSTER_TOKEN", token)
-}
-
 /// Creates the client from the global flags.
 fn client(cli: &Cli) -> Result<Client, Failure> {
     let [credentials, token] =
         [&cli.basic_auth, &cli.token].map(|text| text.as_deref().filter(|text| !text.is_empty()));
-    let credentials = credentials.filter(|credentials| token.is_none_or(|token| is_password_meant(credentials, token)));
+    let credentials = credentials.filter(|_| token.is_none() || cli.prefers_password);
     // A password is sent only over HTTPS, unless the user allows plain HTTP.
     let tls = cli.https || (credentials.or(token).is_some() && !cli.force_http);
     let mut builder = Client::builder();

@@ -25,14 +25,18 @@ type Lines = BoxStream<'static, Result<Added, ClusterError>>;
 
 /// Adds content to the cluster, with those options of Kubo's `add` that make sense in a cluster.
 pub(super) async fn add(proxy: &Proxy, mut request: ProxyRequest, body: RequestBody) -> Answer {
-    if let (Backend::Daemon(daemon), Some(params)) = (&proxy.backend, delegate::params(proxy, &request)) {
-        return delegate::add(&proxy.rpc, &daemon.0, &request, params, body).await;
-    }
-    let adder = adder(proxy, &mut request).await;
-    let (adder, (boundary, params, copy)) = match adder.and_then(|adder| Ok((adder, read(proxy, &request)?))) {
-        Ok(read) => read,
-        Err(text) => return request.error(StatusCode::INTERNAL_SERVER_ERROR, text),
+    let params = match (&proxy.backend, params(proxy, &request)) {
+        (Backend::Daemon(daemon), Ok(params)) if delegate::is_needed(&params) => {
+            return delegate::add(&proxy.rpc, &daemon.0, &request, params, body).await;
+        }
+        (_, params) => params,
     };
+    let adder = adder(proxy, &mut request, params).await;
+    let (adder, (boundary, params, copy)) =
+        match adder.and_then(|(adder, params)| Ok((adder, read(proxy, &request, params)?))) {
+            Ok(read) => read,
+            Err(text) => return request.error(StatusCode::INTERNAL_SERVER_ERROR, text),
+        };
     let turn = match adder.turn().await {
         Ok(turn) => turn,
         Err(busy) => return rest_add::later(request.error(StatusCode::SERVICE_UNAVAILABLE, busy.to_string())),
@@ -59,24 +63,31 @@ pub(super) async fn add(proxy: &Proxy, mut request: ProxyRequest, body: RequestB
     response
 }
 
-/// Returns the adder for a request. If the daemon sets the defaults, they are added to the options of the request.
-async fn adder(proxy: &Proxy, request: &mut ProxyRequest) -> Result<Arc<dyn Adder>, String> {
+/// The parameters of an add, or why they are invalid.
+type Params = Result<AddParams, String>;
+
+fn params(proxy: &Proxy, request: &ProxyRequest) -> Params {
+    let params = pin_query::kubo_add_params_from_query(&request.query, proxy.clock.now().wall);
+    params.map_err(|wrong| format!("error parsing options:{wrong}"))
+}
+
+/// Returns the adder for a request, and its parameters: the `given` ones, with the daemon's defaults if that sets them.
+async fn adder(proxy: &Proxy, request: &mut ProxyRequest, given: Params) -> Result<(Arc<dyn Adder>, Params), String> {
     let (Backend::Daemon(daemon), true) = (&proxy.backend, proxy.imports_as_daemon) else {
-        return Ok(Arc::clone(&proxy.adder));
+        return Ok((Arc::clone(&proxy.adder), given));
     };
     let section = daemon.0.call(import::COMMAND, &request.parts.headers).await;
     let sharding = section.and_then(|section| import::apply(&section, &mut request.query));
     let sharding =
         sharding.map_err(|error| format!("cannot read Import in the IPFS daemon's configuration: {error}"))?;
-    Ok(proxy.adder.with_sharding(sharding).unwrap_or_else(|| Arc::clone(&proxy.adder)))
+    Ok((proxy.adder.with_sharding(sharding).unwrap_or_else(|| Arc::clone(&proxy.adder)), params(proxy, request)))
 }
 
 /// Reads the boundary of the form and the options. Options that contradict each other are refused, as by Kubo.
-fn read(proxy: &Proxy, request: &ProxyRequest) -> Result<(String, AddParams, Option<ToFiles>), String> {
+fn read(proxy: &Proxy, request: &ProxyRequest, params: Params) -> Result<(String, AddParams, Option<ToFiles>), String> {
     let boundary = multipart::boundary(&request.parts.headers);
     let boundary = boundary.map_err(|wrong| format!("error reading request: {}", wrong.0))?;
-    let params = pin_query::kubo_add_params_from_query(&request.query, proxy.clock.now().wall);
-    let params = params.map_err(|wrong| format!("error parsing options:{wrong}"))?;
+    let params = params?;
     request.wording.check_hash(&params)?;
     let only_hash = request.flag("only-hash", false);
     if (params.no_pin || only_hash) && !request.value("pin-name").is_empty() {

@@ -4,7 +4,7 @@ use super::dial::Dialer;
 use crate::api::common::config::{default_stall, is_default_stall};
 use crate::api::common::timeouts::{HEADER_BYTES_MIN, Timeouts};
 use crate::server::check_address;
-use cluster_component::config::{ComponentConfig, ConfigError, Section, Strings};
+use cluster_component::config::{ComponentConfig, ConfigError, Section, Strings, header_value};
 use cluster_types::{GoDuration, Multiaddr};
 use http::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
@@ -147,12 +147,7 @@ impl IpfsProxyConfig {
     /// # Errors
     /// When it cannot be the value of a header.
     pub(super) fn credentials(&self) -> Result<Option<HeaderValue>, ConfigError> {
-        let key = "ipfsproxy.node_authorization";
-        let invalid = |_| ConfigError::new(key, format!("{key} contains a control character, such as a line break"));
-        Some(&self.node_authorization)
-            .filter(|text| !text.is_empty())
-            .map(|text| text.parse().map_err(invalid))
-            .transpose()
+        header_value("ipfsproxy.node_authorization", &self.node_authorization)
     }
 
     /// Returns the names of the extra headers that are copied from the daemon's responses.

@@ -2,12 +2,12 @@
 //! inline larger blocks than the adder can. The daemon stores the content, and then the cluster pins it.
 
 use super::forward::Upstream;
-use super::service::{Answer, Proxy, ProxyRequest};
+use super::service::{Answer, ProxyRequest};
 use super::{outlast, put};
 use crate::server::RequestBody;
 use bytes::Bytes;
 use cluster_component::rpc::{Cluster, Rpc, RpcErrorKind, Target};
-use cluster_types::{AddFormat, AddParams, Cid, Pin, PinMode, PinOptions, pin_query};
+use cluster_types::{AddFormat, AddParams, Cid, Pin, PinMode, PinOptions};
 use dag::hash::INLINE_MAX;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
@@ -16,11 +16,10 @@ use std::future::ready;
 
 type Lines = BoxStream<'static, Result<Bytes, String>>;
 
-/// The parameters of an add, if it is one for the daemon. That knows neither shards nor CAR files.
-pub(super) fn params(proxy: &Proxy, request: &ProxyRequest) -> Option<AddParams> {
-    let params = pin_query::kubo_add_params_from_query(&request.query, proxy.clock.now().wall).ok()?;
+/// Whether an add is one for the daemon. That knows neither shards nor CAR files.
+pub(super) fn is_needed(params: &AddParams) -> bool {
     let needs_daemon = params.nocopy || params.beyond.inline.is_some_and(|limit| limit > INLINE_MAX);
-    (needs_daemon && !params.shard && params.format != AddFormat::Car).then_some(params)
+    needs_daemon && !params.shard && params.format != AddFormat::Car
 }
 
 /// Passes on the daemon's response. If the add succeeds, its roots are pinned before the response ends.
