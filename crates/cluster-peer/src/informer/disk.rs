@@ -1,7 +1,7 @@
 //! The informer `disk`, which reports the free or the used space of the daemon's repository, and its configuration
 //! (section `informer.disk`).
 
-use super::{TTL, metric};
+use super::{TTL, check_ttl, metric};
 use async_trait::async_trait;
 use cluster_component::component::Informer;
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
@@ -37,10 +37,7 @@ impl ComponentConfig for DiskConfig {
         if !matches!(self.metric_type.as_str(), "freespace" | "reposize") {
             return Err(ConfigError::new("disk.metric_type", "disk.metric_type is invalid: use freespace or reposize"));
         }
-        if self.metric_ttl.0 <= 0 {
-            return Err(ConfigError::new("disk.metric_ttl", "disk.metric_ttl is invalid"));
-        }
-        Ok(())
+        check_ttl(Self::KEY, self.metric_ttl)
     }
 }
 

@@ -5,6 +5,7 @@ pub mod numpin;
 pub mod pinqueue;
 pub mod tags;
 
+use cluster_component::config::ConfigError;
 use cluster_component::ports::Clock;
 use cluster_types::{GoDuration, Metric, PeerId, Timestamp};
 
@@ -20,6 +21,12 @@ fn metric(name: &str, peer: PeerId, clock: &dyn Clock, ttl: GoDuration) -> Metri
         partitionable: false,
         received_at: Timestamp::ZERO,
     }
+}
+
+/// Checks the key `metric_ttl` in the section of an informer. The text is the reference's.
+fn check_ttl(section: &str, ttl: GoDuration) -> Result<(), ConfigError> {
+    let key = format!("{section}.metric_ttl");
+    if ttl.0 > 0 { Ok(()) } else { Err(ConfigError::new(&*key, format!("{key} is invalid"))) }
 }
 
 /// The default lifetime of the metrics of every informer.

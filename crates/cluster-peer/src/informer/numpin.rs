@@ -3,7 +3,7 @@
 //!
 //! The reference has this informer in its code, but it cannot be configured there.
 
-use super::{TTL, metric};
+use super::{TTL, check_ttl, metric};
 use async_trait::async_trait;
 use cluster_component::component::Informer;
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
@@ -34,10 +34,7 @@ impl ComponentConfig for NumPinConfig {
     const KEY: &'static str = "numpin";
 
     fn validate(&self) -> Result<(), ConfigError> {
-        if self.metric_ttl.0 <= 0 {
-            return Err(ConfigError::new("numpin.metric_ttl", "numpin.metric_ttl is invalid"));
-        }
-        Ok(())
+        check_ttl(Self::KEY, self.metric_ttl)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The informer `pinqueue`, which reports how many pins are queued at this peer, and its configuration (section
 //! `informer.pinqueue`).
 
-use super::{TTL, metric};
+use super::{TTL, check_ttl, metric};
 use async_trait::async_trait;
 use cluster_component::component::Informer;
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
@@ -34,9 +34,7 @@ impl ComponentConfig for PinQueueConfig {
     const KEY: &'static str = "pinqueue";
 
     fn validate(&self) -> Result<(), ConfigError> {
-        if self.metric_ttl.0 <= 0 {
-            return Err(ConfigError::new("pinqueue.metric_ttl", "pinqueue.metric_ttl is invalid"));
-        }
+        check_ttl(Self::KEY, self.metric_ttl)?;
         if self.weight_bucket_size < 0 {
             return Err(ConfigError::new("pinqueue.weight_bucket_size", "pinqueue.WeightBucketSize is invalid"));
         }

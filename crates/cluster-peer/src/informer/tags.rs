@@ -1,7 +1,7 @@
 //! The informer `tags`, which reports the tags that the operator gave this peer, and its configuration (section
 //! `informer.tags`).
 
-use super::{TTL, metric};
+use super::{TTL, check_ttl, metric};
 use async_trait::async_trait;
 use cluster_component::component::Informer;
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
@@ -38,10 +38,7 @@ impl ComponentConfig for TagsConfig {
     const KEY: &'static str = "tags";
 
     fn validate(&self) -> Result<(), ConfigError> {
-        if self.metric_ttl.0 <= 0 {
-            return Err(ConfigError::new("tags.metric_ttl", "tags.metric_ttl is invalid"));
-        }
-        Ok(())
+        check_ttl(Self::KEY, self.metric_ttl)
     }
 }
 

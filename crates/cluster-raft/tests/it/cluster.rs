@@ -149,9 +149,7 @@ async fn a_change_is_retried_at_least_as_often_as_configured() {
     for (retries, least, most) in [(0, 15, 60), (5, 60, 120)] {
         let mut world = World::new(23, 3, Kind::Memory);
         world.config.commit_retries = retries;
-        for at in 0..3 {
-            world.start(at).await.expect("started");
-        }
+        world.start_all().await;
         let leader = world.leader().await;
         world.part(&[leader]);
 
@@ -189,9 +187,7 @@ async fn acknowledged_changes_survive_power_loss_on_all_peers() {
         let mut world = World::new(30, 3, kind);
         world.config.snapshot_threshold = 5;
         world.config.trailing_logs = 2;
-        for at in 0..3 {
-            world.start(at).await.expect("started");
-        }
+        world.start_all().await;
         for round in 0..5u64 {
             for number in round * 10..round * 10 + 10 {
                 world.at((number % 3) as usize).log_pin(pin(number, "p")).await.expect("pinned");
@@ -200,9 +196,7 @@ async fn acknowledged_changes_survive_power_loss_on_all_peers() {
             for at in 0..3 {
                 world.crash(at).await;
             }
-            for at in 0..3 {
-                world.start(at).await.expect("restarted");
-            }
+            world.start_all().await;
             for at in 0..3 {
                 world.at(at).ready().await.expect("ready");
                 let state = world.at(at).state();
@@ -220,9 +214,7 @@ async fn a_peer_that_is_far_behind_catches_up_by_snapshot() {
         let mut world = World::new(40, 3, kind);
         world.config.snapshot_threshold = 10;
         world.config.trailing_logs = 0;
-        for at in 0..3 {
-            world.start(at).await.expect("started");
-        }
+        world.start_all().await;
         let leader = world.leader().await;
         let behind = (leader + 1) % 3;
         let mut changes = world.at(behind).changes();
@@ -253,9 +245,7 @@ async fn only_the_unanswered_snapshot_piece_is_resent() {
     let mut world = World::new(41, 3, Kind::Disk);
     world.config.snapshot_threshold = 700;
     world.config.trailing_logs = 0;
-    for at in 0..3 {
-        world.start(at).await.expect("started");
-    }
+    world.start_all().await;
     let leader = world.leader().await;
     let behind = (leader + 1) % 3;
     world.part(&[behind]);

@@ -37,9 +37,7 @@ async fn with_snapshots(seed: u64, kind: Kind) -> World {
     let mut world = World::new(seed, 3, kind);
     world.config.snapshot_threshold = 120;
     world.config.trailing_logs = 0;
-    for at in 0..3 {
-        world.start(at).await.expect("started");
-    }
+    world.start_all().await;
     world.leader().await;
     for number in 0..150 {
         world.at(0).log_pin(pin(number, "p")).await.expect("pinned");

@@ -70,9 +70,7 @@ async fn run(seed: u64, kind: Kind, planted: Planted) -> History {
     world.config.trailing_logs = 3;
     world.config.network_timeout = cluster_types::GoDuration::from_secs(2);
     world.config.wait_for_leader_timeout = cluster_types::GoDuration::from_secs(3);
-    for at in 0..3 {
-        world.start(at).await.expect("started");
-    }
+    world.start_all().await;
     world.leader().await;
     let chance = Chance::new(seed ^ 0xfau64);
     let history: History = Arc::default();

@@ -29,9 +29,7 @@ async fn all_members_have_the_identity_of_their_cluster_and_no_other_cluster_has
         let mut world = World::new(seed, 3, kind);
         world.config.snapshot_threshold = 10;
         world.config.trailing_logs = 0;
-        for at in 0..3 {
-            world.start(at).await.expect("started");
-        }
+        world.start_all().await;
         for number in 0..30 {
             world.at(1).log_pin(pin(number, "p")).await.expect("pinned");
         }
@@ -64,9 +62,7 @@ async fn a_member_that_founded_another_cluster_is_not_taken_back_and_neither_clu
     let mut world = World::new(101, 3, Kind::Disk);
     world.config.snapshot_threshold = 10;
     world.config.trailing_logs = 0;
-    for at in 0..3 {
-        world.start(at).await.expect("started");
-    }
+    world.start_all().await;
     let leader = world.leader().await;
     // These entries are no longer in the log, so the leader sends a snapshot to a member that lacks them.
     for number in 0..50 {

@@ -97,9 +97,7 @@ async fn members_that_import_the_same_pinset_form_one_cluster() {
             let state = state_of(&store, kind);
             assert_eq!(offline::import(&store, &state, &members, &mut pins(0..40)).expect("imported"), 40);
         }
-        for at in 0..3 {
-            world.start(at).await.expect("started");
-        }
+        world.start_all().await;
         for at in 0..3 {
             world.at(at).ready().await.expect("ready");
             assert_eq!(world.at(at).state().len(), Ok(40), "{kind:?}");
@@ -148,9 +146,7 @@ async fn a_peer_that_imports_for_all_members_waits_for_the_others_to_import_too(
         offline::import(&store, &state_of(&store, Kind::Disk), &members, &mut pins(0..40)).expect("imported");
     };
     import_at(&world, 0);
-    for at in 0..3 {
-        world.start(at).await.expect("started");
-    }
+    world.start_all().await;
     let (with, without) = (world.at(0), world.at(1));
     let (with, without) = tokio::join!(with.ready(), without.ready());
     let said = [with, without].map(|refused| refused.expect_err("nobody is elected").to_string());

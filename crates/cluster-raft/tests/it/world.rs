@@ -253,9 +253,7 @@ impl World {
     /// The same, but all of them run, and there is a leader.
     pub(crate) async fn started(seed: u64, count: u8, kind: Kind) -> Self {
         let mut world = Self::new(seed, count, kind);
-        for at in 0..world.peers.len() {
-            world.start(at).await.expect("started");
-        }
+        world.start_all().await;
         for at in 0..world.peers.len() {
             world.at(at).ready().await.expect("ready");
         }
@@ -326,6 +324,12 @@ impl World {
         self.lan.there.lock().remove(&self.peers[at].id);
         consensus.shutdown().await;
         tasks.stop().await;
+    }
+
+    pub(crate) async fn start_all(&mut self) {
+        for at in 0..self.peers.len() {
+            self.start(at).await.expect("started");
+        }
     }
 
     pub(crate) async fn stop_all(&mut self) {
