@@ -90,16 +90,19 @@ impl MainCluster {
         self.examine_oldest(&mut health.below_minimum, &present).await?;
         // A peer whose tracker has not seen all pins yet reads its whole pinset for this list. The report does not wait for that.
         let (all, mut with_queued) = (NOT_HELD | FAILED, health.clone());
-        if Arc::clone(&self).examine_items(&mut with_queued, &present, all, Some(QUEUED_WAIT_MAX)).await? {
+        let mut failed =
+            Arc::clone(&self).examine_items(&mut with_queued, &present, all, Some(QUEUED_WAIT_MAX)).await?;
+        if failed.is_some() {
             health = with_queued;
         } else {
-            Arc::clone(&self).examine_items(&mut health, &present, FAILED | TrackerStatus::PINNING, None).await?;
+            failed =
+                Arc::clone(&self).examine_items(&mut health, &present, FAILED | TrackerStatus::PINNING, None).await?;
         }
         for peer in &self.draining() & &present {
             health.drains.extend(self.drain_member(peer, None).await.ok());
         }
         health.copying.seconds_left = self.measure_repairs(health.copying);
-        self.judge(&mut health);
+        self.judge(&mut health, failed.unwrap_or(0));
         Ok(health)
     }
 
@@ -202,19 +205,19 @@ impl MainCluster {
         Ok(())
     }
 
-    /// Counts the errors and the missing copies among the pins with these statuses. Returns `false` if their list pauses for
-    /// longer than `pause_max`.
+    /// Counts the errors and the missing copies among the pins with these statuses. Returns how many of them have an error,
+    /// or `None` if their list pauses for longer than `pause_max`.
     async fn examine_items(
         self: Arc<Self>,
         health: &mut ClusterHealth,
         present: &BTreeSet<PeerId>,
         statuses: TrackerStatus,
         pause_max: Option<Duration>,
-    ) -> Result<bool, ClusterError> {
-        let (now, mut examined) = (self.parts.clock.now().wall, 0);
+    ) -> Result<Option<u64>, ClusterError> {
+        let (now, mut examined, mut failed) = (self.parts.clock.now().wall, 0, 0);
         let (mut pages, mut answering) = (Arc::clone(&self).list_status(statuses), present.clone());
         while examined < ITEMS_MAX {
-            let Some(page) = in_time(&*self.parts.clock, pause_max, pages.next()).await else { return Ok(false) };
+            let Some(page) = in_time(&*self.parts.clock, pause_max, pages.next()).await else { return Ok(None) };
             let Some(page) = page else { break };
             let mut incomplete = Vec::new();
             for item in page? {
@@ -222,6 +225,7 @@ impl MainCluster {
                 let Some(cid) = item.cid else { continue };
                 let pin = self.state.get(&cid)?;
                 count_copying(&mut health.copying, &item);
+                failed += u64::from(item.peer_map.values().any(has_error));
                 for short in item.peer_map.values().filter(|short| has_error(short)) {
                     let text = if short.error.is_empty() { short.status.to_string() } else { short.error.clone() };
                     count_waiting(&mut health.errors, &cause(&text, &cid.to_string()), cid);
@@ -238,7 +242,7 @@ impl MainCluster {
                 }
             }
         }
-        Ok(true)
+        Ok(Some(failed))
     }
 
     /// Counts the copies that former holders keep until the new ones are complete, as during a drain. A peer that does not
@@ -264,8 +268,8 @@ impl MainCluster {
         kept
     }
 
-    /// Sets the overall status of the report, and lists the problems with advice.
-    fn judge(&self, health: &mut ClusterHealth) {
+    /// Sets the overall status of the report, and lists the problems with advice. `failed` pins have an error at any peer.
+    fn judge(&self, health: &mut ClusterHealth, failed: u64) {
         let mut problems = Vec::new();
         if let Err(error) = self.check_ready() {
             problems.push((Condition::Critical, format!("this peer is not ready: {error}")));
@@ -294,7 +298,7 @@ impl MainCluster {
         }
         let below = &health.below_minimum;
         if below.without_copy > 0 {
-            let advice = "start the peers that have the content, or add it again";
+            let advice = "start the peers that have the content, add it again, or unpin it";
             problems.push((
                 Condition::Critical,
                 format!("{} no copy at any present peer: {advice}", pins_have(below.without_copy)),
@@ -308,7 +312,6 @@ impl MainCluster {
             };
             problems.push((Condition::Degraded, format!("{count} fewer copies than the minimum: {advice}")));
         }
-        let failed: u64 = health.errors.iter().map(|error| error.pins).sum();
         if failed > 0 {
             let advice = "see `ipfs-cluster-ctl explain CID`";
             problems.push((Condition::Degraded, format!("{} an error: {advice}", pins_have(failed))));

@@ -61,7 +61,7 @@ pub const VERSION: &str = "1.1.6";
 
 /// What a peer says that runs although it was removed.
 pub const REMOVED: &str =
-    "this peer was removed from its cluster and gets no pins: stop it, or join again with `up --join ADDRESS`";
+    "this peer was removed from its cluster and will stop: to join again, start it with `up --join ADDRESS`";
 
 /// The number of alerts that are kept. The oldest is dropped first.
 const ALERTS_MAX: usize = 1_000;

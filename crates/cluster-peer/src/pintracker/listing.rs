@@ -106,7 +106,7 @@ impl TrackerShell {
                 }
                 (None, None) => continue,
             };
-            if short.status.matches(filter) {
+            if short.matches(filter) {
                 infos.push(match pin {
                     Some(pin) => self.own_info(pin, short),
                     None => self.info(cid, None, short),
@@ -149,7 +149,7 @@ impl TrackerShell {
         for cid in cids {
             let Some(row) = read(&*self.parts.store, &cid)? else { continue };
             let short = self.short_of_row(&cid, &row, &self.driven().machine, &base);
-            if short.status.matches(filter) {
+            if short.matches(filter) {
                 let pin = self.pin_if_readable(&cid)?;
                 infos.push(self.info(cid, pin.as_ref(), short));
             }

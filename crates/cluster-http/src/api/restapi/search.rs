@@ -221,7 +221,8 @@ impl Search {
             .filter(|(peer, at)| at.status != TrackerStatus::CLUSTER_ERROR || !pin.is_remote_to(peer));
         let complete = info.peer_map.values().filter(|at| at.status == TrackerStatus::PINNED);
         let size = complete.filter_map(|at| Some(at.progress?.bytes)).max().filter(|size| *size > 0);
-        (self.status == TrackerStatus::UNDEFINED || concerned.any(|(_, at)| at.status.intersects(self.status)))
+        (self.status == TrackerStatus::UNDEFINED
+            || concerned.any(|(_, at)| at.status != TrackerStatus::UNDEFINED && at.matches(self.status)))
             && self.size_bytes.as_ref().is_none_or(|wanted| size.is_some_and(|size| wanted.contains(&size)))
     }
 }

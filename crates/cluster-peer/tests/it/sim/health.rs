@@ -5,6 +5,7 @@ use super::peer::{Peer, Setup, name_of, setup};
 use cluster_component::component::Cluster as _;
 use cluster_testkit::disk::DiskFault;
 use cluster_types::{Condition, DrainOrder, PinOptions, TrackerStatus};
+use futures::TryStreamExt;
 
 /// The condition, the pins below their minimum, and those without a copy.
 fn health(cluster: &Cluster) -> (Condition, u64, u64) {
@@ -54,6 +55,38 @@ fn a_new_pin_whose_only_holder_was_removed_is_critical_while_it_is_retried() {
     others.into_iter().for_each(|daemon| daemon.hold(cid(1)));
     cluster.run(60);
     assert_eq!(health(&cluster), (Condition::Critical, 1, 1));
+}
+
+/// Each of three peers has failed to pin the same CID, and is in its next attempt.
+fn with_a_retried_pin() -> Cluster {
+    let cluster = Cluster::of(3, &setup(-1, -1));
+    for peer in &cluster.peers {
+        peer.daemon.world().unpinnable.insert(cid(1), "not found".into());
+    }
+    cluster.pin(0, 1);
+    cluster.run(5);
+    cluster.peers.iter().for_each(|peer| peer.daemon.hold(cid(1)));
+    cluster.run(60);
+    cluster
+}
+
+#[test]
+fn a_pin_that_fails_at_several_peers_counts_once() {
+    let health = with_a_retried_pin().ask(0, |c| c.health()).expect("a report");
+
+    assert!(health.problems.iter().any(|problem| problem.starts_with("1 pin has an error")), "{health:?}");
+}
+
+#[test]
+fn the_filter_error_lists_a_failed_pin_during_its_retry() {
+    let cluster = with_a_retried_pin();
+    let listed = |filter| {
+        let pins = cluster.ask(0, move |c| c.status_all(filter).try_concat()).expect("a list");
+        pins.iter().flat_map(|pin| pin.peer_map.values().map(|at| at.status)).collect::<Vec<_>>()
+    };
+
+    assert_eq!(listed(TrackerStatus::ERROR), [TrackerStatus::PINNING; 3]);
+    assert_eq!(listed(TrackerStatus::PIN_ERROR), []);
 }
 
 #[test]
