@@ -1,9 +1,10 @@
 //! The messages of the CRDT: a delta (protocol buffers) is the data of a dag-pb node, whose links are the heads on
 //! which it was made.
 //!
-//! Apart from their stamp, nodes are written byte for byte as go-ds-crdt writes them. Reading is as lenient as there: links may lack their name
-//! and size, and data may come before links.
+//! Apart from their stamp, and from what compaction notes in elements, nodes are written byte for byte as go-ds-crdt writes them.
+//! Reading is as lenient as there: links may lack their name and size, and data may come before links.
 
+use super::keys::{block_key, multihash_of_block_key};
 use super::stamp::Stamp;
 use cluster_types::Cid;
 use cluster_types::protobuf::{Malformed, Reader, Value};
@@ -25,9 +26,9 @@ const STAMP: u64 = 1_000;
 pub struct Element {
     /// `/` and the pinned CID in base32.
     pub key: String,
-    /// In removals: the block key of the node that added the element.
+    /// In removals: the block key of the node that added the element. In additions: empty, or the [origins](Self::origins).
     pub id: String,
-    /// In additions: the stored pin.
+    /// In additions: the stored pin. In removals: empty, or the [removed value](Self::removed_value).
     pub value: Vec<u8>,
 }
 
@@ -135,6 +136,32 @@ impl Delta {
 }
 
 impl Element {
+    /// An addition that repeats those of the nodes with these multihashes.
+    #[must_use]
+    pub fn late(key: String, value: Vec<u8>, origins: &[Vec<u8>]) -> Self {
+        Self { key, id: origins.iter().map(|origin| block_key(origin)).collect(), value }
+    }
+
+    /// The multihashes of the nodes whose additions this one repeats, the latest first. go-ds-crdt overwrites the ID of an addition
+    /// (`set.go`, `putElems`).
+    #[must_use]
+    pub fn origins(&self) -> Vec<Vec<u8>> {
+        self.id.split('/').skip(1).filter_map(multihash_of_block_key).collect()
+    }
+
+    /// This removal, with the fingerprint of the value that it removes.
+    #[must_use]
+    pub fn with_removed_value(self, fingerprint: Option<u64>) -> Self {
+        Self { value: fingerprint.map(|number| number.to_be_bytes().to_vec()).unwrap_or_default(), ..self }
+    }
+
+    /// The fingerprint of the value that this removal removes, if it has one. go-ds-crdt does not read the value of a removal
+    /// (`set.go`, `putTombs`).
+    #[must_use]
+    pub fn removed_value(&self) -> Option<u64> {
+        self.value[..].try_into().ok().map(u64::from_be_bytes)
+    }
+
     /// Size of the element in bytes.
     #[must_use]
     pub fn encoded_len(&self) -> usize {

@@ -5,8 +5,8 @@
 //! As in go-ds-crdt 0.6.8, with one difference on disk: the blocks that a walk still needs are stored with each step,
 //! so that it goes on after a crash. go-ds-crdt forgets them.
 //!
-//! The history is compacted in the same steps: `history` has its state, `copying` fills a new generation, and `forgetting` removes
-//! the earlier ones.
+//! The history is compacted in the same steps: `history` has its state, `copying` fills a new generation, `forgetting` removes the
+//! earlier ones, and `repeating` saves the changes that have missed it.
 
 mod builder;
 mod copying;
@@ -14,6 +14,7 @@ mod forgetting;
 mod history;
 mod pages;
 mod pending;
+mod repeating;
 mod stored;
 
 pub use self::builder::Builder;
@@ -395,6 +396,7 @@ impl<'a> Step<'a> {
     }
 
     fn local(&mut self, changes: Vec<LocalChange>) -> Result<(), StoreError> {
+        self.count_before_change()?;
         let mut pending = Pending::default();
         for change in changes {
             match change {
@@ -410,7 +412,7 @@ impl<'a> Step<'a> {
                     {
                         self.replica.unpinned.insert(cid, Unpinned { at: self.merge.next_number(), height });
                     }
-                    let tombstones = self.merge.tombstones_for(&key)?;
+                    let tombstones = self.merge.tombstones_for(&key, self.replica.history.durable.generation)?;
                     self.remove(key, tombstones, &mut pending)?;
                 }
             }

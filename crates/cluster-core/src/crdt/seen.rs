@@ -11,7 +11,7 @@
 //! ```
 
 use super::delta::Delta;
-use super::stamp::Generation;
+use super::stamp::{Generation, Stamp};
 use cluster_types::protobuf::{Malformed, Reader, Value, Writer};
 use ring::digest::{SHA256, digest};
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,13 +56,34 @@ impl Seen {
         }
     }
 
+    /// Takes out the node with this stamp.
+    pub fn remove(&mut self, stamp: &Stamp) {
+        let Some(author) = self.authors.get_mut(&stamp.author) else { return };
+        let (sequence, ranges) = (stamp.sequence, &mut author.ranges);
+        let Some((&first, &last)) = ranges.range(..=sequence).next_back().filter(|(_, last)| **last >= sequence) else {
+            return;
+        };
+        ranges.remove(&first);
+        ranges.extend((first < sequence).then(|| (first, sequence - 1)));
+        ranges.extend((sequence < last).then(|| (sequence + 1, last)));
+        if ranges.is_empty() {
+            self.authors.remove(&stamp.author);
+        }
+    }
+
     /// Whether the node with this block and delta is in the set.
     #[must_use]
     pub fn contains(&self, block: &[u8], delta: &Delta) -> bool {
         match &delta.stamp {
-            Some(stamp) => self.has_range(stamp.author, stamp.sequence, stamp.sequence),
+            Some(stamp) => self.has_stamp(stamp),
             None => self.has_unstamped(delta.priority, fingerprint(block)),
         }
+    }
+
+    /// Whether the node with this stamp is in the set.
+    #[must_use]
+    pub fn has_stamp(&self, stamp: &Stamp) -> bool {
+        self.has_range(stamp.author, stamp.sequence, stamp.sequence)
     }
 
     /// Whether all nodes of the other set are in this one.
@@ -208,7 +229,6 @@ fn numbers(bytes: &[u8]) -> Result<(u64, u64, Ranges), Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::crdt::stamp::Stamp;
     use proptest::prelude::*;
 
     fn stamped(author: u64, sequence: u64) -> Delta {
@@ -238,6 +258,16 @@ mod tests {
                 let expected = one.contains(&node) || other.contains(&node);
                 prop_assert_eq!(both.contains(&[], &stamped(node.0, node.1)), expected);
             }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_node_is_taken_out_alone(nodes in prop::collection::vec((0..2u64, 0..9u64), 0..20), out in (0..2u64, 0..9u64)) {
+            let mut seen = of(&nodes);
+            seen.remove(&stamped(out.0, out.1).stamp.expect("a stamp"));
+
+            prop_assert_eq!(seen, of(&nodes.into_iter().filter(|node| *node != out).collect::<Vec<_>>()));
         }
     }
 

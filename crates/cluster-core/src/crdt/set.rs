@@ -6,13 +6,14 @@
 //! long for the store are left out. The reference stores them but never lists them, because no CID is that long.
 //!
 //! A copy stands for the additions of its key in earlier generations, its originals. When these are all removed, the merge removes
-//! the copy too, and the other way round. Its caller publishes tombstones for that. So the set stays the one that go-ds-crdt computes
-//! from the same nodes.
+//! the copy too, and the other way round. Its caller publishes tombstones for that. Likewise, a late addition is removed with its first
+//! origin. So the set stays the one that go-ds-crdt computes from the same nodes.
 
 use super::delta::{Delta, Element, Node};
 use super::keys::{NodeNumber, ROW_KEY_BYTES_MAX, Role, block_key, generation_of, has_role, node_number};
 use super::keys::{Row, cid_of_row_key, is_pin, multihash_of_block_key, row_key, split_at_generation, tomb_key};
-use super::stamp::Generation;
+use super::seen::fingerprint;
+use super::stamp::{Generation, Stamp};
 use crate::pinset::derived::Hook;
 use crate::pinset::totals::Changed;
 use bytes::Bytes;
@@ -66,9 +67,17 @@ pub struct Merge<'a> {
     floor: Floor,
     /// By key, the tombstones for copies whose originals are removed, and for originals whose copy is.
     implied: BTreeMap<String, Vec<Element>>,
-    /// The height and the values of nodes that were read, and the bytes of their blocks.
-    decoded: BTreeMap<NodeNumber, (u64, BTreeMap<String, Vec<u8>>)>,
+    /// The nodes that were read, and the bytes of their blocks.
+    decoded: BTreeMap<NodeNumber, Decoded>,
     decoded_bytes: usize,
+}
+
+/// The additions of a node.
+struct Decoded {
+    height: u64,
+    stamp: Option<Stamp>,
+    /// For each key, the one with the greatest value.
+    elements: BTreeMap<String, Element>,
 }
 
 impl std::fmt::Debug for Merge<'_> {
@@ -144,6 +153,38 @@ impl<'a> Merge<'a> {
         Ok((number, changes))
     }
 
+    /// Gives a node that was merged with the number `old` the number of this place. The caller deletes the rows of the old number.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn renumber(
+        &mut self,
+        multihash: &[u8],
+        block: Vec<u8>,
+        delta: &Delta,
+        (old, new): (NodeNumber, NodeNumber),
+    ) -> Result<(), StoreError> {
+        self.numbers.insert(multihash.to_vec(), (new, true));
+        self.blocks.insert(new, block);
+        for key in delta.elements.iter().map(|element| row_key(&element.key)) {
+            if let Some(mut row) = self.row(&key)?
+                && let Ok(at) = row.adders.binary_search(&old)
+            {
+                row.adders[at] = new;
+                row.adders.sort_unstable();
+                self.rows.insert(key, Some(row));
+            }
+        }
+        for (multihash, key) in delta.tombstones.iter().filter_map(target) {
+            let tomb = tomb_key(&multihash, &key);
+            if self.store.get(Table::CrdtTombs, &tomb)?.is_some() {
+                let generation = self.tombs.entry(tomb).or_default();
+                *generation = generation_of(new).max(*generation);
+            }
+        }
+        Ok(())
+    }
+
     /// Takes the tombstones that follow from those that were merged, by key. They must be published with this merge.
     pub fn take_implied(&mut self) -> BTreeMap<String, Vec<Element>> {
         std::mem::take(&mut self.implied)
@@ -165,11 +206,45 @@ impl<'a> Merge<'a> {
 
     /// Returns the tombstones that remove an element: one for each node that added it, as far as the store knows.
     ///
+    /// The origins of a late addition get one too. One for an addition of an earlier generation than `written` has the
+    /// [fingerprint](Element::removed_value) of its value, because this peer may forget the addition before it learns of its copy.
+    ///
     /// # Errors
     /// When the store cannot be read.
-    pub fn tombstones_for(&mut self, text: &str) -> Result<Vec<Element>, StoreError> {
+    pub fn tombstones_for(&mut self, text: &str, written: Generation) -> Result<Vec<Element>, StoreError> {
         let Some(row) = self.row(&row_key(text))? else { return Ok(Vec::new()) };
-        self.tombstones_of(&row.adders, text)
+        let has_copy = split_at_generation(&row.adders, written).1.iter().any(|new| has_role(*new, Role::CheckedCopy));
+        let mut tombstones = Vec::with_capacity(row.adders.len());
+        // Newest first, as in the recorded history of the reference. Readers do not depend on the order.
+        for &adder in row.adders.iter().rev() {
+            let value = match generation_of(adder) < written && !has_copy {
+                true if row.adders.len() == 1 => Some(fingerprint(&row.value)),
+                true => self.fingerprint_of(adder, text)?,
+                false => None,
+            };
+            tombstones.extend(self.multihash_of(adder)?.map(|node| tombstone(text, &node).with_removed_value(value)));
+            tombstones.extend(self.origins_of(adder, text)?.iter().map(|origin| tombstone(text, origin)));
+        }
+        Ok(tombstones)
+    }
+
+    /// Returns the [origins](Element::origins) of an addition. Only a late one can have any.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn origins_of(&mut self, adder: NodeNumber, text: &str) -> Result<Vec<Vec<u8>>, StoreError> {
+        if !has_role(adder, Role::Late) {
+            return Ok(Vec::new());
+        }
+        Ok(self.decoded(adder)?.elements.get(text).map(Element::origins).unwrap_or_default())
+    }
+
+    /// Returns the fingerprint of the value that a node has added.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn fingerprint_of(&mut self, adder: NodeNumber, text: &str) -> Result<Option<u64>, StoreError> {
+        Ok(self.best_of(&[adder], text)?.map(|(_, value)| fingerprint(&value)))
     }
 
     /// Returns the tombstones that remove these additions of an element.
@@ -178,14 +253,17 @@ impl<'a> Merge<'a> {
     /// When the store cannot be read.
     pub fn tombstones_of(&self, adders: &[NodeNumber], text: &str) -> Result<Vec<Element>, StoreError> {
         let mut tombs = Vec::with_capacity(adders.len());
-        // Newest first, as in the recorded history of the reference. Readers do not depend on the order.
         for adder in adders.iter().rev() {
             tombs.extend(self.multihash_of(*adder)?.map(|multihash| tombstone(text, &multihash)));
         }
         Ok(tombs)
     }
 
-    fn multihash_of(&self, number: NodeNumber) -> Result<Option<Vec<u8>>, StoreError> {
+    /// Returns the multihash of a node.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn multihash_of(&self, number: NodeNumber) -> Result<Option<Vec<u8>>, StoreError> {
         if let Some((multihash, _)) = self.numbers.iter().find(|(_, (n, _))| *n == number) {
             return Ok(Some(multihash.clone()));
         }
@@ -197,6 +275,9 @@ impl<'a> Merge<'a> {
     /// # Errors
     /// When the store cannot be read.
     pub fn row(&self, key: &[u8]) -> Result<Option<Row>, StoreError> {
+        if !is_storable(key) {
+            return Ok(None);
+        }
         if let Some(row) = self.rows.get(key) {
             return Ok(row.clone());
         }
@@ -219,38 +300,52 @@ impl<'a> Merge<'a> {
         let mut by_key: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>> = BTreeMap::new();
         let mut order = Vec::new();
         for tomb in &delta.tombstones {
-            // As in go-ds-crdt: a removal without a block key removes nothing.
-            let Some(multihash) = multihash_of_block_key(&tomb.id) else { continue };
-            let key = row_key(&tomb.key);
-            if key.len() > ROW_KEY_BYTES_MAX {
-                continue;
-            }
+            let Some((multihash, key)) = target(tomb) else { continue };
             if !by_key.contains_key(&key) {
                 order.push((key.clone(), tomb.key.clone()));
             }
             by_key.entry(key).or_default().insert(multihash);
         }
         for (key, text) in order {
-            let mut gone = BTreeSet::new();
-            for multihash in by_key.remove(&key).unwrap_or_default() {
-                match self.number_of(&multihash)? {
-                    // No node is merged twice, so this tombstone is not needed again.
-                    Some((number, true)) => drop(gone.insert(number)),
-                    _ => drop(self.tombs.insert(tomb_key(&multihash, &key), generation)),
+            let (nodes, mut gone) = (by_key.remove(&key).unwrap_or_default(), BTreeSet::new());
+            for multihash in &nodes {
+                let merged = self.number_of(multihash)?.filter(|(_, is_processed)| *is_processed);
+                gone.extend(merged.map(|(number, _)| number));
+                // No node is merged twice, but its additions may be repeated once its generation is forgotten.
+                let is_current =
+                    |(number, _)| !has_role(number, Role::Stub) && generation_of(number) >= self.floor.generation;
+                if !merged.is_some_and(is_current) {
+                    self.tombs.insert(tomb_key(multihash, &key), generation);
                 }
             }
-            changes.extend(self.remove(key, &text, &gone)?);
+            changes.extend(self.remove(key, &text, &nodes, gone)?);
         }
         Ok(())
+    }
+
+    fn is_origin_removed(&self, late: &Element, key: &[u8]) -> Result<bool, StoreError> {
+        late.origins().first().map_or(Ok(false), |origin| self.has_tomb(&tomb_key(origin, key)))
+    }
+
+    fn has_tomb(&self, tomb: &[u8]) -> Result<bool, StoreError> {
+        Ok(self.tombs.contains_key(tomb) || self.store.get(Table::CrdtTombs, tomb)?.is_some())
     }
 
     fn remove(
         &mut self,
         key: Vec<u8>,
         text: &str,
-        gone: &BTreeSet<NodeNumber>,
+        nodes: &BTreeSet<Vec<u8>>,
+        mut gone: BTreeSet<NodeNumber>,
     ) -> Result<Option<SetChange>, StoreError> {
         let Some(mut row) = self.row(&key)? else { return Ok(None) };
+        for &adder in &row.adders {
+            if self.origins_of(adder, text)?.first().is_some_and(|origin| nodes.contains(origin)) && gone.insert(adder)
+            {
+                let tombstones = self.tombstones_of(&[adder], text)?;
+                self.implied.entry(text.to_owned()).or_default().extend(tombstones);
+            }
+        }
         if !row.adders.iter().any(|adder| gone.contains(adder)) {
             return Ok(None);
         }
@@ -336,13 +431,25 @@ impl<'a> Merge<'a> {
     pub fn best_of(&mut self, adders: &[NodeNumber], text: &str) -> Result<Option<Addition>, StoreError> {
         let mut best = None;
         for adder in adders {
-            if !self.decoded.contains_key(adder) {
-                self.decode(*adder)?;
-            }
-            let (priority, values) = &self.decoded[adder];
-            best = best.max(values.get(text).map(|value| (*priority, value.clone())));
+            let Decoded { height, elements, .. } = self.decoded(*adder)?;
+            best = best.max(elements.get(text).map(|element| (*height, element.value.clone())));
         }
         Ok(best)
+    }
+
+    /// Returns the stamp of a node.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn stamp_of(&mut self, number: NodeNumber) -> Result<Option<&Stamp>, StoreError> {
+        Ok(self.decoded(number)?.stamp.as_ref())
+    }
+
+    fn decoded(&mut self, number: NodeNumber) -> Result<&Decoded, StoreError> {
+        if !self.decoded.contains_key(&number) {
+            self.decode(number)?;
+        }
+        Ok(&self.decoded[&number])
     }
 
     fn decode(&mut self, number: NodeNumber) -> Result<(), StoreError> {
@@ -354,12 +461,14 @@ impl<'a> Merge<'a> {
             self.decoded.clear();
         }
         self.decoded_bytes += block.len();
-        let (delta, mut values) = (read_node(&block)?.delta, BTreeMap::<_, Vec<u8>>::new());
-        for Element { key, value, .. } in delta.elements {
-            let greatest = values.entry(key).or_default();
-            *greatest = value.max(std::mem::take(greatest));
+        let (delta, mut elements) = (read_node(&block)?.delta, BTreeMap::<_, Element>::new());
+        for mut element in delta.elements {
+            let greatest = elements.entry(std::mem::take(&mut element.key)).or_default();
+            if element.value >= greatest.value {
+                *greatest = element;
+            }
         }
-        self.decoded.insert(number, (delta.priority, values));
+        self.decoded.insert(number, Decoded { height: delta.priority, stamp: delta.stamp, elements });
         Ok(())
     }
 
@@ -374,11 +483,10 @@ impl<'a> Merge<'a> {
         let mut before: BTreeMap<Vec<u8>, Option<(u64, Vec<u8>)>> = BTreeMap::new();
         for element in &delta.elements {
             let key = row_key(&element.key);
-            if key.len() > ROW_KEY_BYTES_MAX {
+            if !is_storable(&key) {
                 continue;
             }
-            let tomb = tomb_key(multihash, &key);
-            if self.tombs.contains_key(&tomb) || self.store.get(Table::CrdtTombs, &tomb)?.is_some() {
+            if self.has_tomb(&tomb_key(multihash, &key))? {
                 if self.is_open_copy(number)
                     && let Some(mut row) = self.row(&key)?
                     && self.remove_originals(number, (&element.key, &element.value), &mut row)?
@@ -388,7 +496,9 @@ impl<'a> Merge<'a> {
                 continue;
             }
             let row = self.row(&key)?;
-            if self.is_dead_copy(number, row.as_ref().map_or(&[], |row| &row.adders)) {
+            if self.is_dead_copy(number, row.as_ref().map_or(&[], |row| &row.adders))
+                || has_role(number, Role::Late) && self.is_origin_removed(element, &key)?
+            {
                 self.implied.entry(element.key.clone()).or_default().push(tombstone(&element.key, multihash));
                 continue;
             }
@@ -434,6 +544,15 @@ impl<'a> Merge<'a> {
         }
         (batch, changed)
     }
+}
+
+fn is_storable(key: &[u8]) -> bool {
+    key.len() <= ROW_KEY_BYTES_MAX
+}
+
+/// The multihash of the node and the row key that a tombstone names. As in go-ds-crdt, one without a block key removes nothing.
+fn target(tombstone: &Element) -> Option<(Vec<u8>, Vec<u8>)> {
+    multihash_of_block_key(&tombstone.id).zip(Some(row_key(&tombstone.key)).filter(|key| is_storable(key)))
 }
 
 /// Those of these additions, in ascending order, that are of earlier generations than this copy.

@@ -69,7 +69,7 @@ impl View {
         thread::scope(|scope| {
             let mut writers = Vec::new();
             for (number, items) in by_table {
-                // As in the engine, the items of a table that no longer exists are ignored.
+                // The engine also ignores the changes of a table that no longer exists.
                 let Some(table) = self.tables.get(&number) else { continue };
                 writers.push(thread::Builder::new().spawn_scoped(scope, move || write_files(table, items))?);
             }

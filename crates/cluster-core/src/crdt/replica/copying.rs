@@ -1,7 +1,6 @@
 //! Fills a new generation. The coordinator opens it, and from then on the earlier ones do not grow. Each member surveys them. When
 //! all have the same cut, the coordinator copies the pins that these generations have added, and seals the new one.
 
-use super::forgetting::HIDDEN;
 use super::history::CUTS_MAX;
 use super::pages::{self, PAGE_BYTES, StoredElement};
 use super::{Pending, Step};
@@ -14,6 +13,9 @@ use cluster_types::store::StoreError;
 
 /// The height of copies. No change is lower, so a copy never hides one.
 pub(super) const WEAK: u64 = 1;
+
+/// The height of a late addition that must lose against any other one, even a copy.
+pub(super) const HIDDEN: u64 = 0;
 
 /// A pass over the nodes of earlier generations. It begins again when one more arrives.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -1,30 +1,28 @@
 //! Removes the generations before a seal, once all nodes below the seal are here.
 //!
 //! A peer that took part in the compaction only drops rows. One that missed it may have nodes that the seal does not account for.
-//! It makes their changes again, in the new generation. Each step stores how far it got, so a restart loses no work.
+//! It makes their changes again, in the new generation (`repeating`). Each step stores how far it got, so a restart loses no work.
 //!
 //! ```text
-//! forgetting: 1 stage │ 2 next number │ 3 last key │ 4 real copies │ 5 has nodes │ 6 has kept nodes │ 7 unseen nodes
-//!             │ 8 has gaps
+//! forgetting: 1 stage │ 2 next number │ 3 last key │ 4 real copies │ 5 has nodes │ 6 has kept nodes │ 7 repeated nodes
+//!             │ 8 has unseen nodes, of which none counts as repeated
 //! ```
 
-use super::copying::{Survey, WEAK};
+use super::copying::{HIDDEN, Survey};
 use super::history::entries;
 use super::pages::{self, PAGE_BYTES, StoredElement, StoredNode};
-use super::{DELTA_BYTES_MAX, PRIORITY_MAX, Pending, Step, Way, pinset_change};
-use crate::crdt::delta::{Delta, Element, Node};
-use crate::crdt::keys::{KEY_SEEN, KEY_SEEN_LATE, PREFIX_MARK, PREFIX_SEAL, split_at_generation};
-use crate::crdt::keys::{NodeNumber, Role, first_number, generation_of, has_role, multihash_of_block_key, row_key};
+use super::repeating::Removals;
+use super::{Pending, Step, Way, pinset_change};
+use crate::crdt::delta::{Delta, Element};
+use crate::crdt::keys::{KEY_SEEN, KEY_SEEN_LATE, PREFIX_MARK, PREFIX_SEAL};
+use crate::crdt::keys::{NodeNumber, Role, first_number, generation_of, has_role};
 use crate::crdt::seen::Seen;
-use crate::crdt::set::{Addition, read_block, read_node};
+use crate::crdt::set::{read_block, read_node};
 use crate::crdt::stamp::{Generation, Purpose, Stamp};
 use cluster_types::Cid;
 use cluster_types::protobuf::{Malformed, Reader, Value, Writer};
 use cluster_types::store::{StoreError, Table};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The height of a late addition that must lose against any other one, even a copy.
-pub(super) const HIDDEN: u64 = 0;
 
 /// A walk through the nodes below a seal, to find those that are missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,10 +49,11 @@ pub(super) struct Forgetting {
     real_copies: Generation,
     has_nodes: bool,
     has_kept: bool,
-    /// Whether this peer may lack nodes that give the unseen ones their meaning.
-    has_gaps: bool,
-    /// The stamped nodes that the seal does not account for.
-    unseen: Seen,
+    /// Whether there are stamped nodes that the seal does not account for.
+    has_unseen: bool,
+    /// Those of them that no other peer needs to repeat. Where this one lacks an addition that a node removes or replaces, another
+    /// one may know better.
+    repeated: Seen,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -81,12 +80,19 @@ enum Mark {
     OwnRemovals = 1,
     /// The seal does not account for it. Other peers ignore it, so its changes are made again.
     Unseen = 2,
-    /// The same, but it has no stamp; or it is of a later generation, and an earlier version has numbered it. It stays, as at all peers.
+    /// The same, but it has no stamp; or it is of a later generation, with a number of the first. It stays, as at all peers.
     Kept = 3,
 }
 
-/// Tombstones, by their keys.
-type Removals = BTreeMap<String, Vec<Element>>;
+/// The nodes that have added an element.
+#[derive(Default)]
+struct Adders {
+    /// Those that are dropped.
+    gone: Vec<NodeNumber>,
+    /// Those of them that the seal does not account for.
+    unseen: Vec<NodeNumber>,
+    staying: Vec<NodeNumber>,
+}
 
 impl Step<'_> {
     pub(super) fn mark_own_removals(&mut self, number: NodeNumber, delta: &Delta) {
@@ -135,7 +141,8 @@ impl Step<'_> {
         match &stamp.purpose {
             Purpose::Seal(seen) => {
                 if stamp.generation > history.durable.floor {
-                    let real_copies = if seen.covers(&history.seen) { 0 } else { history.durable.floor };
+                    let skipped = history.durable.forgetting.as_ref().map_or(0, |earlier| earlier.real_copies);
+                    let real_copies = if seen.covers(&history.seen) { skipped } else { history.durable.floor };
                     history.durable.forgetting = Some(Forgetting { real_copies, ..Forgetting::default() });
                     (history.durable.floor, history.has_hole) = (stamp.generation, false);
                     (history.survey, history.copying, history.pins_done) = (Survey::default(), None, 0);
@@ -169,9 +176,9 @@ impl Step<'_> {
             // A kept node may have removed additions that are still to come.
             Stage::Tombstones => !at.has_kept && self.delete_tombstones(&mut at)?,
         };
-        if !goes_on && at.stage == Stage::Elements && !at.unseen.is_empty() && !at.has_gaps {
-            // Other peers that were away may have the same nodes. If this one had gaps, they know better what these mean.
-            self.publish(Pending::empty(Purpose::Merged(at.unseen.clone())))?;
+        if !goes_on && at.stage == Stage::Elements && !at.repeated.is_empty() {
+            // Other peers that were away may have the same nodes.
+            self.publish(Pending::empty(Purpose::Merged(at.repeated.clone())))?;
         }
         let next = STAGES.get(at.stage as usize + 1);
         self.replica.history.durable.forgetting = match next {
@@ -195,16 +202,12 @@ impl Step<'_> {
             (at.next, at.has_nodes, self.merged) = (number + 1, true, true);
             let mark = self.classify(stored, at);
             if mark.is_some() || !node.delta.tombstones.is_empty() && self.mark(*number)?.is_some() {
-                self.translate(&node.delta, &mut removals, at)?;
-            }
-            if mark == Some(Mark::Unseen) {
-                // They may name additions that other peers keep.
-                for tombstone in &node.delta.tombstones {
-                    removals.entry(tombstone.key.clone()).or_default().push(tombstone.clone());
-                }
+                let is_whole = self.repeat_removals(&node.delta, mark == Some(Mark::Unseen), &mut removals)?;
+                node.delta.stamp.iter().filter(|_| !is_whole).for_each(|stamp| at.repeated.remove(stamp));
             }
             mark.into_iter().for_each(|mark| self.set_mark(*number, mark));
             if mark == Some(Mark::Kept) {
+                self.keep_removals_of(stored, &mut removals)?;
                 at.has_kept = true;
                 self.replica.history.has_hole = true; // Most likely.
                 continue;
@@ -212,7 +215,6 @@ impl Step<'_> {
             let history = &mut self.replica.history;
             history.entries = history.entries.saturating_sub(entries(&node.delta));
             for link in &node.links {
-                at.has_gaps |= self.replica.wants(link);
                 self.cut_link(link, mark.is_some())?;
             }
         }
@@ -227,7 +229,8 @@ impl Step<'_> {
         }
         let is_seen = has_role(*number, Role::Stub) || self.replica.history.has_seen(block, &node.delta);
         let stamp = node.delta.stamp.as_ref().filter(|_| !is_seen)?;
-        at.unseen.insert(block, &node.delta);
+        at.has_unseen = true;
+        at.repeated.insert(block, &node.delta);
         let is_spare = match stamp.purpose {
             Purpose::Copy(_) => stamp.generation > at.real_copies,
             ref purpose => *purpose == Purpose::Cleanup,
@@ -257,52 +260,6 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Adds tombstones for the copies of what this delta has removed. A copy is recognized by its value.
-    fn translate(&mut self, delta: &Delta, removals: &mut Removals, at: &mut Forgetting) -> Result<(), StoreError> {
-        if delta.stamp.as_ref().is_some_and(|stamp| stamp.purpose == Purpose::Cleanup) {
-            return Ok(());
-        }
-        let floor = self.replica.history.durable.floor;
-        for Element { key: text, id, .. } in &delta.tombstones {
-            let adders = self.merge.row(&row_key(text))?.map(|row| row.adders).unwrap_or_default();
-            let (old, copies) = split_at_generation(&adders, floor);
-            let (mut old, mut copies) = (old.to_vec(), copies.to_vec());
-            // A checked copy stands for every change that is here, also for those whose values it hides.
-            let is_change = |adder| has_role(adder, Role::Change) || has_role(adder, Role::AfterCut);
-            let is_spare = |adder| has_role(adder, Role::CheckedCopy) && !old.iter().copied().any(is_change);
-            copies.retain(|adder| has_role(*adder, Role::Copy) || has_role(*adder, Role::Late) || is_spare(*adder));
-            let Some(multihash) = multihash_of_block_key(id).filter(|_| !copies.is_empty()) else { continue };
-            let Some((removed, true)) = self.merge.number_of(&multihash)? else {
-                at.has_gaps = true;
-                continue;
-            };
-            let Some((_, value)) = self.merge.best_of(&[removed], text)? else { continue };
-            // A copy may also stand for an equal addition that nobody has removed.
-            old.retain(|adder| is_change(*adder) || generation_of(*adder) <= generation_of(removed));
-            if self.with_value(&old, text, &value)?.is_empty() {
-                let copies = self.with_value(&copies, text, &value)?;
-                let tombstones = self.merge.tombstones_of(&copies.into_keys().collect::<Vec<_>>(), text)?;
-                removals.entry(text.clone()).or_default().extend(tombstones);
-            }
-        }
-        Ok(())
-    }
-
-    /// Those of these nodes that have added this value, with their heights.
-    fn with_value(
-        &mut self,
-        adders: &[NodeNumber],
-        text: &str,
-        value: &[u8],
-    ) -> Result<BTreeMap<NodeNumber, u64>, StoreError> {
-        let mut found = BTreeMap::new();
-        for adder in adders {
-            let equal = self.merge.best_of(&[*adder], text)?.filter(|(_, added)| added == value);
-            found.extend(equal.map(|(height, _)| (*adder, height)));
-        }
-        Ok(found)
-    }
-
     fn review_own_removals(&mut self, at: &mut Forgetting) -> Result<bool, StoreError> {
         let (floor, most) = (self.replica.history.durable.floor, self.replica.history.page_rows());
         let numbers = at.next.max(first_number(floor))..NodeNumber::MAX;
@@ -311,7 +268,7 @@ impl Step<'_> {
         for (number, _) in &page {
             at.next = number + 1;
             let block = read_block(self.store, *number)?;
-            self.translate(&read_node(&block)?.delta, &mut removals, at)?;
+            self.repeat_removals(&read_node(&block)?.delta, false, &mut removals)?;
             if generation_of(*number) == floor {
                 self.rows.delete(Table::CrdtMeta, mark_key(*number));
             }
@@ -332,14 +289,18 @@ impl Step<'_> {
         for element in page {
             at.key.clone_from(&element.key);
             self.replica.history.pins_done += 1;
-            let (gone, late) = self.sort_out(&element, at)?;
+            let Adders { gone, unseen, staying } = self.sort_out(&element.row.adders, at)?;
             if gone.is_empty() {
                 continue;
             }
             let text = &element.text;
-            if let Some((height, value)) = late {
-                repeated.entry(height).or_default().push(Element { key: text.clone(), id: String::new(), value });
+            let late = self.additions_to_repeat(&element, &unseen, &staying)?;
+            if late.first().is_some_and(|(height, _)| *height == HIDDEN) {
+                for adder in unseen {
+                    self.merge.stamp_of(adder)?.iter().for_each(|stamp| at.repeated.remove(stamp));
+                }
             }
+            late.into_iter().for_each(|(height, addition)| repeated.entry(height).or_default().push(addition));
             if self.replica.history.decision.has_earlier {
                 cleanup.insert(text.clone(), self.merge.tombstones_of(&gone, text)?);
             }
@@ -348,10 +309,12 @@ impl Step<'_> {
                 break;
             }
         }
-        at.has_gaps |= repeated.contains_key(&HIDDEN);
         // In this order, no peer sees a pin disappear for a moment: others merge the later node first.
         self.remove_all(cleanup, Purpose::Cleanup)?;
-        self.repeat(repeated)?;
+        if !repeated.is_empty() {
+            let links = self.heads_that_stay()?;
+            self.repeat_additions(repeated, links)?;
+        }
         for (StoredElement { key, text, row }, gone) in swept {
             let change = self.merge.forget((key, &text), row, &gone)?;
             self.merged |= change.is_some();
@@ -360,55 +323,28 @@ impl Step<'_> {
         Ok(goes_on)
     }
 
-    /// Publishes additions again, which are grouped by their heights.
-    fn repeat(&mut self, additions: BTreeMap<u64, Vec<Element>>) -> Result<(), StoreError> {
-        let Some(highest) = additions.keys().next_back() else { return Ok(()) };
-        let (top, mut links) = (self.next_height().max(highest + 1).min(PRIORITY_MAX), self.heads_to_link()?);
-        for (priority, mut elements) in additions {
-            while !elements.is_empty() {
-                let mut bytes = 0;
-                let fits = |element: &&Element| {
-                    bytes += element.encoded_len();
-                    bytes <= DELTA_BYTES_MAX
-                };
-                let rest = elements.split_off(elements.iter().take_while(fits).count().max(1));
-                let delta = Delta { elements: std::mem::replace(&mut elements, rest), priority, ..Delta::default() };
-                links = vec![self.publish_node(Node { delta, links }, Purpose::Late)?];
-            }
-        }
-        // The next change must be higher than all of them, and than the heads below them.
-        self.publish_node(Node { delta: Delta { priority: top, ..Delta::default() }, links }, Purpose::Late).map(drop)
-    }
-
-    /// Returns the additions of an element that are dropped, and the one that must be made again. That one keeps its height if it
-    /// can, so it does not replace a later change that is still on its way here.
-    fn sort_out(
-        &mut self,
-        StoredElement { text, row, .. }: &StoredElement,
-        at: &Forgetting,
-    ) -> Result<(Vec<NodeNumber>, Option<Addition>), StoreError> {
-        let (mut gone, mut unseen, mut staying) = (Vec::new(), Vec::new(), Vec::new());
-        let floor = self.replica.history.durable.floor;
-        for &adder in &row.adders {
+    fn sort_out(&self, adders: &[NodeNumber], at: &Forgetting) -> Result<Adders, StoreError> {
+        let (mut sorted, floor) = (Adders::default(), self.replica.history.durable.floor);
+        for &adder in adders {
             let is_old = generation_of(adder) < floor;
             let mark = if is_old && !at.keeps_nothing() { self.mark(adder)? } else { None };
-            unseen.extend((mark == Some(Mark::Unseen)).then_some(adder));
-            (if is_old && mark != Some(Mark::Kept) { &mut gone } else { &mut staying }).push(adder);
+            sorted.unseen.extend((mark == Some(Mark::Unseen)).then_some(adder));
+            (if is_old && mark != Some(Mark::Kept) { &mut sorted.gone } else { &mut sorted.staying }).push(adder);
         }
-        let Some((height, value)) = self.merge.best_of(&unseen, text)? else { return Ok((gone, None)) };
-        // If the cluster has a version that this peer did not know, that one wins.
-        let least = match self.merge.best_of(&staying, text)?.filter(|(height, _)| *height > HIDDEN) {
-            Some((_, current)) if current == value => WEAK + 1,
-            Some((above, current)) => {
-                let known = self.with_value(split_at_generation(&row.adders, floor).0, text, &current)?;
-                if !known.into_values().any(|earlier| (earlier, &current) < (height, &value)) {
-                    return Ok((gone, Some((HIDDEN, value))));
-                }
-                (above + 1).min(PRIORITY_MAX)
+        Ok(sorted)
+    }
+
+    /// The heads that repeated additions link to. A peer that removes one of these must get the kept additions that it replaces.
+    fn heads_that_stay(&mut self) -> Result<Vec<Cid>, StoreError> {
+        let mut links = self.heads_to_link()?;
+        for head in self.replica.heads.keys().filter(|_| !self.replica.history.is_open()) {
+            if let Some((number, _)) = self.merge.number_of(&head.hash().to_bytes())?
+                && self.mark(number)? == Some(Mark::Kept)
+            {
+                links.push(*head);
             }
-            None => WEAK + 1,
-        };
-        Ok((gone, Some((height.max(least), value))))
+        }
+        Ok(links)
     }
 
     fn delete_nodes(&mut self, at: &mut Forgetting) -> Result<bool, StoreError> {
@@ -488,9 +424,13 @@ impl Check {
 }
 
 impl Forgetting {
+    pub(super) fn has_begun(&self) -> bool {
+        self.stage > Stage::Review || self.next > 0
+    }
+
     /// Whether it is known that all additions of the earlier generations are simply dropped.
     pub(super) fn keeps_nothing(&self) -> bool {
-        self.stage >= Stage::Elements && !self.has_kept && self.unseen.is_empty()
+        self.stage >= Stage::Elements && !self.has_kept && !self.has_unseen
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -501,8 +441,8 @@ impl Forgetting {
         out.number(4, self.real_copies.into());
         out.number(5, self.has_nodes.into());
         out.number(6, self.has_kept.into());
-        out.bytes(7, &self.unseen.encode());
-        out.number(8, self.has_gaps.into());
+        out.bytes(7, &self.repeated.encode());
+        out.number(8, (self.has_unseen && self.repeated.is_empty()).into());
         out.0
     }
 
@@ -518,11 +458,12 @@ impl Forgetting {
                 (4, Value::Number(generation)) => at.real_copies = generation.try_into().map_err(|_| Malformed)?,
                 (5, Value::Number(flag)) => at.has_nodes = flag != 0,
                 (6, Value::Number(flag)) => at.has_kept = flag != 0,
-                (8, Value::Number(flag)) => at.has_gaps = flag != 0,
-                (7, Value::Bytes(unseen)) => at.unseen = Seen::decode(unseen)?,
+                (7, Value::Bytes(repeated)) => at.repeated = Seen::decode(repeated)?,
+                (8, Value::Number(1..)) => (at.has_unseen, at.repeated) = (true, Seen::default()),
                 _ => {}
             }
         }
+        at.has_unseen |= !at.repeated.is_empty();
         Ok(at)
     }
 }

@@ -4,13 +4,13 @@
 //! "generation": 1 generation │ 2 floor │ 3 cut … │ 4 forgetting (see `forgetting.rs`)
 //! ```
 
-use super::copying::{Copying, Survey};
-use super::forgetting::{Check, Forgetting, HIDDEN};
+use super::copying::{Copying, HIDDEN, Survey};
+use super::forgetting::{Check, Forgetting};
 use super::pages::{self, PAGE_ROWS};
 use super::{Replica, Step, for_each};
 use crate::crdt::delta::{Delta, cid_of};
 use crate::crdt::keys::{KEY_GENERATION, KEY_SEEN, KEY_SEEN_LATE, KEY_SIZE, PREFIX_SEAL};
-use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role};
+use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role, node_number};
 use crate::crdt::seen::{Seen, fingerprint};
 use crate::crdt::set::{Floor, read_node};
 use crate::crdt::stamp::{Cut, GENERATION_MAX, Generation, Purpose, Stamp};
@@ -185,10 +185,12 @@ impl Replica {
         if history.uncounted > 0 {
             return Some(Work::Count);
         }
-        if durable.forgetting.is_some() {
+        // Further seals may account for more nodes, so they are checked before the forgetting begins.
+        let check = seals.iter().find(|(_, check)| check.can_go_on());
+        if durable.forgetting.as_ref().is_some_and(|forgetting| forgetting.has_begun() || check.is_none()) {
             return Some(Work::Forget);
         }
-        if let Some((seal, _)) = seals.iter().find(|(_, check)| check.can_go_on()) {
+        if let Some((seal, _)) = check {
             return Some(Work::Check(*seal));
         }
         let is_due = match history.is_open() {
@@ -396,8 +398,15 @@ impl Step<'_> {
         Ok(heads)
     }
 
+    /// A change must not be written to generation 0 on top of later ones. The last nodes show whether there are any.
+    pub(super) fn count_before_change(&mut self) -> Result<(), StoreError> {
+        let is_unknown =
+            self.replica.history.durable.generation == 0 && matches!(self.replica.work(), Some(Work::Count));
+        if is_unknown { self.count() } else { Ok(()) }
+    }
+
     /// Counts some of the nodes that an earlier version has written, from the last one down. It has taken them all for generation 0,
-    /// also if it joined after a compaction.
+    /// also if it joined after a compaction, so they get the numbers that their stamps call for.
     fn count(&mut self) -> Result<(), StoreError> {
         let history = &mut self.replica.history;
         let (mut nodes, mut bytes) = (0, 0);
@@ -407,8 +416,13 @@ impl Step<'_> {
             let Some(block) = self.store.get(Table::CrdtBlocks, &history.uncounted.to_be_bytes())? else { continue };
             let delta = read_node(&block)?.delta;
             history.entries += entries(&delta);
-            if delta.stamp.is_some() {
-                history.note_stamp(cid_of(&block), &delta, &mut self.rows);
+            if delta.stamp.as_ref().is_some_and(|stamp| stamp.generation > 0) {
+                let (cid, old, (generation, role)) = (cid_of(&block), history.uncounted, history.place(&block, &delta));
+                let numbers = (old, node_number(generation, role, old));
+                self.merge.renumber(&cid.hash().to_bytes(), block.to_vec(), &delta, numbers)?;
+                self.rows.delete(Table::CrdtNodes, old.to_be_bytes().to_vec());
+                self.rows.delete(Table::CrdtBlocks, old.to_be_bytes().to_vec());
+                history.note_stamp(cid, &delta, &mut self.rows);
             }
             bytes += block.len();
         }

@@ -1,10 +1,12 @@
 //! Peers that return after they have missed a compaction, step by step.
 
+use bytes::Bytes;
 use cluster_core::crdt::delta::cid_of;
 use cluster_core::crdt::keys::element_value;
-use cluster_core::crdt::replica::{Decision, Lead};
+use cluster_core::crdt::replica::{Decision, Lead, Wanted};
 use cluster_core::crdt::{Effect, Event, LocalChange, Replica};
 use cluster_datastore::MemoryStore;
+use cluster_types::Cid;
 use cluster_types::store::{Datastore, DatastoreRead, Table};
 
 struct Peer(MemoryStore, Replica);
@@ -14,6 +16,18 @@ impl Peer {
         let mut replica = Replica::default();
         replica.sign(&[seed]);
         Self(MemoryStore::new(), replica)
+    }
+
+    /// A version without compaction.
+    fn earlier() -> Self {
+        let mut replica = Replica::default();
+        replica.ignore_stamps();
+        Self(MemoryStore::new(), replica)
+    }
+
+    fn upgrade(&mut self, seed: u8) {
+        self.1 = Replica::load(&self.0).expect("loaded");
+        self.1.sign(&[seed]);
     }
 
     fn step(&mut self, event: Event) {
@@ -30,6 +44,10 @@ impl Peer {
         self.step(Event::Local(vec![LocalChange::Put(cid_of(content.as_bytes()), value.into())]));
     }
 
+    fn unpin(&mut self, content: &str) {
+        self.step(Event::Local(vec![LocalChange::Remove(cid_of(content.as_bytes()))]));
+    }
+
     fn value(&self, content: &str) -> Option<String> {
         let row = self.0.get(Table::CrdtElements, &cid_of(content.as_bytes()).sort_key()).expect("read")?;
         String::from_utf8(element_value(&row)?.to_vec()).ok()
@@ -37,27 +55,51 @@ impl Peer {
 
     /// Merges the history of another peer, and does the work that follows from it.
     fn hear(&mut self, other: &Self) {
-        self.step(Event::Heads(other.1.heads().keys().copied().collect()));
-        while let Some(wanted) = self.1.wanted().pop() {
-            let number = other.0.get(Table::CrdtIndex, &wanted.cid.hash().to_bytes()).expect("read").expect("a node");
-            let block = other.0.get(Table::CrdtBlocks, &number[..8]).expect("read").expect("a block");
-            self.step(Event::Blocks(vec![(wanted.cid, block)]));
-        }
+        self.fetch(other, usize::MAX);
         while self.1.is_compacting() {
             self.step(Event::Compact);
         }
     }
 
-    fn compact_alone(&mut self) {
-        let before = self.1.progress().floor;
-        while self.1.progress().floor == before || self.1.is_compacting() {
-            let progress = self.1.progress();
-            let lead = if progress.generation == before { Lead::Opening } else { Lead::Continuing };
-            let decision =
-                Decision { is_free: true, is_settled: true, lead, agreed: progress.cut, ..Decision::default() };
-            self.step(Event::Decided(decision));
+    /// Merges at most so many nodes of another peer.
+    fn fetch(&mut self, other: &Self, most: usize) {
+        self.step(Event::Heads(other.1.heads().keys().copied().collect()));
+        for _ in 0..most {
+            let has = |wanted: Wanted| other.block(&wanted.cid).map(|block| (wanted.cid, block));
+            let Some(block) = self.1.wanted().into_iter().find_map(has) else { break };
+            self.step(Event::Blocks(vec![block]));
+        }
+    }
+
+    fn block(&self, cid: &Cid) -> Option<Bytes> {
+        let number = self.0.get(Table::CrdtIndex, &cid.hash().to_bytes()).expect("read")?;
+        self.0.get(Table::CrdtBlocks, &number[..8]).expect("read")
+    }
+
+    /// Opens a generation, if none is open, and does nothing else.
+    fn open(&mut self) {
+        while self.1.progress().generation == self.1.progress().floor {
+            self.step(Event::Decided(Decision { lead: Lead::Opening, ..Decision::default() }));
+            assert!(self.1.is_compacting(), "no compaction is due: {:?}", self.1.progress());
             self.step(Event::Compact);
         }
+    }
+
+    /// Copies the pins to the open generation. If `is_settled`, seals it too.
+    fn fill(&mut self, is_settled: bool) {
+        loop {
+            let (lead, agreed) = (Lead::Continuing, self.1.progress().cut);
+            self.step(Event::Decided(Decision { is_free: true, is_settled, lead, agreed, ..Decision::default() }));
+            if !self.1.is_compacting() {
+                break;
+            }
+            self.step(Event::Compact);
+        }
+    }
+
+    fn compact_alone(&mut self) {
+        self.open();
+        self.fill(true);
     }
 }
 
@@ -87,7 +129,7 @@ fn a_missed_addition_that_has_lost_outlives_a_missed_removal_of_the_winner() {
     let [mut cluster, mut adding, mut removing] = [1, 2, 3].map(Peer::new);
     cluster.pin("a", "first");
     removing.hear(&cluster);
-    removing.step(Event::Local(vec![LocalChange::Remove(cid_of(b"a"))]));
+    removing.unpin("a");
     adding.pin("a", "second");
     cluster.compact_alone();
     adding.hear(&cluster);
@@ -104,4 +146,132 @@ fn a_missed_addition_that_has_lost_outlives_a_missed_removal_of_the_winner() {
     cluster.hear(&removing);
 
     assert_eq!(cluster.value("a"), Some("second".into()));
+}
+
+#[test]
+fn a_pin_that_was_removed_and_added_again_with_the_same_value_outlives_a_late_seal() {
+    let [mut cluster, mut slow] = [1, 2].map(Peer::new);
+    cluster.pin("b", "other");
+    cluster.open();
+    slow.fetch(&cluster, usize::MAX);
+    slow.pin("a", "same");
+    slow.unpin("a");
+    slow.pin("a", "same");
+    cluster.fetch(&slow, usize::MAX);
+    cluster.fill(true);
+    cluster.open();
+    cluster.fill(false);
+
+    slow.hear(&cluster);
+    cluster.hear(&slow);
+
+    assert_eq!([cluster.value("a"), slow.value("a")], [Some("same".into()), Some("same".into())]);
+}
+
+#[test]
+fn a_removal_below_a_seal_that_the_others_never_got_is_repeated() {
+    let [mut first, mut others] = [1, 2].map(Peer::new);
+    first.pin("a", "first");
+    first.open();
+    others.hear(&first);
+    first.unpin("a");
+    first.fill(true);
+    others.step(Event::Decided(Decision { lead: Lead::Opening, ..Decision::default() }));
+    others.step(Event::Compact);
+    others.fill(true);
+    assert_eq!([first.1.progress().floor, others.1.progress().floor], [1, 2]);
+
+    first.hear(&others);
+    others.hear(&first);
+
+    assert_eq!([first.value("a"), others.value("a")], [None, None]);
+}
+
+#[test]
+fn an_upgraded_peer_repeats_a_removal_for_the_copies_that_it_got_before() {
+    let ([mut cluster, mut absent], mut upgraded) = ([1, 2].map(Peer::new), Peer::earlier());
+    cluster.pin("a", "first");
+    absent.hear(&cluster);
+    absent.unpin("a");
+    cluster.compact_alone();
+    upgraded.hear(&cluster);
+    upgraded.hear(&absent);
+
+    upgraded.upgrade(3);
+    upgraded.hear(&cluster);
+    cluster.hear(&upgraded);
+
+    assert_eq!([cluster.value("a"), upgraded.value("a")], [None, None]);
+}
+
+#[test]
+fn a_removal_of_a_repeated_addition_also_removes_what_another_peer_has_repeated() {
+    let [mut cluster, mut one, mut other] = [1, 2, 3].map(Peer::new);
+    cluster.pin("b", "other");
+    one.pin("a", "first");
+    other.hear(&one);
+    one.pin("a", "second");
+    cluster.compact_alone();
+    one.hear(&cluster);
+    other.hear(&cluster);
+
+    cluster.hear(&one);
+    cluster.unpin("a");
+    cluster.hear(&other);
+    other.hear(&cluster);
+
+    assert_eq!([cluster.value("a"), other.value("a")], [None, None]);
+}
+
+#[test]
+fn a_missed_removal_wins_against_its_addition_that_another_peer_repeats_at_the_same_time() {
+    for is_removal_first in [true, false] {
+        let [mut cluster, mut adding, mut removing] = [1, 2, 3].map(Peer::new);
+        cluster.pin("b", "other");
+        adding.pin("a", "first");
+        removing.hear(&adding);
+        removing.unpin("a");
+        cluster.compact_alone();
+        adding.hear(&cluster);
+        removing.hear(&cluster);
+
+        for peer in if is_removal_first { [&removing, &adding] } else { [&adding, &removing] } {
+            cluster.hear(peer);
+        }
+
+        assert_eq!(cluster.value("a"), None);
+    }
+}
+
+#[test]
+fn an_addition_that_the_coordinator_never_got_stays_removed() {
+    let ([mut cluster, mut coordinator], mut earlier) = ([1, 2].map(Peer::new), Peer::earlier());
+    earlier.pin("a", "first");
+    cluster.hear(&earlier);
+    cluster.unpin("a");
+    coordinator.fetch(&cluster, 1);
+    coordinator.compact_alone();
+    coordinator.hear(&earlier);
+
+    cluster.hear(&coordinator);
+    coordinator.hear(&cluster);
+
+    assert_eq!([cluster.value("a"), coordinator.value("a")], [None, None]);
+}
+
+#[test]
+fn a_peer_repeats_nothing_that_another_one_is_known_to_have_repeated() {
+    // The hashes of the nodes decide which of them is checked first.
+    for value in ["1", "2", "3", "4", "5", "6"] {
+        let [mut cluster, mut one, mut other] = [1, 2, 3].map(Peer::new);
+        cluster.pin("b", value);
+        one.pin("a", value);
+        other.hear(&one);
+        cluster.compact_alone();
+        one.hear(&cluster);
+
+        other.hear(&one);
+
+        assert_eq!(other.1.heads(), one.1.heads());
+    }
 }

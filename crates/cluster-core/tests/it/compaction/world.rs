@@ -6,7 +6,7 @@ use cluster_core::crdt::agreement::{Agreement, Peers, Report, Settings};
 use cluster_core::crdt::delta::{cid_of, cid_of_multihash};
 use cluster_core::crdt::keys::{cid_of_key, cid_of_row_key, element_value, multihash_of_block_key};
 use cluster_core::crdt::replica::read_digest;
-use cluster_core::crdt::stamp::{Purpose, Stamp};
+use cluster_core::crdt::stamp::{Generation, Purpose, Stamp};
 use cluster_core::crdt::{Change, Effect, Element, Event, LocalChange, Node, Replica};
 use cluster_datastore::MemoryStore;
 use cluster_testkit::Chance;
@@ -44,10 +44,13 @@ pub(super) struct Tally {
     pub(super) compactions: u64,
     pub(super) late_pins: u64,
     pub(super) plain_joins: u64,
-    /// Pins whose last change was undone, because another peer had missed a compaction too, and repeated an earlier one: the documented exception.
+    /// Pins whose last change was undone, because another peer had missed a compaction too, and repeated an earlier one.
+    /// This and the next two are the documented limits.
     repeated_by_others: u64,
-    /// The same, because a minority did not count all members, and compacted on its own: the other exception.
+    /// The same, because a minority did not count all members, and compacted on its own.
     splits: u64,
+    /// The same, because the peer that does not compact has missed a compaction, and removed the pin.
+    plain_removals: u64,
 }
 
 struct Peer {
@@ -95,6 +98,8 @@ pub(super) struct World<'a> {
     leaders: BTreeSet<usize>,
     /// Whether the plain peer may have got history that the others have forgotten.
     is_plain_stale: bool,
+    /// When a peer first had forgotten the generations before each one.
+    sealed_at: BTreeMap<Generation, u64>,
     wrong: Option<String>,
     /// Whether to print what happens: `CLUSTER_SIM_LOG`.
     logs: bool,
@@ -131,6 +136,7 @@ impl<'a> World<'a> {
             leaders: BTreeSet::new(),
             known: Default::default(),
             is_plain_stale: false,
+            sealed_at: BTreeMap::new(),
             wrong: None,
             logs: std::env::var_os("CLUSTER_SIM_LOG").is_some(),
         };
@@ -333,7 +339,9 @@ impl<'a> World<'a> {
                     // It has missed a compaction.
                     let sealed = self.peers.iter().map(|peer| peer.replica.progress().floor).max().unwrap_or(0);
                     let progress = self.peers[at].replica.progress();
-                    self.is_plain_stale |= self.reaches(at, PLAIN) && progress.floor < sealed && progress.cut.is_none();
+                    let is_long_ago = |(_, at): (_, &u64)| at + SETTINGS.patience.as_secs() <= self.now;
+                    let is_late = progress.cut.is_none() || self.sealed_at.range(progress.floor + 1..).any(is_long_ago);
+                    self.is_plain_stale |= self.reaches(at, PLAIN) && progress.floor < sealed && is_late;
                     self.broadcast(at, || Message::Heads(heads.clone()));
                 }
                 Effect::Changed(changes) if !is_local && self.is_upgraded(at) => self.check_changes(at, &changes),
@@ -343,6 +351,7 @@ impl<'a> World<'a> {
                 Effect::Compacted => {
                     self.log(at, || format!("has compacted: {:?}", self.peers[at].replica.progress()));
                     self.tally.compactions += 1;
+                    self.sealed_at.entry(self.peers[at].replica.progress().floor).or_insert(self.now);
                 }
             }
         }
@@ -413,7 +422,9 @@ impl<'a> World<'a> {
     fn run_plain(&mut self) {
         for _ in 0..8 {
             for cid in self.plain.wanted.clone() {
-                self.block(PLAIN, &cid).into_iter().for_each(|block| self.plain.merge(cid, block));
+                let Some(block) = self.block(PLAIN, &cid) else { continue };
+                self.log(PLAIN, || format!("stores 0 {}", describe(&block)));
+                self.plain.merge(cid, block);
             }
         }
         if self.now.is_multiple_of(4) {
@@ -435,11 +446,20 @@ impl<'a> World<'a> {
         let is_removal = (number > 0 || !is_own) && self.chance.one_in(2);
         let value = (!is_removal)
             .then(|| [&[at as u8], &self.chance.next().to_be_bytes()[..], &self.values.to_be_bytes()].concat());
-        self.log(at, || format!("changes {} to {:?}", short(&cid), value.as_ref().map(|_| self.values)));
+        self.log(at, || format!("changes {} to {:?}", short(&cid), value.as_ref().and_then(|value| value.last())));
         if kind < 3 {
             self.model.insert(cid, value.clone());
             self.last_changed_by.insert(cid, at);
         }
+        // A pin has its time in seconds, so one that is removed and added again at once has the same value.
+        if is_own && number > 0 && value.is_some() && self.values.is_multiple_of(4) {
+            self.apply(at, cid, value.clone());
+            self.apply(at, cid, None);
+        }
+        self.apply(at, cid, value);
+    }
+
+    fn apply(&mut self, at: usize, cid: Cid, value: Option<Vec<u8>>) {
         if at == PLAIN {
             self.plain.change(cid, value);
         } else {
@@ -482,6 +502,9 @@ impl<'a> World<'a> {
             match pinset.get(cid) {
                 found if found == expected.as_ref() => {}
                 Some(_) if self.has_split() => self.tally.splits += 1,
+                Some(_) if self.is_plain_stale && self.last_changed_by[cid] == PLAIN && expected.is_none() => {
+                    self.tally.plain_removals += 1;
+                }
                 Some(found)
                     if self.repeated.iter().any(|(value, by)| value == found && *by != self.last_changed_by[cid]) =>
                 {
@@ -496,8 +519,8 @@ impl<'a> World<'a> {
         }
         if self.is_up(PLAIN) && !self.is_plain_stale {
             self.tally.plain_joins += 1;
-            if self.plain.pinset() != pinset {
-                return Err("the peer that does not compact holds other pins".into());
+            if let Some(pin) = difference(&self.plain.pinset(), &pinset) {
+                return Err(format!("{pin} differs at the peer that does not compact"));
             }
         }
         if self.is_plain_stale { Ok(()) } else { self.check_newcomer(&pinset) }
@@ -515,11 +538,7 @@ impl<'a> World<'a> {
             }
             newcomer.merge(cid, self.block(0, &cid).ok_or(format!("node {} below the heads is missing", short(&cid)))?);
         }
-        if newcomer.pinset() == *pinset {
-            Ok(())
-        } else {
-            Err("a newcomer computes other pins from the history".into())
-        }
+        difference(&newcomer.pinset(), pinset).map_or(Ok(()), |pin| Err(format!("{pin} differs at a newcomer")))
     }
 }
 
@@ -550,6 +569,11 @@ fn id(at: usize) -> PeerId {
 
 fn pin(owner: usize, number: u64) -> Cid {
     cid_of(&[owner as u8, number as u8])
+}
+
+/// The first pin in which two pinsets differ.
+fn difference(one: &BTreeMap<Cid, Vec<u8>>, other: &BTreeMap<Cid, Vec<u8>>) -> Option<String> {
+    one.keys().chain(other.keys()).find(|cid| one.get(cid) != other.get(cid)).map(short)
 }
 
 fn short(cid: &Cid) -> String {

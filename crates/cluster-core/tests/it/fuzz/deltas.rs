@@ -2,11 +2,11 @@
 
 use cluster_core::crdt::agreement::Report;
 use cluster_core::crdt::delta::{cid_of, decode_heads, encode_heads};
-use cluster_core::crdt::keys::is_pin;
+use cluster_core::crdt::keys::{block_key, is_pin};
 use cluster_core::crdt::replica::{pin_count, pin_digest, read_digest};
-use cluster_core::crdt::seen::Seen;
+use cluster_core::crdt::seen::{Seen, fingerprint};
 use cluster_core::crdt::stamp::{Purpose, Stamp};
-use cluster_core::crdt::{Delta, Effect, Event, Node, Replica};
+use cluster_core::crdt::{Delta, Effect, Element, Event, Node, Replica};
 use cluster_datastore::MemoryStore;
 use cluster_types::store::{Datastore, DatastoreRead, Table};
 use serde_json::Value;
@@ -44,7 +44,13 @@ fn stamped() -> Vec<Vec<u8>> {
         Purpose::Merged(seen.clone()),
         Purpose::Seal(seen),
     ];
-    purposes.into_iter().map(|purpose| with(purpose).encode()).collect()
+    // A late addition with its origin, and a removal with the fingerprint of its value.
+    let (mut noted, origin) = (with(Purpose::Late), cid_of(&HISTORY[0]).hash().to_bytes());
+    let Element { key, value, .. } = noted.delta.elements.remove(0);
+    let removal = Element { key: key.clone(), id: block_key(&origin), value: Vec::new() };
+    noted.delta.tombstones.push(removal.with_removed_value(Some(fingerprint(&value))));
+    noted.delta.elements.push(Element::late(key, value, &[origin]));
+    purposes.into_iter().map(with).chain([noted]).map(|node| node.encode()).collect()
 }
 
 /// Panics if these bytes, as an announcement, a report or a block, are read wrongly or make a replica inconsistent.

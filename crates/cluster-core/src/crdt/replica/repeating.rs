@@ -1,0 +1,220 @@
+//! Makes the changes again that have missed a compaction: `forgetting` finds their nodes.
+//!
+//! A repeated addition is *late*. It names its origins, the nodes that it stands for, because several peers can repeat the same one.
+//! A copy does not, so a repeated removal finds it by its value.
+
+use super::copying::{HIDDEN, WEAK};
+use super::pages::{StoredElement, StoredNode};
+use super::{DELTA_BYTES_MAX, PRIORITY_MAX, Step};
+use crate::crdt::delta::{Delta, Element, Node};
+use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role};
+use crate::crdt::keys::{multihash_of_block_key, row_key, split_at_generation};
+use crate::crdt::seen::fingerprint;
+use crate::crdt::stamp::{Generation, Purpose};
+use cluster_types::Cid;
+use cluster_types::store::StoreError;
+use std::collections::BTreeMap;
+
+/// The most origins of a late addition. Each takes 56 bytes, and a tombstone when the pin is removed.
+const ORIGINS_MAX: usize = 16;
+
+/// Tombstones, by their keys.
+pub(super) type Removals = BTreeMap<String, Vec<Element>>;
+
+impl Step<'_> {
+    /// Adds tombstones for the copies of what this delta has removed. If other peers ignore the delta (`is_unseen`), adds its own
+    /// tombstones too: they may name additions that these peers keep or repeat. Returns whether all copies could be looked for.
+    pub(super) fn repeat_removals(
+        &mut self,
+        delta: &Delta,
+        is_unseen: bool,
+        removals: &mut Removals,
+    ) -> Result<bool, StoreError> {
+        let is_cleanup = delta.stamp.as_ref().is_some_and(|stamp| stamp.purpose == Purpose::Cleanup);
+        let (floor, mut is_whole) = (self.replica.history.durable.floor, true);
+        for tombstone @ Element { key: text, .. } in delta.tombstones.iter().filter(|_| !is_cleanup) {
+            let adders = self.merge.row(&row_key(text))?.map(|row| row.adders).unwrap_or_default();
+            let (old, new) = split_at_generation(&adders, floor);
+            let copies = self.possible_copies(old, new, text)?;
+            if copies.is_empty() && !is_unseen {
+                continue;
+            }
+            let mut gone = None;
+            match self.removed_by(tombstone)? {
+                Some((generation, value)) if generation < floor => {
+                    // A copy may also stand for an equal addition that nobody has removed.
+                    let living = self.other_additions(&adders, tombstone, generation)?;
+                    gone = self.with_value(&living, text, value)?.is_empty().then_some(value);
+                }
+                Some(_) => {} // Its copies belong to a later compaction.
+                None => is_whole &= copies.is_empty(),
+            }
+            let tombstones = removals.entry(text.clone()).or_default();
+            if let Some(value) = gone {
+                let copies: Vec<_> = self.with_value(&copies, text, value)?.into_keys().collect();
+                tombstones.extend(self.merge.tombstones_of(&copies, text)?);
+            }
+            tombstones.extend(is_unseen.then(|| tombstone.clone().with_removed_value(gone)));
+        }
+        Ok(is_whole)
+    }
+
+    /// Adds tombstones for the removed additions of a node that stays. The nodes that have removed them may be dropped.
+    pub(super) fn keep_removals_of(&mut self, kept: &StoredNode, removals: &mut Removals) -> Result<(), StoreError> {
+        for Element { key: text, .. } in &kept.node.delta.elements {
+            if self.merge.row(&row_key(text))?.is_none_or(|row| !row.adders.contains(&kept.number)) {
+                removals.entry(text.clone()).or_default().extend(self.merge.tombstones_of(&[kept.number], text)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the additions of an element that must be made again, with their heights: the winner of the `unseen` ones first, and
+    /// then hidden ones. The winner keeps its height if it can, so it does not replace a later change that is still on its way here.
+    pub(super) fn additions_to_repeat(
+        &mut self,
+        StoredElement { text, row, .. }: &StoredElement,
+        unseen: &[NodeNumber],
+        staying: &[NodeNumber],
+    ) -> Result<Vec<(u64, Element)>, StoreError> {
+        let mut late = self.last_of_each_author(unseen, text)?;
+        let Some(((height, winner), others)) = late.split_first_mut() else { return Ok(late) };
+        others.iter_mut().for_each(|(height, _)| *height = HIDDEN);
+        *height = match self.merge.best_of(staying, text)?.filter(|(height, _)| *height > HIDDEN) {
+            Some((above, current)) if current != winner.value => {
+                // If the cluster has a version that this peer did not know, that one wins.
+                let (old, _) = split_at_generation(&row.adders, self.replica.history.durable.floor);
+                let known = self.with_value(old, text, fingerprint(&current))?;
+                let replaces = known.into_values().any(|earlier| (earlier, &current) < (*height, &winner.value));
+                if replaces { (above + 1).min(PRIORITY_MAX).max(*height) } else { HIDDEN }
+            }
+            _ => (WEAK + 1).max(*height),
+        };
+        Ok(late)
+    }
+
+    /// Publishes additions, which are grouped by their heights, on top of these heads.
+    pub(super) fn repeat_additions(
+        &mut self,
+        additions: BTreeMap<u64, Vec<Element>>,
+        mut links: Vec<Cid>,
+    ) -> Result<(), StoreError> {
+        let highest = additions.keys().next_back().copied().unwrap_or(0);
+        let top = self.next_height().max(highest + 1).min(PRIORITY_MAX);
+        for (priority, mut elements) in additions {
+            while !elements.is_empty() {
+                let mut bytes = 0;
+                let fits = |element: &&Element| {
+                    bytes += element.encoded_len();
+                    bytes <= DELTA_BYTES_MAX
+                };
+                let rest = elements.split_off(elements.iter().take_while(fits).count().max(1));
+                let delta = Delta { elements: std::mem::replace(&mut elements, rest), priority, ..Delta::default() };
+                links = vec![self.publish_node(Node { delta, links }, Purpose::Late)?];
+            }
+        }
+        // The next change must be higher than all of them, and than the heads below them.
+        self.publish_node(Node { delta: Delta { priority: top, ..Delta::default() }, links }, Purpose::Late).map(drop)
+    }
+
+    /// Those of the `new` additions that a removal of an `old` one must find by their values.
+    fn possible_copies(
+        &mut self,
+        old: &[NodeNumber],
+        new: &[NodeNumber],
+        text: &str,
+    ) -> Result<Vec<NodeNumber>, StoreError> {
+        let mut copies = Vec::new();
+        for &adder in new {
+            // A checked copy stands for every change that the seal accounts for, also for those whose values it hides.
+            let is_spare = has_role(adder, Role::CheckedCopy) && !self.has_sealed_change(old)?;
+            let lacks_origins = has_role(adder, Role::Late) && self.merge.origins_of(adder, text)?.is_empty();
+            copies.extend((has_role(adder, Role::Copy) || is_spare || lacks_origins).then_some(adder));
+        }
+        Ok(copies)
+    }
+
+    /// Those of these additions that are no copies or repetitions of the one that a tombstone names, which is of this generation.
+    fn other_additions(
+        &mut self,
+        adders: &[NodeNumber],
+        tombstone: &Element,
+        generation: Generation,
+    ) -> Result<Vec<NodeNumber>, StoreError> {
+        let (mut others, removed) = (Vec::new(), multihash_of_block_key(&tombstone.id));
+        for &adder in adders {
+            let origin = self.merge.origins_of(adder, &tombstone.key)?.into_iter().next();
+            let is_other =
+                is_change(adder) || generation_of(adder) <= generation || origin.is_some() && origin != removed;
+            others.extend(is_other.then_some(adder));
+        }
+        Ok(others)
+    }
+
+    fn has_sealed_change(&mut self, old: &[NodeNumber]) -> Result<bool, StoreError> {
+        for &adder in old.iter().filter(|adder| is_change(**adder)) {
+            let seen = &self.replica.history.seen;
+            if has_role(adder, Role::Change) || self.merge.stamp_of(adder)?.is_none_or(|stamp| seen.has_stamp(stamp)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The generation and the fingerprint of the addition that a tombstone removes. If the addition is not here, it counts as one
+    /// of the first generation.
+    fn removed_by(&mut self, tombstone: &Element) -> Result<Option<(Generation, u64)>, StoreError> {
+        if let Some(multihash) = multihash_of_block_key(&tombstone.id)
+            && let Some((number, true)) = self.merge.number_of(&multihash)?
+        {
+            return Ok(self.merge.fingerprint_of(number, &tombstone.key)?.map(|value| (generation_of(number), value)));
+        }
+        Ok(tombstone.removed_value().map(|value| (0, value)))
+    }
+
+    /// Those of these nodes that have added a value with this fingerprint, with their heights.
+    fn with_value(
+        &mut self,
+        adders: &[NodeNumber],
+        text: &str,
+        value: u64,
+    ) -> Result<BTreeMap<NodeNumber, u64>, StoreError> {
+        let mut found = BTreeMap::new();
+        for adder in adders {
+            let equal = self.merge.best_of(&[*adder], text)?.filter(|(_, added)| fingerprint(added) == value);
+            found.extend(equal.map(|(height, _)| (*adder, height)));
+        }
+        Ok(found)
+    }
+
+    /// Returns the last addition of each author, with its height, the winner first. It stands for the author's earlier ones. Those
+    /// of other authors may be concurrent, so they must outlive its removal.
+    fn last_of_each_author(&mut self, adders: &[NodeNumber], text: &str) -> Result<Vec<(u64, Element)>, StoreError> {
+        let mut by_author: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for &adder in adders {
+            let author = self.merge.stamp_of(adder)?.map(|stamp| stamp.author);
+            let additions = by_author.entry(author).or_default();
+            additions.extend(self.merge.best_of(&[adder], text)?.map(|addition| (addition, adder)));
+            additions.sort_by(|a, b| b.cmp(a));
+            additions.truncate(ORIGINS_MAX);
+        }
+        let mut by_author: Vec<_> = by_author.into_values().collect();
+        by_author.sort_by(|a, b| b.cmp(a));
+        let mut last = Vec::new();
+        for additions in by_author {
+            let mut origins = Vec::new();
+            for (_, adder) in &additions {
+                let named = self.merge.origins_of(*adder, text)?;
+                origins.extend(if named.is_empty() { Vec::from_iter(self.merge.multihash_of(*adder)?) } else { named });
+            }
+            origins.truncate(ORIGINS_MAX);
+            let late = |((height, value), _)| (height, Element::late(text.to_owned(), value, &origins));
+            last.extend(additions.into_iter().next().map(late));
+        }
+        Ok(last)
+    }
+}
+
+fn is_change(adder: NodeNumber) -> bool {
+    has_role(adder, Role::Change) || has_role(adder, Role::AfterCut)
+}
