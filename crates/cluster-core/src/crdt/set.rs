@@ -386,10 +386,16 @@ impl<'a> Merge<'a> {
     }
 
     /// Whether this is a copy, and none of these additions is an original of it, or repeats one.
-    fn is_dead_copy(&self, adder: NodeNumber, adders: &[NodeNumber]) -> bool {
-        self.is_open_copy(adder)
-            && originals(adder, adders).is_empty()
-            && !adders.iter().any(|other| has_role(*other, Role::Late))
+    fn is_dead_copy(&mut self, adder: NodeNumber, adders: &[NodeNumber], text: &str) -> Result<bool, StoreError> {
+        if !self.is_open_copy(adder) || !originals(adder, adders).is_empty() {
+            return Ok(false);
+        }
+        for &late in adders.iter().filter(|other| has_role(**other, Role::Late)) {
+            if self.fingerprint_of(late, text)? == self.fingerprint_of(adder, text)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Drops additions of an element, which has this row in the store. Returns the change if its value differs afterwards.
@@ -412,9 +418,12 @@ impl<'a> Merge<'a> {
     /// Stores a row that has lost additions, with the value of those that remain.
     fn set_winner(&mut self, key: Vec<u8>, text: &str, mut row: Row) -> Result<SetChange, StoreError> {
         // The oldest first: a copy can be the original of a later one.
-        while let Some(at) = row.adders.iter().position(|adder| self.is_dead_copy(*adder, &row.adders)) {
-            let tombstones = self.tombstones_of(&[row.adders.remove(at)], text)?;
-            self.implied.entry(text.to_owned()).or_default().extend(tombstones);
+        for adder in row.adders.clone() {
+            if self.is_dead_copy(adder, &row.adders, text)? {
+                row.adders.retain(|other| *other != adder);
+                let tombstones = self.tombstones_of(&[adder], text)?;
+                self.implied.entry(text.to_owned()).or_default().extend(tombstones);
+            }
         }
         let Some((priority, value)) = self.best_of(&row.adders, text)? else {
             self.set_row(key.clone(), Some(&row.value), None);
@@ -496,7 +505,7 @@ impl<'a> Merge<'a> {
                 continue;
             }
             let row = self.row(&key)?;
-            if self.is_dead_copy(number, row.as_ref().map_or(&[], |row| &row.adders))
+            if self.is_dead_copy(number, row.as_ref().map_or(&[], |row| &row.adders), &element.key)?
                 || has_role(number, Role::Late) && self.is_origin_removed(element, &key)?
             {
                 self.implied.entry(element.key.clone()).or_default().push(tombstone(&element.key, multihash));
