@@ -294,7 +294,13 @@ struct Process {
 
 impl Process {
     fn fake_kubo(tools: &Tools) -> Result<Self> {
-        let mut child = Command::new(&tools.fake_kubo).arg("127.0.0.1:0").stdout(Stdio::piped()).spawn()?;
+        Self::fake_kubo_with(tools, 0)
+    }
+
+    /// A daemon that already has so many of the pins of an import.
+    fn fake_kubo_with(tools: &Tools, pins: u64) -> Result<Self> {
+        let mut child =
+            Command::new(&tools.fake_kubo).args(["127.0.0.1:0", &pins.to_string()]).stdout(Stdio::piped()).spawn()?;
         let mut address = String::new();
         BufReader::new(child.stdout.take().context("its output is piped")?).read_line(&mut address)?;
         Ok(Self { child, address: address.trim().to_owned() })

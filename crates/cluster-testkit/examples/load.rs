@@ -16,7 +16,7 @@
 //!
 //! Works with any peer that speaks the reference's API, so that two can be compared in one run.
 
-use cluster_testkit::chance::xorshift;
+use cluster_testkit::chance::{numbered_cid as cid, xorshift};
 use cluster_types::{Pin, PinOptions, Timestamp};
 use memchr::{memchr, memchr_iter};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -53,26 +53,13 @@ fn main() {
     }
 }
 
-/// A raw CID in text form, which is different for each number.
-fn cid(number: u64) -> String {
-    // A bijection whose results look like hashes, so that the keys come to the store in no order.
-    let mut state = number;
-    let mut digest = String::new();
-    for _ in 0..4 {
-        state = state.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(0x1234_5678_9abc_def1);
-        let mixed = (state ^ (state >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        digest.push_str(&format!("{:016x}", mixed ^ (mixed >> 32)));
-    }
-    format!("f01551220{digest}")
-}
-
 /// Writes pins in the format of the reference's exports.
 fn export(count: u64, peer: Option<&String>) {
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
     for number in 0..count {
         if let Some(peer) = peer {
             let mut pin = Pin::new(
-                cid(number).parse().expect("a CID"),
+                cid(number),
                 PinOptions {
                     name: format!("pin {number}"),
                     replication_factor_min: 1,
@@ -168,7 +155,7 @@ fn report(work: &str, mut times: Vec<Duration>, begun: Instant) {
 
 fn bulk(host: &str, count: u64, first: u64) {
     let (list, begun): (String, _) =
-        ((first..first + count).map(|number| cid(number) + "\n").collect(), Instant::now());
+        ((first..first + count).map(|number| format!("{}\n", cid(number))).collect(), Instant::now());
     let mut stream = post(host, "/pins", list.len());
     stream.write_all(list.as_bytes()).expect("sent");
     let answer = std::io::read_to_string(stream).expect("answered");

@@ -69,3 +69,19 @@ impl Entropy for Chance {
         self.next()
     }
 }
+
+/// A raw CID that is different for each number.
+///
+/// # Panics
+/// Never: the bytes are those of a CID.
+#[must_use]
+pub fn numbered_cid(number: u64) -> cluster_types::Cid {
+    // A bijection whose results look like hashes, so that the keys come to a store in no order.
+    let (mut state, mut bytes) = (number, vec![0x01, 0x55, 0x12, 0x20]);
+    for _ in 0..4 {
+        state = state.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(0x1234_5678_9abc_def1);
+        let mixed = (state ^ (state >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        bytes.extend((mixed ^ (mixed >> 32)).to_be_bytes());
+    }
+    cluster_types::Cid::from_bytes(&bytes).expect("a CID")
+}

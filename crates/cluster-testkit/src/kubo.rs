@@ -1,6 +1,7 @@
 //! A fake Kubo daemon: its HTTP API, with pins and blocks in memory. Tests can make it fail. It answers at once, so
 //! that what is measured with it is the speed of the cluster itself.
 
+use crate::chance::numbered_cid;
 use bytes::Bytes;
 use cid::CidGeneric;
 use cid::multihash::Multihash;
@@ -37,6 +38,8 @@ const ADDRESS: &str = "/ip4/10.9.9.9/tcp/4001";
 pub struct World {
     /// Recursive pins.
     pub recursive: BTreeSet<String>,
+    /// The list of all recursive pins also has the first so many of [`numbered_cid`], which take no memory.
+    pub numbered: u64,
     /// Direct pins.
     pub direct: BTreeSet<String>,
     /// Blocks, by the CID under which they were stored.
@@ -301,12 +304,21 @@ fn pin_ls(cid: &str, kind: &str, world: &World) -> Response<Body> {
     let pins = if kind == "direct" { &world.direct } else { &world.recursive };
     let row = |cid: &String| format!("{{\"Cid\":\"{cid}\",\"Type\":\"{kind}\"}}\n");
     if cid.is_empty() {
-        return plain(pins.iter().map(row).collect::<String>());
+        let (listed, count) = (pins.iter().map(row).collect(), if kind == "direct" { 0 } else { world.numbered });
+        return if count == 0 { plain(listed) } else { with_numbered(listed, count) };
     }
     match pins.get(cid) {
         Some(cid) => plain(row(cid)),
         None => error(&format!("path '{cid}' is not pinned")),
     }
+}
+
+fn with_numbered(listed: String, count: u64) -> Response<Body> {
+    const PAGE: u16 = 1_000;
+    let row = |number| format!("{{\"Cid\":\"{}\",\"Type\":\"recursive\"}}\n", numbered_cid(number));
+    let pages = (0..count).step_by(PAGE.into()).map(move |first| (first..count).take(PAGE.into()).map(row).collect());
+    let frames = std::iter::once(listed).chain(pages).map(|page| Ok(Frame::data(page.into())));
+    Response::new(StreamBody::new(futures::stream::iter(frames)).boxed_unsync())
 }
 
 async fn pin_add(cid: &str, recursive: bool, world: &Mutex<World>) -> Response<Body> {

@@ -3,6 +3,7 @@
 use super::cluster::{in_step, introduce};
 use super::{Contestant, Figure, Peer, Process, TRACK_MAX, Tools};
 use anyhow::{Context, Result, ensure};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Changes per second while latency is measured.
@@ -13,8 +14,11 @@ const COMPACTIONS: u64 = 2;
 
 const WITHOUT_INDEXES: (&str, &str) = ("CLUSTER_DISABLESEARCHINDEXES", "true");
 
-/// Larger pinsets are not changed: that would take hours.
+/// Larger pinsets are not changed, and the daemon has them from the start. Pinning or replacing them would take hours.
 const CHANGED_PINS_MAX: u64 = 2_000_000;
+
+/// No peer joins a larger pinset, which would need the disk space twice.
+const JOINED_PINS_MAX: u64 = 20_000_000;
 
 /// A raft peer gets at most this many pins, and replaces them all this many times.
 const RAFT_PINS_MAX: u64 = 100_000;
@@ -22,9 +26,12 @@ const RAFT_ROUNDS: u64 = 5;
 
 pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figure>> {
     let mut figures = Vec::new();
-    let mut note = |work: &str, text: String| figures.push(Figure::noted(work, text));
-    let kubo = Process::fake_kubo(tools)?;
-    let newcomers_kubo = Process::fake_kubo(tools)?;
+    let mut note = |work: &str, text: String| {
+        eprintln!("{work}: {text}"); // The table can be an hour away.
+        figures.push(Figure::noted(work, text));
+    };
+    let held = if pins > CHANGED_PINS_MAX { pins } else { 0 };
+    let (kubo, newcomers_kubo) = (Process::fake_kubo_with(tools, held)?, Process::fake_kubo_with(tools, held)?);
     let mut peers =
         [Peer::init(contestant, &kubo.address, &[])?, Peer::init(contestant, &newcomers_kubo.address, &[])?];
     introduce(&peers)?;
@@ -32,7 +39,7 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Resu
         peer.variables.extend([WITHOUT_INDEXES, ("CLUSTER_CRDT_HISTORYRETENTION", "1s")]);
     }
     let peer = &mut peers[0];
-    note(&format!("state import of {pins}"), format!("{:.1} s", peer.import(tools, pins, None)?.as_secs_f64()));
+    note(&format!("state import of {pins}"), format!("{:.1} s", import_generated(peer, tools, pins)?.as_secs_f64()));
     let begun = Instant::now();
     peer.start()?;
     peer.wait_until_tracked()?;
@@ -50,14 +57,29 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Resu
     if pins <= CHANGED_PINS_MAX {
         churn(peer, tools, pins, fresh, &mut note)?;
     }
+    if pins > JOINED_PINS_MAX {
+        return Ok(figures);
+    }
     let begun = Instant::now();
     peers[1].start()?;
     in_step(&peers)?;
     let (took, entries) = (begun.elapsed().as_secs_f64(), peers[1].json("/state")?["history"]["entries"].take());
     note("a new peer joins then", format!("listed after {took:.1} s, from {entries} entries of history"));
     drop(peers);
-    note("raft", churn_with_raft(contestant, tools, pins.min(RAFT_PINS_MAX))?);
+    if pins <= CHANGED_PINS_MAX {
+        note("raft", churn_with_raft(contestant, tools, pins.min(RAFT_PINS_MAX))?);
+    }
     Ok(figures)
+}
+
+/// Imports pins while they are generated: 100 million would take 36 GB as a file. Returns how long that took.
+fn import_generated(peer: &Peer, tools: &Tools, pins: u64) -> Result<Duration> {
+    let begun = Instant::now();
+    let mut export = Command::new(&tools.load).args(["export", &pins.to_string()]).stdout(Stdio::piped()).spawn()?;
+    let generated = export.stdout.take().context("its output is piped")?;
+    let imported = peer.command().args(["state", "import", "--force"]).stdin(generated).status()?;
+    ensure!(export.wait()?.success() && imported.success(), "cannot import {pins} pins");
+    Ok(begun.elapsed())
 }
 
 /// Returns the disk space of a raft peer after each replacement of all its pins.
