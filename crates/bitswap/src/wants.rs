@@ -306,7 +306,7 @@ mod tests {
         Cid::new_v1(0x55, Code::Sha2_256.digest(text.as_bytes()))
     }
 
-    fn told(asks: &mut Vec<Ask<u8>>) -> Vec<(u8, char)> {
+    fn asked(asks: &mut Vec<Ask<u8>>) -> Vec<(u8, char)> {
         let letter = |entry: Entry| match (entry.cancel, entry.want) {
             (true, _) => 'c',
             (false, Want::Block) => 'b',
@@ -327,18 +327,18 @@ mod tests {
         let (first, second) = (cid("first"), cid("second"));
 
         wants.want(first, NOW, &mut asks);
-        assert_eq!(told(&mut asks), [(1, 'h'), (2, 'h'), (3, 'h')]);
+        assert_eq!(asked(&mut asks), [(1, 'h'), (2, 'h'), (3, 'h')]);
         wants.dont_have(1, &first, NOW, &mut asks);
         wants.have(3, &first, NOW, &mut asks);
         wants.have(2, &first, NOW, &mut asks);
-        assert_eq!(told(&mut asks), [(3, 'b')]);
+        assert_eq!(asked(&mut asks), [(3, 'b')]);
         assert!(wants.block(3, &first, NOW, &mut asks));
-        assert_eq!(told(&mut asks), [(1, 'c'), (2, 'c')]);
+        assert_eq!(asked(&mut asks), [(1, 'c'), (2, 'c')]);
         assert!(!wants.block(3, &first, NOW, &mut asks) && wants.is_empty());
 
         // The peer that sent a block is asked for the next one at once, and no other peer is.
         wants.want(second, NOW, &mut asks);
-        assert_eq!(told(&mut asks), [(3, 'b')]);
+        assert_eq!(asked(&mut asks), [(3, 'b')]);
     }
 
     #[test]
@@ -353,29 +353,29 @@ mod tests {
         // If the peer does not have the block, others are asked at once. If it is silent, they are asked after a while.
         let (refused, awaited) = (cid("refused"), cid("awaited"));
         wants.want(refused, NOW, &mut asks);
-        assert_eq!(told(&mut asks), [(2, 'b'), (1, 'h')]);
+        assert_eq!(asked(&mut asks), [(2, 'b'), (1, 'h')]);
         wants.dont_have(2, &refused, NOW, &mut asks);
-        assert_eq!(told(&mut asks), [(3, 'h'), (4, 'h')]);
+        assert_eq!(asked(&mut asks), [(3, 'h'), (4, 'h')]);
         wants.have(4, &refused, NOW, &mut asks);
-        assert_eq!(told(&mut asks), [(4, 'b')]);
+        assert_eq!(asked(&mut asks), [(4, 'b')]);
         wants.cancel(&refused, &mut asks);
         asks.clear();
 
         wants.want(awaited, NOW, &mut asks);
-        assert_eq!(told(&mut asks), [(2, 'b'), (1, 'h')]);
+        assert_eq!(asked(&mut asks), [(2, 'b'), (1, 'h')]);
         wants.tick(PATIENCE, &mut asks);
-        assert_eq!(told(&mut asks), [(3, 'h'), (4, 'h')]);
+        assert_eq!(asked(&mut asks), [(3, 'h'), (4, 'h')]);
         wants.have(3, &awaited, PATIENCE, &mut asks);
-        assert_eq!(told(&mut asks), [(3, 'b')]);
+        assert_eq!(asked(&mut asks), [(3, 'b')]);
         assert!(wants.block(2, &awaited, NOW, &mut asks));
 
         // A peer that sent blocks before disconnects.
         asks.clear();
         let gone = cid("gone");
         wants.want(gone, PATIENCE, &mut asks);
-        assert_eq!(told(&mut asks), [(2, 'b'), (1, 'h')]);
+        assert_eq!(asked(&mut asks), [(2, 'b'), (1, 'h')]);
         wants.connected([3, 4].into(), PATIENCE, &mut asks);
-        assert_eq!(told(&mut asks), [(3, 'h'), (4, 'h')]);
+        assert_eq!(asked(&mut asks), [(3, 'h'), (4, 'h')]);
     }
 
     #[test]
@@ -387,16 +387,16 @@ mod tests {
             wants.have(peer, &wanted, NOW, &mut asks);
         }
         asks.retain(|ask| ask.entry.want == Want::Block);
-        assert_eq!(told(&mut asks), [(1, 'b')]);
+        assert_eq!(asked(&mut asks), [(1, 'b')]);
 
         wants.dont_have(1, &wanted, NOW, &mut asks);
-        assert_eq!(told(&mut asks), [(2, 'b')]);
+        assert_eq!(asked(&mut asks), [(2, 'b')]);
         wants.tick(PATIENCE, &mut asks);
-        assert_eq!(told(&mut asks), [(3, 'b')]);
+        assert_eq!(asked(&mut asks), [(3, 'b')]);
         wants.connected([1, 2, 4].into(), PATIENCE, &mut asks);
-        assert_eq!(told(&mut asks), [(4, 'b')]);
+        assert_eq!(asked(&mut asks), [(4, 'b')]);
         wants.tick(AGAIN, &mut asks);
-        assert_eq!(told(&mut asks), [(1, 'h'), (2, 'h'), (4, 'h')]);
+        assert_eq!(asked(&mut asks), [(1, 'h'), (2, 'h'), (4, 'h')]);
     }
 
     /// When a connection is saturated, the peers that have the blocks must not all send the same ones at the same time.
@@ -428,14 +428,14 @@ mod tests {
         let (mut wants, mut asks) = wants_of(&[]);
         let wanted = cid("wanted");
         wants.want(wanted, NOW, &mut asks);
-        assert_eq!(told(&mut asks), []);
+        assert_eq!(asked(&mut asks), []);
 
         wants.have(9, &wanted, NOW, &mut asks);
-        assert_eq!(told(&mut asks), []);
+        assert_eq!(asked(&mut asks), []);
         wants.connected([7].into(), NOW, &mut asks);
-        assert_eq!(told(&mut asks), [(7, 'h')]);
+        assert_eq!(asked(&mut asks), [(7, 'h')]);
         wants.cancel(&wanted, &mut asks);
-        assert_eq!(told(&mut asks), [(7, 'c')]);
+        assert_eq!(asked(&mut asks), [(7, 'c')]);
     }
 
     #[test]

@@ -79,7 +79,7 @@ impl<T: DeserializeOwned> Reading<T> {
         match frame {
             Some(Ok(frame)) => match frame.into_data() {
                 Ok(data) => self.take(data),
-                Err(frame) => self.end_with(frame.trailers_ref().and_then(told)),
+                Err(frame) => self.end_with(frame.trailers_ref().and_then(trailer_error)),
             },
             Some(Err(error)) => {
                 self.end_with(Some(ClientError::Transport(format!("the response was truncated: {error}"))))
@@ -123,7 +123,7 @@ impl<T: DeserializeOwned> Reading<T> {
 }
 
 /// The error in the trailers. Empty values mean that there was no error.
-fn told(trailers: &HeaderMap) -> Option<ClientError> {
+fn trailer_error(trailers: &HeaderMap) -> Option<ClientError> {
     let values = trailers.get_all("x-stream-error").iter().map(|v| String::from_utf8_lossy(v.as_bytes()));
     let texts: Vec<_> = values.filter(|text| !text.is_empty()).collect();
     (!texts.is_empty()).then(|| ClientError::Api { code: 500, message: texts.join("; ") })

@@ -451,7 +451,7 @@ mod tests {
         assert_eq!(told, [(Grade::Mistake, "cluster"), (Grade::Notice, "another")]);
     }
 
-    fn told(text: &str) -> Vec<String> {
+    fn reported(text: &str) -> Vec<String> {
         let (_temp, folder) = folder_with(text);
         findings(&folder, &Environment::default()).expect("a file").iter().map(ToString::to_string).collect()
     }
@@ -462,7 +462,7 @@ mod tests {
         let text = Configuration::new().to_text();
         let text = text.replace("\"api\"", "\"apis\"").replace("\"stateless\"", "\"statless\"");
 
-        let told = told(&text);
+        let told = reported(&text);
 
         assert_eq!(told.len(), 2, "{told:?}");
         assert!(told[0].ends_with("notice: apis: unknown section, which is ignored: did you mean \"api\"?"));
@@ -472,7 +472,7 @@ mod tests {
     #[test]
     fn a_datastore_of_the_reference_is_not_reported_as_unknown() {
         let text = Configuration::new().to_text().replace("\"datastore\": {", "\"datastore\": {\"badger\": {}, ");
-        let told = told(&text);
+        let told = reported(&text);
         assert!(
             told.len() == 1 && told[0].contains("notice: datastore.badger: the pinset is stored in fjall"),
             "{told:?}"
@@ -484,7 +484,7 @@ mod tests {
     fn allocating_by_an_unpublished_metric_is_reported() {
         let text = Configuration::new().to_text();
         let by_repository = text.replace("\"metric_type\": \"freespace\"", "\"metric_type\": \"reposize\"");
-        let told = told(&by_repository);
+        let told = reported(&by_repository);
         assert_eq!(told.len(), 1, "{told:?}");
         assert!(
             told[0]
@@ -501,7 +501,7 @@ mod tests {
                 "ascendalloc" => AllocatorChoice::Ascend(AscendConfig { allocate_by: metric.into() }),
                 _ => AllocatorChoice::Descend(DescendConfig { allocate_by: metric.into() }),
             };
-            let told = told(&configuration.to_text());
+            let told = reported(&configuration.to_text());
             let [notice] = &told[..] else { panic!("{told:?}") };
             let expected = format!("notice: allocator.{allocator}.allocate_by: \"{metric}\" is not a number");
             assert!(notice.contains(&expected), "{notice}");
@@ -512,7 +512,7 @@ mod tests {
     fn a_follower_with_raft_is_reported() {
         let mut configuration = Configuration { raft: Some(RaftConfig::default()), ..Configuration::new() };
         configuration.cluster.follower_mode = true;
-        let told = told(&configuration.to_text());
+        let told = reported(&configuration.to_text());
         assert!(told.len() == 1 && told[0].contains("notice: cluster.follower_mode: "), "{told:?}");
     }
 
@@ -532,7 +532,7 @@ mod tests {
         assert_eq!(secret.from, format!("source {url}"));
 
         // The server no longer answers.
-        let told = told(&Document::pointing_to(&url).to_text());
+        let told = reported(&Document::pointing_to(&url).to_text());
         assert!(told[0].starts_with("line 2: error: source: could not fetch configuration from source"), "{told:?}");
         assert!(values(&folder, &Environment::default(), false).is_err());
     }

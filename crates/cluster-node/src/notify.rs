@@ -53,7 +53,7 @@ fn abstract_address(_name: &[u8]) -> io::Result<SocketAddr> {
 mod tests {
     use super::*;
 
-    fn told(name: &OsStr, listener: &UnixDatagram) -> String {
+    fn received(name: &OsStr, listener: &UnixDatagram) -> String {
         Manager(Some(name.to_owned())).tell("READY=1");
         let mut bytes = [0; 64];
         listener.set_nonblocking(true).expect("set");
@@ -68,9 +68,9 @@ mod tests {
         let abstract_name = format!("cluster-notify-{}", std::process::id());
         let address = abstract_address(abstract_name.as_bytes()).expect("a name");
 
-        assert_eq!(told(path.as_os_str(), &UnixDatagram::bind(&path).expect("bound")), "READY=1");
+        assert_eq!(received(path.as_os_str(), &UnixDatagram::bind(&path).expect("bound")), "READY=1");
         let listener = UnixDatagram::bind_addr(&address).expect("bound");
-        assert_eq!(told(OsStr::new(&format!("@{abstract_name}")), &listener), "READY=1");
+        assert_eq!(received(OsStr::new(&format!("@{abstract_name}")), &listener), "READY=1");
     }
 
     #[test]

@@ -183,7 +183,7 @@ impl Directory {
         self.attributes = attributes;
     }
 
-    /// Finishes the entry with this name in this directory, and returns it. If it is a directory, `told` is called for
+    /// Finishes the entry with this name in this directory, and returns it. If it is a directory, `on_directory` is called for
     /// it and for each directory below it, children before their parents.
     ///
     /// # Errors
@@ -193,7 +193,7 @@ impl Directory {
         name: &str,
         form: impl Into<Form>,
         out: &mut dyn FnMut(Block),
-        told: &mut dyn FnMut(&str, Entry),
+        on_directory: &mut dyn FnMut(&str, Entry),
     ) -> Result<Option<Entry>, TreeError> {
         let leaf = self.entries.iter().filter(|(_, packed)| packed.name == name).last();
         let leaf = match leaf {
@@ -203,11 +203,11 @@ impl Directory {
         match (leaf, self.directories.remove(name)) {
             (Some(_), Some(_)) => Err(TreeError::NotADirectory(name.to_owned())),
             (leaf, None) => Ok(leaf),
-            (None, Some(directory)) => directory.finish(name, form, out, told).map(Some),
+            (None, Some(directory)) => directory.finish(name, form, out, on_directory).map(Some),
         }
     }
 
-    /// Finishes this directory, which has this path, and returns it. `told` is called for it and for each directory
+    /// Finishes this directory, which has this path, and returns it. `on_directory` is called for it and for each directory
     /// below it, children before their parents.
     ///
     /// # Errors
@@ -217,9 +217,9 @@ impl Directory {
         path: &str,
         form: impl Into<Form>,
         out: &mut dyn FnMut(Block),
-        told: &mut dyn FnMut(&str, Entry),
+        on_directory: &mut dyn FnMut(&str, Entry),
     ) -> Result<Entry, TreeError> {
-        self.finish_as(path, &form.into(), out, told)
+        self.finish_as(path, &form.into(), out, on_directory)
     }
 
     fn finish_as(
@@ -227,14 +227,14 @@ impl Directory {
         path: &str,
         form: &Form,
         out: &mut dyn FnMut(Block),
-        told: &mut dyn FnMut(&str, Entry),
+        on_directory: &mut dyn FnMut(&str, Entry),
     ) -> Result<Entry, TreeError> {
         let mut names = BTreeSet::new();
         for (name, directory) in std::mem::take(&mut self.directories) {
             if form.skip_empty && directory.is_empty() {
                 continue;
             }
-            let entry = directory.finish_as(&below(path, &name), form, out, told)?;
+            let entry = directory.finish_as(&below(path, &name), form, out, on_directory)?;
             self.entries.push(&name, entry);
             names.insert(name);
         }
@@ -248,7 +248,7 @@ impl Directory {
                 self.write_outside(path, &names, form, out)?
             }
         };
-        told(path, entry);
+        on_directory(path, entry);
         Ok(entry)
     }
 
@@ -435,8 +435,8 @@ mod tests {
         tree.put("a", entry("a")).expect("put");
         tree.put("b", entry("b")).expect("put");
         tree.move_out(&mut outside).expect("moved");
-        let told = tree.finish_entry("b", Naming::default(), &mut |_| {}, &mut |_, _| {});
-        assert_eq!(told, Ok(Some(entry("b"))));
+        let on_directory = tree.finish_entry("b", Naming::default(), &mut |_| {}, &mut |_, _| {});
+        assert_eq!(on_directory, Ok(Some(entry("b"))));
         tree.put("a/b", entry("a/b")).expect("put");
         assert_eq!(finished(tree), Err(TreeError::NotADirectory("a".into())));
     }

@@ -188,7 +188,7 @@ impl Rpc {
         let work = self.timed(method, CallSide::Answered, call.run(components, row, values));
         let done = trace::within(traced.clone(), work).await;
         if let (Some(tracer), Some(traced)) = (tracer, traced) {
-            tracer.answered(&traced, told(method, &peer, &done, call.failed.as_ref()));
+            tracer.answered(&traced, span_of(method, &peer, &done, call.failed.as_ref()));
         }
         done
     }
@@ -350,7 +350,7 @@ pub(super) async fn question(
 }
 
 /// The span of an answered call.
-fn told(method: &str, peer: &PeerId, done: &Result<(), Gone>, failed: Option<&RpcError>) -> Answered {
+fn span_of(method: &str, peer: &PeerId, done: &Result<(), Gone>, failed: Option<&RpcError>) -> Answered {
     let mut attributes = span_attributes(method, peer);
     if let Some(failed) = failed {
         attributes.push(("error.type", Value::Text(failed.kind.word().to_owned())));

@@ -57,7 +57,7 @@ pub struct Peers {
     pub removed: BTreeSet<PeerId>,
 }
 
-/// What a peer tells the others.
+/// What a peer reports to the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Report {
     valid: Duration,

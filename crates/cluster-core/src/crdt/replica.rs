@@ -477,7 +477,7 @@ impl<'a> Step<'a> {
         node.delta.stamp = self.replica.history.stamp(purpose);
         let block = node.encode();
         let cid = delta::cid_of(&block);
-        let number = self.take_in(&cid, block, &node.delta)?;
+        let number = self.merge_node(&cid, block, &node.delta)?;
         self.mark_own_removals(number, &node.delta);
         // Another peer can have made the same node, and announced it.
         self.replica.wanted.remove(&cid);
@@ -492,7 +492,7 @@ impl<'a> Step<'a> {
         Ok(cid)
     }
 
-    fn take_in(&mut self, cid: &Cid, block: Vec<u8>, delta: &Delta) -> Result<NodeNumber, StoreError> {
+    fn merge_node(&mut self, cid: &Cid, block: Vec<u8>, delta: &Delta) -> Result<NodeNumber, StoreError> {
         let unstamped = self.replica.history.ignores_stamps.then(|| Delta { stamp: None, ..delta.clone() });
         let delta = unstamped.as_ref().unwrap_or(delta);
         let place @ (_, role) = self.replica.history.place(&block, delta);
@@ -602,7 +602,7 @@ impl<'a> Step<'a> {
                 return Ok(());
             }
         };
-        if has_role(self.take_in(&cid, block.to_vec(), &node.delta)?, Role::Stub) {
+        if has_role(self.merge_node(&cid, block.to_vec(), &node.delta)?, Role::Stub) {
             self.replica.history.has_hole |= cid != way.root;
             self.end_walk(&cid, way);
             return Ok(());

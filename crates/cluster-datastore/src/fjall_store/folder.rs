@@ -53,7 +53,7 @@ fn is_vacant(path: &Path) -> Result<bool, StoreError> {
 /// Creates the store under another name, and then renames it. The engine cannot open a folder if its creation was
 /// interrupted, but a peer that was killed in its first second must be able to start again.
 fn create(path: &Path, options: &FjallOptions) -> Result<(), StoreError> {
-    let fresh = beside(path);
+    let fresh = sibling(path);
     let io = |e: &std::io::Error| from_io(e, &fresh.display().to_string());
     match fs::remove_dir_all(&fresh) {
         Ok(()) => {}
@@ -88,7 +88,7 @@ fn create_private(path: &Path) -> std::io::Result<()> {
 }
 
 /// The temporary name `<path>.new`. It is in the same parent folder, so that the rename is a single step.
-fn beside(path: &Path) -> PathBuf {
+fn sibling(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     PathBuf::from(name)

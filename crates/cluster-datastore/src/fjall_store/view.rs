@@ -28,7 +28,7 @@ struct Removed(PathBuf);
 impl View {
     pub(super) fn open(store: &Path, options: &FjallOptions) -> fjall::Result<Self> {
         let path = store.join("view");
-        let _not_there = fs::remove_dir_all(&path);
+        let _missing = fs::remove_dir_all(&path);
         fs::create_dir(&path)?;
         let folder = Removed(path.clone());
         std::os::unix::fs::symlink("../keyspaces", path.join("keyspaces"))?;

@@ -368,7 +368,7 @@ async fn a_full_node_returns_an_error_and_stores_nothing() {
 
     assert!(matches!(error, ConnectorError::Full(_)), "{error:?}");
     assert!(error.to_string().contains("storage_max"), "{error}");
-    node.block_get(&root).await.expect_err("not there");
+    node.block_get(&root).await.expect_err("missing");
     assert!(node.repo_stat().await.expect("a size").repo_size <= 100_000);
 }
 

@@ -43,7 +43,7 @@ impl Journal {
         let response = trace::within(traced.clone(), answer(request)).await;
         let status = response.status();
         if let Some(traced) = traced {
-            self.tracer.answered(&traced, told(&method, route, status, link));
+            self.tracer.answered(&traced, span_of(&method, route, status, link));
         }
         self.metrics.request(route, known(&method), status.as_str(), begun.elapsed());
         entry.follow(response)
@@ -63,7 +63,7 @@ fn known(method: &Method) -> &str {
 }
 
 /// The description of a request for its span, with the names of OpenTelemetry.
-fn told(method: &Method, route: &'static str, status: StatusCode, link: Option<(TraceId, SpanId)>) -> Answered {
+fn span_of(method: &Method, route: &'static str, status: StatusCode, link: Option<(TraceId, SpanId)>) -> Answered {
     let text = |text: &str| Value::Text(text.to_owned());
     let method = known(method);
     Answered {
@@ -86,10 +86,10 @@ mod tests {
     fn span_names_contain_only_standard_methods() {
         let name = |method: &str| {
             let method = Method::from_bytes(method.as_bytes()).expect("a method");
-            told(&method, "Pin", StatusCode::OK, None).name
+            span_of(&method, "Pin", StatusCode::OK, None).name
         };
         assert_eq!((name("POST").as_str(), name("MADEUP").as_str()), ("POST Pin", "_OTHER Pin"));
-        let failed = told(&Method::GET, "Id", StatusCode::INTERNAL_SERVER_ERROR, None).error;
+        let failed = span_of(&Method::GET, "Id", StatusCode::INTERNAL_SERVER_ERROR, None).error;
         assert_eq!(failed.as_deref(), Some("500 Internal Server Error"));
     }
 }

@@ -132,10 +132,10 @@ impl IpfsHttp {
                     forms.push(sender);
                     answers.push(self.put_form(&call, receiver));
                 } else {
-                    self.unless_halted(beside(&mut answers, room(&forms))).await??;
+                    self.unless_halted(while_reading(&mut answers, room(&forms))).await??;
                 }
             }
-            next = beside(&mut answers, blocks.next()).await?.transpose().map_err(cut)?;
+            next = while_reading(&mut answers, blocks.next()).await?.transpose().map_err(cut)?;
             other = next.take_if(|block| Kind::of(&block.cid) != kind);
         }
         drop(forms); // This ends each form.
@@ -194,7 +194,7 @@ async fn room(forms: &[mpsc::Sender<Block>]) {
 }
 
 /// Waits for `awaited` while requests are in flight. If one of them fails, this returns its error.
-pub(super) async fn beside<T>(
+pub(super) async fn while_reading<T>(
     answers: &mut FuturesUnordered<impl Future<Output = Result<(), ConnectorError>>>,
     awaited: impl Future<Output = T>,
 ) -> Result<T, ConnectorError> {

@@ -5,7 +5,7 @@
 //! them.
 
 use super::IpfsHttp;
-use super::blocks::{AHEAD, BOUNDARY, Source, beside, cut, end, head};
+use super::blocks::{AHEAD, BOUNDARY, Source, cut, end, head, while_reading};
 use crate::daemon::RequestBody;
 use bytes::Bytes;
 use cluster_component::errors::ConnectorError;
@@ -67,12 +67,12 @@ impl IpfsHttp {
             answers.push(self.import_file(receiver));
             while let Some(block) = next.take_if(|_| bytes < FILE_BYTES && count < FILE_BLOCKS) {
                 (bytes, count) = (bytes + block.data.len(), count + 1);
-                if self.unless_halted(beside(&mut answers, file.send(block))).await??.is_err() {
+                if self.unless_halted(while_reading(&mut answers, file.send(block))).await??.is_err() {
                     // The response has the reason, if there is one.
                     self.last_answers(answers).await?;
                     return Err(incomplete());
                 }
-                next = beside(&mut answers, blocks.next()).await?.transpose().map_err(cut)?;
+                next = while_reading(&mut answers, blocks.next()).await?.transpose().map_err(cut)?;
             }
         }
         self.last_answers(answers).await

@@ -227,11 +227,11 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
-        self.pin_item(pin, progress).await
+        self.pin_cid(pin, progress).await
     }
 
     async fn unpin(&self, cid: &Cid) -> Result<(), ConnectorError> {
-        self.unpin_item(cid).await
+        self.unpin_cid(cid).await
     }
 
     async fn pin_ls_cid(&self, pin: &Pin) -> Result<IpfsPinStatus, ConnectorError> {

@@ -97,7 +97,7 @@ impl IpfsHttp {
     ///
     /// A direct pin is safe if the CID must be pinned recursively: Kubo replaces it at the end of the walk. So it must not
     /// be removed before.
-    pub(super) async fn pin_item(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
+    pub(super) async fn pin_cid(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
         let held = match pin.max_depth {
             // If the CID is pinned recursively, Kubo refuses, which is handled below. So one question is enough.
             0 => self.held_as(pin.cid, "direct").await?,
@@ -241,7 +241,7 @@ impl IpfsHttp {
         in_time(&*self.clock, stall, work).map(|done| done.unwrap_or_else(|| Err(error())))
     }
 
-    pub(super) async fn unpin_item(&self, cid: &Cid) -> Result<(), ConnectorError> {
+    pub(super) async fn unpin_cid(&self, cid: &Cid) -> Result<(), ConnectorError> {
         if self.config.unpin_disable {
             let text = "ipfs unpinning is disallowed by configuration on this peer";
             return Err(ConnectorError::Forbidden(text.into()));

@@ -15,7 +15,7 @@ const ITEM: &str = "bafkreifjjcie6lypi6ny7amxnfftagclbuxndqonfipmb64f2km2devei4"
 const ORIGINS: [&str; 3] = ["/ip4/10.1.2.3/tcp/4001", "/dns4/daemon.lan/tcp/4001", "/ip4/1.2.3.4/tcp/4001"];
 
 /// Pins a CID, and waits until the daemon was asked to connect to exactly these origins.
-async fn tells_of(config: IpfsHttpConfig, expected: &[&str]) {
+async fn assert_origins(config: IpfsHttpConfig, expected: &[&str]) {
     let kubo = FakeKubo::start();
     kubo.world().hang_pins = true;
     let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..config };
@@ -38,7 +38,7 @@ async fn tells_of(config: IpfsHttpConfig, expected: &[&str]) {
 
 #[tokio::test]
 async fn the_daemon_connects_to_all_origins_by_default() {
-    tells_of(IpfsHttpConfig::default(), &ORIGINS).await;
+    assert_origins(IpfsHttpConfig::default(), &ORIGINS).await;
 }
 
 /// Otherwise anybody who can pin could make the daemon connect to any address in its own network.
@@ -48,8 +48,8 @@ async fn the_daemon_does_not_connect_to_origins_in_disallowed_networks() {
         origin_networks: networks.iter().map(|network| (*network).to_owned()).collect(),
         ..IpfsHttpConfig::default()
     };
-    tells_of(allow(&[]), &ORIGINS[2..]).await;
-    tells_of(allow(&["10.0.0.0/8"]), &[ORIGINS[0], ORIGINS[2]]).await;
+    assert_origins(allow(&[]), &ORIGINS[2..]).await;
+    assert_origins(allow(&["10.0.0.0/8"]), &[ORIGINS[0], ORIGINS[2]]).await;
 
     let mistake = allow(&["lan"]).validate().expect_err("an invalid network").to_string();
     assert!(mistake.contains("ipfshttp.origin_networks"), "{mistake}");

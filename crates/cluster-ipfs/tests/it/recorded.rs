@@ -171,7 +171,7 @@ impl Exchange {
     }
 
     /// The content of the answer: its rows, or the error.
-    fn told(&self) -> Result<Vec<Value>, String> {
+    fn reported(&self) -> Result<Vec<Value>, String> {
         let text = self.response.content();
         let rows = || serde_json::Deserializer::from_slice(&text).into_iter::<Value>().map(|row| row.expect("JSON"));
         let error = match self.is_refused() {
@@ -309,7 +309,8 @@ async fn ask(exchange: &Exchange, address: SocketAddr) -> Result<Option<Vec<Valu
         }
         ("pin/rm", [item]) => connector.unpin(&cid(item)).await.map(|()| None),
         ("block/put", _) => {
-            let keys = exchange.told().expect("names").into_iter().map(|row| cid(row["Key"].as_str().expect("a name")));
+            let keys =
+                exchange.reported().expect("names").into_iter().map(|row| cid(row["Key"].as_str().expect("a name")));
             let content = asked.parts().into_iter().map(|content| Bytes::from(content.to_owned()));
             let blocks: Vec<_> = keys.zip(content).map(|(key, content)| Ok(Block::claimed(key, content))).collect();
             connector.block_put(stream::iter(blocks).boxed()).await.map(|()| None)
@@ -356,7 +357,7 @@ async fn ask(exchange: &Exchange, address: SocketAddr) -> Result<Option<Vec<Valu
 async fn play(exchange: &Exchange, recording: &Recording) -> Result<(), String> {
     let (address, requests) = serve(exchange, recording).await;
     let made = ask(exchange, address).await;
-    let told = exchange.told();
+    let told = exchange.reported();
     let is_understood = match (&made, &told) {
         (Ok(None), Ok(_)) => exchange.call() != "version",
         (Ok(Some(made)), Ok(told)) => is_within(&json!(made), &json!(told)),

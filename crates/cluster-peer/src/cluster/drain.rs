@@ -66,7 +66,7 @@ pub(super) struct Drain {
 pub(super) struct OwnDrain {
     /// `None`: the peer is not draining.
     pub(super) drain: watch::Sender<Option<Drain>>,
-    /// Whether the peer is stopping, and moves its content to others first. It may come back.
+    /// Whether the peer is stopping, and moves its content to others first. It can join again later.
     is_leaving: AtomicBool,
     /// Whether it was removed, after others had taken its content.
     pub(super) has_left: AtomicBool,

@@ -34,7 +34,7 @@ const COMPARED_MAX: usize = 5;
 const COMPARED_EVERY: Duration = Duration::from_millis(500);
 
 /// The maximum number of failed and queued pins that are examined.
-const ITEMS_MAX: usize = 100_000;
+const PINS_MAX: usize = 100_000;
 
 /// The maximum number of pins below their minimum that are examined for the oldest one and their size.
 const EXAMINED_MAX: usize = 1_000;
@@ -90,13 +90,12 @@ impl MainCluster {
         self.examine_oldest(&mut health.below_minimum, &present).await?;
         // A peer whose tracker has not seen all pins yet reads its whole pinset for this list. The report does not wait for that.
         let (all, mut with_queued) = (NOT_HELD | FAILED, health.clone());
-        let mut failed =
-            Arc::clone(&self).examine_items(&mut with_queued, &present, all, Some(QUEUED_WAIT_MAX)).await?;
+        let mut failed = Arc::clone(&self).examine_pins(&mut with_queued, &present, all, Some(QUEUED_WAIT_MAX)).await?;
         if failed.is_some() {
             health = with_queued;
         } else {
             failed =
-                Arc::clone(&self).examine_items(&mut health, &present, FAILED | TrackerStatus::PINNING, None).await?;
+                Arc::clone(&self).examine_pins(&mut health, &present, FAILED | TrackerStatus::PINNING, None).await?;
         }
         for peer in &self.draining() & &present {
             health.drains.extend(self.drain_member(peer, None).await.ok());
@@ -207,7 +206,7 @@ impl MainCluster {
 
     /// Counts the errors and the missing copies among the pins with these statuses. Returns how many of them have an error,
     /// or `None` if their list pauses for longer than `pause_max`.
-    async fn examine_items(
+    async fn examine_pins(
         self: Arc<Self>,
         health: &mut ClusterHealth,
         present: &BTreeSet<PeerId>,
@@ -216,7 +215,7 @@ impl MainCluster {
     ) -> Result<Option<u64>, ClusterError> {
         let (now, mut examined, mut failed) = (self.parts.clock.now().wall, 0, 0);
         let (mut pages, mut answering) = (Arc::clone(&self).list_status(statuses), present.clone());
-        while examined < ITEMS_MAX {
+        while examined < PINS_MAX {
             let Some(page) = in_time(&*self.parts.clock, pause_max, pages.next()).await else { return Ok(None) };
             let Some(page) = page else { break };
             let mut incomplete = Vec::new();

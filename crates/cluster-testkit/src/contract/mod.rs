@@ -39,6 +39,6 @@ pub fn pin(number: u64, name: &str) -> Pin {
 }
 
 /// The parts of a pin that tests compare.
-fn told(pin: &Pin) -> (Cid, String) {
+fn summary(pin: &Pin) -> (Cid, String) {
     (pin.cid, pin.options.name.clone())
 }

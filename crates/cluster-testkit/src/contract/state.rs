@@ -1,6 +1,6 @@
 //! What every [`State`] must do.
 
-use super::{cid, pin, told};
+use super::{cid, pin, summary};
 use bytes::Bytes;
 use cluster_component::component::{PinsetChange, State, StateRead};
 use cluster_component::errors::StateError;
@@ -95,7 +95,7 @@ fn freezing_sees_one_moment(state: &dyn State) {
 
     let mut seen = Vec::new();
     let frozen = state.freeze(&mut |cid, stored| {
-        seen.push(told(&Pin::from_proto(stored, Some(*cid)).expect("a pin")));
+        seen.push(summary(&Pin::from_proto(stored, Some(*cid)).expect("a pin")));
         Ok(())
     });
     assert_eq!(frozen, Ok(Some(mark("before"))));
@@ -180,7 +180,7 @@ fn agrees_with_a_map(state: &dyn State) {
             }
         }
         state.apply(&changes, Bytes::from(round.to_string())).expect("applied");
-        let found: Vec<_> = state.page(None, 100).expect("a page").iter().map(told).collect();
+        let found: Vec<_> = state.page(None, 100).expect("a page").iter().map(summary).collect();
         assert_eq!(found, model.values().cloned().collect::<Vec<_>>(), "round {round}");
         assert_eq!(state.len(), Ok(model.len() as u64), "round {round}");
         let digest = state.digest().expect("a digest");

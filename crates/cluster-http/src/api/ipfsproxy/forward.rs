@@ -165,7 +165,7 @@ where
     let pieces = BodyStream::new(body).filter_map(|frame| {
         let piece = match frame.map(Frame::into_data) {
             Ok(Ok(bytes)) => Some(Ok(bytes)),
-            Ok(Err(frame)) => frame.trailers_ref().and_then(told_error).map(Err),
+            Ok(Err(frame)) => frame.trailers_ref().and_then(trailer_error).map(Err),
             Err(error) => Some(Err(root_cause(&error))),
         };
         std::future::ready(piece)
@@ -173,7 +173,7 @@ where
     pieces.boxed()
 }
 
-fn told_error(trailers: &HeaderMap) -> Option<String> {
+fn trailer_error(trailers: &HeaderMap) -> Option<String> {
     let error = trailers.get(STREAM_ERROR).filter(|error| !error.is_empty())?;
     Some(String::from_utf8_lossy(error.as_bytes()).into_owned())
 }

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 /// The maximum number of queued, active and failed pins that are counted for one page. If there are more, this number
 /// is shown.
-const ITEMS_MAX: usize = 100_000;
+const PINS_MAX: usize = 100_000;
 
 /// The maximum number of connections.
 const CONNECTIONS_MAX: usize = 64;
@@ -190,8 +190,8 @@ impl Sources {
         let mut items = Vec::new();
         while let Some(more) = pages.next().await {
             items.extend(more?);
-            if items.len() >= ITEMS_MAX {
-                items.truncate(ITEMS_MAX);
+            if items.len() >= PINS_MAX {
+                items.truncate(PINS_MAX);
                 break;
             }
         }

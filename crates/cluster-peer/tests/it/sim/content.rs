@@ -191,7 +191,9 @@ impl World {
             match node.has(&item.blocks) {
                 Some(true) => item.nodes.insert(number),
                 _ if is_pinned => {
-                    return Err(self.told(&format!("{number} has pinned content {at}, and lacks a block of it")));
+                    return Err(
+                        self.with_history(&format!("{number} has pinned content {at}, and lacks a block of it"))
+                    );
                 }
                 _ => item.nodes.remove(&number),
             };
@@ -324,7 +326,7 @@ impl World {
             } else if let Some(reason) = failure {
                 self.note(format!("{number} ends: {reason}"));
                 if !reason.starts_with(raft::NO_LEADER) {
-                    return Err(self.told(&format!("{number} has ended")));
+                    return Err(self.with_history(&format!("{number} has ended")));
                 }
                 self.cluster.change(number, Peer::stop);
                 self.cluster.change(number, Peer::start);
@@ -340,14 +342,14 @@ impl World {
             let copies = self.copies(&self.items[at]);
             let item = &mut self.items[at];
             if item.is_complete && copies < item.needed {
-                return Err(self.told(&format!("content {at} has {copies} copies")));
+                return Err(self.with_history(&format!("content {at} has {copies} copies")));
             }
             item.is_complete |= copies >= item.needed;
         }
         Ok(())
     }
 
-    fn told(&self, what: &str) -> String {
+    fn with_history(&self, what: &str) -> String {
         format!("seed {}, after {:?}: {what}\n  {}", self.seed, self.cluster.scheduler.now(), self.history.join("\n  "))
     }
 
@@ -397,7 +399,7 @@ impl World {
             let unfinished = self.unfinished();
             match unfinished {
                 None => return Ok(()),
-                Some(what) if self.cluster.scheduler.now() >= until => return Err(self.told(&what)),
+                Some(what) if self.cluster.scheduler.now() >= until => return Err(self.with_history(&what)),
                 Some(_) => {}
             }
         }

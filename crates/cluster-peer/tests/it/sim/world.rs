@@ -106,7 +106,7 @@ impl World {
         for number in 0..self.peers.len() {
             let Some(reason) = self.peers[number].failure() else { continue };
             if !reason.starts_with(raft::NO_LEADER) {
-                return Err(self.told(&format!("peer {number} ended: {reason}")));
+                return Err(self.with_history(&format!("peer {number} ended: {reason}")));
             }
             self.stop(number);
             self.start(number);
@@ -132,12 +132,12 @@ impl World {
             self.befall();
             let span = Duration::from_millis(50 + self.chance.below(6_000));
             self.run_for(span)?;
-            self.view().check_safety().map_err(|what| self.told(&what))?;
+            self.view().check_safety().map_err(|what| self.with_history(&what))?;
         }
         self.heal()
     }
 
-    fn told(&self, what: &str) -> String {
+    fn with_history(&self, what: &str) -> String {
         format!("seed {}, after {:?}: {what}\n{}", self.seed, self.scheduler.now(), self.mark().lines().join("\n"))
     }
 
@@ -162,10 +162,10 @@ impl World {
         loop {
             self.run_for(HEALING_STEP)?;
             let view = self.view();
-            view.check_safety().map_err(|what| self.told(&what))?;
+            view.check_safety().map_err(|what| self.with_history(&what))?;
             match view.check_healed().and_then(|()| self.peers.iter().try_for_each(Peer::check_derived)) {
                 Ok(()) => return Ok(()),
-                Err(what) if self.scheduler.now() >= until => return Err(self.told(&what)),
+                Err(what) if self.scheduler.now() >= until => return Err(self.with_history(&what)),
                 Err(_) => {}
             }
         }
