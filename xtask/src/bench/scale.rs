@@ -26,10 +26,7 @@ const RAFT_ROUNDS: u64 = 5;
 
 pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figure>> {
     let mut figures = Vec::new();
-    let mut note = |work: &str, text: String| {
-        eprintln!("{work}: {text}"); // The table can be an hour away.
-        figures.push(Figure::noted(work, text));
-    };
+    let mut note = |work: &str, text: String| figures.push(Figure::noted(work, text));
     let held = if pins > CHANGED_PINS_MAX { pins } else { 0 };
     let (kubo, newcomers_kubo) = (Process::fake_kubo_with(tools, held)?, Process::fake_kubo_with(tools, held)?);
     let mut peers =
