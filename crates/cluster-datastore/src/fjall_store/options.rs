@@ -1,8 +1,8 @@
 //! Limits for the memory, the disk space and the threads of a store, and the settings of each table.
 
 use cluster_types::store::Table;
-use fjall::config::{PartitioningPolicy, RestartIntervalPolicy};
-use fjall::{KeyspaceCreateOptions, KvSeparationOptions};
+use fjall::config::{CompressionPolicy, PartitioningPolicy, RestartIntervalPolicy};
+use fjall::{CompressionType, KeyspaceCreateOptions, KvSeparationOptions};
 
 const MIB: u64 = 1024 * 1024;
 
@@ -56,9 +56,12 @@ impl FjallOptions {
         match shape(table) {
             // The keys are of CIDs, which have hardly a byte in common. Stored whole, they need not be put together again
             // by each scan.
-            Shape::Large => {
-                base.max_memtable_size(large).data_block_restart_interval_policy(RestartIntervalPolicy::all(1))
-            }
+            // By default, the engine compresses from the third level on, when it rewrites a file. But it never rewrites rows that
+            // come in order, as after an import: it only moves their files down.
+            Shape::Large => base
+                .max_memtable_size(large)
+                .data_block_restart_interval_policy(RestartIntervalPolicy::all(1))
+                .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4)),
             Shape::Small => base.max_memtable_size((large / 4).max(MIB)),
             // Blocks have up to 1 MiB and are written only once. Their bytes are stored separately, so that compaction
             // moves only the references to them.
