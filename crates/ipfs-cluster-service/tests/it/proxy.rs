@@ -233,7 +233,13 @@ fn proc_kubo_commands_store_data_and_download_directories_with_the_embedded_node
         std::io::Read::read_to_end(&mut flate2::read::GzDecoder::new(&*answer.bytes), &mut bytes).expect("a gzip file");
         bytes
     };
-    assert_eq!(unzipped(&format!("get?arg={ROOT}&compress=true&archive=true")), packed.as_bytes());
+    // Entries have the time of the request. It stands at this place of their headers, with the checksum after it.
+    let timeless = |mut tar: Vec<u8>| {
+        tar.chunks_mut(512).filter(|block| block[257..].starts_with(b"ustar")).for_each(|head| head[136..156].fill(0));
+        tar
+    };
+    let compressed = unzipped(&format!("get?arg={ROOT}&compress=true&archive=true"));
+    assert!(timeless(compressed) == timeless(packed.into_bytes()), "the archives differ");
     assert_eq!(unzipped(&format!("get?arg={ROOT}/sub/zeros&compress=true&compression-level=9")), vec![0; 300_000]);
     let refused = post(port, &format!("get?arg={ROOT}&compress=true")).body;
     assert!(refused.contains("file is not regular"), "{refused}");
