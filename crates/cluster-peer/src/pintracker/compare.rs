@@ -9,11 +9,16 @@ use cluster_component::errors::{ConnectorError, StateError, TrackerError};
 use cluster_component::tasks::blocking;
 use cluster_core::tracker::machine::{Aim, Event, is_news, stands_as};
 use cluster_core::tracker::row::Row;
-use cluster_types::{Cid, IpfsPinStatus, Pin, PinInfo, Timestamp, TrackerStatus};
+use cluster_types::{Cid, IpfsPin, IpfsPinStatus, Pin, PinInfo, Timestamp, TrackerStatus};
 use futures::StreamExt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Only one list of the daemon with more pins than this is in memory at a time. At 100 million pins it takes 800 MB, and comparing
+/// it takes longer than the interval of `recover_all`.
+const LARGE_LIST: usize = 1_000_000;
 
 impl TrackerShell {
     /// Finds pins that have no row or a wrong one, and rows that have no pin, and corrects them. Returns whether it could
@@ -77,13 +82,8 @@ impl TrackerShell {
 
     async fn held_by_daemon(&self) -> Result<Held, ConnectorError> {
         let kinds = [IpfsPinStatus::Recursive, IpfsPinStatus::Direct];
-        let mut held = Held { since: self.now(), items: Vec::new() };
-        let mut pages = Arc::clone(&self.parts.connector).pin_ls(&kinds);
-        while let Some(page) = pages.next().await {
-            held.items.extend(page?.iter().map(|pin| fingerprint(&pin.cid, pin.status == IpfsPinStatus::Direct)));
-        }
-        blocking(|| held.items.sort_unstable());
-        Ok(held)
+        let since = self.now();
+        Held::read(Arc::clone(&self.parts.connector).pin_ls(&kinds), since, (LARGE_LIST, &self.large_list)).await
     }
 
     /// Finds CIDs that the daemon has lost, and CIDs that it has although their rows say otherwise. Returns whether the
@@ -162,9 +162,28 @@ struct Held {
     since: Timestamp,
     /// Sorted. A tree would take half as much again.
     items: Vec<u64>,
+    /// Makes other large lists wait.
+    turn: Option<OwnedSemaphorePermit>,
 }
 
 impl Held {
+    /// Reads a list. Beyond `most` pins, it waits for its turn.
+    async fn read(
+        mut pages: PageStream<IpfsPin, ConnectorError>,
+        since: Timestamp,
+        (most, turns): (usize, &Arc<Semaphore>),
+    ) -> Result<Self, ConnectorError> {
+        let mut held = Self { since, items: Vec::new(), turn: None };
+        while let Some(page) = pages.next().await {
+            held.items.extend(page?.iter().map(|pin| fingerprint(&pin.cid, pin.status == IpfsPinStatus::Direct)));
+            if held.items.len() > most && held.turn.is_none() {
+                held.turn = Arc::clone(turns).acquire_owned().await.ok();
+            }
+        }
+        blocking(|| held.items.sort_unstable());
+        Ok(held)
+    }
+
     /// Whether the daemon has pinned all that this pin needs.
     fn has(&self, pin: &Pin) -> bool {
         let held = |status: IpfsPinStatus| {
@@ -193,12 +212,30 @@ fn fingerprint(cid: &Cid, direct: bool) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cluster_testkit::chance::numbered_cid;
     use cluster_types::PinOptions;
+    use futures::FutureExt;
+
+    #[tokio::test]
+    async fn only_a_large_list_waits_until_another_large_one_is_dropped() {
+        let turns = Arc::new(Semaphore::new(1));
+        let read = |pins: u64| {
+            let page = |number| Ok(vec![IpfsPin { cid: numbered_cid(number), status: IpfsPinStatus::Recursive }]);
+            Held::read(futures::stream::iter((0..pins).map(page)).boxed(), Timestamp::ZERO, (2, &turns))
+        };
+        let first = read(3).await.expect("listed");
+        let mut second = std::pin::pin!(read(4));
+
+        assert!(second.as_mut().now_or_never().is_none());
+        assert_eq!(read(2).await.expect("listed").items.len(), 2);
+        drop(first);
+        assert_eq!(second.await.expect("listed").items.len(), 4);
+    }
 
     #[test]
     fn inlined_content_is_not_taken_for_other_content_that_ends_the_same() {
         let inlined = |first: &str| format!("f01550015{first}{}", "20".repeat(20)).parse::<Cid>().expect("a CID");
-        let held = Held { since: Timestamp::ZERO, items: [fingerprint(&inlined("61"), false)].into() };
+        let held = Held { since: Timestamp::ZERO, items: [fingerprint(&inlined("61"), false)].into(), turn: None };
 
         assert_eq!(["61", "62"].map(|first| held.has(&Pin::new(inlined(first), PinOptions::default()))), [true, false]);
     }

@@ -36,6 +36,7 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_util::sync::CancellationToken;
 
@@ -110,6 +111,8 @@ pub(super) struct TrackerShell {
     /// Whether every pin has its row in the index. This is not certain before the first comparison, and after missed
     /// changes.
     pub(super) compared: AtomicBool,
+    /// The turn to keep a large list of the daemon's pins in memory.
+    pub(super) large_list: Arc<Semaphore>,
     /// Cancels work that is in flight or about to start.
     aborts: Mutex<BTreeMap<OpId, CancellationToken>>,
     /// Receives an event when a piece of work ends. The channel has no limit of its own, but it never holds more events
@@ -151,6 +154,7 @@ impl TrackerShell {
             progress: Arc::default(),
             answering: Answering::default(),
             compared: AtomicBool::new(false),
+            large_list: Arc::new(Semaphore::new(1)),
             aborts: Mutex::default(),
             ends,
             ended: Mutex::new(Some(ended)),
