@@ -11,7 +11,7 @@ use libp2p_identity::Keypair;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long anything can take in these tests.
+/// The deadline of every wait in these tests.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
 /// A running host. It stops when this value is dropped.
