@@ -1,4 +1,5 @@
-//! Disks that fail, for real processes on Linux. A preloaded library (`disk.c`) replaces `write`, `fsync` and `fdatasync`.
+//! Disks that fail, for real processes on Linux. A preloaded library (`disk.c`) replaces `write`, `pread64`, `rename`, `fsync` and
+//! `fdatasync`.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -17,8 +18,12 @@ pub enum DiskFault {
     FailingSyncs,
     /// Writes fail with `ENOSPC`.
     Full,
+    /// Writes and renames fail with `ENOSPC`.
+    FullFolders,
     /// Syncs take this long.
     Slow(Duration),
+    /// Writes, syncs and reads at an offset wait until the fault ends.
+    Hanging,
 }
 
 /// The disk of the processes that get its [`variables`](Self::variables).
@@ -82,6 +87,8 @@ impl Disk {
             None => return,
             Some(DiskFault::FailingSyncs) => "e".to_owned(),
             Some(DiskFault::Full) => "f".to_owned(),
+            Some(DiskFault::FullFolders) => "F".to_owned(),
+            Some(DiskFault::Hanging) => "h".to_owned(),
             Some(DiskFault::Slow(span)) => format!("s{}", span.as_millis()),
         };
         std::os::unix::fs::symlink(target, &self.control).expect("a link");

@@ -405,9 +405,10 @@ impl Peer {
         let Some(running) = &self.running else { return };
         let (mut writes, mut syncs, mut delay) = (None, None, Duration::ZERO);
         match fault {
-            Some(DiskFault::Full) => writes = Some(StoreError::Full("no space left".into())),
+            Some(DiskFault::Full | DiskFault::FullFolders) => writes = Some(StoreError::Full("no space left".into())),
             Some(DiskFault::FailingSyncs) => syncs = Some(StoreError::Io("input/output error".into())),
             Some(DiskFault::Slow(longest)) => delay = longest,
+            Some(DiskFault::Hanging) => delay = Duration::from_secs(3_600),
             None => {}
         }
         self.disk_broken = writes.is_some() || syncs.is_some();
