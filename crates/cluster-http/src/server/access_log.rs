@@ -3,10 +3,10 @@
 use super::body::{Aborted, ResponseBody};
 use bytes::Bytes;
 use cluster_component::metrics::{Held, Metrics};
+use cluster_component::spool::Spool;
 use http::{Method, Request, Response, Version};
 use http_body::{Body, Frame, SizeHint};
-use parking_lot::Mutex;
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::Path;
 use std::pin::Pin;
@@ -20,7 +20,7 @@ use time::macros::format_description;
 #[derive(Debug, Clone)]
 pub struct AccessLog {
     name: LogName,
-    file: Option<Arc<Mutex<File>>>,
+    file: Option<Spool>,
 }
 
 /// The API whose requests are logged. Its lines in the program's log have its name, so that each API can have its own
@@ -58,8 +58,13 @@ impl AccessLog {
     /// When the file cannot be opened.
     pub fn to_file(name: LogName, path: &Path) -> Result<Self, AccessLogError> {
         let file = OpenOptions::new().create(true).append(true).open(path);
-        let file = file.map_err(|e| AccessLogError { path: path.display().to_string(), reason: e.to_string() })?;
-        Ok(Self { name, file: Some(Arc::new(Mutex::new(file))) })
+        let mut file = file.map_err(|e| AccessLogError { path: path.display().to_string(), reason: e.to_string() })?;
+        let spool = Spool::new(move |lines| {
+            if let Err(error) = file.write_all(lines) {
+                tracing::error!(%error, "cannot write to the access log");
+            }
+        });
+        Ok(Self { name, file: Some(spool) })
     }
 
     /// Appends lines to `file`, or writes them to the program's log if `file` is empty. A relative path starts from
@@ -149,13 +154,7 @@ impl Drop for Entry {
                 LogName::IpfsProxy => log_line!("ipfsproxylog", self),
                 LogName::Gateway => log_line!("gatewaylog", self),
             },
-            Some(file) => {
-                let line = common_log_line(self, OffsetDateTime::now_utc());
-                let mut file = file.lock();
-                if let Err(error) = file.write_all(line.as_bytes()) {
-                    tracing::error!(%error, "cannot write to the access log");
-                }
-            }
+            Some(file) => file.add(common_log_line(self, OffsetDateTime::now_utc()).as_bytes()),
         }
     }
 }
@@ -200,6 +199,7 @@ mod tests {
     use super::super::body::buffered;
     use super::*;
     use http_body_util::BodyExt;
+    use parking_lot::Mutex;
     use time::PrimitiveDateTime;
     use tracing::{Event, Subscriber};
     use tracing_subscriber::layer::{Context as Within, Layer, SubscriberExt};

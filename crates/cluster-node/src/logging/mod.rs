@@ -3,12 +3,11 @@
 
 mod line;
 
+use cluster_component::spool::Spool;
 use line::{Lines, Shape};
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
-use std::sync::Arc;
 use tracing_subscriber::EnvFilter;
-use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
 /// The components of the reference, and the targets (modules) here whose lines belong to them. Any other name is used
 /// as a target itself, such as `cluster_datastore`.
@@ -72,15 +71,12 @@ pub fn start(spec: &str) -> Result<(), String> {
     let filter = directives(spec)?;
     let output = Output::of(|name| std::env::var(name).ok())?;
     let file = output.file.as_deref().map(open).transpose()?;
-    let (to_stderr, to_stdout) = (output.stderr, output.stdout);
-    let writer = BoxMakeWriter::new(move || Sinks { stderr: to_stderr, stdout: to_stdout, file: file.clone() });
+    let sinks = Sinks { stderr: output.stderr, stdout: output.stdout, file };
+    let spool = Spool::new(move |lines| sinks.write(lines));
     tracing_subscriber::fmt()
-        // Otherwise, if a line cannot be written, that is reported on standard error, and if that fails too, the thread
-        // panics.
-        .log_internal_errors(false)
         .with_env_filter(EnvFilter::new(filter))
         .event_format(output.lines)
-        .with_writer(writer)
+        .with_writer(move || Spooled(spool.clone()))
         .init();
     Ok(())
 }
@@ -134,28 +130,40 @@ impl Output {
     }
 }
 
-fn open(path: &str) -> Result<Arc<File>, String> {
+fn open(path: &str) -> Result<File, String> {
     let file = File::options().create(true).append(true).open(path);
-    file.map(Arc::new).map_err(|error| format!("GOLOG_FILE: cannot write {path}: {error}"))
+    file.map_err(|error| format!("GOLOG_FILE: cannot write {path}: {error}"))
 }
 
-/// All destinations of a line. If one fails, the others still get the line.
+/// All destinations of the log.
 struct Sinks {
     stderr: bool,
     stdout: bool,
-    file: Option<Arc<File>>,
+    file: Option<File>,
 }
 
-impl Write for Sinks {
+impl Sinks {
+    /// If one destination fails, the others still get the lines. There is no place to report that.
+    fn write(&self, lines: &[u8]) {
+        let _unreported = (
+            self.stderr.then(|| io::stderr().write_all(lines)),
+            self.stdout.then(|| io::stdout().write_all(lines)),
+            self.file.as_ref().map(|mut file| file.write_all(lines)),
+        );
+    }
+}
+
+/// The subscriber writes each line with one call (`fmt_layer.rs`, `on_event`).
+struct Spooled(Spool);
+
+impl Write for Spooled {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let to_stderr = if self.stderr { io::stderr().write_all(line) } else { Ok(()) };
-        let to_stdout = if self.stdout { io::stdout().write_all(line) } else { Ok(()) };
-        let to_file = self.file.as_deref().map_or(Ok(()), |mut file| file.write_all(line));
-        to_stderr.and(to_stdout).and(to_file).map(|()| line.len())
+        self.0.add(line);
+        Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stdout().flush()
+        Ok(())
     }
 }
 
