@@ -9,9 +9,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
+
+/// If a mutex is locked for longer than this, its holder may be waiting for the disk. Shorter waits are common, and cheaper than
+/// handing the other tasks to another thread.
+const LOCKED_MAX: Duration = Duration::from_micros(200);
 
 /// Runs tasks: the runtime of the process, or a simulation.
 pub trait Spawn: Send + Sync + 'static {
@@ -39,15 +44,55 @@ pub trait Spawn: Send + Sync + 'static {
 
 /// Does work that waits for the disk. Other tasks of the runtime go on meanwhile, if it has several threads.
 pub fn blocking<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
-        _ => work(),
-    }
+    if has_threads() { tokio::task::block_in_place(work) } else { work() }
+}
+
+fn has_threads() -> bool {
+    Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
 /// Locks a mutex whose holder may be waiting for the disk. Other tasks go on meanwhile, as with [`blocking`].
 pub fn lock_blocking<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.try_lock().unwrap_or_else(|| blocking(|| mutex.lock()))
+    mutex.try_lock_for(LOCKED_MAX).unwrap_or_else(|| blocking(|| mutex.lock()))
+}
+
+/// Does short work that can wait for the disk on another thread. Getting a thread takes several times as long as a read from the
+/// page cache, so work that comes meanwhile shares it.
+#[derive(Default)]
+pub struct SharedBlocking(Arc<Mutex<Vec<Work>>>);
+
+type Work = Box<dyn FnOnce() + Send>;
+
+impl SharedBlocking {
+    /// Returns the result of the work; `None` if it panicked, or other work before it. As with [`blocking`], a runtime with a
+    /// single thread does it in place. *Cancel safety:* the work is still done.
+    pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        if !has_threads() {
+            return Some(work());
+        }
+        let (result, done) = oneshot::channel();
+        self.add(Box::new(move || drop(result.send(work()))));
+        done.await.ok()
+    }
+
+    fn add(&self, work: Work) {
+        let mut waiting = self.0.lock();
+        waiting.push(work);
+        if waiting.len() == 1 {
+            drop(waiting);
+            let shared = Arc::clone(&self.0);
+            drop(tokio::task::spawn_blocking(move || {
+                let waiting = std::mem::take(&mut *shared.lock());
+                waiting.into_iter().for_each(|work| work());
+            }));
+        }
+    }
+}
+
+impl fmt::Debug for SharedBlocking {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedBlocking").finish_non_exhaustive()
+    }
 }
 
 /// A group of tasks that are stopped together. The caller can wait for their end.
@@ -160,5 +205,27 @@ impl TaskScope {
 impl fmt::Debug for TaskScope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TaskScope").field("tasks", &self.running.tasks.load(Ordering::SeqCst)).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn work_that_hangs_delays_neither_the_runtime_nor_later_work() {
+        let (shared, (begun, has_begun)) = (Arc::new(SharedBlocking::default()), oneshot::channel());
+        let (release, released) = mpsc::channel();
+        let (first, later) = (Arc::clone(&shared), Arc::clone(&shared));
+        let hanging = tokio::spawn(async move { first.run(move || (begun.send(()), released.recv()).1).await });
+        has_begun.await.unwrap();
+
+        let all = async move { futures::future::join_all((0..100).map(|number| later.run(move || number))).await };
+        let results = tokio::spawn(all).await.unwrap();
+
+        assert_eq!(results, Vec::from_iter((0..100).map(Some)));
+        release.send(7).unwrap();
+        assert_eq!(hanging.await.unwrap(), Some(Ok(7)));
     }
 }

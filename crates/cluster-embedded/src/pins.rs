@@ -1,5 +1,6 @@
 //! Stores what is pinned: one row for each root, in the order in which pins are listed.
 
+use cluster_component::tasks::lock_blocking;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, IpfsPinStatus};
 use parking_lot::{Mutex, MutexGuard};
@@ -106,7 +107,7 @@ impl Pins {
     }
 
     fn coming(&self) -> MutexGuard<'_, Coming> {
-        self.coming.lock()
+        lock_blocking(&self.coming)
     }
 
     /// Remembers that a block of this pinned root is missing.

@@ -48,17 +48,16 @@ impl Clock for SystemClock {
     }
 }
 
-/// Creates the runtime of a peer. It has one thread more than there are cores, because one is kept free of work that can wait
-/// for the disk.
+/// The most threads that can wait for the disk. Each request that needs a hanging disk holds one, and without a free one no other
+/// request is answered.
+const WAITING_THREADS_MAX: usize = 8_192;
+
+/// Creates the runtime of a peer.
 ///
 /// # Errors
 /// When the operating system refuses threads.
 pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
-        builder.worker_threads(std::thread::available_parallelism().map_or(1, usize::from) + 1);
-    }
-    builder.enable_all().build()
+    tokio::runtime::Builder::new_multi_thread().max_blocking_threads(WAITING_THREADS_MAX).enable_all().build()
 }
 
 /// Runs tasks on a tokio runtime.

@@ -100,8 +100,7 @@ impl Base {
         if let Some(streams) = &streams {
             streams.reached_at(with_peer_id(&host.addresses(), me));
         }
-        let store = UnblockingStore::new(Arc::clone(&engine), Arc::clone(&metrics));
-        let store = Arc::new(store.map_err(|e| failed("datastore", e))?);
+        let store = Arc::new(UnblockingStore { inner: Arc::clone(&engine), metrics: Arc::clone(&metrics) });
         Ok(Self { me, rpc, clock, store, engine, host, exchange, streams, tracer, traces, metrics })
     }
 }

@@ -9,6 +9,7 @@ use crate::types::{FormError, LogId, Member, Membership, StorageError, TypeConfi
 use bytes::Bytes;
 use cluster_component::component::{PinsetChange, State};
 use cluster_component::errors::StateError;
+use cluster_component::tasks::blocking;
 use cluster_types::store::{Datastore, StoreError};
 use openraft::storage::RaftStateMachine;
 use openraft::{
@@ -247,7 +248,7 @@ impl RaftStateMachine<TypeConfig> for SharedMachine {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().collect();
-        let count = self.1.retry(|| ready(self.0.apply(entries.iter().cloned()))).await.map_err(failed)?;
+        let count = self.1.retry(|| ready(blocking(|| self.0.apply(entries.iter().cloned())))).await.map_err(failed)?;
         Ok(vec![(); count])
     }
 

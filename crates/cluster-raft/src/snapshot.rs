@@ -10,6 +10,7 @@ use crate::types::{FormError, Member, TypeConfig, decode, encode};
 use bytes::{BufMut, Bytes, BytesMut};
 use cluster_component::component::State;
 use cluster_component::errors::StateError;
+use cluster_component::tasks::lock_blocking;
 use cluster_types::Pin;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use openraft::SnapshotMeta;
@@ -233,7 +234,7 @@ impl Snapshots {
 
     /// The current snapshot.
     pub(crate) fn current(&self) -> Option<(SnapshotMeta<Member, ()>, SnapshotFile)> {
-        let current = self.current.lock();
+        let current = lock_blocking(&self.current);
         current.as_ref().map(|(pointer, file)| (pointer.meta.clone(), file.clone()))
     }
 
@@ -261,7 +262,7 @@ impl Snapshots {
     pub(crate) fn take_up(&self, meta: SnapshotMeta<Member, ()>, file: &SnapshotFile) -> Result<(), SnapshotError> {
         // The pieces must be durable before the row that refers to them.
         self.store.sync()?;
-        let mut current = self.current.lock();
+        let mut current = lock_blocking(&self.current);
         if current.as_ref().is_some_and(|(pointer, _)| pointer.meta.last_log_id > meta.last_log_id) {
             return Ok(file.remove()?);
         }
@@ -279,13 +280,13 @@ impl Snapshots {
 
     /// Marks a snapshot to be removed once nobody uses it.
     fn retire(&self, file: SnapshotFile) {
-        self.lent.lock().insert(file.number, file);
+        lock_blocking(&self.lent).insert(file.number, file);
     }
 
     fn remove_unused(&self) -> Result<(), StoreError> {
         let mut removed = Ok(());
         // A member on a slow link would never get a snapshot if each new one removed the one that is being sent.
-        self.lent.lock().retain(|_, file| {
+        lock_blocking(&self.lent).retain(|_, file| {
             Arc::strong_count(&file.users) > 1 || file.remove().map_err(|error| removed = Err(error)).is_err()
         });
         removed

@@ -227,6 +227,18 @@ impl Tracker {
         self.by_cid.keys()
     }
 
+    /// Whether the daemon is doing any work.
+    #[must_use]
+    pub fn awaits_answers(&self) -> bool {
+        self.flights.values().any(|flight| !flight.is_answered)
+    }
+
+    /// The pins whose work begins next, as far as the index was read.
+    pub fn next_pins(&self) -> impl Iterator<Item = Cid> {
+        let pins = Class::ALL.iter().filter(|class| **class != Class::Unpin);
+        pins.filter_map(|class| self.windows.get(class)).flat_map(|window| window.ahead.iter().map(|(_, cid)| *cid))
+    }
+
     /// Returns how many pins are in flight, and the latest due time of CIDs that wait only for their turn. CIDs that
     /// are due later have failed.
     pub fn queue(&mut self, now: Timestamp) -> (usize, u64) {

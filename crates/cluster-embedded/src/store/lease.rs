@@ -6,6 +6,7 @@
 
 use super::segment::{Key, Location};
 use cid::Cid;
+use cluster_component::tasks::lock_blocking;
 use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, HashMap};
@@ -85,7 +86,7 @@ impl Lease {
 
 impl Leases {
     pub(super) fn lock(&self) -> MutexGuard<'_, Touched> {
-        self.0.lock()
+        lock_blocking(&self.0)
     }
 
     /// Begins a lease. `end` is the present end of the segments: new blocks are stored behind it.

@@ -2,6 +2,7 @@
 //! others, such as the peer's datastore.
 
 use super::error::BlockError;
+use cluster_component::tasks::blocking;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -70,7 +71,8 @@ impl Room {
     }
 
     fn measure(&self) -> Result<Measured, BlockError> {
-        let system = rustix::fs::statvfs(&self.folder).map_err(|e| BlockError::io(&self.folder, &e.into()))?;
+        let system =
+            blocking(|| rustix::fs::statvfs(&self.folder)).map_err(|e| BlockError::io(&self.folder, &e.into()))?;
         let size = system.f_blocks.saturating_mul(system.f_frsize);
         let free = system.f_bavail.saturating_mul(system.f_frsize);
         Ok(Measured { free, reserved: self.limits.reserved.bytes(size), most: self.limits.most.bytes(size) })

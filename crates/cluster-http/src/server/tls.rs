@@ -1,5 +1,6 @@
 //! TLS for listeners: reads a certificate and its key from files, and reads them again when they are renewed.
 
+use cluster_component::tasks::blocking;
 use parking_lot::Mutex;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -63,21 +64,30 @@ impl Tls {
     /// Returns the current certificate. If new files cannot be used, the previous certificate stays in use.
     fn config(&self) -> Arc<ServerConfig> {
         let mut loaded = self.loaded.lock();
-        if loaded.looked.elapsed() >= LOOK {
-            loaded.looked = Instant::now();
-            let of = [modified(&self.certificate), modified(&self.key)];
-            if of != loaded.of {
-                match read(&self.certificate, &self.key) {
-                    Ok(config) => {
-                        tracing::info!(target: "restapi", certificate = %self.certificate.display(), "renewed");
-                        loaded.config = config;
-                        loaded.of = of;
-                    }
-                    Err(error) => tracing::error!(target: "restapi", "{error}; keeping the previous certificate"),
-                }
-            }
+        if loaded.looked.elapsed() < LOOK {
+            return Arc::clone(&loaded.config);
         }
-        Arc::clone(&loaded.config)
+        loaded.looked = Instant::now();
+        let known = loaded.of;
+        // Without the lock, so that other handshakes do not wait for the disk.
+        drop(loaded);
+        blocking(|| self.renew(known));
+        Arc::clone(&self.loaded.lock().config)
+    }
+
+    /// Reads the files again, unless they were last modified at the `known` times.
+    fn renew(&self, known: [Option<SystemTime>; 2]) {
+        let of = [modified(&self.certificate), modified(&self.key)];
+        if of == known {
+            return;
+        }
+        match read(&self.certificate, &self.key) {
+            Ok(config) => {
+                tracing::info!(target: "restapi", certificate = %self.certificate.display(), "renewed");
+                *self.loaded.lock() = Loaded { config, of, looked: Instant::now() };
+            }
+            Err(error) => tracing::error!(target: "restapi", "{error}; keeping the previous certificate"),
+        }
     }
 
     /// Does the TLS handshake with a client. A client that speaks plain HTTP gets a response that says so, as in the

@@ -41,7 +41,7 @@ impl Peerstore {
             let _panic_was_reported = writing.await;
         }
         if peers != self.written {
-            write_or_warn(&self.path, &peers);
+            cluster_component::tasks::blocking(|| write_or_warn(&self.path, &peers));
         }
     }
 }

@@ -65,8 +65,9 @@ impl MainCluster {
     /// because metrics are on their way, this waits for them.
     pub(super) async fn allocate(&self, pin: &Pin) -> Result<Vec<PeerId>, ClusterError> {
         loop {
+            let existing = self.stored_pin(pin.cid).await?;
             let choice = self.choice().await?;
-            let chosen = self.allocate_among(&choice, pin, self.state.get(&pin.cid)?.as_ref());
+            let chosen = self.allocate_among(&choice, pin, existing.as_ref());
             if let Err(ClusterError::Allocation(AllocationError::TooFewPeers { .. })) = &chosen {
                 if self.are_metrics_coming(&choice, &self.parts.network.remembered())? {
                     sleep(&*self.parts.clock, LOOKED_FOR_EVERY).await;

@@ -113,7 +113,7 @@ impl Cluster for MainCluster {
     }
 
     async fn pin_get(&self, cid: &Cid) -> Result<Pin, ClusterError> {
-        self.state.get(cid)?.ok_or(ClusterError::NotPinned)
+        self.stored_pin(*cid).await?.ok_or(ClusterError::NotPinned)
     }
 
     fn pins(self: Arc<Self>) -> PageStream<Pin, ClusterError> {

@@ -39,7 +39,7 @@ pub use config::ClusterConfig;
 use cluster_component::component::{Consensus, Informer, IpfsConnector, PeerMonitor, PinAllocator, StateRead};
 use cluster_component::ports::{Clock, Network};
 use cluster_component::rpc::{Rpc, RpcError, RpcErrorKind};
-use cluster_component::tasks::TaskScope;
+use cluster_component::tasks::{SharedBlocking, TaskScope};
 use cluster_component::trace::Tracer;
 use cluster_types::rebalance::Rebalance;
 use cluster_types::store::Datastore;
@@ -118,6 +118,7 @@ pub struct MainCluster {
     feed: feed::Feed,
     /// How far the build of the search indexes is.
     pins_indexed: Mutex<u64>,
+    reads: SharedBlocking,
     /// Removals of peers that cannot drain themselves.
     replaced_peers: Mutex<Replaced>,
     /// Notified when there is a new one.
@@ -170,6 +171,7 @@ impl MainCluster {
             joined: Notify::new(),
             own_drain: OwnDrain::default(),
             feed: feed::Feed::default(),
+            reads: SharedBlocking::default(),
             pins_indexed: Mutex::default(),
             replaced_peers: Mutex::default(),
             replaces: Notify::new(),

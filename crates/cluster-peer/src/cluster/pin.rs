@@ -36,7 +36,7 @@ impl MainCluster {
                 Err(error) => return Err(error),
             }
         }
-        let existing = self.state.get(&pin.cid)?;
+        let existing = self.stored_pin(pin.cid).await?;
         let mut pin = pinset::prepare(pin, existing.as_ref(), self.config.default_factors(), now).map_err(invalid)?;
         // A pin that every peer holds has no allocations, so the metrics are not needed.
         if pin.kind != PinType::Meta && pin.allocations.is_empty() && !pin.is_everywhere() {
@@ -65,10 +65,16 @@ impl MainCluster {
         if pin.kind == PinType::Data { Ok(()) } else { Ok(self.parts.consensus.wait_for_sync().await?) }
     }
 
+    /// Reads a pin, together with those of other requests.
+    pub(super) async fn stored_pin(&self, cid: Cid) -> Result<Option<Pin>, ClusterError> {
+        let state = Arc::clone(&self.state);
+        Ok(self.reads.run(move || state.get(&cid)).await.ok_or(ClusterError::Shutdown)??)
+    }
+
     /// Returns the pin of a CID. If it is missing, this waits for the pinset first, since the pin may have been
     /// acknowledged a moment ago.
     async fn pinned(&self, cid: &Cid) -> Result<Pin, ClusterError> {
-        if let Some(pin) = self.state.get(cid)? {
+        if let Some(pin) = self.stored_pin(*cid).await? {
             return Ok(pin);
         }
         self.parts.consensus.wait_for_sync().await?;

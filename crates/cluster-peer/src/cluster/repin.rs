@@ -9,6 +9,7 @@ use cluster_component::PageStream;
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
+use cluster_component::tasks::blocking;
 use cluster_core::allocate::Shortage;
 use cluster_core::allocate::closest::is_closest;
 use cluster_core::allocate::replace::Loss;
@@ -188,16 +189,20 @@ impl MainCluster {
     /// Logs pins with new allocations, together, so that they share a sync. Returns how many. A pin that was changed or
     /// unpinned since it was read (for example while a lost peer was called) stays as it is.
     pub(super) async fn log_all(&self, moves: Vec<(Pin, Vec<PeerId>)>) -> Result<usize, ClusterError> {
+        if moves.is_empty() {
+            return Ok(0);
+        }
+        self.parts.consensus.wait_for_sync().await?; // So that all acknowledged changes are visible.
         let mut pins = Vec::new();
-        if !moves.is_empty() {
-            self.parts.consensus.wait_for_sync().await?; // So that all acknowledged changes are visible.
-        }
-        for (pin, allocations) in moves {
-            if self.state.get(&pin.cid)?.as_ref() == Some(&pin) {
-                tracing::info!(cid = %pin.cid, ?allocations, "reallocating a pin");
-                pins.push(Pin { allocations, ..pin });
+        blocking(|| {
+            for (pin, allocations) in moves {
+                if self.state.get(&pin.cid)?.as_ref() == Some(&pin) {
+                    tracing::info!(cid = %pin.cid, ?allocations, "reallocating a pin");
+                    pins.push(Pin { allocations, ..pin });
+                }
             }
-        }
+            Ok::<_, ClusterError>(())
+        })?;
         let moved = pins.len();
         let logged = join_all(pins.into_iter().map(|pin| self.parts.consensus.log_pin(pin))).await;
         logged.into_iter().collect::<Result<(), _>>()?;

@@ -37,7 +37,7 @@ impl MainCluster {
     {
         let members = self.asked().await?;
         let now = self.parts.clock.now().wall;
-        let Some(pin) = self.state.get(cid)? else { return self.ask_about_gone::<M>(cid, &members, now).await };
+        let Some(pin) = self.stored_pin(*cid).await? else { return self.ask_about_gone::<M>(cid, &members, now).await };
         let mut global = GlobalPinInfo { cid: Some(*cid), name: pin.options.name.clone(), ..GlobalPinInfo::default() };
         // A follower asks only itself, whichever peers hold the content.
         let (holders, others): (BTreeSet<PeerId>, BTreeSet<PeerId>) =

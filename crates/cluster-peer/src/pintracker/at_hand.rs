@@ -5,6 +5,7 @@
 use super::recent::Recent;
 use cluster_component::component::StateRead;
 use cluster_component::errors::StateError;
+use cluster_component::tasks::lock_blocking;
 use cluster_types::{Cid, Pin};
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
@@ -52,7 +53,7 @@ impl AtHand {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock()
+        lock_blocking(&self.known)
     }
 
     /// Adds a pin that has just changed, since work on it may begin soon.
@@ -72,11 +73,22 @@ impl AtHand {
 
     /// Removes a pin from the cache and returns it. If it is not in the cache, it is read from the pinset.
     pub(super) fn take(&self, cid: &Cid) -> Result<Option<Arc<Pin>>, StateError> {
-        // The lock is held while pins are read, so that a change which is reported meanwhile is applied to the cache
-        // after them.
         let mut known = self.known();
-        if let Some(pin) = known.pins.remove(cid) {
-            return Ok(Some(pin));
+        self.read(&mut known, cid)?;
+        Ok(known.pins.remove(cid))
+    }
+
+    /// Reads those of these pins that are not in the cache.
+    pub(super) fn read_ahead(&self, cids: &[Cid]) {
+        for cid in cids {
+            let _take_reports_errors = self.read(&mut self.known(), cid);
+        }
+    }
+
+    /// The lock is held while pins are read, so that a change which is reported meanwhile is applied to the cache after them.
+    fn read(&self, known: &mut Known, cid: &Cid) -> Result<(), StateError> {
+        if known.pins.get(cid).is_some() {
+            return Ok(());
         }
         if known.may_follow() {
             let page = self.state.page(known.last.as_ref(), AHEAD)?;
@@ -84,13 +96,13 @@ impl AtHand {
                 known.last = page.last().map(|pin| pin.cid);
                 known.strays = 0;
                 page.into_iter().for_each(|pin| known.pins.insert(pin.cid, Arc::new(pin)));
-                return Ok(known.pins.remove(cid));
+                return Ok(());
             }
         }
         known.last = Some(*cid);
         known.strays = known.strays.saturating_add(1);
-        drop(known);
-        Ok(self.state.get(cid)?.map(Arc::new))
+        self.state.get(cid)?.into_iter().for_each(|pin| known.pins.insert(pin.cid, Arc::new(pin)));
+        Ok(())
     }
 }
 

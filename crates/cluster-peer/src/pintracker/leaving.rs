@@ -7,6 +7,7 @@
 use super::shell::TrackerShell;
 use cluster_component::errors::TrackerError;
 use cluster_component::ports::{in_time, sleep};
+use cluster_component::tasks::blocking;
 use cluster_core::pinset::leaving::{KEPT, Report, StillNeeded, may_leave};
 use cluster_core::tracker::machine::{Aim, Event, read};
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
@@ -169,11 +170,11 @@ impl TrackerShell {
             if rows.is_empty() {
                 return Ok(round);
             }
-            let mut pins = Vec::new();
             // A CID whose unpin fails is queued again. If this round asked about it again, it would never end.
-            for (cid, _) in rows.into_iter().filter(|(_, row)| row.since <= begun || row.since > self.now()) {
-                pins.extend(self.state.get(&cid)?.filter(|pin| self.aim(pin) == Aim::Remote && !pin.is_everywhere()));
-            }
+            let rows = rows.into_iter().filter(|(_, row)| row.since <= begun || row.since > self.now());
+            let mut pins: Vec<Pin> =
+                blocking(|| rows.filter_map(|(cid, _)| self.state.get(&cid).transpose()).collect::<Result<_, _>>())?;
+            pins.retain(|pin| self.aim(pin) == Aim::Remote && !pin.is_everywhere());
             let reports = self.ask_all(&pins).await;
             let now = self.now();
             let mut events = Vec::with_capacity(pins.len());

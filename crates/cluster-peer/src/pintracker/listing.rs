@@ -4,6 +4,7 @@
 use super::scans::{BothScans, Gone, read_ahead};
 use super::shell::TrackerShell;
 use cluster_component::errors::{StateError, TrackerError};
+use cluster_component::tasks::blocking;
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_core::tracker::machine::{Aim, Event, Kind, Tracker, read};
 use cluster_core::tracker::row::{Class, Row};
@@ -145,32 +146,32 @@ impl TrackerShell {
         filter: TrackerStatus,
     ) -> Result<Vec<PinInfo>, TrackerError> {
         let base = self.short(TrackerStatus::UNDEFINED, Timestamp::ZERO, "");
-        let mut infos = Vec::new();
-        for cid in cids {
-            let Some(row) = read(&*self.parts.store, &cid)? else { continue };
-            let short = self.short_of_row(&cid, &row, &self.driven().machine, &base);
-            if short.matches(filter) {
-                let pin = self.pin_if_readable(&cid)?;
-                infos.push(self.info(cid, pin.as_ref(), short));
+        blocking(|| {
+            let mut infos = Vec::new();
+            for cid in cids {
+                let Some(row) = read(&*self.parts.store, &cid)? else { continue };
+                let short = self.short_of_row(&cid, &row, &self.driven().machine, &base);
+                if short.matches(filter) {
+                    let pin = self.pin_if_readable(&cid)?;
+                    infos.push(self.info(cid, pin.as_ref(), short));
+                }
             }
-        }
-        Ok(infos)
+            Ok(infos)
+        })
     }
 
     /// Asks the daemon about a CID that is pinned according to the index.
-    async fn ask_daemon(self: &Arc<Self>, pin: &Pin, row: Option<&Row>) -> PinInfoShort {
+    async fn ask_daemon(self: &Arc<Self>, pin: &Pin, row: &Row) -> PinInfoShort {
         match self.parts.connector.pin_ls_cid(pin).await {
             Err(error) => {
                 self.answering.forget();
                 self.short(TrackerStatus::CLUSTER_ERROR, self.now(), error.to_string())
             }
             Ok(held) => {
-                let held = held.satisfies(pin.max_depth);
-                self.log_store_error(self.apply([Event::Observed(pin.cid, held)]));
-                if held {
-                    let pinned = self.short(TrackerStatus::PINNED, row.map_or(pin.timestamp, |row| row.since), "");
-                    PinInfoShort { progress: row.and_then(|row| row.size), ..pinned }
+                if held.satisfies(pin.max_depth) {
+                    PinInfoShort { progress: row.size, ..self.short(TrackerStatus::PINNED, row.since, "") }
                 } else {
+                    self.log_store_error(self.apply([Event::Observed(pin.cid, false)]));
                     let text = "the item should be pinned but it is not";
                     self.short(TrackerStatus::UNEXPECTEDLY_UNPINNED, self.now(), text)
                 }
@@ -180,12 +181,9 @@ impl TrackerShell {
 
     pub(super) async fn status_now(self: &Arc<Self>, cid: &Cid) -> PinInfo {
         let failed = |error: String| self.info(*cid, None, self.short(TrackerStatus::CLUSTER_ERROR, self.now(), error));
-        let pin = match self.state.get(cid) {
-            Ok(pin) => pin,
-            Err(error) => return failed(error.to_string()),
-        };
-        let row = match read(&*self.parts.store, cid) {
-            Ok(row) => row,
+        let both = self.read_about(*cid, |this, cid| Ok((this.state.get(cid)?, read(&*this.parts.store, cid)?)));
+        let (pin, row) = match both.await {
+            Ok(both) => both,
             Err(error) => return failed(error.to_string()),
         };
         let base = self.short(TrackerStatus::UNDEFINED, Timestamp::ZERO, "");
@@ -201,7 +199,7 @@ impl TrackerShell {
                 self.short(TrackerStatus::PIN_QUEUED, pin.timestamp, &row.error)
             }
             (Some(pin), Some(row)) if row.waiting.is_none() && row.status == TrackerStatus::PINNED => {
-                self.ask_daemon(pin, Some(row)).await
+                self.ask_daemon(pin, row).await
             }
             (_, Some(row)) => self.short_of_row(cid, row, &self.driven().machine, &base),
             (Some(pin), None) => match self.aim(pin) {

@@ -15,10 +15,10 @@ use super::share::OwnShare;
 use crate::holders::AskPeer;
 use async_trait::async_trait;
 use cluster_component::PageStream;
-use cluster_component::component::{Component, Consensus, IpfsConnector, PinTracker, PinsetChange, StateRead};
-use cluster_component::errors::{ConnectorError, StartError, TrackerError};
+use cluster_component::component::{Component, Consensus, IpfsConnector, PinTracker, StateRead};
+use cluster_component::errors::{ConnectorError, StartError, StateError, TrackerError};
 use cluster_component::ports::{Clock, Entropy, sleep};
-use cluster_component::tasks::{TaskScope, blocking};
+use cluster_component::tasks::{SharedBlocking, TaskScope, blocking, lock_blocking};
 use cluster_component::trace::{self, Begun, SpanKind, TraceId, Tracer, Value};
 use cluster_core::pinset::leaving::KEPT;
 use cluster_core::pinset::share::Reach;
@@ -28,7 +28,6 @@ use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{
     Cid, IpfsId, IpfsPinStatus, PeerId, Pin, PinInfo, PinProgress, PinType, Surplus, Timestamp, TrackerStatus,
 };
-use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,14 +47,7 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(12 * 60);
 
 /// After missed changes, the pinset is compared with the index as soon as no new changes come, or after this time.
 /// Changes are often missed while many pins come in at once, and each comparison reads the whole pinset.
-const MISSED_MAX: Duration = Duration::from_secs(5);
-
-/// If the machine is locked for longer than this, its holder may be waiting for the disk. Shorter waits are common, and cheaper
-/// than handing the other tasks to a new thread.
-const LOCKED_MAX: Duration = Duration::from_millis(5);
-
-/// The maximum number of changes that are handled in one step.
-const CHANGES_AT_ONCE: usize = 256;
+pub(super) const MISSED_MAX: Duration = Duration::from_secs(5);
 
 /// Returns this peer's name, and the ID and addresses of its daemon as far as they are known.
 pub type Whoami = Arc<dyn Fn() -> (String, IpfsId) + Send + Sync>;
@@ -100,8 +92,11 @@ pub(super) enum Memory {
 pub(super) struct TrackerShell {
     pub(super) parts: Parts,
     pub(super) state: Arc<dyn StateRead>,
-    at_hand: AtHand,
+    pub(super) at_hand: AtHand,
+    reads: SharedBlocking,
     driven: parking_lot::Mutex<Driven>,
+    /// The two tasks that lock `driven` most of the time wait for this first, which needs no thread.
+    pub(super) turn: tokio::sync::Mutex<()>,
     memory: Memory,
     pub(super) confirmations: Confirmations,
     /// Decides which pins this peer takes if its disk space is limited. `None` means all of them.
@@ -147,7 +142,9 @@ impl TrackerShell {
             parts,
             at_hand: AtHand::new(Arc::clone(&state)),
             state,
+            reads: SharedBlocking::default(),
             driven: parking_lot::Mutex::new(Driven { machine: Tracker::new(rules), rows, has_failed: false }),
+            turn: tokio::sync::Mutex::default(),
             memory,
             confirmations: Confirmations::default(),
             share,
@@ -163,7 +160,18 @@ impl TrackerShell {
     }
 
     pub(super) fn driven(&self) -> parking_lot::MutexGuard<'_, Driven> {
-        self.driven.try_lock_for(LOCKED_MAX).unwrap_or_else(|| blocking(|| self.driven.lock()))
+        lock_blocking(&self.driven)
+    }
+
+    /// Reads rows of one CID, together with other such reads.
+    pub(super) async fn read_about<T: Send + 'static>(
+        self: &Arc<Self>,
+        cid: Cid,
+        read: fn(&Self, &Cid) -> Result<T, StateError>,
+    ) -> Result<T, StateError> {
+        let this = Arc::clone(self);
+        let interrupted = || Err(StoreError::Closed("a read was interrupted".into()).into());
+        self.reads.run(move || read(&this, &cid)).await.unwrap_or_else(interrupted)
     }
 
     pub(super) fn now(&self) -> Timestamp {
@@ -172,6 +180,10 @@ impl TrackerShell {
 
     /// Gives events to the machine, writes the rows that it changes, and starts the work that it allows.
     pub(super) fn apply(self: &Arc<Self>, events: impl IntoIterator<Item = Event>) -> Result<(), StoreError> {
+        blocking(|| self.step(events))
+    }
+
+    pub(super) fn step(self: &Arc<Self>, events: impl IntoIterator<Item = Event>) -> Result<(), StoreError> {
         let mut effects = Vec::new();
         let stepped = {
             let mut driven = self.driven();
@@ -182,25 +194,8 @@ impl TrackerShell {
         self.carry_out_all(effects).and(stepped)
     }
 
-    /// As [`apply`](Self::apply), for work that has ended. The next work begins before its results are written, so that
-    /// the daemon does not wait for the datastore.
-    fn apply_results(self: &Arc<Self>, ended: Vec<Event>) -> Result<(), StoreError> {
-        let mut effects = Vec::new();
-        let begun = {
-            let mut driven = self.driven();
-            for event in &ended {
-                if let Event::Done(op, _) = event {
-                    driven.machine.answered(*op);
-                }
-            }
-            self.begin(&mut driven, &mut effects)
-        };
-        let carried_out = self.carry_out_all(effects);
-        self.apply(ended).and(carried_out).and(begun)
-    }
-
     /// Lets the machine start as much work as its limits allow, if the tracker is running.
-    fn begin(
+    pub(super) fn begin(
         &self,
         Driven { machine, rows, has_failed }: &mut Driven,
         effects: &mut Vec<Effect>,
@@ -238,7 +233,7 @@ impl TrackerShell {
     }
 
     /// Carries out effects in order. If a sync fails, the work that follows it is not started, and counts as failed.
-    fn carry_out_all(self: &Arc<Self>, effects: Vec<Effect>) -> Result<(), StoreError> {
+    pub(super) fn carry_out_all(self: &Arc<Self>, effects: Vec<Effect>) -> Result<(), StoreError> {
         let (mut durable, mut failed) = (Ok(()), Vec::new());
         for effect in effects {
             match (effect, &durable) {
@@ -311,7 +306,7 @@ impl TrackerShell {
 
     /// Does a piece of work. For a pin it returns how much the daemon had fetched at the end, if the daemon reported
     /// it.
-    async fn work(&self, kind: Kind, cid: &Cid) -> Result<Option<PinProgress>, Failure> {
+    async fn work(self: &Arc<Self>, kind: Kind, cid: &Cid) -> Result<Option<PinProgress>, Failure> {
         match kind {
             Kind::Pin => self.pin(cid).await,
             Kind::Unpin => self.unpin(cid).await.map(|()| None),
@@ -343,8 +338,8 @@ impl TrackerShell {
         pinned.map(|()| reached).map_err(|error| Failure { lacks_content: lacks_content(&error), ..failure(error) })
     }
 
-    async fn unpin(&self, cid: &Cid) -> Result<(), Failure> {
-        let pin = self.state.get(cid).map_err(failure)?;
+    async fn unpin(self: &Arc<Self>, cid: &Cid) -> Result<(), Failure> {
+        let pin = self.read_about(*cid, |this, cid| this.state.get(cid)).await.map_err(failure)?;
         // The machine is about to receive that change. Until then, this may be the only copy.
         if pin.as_ref().is_some_and(|pin| matches!(self.aim(pin), Aim::Pinned(_))) {
             return Err(failure("the pin belongs to this peer again"));
@@ -396,72 +391,11 @@ impl TrackerShell {
         }
     }
 
-    /// Receives the changes of the pinset, and handles many at a time.
-    async fn follow_changes(self: Arc<Self>) {
-        let mut changes = self.parts.consensus.changes().ready_chunks(CHANGES_AT_ONCE);
-        let (mut missed, now) = (None, || self.parts.clock.now().mono);
-        loop {
-            let next = match missed {
-                None => Some(changes.next().await),
-                Some(since) if now() < since + MISSED_MAX => changes.next().now_or_never(),
-                Some(_) => None,
-            };
-            let Some(next) = next else {
-                missed = None;
-                if !self.compare_with_pinset().await {
-                    sleep(&*self.parts.clock, MISSED_MAX).await;
-                    missed = Some(now());
-                }
-                continue;
-            };
-            let Some(next) = next else { return };
-            let events = next.into_iter().filter_map(|change| match change {
-                PinsetChange::Pinned(pin) => {
-                    self.share.iter().for_each(|share| share.count(&pin));
-                    let (cid, aim) = (pin.cid, self.aim(&pin));
-                    match aim {
-                        Aim::Pinned(_) => self.at_hand.note(pin),
-                        _ => self.at_hand.forget(&cid),
-                    }
-                    Some(Event::Track(cid, aim))
-                }
-                PinsetChange::Unpinned(cid) => {
-                    self.at_hand.forget(&cid);
-                    Some(Event::Track(cid, Aim::Gone))
-                }
-                PinsetChange::Resync => {
-                    self.at_hand.forget_all();
-                    self.note_missed_changes();
-                    missed.get_or_insert_with(now);
-                    None
-                }
-            });
-            let applied = self.apply(events);
-            if applied.is_err() {
-                self.note_missed_changes();
-                missed.get_or_insert_with(now);
-            }
-            self.log_store_error(applied);
-            tokio::task::yield_now().await;
-        }
-    }
-
-    /// Handles the results of finished work, many at a time, since each step writes to the datastore.
-    async fn follow_work(self: Arc<Self>, mut ended: UnboundedReceiver<Event>) {
-        while let Some(first) = ended.recv().await {
-            // Results that arrive at the same moment share one write.
-            tokio::task::yield_now().await;
-            let more = std::iter::from_fn(|| ended.try_recv().ok()).take(CHANGES_AT_ONCE);
-            self.log_store_error(self.apply_results(std::iter::once(first).chain(more).collect()));
-            self.confirmations.ask_if_needed();
-        }
-    }
-
     async fn tick(self: Arc<Self>) {
         loop {
             sleep(&*self.parts.clock, TICK).await;
             self.driven().has_failed = false;
-            self.log_store_error(self.apply([]));
+            self.log_store_error(self.step([])); // It rarely needs the datastore.
             if self.driven().machine.is_at_rest() {
                 self.at_hand.forget_all(); // This frees its memory.
             }

@@ -9,6 +9,7 @@ use cluster_component::PageStream;
 use cluster_component::component::{PinsetChange, State, StateRead, VisitPin};
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
 use cluster_component::errors::StateError;
+use cluster_component::tasks::lock_blocking;
 use cluster_core::pinset::derived::Hook;
 use cluster_core::pinset::totals::Totals;
 use cluster_types::store::{Batch, Datastore, StoreError, Table};
@@ -99,7 +100,7 @@ impl DsState {
     }
 
     fn write_alone(&self) -> MutexGuard<'_, ()> {
-        self.writing.lock()
+        lock_blocking(&self.writing)
     }
 
     /// Writes these pins, and removes all others. As long as the pins come in the order of their keys, a pin that is in

@@ -11,6 +11,7 @@ use crate::runtime::sleep;
 use crate::types::{Engine, Member};
 use crate::wire::{Answer, Message, ask};
 use cluster_component::component::Consensus;
+use cluster_component::tasks::lock_blocking;
 use cluster_types::PeerId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -90,7 +91,7 @@ impl RaftConsensus {
 
     /// Lets this peer, which has no data, accept raft messages: those of this cluster, if its identity is known.
     pub(super) fn open_to(&self, running: &Running, cluster: Option<ClusterId>) -> Result<(), LogError> {
-        let mut joins = self.joins.lock();
+        let mut joins = lock_blocking(&self.joins);
         running.log.set_joins(cluster)?;
         *joins = cluster;
         self.waits.store(false, Ordering::SeqCst);
@@ -99,7 +100,7 @@ impl RaftConsensus {
 
     /// The identity of the cluster that this peer belongs to, or is joining.
     pub(super) fn cluster(&self, running: &Running) -> Option<ClusterId> {
-        running.machine.cluster().or_else(|| *self.joins.lock())
+        running.machine.cluster().or_else(|| *lock_blocking(&self.joins))
     }
 
     fn note_not_founded(&self, why: String) {

@@ -2,9 +2,13 @@
 
 use crate::peer::{DEADLINE, Peer, READY, init_with, service};
 use crate::pins::{cid, named};
+use crate::place::Place;
 use crate::raft_cluster::pin_until;
+use cluster_client::upload::{Take, entries_of};
+use cluster_client::{Client, Upload};
 use cluster_testkit::disk::{Disk, DiskFault};
 use cluster_testkit::kubo::FakeKubo;
+use cluster_types::AddParams;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -81,6 +85,57 @@ async fn proc_a_peer_answers_while_a_sync_hangs() {
             _ = pin_until(&peer, 2, DEADLINE) => panic!("{consensus}: acknowledged without a sync"),
             read = tokio::time::timeout(DEADLINE, reading) => read.expect("reads do not wait for the disk"),
         }
+    }
+}
+
+/// Any file will do for an add.
+const MANIFEST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
+
+/// Sends requests that read and write the datastore and the blocks, and does not care about their answers.
+async fn use_the_disk(client: Client, number: u8) {
+    let (cid, options, params) = (cid(number), named("p"), AddParams::default());
+    let _answers = tokio::join!(
+        client.pin(&cid, &options),
+        client.unpin(&cid),
+        client.status(&cid, false),
+        client.recover(&cid, false),
+        client.allocations("all"),
+        client.recover_all(false),
+        client.cluster_health(),
+        client.state_info(),
+        client.repo_gc(true),
+        client.add(Upload::new(entries_of(Path::new(MANIFEST), Take::default()).expect("a file")), &params),
+    );
+}
+
+#[tokio::test]
+async fn proc_a_peer_answers_while_the_disk_of_its_data_and_its_logs_hangs() {
+    let Some(disk) = Disk::build() else { return };
+    for consensus in ["crdt", "raft"] {
+        let place = Place::new(&["--embedded", "--consensus", consensus], "127.0.0.1");
+        let (log, requests) = (place.path().join("log"), place.path().join("requests"));
+        let mut program = service();
+        program.envs(disk.variables()).env("TOKIO_WORKER_THREADS", "1");
+        program
+            .env("GOLOG_OUTPUT", "stderr+file")
+            .env("GOLOG_FILE", &log)
+            .env("CLUSTER_RESTAPI_HTTPLOGFILE", &requests);
+        let mut peer = Peer::start_by(program, place.path(), &[], READY);
+        pin_until(&peer, 0, DEADLINE).await;
+
+        disk.set(Some(DiskFault::Hanging));
+
+        let client = peer.client();
+        for number in 0..20 {
+            tokio::spawn(use_the_disk(peer.client(), number));
+            for _ in 0..10 {
+                tokio::time::timeout(DEADLINE, client.version()).await.expect(consensus).expect("an answer");
+            }
+        }
+        disk.set(None);
+        pin_until(&peer, 100, DEADLINE).await;
+        assert!(peer.stop().success());
+        assert_eq!(std::fs::read_to_string(requests).expect("read").matches("GET /version").count(), 200);
     }
 }
 

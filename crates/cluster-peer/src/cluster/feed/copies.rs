@@ -9,6 +9,7 @@ use crate::cluster::health::is_below_minimum;
 use crate::holders::ask_by_rpc;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
+use cluster_component::tasks::blocking;
 use cluster_core::feed::copies::Watch;
 use cluster_core::feed::keys::{CHECKED, WATCHED, number_in};
 use cluster_core::pinset::leaving::Report;
@@ -37,6 +38,9 @@ const PAUSE_PER_PIN: Duration = Duration::from_millis(5);
 
 /// How often the members are asked for failed pins, and how long they can take for an answer.
 const SWEPT_EVERY: Duration = Duration::from_secs(10);
+
+/// What the holders have reported about each pin.
+type Reports = BTreeMap<Cid, Vec<(PeerId, Report)>>;
 
 /// What the readers of the feed want to have checked.
 #[derive(Debug, Default)]
@@ -112,7 +116,7 @@ impl Checks {
             }
             let mut wake_at = self.now() + SWEPT_EVERY;
             if self.wanted.contains(&None) {
-                let is_behind = self.follow_log(since)?;
+                let is_behind = blocking(|| self.follow_log(since))?;
                 self.sweep().await?;
                 wake_at = if is_behind { self.now() } else { self.sweep_at };
             }
@@ -216,30 +220,50 @@ impl Checks {
         while self.watched.len() < WATCHED_MAX / 2
             && let Some(Some(page)) = in_time(&*cluster.parts.clock, SWEPT_EVERY, pages.next()).await
         {
-            for cid in page? {
-                if !self.watched.contains_key(&cid)
-                    && let Some(pin) = cluster.state.get(&cid)?
-                {
-                    self.watch(cid, Watch::of_replicated(&pin), &mut batch)?;
-                }
-            }
+            blocking(|| self.watch_new(page?, &mut batch))?;
         }
         self.sweep_at = self.now() + SWEPT_EVERY;
         Ok(cluster.append(&[], batch)?)
     }
 
+    fn watch_new(&mut self, cids: Vec<Cid>, batch: &mut Batch) -> Result<(), ClusterError> {
+        for cid in cids {
+            if !self.watched.contains_key(&cid)
+                && let Some(pin) = self.cluster.state.get(&cid)?
+            {
+                self.watch(cid, Watch::of_replicated(&pin), batch)?;
+            }
+        }
+        Ok(())
+    }
+
     async fn check_due(&mut self) -> Result<(), ClusterError> {
-        let (now, mut pins, mut entries, mut batch) = (self.now(), Vec::new(), Vec::new(), Batch::new());
+        let (now, mut batch) = (self.now(), Batch::new());
         let due: Vec<Cid> =
             self.queue.iter().take_while(|(due, _)| *due <= now).take(CHECKED_AT_ONCE).map(|(_, cid)| *cid).collect();
-        for cid in due {
+        if due.is_empty() {
+            return Ok(());
+        }
+        let pins = blocking(|| self.pins_to_check(due, &mut batch))?;
+        let reports = self.ask(&pins).await?;
+        blocking(|| self.record(pins, reports, batch))
+    }
+
+    /// Returns the pins of these CIDs, and stops watching those that have none.
+    fn pins_to_check(&mut self, cids: Vec<Cid>, batch: &mut Batch) -> Result<Vec<Pin>, ClusterError> {
+        let mut pins = Vec::new();
+        for cid in cids {
             // No peer holds the pin of sharded content itself.
             match self.cluster.state.get(&cid)?.filter(|pin| pin.kind != PinType::Meta) {
                 Some(pin) => pins.push(pin),
-                None => self.keep(cid, None, &mut batch)?,
+                None => self.keep(cid, None, batch)?,
             }
         }
-        let mut reports = self.ask(&pins).await?;
+        Ok(pins)
+    }
+
+    fn record(&mut self, pins: Vec<Pin>, mut reports: Reports, mut batch: Batch) -> Result<(), ClusterError> {
+        let mut entries = Vec::new();
         for pin in pins {
             // If the pin changed meanwhile, the reports are outdated, and it stays due.
             if self.cluster.state.get(&pin.cid)?.as_ref() == Some(&pin) {
@@ -269,7 +293,7 @@ impl Checks {
     }
 
     /// The reports of the present peers that should hold each pin. A follower asks only itself.
-    async fn ask(&self, pins: &[Pin]) -> Result<BTreeMap<Cid, Vec<(PeerId, Report)>>, ClusterError> {
+    async fn ask(&self, pins: &[Pin]) -> Result<Reports, ClusterError> {
         let (parts, mut peers) = (&self.cluster.parts, self.cluster.members_present().await?);
         peers.retain(|peer| !self.cluster.config.follower_mode || *peer == parts.rpc.me());
         let ask = &ask_by_rpc(parts.rpc.clone(), Arc::clone(&parts.clock));

@@ -8,7 +8,7 @@ mod reader;
 use super::MainCluster;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Entropy, in_time, sleep};
-use cluster_component::tasks::{TaskScope, lock_blocking};
+use cluster_component::tasks::{TaskScope, blocking, lock_blocking};
 use cluster_core::feed::{Entry, Log, outbox};
 use cluster_core::pinset::derived;
 use cluster_types::store::{Batch, Datastore, StoreError};
@@ -92,7 +92,7 @@ impl MainCluster {
         let (clock, mut next_row) = (&*self.parts.clock, 0);
         loop {
             let mut changes = self.parts.consensus.changes().chain(futures::stream::pending());
-            let pause = self.move_events(&*store, &mut next_row).unwrap_or_else(|error| {
+            let pause = blocking(|| self.move_events(&*store, &mut next_row)).unwrap_or_else(|error| {
                 tracing::warn!(%error, "cannot write the change feed, retrying");
                 Some(RETRIED_AFTER)
             });

@@ -115,3 +115,18 @@ async fn queued_pins_are_listed_without_reading_the_others_even_before_the_first
 
     assert_eq!(world.store.scans() - before, 4, "two for each list");
 }
+
+#[tokio::test]
+async fn a_result_is_recorded_soon_although_other_work_hangs() {
+    let world = World::new();
+    let (tracker, _tasks) = world.start(on_disk).await;
+    world.daemon.hold(cid(1));
+    for number in [1, 2] {
+        world.consensus.log_pin(pin(number, "p")).await.expect("pinned");
+    }
+    until_idle().await;
+
+    world.clock.advance(Duration::from_millis(5));
+
+    eventually("it is pinned", || is_pinned(&tracker, 2)).await;
+}

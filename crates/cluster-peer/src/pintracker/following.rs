@@ -1,0 +1,118 @@
+//! The two tasks that feed the state machine: one with the changes of the pinset, and one with the results of work. Both handle many
+//! at a time, since each step writes to the datastore.
+
+use super::shell::{MISSED_MAX, TrackerShell};
+use cluster_component::component::PinsetChange;
+use cluster_component::ports::{in_time, sleep};
+use cluster_component::tasks::blocking;
+use cluster_core::tracker::machine::{Aim, Event};
+use cluster_types::Cid;
+use futures::{FutureExt, StreamExt};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc::UnboundedReceiver;
+
+/// The maximum number of changes that are handled in one step.
+const CHANGES_AT_ONCE: usize = 256;
+
+/// While the daemon has more work, results are collected until there are this many, or for this long. Each write must first
+/// leave the async thread, which takes longer than a pin.
+const RESULTS_AT_ONCE: usize = 64;
+const RECORDED_WITHIN: Duration = Duration::from_millis(5);
+
+impl TrackerShell {
+    /// Receives the changes of the pinset.
+    pub(super) async fn follow_changes(self: Arc<Self>) {
+        let mut changes = self.parts.consensus.changes().ready_chunks(CHANGES_AT_ONCE);
+        let (mut missed, now) = (None, || self.parts.clock.now().mono);
+        loop {
+            let next = match missed {
+                None => Some(changes.next().await),
+                Some(since) if now() < since + MISSED_MAX => changes.next().now_or_never(),
+                Some(_) => None,
+            };
+            let Some(next) = next else {
+                missed = None;
+                if !self.compare_with_pinset().await {
+                    sleep(&*self.parts.clock, MISSED_MAX).await;
+                    missed = Some(now());
+                }
+                continue;
+            };
+            let Some(next) = next else { return };
+            let turn = self.turn.lock().await;
+            let events = next.into_iter().filter_map(|change| match change {
+                PinsetChange::Pinned(pin) => {
+                    self.share.iter().for_each(|share| share.count(&pin));
+                    let (cid, aim) = (pin.cid, self.aim(&pin));
+                    match aim {
+                        Aim::Pinned(_) => self.at_hand.note(pin),
+                        _ => self.at_hand.forget(&cid),
+                    }
+                    Some(Event::Track(cid, aim))
+                }
+                PinsetChange::Unpinned(cid) => {
+                    self.at_hand.forget(&cid);
+                    Some(Event::Track(cid, Aim::Gone))
+                }
+                PinsetChange::Resync => {
+                    self.at_hand.forget_all();
+                    self.note_missed_changes();
+                    missed.get_or_insert_with(now);
+                    None
+                }
+            });
+            let applied = self.apply(events);
+            drop(turn);
+            if applied.is_err() {
+                self.note_missed_changes();
+                missed.get_or_insert_with(now);
+            }
+            self.log_store_error(applied);
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Receives the results of finished work.
+    pub(super) async fn follow_work(self: Arc<Self>, mut ended: UnboundedReceiver<Event>) {
+        let (clock, mut results, mut due) = (&*self.parts.clock, Vec::new(), None::<Duration>);
+        loop {
+            let (wait, known) = (due.map(|due| due.saturating_sub(clock.now().mono)), results.len());
+            match in_time(clock, wait, ended.recv()).await {
+                Some(None) => return,
+                first => results.extend(first.flatten()),
+            }
+            tokio::task::yield_now().await;
+            let _turn = self.turn.lock().await;
+            results.extend(std::iter::from_fn(|| ended.try_recv().ok()).take(CHANGES_AT_ONCE));
+            let (is_busy, now) = (self.begin_after(&results[known..]), clock.now().mono);
+            if is_busy && results.len() < RESULTS_AT_ONCE && now < *due.get_or_insert(now + RECORDED_WITHIN) {
+                continue;
+            }
+            due = None;
+            blocking(|| {
+                self.log_store_error(self.step(results.drain(..)));
+                let next: Vec<Cid> = self.driven().machine.next_pins().take(2 * RESULTS_AT_ONCE).collect();
+                self.at_hand.read_ahead(&next);
+            });
+            self.confirmations.ask_if_needed();
+        }
+    }
+
+    /// Begins the next work after this has ended, so that the daemon does not wait until the results are written. Returns whether
+    /// it has work.
+    fn begin_after(self: &Arc<Self>, ended: &[Event]) -> bool {
+        let mut effects = Vec::new();
+        let (begun, is_busy) = {
+            let mut driven = self.driven();
+            for event in ended {
+                if let Event::Done(op, _) = event {
+                    driven.machine.answered(*op);
+                }
+            }
+            (self.begin(&mut driven, &mut effects), driven.machine.awaits_answers())
+        };
+        self.log_store_error(self.carry_out_all(effects).and(begun));
+        is_busy
+    }
+}
