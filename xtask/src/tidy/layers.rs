@@ -61,6 +61,7 @@ const FOR_TESTS_OF: &[(&str, &str)] =
 /// External crates that only these of our crates can use. `dependencies.rs` has those that none can.
 const GUARDED: &[(&str, &[&str])] = &[
     ("fjall", &["cluster-datastore"]),
+    ("lsm-tree", &["cluster-datastore"]),
     ("libp2p", &["cluster-transport", "cluster-net", "cluster-embedded"]),
     ("openraft", &["cluster-raft"]),
     ("opentelemetry_sdk", &["cluster-otlp"]),

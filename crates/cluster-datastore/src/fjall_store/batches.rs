@@ -8,9 +8,11 @@
 //! first batch with at least that number was synced. A mark needs no sync of its own: the next one stores it.
 
 use fjall::SeqNo;
+use memmap2::MmapMut;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read};
+use std::sync::OnceLock;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The key of a mark. It is not UTF-8, so no name or metadata of a pin contains it.
@@ -38,216 +40,263 @@ const END_BYTES: usize = 13;
 /// as it is stored.
 const ITEM_HEAD_BYTES: usize = 21;
 
+/// How much of a journal is read at a time.
+pub(super) const BUFFER_BYTES: usize = 256 << 10;
+
+/// By the engine's number of a table: the last batch that is in its files.
+pub(super) type Flushed = BTreeMap<u64, SeqNo>;
+
 /// Reads the journals of a store, the oldest first.
-#[derive(Default)]
-pub(super) struct Reader {
-    /// By the engine's number of a table: the last batch that is in its files.
-    pub(super) flushed: BTreeMap<u64, SeqNo>,
+pub(super) struct Reader<'a> {
+    /// Once this is known, the items that are in files are left out.
+    flushed: &'a OnceLock<Flushed>,
     /// Batches from this one on do not count, because their write has failed.
-    pub(super) refused_from: Option<SeqNo>,
+    refused_from: Option<SeqNo>,
     /// The last complete batch.
     pub(super) last: Option<SeqNo>,
+    pub(super) items: Items,
+    /// Where the items of each table are, the oldest first. By the engine's number of the table.
+    pub(super) places: BTreeMap<u64, Vec<Place>>,
 }
 
 /// What a journal contains.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct Contents {
     /// The length of the part that consists of complete batches.
     pub(super) whole: u64,
-    /// That part, without the rows that are in files.
-    pub(super) needed: Vec<u8>,
+    /// The length of the part of that which is known to be synced.
+    pub(super) synced: u64,
     /// Whether a complete batch follows whose sequence number is impossible.
     pub(super) is_out_of_order: bool,
     /// Whether a batch follows whose write has failed.
     pub(super) is_refused: bool,
 }
 
-impl Reader {
+impl<'a> Reader<'a> {
+    /// A reader for journals with this many bytes in total.
+    pub(super) fn new(bytes: usize, flushed: &'a OnceLock<Flushed>, refused_from: Option<SeqNo>) -> io::Result<Self> {
+        Ok(Self { flushed, refused_from, last: None, items: Items::new(bytes)?, places: BTreeMap::new() })
+    }
+
     pub(super) fn read(&mut self, journal: &mut impl Read) -> io::Result<Contents> {
-        let (mut contents, mut batch) = (Contents::default(), Batch::default());
-        while batch.read(journal)? {
+        let (mut contents, mut unsynced) = (Contents::default(), VecDeque::new());
+        let (mut buffer, mut at) = (Vec::new(), 0);
+        loop {
+            let batch = match Batch::parse(&buffer[at..]) {
+                Ok(batch) => batch,
+                Err(Unusable::Invalid) => break,
+                Err(Unusable::Incomplete) => {
+                    buffer.drain(..std::mem::take(&mut at));
+                    // A damaged length can have any value, so the buffer grows only with what there is.
+                    let more = buffer.len().max(BUFFER_BYTES);
+                    buffer.reserve(more);
+                    match journal.take(more as u64).read_to_end(&mut buffer)? {
+                        0 => break,
+                        _ => continue,
+                    }
+                }
+            };
             // The engine reserves the highest bit.
             contents.is_out_of_order = Some(batch.number) <= self.last || batch.number >> 63 == 1;
             contents.is_refused = self.refused_from.is_some_and(|refused| batch.number >= refused);
             if contents.is_out_of_order || contents.is_refused {
                 break;
             }
-            self.last = Some(batch.number);
-            contents.whole += (START_BYTES + batch.body.len() + END_BYTES) as u64;
-            // The engine skips the same rows (`db.rs`, `recover`), but needs a system call and a lookup for each.
-            batch.write(&mut contents.needed, |table| self.flushed.get(&table) < Some(&batch.number));
+            self.keep(&batch);
+            at += batch.len();
+            contents.whole += batch.len() as u64;
+            unsynced.push_back((batch.number, contents.whole));
+            let synced = batch.mark().map_or(0, |mark| unsynced.partition_point(|(number, _)| *number < mark));
+            contents.synced = unsynced.drain(..synced).next_back().map_or(contents.synced, |(_, end)| end);
         }
         Ok(contents)
     }
 
+    fn keep(&mut self, batch: &Batch<'_>) {
+        self.last = Some(batch.number);
+        let flushed = self.flushed.get();
+        for item in batch.items() {
+            if flushed.is_none_or(|flushed| flushed.get(&item.table) < Some(&batch.number)) {
+                let at = self.items.push(&item);
+                self.places.entry(item.table).or_default().push(Place { number: batch.number, at });
+            }
+        }
+    }
+
     /// Whether a mark in `rest`, which follows the last complete batch, says that more than this batch was synced.
     pub(super) fn was_synced(&self, rest: &[u8]) -> bool {
-        let mut batch = Batch::default();
-        let synced_at = |key: usize| {
-            let mut bytes = &rest[key.checked_sub(START_BYTES + ITEM_HEAD_BYTES)?..];
-            batch.read(&mut bytes).ok().filter(|is_complete| *is_complete)?;
-            Some(SeqNo::from_be_bytes(batch.body.get(ITEM_HEAD_BYTES + MARK.len()..)?.try_into().ok()?))
-        };
-        memchr::memmem::find_iter(rest, MARK).map(synced_at).any(|synced| synced > self.last)
+        let mark_at = |key: usize| Batch::parse(&rest[key.checked_sub(START_BYTES + ITEM_HEAD_BYTES)?..]).ok()?.mark();
+        memchr::memmem::find_iter(rest, MARK).map(mark_at).any(|synced| synced > self.last)
+    }
+}
+
+/// Items in one piece of memory, because an allocation for each would take longer than reading them.
+pub(super) struct Items {
+    memory: MmapMut,
+    used: usize,
+}
+
+/// Where an item is in [`Items`].
+#[derive(Clone, Copy)]
+pub(super) struct Place {
+    /// The number of its batch.
+    pub(super) number: SeqNo,
+    at: usize,
+}
+
+impl Items {
+    /// Memory that is never used costs nothing.
+    fn new(bytes_max: usize) -> io::Result<Self> {
+        let memory = MmapMut::map_anon(bytes_max)?;
+        // With small pages, getting the memory takes as long as all the rest.
+        #[cfg(target_os = "linux")]
+        let _only_a_hint = memory.advise(memmap2::Advice::HugePage);
+        Ok(Self { memory, used: 0 })
+    }
+
+    /// Returns where the item is now.
+    fn push(&mut self, item: &Item<'_>) -> usize {
+        let at = self.used;
+        self.used += item.bytes.len();
+        self.memory[at..self.used].copy_from_slice(item.bytes);
+        at
+    }
+
+    pub(super) fn get(&self, place: &Place) -> Item<'_> {
+        Item::parse(&self.memory[place.at..]).expect("it was parsed before")
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.used
     }
 }
 
 /// A change of a row, as it stands in a journal.
 pub(super) struct Item<'a> {
     /// The engine's number of its table.
-    pub(super) table: u64,
+    table: u64,
     pub(super) key: &'a [u8],
-    head: &'a [u8; ITEM_HEAD_BYTES],
+    /// The value as it is stored, and its length when it is decompressed.
     stored: &'a [u8],
+    value_bytes: usize,
+    /// All of the item.
+    bytes: &'a [u8],
 }
 
-impl Item<'_> {
+/// Why bytes are not a batch, or an item.
+#[derive(Debug)]
+enum Unusable {
+    /// They can be the beginning of one.
+    Incomplete,
+    Invalid,
+}
+
+impl<'a> Item<'a> {
+    #[inline]
+    fn parse(bytes: &'a [u8]) -> Result<Self, Unusable> {
+        let mut rest = bytes;
+        let [ITEM, _kind, _compression] = array(&mut rest)? else { return Err(Unusable::Invalid) };
+        let table = u64::from_le_bytes(array(&mut rest)?);
+        let key_bytes = u16::from_le_bytes(array(&mut rest)?);
+        let value_bytes = u32::from_le_bytes(array(&mut rest)?) as usize;
+        let stored_bytes = u32::from_le_bytes(array(&mut rest)?);
+        let key = rest.split_off(..usize::from(key_bytes)).ok_or(Unusable::Incomplete)?;
+        let stored = rest.split_off(..stored_bytes as usize).ok_or(Unusable::Incomplete)?;
+        Ok(Self { table, key, stored, value_bytes, bytes: &bytes[..bytes.len() - rest.len()] })
+    }
+
     /// The new value. `None`: the row is deleted.
-    pub(super) fn value(&self) -> io::Result<Option<Cow<'_, [u8]>>> {
+    pub(super) fn value(&self) -> io::Result<Option<Cow<'a, [u8]>>> {
         let invalid = || io::Error::new(io::ErrorKind::InvalidData, "unsupported item in the journal");
-        let length = Head::of(self.head).value_bytes;
-        match (self.head[1], self.head[2]) {
+        match (self.bytes[1], self.bytes[2]) {
+            _ if self.key.is_empty() => Err(invalid()),
             (DELETE, _) => Ok(None),
             (PUT, UNCOMPRESSED) => Ok(Some(self.stored.into())),
-            (PUT, LZ4) if length / LZ4_RATIO_MAX <= self.stored.len() => {
-                let value = lz4_flex::decompress(self.stored, length).ok().filter(|value| value.len() == length);
-                Ok(Some(value.ok_or_else(invalid)?.into()))
+            (PUT, LZ4) if self.value_bytes / LZ4_RATIO_MAX <= self.stored.len() => {
+                let value = lz4_flex::decompress(self.stored, self.value_bytes).ok();
+                Ok(Some(value.filter(|value| value.len() == self.value_bytes).ok_or_else(invalid)?.into()))
             }
             _ => Err(invalid()),
         }
     }
 }
 
-/// The items of [`Contents::needed`], in order.
-pub(super) fn items(mut journal: &[u8]) -> impl Iterator<Item = Item<'_>> {
-    std::iter::from_fn(move || {
-        loop {
-            match *journal.first()? {
-                START => journal = journal.get(START_BYTES..)?,
-                END => journal = journal.get(END_BYTES..)?,
-                _ => break,
-            }
-        }
-        let (head, rest) = journal.split_first_chunk()?;
-        let Head { table, key_bytes, stored_bytes, .. } = Head::of(head);
-        let (key, rest) = rest.split_at_checked(key_bytes)?;
-        let (stored, rest) = rest.split_at_checked(stored_bytes)?;
-        journal = rest;
-        Some(Item { table, key, head, stored })
-    })
-}
-
-/// The numbers before the key of an item.
-struct Head {
-    table: u64,
-    key_bytes: usize,
-    value_bytes: usize,
-    stored_bytes: usize,
-}
-
-impl Head {
-    fn of(head: &[u8; ITEM_HEAD_BYTES]) -> Self {
-        let number = |bytes: &[u8]| bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte));
-        Self {
-            table: number(&head[3..11]),
-            key_bytes: number(&head[11..13]) as usize,
-            value_bytes: number(&head[13..17]) as usize,
-            stored_bytes: number(&head[17..]) as usize,
-        }
-    }
-}
-
-#[derive(Default)]
-struct Batch {
+struct Batch<'a> {
     number: SeqNo,
     /// The bytes of all items.
-    body: Vec<u8>,
-    /// For each item, its table and where it ends in `body`.
-    items: Vec<(u64, usize)>,
+    body: &'a [u8],
 }
 
-impl Batch {
-    /// Reads the next batch. Returns whether it is complete.
-    fn read(&mut self, journal: &mut impl Read) -> io::Result<bool> {
-        match self.read_to_end(journal) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
-            read => read,
-        }
-    }
-
-    fn read_to_end(&mut self, journal: &mut impl Read) -> io::Result<bool> {
-        let [START] = bytes(journal)? else { return Ok(false) };
-        let items = u32::from_le_bytes(bytes(journal)?);
-        self.number = SeqNo::from_le_bytes(bytes(journal)?);
-        self.body.clear();
-        self.items.clear();
+impl<'a> Batch<'a> {
+    /// Reads the batch at the beginning of these bytes.
+    fn parse(mut rest: &'a [u8]) -> Result<Self, Unusable> {
+        let [START] = array(&mut rest)? else { return Err(Unusable::Invalid) };
+        let items = u32::from_le_bytes(array(&mut rest)?);
+        let (number, from_body) = (SeqNo::from_le_bytes(array(&mut rest)?), rest);
         for _ in 0..items {
-            let head @ [ITEM, ..]: [u8; ITEM_HEAD_BYTES] = bytes(journal)? else { return Ok(false) };
-            let Head { table, key_bytes, stored_bytes, .. } = Head::of(&head);
-            self.body.extend_from_slice(&head);
-            // A damaged length can have any value, so no memory is reserved for it.
-            journal.by_ref().take(key_bytes as u64 + stored_bytes as u64).read_to_end(&mut self.body)?;
-            self.items.push((table, self.body.len()));
+            rest = &rest[Item::parse(rest)?.bytes.len()..];
         }
-        let [END] = bytes(journal)? else { return Ok(false) };
-        Ok(u64::from_le_bytes(bytes(journal)?) == xxh3_64(&self.body) && bytes(journal)? == TRAILER)
+        let body = &from_body[..from_body.len() - rest.len()];
+        let [END] = array(&mut rest)? else { return Err(Unusable::Invalid) };
+        let is_intact = u64::from_le_bytes(array(&mut rest)?) == xxh3_64(body) && array(&mut rest)? == TRAILER;
+        if is_intact { Ok(Self { number, body }) } else { Err(Unusable::Invalid) }
     }
 
-    /// Appends this batch with the items of the wanted tables, if it has any.
-    fn write(&self, out: &mut Vec<u8>, is_wanted: impl Fn(u64) -> bool) {
-        let count = self.items.iter().filter(|(table, _)| is_wanted(*table)).count();
-        if count == 0 {
-            return;
-        }
-        out.push(START);
-        out.extend((count as u32).to_le_bytes());
-        out.extend(self.number.to_le_bytes());
-        let (body, mut start) = (out.len(), 0);
-        for &(table, end) in &self.items {
-            if is_wanted(table) {
-                out.extend_from_slice(&self.body[start..end]);
-            }
-            start = end;
-        }
-        let checksum = xxh3_64(&out[body..]);
-        out.push(END);
-        out.extend(checksum.to_le_bytes());
-        out.extend(TRAILER);
+    fn len(&self) -> usize {
+        START_BYTES + self.body.len() + END_BYTES
+    }
+
+    fn items(&self) -> impl Iterator<Item = Item<'a>> {
+        let mut rest = self.body;
+        std::iter::from_fn(move || Item::parse(rest).inspect(|item| rest = &rest[item.bytes.len()..]).ok())
+    }
+
+    /// If this is a mark, its value.
+    fn mark(&self) -> Option<SeqNo> {
+        let item = self.items().next().filter(|item| item.key == MARK)?;
+        item.stored.try_into().ok().map(SeqNo::from_be_bytes)
     }
 }
 
-fn bytes<const N: usize>(journal: &mut impl Read) -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    journal.read_exact(&mut bytes)?;
-    Ok(bytes)
+fn array<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Unusable> {
+    let (array, after) = rest.split_first_chunk().ok_or(Unusable::Incomplete)?;
+    *rest = after;
+    Ok(*array)
 }
 
 /// For fuzzing: reads any bytes as a journal.
 ///
 /// # Panics
-/// When what is kept of it is not a complete journal.
+/// When the part that is kept of it is not a complete journal.
 #[doc(hidden)]
 pub fn read_any_journal(bytes: &[u8]) {
-    let mut reader = Reader { flushed: [(2, 100)].into(), ..Reader::default() };
+    let flushed = OnceLock::from(Flushed::from([(2, 100)]));
+    let new_reader = || Reader::new(bytes.len(), &flushed, None).expect("there is memory");
+    let mut reader = new_reader();
     let contents = reader.read(&mut &*bytes).expect("memory can be read");
-    reader.was_synced(&bytes[contents.whole as usize..]);
-    let again = Reader::default().read(&mut &contents.needed[..]).expect("memory can be read");
-    assert_eq!(again.needed, contents.needed);
-    items(&contents.needed).for_each(|item| drop(item.value()));
+    let (mut whole, rest) = bytes.split_at(contents.whole as usize);
+    reader.was_synced(rest);
+    let again = new_reader().read(&mut whole).expect("memory can be read");
+    assert!(again.whole == contents.whole && contents.synced <= contents.whole);
+    reader.places.values().flatten().for_each(|place| drop(reader.items.get(place).value()));
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A batch with one item, as the engine writes it.
     fn sample(number: u64, value: &[u8]) -> Vec<u8> {
+        batch(number, b"k", value)
+    }
+
+    /// A batch with one item of table 7, as the engine writes it.
+    fn batch(number: u64, key: &[u8], value: &[u8]) -> Vec<u8> {
         let mut body = vec![ITEM, 0, 0];
         body.extend(7u64.to_le_bytes());
-        body.extend(1u16.to_le_bytes());
+        body.extend((key.len() as u16).to_le_bytes());
         body.extend((value.len() as u32).to_le_bytes());
         body.extend((value.len() as u32).to_le_bytes());
-        body.push(b'k');
+        body.extend(key);
         body.extend(value);
         let mut out = vec![START];
         out.extend(1u32.to_le_bytes());
@@ -260,16 +309,33 @@ mod tests {
     }
 
     fn whole_bytes(journal: &mut &[u8]) -> io::Result<u64> {
-        let mut reader = Reader::default();
-        reader.read(journal).map(|read| read.whole)
+        Reader::new(journal.len(), &OnceLock::new(), None)?.read(journal).map(|read| read.whole)
     }
 
     #[test]
     fn rows_that_are_in_files_are_left_out() {
-        let journal = [sample(1, b"one"), sample(2, b"two"), sample(3, b"three")].concat();
-        let mut reader = Reader { flushed: [(7, 2)].into(), ..Reader::default() };
+        let large = vec![3; 3 * BUFFER_BYTES];
+        let journal = [sample(1, b"one"), sample(2, b"two"), sample(3, &large), sample(4, b"four")].concat();
+        let flushed = OnceLock::from(Flushed::from([(7, 2)]));
+        let mut reader = Reader::new(journal.len(), &flushed, None).expect("memory");
 
-        assert_eq!(reader.read(&mut &journal[..]).expect("read").needed, sample(3, b"three"));
+        reader.read(&mut &journal[..]).expect("read");
+
+        let kept = reader.places[&7].iter().map(|place| (place.number, reader.items.get(place).stored));
+        assert!(kept.eq([(3, &large[..]), (4, b"four")]));
+    }
+
+    #[test]
+    fn only_batches_below_a_mark_count_as_synced() {
+        let synced = [sample(1, b"one"), sample(2, b"two")].concat();
+        let others = [sample(3, b"three"), batch(4, MARK, &3_u64.to_be_bytes()), batch(5, MARK, &[0; 8])].concat();
+
+        let unknown = OnceLock::new();
+        let mut reader = Reader::new(1_000, &unknown, None).expect("memory");
+
+        let contents = reader.read(&mut synced.chain(&others[..])).expect("read");
+
+        assert_eq!((contents.synced, contents.whole), (synced.len() as u64, (synced.len() + others.len()) as u64));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::batches::MARK;
 use super::journal::Active;
 use super::options::FjallOptions;
+use super::replay::Replay;
 use cluster_types::store::{Batch, Change, Row, Table};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode, SeqNo};
 use parking_lot::Mutex;
@@ -37,6 +38,7 @@ pub(super) struct Engine {
     tables: Vec<OnceLock<Keyspace>>,
     marks: OnceLock<Keyspace>,
     journal: Mutex<Active>,
+    pub(super) replay: Replay,
     /// How many batches there had been at the last check whether the store is idle.
     looked_at: AtomicU64,
 }
@@ -49,6 +51,7 @@ impl Engine {
         let engine = Self {
             marks,
             journal,
+            replay: Replay::default(),
             looked_at: AtomicU64::new(db.visible_seqno()),
             db,
             options: options.clone(),
@@ -149,14 +152,9 @@ impl Engine {
     }
 
     /// The engine keeps replaced memtables and files until the next memtable of any table is full. So this fills and writes one.
-    fn release(&self) -> fjall::Result<()> {
+    pub(super) fn release(&self) -> fjall::Result<()> {
         self.mark(0)?;
         self.marks()?.rotate_memtable().map(drop)
-    }
-
-    /// Whether a memtable waits to be written to a file. The engine syncs the journal for that, and blocks all writes meanwhile.
-    pub(super) fn is_flushing(&self) -> bool {
-        self.tables.iter().chain([&self.marks]).filter_map(OnceLock::get).any(|table| table.sealed_memtable_count() > 0)
     }
 
     /// Waits until the tables of this batch accept more rows.
@@ -174,7 +172,14 @@ impl Engine {
 
     /// Fails if writing to the device has failed, also in the background. The engine then accepts no more writes.
     fn healthy(&self) -> fjall::Result<()> {
+        self.replay.check()?;
         self.db.persist(PersistMode::Buffer)
+    }
+
+    /// Waits until the rows of the journals that were left are in files.
+    pub(super) fn finish_replay(&self) -> fjall::Result<()> {
+        self.replay.wait();
+        self.replay.check()
     }
 
     /// Makes everything that was written before durable.
@@ -186,6 +191,7 @@ impl Engine {
 
     /// Writes the memtables to files if little was written since the last call.
     pub(super) fn rest(&self) -> fjall::Result<()> {
+        self.finish_replay()?;
         let batches = self.db.visible_seqno();
         let since = batches.saturating_sub(self.looked_at.swap(batches, Ordering::Relaxed));
         if since > REST_BATCHES_MAX || self.db.write_buffer_size() < REST_BYTES_MIN {
@@ -199,10 +205,15 @@ impl Engine {
     /// time.
     pub(super) fn flush(&self) -> fjall::Result<bool> {
         self.healthy()?;
-        // By name, to include the tables of other versions. The engine syncs the journal before it writes a file.
+        // The engine syncs the journal before it writes a file.
+        self.flush_all(&self.keyspaces())
+    }
+
+    /// All tables, also those of other versions.
+    pub(super) fn keyspaces(&self) -> Vec<Keyspace> {
         let names = self.db.list_keyspace_names();
-        let keyspaces = names.iter().map(|name| self.db.keyspace(name, KeyspaceCreateOptions::default));
-        self.flush_all(&keyspaces.collect::<fjall::Result<Vec<_>>>()?)
+        let existing = |name: &str| self.db.keyspace(name, KeyspaceCreateOptions::default).expect("it is open");
+        names.iter().map(|name| existing(name)).collect()
     }
 
     fn flush_all(&self, keyspaces: &[Keyspace]) -> fjall::Result<bool> {
@@ -221,8 +232,7 @@ impl Engine {
     }
 }
 
-/// Returns for each change whether it is the last one of its row; only these are written. The engine gives all rows of
-/// a
+/// Returns for each change whether it is the last one of its row; only these are written. The engine gives all rows of a
 /// batch the same sequence number, and if two of them have the same key, it may find either.
 fn last_of_each_row(batch: &Batch) -> Vec<bool> {
     if batch.len() < 2 {

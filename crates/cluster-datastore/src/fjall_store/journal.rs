@@ -1,121 +1,136 @@
-//! The engine's journals: checks and replaces them before the engine opens, and syncs the active one.
+//! The engine's journals: checks those that a killed process has left, keeps them from the engine, and syncs the active one.
 //!
 //! What was written after the last sync may be on the device only in part, and its pages may have been stored in any order.
 //! The engine takes such a hole for damage, and takes real damage for the end of the journal. The marks of `batches` tell
 //! the two apart: an end that was never synced is cut, and damage before it keeps the store from opening.
 //!
 //! After a failed sync, Linux marks the pages as clean: they can be read for a while, but no later sync stores them. This
-//! process may not know of that failure, so the engine never appends to a journal that it finds: it gets a new copy.
+//! process may not know of that failure. So it writes again what no mark covers, and never appends to a journal that it finds.
 
-use super::batches::{Contents, Reader, items};
+use super::batches::{BUFFER_BYTES, Contents, Reader};
 use super::error::from_io;
 use super::folder::sync_folder;
-use super::options::FjallOptions;
-use super::view::View;
 use cluster_types::store::StoreError;
-use fjall::SeqNo;
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 /// The file that the engine locks to keep other processes out.
-pub(super) const ENGINE_LOCK: &str = "lock";
+const ENGINE_LOCK: &str = "lock";
 
 /// The file with the last end of a journal that was cut.
 const CUT: &str = "journal.cut";
 
-/// Smaller journals are replayed in less time than it takes to find out which of their rows are needed.
-const FILTERED_FROM_BYTES: u64 = 2 << 20;
+/// The extension of a journal, and the one that it has while the engine opens.
+const JOURNAL: &str = "jnl";
+const HIDDEN: &str = "hidden";
 
-/// Fewer rows than these are replayed in less time than it takes to write them to files.
-const STORED_FROM_BYTES: usize = 512 << 10;
-
-const BUFFER_BYTES: usize = 256 << 10;
-
-/// Journals that were checked, and end with a complete batch.
-#[derive(Default)]
-pub(super) struct Checked {
-    journals: Vec<(PathBuf, Contents)>,
-    /// The tables, and the last batch of the journals. `None` if the journals are small.
-    view: Option<(View, SeqNo)>,
-    _lock: Option<File>,
+/// The journals that are not empty when a store is opened.
+pub(super) struct Left {
+    store: PathBuf,
+    /// The oldest first. They can be read while they are hidden.
+    journals: Vec<(PathBuf, File)>,
+    pub(super) bytes: u64,
+    /// The journal for the engine, unless an empty one follows these already.
+    next: Option<PathBuf>,
 }
 
-/// Checks all journals, and cuts an end that was never synced, and the batches from `refused_from` on. This needs no free
-/// space.
-///
-/// # Errors
-/// [`StoreError::Corrupt`] if synced data is damaged. No journal is changed then.
-pub(super) fn check(store: &Path, options: &FjallOptions, refused_from: Option<SeqNo>) -> Result<Checked, StoreError> {
-    let io = |error: io::Error| from_io(&error, &store.display().to_string());
-    // If another process is using this store, the engine will report that when it opens.
-    let Some(lock) = lock(store).map_err(io)? else { return Ok(Checked::default()) };
-    let (mut paths, mut bytes) = (Vec::new(), 0);
-    for path in list(store).map_err(io)?.into_values() {
-        let length = fs::metadata(&path).map_err(io)?.len();
-        paths.extend((length > 0).then_some(path));
-        bytes += length;
+/// The end of the last journal that has anything in it.
+pub(super) struct End {
+    path: PathBuf,
+    /// The complete batches that are not known to be synced.
+    unsynced: Range<u64>,
+    /// What follows them.
+    torn: Vec<u8>,
+}
+
+impl Left {
+    /// Returns `None` if the store was closed properly. Also if another process is using it: the engine reports that.
+    pub(super) fn find(store: &Path) -> io::Result<Option<Self>> {
+        let Some(_lock) = lock(store)? else { return Ok(None) };
+        show(store)?;
+        let (mut journals, mut bytes, mut next) = (Vec::new(), 0, None);
+        for (number, path) in list(store, JOURNAL)? {
+            let file = File::open(&path)?;
+            let length = file.metadata()?.len();
+            next = (length > 0).then(|| store.join(format!("{}.{JOURNAL}", number + 1)));
+            journals.push((path, file));
+            bytes += length;
+        }
+        journals.pop_if(|_| next.is_none());
+        Ok((bytes > 0).then(|| Self { store: store.to_owned(), journals, bytes, next }))
     }
-    let (view, flushed) = (bytes >= FILTERED_FROM_BYTES).then(|| open_view(store, options)).flatten().unzip();
-    let flushed = flushed.unwrap_or_default();
-    let (mut reader, mut journals) = (Reader { flushed, refused_from, last: None }, Vec::new());
-    let mut torn: Option<(PathBuf, u64, Vec<u8>)> = None;
-    for path in paths {
-        let (contents, rest) =
-            read(&mut reader, &path).map_err(|error| from_io(&error, &path.display().to_string()))?;
-        // The engine syncs a journal before it begins the next.
-        if let Some((earlier, at, _)) = torn.as_ref().filter(|_| contents.whole > 0 || !rest.is_empty()) {
-            return Err(damaged(store, earlier, *at));
-        }
-        if contents.is_out_of_order || !contents.is_refused && reader.was_synced(&rest) {
-            return Err(damaged(store, &path, contents.whole));
-        }
-        if !rest.is_empty() {
-            torn = Some((path.clone(), contents.whole, rest));
-        }
-        journals.push((path, contents));
+
+    /// Leaves the engine only an empty journal, until [`show`]. It would replay the others row by row, with a system call for each.
+    pub(super) fn hide(&self) -> io::Result<()> {
+        // If it finds none, it forgets its sequence number (`db.rs`, `recover`).
+        self.next.iter().try_for_each(|next| File::create_new(next).map(drop))?;
+        self.journals.iter().try_for_each(|(path, _)| fs::rename(path, path.with_extension(HIDDEN)))
     }
-    if let Some((path, at, rest)) = torn {
-        let copy = store.join(CUT);
-        let copy =
-            write_new(&copy, &rest).map_or_else(|error| format!("none ({error})"), |()| copy.display().to_string());
+
+    /// Gives all journals to the reader. Returns their end, unless they have only zeros.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`] if synced data is damaged.
+    pub(super) fn check(&self, reader: &mut Reader<'_>) -> Result<Option<End>, StoreError> {
+        let mut end: Option<End> = None;
+        for (path, file) in &self.journals {
+            let (contents, torn) = read(reader, file).map_err(|error| from_io(&error, &path.display().to_string()))?;
+            if contents.whole == 0 && torn.is_empty() {
+                continue;
+            }
+            // A journal is synced before the next one gets a batch.
+            if let Some(earlier) = end.filter(|earlier| !earlier.torn.is_empty()) {
+                return Err(damaged(&self.store, &earlier.path, earlier.unsynced.end));
+            }
+            if contents.is_out_of_order || !contents.is_refused && reader.was_synced(&torn) {
+                return Err(damaged(&self.store, path, contents.whole));
+            }
+            end = Some(End { path: path.clone(), unsynced: contents.synced..contents.whole, torn });
+        }
+        Ok(end)
+    }
+
+    /// Removes the journals. Call this when all their rows are in files.
+    pub(super) fn remove(&self) -> io::Result<()> {
+        // The oldest first: replayed without a later one, it could bring back rows that were deleted.
+        self.journals.iter().try_for_each(|(path, _)| fs::remove_file(path).and_then(|()| sync_folder(&self.store)))
+    }
+}
+
+impl End {
+    /// Cuts what was never synced, and the batches whose write has failed. This needs no free space.
+    pub(super) fn cut(&self) -> io::Result<()> {
+        if self.torn.is_empty() {
+            return Ok(());
+        }
+        let copy = self.path.with_file_name(CUT);
+        let copy = write_new(&copy, &self.torn)
+            .map_or_else(|error| format!("none ({error})"), |()| copy.display().to_string());
         tracing::warn!(
-            journal = %path.display(), at, bytes = rest.len(), copy,
+            journal = %self.path.display(), at = self.unsynced.end, bytes = self.torn.len(), copy,
             "truncating incomplete writes at the end of the datastore journal"
         );
-        cut(&path, at).map_err(io)?;
-    }
-    Ok(Checked { journals, view: view.zip(reader.last), _lock: Some(lock) })
-}
-
-impl Checked {
-    /// Replaces each journal by a new file with the rows that are still needed. If these are many, they are written to the files
-    /// of their tables instead. Nothing must be written to the store unless this succeeds.
-    pub(super) fn replace(mut self, store: &Path) -> io::Result<()> {
-        let (new, is_stored) = (store.join("journal.new"), self.store_rows());
-        for (path, contents) in &self.journals {
-            write_new(&new, if is_stored { &[] } else { &contents.needed })?;
-            fs::rename(&new, path)?;
-            sync_folder(store)?;
-        }
-        Ok(())
+        cut(&self.path, self.unsynced.end)
     }
 
-    /// Returns whether all rows are in files now.
-    fn store_rows(&mut self) -> bool {
-        let needed = self.journals.iter().map(|(_, contents)| &contents.needed[..]);
-        let is_much = needed.clone().map(<[u8]>::len).sum::<usize>() >= STORED_FROM_BYTES;
-        let Some((view, last)) = self.view.take().filter(|_| is_much) else { return false };
-        let stored = view.store(needed.flat_map(items), last);
-        stored.inspect_err(|error| tracing::debug!(%error, "replaying the journal")).is_ok()
+    /// Makes all complete batches durable. Nothing must be written to the store unless this succeeds.
+    pub(super) fn write_again(&self) -> io::Result<()> {
+        let mut file = OpenOptions::new().read(true).write(true).open(&self.path)?;
+        let mut bytes = vec![0; (self.unsynced.end - self.unsynced.start) as usize];
+        file.read_exact_at(&mut bytes, self.unsynced.start)?;
+        file.seek(SeekFrom::Start(self.unsynced.start))?;
+        file.write_all(&bytes)?;
+        file.sync_data()
     }
 }
 
-/// Returns the tables, and the last batch in the files of each; nothing if that cannot be found out.
-fn open_view(store: &Path, options: &FjallOptions) -> Option<(View, BTreeMap<u64, SeqNo>)> {
-    let opened = View::open(store, options).and_then(|view| view.flushed().map(|flushed| (view, flushed)));
-    opened.inspect_err(|error| tracing::debug!(%error, "replaying the whole journal")).ok()
+/// Gives the hidden journals their names back.
+pub(super) fn show(store: &Path) -> io::Result<()> {
+    list(store, HIDDEN)?.values().try_for_each(|path| fs::rename(path, path.with_extension(JOURNAL)))
 }
 
 /// The journal to which the engine writes.
@@ -130,14 +145,14 @@ pub(super) struct Active {
 
 impl Active {
     pub(super) fn open(store: &Path) -> io::Result<Self> {
-        let (number, path) = list(store)?.pop_last().ok_or(io::ErrorKind::NotFound)?;
+        let (number, path) = list(store, JOURNAL)?.pop_last().ok_or(io::ErrorKind::NotFound)?;
         Ok(Self { store: store.to_owned(), number, file: OpenOptions::new().write(true).open(path)? })
     }
 
     /// Makes everything durable that the engine has handed to the operating system.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         // The engine numbers its journals consecutively, and removes the oldest first (`journal/manager.rs`).
-        let exists = |number: u64| self.store.join(format!("{number}.jnl")).try_exists();
+        let exists = |number: u64| self.store.join(format!("{number}.{JOURNAL}")).try_exists();
         if exists(self.number + 1)? || !exists(self.number)? {
             self.file.sync_data()?;
             *self = Self::open(&self.store)?;
@@ -150,7 +165,7 @@ impl Active {
 pub(super) fn empty(store: &Path) -> io::Result<()> {
     let Some(_lock) = lock(store)? else { return Ok(()) };
     // The oldest first: replayed without a later one, it could bring back rows that were deleted.
-    list(store)?.values().try_for_each(|path| cut(path, 0))
+    list(store, JOURNAL)?.values().try_for_each(|path| cut(path, 0))
 }
 
 fn damaged(store: &Path, journal: &Path, at: u64) -> StoreError {
@@ -164,10 +179,11 @@ fn damaged(store: &Path, journal: &Path, at: u64) -> StoreError {
 }
 
 /// Returns the contents of a journal, and what follows them. Zeros at the end are space that the engine has reserved.
-fn read(reader: &mut Reader, path: &Path) -> io::Result<(Contents, Vec<u8>)> {
-    let mut file = File::open(path)?;
-    let contents = reader.read(&mut BufReader::with_capacity(BUFFER_BYTES, &file))?;
+fn read(reader: &mut Reader<'_>, mut file: &File) -> io::Result<(Contents, Vec<u8>)> {
+    let contents = reader.read(&mut file)?;
+    let written = written_bytes(file, contents.whole);
     file.seek(SeekFrom::Start(contents.whole))?;
+    let mut file = file.take(written - contents.whole);
     // Usually there are only zeros. Comparing whole buffers finds this ten times as fast as checking each byte.
     let (zeros, mut buffer) = (vec![0; BUFFER_BYTES], vec![0; BUFFER_BYTES]);
     let (mut rest, mut at) = (Vec::new(), 0);
@@ -180,6 +196,13 @@ fn read(reader: &mut Reader, path: &Path) -> io::Result<(Contents, Vec<u8>)> {
     }
     rest.truncate(rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
     Ok((contents, rest))
+}
+
+/// The engine reserves space as a hole. Returns where that begins, at or after `from`; or more, if the file system does not say.
+fn written_bytes(file: &File, from: u64) -> u64 {
+    use rustix::fs::{SeekFrom, seek};
+    let hole = seek(file, SeekFrom::Hole(from)).ok();
+    hole.filter(|hole| seek(file, SeekFrom::Data(*hole)) == Err(rustix::io::Errno::NXIO)).unwrap_or(u64::MAX)
 }
 
 /// Writes a file durably, or not at all.
@@ -200,12 +223,13 @@ fn cut(journal: &Path, length: u64) -> io::Result<()> {
     file.sync_all()
 }
 
-/// The journals, by their numbers.
-fn list(store: &Path) -> io::Result<BTreeMap<u64, PathBuf>> {
+/// The journals with this extension, by their numbers.
+fn list(store: &Path, extension: &str) -> io::Result<BTreeMap<u64, PathBuf>> {
     let mut journals = BTreeMap::new();
     for entry in fs::read_dir(store)? {
         let path = entry?.path();
-        let number = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".jnl")?.parse().ok());
+        let number =
+            path.file_name().and_then(|name| name.to_str()?.strip_suffix(extension)?.strip_suffix('.')?.parse().ok());
         journals.extend(number.map(|number: u64| (number, path)));
     }
     Ok(journals)

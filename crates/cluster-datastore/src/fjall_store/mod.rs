@@ -6,9 +6,9 @@ mod error;
 mod folder;
 mod journal;
 mod options;
+mod replay;
 mod reviving;
 mod unsynced;
-mod view;
 
 pub use self::batches::read_any_journal;
 pub(crate) use self::error::check_keys;
@@ -18,7 +18,7 @@ use self::engine::Engine;
 use self::error::{check_key, from_engine};
 use self::unsynced::Unsynced;
 use bytes::Bytes;
-use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, VisitRow};
+use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, VisitRow, is_empty_range};
 use fjall::Readable;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::fmt;
@@ -89,6 +89,7 @@ impl FjallStore {
     /// If the device fails. Everything that was synced before is kept, but the next open takes longer.
     pub fn close(&self) -> Result<(), StoreError> {
         let synced = self.sync();
+        self.engine().iter().for_each(|engine| engine.replay.wait());
         let mut writing = self.writing();
         writing.is_closed = true;
         let mut slot = self.engine.write();
@@ -126,16 +127,6 @@ impl FjallStore {
             Slot::Broken(_) | Slot::Closed => Ok(()),
         };
         rested.map_err(|e| self.failed(&mut self.writing(), &e))
-    }
-
-    /// Whether writing this batch now only copies it to the memory of the operating system, and waits for no sync and no other
-    /// writer. This function does not wait either.
-    #[must_use]
-    pub fn writes_at_once(&self, batch: &Batch) -> bool {
-        let Some(writing) = self.writing.try_lock() else { return false };
-        writing.failure.is_none()
-            && writing.unsynced.has_room_for(batch)
-            && self.engine().is_ok_and(|engine| !engine.is_flushing())
     }
 
     fn writing(&self) -> MutexGuard<'_, Writing> {
@@ -183,6 +174,9 @@ impl DatastoreRead for FjallStore {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let engine = self.engine()?;
         let Some(keyspace) = engine.table(table) else { return Ok(None) };
+        if let Some(rows) = engine.replay.of(keyspace) {
+            rows.show_from(Bound::Included(key)).map_err(|e| self.io(&e))?;
+        }
         // A snapshot, because a plain read of the engine can see a part of a batch that is just being written.
         let value = engine.db.snapshot().get(keyspace, key).map_err(|e| self.explain(&e))?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
@@ -191,19 +185,27 @@ impl DatastoreRead for FjallStore {
     fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>, visit: VisitRow<'_>) -> Result<(), StoreError> {
         let engine = self.engine()?;
         let Some(keyspace) = engine.table(table) else { return Ok(()) };
+        let replayed = engine.replay.of(keyspace);
         // A snapshot, because the engine's plain ranges also see later writes.
-        for row in engine.db.snapshot().range::<&[u8], _>(keyspace, (from, to)) {
-            let (key, value) = row.into_inner().map_err(|e| self.explain(&e))?;
-            if visit(&key, &value).is_break() {
-                break;
+        let (snapshot, mut from) = (engine.db.snapshot(), from);
+        loop {
+            let hidden = replayed.as_ref().map_or(Ok(None), |rows| rows.show_from(from)).map_err(|e| self.io(&e))?;
+            let hidden = hidden.filter(|hidden| !is_empty_range(Bound::Included(hidden), to));
+            for row in snapshot.range::<&[u8], _>(keyspace, (from, hidden.map_or(to, Bound::Excluded))) {
+                let (key, value) = row.into_inner().map_err(|e| self.explain(&e))?;
+                if visit(&key, &value).is_break() {
+                    return Ok(());
+                }
             }
+            let Some(hidden) = hidden else { return Ok(()) };
+            from = Bound::Included(hidden);
         }
-        Ok(())
     }
 
     fn last(&self, table: Table) -> Result<Option<Row>, StoreError> {
         let engine = self.engine()?;
         let Some(keyspace) = engine.table(table) else { return Ok(None) };
+        engine.replay.of(keyspace).map_or(Ok(()), |rows| rows.show_all()).map_err(|e| self.io(&e))?;
         let Some(row) = engine.db.snapshot().last_key_value(keyspace) else { return Ok(None) };
         let (key, value) = row.into_inner().map_err(|e| self.explain(&e))?;
         Ok(Some((Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value))))
@@ -231,15 +233,17 @@ impl Datastore for FjallStore {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
+        let wanted = self.writing().unsynced.written();
         let _one_at_a_time = self.syncing.lock();
         let mut writing = self.writing();
         // While this function holds the engine, it is not replaced, and nobody else removes batches.
         let engine = self.working_engine(&mut writing)?;
         let (count, last) = (writing.unsynced.len(), writing.unsynced.last);
-        drop(writing);
-        if count == 0 {
+        // The sync that this one has waited for may have covered its batches.
+        if writing.unsynced.durable >= wanted {
             return Ok(());
         }
+        drop(writing);
         let synced = engine.sync();
         let mut writing = self.writing();
         synced.map_err(|e| self.failed(&mut writing, &e))?;

@@ -1,12 +1,16 @@
 //! Opens the engine: at the start, and again after a failure of the device. An engine that has failed accepts no more writes,
 //! but still serves reads. So it is replaced only once the device works again.
 
+use super::batches::Reader;
 use super::engine::Engine;
-use super::{FjallStore, Slot, Writing, folder, journal};
+use super::journal::{self, End, Left};
+use super::{FjallStore, Slot, Writing, folder, replay};
 use cluster_types::store::StoreError;
 use fjall::SeqNo;
-use std::sync::Arc;
+use std::panic::resume_unwind;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 /// How long running reads may take to end, before the engine is replaced. New ones wait meanwhile.
 const READS_END_WITHIN: Duration = Duration::from_millis(100);
@@ -21,11 +25,17 @@ impl FjallStore {
         writing: &mut Writing,
         refused_from: Option<SeqNo>,
     ) -> Result<Arc<Engine>, StoreError> {
-        let replaced = journal::check(&self.path, &self.options, refused_from)?.replace(&self.path);
-        let engine = Engine::open(&self.path, &self.options).map_err(|e| self.explain(&e))?;
+        let (engine, recovered) = match Left::find(&self.path).map_err(|e| self.io(&e))? {
+            Some(left) => self.open_after_kill(left, refused_from)?,
+            None => (self.open_as_it_is()?, Ok(())),
+        };
         let unsynced = &mut writing.unsynced;
         unsynced.next = engine.db.seqno();
-        let writable = replaced.map_err(fjall::Error::from).and_then(|()| {
+        let writable = recovered.map_err(fjall::Error::from).and_then(|()| {
+            if refused_from.is_some() {
+                // The device has just failed, so nothing may depend on the old journals.
+                engine.finish_replay()?;
+            }
             engine.create_tables()?;
             if unsynced.len() > 0 {
                 engine.write(&unsynced.merged())?;
@@ -36,7 +46,41 @@ impl FjallStore {
             engine.mark(engine.db.seqno())
         });
         writing.failure = writable.err().map(|e| self.explain(&e));
-        Ok(Arc::new(engine))
+        Ok(engine)
+    }
+
+    fn open_as_it_is(&self) -> Result<Arc<Engine>, StoreError> {
+        Engine::open(&self.path, &self.options).map(Arc::new).map_err(|e| self.explain(&e))
+    }
+
+    /// Opens the engine without the journals that were left, and replays these in the background. Also returns whether it can be
+    /// written to.
+    fn open_after_kill(
+        &self,
+        left: Left,
+        refused_from: Option<SeqNo>,
+    ) -> Result<(Arc<Engine>, io::Result<()>), StoreError> {
+        let flushed = OnceLock::new();
+        let mut reader = Reader::new(left.bytes as usize, &flushed, refused_from).map_err(|e| self.io(&e))?;
+        let cut = |end: &Option<End>| end.iter().try_for_each(End::cut).map_err(|e| self.io(&e));
+        if let Err(error) = left.hide() {
+            // The device may have no room for a name. Then the engine replays the journals, which is enough for reads.
+            journal::show(&self.path).map_err(|e| self.io(&e))?;
+            cut(&left.check(&mut reader)?)?;
+            return Ok((self.open_as_it_is()?, Err(error)));
+        }
+        // Opening mostly waits for the device, and checking needs the processor.
+        let (opened, checked) = thread::scope(|scope| {
+            let checking = thread::Builder::new().spawn_scoped(scope, || left.check(&mut reader));
+            let opened = self.open_as_it_is().inspect(|engine| drop(flushed.set(replay::flushed(engine))));
+            (opened, checking.map(|checking| checking.join().unwrap_or_else(|panic| resume_unwind(panic))))
+        });
+        journal::show(&self.path).map_err(|e| self.io(&e))?;
+        let (end, engine) = (checked.map_err(|e| self.io(&e))??, opened?);
+        cut(&end)?;
+        let durable = end.iter().try_for_each(End::write_again).and_then(|()| folder::sync_folder(&self.path));
+        replay::start(&engine, reader, left).map_err(|e| self.io(&e))?;
+        Ok((engine, durable))
     }
 
     /// Replaces the engine if it has failed, and the device works again.
@@ -45,8 +89,12 @@ impl FjallStore {
         if writing.retry_at.is_some_and(|at| Instant::now() < at) {
             return Err(failure.clone());
         }
-        // The new journal gets the rows that are in memory.
-        folder::probe(&self.path, self.engine().map_or(0, |engine| engine.db.write_buffer_size()))?;
+        // The rows that are in memory are written to files.
+        let unflushed = |engine: Arc<Engine>| {
+            let _is_the_known_failure_or_a_later_one = engine.finish_replay();
+            engine.db.write_buffer_size() + engine.replay.bytes()
+        };
+        folder::probe(&self.path, self.engine().map_or(0, unflushed))?;
         self.replace_engine(writing);
         writing.retry_at = writing.failure.is_some().then(|| Instant::now() + RETRY_AFTER);
         writing.failure.clone().map_or(Ok(()), Err)?;
@@ -62,7 +110,7 @@ impl FjallStore {
             if Instant::now() >= until {
                 return;
             }
-            std::thread::sleep(Duration::from_millis(1));
+            thread::sleep(Duration::from_millis(1));
         }
         // This hands the rest of a failed write to the journal, where it must not count.
         *slot = Slot::Closed;

@@ -11,6 +11,8 @@ const BYTES_MAX: usize = 2 << 20;
 pub(super) struct Unsynced {
     batches: Vec<(Batch, usize)>,
     bytes: usize,
+    /// How many batches came before these.
+    pub(super) durable: u64,
     /// At most the number of the last batch, and more than that of the one before it.
     pub(super) last: SeqNo,
     /// More than the number of the last batch, and at most that of the next one.
@@ -29,16 +31,18 @@ impl Unsynced {
         self.batches.len()
     }
 
+    /// How many batches there have been.
+    pub(super) fn written(&self) -> u64 {
+        self.durable + self.len() as u64
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.bytes >= BYTES_MAX
     }
 
-    pub(super) fn has_room_for(&self, batch: &Batch) -> bool {
-        self.bytes + bytes_of(batch) < BYTES_MAX
-    }
-
     /// Forgets this many of the oldest batches.
     pub(super) fn synced(&mut self, count: usize) {
+        self.durable += count as u64;
         self.bytes -= self.batches.drain(..count).map(|(_, bytes)| bytes).sum::<usize>();
     }
 

@@ -60,7 +60,14 @@ impl OnDisk {
 }
 
 fn open(path: &Path) -> Arc<FjallStore> {
-    Arc::new(FjallStore::open(path, FjallOptions::default()).expect("open"))
+    try_open(path).expect("open")
+}
+
+/// Also waits for the replay of the journal, because files that are being replaced cannot be copied.
+fn try_open(path: &Path) -> Result<Arc<FjallStore>, StoreError> {
+    let store = FjallStore::open(path, FjallOptions::default())?;
+    store.rest()?;
+    Ok(Arc::new(store))
 }
 
 impl Subject for OnDisk {
@@ -100,7 +107,7 @@ impl Subject for OnDisk {
             Damage::Flipped => bytes[at] ^= 1 << (place % 8),
         }
         std::fs::write(&journal, bytes).expect("written");
-        self.store = Some(Arc::new(FjallStore::open(path, FjallOptions::default())?));
+        self.store = Some(try_open(&path)?);
         self.folder = left;
         Ok(())
     }

@@ -112,13 +112,17 @@ fn closed_store_returns_an_error_to_late_callers() {
     assert!(matches!(store.sync(), Err(StoreError::Closed(_))));
 }
 
+/// Returns the journals of a small store, the oldest first.
+pub(crate) fn journals(store: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(store).expect("read").map(|entry| entry.expect("entry").path());
+    let mut found: Vec<PathBuf> = paths.filter(|path| path.extension().is_some_and(|e| e == "jnl")).collect();
+    found.sort_by_key(|path| (path.as_os_str().len(), path.clone()));
+    found
+}
+
 /// Returns the only journal of a small store.
 pub(crate) fn journal(store: &Path) -> PathBuf {
-    let mut found: Vec<PathBuf> = fs::read_dir(store)
-        .expect("read")
-        .map(|e| e.expect("entry").path())
-        .filter(|p| p.extension().is_some_and(|e| e == "jnl"))
-        .collect();
+    let mut found = journals(store);
     assert_eq!(found.len(), 1, "{found:?}");
     found.remove(0)
 }
