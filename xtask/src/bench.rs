@@ -171,6 +171,7 @@ fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figu
     let mut peer = Peer::init(contestant, &kubo.address, &[])?;
     peer.start()?;
     note("memory, empty", peer.resident()?);
+    peer.restart(false)?; // The second start also removes files that the creation of the datastore has left.
     note("POST /pins, 1 connection, 2,000 pins", tools.load(&[&peer.api, "pin", "2000", "1"])?);
     let begun = Instant::now();
     let cpu = peer.cpu_seconds()?;
@@ -179,8 +180,8 @@ fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figu
     note("the same until all are pinned", format!("{:.1} s", begun.elapsed().as_secs_f64()));
     let each_ms = (peer.cpu_seconds()? - cpu) * 1_000.0 / 20_000.0;
     note("CPU time for these pins", format!("{each_ms:.3} ms per pin"));
-    note("start after kill -9", peer.restart(true)?);
-    note("start after a stop", peer.restart(false)?);
+    note("start after kill -9", peer.restart_and_pin(true)?);
+    note("start after a stop", peer.restart_and_pin(false)?);
     drop((peer, kubo));
 
     let kubo = Process::fake_kubo(tools)?;
@@ -311,8 +312,8 @@ impl Drop for Process {
     fn drop(&mut self) {
         // A peer needs a signal to shut down properly. A build with profiling writes its data at that moment too.
         let _kill_is_missing = Command::new("sh").args(["-c", "kill $0", &self.child.id().to_string()]).status();
-        let told = Instant::now();
-        while told.elapsed() < STOP_MAX && self.child.try_wait().is_ok_and(|status| status.is_none()) {
+        let signalled = Instant::now();
+        while signalled.elapsed() < STOP_MAX && self.child.try_wait().is_ok_and(|status| status.is_none()) {
             std::thread::sleep(Duration::from_millis(10));
         }
         let _ended_already = self.child.kill();
@@ -391,6 +392,17 @@ impl Peer {
         let begun = Instant::now();
         self.start()?;
         Ok(format!("{} ms", begun.elapsed().as_millis()))
+    }
+
+    /// The same, and how much longer it takes until a pin is acknowledged.
+    fn restart_and_pin(&mut self, kills: bool) -> Result<String> {
+        let started = self.restart(kills)?;
+        let begun = Instant::now();
+        while let Err(error) = self.request("POST", "/pins/bafkqaaa") {
+            ensure!(begun.elapsed() < START_MAX, error);
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        Ok(format!("{started}, and {} ms more for a pin", begun.elapsed().as_millis()))
     }
 
     fn spawn(&mut self, log: Stdio) -> Result<()> {
