@@ -153,7 +153,7 @@ impl<'a> Merge<'a> {
         Ok((number, changes))
     }
 
-    /// Gives a node that was merged with the number `old` the number of this place. The caller deletes the rows of the old number.
+    /// Changes the number of a merged node from `old` to `new`. The caller deletes the rows of the old number.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -222,7 +222,7 @@ impl<'a> Merge<'a> {
                 true => self.fingerprint_of(adder, text)?,
                 false => None,
             };
-            tombstones.extend(self.multihash_of(adder)?.map(|node| tombstone(text, &node).with_removed_value(value)));
+            tombstones.extend(self.tombstone_of(adder, text)?.map(|tombstone| tombstone.with_removed_value(value)));
             tombstones.extend(self.origins_of(adder, text)?.iter().map(|origin| tombstone(text, origin)));
         }
         Ok(tombstones)
@@ -252,11 +252,7 @@ impl<'a> Merge<'a> {
     /// # Errors
     /// When the store cannot be read.
     pub fn tombstones_of(&self, adders: &[NodeNumber], text: &str) -> Result<Vec<Element>, StoreError> {
-        let mut tombs = Vec::with_capacity(adders.len());
-        for adder in adders.iter().rev() {
-            tombs.extend(self.multihash_of(*adder)?.map(|multihash| tombstone(text, &multihash)));
-        }
-        Ok(tombs)
+        adders.iter().rev().filter_map(|adder| self.tombstone_of(*adder, text).transpose()).collect()
     }
 
     /// Returns the multihash of a node.
@@ -282,6 +278,17 @@ impl<'a> Merge<'a> {
             return Ok(row.clone());
         }
         self.store.get(Table::CrdtElements, key)?.map(|bytes| read_row(key, &bytes)).transpose()
+    }
+
+    fn tombstone_of(&self, adder: NodeNumber, text: &str) -> Result<Option<Element>, StoreError> {
+        Ok(self.multihash_of(adder)?.map(|multihash| tombstone(text, &multihash)))
+    }
+
+    /// Adds tombstones for these additions to those that the caller must publish.
+    fn imply_removal(&mut self, adders: &[NodeNumber], text: &str) -> Result<(), StoreError> {
+        let tombstones = self.tombstones_of(adders, text)?;
+        self.implied.entry(text.to_owned()).or_default().extend(tombstones);
+        Ok(())
     }
 
     fn set_row(&mut self, key: Vec<u8>, before: Option<&[u8]>, row: Option<Row>) {
@@ -342,8 +349,7 @@ impl<'a> Merge<'a> {
         for &adder in &row.adders {
             if self.origins_of(adder, text)?.first().is_some_and(|origin| nodes.contains(origin)) && gone.insert(adder)
             {
-                let tombstones = self.tombstones_of(&[adder], text)?;
-                self.implied.entry(text.to_owned()).or_default().extend(tombstones);
+                self.imply_removal(&[adder], text)?;
             }
         }
         if !row.adders.iter().any(|adder| gone.contains(adder)) {
@@ -373,8 +379,7 @@ impl<'a> Merge<'a> {
         originals.retain(|adder| !has_role(*adder, Role::AfterCut) && !has_role(*adder, Role::Late));
         let is_same = self.best_of(&originals, text)?.is_some_and(|(_, best)| best == value);
         if is_same {
-            let tombstones = self.tombstones_of(&originals, text)?;
-            self.implied.entry(text.to_owned()).or_default().extend(tombstones);
+            self.imply_removal(&originals, text)?;
             row.adders.retain(|adder| !originals.contains(adder));
         }
         Ok(is_same)
@@ -421,8 +426,7 @@ impl<'a> Merge<'a> {
         for adder in row.adders.clone() {
             if self.is_dead_copy(adder, &row.adders, text)? {
                 row.adders.retain(|other| *other != adder);
-                let tombstones = self.tombstones_of(&[adder], text)?;
-                self.implied.entry(text.to_owned()).or_default().extend(tombstones);
+                self.imply_removal(&[adder], text)?;
             }
         }
         let Some((priority, value)) = self.best_of(&row.adders, text)? else {
@@ -508,7 +512,7 @@ impl<'a> Merge<'a> {
             if self.is_dead_copy(number, row.as_ref().map_or(&[], |row| &row.adders), &element.key)?
                 || has_role(number, Role::Late) && self.is_origin_removed(element, &key)?
             {
-                self.implied.entry(element.key.clone()).or_default().push(tombstone(&element.key, multihash));
+                self.imply_removal(&[number], &element.key)?;
                 continue;
             }
             let existed = row.as_ref().map(|row| row.value.clone());
