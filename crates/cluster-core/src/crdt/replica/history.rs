@@ -82,6 +82,8 @@ pub(super) struct History {
     pub(super) entries: u64,
     /// The nodes with lower numbers than this were written by an earlier version, and are not counted yet.
     uncounted: NodeNumber,
+    /// Whether this run has counted a page of them.
+    has_counted: bool,
     /// The nodes that seals account for, and those that were merged late.
     pub(super) seen: Seen,
     pub(super) seen_late: Seen,
@@ -400,15 +402,16 @@ impl Step<'_> {
 
     /// A change must not be written to generation 0 on top of later ones. The last nodes show whether there are any.
     pub(super) fn count_before_change(&mut self) -> Result<(), StoreError> {
-        let is_unknown =
-            self.replica.history.durable.generation == 0 && matches!(self.replica.work(), Some(Work::Count));
-        if is_unknown { self.count() } else { Ok(()) }
+        let history = &self.replica.history;
+        let is_unknown = history.durable.generation == 0 && !history.has_counted;
+        if is_unknown && matches!(self.replica.work(), Some(Work::Count)) { self.count() } else { Ok(()) }
     }
 
     /// Counts some of the nodes that an earlier version has written, from the last one down. It has taken them all for generation 0,
     /// also if it joined after a compaction, so they get the numbers that their stamps call for.
     fn count(&mut self) -> Result<(), StoreError> {
         let history = &mut self.replica.history;
+        history.has_counted = true;
         let (mut nodes, mut bytes) = (0, 0);
         while history.uncounted > 0 && nodes < history.page_rows() && bytes < pages::PAGE_BYTES {
             history.uncounted -= 1;

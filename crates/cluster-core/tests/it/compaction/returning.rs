@@ -275,3 +275,19 @@ fn a_peer_repeats_nothing_that_another_one_is_known_to_have_repeated() {
         assert_eq!(other.1.heads(), one.1.heads());
     }
 }
+
+#[test]
+fn only_the_first_change_of_an_upgraded_peer_waits_for_a_page_of_the_count() {
+    let mut upgraded = Peer::earlier();
+    (0..5).for_each(|number| upgraded.pin("a", &number.to_string()));
+    upgraded.upgrade(1);
+    upgraded.1.set_page_rows(1);
+
+    (0..3).for_each(|number| upgraded.pin("b", &number.to_string()));
+
+    assert_eq!(
+        upgraded.1.progress().entries,
+        2 * (1 + 3),
+        "a node and an addition for one old change, and three new ones"
+    );
+}
