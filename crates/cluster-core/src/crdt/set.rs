@@ -9,23 +9,22 @@
 //! the copy too, and the other way round. Its caller publishes tombstones for that. Likewise, a late addition is removed with its first
 //! origin. So the set stays the one that go-ds-crdt computes from the same nodes.
 
+mod additions;
+
+pub use self::additions::Addition;
+
+use self::additions::Decoded;
 use super::delta::{Delta, Element, Node};
 use super::keys::{NodeNumber, ROW_KEY_BYTES_MAX, Role, block_key, generation_of, has_role, node_number};
 use super::keys::{Row, cid_of_row_key, is_pin, multihash_of_block_key, row_key, split_at_generation, tomb_key};
 use super::seen::fingerprint;
-use super::stamp::{Generation, Stamp};
+use super::stamp::Generation;
 use crate::pinset::derived::Hook;
 use crate::pinset::totals::Changed;
 use bytes::Bytes;
 use cluster_types::Cid;
 use cluster_types::store::{Batch, DatastoreRead, StoreError, Table};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The most bytes of blocks whose additions a merge keeps in memory.
-const DECODED_BYTES_MAX: usize = 8 << 20;
-
-/// The height and the value of an addition. The greatest one wins.
-pub type Addition = (u64, Vec<u8>);
 
 /// How far the history is compacted.
 #[derive(Debug, Clone, Copy, Default)]
@@ -70,14 +69,6 @@ pub struct Merge<'a> {
     /// The nodes that were read, and the bytes of their blocks.
     decoded: BTreeMap<NodeNumber, Decoded>,
     decoded_bytes: usize,
-}
-
-/// The additions of a node.
-struct Decoded {
-    height: u64,
-    stamp: Option<Stamp>,
-    /// For each key, the one with the greatest value.
-    elements: BTreeMap<String, Element>,
 }
 
 impl std::fmt::Debug for Merge<'_> {
@@ -190,12 +181,6 @@ impl<'a> Merge<'a> {
         std::mem::take(&mut self.implied)
     }
 
-    /// How many bytes of blocks were read to find values.
-    #[must_use]
-    pub fn decoded_bytes(&self) -> usize {
-        self.decoded_bytes
-    }
-
     /// Returns the height of the node whose value an element has. `None` if there is no such element.
     ///
     /// # Errors
@@ -226,25 +211,6 @@ impl<'a> Merge<'a> {
             tombstones.extend(self.origins_of(adder, text)?.iter().map(|origin| tombstone(text, origin)));
         }
         Ok(tombstones)
-    }
-
-    /// Returns the [origins](Element::origins) of an addition. Only a late one can have any.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub fn origins_of(&mut self, adder: NodeNumber, text: &str) -> Result<Vec<Vec<u8>>, StoreError> {
-        if !has_role(adder, Role::Late) {
-            return Ok(Vec::new());
-        }
-        Ok(self.decoded(adder)?.elements.get(text).map(Element::origins).unwrap_or_default())
-    }
-
-    /// Returns the fingerprint of the value that a node has added.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub fn fingerprint_of(&mut self, adder: NodeNumber, text: &str) -> Result<Option<u64>, StoreError> {
-        Ok(self.best_of(&[adder], text)?.map(|(_, value)| fingerprint(&value)))
     }
 
     /// Returns the tombstones that remove these additions of an element.
@@ -435,54 +401,6 @@ impl<'a> Merge<'a> {
         };
         self.set_row(key.clone(), Some(&row.value), Some(Row { priority, value: value.clone(), adders: row.adders }));
         Ok(SetChange::Put { key, value })
-    }
-
-    /// Returns the addition that wins among those of these nodes.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub fn best_of(&mut self, adders: &[NodeNumber], text: &str) -> Result<Option<Addition>, StoreError> {
-        let mut best = None;
-        for adder in adders {
-            let Decoded { height, elements, .. } = self.decoded(*adder)?;
-            best = best.max(elements.get(text).map(|element| (*height, element.value.clone())));
-        }
-        Ok(best)
-    }
-
-    /// Returns the stamp of a node.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub fn stamp_of(&mut self, number: NodeNumber) -> Result<Option<&Stamp>, StoreError> {
-        Ok(self.decoded(number)?.stamp.as_ref())
-    }
-
-    fn decoded(&mut self, number: NodeNumber) -> Result<&Decoded, StoreError> {
-        if !self.decoded.contains_key(&number) {
-            self.decode(number)?;
-        }
-        Ok(&self.decoded[&number])
-    }
-
-    fn decode(&mut self, number: NodeNumber) -> Result<(), StoreError> {
-        let block = match self.blocks.get(&number) {
-            Some(block) => block.clone().into(),
-            None => read_block(self.store, number)?,
-        };
-        if (self.decoded_bytes + block.len()) / DECODED_BYTES_MAX > self.decoded_bytes / DECODED_BYTES_MAX {
-            self.decoded.clear();
-        }
-        self.decoded_bytes += block.len();
-        let (delta, mut elements) = (read_node(&block)?.delta, BTreeMap::<_, Element>::new());
-        for mut element in delta.elements {
-            let greatest = elements.entry(std::mem::take(&mut element.key)).or_default();
-            if element.value >= greatest.value {
-                *greatest = element;
-            }
-        }
-        self.decoded.insert(number, Decoded { height: delta.priority, stamp: delta.stamp, elements });
-        Ok(())
     }
 
     fn elements(
