@@ -31,7 +31,7 @@ pub(super) struct Survey {
 pub(super) struct Copying {
     /// The last row that was copied; empty before the first.
     key: Vec<u8>,
-    /// The last node with copies. These form a chain of their own, since they are lower than all other nodes.
+    /// The head of the copies. These form a chain of their own, since they are lower than all other nodes.
     last: Option<Cid>,
     pub(super) is_done: bool,
 }
@@ -108,6 +108,8 @@ impl Step<'_> {
             }
         }
         deltas.extend((!weak.is_empty()).then_some((WEAK, weak)));
+        // The head of the chain is above all originals. A newcomer may get nothing else, and its changes must win against them.
+        deltas.extend((!deltas.is_empty()).then(|| (self.next_height(), Vec::new())));
         for (priority, elements) in deltas {
             let node = Node {
                 delta: Delta { elements, priority, ..Delta::default() },

@@ -63,7 +63,12 @@ impl Peer {
 
     /// Merges at most so many nodes of another peer.
     fn fetch(&mut self, other: &Self, most: usize) {
-        self.step(Event::Heads(other.1.heads().keys().copied().collect()));
+        self.walk(other.1.heads().keys().copied().collect(), other, most);
+    }
+
+    /// Merges at most so many nodes below these heads.
+    fn walk(&mut self, heads: Vec<Cid>, other: &Self, most: usize) {
+        self.step(Event::Heads(heads));
         for _ in 0..most {
             let has = |wanted: Wanted| other.block(&wanted.cid).map(|block| (wanted.cid, block));
             let Some(block) = self.1.wanted().into_iter().find_map(has) else { break };
@@ -290,4 +295,23 @@ fn only_the_first_change_of_an_upgraded_peer_waits_for_a_page_of_the_count() {
         2 * (1 + 3),
         "a node and an addition for one old change, and three new ones"
     );
+}
+
+#[test]
+fn a_change_of_a_newcomer_that_has_only_the_copies_wins_against_the_originals() {
+    for mut newcomer in [Peer::earlier(), Peer::new(2)] {
+        let mut cluster = Peer::new(1);
+        (0..5).for_each(|number| cluster.pin("a", &number.to_string()));
+        cluster.open();
+        let before = cluster.1.heads().clone();
+        cluster.fill(false);
+        let copies = cluster.1.heads().keys().filter(|head| !before.contains_key(head));
+        newcomer.walk(copies.copied().collect(), &cluster, usize::MAX);
+        assert_eq!(newcomer.value("a"), Some("4".into()));
+
+        newcomer.pin("a", "changed");
+        cluster.hear(&newcomer);
+
+        assert_eq!(cluster.value("a"), Some("changed".into()));
+    }
 }
