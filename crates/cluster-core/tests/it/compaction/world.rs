@@ -1,5 +1,6 @@
 //! The peers, their network and their clients, and what must hold for them.
 
+use super::observed::Observed;
 use super::plain::Plain;
 use bytes::Bytes;
 use cluster_core::crdt::agreement::{Agreement, Peers, Report, Settings};
@@ -87,6 +88,7 @@ pub(super) struct World<'a> {
     mail: Vec<(u64, usize, Message)>,
     /// The last acknowledged value of each pin whose changes follow each other.
     model: BTreeMap<Cid, Option<Vec<u8>>>,
+    observed: Observed,
     values: u64,
     /// Who has made the last change of each pin.
     last_changed_by: BTreeMap<Cid, usize>,
@@ -129,6 +131,7 @@ impl<'a> World<'a> {
             removed: BTreeSet::new(),
             mail: Vec::new(),
             model: BTreeMap::new(),
+            observed: Observed::default(),
             values: 0,
             last_changed_by: BTreeMap::new(),
             repeated: BTreeSet::new(),
@@ -329,6 +332,7 @@ impl<'a> World<'a> {
                     for write in &batch.changes {
                         if let Write::Put { table: Table::CrdtBlocks, key, value } = write {
                             self.log(at, || format!("stores {:x} {}", Bytes::clone(key), describe(value)));
+                            self.observed.store(at, value);
                         }
                     }
                     self.note_nodes(at, batch.changes.iter().filter(|_| is_compact));
@@ -424,6 +428,7 @@ impl<'a> World<'a> {
             for cid in self.plain.wanted.clone() {
                 let Some(block) = self.block(PLAIN, &cid) else { continue };
                 self.log(PLAIN, || format!("stores 0 {}", describe(&block)));
+                self.observed.store(PLAIN, &block);
                 self.plain.merge(cid, block);
             }
         }
@@ -460,6 +465,8 @@ impl<'a> World<'a> {
     }
 
     fn apply(&mut self, at: usize, cid: Cid, value: Option<Vec<u8>>) {
+        let is_walking = self.peers.get(at).map_or(!self.plain.wanted.is_empty(), |peer| peer.replica.is_walking());
+        self.observed.change(at, is_walking, cid, value.as_ref());
         if at == PLAIN {
             self.plain.change(cid, value);
         } else {
@@ -497,6 +504,13 @@ impl<'a> World<'a> {
             if peer.pinset() != pinset || read_digest(&peer.store) != Ok(peer.replica.pin_digest()) {
                 return Err("the peers hold different pins, or a wrong digest".into());
             }
+        }
+        if let Some((cid, value)) = self.observed.lost(&pinset) {
+            return Err(format!(
+                "{} is lost, although no peer has removed its addition {:?}",
+                short(cid),
+                value.last()
+            ));
         }
         for (cid, expected) in &self.model {
             match pinset.get(cid) {
