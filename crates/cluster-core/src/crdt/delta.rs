@@ -26,7 +26,8 @@ const STAMP: u64 = 1_000;
 pub struct Element {
     /// `/` and the pinned CID in base32.
     pub key: String,
-    /// In removals: the block key of the node that added the element. In additions: empty, or the [origins](Self::origins).
+    /// In removals: the block key of the node that added the element. In additions: empty, the [origins](Self::origins), or the
+    /// [replaced value](Self::replaced_value).
     pub id: String,
     /// In additions: the stored pin. In removals: empty, or the [removed value](Self::removed_value).
     pub value: Vec<u8>,
@@ -147,6 +148,18 @@ impl Element {
     #[must_use]
     pub fn origins(&self) -> Vec<Vec<u8>> {
         self.id.split('/').skip(1).filter_map(multihash_of_block_key).collect()
+    }
+
+    /// An addition, with the fingerprint of the value that the element had at its author.
+    #[must_use]
+    pub fn replacing(key: String, value: Vec<u8>, replaced: Option<u64>) -> Self {
+        Self { key, id: replaced.map(|fingerprint| format!("{fingerprint:x}")).unwrap_or_default(), value }
+    }
+
+    /// The fingerprint of the value that this addition replaces, if it has one. Unlike origins, it has no slash.
+    #[must_use]
+    pub fn replaced_value(&self) -> Option<u64> {
+        u64::from_str_radix(&self.id, 16).ok()
     }
 
     /// This removal, with the fingerprint of the value that it removes.

@@ -28,6 +28,8 @@
 //! crdt_elements  sort key of a CID     → row (below). If the element's key is not a CID: 0xff + key
 //! crdt_tombs     multihash + key       → this node's addition of the key was removed before the node arrived: the generation of
 //!                                        the removal, 4 bytes big-endian, or empty for 0
+//!                0, 0 + key            → this element may have concurrent additions: their last generation, in the same form.
+//!                                        Without a key: any element may
 //!
 //! number:  25 bits generation │ 3 bits role │ 36 bits serial number
 //! row:  varint priority │ varint number of adders │ varint each adder's node number │ value to the end
@@ -229,6 +231,12 @@ pub fn multihash_of_block_key(text: &str) -> Option<Vec<u8>> {
 #[must_use]
 pub fn tomb_key(multihash: &[u8], row_key: &[u8]) -> Vec<u8> {
     [multihash, row_key].concat()
+}
+
+/// The key of the mark that an element may have concurrent additions. It begins with the empty multihash, which no node has.
+#[must_use]
+pub fn conflict_key(row_key: &[u8]) -> Vec<u8> {
+    tomb_key(&[0, 0], row_key)
 }
 
 /// An element of the set, with all nodes that added it.

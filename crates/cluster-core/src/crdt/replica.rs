@@ -5,10 +5,11 @@
 //! As in go-ds-crdt 0.6.8, with one difference on disk: the blocks that a walk still needs are stored with each step,
 //! so that it goes on after a crash. go-ds-crdt forgets them.
 //!
-//! The history is compacted in the same steps: `history` has its state, `copying` fills a new generation, `forgetting` removes the
-//! earlier ones, and `repeating` saves the changes that have missed it.
+//! The history is compacted in the same steps: `history` has its state, `copying` fills a new generation (`concurrent` finds the
+//! additions that need a copy next to the winner's), `forgetting` removes the earlier ones, and `repeating` saves the changes that have missed it.
 
 mod builder;
+mod concurrent;
 mod copying;
 mod forgetting;
 mod history;
@@ -402,7 +403,7 @@ impl<'a> Step<'a> {
             match change {
                 LocalChange::Put(cid, value) => {
                     self.replica.unpinned.remove(&cid);
-                    self.put(key_of_cid(&cid), value, &mut pending)?;
+                    self.put(&cid, value, &mut pending)?;
                 }
                 LocalChange::Remove(cid) => {
                     let key = key_of_cid(&cid);
@@ -421,12 +422,14 @@ impl<'a> Step<'a> {
         self.publish(pending)
     }
 
-    fn put(&mut self, key: String, value: Vec<u8>, pending: &mut Pending) -> Result<(), StoreError> {
+    fn put(&mut self, cid: &Cid, value: Vec<u8>, pending: &mut Pending) -> Result<(), StoreError> {
         // Pins of other versions can be above the limit, and get new allocations here.
         if value.len() > PIN_BYTES_MAX {
             self.publish(pending.take())?;
         }
-        pending.put(key, value);
+        let replaced =
+            if self.replica.history.is_signed() { self.merge.value_to_replace(cid.sort_key())? } else { None };
+        pending.put(Element::replacing(key_of_cid(cid), value, replaced));
         Ok(())
     }
 
@@ -501,6 +504,9 @@ impl<'a> Step<'a> {
         let nothing = Delta::default();
         let (number, changed) =
             self.merge.node(&cid.hash().to_bytes(), block, if counts { delta } else { &nothing }, place)?;
+        if self.replica.history.ignores_stamps {
+            self.merge.ignore_conflicts();
+        }
         self.replica.history.note(*cid, number, delta, &mut self.rows);
         self.merged = true;
         self.changes.extend(changed.into_iter().filter_map(pinset_change));

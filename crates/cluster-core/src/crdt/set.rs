@@ -10,6 +10,7 @@
 //! origin. So the set stays the one that go-ds-crdt computes from the same nodes.
 
 mod additions;
+mod conflicts;
 
 pub use self::additions::Addition;
 
@@ -57,6 +58,7 @@ pub struct Merge<'a> {
     store: &'a dyn DatastoreRead,
     rows: BTreeMap<Vec<u8>, Option<Row>>,
     tombs: BTreeMap<Vec<u8>, Generation>,
+    conflicts: BTreeMap<Vec<u8>, Generation>,
     numbers: BTreeMap<Vec<u8>, (NodeNumber, bool)>,
     blocks: BTreeMap<NodeNumber, Vec<u8>>,
     next_number: NodeNumber,
@@ -85,6 +87,7 @@ impl<'a> Merge<'a> {
             store,
             rows: BTreeMap::new(),
             tombs: BTreeMap::new(),
+            conflicts: BTreeMap::new(),
             numbers: BTreeMap::new(),
             blocks: BTreeMap::new(),
             next_number,
@@ -442,6 +445,7 @@ impl<'a> Merge<'a> {
             if let Err(at) = row.adders.binary_search(&number) {
                 row.adders.insert(at, number);
             }
+            self.note_conflict(&key, &row, element, wins);
             if wins {
                 row.priority = delta.priority;
                 row.value.clone_from(&element.value);
@@ -469,7 +473,7 @@ impl<'a> Merge<'a> {
                 None => batch.delete(Table::CrdtElements, key),
             }
         }
-        for (tomb, generation) in self.tombs {
+        for (tomb, generation) in self.tombs.into_iter().chain(self.conflicts) {
             let row = if generation == 0 { Vec::new() } else { generation.to_be_bytes().to_vec() };
             batch.put(Table::CrdtTombs, tomb, row);
         }

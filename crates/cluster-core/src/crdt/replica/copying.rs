@@ -1,12 +1,14 @@
 //! Fills a new generation. The coordinator opens it, and from then on the earlier ones do not grow. Each member surveys them. When
 //! all have the same cut, the coordinator copies the pins that these generations have added, and seals the new one.
 
+use super::concurrent::Heights;
 use super::history::CUTS_MAX;
 use super::pages::{self, PAGE_BYTES, StoredElement};
 use super::{Pending, Step};
 use crate::crdt::delta::{Delta, Element, Node};
-use crate::crdt::keys::{NodeNumber, Role, first_number, has_role, split_at_generation};
+use crate::crdt::keys::{NodeNumber, Role, first_number, generation_of, has_role, split_at_generation};
 use crate::crdt::seen::{Seen, fingerprint};
+use crate::crdt::set::Addition;
 use crate::crdt::stamp::{Cut, Purpose};
 use cluster_types::Cid;
 use cluster_types::store::StoreError;
@@ -14,8 +16,11 @@ use cluster_types::store::StoreError;
 /// The height of copies. No change is lower, so a copy never hides one.
 pub(super) const WEAK: u64 = 1;
 
-/// The height of a late addition that must lose against any other one, even a copy.
+/// The height of a copy or a late addition that must lose against any other one, even a copy.
 pub(super) const HIDDEN: u64 = 0;
+
+/// A page ends when this many bytes of blocks were read for it. That is enough for a few nodes of an import.
+const READ_BYTES_MAX: usize = 16 * PAGE_BYTES;
 
 /// A pass over the nodes of earlier generations. It begins again when one more arrives.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -23,6 +28,8 @@ pub(super) struct Survey {
     next: NodeNumber,
     sum: u64,
     seen: Seen,
+    /// Empty unless the history is complete from its first node on.
+    pub(super) heights: Heights,
     cut: Option<Cut>,
 }
 
@@ -34,6 +41,37 @@ pub(super) struct Copying {
     /// The head of the copies. These form a chain of their own, since they are lower than all other nodes.
     last: Option<Cid>,
     pub(super) is_done: bool,
+}
+
+/// The copies of a page, in nodes.
+#[derive(Default)]
+struct Copies {
+    /// The height, the additions and their bytes.
+    nodes: Vec<(u64, Vec<Element>, usize)>,
+}
+
+impl Copies {
+    /// Adds a copy to the first node of its height that has room and lacks its key. The copies of a key follow each other.
+    fn push(&mut self, height: u64, copy: Element) {
+        let len = copy.encoded_len();
+        // A value that has lost can be far larger than the one in the page.
+        let fits = |(at, elements, bytes): &&mut (u64, Vec<Element>, usize)| {
+            *at == height && bytes + len <= 2 * PAGE_BYTES && elements.last().is_none_or(|last| last.key != copy.key)
+        };
+        match self.nodes.iter_mut().find(fits) {
+            Some((_, elements, bytes)) => {
+                *bytes += len;
+                elements.push(copy);
+            }
+            None => self.nodes.push((height, vec![copy], len)),
+        }
+    }
+
+    /// The heights and the additions of the nodes, from the bottom of the chain up. A walk gets the winners first.
+    fn into_chain(mut self) -> Vec<(u64, Vec<Element>)> {
+        self.nodes.sort_by_key(|(height, ..)| *height);
+        self.nodes.into_iter().map(|(height, elements, _)| (height, elements)).collect()
+    }
 }
 
 impl Survey {
@@ -68,10 +106,23 @@ impl Step<'_> {
         for stored in page.iter().filter(|stored| !has_role(stored.number, Role::Stub) && is_old(&stored.node.delta)) {
             survey.sum = survey.sum.wrapping_add(fingerprint(&stored.block));
             survey.seen.insert(&stored.block, &stored.node.delta);
+            if history.durable.floor == 0 {
+                survey.heights.insert(stored.node.delta.priority);
+            }
         }
         if let Some(last) = page.last() {
             survey.next = last.number + 1;
             return Ok(());
+        }
+        for way in self.replica.wanted.values() {
+            // A node that is missing may share its height with one that is here.
+            if self
+                .merge
+                .number_of(&way.root.hash().to_bytes())?
+                .is_some_and(|(root, _)| generation_of(root) < generation)
+            {
+                survey.heights = Heights::default();
+            }
         }
         let cut = *survey.cut.insert(survey.sum ^ fingerprint(&generation.to_be_bytes()));
         let cuts = &mut history.durable.cuts;
@@ -88,26 +139,20 @@ impl Step<'_> {
         let (Some(mut copying), Some(cut)) = (history.copying.clone(), history.cut()) else { return Ok(()) };
         let page = pages::elements(self.store, &copying.key, history.page_rows())?;
         copying.is_done = page.is_empty();
-        let (mut weak, mut deltas, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut copies = Copies::default();
         for element in page {
             copying.key.clone_from(&element.key);
             self.replica.history.pins_done += 1;
-            let hidden = self.hidden_in(&element)?;
-            let Some((priority, copy)) = self.copy_of(element)? else { continue };
-            let hidden = hidden.filter(|value| *value != copy.value);
-            deltas.extend(hidden.map(|value| (HIDDEN, vec![Element { value, ..copy.clone() }])));
-            // A hidden value can be far larger than the one in the page.
-            if priority == WEAK && bytes + copy.encoded_len() <= 2 * PAGE_BYTES {
-                bytes += copy.encoded_len();
-                weak.push(copy);
-            } else {
-                deltas.push((priority, vec![copy]));
+            let Some((height, winner)) = self.copy_of(&element)? else { continue };
+            let hidden = self.concurrent_values(&element, &winner)?;
+            for (height, value) in hidden.into_iter().map(|value| (HIDDEN, value)).chain([(height, winner)]) {
+                copies.push(height, Element { key: element.text.clone(), id: String::new(), value });
             }
-            if self.merge.decoded_bytes() > 4 * PAGE_BYTES {
+            if self.merge.decoded_bytes() > READ_BYTES_MAX {
                 break;
             }
         }
-        deltas.extend((!weak.is_empty()).then_some((WEAK, weak)));
+        let mut deltas = copies.into_chain();
         // The head of the chain is above all originals. A newcomer may get nothing else, and its changes must win against them.
         deltas.extend((!deltas.is_empty()).then(|| (self.next_height(), Vec::new())));
         for (priority, elements) in deltas {
@@ -121,34 +166,16 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// The value of a late addition that has lost against another one. It gets a copy of its own: a peer that is still absent may
-    /// have removed the other one, and the pin must outlive that.
-    fn hidden_in(&mut self, StoredElement { text, row, .. }: &StoredElement) -> Result<Option<Vec<u8>>, StoreError> {
-        let (old, _) = split_at_generation(&row.adders, self.replica.history.durable.generation);
-        for adder in old.iter().filter(|adder| row.adders.len() > 1 && !has_role(**adder, Role::Change)) {
-            if let Some((HIDDEN, value)) = self.merge.best_of(&[*adder], text)? {
-                return Ok(Some(value));
-            }
+    /// The height and the value of the copy that stands for the winner of an element's additions in earlier generations.
+    fn copy_of(&mut self, StoredElement { text, row, .. }: &StoredElement) -> Result<Option<Addition>, StoreError> {
+        let (old, new) = split_at_generation(&row.adders, self.replica.history.durable.generation);
+        if new.is_empty() {
+            return Ok(Some((WEAK, row.value.clone())));
         }
-        Ok(None)
-    }
-
-    /// The copy that stands for the additions of an element in earlier generations, and its height.
-    fn copy_of(
-        &mut self,
-        StoredElement { text, row, .. }: StoredElement,
-    ) -> Result<Option<(u64, Element)>, StoreError> {
-        let generation = self.replica.history.durable.generation;
-        let (old, new) = split_at_generation(&row.adders, generation);
-        let copy = if new.is_empty() {
-            Some((WEAK, row.value))
-        } else {
-            // The new additions may be removed by a peer that had not seen the old ones. And if an old one wins, it must go on winning.
-            let newer = self.merge.best_of(if old.is_empty() { &[] } else { new }, &text)?;
-            let older = self.merge.best_of(old, &text)?;
-            older.map(|older| if Some(&older) > newer.as_ref() { older } else { (WEAK, older.1) })
-        };
-        Ok(copy.map(|(priority, value)| (priority, Element { key: text, id: String::new(), value })))
+        // The new additions may be removed by a peer that had not seen the old ones. And if an old one wins, it must go on winning.
+        let newer = self.merge.best_of(if old.is_empty() { &[] } else { new }, text)?;
+        let older = self.merge.best_of(old, text)?;
+        Ok(older.map(|older| if Some(&older) > newer.as_ref() { older } else { (WEAK, older.1) }))
     }
 
     pub(super) fn seal(&mut self) -> Result<(), StoreError> {

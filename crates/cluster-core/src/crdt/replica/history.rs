@@ -281,6 +281,10 @@ impl History {
         self.seals.values_mut().for_each(Check::retry);
     }
 
+    pub(super) fn is_signed(&self) -> bool {
+        self.author.is_some()
+    }
+
     /// The stamp of the next local node.
     pub(super) fn stamp(&mut self, purpose: Purpose) -> Option<Stamp> {
         let (author, next) = self.author.as_mut()?;
@@ -429,6 +433,8 @@ impl Step<'_> {
             }
             bytes += block.len();
         }
+        // The earlier version has marked none.
+        self.merge.assume_conflicts(history.durable.generation);
         self.merged = true;
         Ok(())
     }

@@ -39,15 +39,14 @@ impl Pending {
 
     /// A delta contains each key only once. go-ds-crdt keeps every addition of a batch, so that two replicas can end up
     /// with different values: the last one in the list after merging, but the greatest one after a recomputation.
-    pub(super) fn put(&mut self, key: String, value: Vec<u8>) {
+    pub(super) fn put(&mut self, element: Element) {
         self.touched = true;
-        if let Some(at) = self.keys.get(&key) {
-            self.delta.elements[*at].value = value;
+        if let Some(at) = self.keys.get(&element.key) {
+            self.delta.elements[*at] = element;
             return;
         }
-        let element = Element { key: key.clone(), id: String::new(), value };
         self.bytes += element.encoded_len();
-        self.keys.insert(key, self.delta.elements.len());
+        self.keys.insert(element.key.clone(), self.delta.elements.len());
         self.delta.elements.push(element);
     }
 

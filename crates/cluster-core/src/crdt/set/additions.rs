@@ -40,6 +40,14 @@ impl Merge<'_> {
         Ok(self.decoded(adder)?.elements.get(text).map(Element::origins).unwrap_or_default())
     }
 
+    /// Returns the fingerprint of the value that an addition [replaces](Element::replaced_value).
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn replaced_by(&mut self, adder: NodeNumber, text: &str) -> Result<Option<u64>, StoreError> {
+        Ok(self.decoded(adder)?.elements.get(text).and_then(Element::replaced_value))
+    }
+
     /// Returns the fingerprint of the value that a node has added.
     ///
     /// # Errors

@@ -1,7 +1,9 @@
 //! Simulates compaction at every possible moment. Peers are cut off for longer than the retention, alone or together; they crash,
 //! join, are removed and return; some start as an earlier version, and one may never compact (`plain`).
 
+mod concurrent;
 mod observed;
+mod peer;
 mod plain;
 mod returning;
 mod world;

@@ -1,0 +1,100 @@
+//! Pins that several peers have added without knowing of each other, step by step.
+
+use super::peer::Peer;
+
+#[test]
+fn a_concurrent_addition_outlives_a_missed_removal_of_the_winner() {
+    for compactions in 1..=3 {
+        let [mut cluster, mut adding, mut removing] = [1, 2, 3].map(Peer::new);
+        removing.pin("a", "winner");
+        cluster.hear(&removing);
+        removing.unpin("a");
+        adding.pin("a", "concurrent");
+        cluster.hear(&adding);
+        (0..compactions).for_each(|_| cluster.change_and_compact());
+        assert_eq!(cluster.value("a"), Some("winner".into()));
+
+        removing.hear(&cluster);
+        cluster.hear(&removing);
+
+        assert_eq!([cluster.value("a"), removing.value("a")], [Some("concurrent".into()), Some("concurrent".into())]);
+    }
+}
+
+#[test]
+fn each_of_three_concurrent_additions_outlives_a_missed_removal_of_the_other_two() {
+    let values = ["1", "2", "3"];
+    for (kept, expected) in values.into_iter().enumerate() {
+        let ([mut cluster, mut removing], mut adding) = ([1, 2].map(Peer::new), [3, 4, 5].map(Peer::new));
+        for (at, peer) in adding.iter_mut().enumerate() {
+            peer.pin("a", values[at]);
+            cluster.hear(peer);
+            if at != kept {
+                removing.hear(peer);
+            }
+        }
+        removing.unpin("a");
+        (0..2).for_each(|_| cluster.change_and_compact());
+
+        removing.hear(&cluster);
+        cluster.hear(&removing);
+
+        assert_eq!(cluster.value("a"), Some(expected.into()));
+    }
+}
+
+#[test]
+fn an_upgraded_peer_keeps_the_concurrent_additions_that_it_merged_before() {
+    let [mut cluster, mut removing] = [Peer::earlier(), Peer::earlier()];
+    removing.pin("a", "winner");
+    cluster.pin("a", "concurrent");
+    cluster.hear(&removing);
+    removing.unpin("a");
+    cluster.upgrade(1);
+    cluster.change_and_compact();
+
+    removing.upgrade(2);
+    removing.hear(&cluster);
+    cluster.hear(&removing);
+
+    assert_eq!(cluster.value("a"), Some("concurrent".into()));
+}
+
+#[test]
+fn an_addition_that_a_later_one_has_replaced_gets_no_copy() {
+    for [mut one, mut other] in [[1, 2].map(Peer::new), [Peer::earlier(), Peer::earlier()]] {
+        for value in ["first", "second", "third"] {
+            one.pin("a", value);
+            other.hear(&one);
+            std::mem::swap(&mut one, &mut other);
+        }
+        // It gets the last change first.
+        let mut cluster = Peer::new(3);
+        cluster.hear(&one);
+        cluster.compact_alone();
+        assert_eq!(cluster.additions("a"), 1);
+
+        one.upgrade(4);
+        one.hear(&cluster);
+        one.pin("a", "fourth");
+        one.pin("a", "fifth");
+        cluster.hear(&one);
+        cluster.compact_alone();
+
+        assert_eq!((cluster.value("a"), cluster.additions("a")), (Some("fifth".into()), 1));
+    }
+}
+
+#[test]
+fn a_pin_keeps_a_limited_number_of_concurrent_additions() {
+    let mut cluster = Peer::new(0);
+    for seed in 1..30 {
+        let mut adding = Peer::new(seed);
+        adding.pin("a", &format!("{seed:02}"));
+        cluster.hear(&adding);
+    }
+
+    cluster.compact_alone();
+
+    assert_eq!((cluster.value("a"), cluster.additions("a")), (Some("29".into()), 1 + 16));
+}
