@@ -13,6 +13,7 @@ mod concurrent;
 mod copying;
 mod forgetting;
 mod history;
+mod layers;
 mod pages;
 mod pending;
 mod repeating;

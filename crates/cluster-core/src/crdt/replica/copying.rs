@@ -3,6 +3,7 @@
 
 use super::concurrent::Heights;
 use super::history::CUTS_MAX;
+use super::layers::Layers;
 use super::pages::{self, PAGE_BYTES, StoredElement};
 use super::{Pending, Step};
 use crate::crdt::delta::{Delta, Element, Node};
@@ -41,37 +42,6 @@ pub(super) struct Copying {
     /// The head of the copies. These form a chain of their own, since they are lower than all other nodes.
     last: Option<Cid>,
     pub(super) is_done: bool,
-}
-
-/// The copies of a page, in nodes.
-#[derive(Default)]
-struct Copies {
-    /// The height, the additions and their bytes.
-    nodes: Vec<(u64, Vec<Element>, usize)>,
-}
-
-impl Copies {
-    /// Adds a copy to the first node of its height that has room and lacks its key. The copies of a key follow each other.
-    fn push(&mut self, height: u64, copy: Element) {
-        let len = copy.encoded_len();
-        // A value that has lost can be far larger than the one in the page.
-        let fits = |(at, elements, bytes): &&mut (u64, Vec<Element>, usize)| {
-            *at == height && bytes + len <= 2 * PAGE_BYTES && elements.last().is_none_or(|last| last.key != copy.key)
-        };
-        match self.nodes.iter_mut().find(fits) {
-            Some((_, elements, bytes)) => {
-                *bytes += len;
-                elements.push(copy);
-            }
-            None => self.nodes.push((height, vec![copy], len)),
-        }
-    }
-
-    /// The heights and the additions of the nodes, from the bottom of the chain up. A walk gets the winners first.
-    fn into_chain(mut self) -> Vec<(u64, Vec<Element>)> {
-        self.nodes.sort_by_key(|(height, ..)| *height);
-        self.nodes.into_iter().map(|(height, elements, _)| (height, elements)).collect()
-    }
 }
 
 impl Survey {
@@ -139,7 +109,7 @@ impl Step<'_> {
         let (Some(mut copying), Some(cut)) = (history.copying.clone(), history.cut()) else { return Ok(()) };
         let page = pages::elements(self.store, &copying.key, history.page_rows())?;
         copying.is_done = page.is_empty();
-        let mut copies = Copies::default();
+        let mut copies = Layers::default();
         for element in page {
             copying.key.clone_from(&element.key);
             self.replica.history.pins_done += 1;
@@ -152,7 +122,7 @@ impl Step<'_> {
                 break;
             }
         }
-        let mut deltas = copies.into_chain();
+        let mut deltas = copies.into_nodes();
         // The head of the chain is above all originals. A newcomer may get nothing else, and its changes must win against them.
         deltas.extend((!deltas.is_empty()).then(|| (self.next_height(), Vec::new())));
         for (priority, elements) in deltas {

@@ -10,10 +10,11 @@
 
 use super::copying::{HIDDEN, Survey};
 use super::history::entries;
+use super::layers::Layers;
 use super::pages::{self, PAGE_BYTES, StoredElement, StoredNode};
 use super::repeating::Removals;
 use super::{Pending, Step, Way, pinset_change};
-use crate::crdt::delta::{Delta, Element};
+use crate::crdt::delta::Delta;
 use crate::crdt::keys::{KEY_SEEN, KEY_SEEN_LATE, PREFIX_MARK, PREFIX_SEAL};
 use crate::crdt::keys::{NodeNumber, Role, first_number, generation_of, has_role};
 use crate::crdt::seen::Seen;
@@ -22,7 +23,7 @@ use crate::crdt::stamp::{Generation, Purpose, Stamp};
 use cluster_types::Cid;
 use cluster_types::protobuf::{Malformed, Reader, Value, Writer};
 use cluster_types::store::{StoreError, Table};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A walk through the nodes below a seal, to find those that are missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -284,8 +285,7 @@ impl Step<'_> {
     fn sweep(&mut self, at: &mut Forgetting) -> Result<bool, StoreError> {
         let page = pages::elements(self.store, &at.key, self.replica.history.page_rows())?;
         let goes_on = !page.is_empty();
-        let (mut swept, mut repeated, mut cleanup) =
-            (Vec::new(), BTreeMap::<u64, Vec<Element>>::new(), Removals::new());
+        let (mut swept, mut repeated, mut cleanup) = (Vec::new(), Layers::default(), Removals::new());
         for element in page {
             at.key.clone_from(&element.key);
             self.replica.history.pins_done += 1;
@@ -300,7 +300,7 @@ impl Step<'_> {
                     self.merge.stamp_of(adder)?.iter().for_each(|stamp| at.repeated.remove(stamp));
                 }
             }
-            late.into_iter().for_each(|(height, addition)| repeated.entry(height).or_default().push(addition));
+            late.into_iter().for_each(|(height, addition)| repeated.push(height, addition));
             if self.replica.history.decision.has_earlier {
                 cleanup.insert(text.clone(), self.merge.tombstones_of(&gone, text)?);
             }
@@ -311,6 +311,7 @@ impl Step<'_> {
         }
         // In this order, no peer sees a pin disappear for a moment: others merge the later node first.
         self.remove_all(cleanup, Purpose::Cleanup)?;
+        let repeated = repeated.into_nodes();
         if !repeated.is_empty() {
             let links = self.heads_that_stay()?;
             self.repeat_additions(repeated, links)?;

@@ -5,7 +5,7 @@
 
 use super::copying::{HIDDEN, WEAK};
 use super::pages::{StoredElement, StoredNode};
-use super::{DELTA_BYTES_MAX, PRIORITY_MAX, Step};
+use super::{PRIORITY_MAX, Step};
 use crate::crdt::delta::{Delta, Element, Node};
 use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role};
 use crate::crdt::keys::{multihash_of_block_key, row_key, split_at_generation};
@@ -93,25 +93,17 @@ impl Step<'_> {
         Ok(late)
     }
 
-    /// Publishes additions, which are grouped by their heights, on top of these heads.
+    /// Publishes nodes with these heights and additions, the lowest first, on top of these heads.
     pub(super) fn repeat_additions(
         &mut self,
-        additions: BTreeMap<u64, Vec<Element>>,
+        nodes: Vec<(u64, Vec<Element>)>,
         mut links: Vec<Cid>,
     ) -> Result<(), StoreError> {
-        let highest = additions.keys().next_back().copied().unwrap_or(0);
+        let highest = nodes.last().map_or(0, |(height, _)| *height);
         let top = self.next_height().max(highest + 1).min(PRIORITY_MAX);
-        for (priority, mut elements) in additions {
-            while !elements.is_empty() {
-                let mut bytes = 0;
-                let fits = |element: &&Element| {
-                    bytes += element.encoded_len();
-                    bytes <= DELTA_BYTES_MAX
-                };
-                let rest = elements.split_off(elements.iter().take_while(fits).count().max(1));
-                let delta = Delta { elements: std::mem::replace(&mut elements, rest), priority, ..Delta::default() };
-                links = vec![self.publish_node(Node { delta, links }, Purpose::Late)?];
-            }
+        for (priority, elements) in nodes {
+            let delta = Delta { elements, priority, ..Delta::default() };
+            links = vec![self.publish_node(Node { delta, links }, Purpose::Late)?];
         }
         // The next change must be higher than all of them, and than the heads below them.
         self.publish_node(Node { delta: Delta { priority: top, ..Delta::default() }, links }, Purpose::Late).map(drop)

@@ -98,3 +98,22 @@ fn a_pin_keeps_a_limited_number_of_concurrent_additions() {
 
     assert_eq!((cluster.value("a"), cluster.additions("a")), (Some("29".into()), 1 + 16));
 }
+
+#[test]
+fn two_repeated_additions_that_have_lost_outlive_each_other() {
+    let [mut cluster, mut repeating, mut removing] = [1, 2, 3].map(Peer::new);
+    removing.pin("a", "removed");
+    repeating.pin("a", "concurrent");
+    repeating.hear(&removing);
+    removing.unpin("a");
+    cluster.pin("a", "of the cluster");
+    cluster.compact_alone();
+    repeating.hear(&cluster);
+    cluster.unpin("a");
+    cluster.hear(&repeating);
+
+    removing.hear(&cluster);
+    cluster.hear(&removing);
+
+    assert_eq!(cluster.value("a"), Some("concurrent".into()));
+}
