@@ -180,12 +180,13 @@ impl Step<'_> {
     }
 
     /// Returns the last addition of each author, with its height, the winner first. It stands for the author's earlier ones. Those
-    /// of other authors may be concurrent, so they must outlive its removal.
+    /// of other authors may be concurrent, so they must outlive its removal. So may those that an author has only
+    /// copied or repeated.
     fn last_of_each_author(&mut self, adders: &[NodeNumber], text: &str) -> Result<Vec<(u64, Element)>, StoreError> {
         let mut by_author: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for &adder in adders {
             let author = self.merge.stamp_of(adder)?.map(|stamp| stamp.author);
-            let additions = by_author.entry(author).or_default();
+            let additions = by_author.entry((author, (!is_change(adder)).then_some(adder))).or_default();
             additions.extend(self.merge.best_of(&[adder], text)?.map(|addition| (addition, adder)));
             additions.sort_by(|a, b| b.cmp(a));
             additions.truncate(ORIGINS_MAX);

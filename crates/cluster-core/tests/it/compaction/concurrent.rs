@@ -117,3 +117,22 @@ fn two_repeated_additions_that_have_lost_outlive_each_other() {
 
     assert_eq!(cluster.value("a"), Some("concurrent".into()));
 }
+
+#[test]
+fn concurrent_additions_that_a_peer_repeats_twice_outlive_each_other() {
+    let [mut cluster, mut repeating, mut removing] = [1, 2, 3].map(Peer::new);
+    removing.pin("a", "winner");
+    repeating.pin("a", "concurrent");
+    repeating.hear(&removing);
+    removing.unpin("a");
+    for _ in 0..2 {
+        cluster.change_and_compact();
+        repeating.hear(&cluster);
+    }
+    cluster.hear(&repeating);
+
+    removing.hear(&cluster);
+    cluster.hear(&removing);
+
+    assert_eq!(cluster.value("a"), Some("concurrent".into()));
+}
