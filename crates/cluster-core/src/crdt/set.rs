@@ -11,6 +11,7 @@
 
 mod additions;
 mod conflicts;
+mod copies;
 
 pub use self::additions::Addition;
 
@@ -325,51 +326,13 @@ impl<'a> Merge<'a> {
             return Ok(None);
         }
         let copies = row.adders.iter().filter(|adder| gone.contains(adder) && self.is_open_copy(**adder));
-        let copy = copies.copied().next_back();
+        let copies: Vec<_> = copies.copied().collect();
         let Floor { generation: floor, drops } = self.floor;
         row.adders.retain(|adder| !gone.contains(adder) && (!drops || generation_of(*adder) >= floor));
-        if let Some(copy) = copy.filter(|copy| !originals(*copy, &row.adders).is_empty())
-            && let Some((_, value)) = self.best_of(&[copy], text)?
-        {
-            self.remove_originals(copy, (text, &value), &mut row)?;
+        for copy in copies.into_iter().rev() {
+            self.remove_originals(copy, text, &mut row)?;
         }
         self.set_winner(key, text, row).map(Some)
-    }
-
-    /// Removes the originals of a removed copy from a row: a peer that has just joined knows only the copy. If they have another
-    /// value, one of them came too late for the copy, and they stay. Returns whether they were removed.
-    fn remove_originals(
-        &mut self,
-        copy: NodeNumber,
-        (text, value): (&str, &[u8]),
-        row: &mut Row,
-    ) -> Result<bool, StoreError> {
-        let mut originals = originals(copy, &row.adders).to_vec();
-        originals.retain(|adder| !has_role(*adder, Role::AfterCut) && !has_role(*adder, Role::Late));
-        let is_same = self.best_of(&originals, text)?.is_some_and(|(_, best)| best == value);
-        if is_same {
-            self.imply_removal(&originals, text)?;
-            row.adders.retain(|adder| !originals.contains(adder));
-        }
-        Ok(is_same)
-    }
-
-    /// Whether this is a copy whose originals are here, unless they were removed.
-    fn is_open_copy(&self, adder: NodeNumber) -> bool {
-        has_role(adder, Role::CheckedCopy) && generation_of(adder) > self.floor.generation
-    }
-
-    /// Whether this is a copy, and none of these additions is an original of it, or repeats one.
-    fn is_dead_copy(&mut self, adder: NodeNumber, adders: &[NodeNumber], text: &str) -> Result<bool, StoreError> {
-        if !self.is_open_copy(adder) || !originals(adder, adders).is_empty() {
-            return Ok(false);
-        }
-        for &late in adders.iter().filter(|other| has_role(**other, Role::Late)) {
-            if self.fingerprint_of(late, text)? == self.fingerprint_of(adder, text)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 
     /// Drops additions of an element, which has this row in the store. Returns the change if its value differs afterwards.
@@ -423,7 +386,7 @@ impl<'a> Merge<'a> {
             if self.has_tomb(&tomb_key(multihash, &key))? {
                 if self.is_open_copy(number)
                     && let Some(mut row) = self.row(&key)?
-                    && self.remove_originals(number, (&element.key, &element.value), &mut row)?
+                    && self.remove_originals(number, &element.key, &mut row)?
                 {
                     changes.push(self.set_winner(key, &element.key, row)?);
                 }
@@ -488,11 +451,6 @@ fn is_storable(key: &[u8]) -> bool {
 /// The multihash of the node and the row key that a tombstone names. As in go-ds-crdt, one without a block key removes nothing.
 fn target(tombstone: &Element) -> Option<(Vec<u8>, Vec<u8>)> {
     multihash_of_block_key(&tombstone.id).zip(Some(row_key(&tombstone.key)).filter(|key| is_storable(key)))
-}
-
-/// Those of these additions, in ascending order, that are of earlier generations than this copy.
-fn originals(copy: NodeNumber, adders: &[NodeNumber]) -> &[NodeNumber] {
-    split_at_generation(adders, generation_of(copy)).0
 }
 
 /// The tombstone for the addition of this key by the node with this multihash.

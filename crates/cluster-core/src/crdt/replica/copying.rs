@@ -122,7 +122,8 @@ impl Step<'_> {
                 break;
             }
         }
-        let mut deltas = copies.into_nodes();
+        // A walk gets the hidden copies first, so it knows which originals the others do not stand for.
+        let mut deltas: Vec<_> = copies.into_nodes().into_iter().rev().collect();
         // The head of the chain is above all originals. A newcomer may get nothing else, and its changes must win against them.
         deltas.extend((!deltas.is_empty()).then(|| (self.next_height(), Vec::new())));
         for (priority, elements) in deltas {

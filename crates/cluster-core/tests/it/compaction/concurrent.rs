@@ -136,3 +136,66 @@ fn concurrent_additions_that_a_peer_repeats_twice_outlive_each_other() {
 
     assert_eq!(cluster.value("a"), Some("concurrent".into()));
 }
+
+#[test]
+fn the_removal_of_the_winners_copy_leaves_a_concurrent_addition() {
+    for gets_copies_first in [true, false] {
+        let [mut cluster, mut member, mut removing] = [1, 2, 3].map(Peer::new);
+        removing.pin("a", "winner");
+        cluster.pin("a", "concurrent");
+        cluster.hear(&removing);
+        removing.unpin("a");
+        cluster.compact_alone();
+        cluster.open_next();
+        member.hear(&cluster);
+        member.survey();
+        cluster.fill(true);
+        removing.hear(&cluster);
+
+        // The member has not carried out the seal, so it has the originals too.
+        if gets_copies_first {
+            member.fetch(&cluster, usize::MAX);
+        }
+        member.hear(&removing);
+
+        assert_eq!(member.value("a"), Some("concurrent".into()));
+    }
+}
+
+#[test]
+fn the_copy_of_a_winner_goes_with_its_original_although_a_concurrent_addition_stays() {
+    let [mut cluster, mut adding, mut removing] = [1, 2, 3].map(Peer::new);
+    removing.pin("a", "winner");
+    adding.pin("a", "concurrent");
+    cluster.hear(&removing);
+    cluster.open();
+    removing.hear(&cluster);
+    removing.unpin("a");
+    cluster.hear(&adding);
+    cluster.fill(false);
+
+    cluster.hear(&removing);
+    cluster.fill(true);
+
+    assert_eq!((cluster.1.progress().floor, cluster.value("a")), (1, Some("concurrent".into())));
+}
+
+#[test]
+fn the_removal_of_all_copies_removes_all_originals() {
+    let [mut cluster, mut member, mut newcomer] = [1, 2, 3].map(Peer::new);
+    cluster.pin("a", "winner");
+    member.pin("a", "concurrent");
+    cluster.hear(&member);
+    cluster.open();
+    member.hear(&cluster);
+    member.survey();
+    let copies = cluster.copy();
+    member.hear(&cluster);
+    newcomer.walk(copies, &cluster, usize::MAX);
+
+    newcomer.unpin("a");
+    cluster.hear(&newcomer);
+    member.hear(&newcomer);
+
+    assert_eq!([cluster.value("a"), member.value("a")], [None, None]);
+}

@@ -96,6 +96,27 @@ impl Peer {
         }
     }
 
+    /// Changes another pin until a compaction is due, and opens a generation.
+    pub(super) fn open_next(&mut self) {
+        (0..9).for_each(|number| self.pin("b", &number.to_string()));
+        self.open();
+    }
+
+    /// Computes its cut, as a member that is not the coordinator.
+    pub(super) fn survey(&mut self) {
+        self.step(Event::Decided(Decision { is_free: true, ..Decision::default() }));
+        while self.1.is_compacting() {
+            self.step(Event::Compact);
+        }
+    }
+
+    /// Copies the pins to the open generation, and returns the heads of the copies.
+    pub(super) fn copy(&mut self) -> Vec<Cid> {
+        let before = self.1.heads().clone();
+        self.fill(false);
+        self.1.heads().keys().filter(|head| !before.contains_key(head)).copied().collect()
+    }
+
     /// Copies the pins to the open generation. If `is_settled`, seals it too.
     pub(super) fn fill(&mut self, is_settled: bool) {
         loop {
@@ -113,9 +134,8 @@ impl Peer {
         self.fill(true);
     }
 
-    /// Changes another pin until a compaction is due.
     pub(super) fn change_and_compact(&mut self) {
-        (0..9).for_each(|number| self.pin("b", &number.to_string()));
-        self.compact_alone();
+        self.open_next();
+        self.fill(true);
     }
 }

@@ -199,10 +199,7 @@ fn a_change_of_a_newcomer_that_has_only_the_copies_wins_against_the_originals() 
         let mut cluster = Peer::new(1);
         (0..5).for_each(|number| cluster.pin("a", &number.to_string()));
         cluster.open();
-        let before = cluster.1.heads().clone();
-        cluster.fill(false);
-        let copies = cluster.1.heads().keys().filter(|head| !before.contains_key(head));
-        newcomer.walk(copies.copied().collect(), &cluster, usize::MAX);
+        newcomer.walk(cluster.copy(), &cluster, usize::MAX);
         assert_eq!(newcomer.value("a"), Some("4".into()));
 
         newcomer.pin("a", "changed");
