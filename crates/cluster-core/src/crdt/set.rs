@@ -202,7 +202,9 @@ impl<'a> Merge<'a> {
     /// When the store cannot be read.
     pub fn tombstones_for(&mut self, text: &str, written: Generation) -> Result<Vec<Element>, StoreError> {
         let Some(row) = self.row(&row_key(text))? else { return Ok(Vec::new()) };
-        let has_copy = split_at_generation(&row.adders, written).1.iter().any(|new| has_role(*new, Role::CheckedCopy));
+        let (old, new) = split_at_generation(&row.adders, written);
+        // Of several additions, a later compaction may copy others than this one has.
+        let has_copy = old.len() == 1 && new.iter().any(|adder| has_role(*adder, Role::CheckedCopy));
         let mut tombstones = Vec::with_capacity(row.adders.len());
         // Newest first, as in the recorded history of the reference. Readers do not depend on the order.
         for &adder in row.adders.iter().rev() {

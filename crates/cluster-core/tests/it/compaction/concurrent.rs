@@ -1,6 +1,8 @@
 //! Pins that several peers have added without knowing of each other, step by step.
 
 use super::peer::Peer;
+use cluster_core::crdt::Event;
+use cluster_core::crdt::replica::{Decision, Lead};
 
 #[test]
 fn a_concurrent_addition_outlives_a_missed_removal_of_the_winner() {
@@ -198,4 +200,26 @@ fn the_removal_of_all_copies_removes_all_originals() {
     member.hear(&newcomer);
 
     assert_eq!([cluster.value("a"), member.value("a")], [None, None]);
+}
+
+#[test]
+fn a_removal_below_a_seal_that_the_others_never_got_finds_the_hidden_copies() {
+    let ([mut first, mut others], mut earlier) = ([1, 2].map(Peer::new), Peer::earlier());
+    earlier.pin("a", "first");
+    earlier.pin("a", "second");
+    first.hear(&earlier);
+    first.open();
+    // The copy has the height of the first addition, so the next coordinator cannot order the additions.
+    first.fill(false);
+    others.hear(&first);
+    first.unpin("a");
+    first.fill(true);
+    others.step(Event::Decided(Decision { lead: Lead::Opening, ..Decision::default() }));
+    others.step(Event::Compact);
+    others.fill(true);
+
+    first.hear(&others);
+    others.hear(&first);
+
+    assert_eq!([first.value("a"), others.value("a")], [None, None]);
 }
