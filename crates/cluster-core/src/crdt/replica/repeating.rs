@@ -10,7 +10,7 @@ use crate::crdt::delta::{Delta, Element, Node};
 use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role};
 use crate::crdt::keys::{multihash_of_block_key, row_key, split_at_generation};
 use crate::crdt::seen::fingerprint;
-use crate::crdt::stamp::{Generation, Purpose};
+use crate::crdt::stamp::Purpose;
 use cluster_types::Cid;
 use cluster_types::store::StoreError;
 use std::collections::BTreeMap;
@@ -41,9 +41,9 @@ impl Step<'_> {
             }
             let mut gone = None;
             match self.removed_by(tombstone)? {
-                Some((generation, value)) if generation < floor => {
+                Some((removed, value)) if generation_of(removed) < floor => {
                     // A copy may also stand for an equal addition that nobody has removed.
-                    let living = self.other_additions(&adders, tombstone, generation)?;
+                    let living = self.other_additions(&adders, tombstone, removed)?;
                     gone = self.with_value(&living, text, value)?.is_empty().then_some(value);
                 }
                 Some(_) => {} // Its copies belong to a later compaction.
@@ -126,15 +126,17 @@ impl Step<'_> {
         Ok(copies)
     }
 
-    /// Those of these additions that are no copies or repetitions of the one that a tombstone names, which is of this generation.
+    /// Those of these additions that are no originals, copies or repetitions of the one that a tombstone names, which has this number.
     fn other_additions(
         &mut self,
         adders: &[NodeNumber],
         tombstone: &Element,
-        generation: Generation,
+        number: NodeNumber,
     ) -> Result<Vec<NodeNumber>, StoreError> {
         let (mut others, removed) = (Vec::new(), multihash_of_block_key(&tombstone.id));
-        for &adder in adders {
+        let generation = generation_of(number);
+        let is_copy = has_role(number, Role::Copy) || has_role(number, Role::CheckedCopy);
+        for &adder in if is_copy { split_at_generation(adders, generation).1 } else { adders } {
             let origin = self.merge.origins_of(adder, &tombstone.key)?.into_iter().next();
             let is_other =
                 is_change(adder) || generation_of(adder) <= generation || origin.is_some() && origin != removed;
@@ -153,13 +155,13 @@ impl Step<'_> {
         Ok(false)
     }
 
-    /// The generation and the fingerprint of the addition that a tombstone removes. If the addition is not here, it counts as one
-    /// of the first generation.
-    fn removed_by(&mut self, tombstone: &Element) -> Result<Option<(Generation, u64)>, StoreError> {
+    /// The number and the fingerprint of the addition that a tombstone removes. If the addition is not here, it counts as a
+    /// change of the first generation.
+    fn removed_by(&mut self, tombstone: &Element) -> Result<Option<(NodeNumber, u64)>, StoreError> {
         if let Some(multihash) = multihash_of_block_key(&tombstone.id)
             && let Some((number, true)) = self.merge.number_of(&multihash)?
         {
-            return Ok(self.merge.fingerprint_of(number, &tombstone.key)?.map(|value| (generation_of(number), value)));
+            return Ok(self.merge.fingerprint_of(number, &tombstone.key)?.map(|value| (number, value)));
         }
         Ok(tombstone.removed_value().map(|value| (0, value)))
     }

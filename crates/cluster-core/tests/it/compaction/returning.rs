@@ -208,3 +208,21 @@ fn a_change_of_a_newcomer_that_has_only_the_copies_wins_against_the_originals() 
         assert_eq!(cluster.value("a"), Some("changed".into()));
     }
 }
+
+#[test]
+fn a_peer_that_has_the_original_of_a_removed_copy_repeats_the_removal() {
+    let [mut cluster, mut removing, mut slow] = [1, 2, 3].map(Peer::new);
+    cluster.pin("a", "first");
+    slow.hear(&cluster);
+    cluster.compact_alone();
+    removing.hear(&cluster);
+    removing.unpin("a");
+    cluster.change_and_compact();
+
+    slow.fetch(&removing, usize::MAX);
+    slow.hear(&cluster);
+    removing.hear(&slow);
+    cluster.hear(&removing);
+
+    assert_eq!(cluster.value("a"), None);
+}
