@@ -86,7 +86,13 @@ impl Step<'_> {
                 let (old, _) = split_at_generation(&row.adders, self.replica.history.durable.floor);
                 let known = self.with_value(old, text, fingerprint(&current))?;
                 let replaces = known.into_values().any(|earlier| (earlier, &current) < (*height, &winner.value));
-                if replaces { (above + 1).min(PRIORITY_MAX).max(*height) } else { HIDDEN }
+                // Hidden, it would also lose against the old additions that stay, which it may have replaced.
+                let keeps_height = above > *height && old.iter().any(|adder| staying.contains(adder));
+                match replaces {
+                    true => (above + 1).min(PRIORITY_MAX).max(*height),
+                    false if keeps_height => *height,
+                    false => HIDDEN,
+                }
             }
             _ => (WEAK + 1).max(*height),
         };

@@ -226,3 +226,19 @@ fn a_peer_that_has_the_original_of_a_removed_copy_repeats_the_removal() {
 
     assert_eq!(cluster.value("a"), None);
 }
+
+#[test]
+fn a_repeated_addition_that_has_lost_stays_above_the_one_that_it_replaces() {
+    let (mut cluster, mut upgraded) = (Peer::new(1), Peer::earlier());
+    upgraded.pin("a", "first");
+    upgraded.upgrade(2);
+    upgraded.pin("a", "second");
+    cluster.change_and_compact();
+    cluster.pin("a", "of the cluster");
+    upgraded.hear(&cluster);
+    cluster.unpin("a");
+
+    cluster.hear(&upgraded);
+
+    assert_eq!(cluster.value("a"), Some("second".into()));
+}
