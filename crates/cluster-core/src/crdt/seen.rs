@@ -71,6 +71,11 @@ impl Seen {
         }
     }
 
+    /// Takes out all nodes without a stamp.
+    pub fn remove_unstamped(&mut self) {
+        (self.unstamped, self.assumed) = (BTreeSet::new(), None);
+    }
+
     /// Whether the node with this block and delta is in the set.
     #[must_use]
     pub fn contains(&self, block: &[u8], delta: &Delta) -> bool {

@@ -145,6 +145,8 @@ impl Step<'_> {
                     let skipped = history.durable.forgetting.as_ref().map_or(0, |earlier| earlier.real_copies);
                     let real_copies = if seen.covers(&history.seen) { skipped } else { history.durable.floor };
                     history.durable.forgetting = Some(Forgetting { real_copies, ..Forgetting::default() });
+                    // The other peers merge the unstamped nodes that this seal does not list, even if one of another history did.
+                    history.seen.remove_unstamped();
                     (history.durable.floor, history.has_hole) = (stamp.generation, false);
                     (history.survey, history.copying, history.pins_done) = (Survey::default(), None, 0);
                     self.replica.repair = None;

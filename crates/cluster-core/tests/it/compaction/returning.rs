@@ -242,3 +242,21 @@ fn a_repeated_addition_that_has_lost_stays_above_the_one_that_it_replaces() {
 
     assert_eq!(cluster.value("a"), Some("second".into()));
 }
+
+#[test]
+fn parts_that_have_compacted_on_their_own_agree_about_nodes_without_a_stamp() {
+    let ([mut cluster, mut alone], mut earlier) = ([1, 2].map(Peer::new), Peer::earlier());
+    (0..5).for_each(|number| earlier.pin("a", &number.to_string()));
+    alone.hear(&earlier);
+    alone.pin("a", "changed");
+    alone.compact_alone();
+    (0..2).for_each(|_| cluster.change_and_compact());
+    cluster.hear(&earlier);
+
+    for _ in 0..2 {
+        alone.hear(&cluster);
+        cluster.hear(&alone);
+    }
+
+    assert_eq!(alone.1.pin_digest(), cluster.1.pin_digest());
+}
