@@ -371,6 +371,8 @@ struct Step<'a> {
     merged: bool,
     /// The rows that are not written by `merge`, or derived from the replica.
     rows: Batch,
+    /// The forgotten nodes that arrived ones link to.
+    holes: BTreeSet<NodeNumber>,
     is_compacted: bool,
     changes: Vec<Change>,
     announce: Vec<Cid>,
@@ -389,6 +391,7 @@ impl<'a> Step<'a> {
             before,
             merged: false,
             rows: Batch::new(),
+            holes: BTreeSet::new(),
             is_compacted: false,
             changes: Vec::new(),
             announce: Vec::new(),
@@ -545,6 +548,7 @@ impl<'a> Step<'a> {
             self.arrived(cid, &block, &mut late)?;
         }
         self.remove_all(late, Purpose::Change)?;
+        self.clean_up_holes()?;
         // Blocks that were requested on the way down may have arrived in the same event.
         let wanted = &self.replica.wanted;
         self.fetch.retain(|fetch| wanted.contains_key(&fetch.cid));
@@ -609,8 +613,9 @@ impl<'a> Step<'a> {
                 return Ok(());
             }
         };
-        if has_role(self.merge_node(&cid, block.to_vec(), &node.delta)?, Role::Stub) {
-            self.replica.history.has_hole |= cid != way.root;
+        let number = self.merge_node(&cid, block.to_vec(), &node.delta)?;
+        if has_role(number, Role::Stub) {
+            self.holes.extend((cid != way.root).then_some(number));
             self.end_walk(&cid, way);
             return Ok(());
         }
@@ -650,7 +655,7 @@ impl<'a> Step<'a> {
     fn descend(&mut self, child: Cid, way: Way) -> Result<(), StoreError> {
         let known = self.merge.number_of(&child.hash().to_bytes())?;
         let processed = known.is_some_and(|(_, processed)| processed);
-        self.replica.history.has_hole |= known.is_some_and(|(number, _)| has_role(number, Role::Stub));
+        self.holes.extend(known.map(|(number, _)| number).filter(|number| has_role(*number, Role::Stub)));
         let Way { root, height: root_height, .. } = way;
         self.take_over(child, root, root_height);
         if self.replica.heads.contains_key(&child) && child != root {

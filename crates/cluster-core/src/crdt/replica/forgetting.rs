@@ -102,6 +102,25 @@ impl Step<'_> {
         }
     }
 
+    /// Takes note of the forgotten nodes that walks have reached. A peer that does not forget reaches them too, so it gets
+    /// tombstones for their additions.
+    pub(super) fn clean_up_holes(&mut self) -> Result<(), StoreError> {
+        let (holes, mut cleanup) = (std::mem::take(&mut self.holes), Removals::new());
+        self.replica.history.has_hole |= !holes.is_empty();
+        // Without a stamp, the tombstones would be taken for changes.
+        for hole in holes.into_iter().filter(|_| self.replica.history.is_signed()) {
+            // If no seal accounts for it, its additions are still to be repeated, perhaps by such a peer after its upgrade.
+            if self.merge.stamp_of(hole)?.is_some_and(|stamp| !self.replica.history.seen.has_stamp(stamp)) {
+                continue;
+            }
+            for text in self.merge.keys_of(hole)? {
+                let tombstones = self.merge.tombstones_of(&[hole], &text)?;
+                cleanup.entry(text).or_default().extend(tombstones);
+            }
+        }
+        self.remove_all(cleanup, Purpose::Cleanup)
+    }
+
     /// Continues the check of a seal, and carries the seal out if nothing is missing.
     pub(super) fn check(&mut self, seal: Cid) -> Result<(), StoreError> {
         let Some(mut check) = self.replica.history.seals.remove(&seal) else { return Ok(()) };

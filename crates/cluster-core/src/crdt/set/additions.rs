@@ -69,6 +69,14 @@ impl Merge<'_> {
         Ok(best)
     }
 
+    /// Returns the keys of the elements that a node has added.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn keys_of(&mut self, number: NodeNumber) -> Result<Vec<String>, StoreError> {
+        Ok(self.decoded(number)?.elements.keys().cloned().collect())
+    }
+
     /// Returns the stamp of a node.
     ///
     /// # Errors

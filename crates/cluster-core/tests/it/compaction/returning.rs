@@ -260,3 +260,35 @@ fn parts_that_have_compacted_on_their_own_agree_about_nodes_without_a_stamp() {
 
     assert_eq!(alone.1.pin_digest(), cluster.1.pin_digest());
 }
+
+#[test]
+fn a_peer_that_does_not_forget_gets_no_pin_from_a_forgotten_node_that_a_kept_one_links_to() {
+    let (mut cluster, mut earlier, mut newcomer) = (Peer::new(1), Peer::earlier(), Peer::earlier());
+    cluster.pin("a", "first");
+    earlier.hear(&cluster);
+    earlier.pin("b", "other");
+    cluster.compact_alone();
+    cluster.unpin("a");
+    cluster.hear(&earlier);
+
+    newcomer.hear(&cluster);
+
+    assert_eq!([newcomer.value("a"), newcomer.value("b")], [None, Some("other".into())]);
+}
+
+#[test]
+fn an_upgraded_peer_repeats_a_missed_addition_that_its_own_node_links_to() {
+    let ([mut cluster, mut absent], mut upgraded) = ([1, 2].map(Peer::new), Peer::earlier());
+    absent.pin("a", "first");
+    upgraded.hear(&absent);
+    upgraded.pin("c", "other");
+    cluster.change_and_compact();
+    cluster.hear(&upgraded);
+    upgraded.hear(&cluster);
+
+    upgraded.upgrade(3);
+    upgraded.hear(&cluster);
+    cluster.hear(&upgraded);
+
+    assert_eq!(cluster.value("a"), Some("first".into()));
+}
