@@ -327,12 +327,11 @@ impl<'a> Merge<'a> {
         if !row.adders.iter().any(|adder| gone.contains(adder)) {
             return Ok(None);
         }
-        let copies = row.adders.iter().filter(|adder| gone.contains(adder) && self.is_open_copy(**adder));
-        let copies: Vec<_> = copies.copied().collect();
+        let removed: Vec<_> = row.adders.iter().copied().filter(|adder| gone.contains(adder)).collect();
         let Floor { generation: floor, drops } = self.floor;
         row.adders.retain(|adder| !gone.contains(adder) && (!drops || generation_of(*adder) >= floor));
-        for copy in copies.into_iter().rev() {
-            self.remove_originals(copy, text, &mut row)?;
+        for adder in removed.into_iter().rev() {
+            self.remove_earlier(adder, text, &mut row)?;
         }
         self.set_winner(key, text, row).map(Some)
     }
@@ -386,9 +385,9 @@ impl<'a> Merge<'a> {
                 continue;
             }
             if self.has_tomb(&tomb_key(multihash, &key))? {
-                if self.is_open_copy(number)
+                if generation_of(number) > self.floor.generation
                     && let Some(mut row) = self.row(&key)?
-                    && self.remove_originals(number, &element.key, &mut row)?
+                    && self.remove_earlier(number, &element.key, &mut row)?
                 {
                     changes.push(self.set_winner(key, &element.key, row)?);
                 }

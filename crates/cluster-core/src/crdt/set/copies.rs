@@ -1,38 +1,85 @@
 //! Keeps a copy and its originals together, until these are forgotten. A copy stands for the additions of its key in earlier
-//! generations, except for those whose value has another copy in its generation.
+//! generations, except for those whose value has another copy in its generation. Likewise, a change of an open generation stands
+//! for the additions of earlier ones that it replaces.
 
 use super::Merge;
 use crate::crdt::keys::{NodeNumber, Role, Row, generation_of, has_role, split_at_generation};
+use crate::crdt::seen::fingerprint;
 use cluster_types::store::StoreError;
 use std::collections::BTreeSet;
 
 impl Merge<'_> {
+    /// Removes from a row what a removed addition of an open generation stands for: a peer that has just joined knows no earlier
+    /// generation. Returns whether it has removed anything.
+    pub(super) fn remove_earlier(
+        &mut self,
+        removed: NodeNumber,
+        text: &str,
+        row: &mut Row,
+    ) -> Result<bool, StoreError> {
+        if generation_of(removed) <= self.floor.generation || earlier(removed, &row.adders).is_empty() {
+            return Ok(false);
+        }
+        let gone = match self.is_open_copy(removed) {
+            true => self.originals(removed, text, &row.adders)?,
+            false => self.replaced(removed, text, &row.adders)?,
+        };
+        if gone.is_empty() {
+            return Ok(false);
+        }
+        self.imply_removal(&gone, text)?;
+        row.adders.retain(|adder| !gone.contains(adder));
+        Ok(true)
+    }
+
     /// Whether this is a copy whose originals are here, unless they were removed.
-    pub(super) fn is_open_copy(&self, adder: NodeNumber) -> bool {
+    fn is_open_copy(&self, adder: NodeNumber) -> bool {
         has_role(adder, Role::CheckedCopy) && generation_of(adder) > self.floor.generation
     }
 
-    /// Removes the originals of a removed copy from a row: a peer that has just joined knows only the copy. If they have another
-    /// value, one of them came too late for the copy, and they stay. Returns whether they were removed.
-    pub(super) fn remove_originals(&mut self, copy: NodeNumber, text: &str, row: &mut Row) -> Result<bool, StoreError> {
+    /// The originals of a copy among these additions. None if they have another value: then one of them came too late for the copy.
+    fn originals(
+        &mut self,
+        copy: NodeNumber,
+        text: &str,
+        adders: &[NodeNumber],
+    ) -> Result<Vec<NodeNumber>, StoreError> {
         let mut covered = BTreeSet::new();
-        for other in other_copies(copy, &row.adders) {
+        for other in other_copies(copy, adders) {
             covered.insert(self.fingerprint_of(other, text)?);
         }
         let mut originals = Vec::new();
-        for &adder in earlier(copy, &row.adders) {
+        for &adder in earlier(copy, adders) {
             let is_copied = !has_role(adder, Role::AfterCut) && !has_role(adder, Role::Late);
             if is_copied && (covered.is_empty() || !covered.contains(&self.fingerprint_of(adder, text)?)) {
                 originals.push(adder);
             }
         }
-        let Some((_, best)) = self.best_of(&originals, text)? else { return Ok(false) };
-        let is_same = self.best_of(&[copy], text)?.is_some_and(|(_, value)| value == best);
-        if is_same {
-            self.imply_removal(&originals, text)?;
-            row.adders.retain(|adder| !originals.contains(adder));
+        let best = self.best_of(&originals, text)?.map(|(_, value)| value);
+        let is_same = best == self.best_of(&[copy], text)?.map(|(_, value)| value);
+        Ok(if is_same { originals } else { Vec::new() })
+    }
+
+    /// Those of these additions that are of earlier generations than a change, and that it replaces, directly or through others.
+    fn replaced(
+        &mut self,
+        change: NodeNumber,
+        text: &str,
+        adders: &[NodeNumber],
+    ) -> Result<Vec<NodeNumber>, StoreError> {
+        let mut by_height = Vec::new();
+        for &adder in earlier(change, adders).iter().chain([&change]) {
+            by_height.extend(self.best_of(&[adder], text)?.map(|(height, value)| (height, adder, fingerprint(&value))));
         }
-        Ok(is_same)
+        by_height.sort_unstable();
+        let (mut values, mut found) = (BTreeSet::new(), Vec::new());
+        for (_, adder, value) in by_height.into_iter().rev() {
+            if adder == change || values.contains(&value) {
+                values.extend(self.replaced_by(adder, text)?);
+                found.extend((adder != change).then_some(adder));
+            }
+        }
+        Ok(found)
     }
 
     /// Whether this is a copy, and none of these additions is an original of it, or repeats one. If another copy keeps the pin,

@@ -292,3 +292,26 @@ fn an_upgraded_peer_repeats_a_missed_addition_that_its_own_node_links_to() {
 
     assert_eq!(cluster.value("a"), Some("first".into()));
 }
+
+#[test]
+fn a_newcomer_that_removes_a_change_also_removes_what_it_replaces_in_earlier_generations() {
+    for member_has_change in [true, false] {
+        let [mut cluster, mut member, mut newcomer] = [1, 2, 3].map(Peer::new);
+        cluster.pin("a", "first");
+        cluster.pin("a", "second");
+        cluster.open();
+        member.hear(&cluster);
+        let before = cluster.1.heads().clone();
+        cluster.pin("a", "third");
+        let change = cluster.1.heads().keys().filter(|head| !before.contains_key(head));
+        newcomer.walk(change.copied().collect(), &cluster, usize::MAX);
+        if member_has_change {
+            member.hear(&cluster);
+        }
+
+        newcomer.unpin("a");
+        member.hear(&newcomer);
+
+        assert_eq!(member.value("a"), None);
+    }
+}
