@@ -54,10 +54,12 @@ pub(super) struct Reader<'a> {
     refused_from: Option<SeqNo>,
     /// The last complete batch.
     pub(super) last: Option<SeqNo>,
-    pub(super) items: Items,
-    /// Where the items of each table are, the oldest first. By the engine's number of the table.
-    pub(super) places: BTreeMap<u64, Vec<Place>>,
+    items: Items,
+    places: Places,
 }
+
+/// By the engine's number of a table: where its items are, the oldest first.
+pub(super) type Places = BTreeMap<u64, Vec<Place>>;
 
 /// What a journal contains.
 #[derive(Debug, Default)]
@@ -121,6 +123,19 @@ impl<'a> Reader<'a> {
                 self.places.entry(item.table).or_default().push(Place { number: batch.number, at });
             }
         }
+    }
+
+    /// Returns the items that are not in files.
+    ///
+    /// Those that were read before that was known are left out by the same numbers as the later ones. The engine must not be asked
+    /// again: a compaction can lower its answer, and a put would then be replayed without the delete that follows it.
+    pub(super) fn into_unflushed(mut self) -> (Items, Places) {
+        for (table, flushed) in self.flushed.get().into_iter().flatten() {
+            if let Some(places) = self.places.get_mut(table) {
+                places.drain(..places.partition_point(|place| place.number <= *flushed));
+            }
+        }
+        (self.items, self.places)
     }
 
     /// Whether a mark in `rest`, which follows the last complete batch, says that more than this batch was synced.

@@ -175,7 +175,7 @@ impl DatastoreRead for FjallStore {
         let engine = self.engine()?;
         let Some(keyspace) = engine.table(table) else { return Ok(None) };
         if let Some(rows) = engine.replay.of(keyspace) {
-            rows.show_from(Bound::Included(key)).map_err(|e| self.io(&e))?;
+            rows.fill_from(Bound::Included(key)).map_err(|e| self.io(&e))?;
         }
         // A snapshot, because a plain read of the engine can see a part of a batch that is just being written.
         let value = engine.db.snapshot().get(keyspace, key).map_err(|e| self.explain(&e))?;
@@ -189,7 +189,7 @@ impl DatastoreRead for FjallStore {
         // A snapshot, because the engine's plain ranges also see later writes.
         let (snapshot, mut from) = (engine.db.snapshot(), from);
         loop {
-            let hidden = replayed.as_ref().map_or(Ok(None), |rows| rows.show_from(from)).map_err(|e| self.io(&e))?;
+            let hidden = replayed.as_ref().map_or(Ok(None), |rows| rows.fill_from(from)).map_err(|e| self.io(&e))?;
             let hidden = hidden.filter(|hidden| !is_empty_range(Bound::Included(hidden), to));
             for row in snapshot.range::<&[u8], _>(keyspace, (from, hidden.map_or(to, Bound::Excluded))) {
                 let (key, value) = row.into_inner().map_err(|e| self.explain(&e))?;
@@ -205,7 +205,7 @@ impl DatastoreRead for FjallStore {
     fn last(&self, table: Table) -> Result<Option<Row>, StoreError> {
         let engine = self.engine()?;
         let Some(keyspace) = engine.table(table) else { return Ok(None) };
-        engine.replay.of(keyspace).map_or(Ok(()), |rows| rows.show_all()).map_err(|e| self.io(&e))?;
+        engine.replay.of(keyspace).map_or(Ok(()), |rows| rows.fill_all()).map_err(|e| self.io(&e))?;
         let Some(row) = engine.db.snapshot().last_key_value(keyspace) else { return Ok(None) };
         let (key, value) = row.into_inner().map_err(|e| self.explain(&e))?;
         Ok(Some((Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value))))

@@ -43,7 +43,7 @@ struct Sorted {
     /// The last item of each row, by key.
     places: Vec<Place>,
     /// For each [`PART_ROWS`] of them, whether they are in the memtable.
-    is_shown: Vec<Mutex<bool>>,
+    is_filled: Vec<Mutex<bool>>,
 }
 
 /// Returns the last batch that is in the files of each table.
@@ -54,11 +54,12 @@ pub(super) fn flushed(engine: &Engine) -> Flushed {
 
 /// Makes the rows of the reader visible. Call it before the engine is used.
 pub(super) fn start(engine: &Arc<Engine>, reader: Reader<'_>, left: Left) -> io::Result<()> {
-    let (items, mut places) = (Arc::new(reader.items), reader.places);
     if let Some(last) = reader.last {
         engine.db.supervisor.seqno.fetch_max(last + 1);
         engine.db.supervisor.snapshot_tracker.publish(last);
     }
+    let (items, mut places) = reader.into_unflushed();
+    let items = Arc::new(items);
     // Like the engine, this ignores the items of a table that was removed.
     for table in engine.keyspaces() {
         if let Some(rows) = Rows::seal(&table, &items, places.remove(&table.id()).unwrap_or_default())? {
@@ -135,16 +136,14 @@ impl Replay {
     fn give_up(&self, error: fjall::Error) {
         let _only_here = self.failure.set(error);
         for rows in self.tables.read().values() {
-            let _reads_report_errors = rows.show_all();
+            let _reads_report_errors = rows.fill_all();
         }
     }
 }
 
 impl Rows {
-    /// Gives the table a sealed memtable for the items that are not in its files. `None` if there are none.
-    fn seal(table: &Keyspace, items: &Arc<Items>, mut places: Vec<Place>) -> io::Result<Option<Self>> {
-        let flushed = table.tree.get_highest_persisted_seqno();
-        places.drain(..places.partition_point(|place| Some(place.number) <= flushed));
+    /// Gives the table a sealed memtable for these items. `None` if there are none.
+    fn seal(table: &Keyspace, items: &Arc<Items>, places: Vec<Place>) -> io::Result<Option<Self>> {
         let Some(last) = places.last() else { return Ok(None) };
         // An empty memtable cannot be sealed. The last item is the last of its row, too.
         table.tree.active_memtable().insert(value(items, last)?);
@@ -157,30 +156,30 @@ impl Rows {
     }
 
     /// Fills in the rows from this bound on. Returns the key from which they can still be missing.
-    pub(super) fn show_from(&self, from: Bound<&[u8]>) -> io::Result<Option<&[u8]>> {
+    pub(super) fn fill_from(&self, from: Bound<&[u8]>) -> io::Result<Option<&[u8]>> {
         let places = &self.sorted().places;
         let first = match from {
             Bound::Included(from) => places.partition_point(|place| self.key(place) < from),
             Bound::Excluded(from) => places.partition_point(|place| self.key(place) <= from),
             Bound::Unbounded => 0,
         };
-        self.show(first / PART_ROWS)?;
+        self.fill(first / PART_ROWS)?;
         Ok(places.get((first / PART_ROWS + 1) * PART_ROWS).map(|place| self.key(place)))
     }
 
-    pub(super) fn show_all(&self) -> io::Result<()> {
-        (0..self.sorted().is_shown.len()).try_for_each(|part| self.show(part))
+    pub(super) fn fill_all(&self) -> io::Result<()> {
+        (0..self.sorted().is_filled.len()).try_for_each(|part| self.fill(part))
     }
 
-    fn show(&self, part: usize) -> io::Result<()> {
-        let Sorted { places, is_shown } = self.sorted();
-        let Some(mut is_shown) = is_shown.get(part).map(Mutex::lock).filter(|is_shown| !**is_shown) else {
+    fn fill(&self, part: usize) -> io::Result<()> {
+        let Sorted { places, is_filled } = self.sorted();
+        let Some(mut is_filled) = is_filled.get(part).map(Mutex::lock).filter(|is_filled| !**is_filled) else {
             return Ok(());
         };
         for place in places.iter().skip(part * PART_ROWS).take(PART_ROWS) {
             self.memtable.insert(value(&self.items, place)?);
         }
-        *is_shown = true;
+        *is_filled = true;
         Ok(())
     }
 
@@ -192,7 +191,7 @@ impl Rows {
             rows.sort_by_key(|(beginning, key, _)| (*beginning, *key));
             rows.dedup_by_key(|(beginning, key, _)| (*beginning, *key));
             let places: Vec<Place> = rows.into_iter().map(|(.., place)| *place).collect();
-            Sorted { is_shown: places.chunks(PART_ROWS).map(|_| Mutex::new(false)).collect(), places }
+            Sorted { is_filled: places.chunks(PART_ROWS).map(|_| Mutex::new(false)).collect(), places }
         })
     }
 }
@@ -210,4 +209,55 @@ fn value(items: &Items, place: &Place) -> io::Result<InternalValue> {
         Some(value) => InternalValue::from_components(item.key, &*value, place.number, ValueType::Value),
         None => InternalValue::new_tombstone(item.key, place.number),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{FjallOptions, journal};
+    use super::*;
+    use cluster_types::store::{Batch, Table};
+    use std::fs;
+    use std::path::Path;
+
+    fn open(path: &Path) -> Arc<Engine> {
+        Arc::new(Engine::open(path, &FjallOptions::default()).unwrap())
+    }
+
+    /// Puts a row and deletes it, and writes both to files. Returns the journal, and where the delete begins in it.
+    fn put_and_delete(path: &Path) -> (Vec<u8>, usize) {
+        let (engine, mut put, mut delete) = (open(path), Batch::new(), Batch::new());
+        put.put(Table::Pins, &b"key"[..], &b"value"[..]);
+        delete.delete(Table::Pins, &b"key"[..]);
+        let [(_, middle), (journal, _)] = [put, delete].map(|batch| {
+            engine.write(&batch).unwrap();
+            assert!(engine.flush().unwrap());
+            let journal = fs::read(path.join("0.jnl")).unwrap();
+            let whole =
+                Reader::new(journal.len(), &OnceLock::new(), None).unwrap().read(&mut &journal[..]).unwrap().whole;
+            (journal, whole as usize)
+        });
+        (journal, middle)
+    }
+
+    #[test]
+    fn a_deleted_row_stays_deleted_if_its_files_are_compacted_during_the_start() {
+        let folder = tempfile::tempdir().unwrap();
+        let (bytes, middle) = put_and_delete(folder.path());
+        let (left, known) = (Left::find(folder.path()).unwrap().unwrap(), OnceLock::new());
+        let mut reader = Reader::new(bytes.len(), &known, None).unwrap();
+        left.hide().unwrap();
+        reader.read(&mut &bytes[..middle]).unwrap();
+        let engine = open(folder.path());
+        known.set(flushed(&engine)).unwrap();
+        reader.read(&mut &bytes[middle..]).unwrap();
+        journal::show(folder.path()).unwrap();
+        let table = engine.table(Table::Pins).unwrap();
+        table.tree.major_compact(u64::MAX, u64::MAX).unwrap();
+        assert_eq!(table.tree.get_highest_persisted_seqno(), None);
+
+        start(&engine, reader, left).unwrap();
+        engine.finish_replay().unwrap();
+
+        assert_eq!(table.get(b"key").unwrap(), None);
+    }
 }
