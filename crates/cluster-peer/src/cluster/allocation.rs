@@ -62,15 +62,15 @@ impl MainCluster {
     }
 
     /// Returns the peers that should hold a pin. The list is empty for a pin that every peer holds. If there are too few
-    /// because metrics are on their way, this waits for them.
-    pub(super) async fn allocate(&self, pin: &Pin) -> Result<Vec<PeerId>, ClusterError> {
+    /// because metrics are on their way, this waits for them. `existing` is the pin that the CID has now.
+    pub(super) async fn allocate(&self, pin: &Pin, mut existing: Option<Pin>) -> Result<Vec<PeerId>, ClusterError> {
         loop {
-            let existing = self.stored_pin(pin.cid).await?;
             let choice = self.choice().await?;
             let chosen = self.allocate_among(&choice, pin, existing.as_ref());
             if let Err(ClusterError::Allocation(AllocationError::TooFewPeers { .. })) = &chosen {
                 if self.are_metrics_coming(&choice, &self.parts.network.remembered())? {
                     sleep(&*self.parts.clock, LOOKED_FOR_EVERY).await;
+                    existing = self.stored_pin(pin.cid).await?;
                     continue;
                 }
                 self.log_excluded_peers(&choice);

@@ -40,7 +40,7 @@ impl MainCluster {
         let mut pin = pinset::prepare(pin, existing.as_ref(), self.config.default_factors(), now).map_err(invalid)?;
         // A pin that every peer holds has no allocations, so the metrics are not needed.
         if pin.kind != PinType::Meta && pin.allocations.is_empty() && !pin.is_everywhere() {
-            pin.allocations = self.allocate(&pin).await?;
+            pin.allocations = self.allocate(&pin, existing).await?;
         }
         self.commit(&pin, now).await?;
         tracing::debug!(cid = %pin.cid, allocations = pin.allocations.len(), "pinned");
@@ -96,7 +96,7 @@ impl MainCluster {
         // The CID is not known yet, but it decides between peers that are equally good. So each add gets another one.
         let digest = now.unix_nanos().to_be_bytes();
         pin.cid = Cid::from_bytes(&[&[1, 0x55, 0, 8], &digest[..]].concat()).unwrap_or(pin.cid);
-        self.allocate(&pin).await
+        self.allocate(&pin, None).await
     }
 
     pub(super) async fn log_unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {
