@@ -122,6 +122,25 @@ mod tests {
         assert_eq!(written.lock().len(), WAITING_BYTES_MAX + 1);
     }
 
+    /// The runtime must not hold the lock of its threads while it drops new work (tokio, `blocking/pool.rs`).
+    #[test]
+    fn a_destination_can_log_while_the_runtime_shuts_down() {
+        let ((log, written, runtime), (done, is_done)) = (spool(), mpsc::channel());
+        let (failing, (turn, has_turn)) = (Spool::new(move |_| log.add(b"cannot write\n")), mpsc::sync_channel(0));
+        runtime.spawn(async move {
+            (0..2).for_each(|_| has_turn.recv().unwrap());
+            failing.add(b"a request\n");
+            done.send(())
+        });
+        turn.send(()).unwrap();
+
+        runtime.shutdown_background();
+        turn.send(()).unwrap();
+
+        assert_eq!(is_done.recv_timeout(DEADLINE), Ok(()));
+        assert_eq!(*written.lock(), b"cannot write\n");
+    }
+
     #[test]
     fn a_line_from_outside_of_a_task_is_written_at_once_after_the_earlier_ones() {
         let (spool, written, runtime) = spool();
