@@ -3,8 +3,9 @@
 //!
 //! A file of version 2 contains a whole file of version 1, which is called the inner file here.
 
-use crate::Block;
 use crate::hash::{named_as, verify};
+use crate::inlined::Target;
+use crate::{Block, cbor};
 use bytes::{Buf, Bytes, BytesMut};
 use cid::Cid;
 use ipld_core::ipld::Ipld;
@@ -190,8 +191,10 @@ impl Reader {
 
     fn header(&mut self, within: bool, header: &[u8], out: &mut dyn FnMut(Item)) -> Result<(), CarError> {
         let wrong = |text: &str| CarError::Header(text.to_owned());
-        let header: Ipld =
-            serde_ipld_dagcbor::from_slice(header).map_err(|error| CarError::Header(error.to_string()))?;
+        if cbor::links(header).is_some_and(|roots| roots.iter().any(|root| matches!(root, Target::Long(_)))) {
+            return Err(wrong("a root is a CID with more than 64 inlined bytes: add it with a lower inline-limit"));
+        }
+        let header: Ipld = serde_ipld_dagcbor::from_slice(header).map_err(|error| wrong(&error.to_string()))?;
         let Ipld::Map(header) = header else { return Err(wrong("not a map")) };
         match header.get("version") {
             Some(Ipld::Integer(1)) => {}

@@ -81,6 +81,16 @@ fn read(file: &[u8], piece: usize) -> Result<(Vec<Cid>, Vec<Cid>), CarError> {
     Ok((roots, blocks))
 }
 
+#[test]
+fn a_root_that_inlines_too_many_bytes_is_refused_with_the_reason() {
+    let link = [&[0xd8, 42, 0x58, 70, 0, 1, 0x55, 0, 65][..], &[b'x'; 65]].concat();
+    let header = [&b"\xa2\x65roots\x81"[..], &link, b"\x67version\x01"].concat();
+
+    let refused = read(&[&[header.len() as u8][..], &header].concat(), 1_000).expect_err("refused");
+
+    assert!(refused.to_string().contains("a lower inline-limit"), "{refused}");
+}
+
 /// The recorded files, with the number of their roots and blocks, or the reason why they are refused. Kubo refuses the
 /// same ones.
 #[test]
