@@ -49,6 +49,8 @@ pub struct DrainProgress {
     pub answers: bool,
     /// For a peer that does not answer: how many pins are allocated to no other peer that is present.
     pub only_copies: u64,
+    /// Whether the peer that was asked has no ping and no address of it, and has not removed it either.
+    pub unknown: bool,
     /// The drain state.
     pub state: DrainState,
     /// Whether it leaves the cluster once it is drained.

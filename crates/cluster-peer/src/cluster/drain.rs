@@ -316,7 +316,10 @@ impl MainCluster {
             .sum();
         let state = if has_left { DrainState::Drained } else { DrainState::None };
         let (peername, removes) = (self.name_of(&peer), has_left);
-        Ok(DrainProgress { peer: Some(peer), peername, only_copies, state, removes, ..DrainProgress::default() })
+        let has_pinged = self.parts.monitor.latest_for("ping", &peer).is_some();
+        let unknown = !has_left && !has_pinged && self.parts.network.addresses_of(&peer).is_empty();
+        let peer = Some(peer);
+        Ok(DrainProgress { peer, peername, only_copies, unknown, state, removes, ..DrainProgress::default() })
     }
 
     /// Waits for orders to drain, and carries them out.
@@ -390,6 +393,7 @@ impl MainCluster {
             peername: self.config.peername.clone(),
             answers: true,
             only_copies: 0,
+            unknown: false,
             state,
             removes: drain.removes,
             started_at: drain.since,

@@ -113,12 +113,18 @@ async fn draining(client: &Client) -> Result<Vec<PeerId>, Failure> {
 async fn remove(client: &Client, name: &str, no_wait: bool) -> Result<(), Failure> {
     let peer = &find(client, name).await?;
     let before = client.peer_drain_progress(peer).await;
-    if let Ok(DrainProgress { answers: false, only_copies, .. }) = before {
+    if let Ok(DrainProgress { answers: false, only_copies, unknown, .. }) = before {
         if only_copies == 0 && is_unlisted(client, peer).await {
-            eprintln!(
-                "warning: neither `ipfs-cluster-ctl health` nor `state` lists {peer}: the peer is stopped and has no pins, \
-                 it was already removed, or the ID is wrong"
-            );
+            if unknown {
+                // It can still be a stopped follower that only other members have met.
+                client.peer_rm(peer).await?;
+                let reason = format!(
+                    "no known peer has the ID {peer} (`ipfs-cluster-ctl health` lists the peers). \
+                     In case it is a stopped follower, it is now marked as removed"
+                );
+                return Err(Failure::local("removing the peer", reason));
+            }
+            eprintln!("warning: {peer} is not a member: it is stopped and has no pins, or it was already removed");
         } else if !confirm(name, only_copies)? {
             return Err(Failure::local("removing the peer", "nothing was changed"));
         }

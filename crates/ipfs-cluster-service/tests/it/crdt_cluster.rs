@@ -79,7 +79,7 @@ pub(crate) fn lists(peer: &Peer, count: usize) {
 }
 
 #[test]
-fn proc_removing_a_peer_that_nothing_lists_succeeds_with_a_warning() {
+fn proc_removing_a_peer_that_nothing_lists_fails_only_if_it_was_never_known() {
     let _alone = ALONE.blocking_lock();
     // Compaction waits for an absent peer only if that is trusted.
     let places = places(2, |file| {
@@ -95,10 +95,10 @@ fn proc_removing_a_peer_that_nothing_lists_succeeds_with_a_warning() {
     }
     let peer = places[0].start();
 
-    for id in [stopped, stopped, &unknown] {
+    for (id, code, words) in [(stopped, 0, "warning"), (stopped, 0, "warning"), (&unknown, 1, "no known peer")] {
         let removed = peer.ctl(&["peers", "rm", id]);
 
-        assert!(removed.code == 0 && removed.stdout.is_empty() && removed.stderr.contains("warning"), "{removed:?}");
+        assert!(removed.code == code && removed.stdout.is_empty() && removed.stderr.contains(words), "{removed:?}");
         let progress = peer.ctl(&["--enc", "json", "peers", "drain", id, "--status"]).stdout;
         assert_eq!(serde_json::from_str::<Value>(&progress).expect("JSON")["removes"], true, "{progress}");
     }

@@ -91,7 +91,7 @@ pub(super) fn schemas() -> Value {
         })),
         "DrainProgress": object(json!({
             "peer": text(), "peername": text(), "answers": {"type": "boolean"}, "only_copies": {"type": "integer"},
-            "state": {"enum": ["none", "draining", "drained"]}, "removes": {"type": "boolean"},
+            "state": {"enum": ["none", "draining", "drained"]}, "removes": {"type": "boolean"}, "unknown": {"type": "boolean"},
             "started_at": {"type": "string", "format": "date-time"},
             "pins_left": {"type": "integer"}, "pins_done": {"type": "integer"}, "bytes_left": {"type": "integer"},
             "bytes_done": {"type": "integer"}, "bytes_per_second": {"type": "integer"},
