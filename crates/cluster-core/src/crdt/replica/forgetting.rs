@@ -46,7 +46,7 @@ pub(super) struct Forgetting {
     next: NodeNumber,
     key: Vec<u8>,
     /// Unseen copies up to this generation count as additions: they come from a cluster with another history. The originals of
-    /// later ones are here, or the seal accounts for them.
+    /// later ones are here, or the seal accounts for them, or the peers that have them repeat them.
     real_copies: Generation,
     has_nodes: bool,
     has_kept: bool,
@@ -144,16 +144,27 @@ impl Step<'_> {
                 check.seal = check.seal.or(node.delta.stamp.map(|stamp| (node.delta.priority, stamp)));
             }
         }
-        match check.seal.as_ref().map(|(_, stamp)| stamp).filter(|stamp| stamp.generation >= floor) {
+        match check.seal.as_ref().map(|(_, stamp)| stamp) {
+            Some(stamp) if stamp.generation < floor => self.skip_seal(stamp),
             Some(stamp) if check.waiting.is_empty() => self.carry_out(stamp),
             Some(_) => {
                 self.replica.history.seals.insert(seal, check);
                 return Ok(());
             }
-            None => {} // It is forgotten itself.
+            None => {} // It has arrived after its generation was forgotten.
         }
         self.rows.delete(Table::CrdtMeta, [PREFIX_SEAL, &seal.to_bytes()].concat());
         Ok(())
+    }
+
+    /// A later seal has overtaken this one. If that is of another history, only the copies are left of what this one accounts for.
+    fn skip_seal(&mut self, stamp: &Stamp) {
+        let history = &mut self.replica.history;
+        if let (Purpose::Seal(seen), Some(at)) = (&stamp.purpose, &mut history.durable.forgetting)
+            && !history.seen.covers(seen)
+        {
+            at.real_copies = at.real_copies.max(stamp.generation);
+        }
     }
 
     fn carry_out(&mut self, stamp: &Stamp) {
@@ -252,11 +263,14 @@ impl Step<'_> {
         let is_seen = has_role(*number, Role::Stub) || self.replica.history.has_seen(block, &node.delta);
         let stamp = node.delta.stamp.as_ref().filter(|_| !is_seen)?;
         at.has_unseen = true;
-        at.repeated.insert(block, &node.delta);
         let is_spare = match stamp.purpose {
             Purpose::Copy(_) => stamp.generation > at.real_copies,
             ref purpose => *purpose == Purpose::Cleanup,
         };
+        // Another peer may have forgotten the originals of a copy that this one cannot check. It must then repeat the copy.
+        if !(is_spare && has_role(*number, Role::Copy)) {
+            at.repeated.insert(block, &node.delta);
+        }
         (!is_spare).then_some(Mark::Unseen)
     }
 

@@ -6,6 +6,7 @@ mod observed;
 mod peer;
 mod plain;
 mod returning;
+mod split;
 mod world;
 
 use self::world::{Fault, Tally, World};
