@@ -230,7 +230,7 @@ impl Step<'_> {
     /// Like the other stages, this returns whether there was a page.
     fn review(&mut self, at: &mut Forgetting) -> Result<bool, StoreError> {
         let page = pages::nodes(self.store, self.old_numbers(at.next), self.replica.history.page_rows())?;
-        let mut removals = Removals::new();
+        let (mut removals, mut links) = (Removals::new(), BTreeSet::<&Cid>::new());
         for stored @ StoredNode { number, node, .. } in &page {
             (at.next, at.has_nodes, self.merged) = (number + 1, true, true);
             let mark = self.classify(stored, at);
@@ -247,9 +247,10 @@ impl Step<'_> {
             }
             let history = &mut self.replica.history;
             history.entries = history.entries.saturating_sub(entries(&node.delta));
-            for link in &node.links {
-                self.cut_link(link, mark.is_some())?;
-            }
+            links.extend(&node.links);
+        }
+        for link in links {
+            self.cut_link(link, at)?;
         }
         self.remove_all(removals, Purpose::Change)?;
         Ok(!page.is_empty())
@@ -282,11 +283,14 @@ impl Step<'_> {
     }
 
     /// Gives up the link of a node that is dropped. A node below it that stays becomes a head.
-    fn cut_link(&mut self, link: &Cid, may_stay: bool) -> Result<(), StoreError> {
+    fn cut_link(&mut self, link: &Cid, at: &Forgetting) -> Result<(), StoreError> {
         if let Some(way) = self.replica.wanted.remove(link) {
             self.end_walk(link, way);
         }
-        if may_stay && let Some((number, true)) = self.merge.number_of(&link.hash().to_bytes())? {
+        // Most links lead to nodes that the review has passed, so their blocks are rarely read again.
+        if let Some((number, true)) = self.merge.number_of(&link.hash().to_bytes())?
+            && (at.has_kept || number >= at.next)
+        {
             let block = read_block(self.store, number)?;
             let delta = read_node(&block)?.delta;
             if self.stays(number, &block, &delta) {

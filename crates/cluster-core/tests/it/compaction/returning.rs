@@ -315,3 +315,39 @@ fn a_newcomer_that_removes_a_change_also_removes_what_it_replaces_in_earlier_gen
         assert_eq!(member.value("a"), None);
     }
 }
+
+#[test]
+fn a_kept_node_reaches_the_others_although_the_seal_accounts_for_the_node_above_it() {
+    for page_rows in [1, 100] {
+        let (mut cluster, mut upgraded) = (Peer::new(1), Peer::earlier());
+        upgraded.pin("a", "first");
+        upgraded.upgrade(2);
+        upgraded.1.set_page_rows(page_rows);
+        upgraded.pin("c", "other");
+        cluster.fetch(&upgraded, 1);
+        cluster.change_and_compact();
+
+        upgraded.hear(&cluster);
+        cluster.hear(&upgraded);
+
+        assert_eq!([cluster.value("a"), upgraded.value("a")], [Some("first".into()), Some("first".into())]);
+    }
+}
+
+#[test]
+fn a_kept_node_reaches_the_others_although_only_a_cleanup_links_to_it() {
+    let ([mut cluster, mut absent], mut earlier) = ([1, 2].map(Peer::new), Peer::earlier());
+    cluster.pin("c", "other");
+    earlier.hear(&cluster);
+    cluster.compact_alone();
+    absent.hear(&cluster);
+    earlier.pin("a", "first");
+    // The new node links to a forgotten one, whose addition gets a tombstone.
+    absent.hear(&earlier);
+    cluster.change_and_compact();
+
+    absent.hear(&cluster);
+    cluster.hear(&absent);
+
+    assert_eq!([cluster.value("a"), absent.value("a")], [Some("first".into()), Some("first".into())]);
+}
