@@ -41,11 +41,11 @@ impl Heights {
 }
 
 /// An addition without its value, which can be large.
-struct Summary {
-    adder: NodeNumber,
+pub(super) struct Summary {
+    pub(super) adder: NodeNumber,
     height: u64,
-    value: u64,
-    replaced: Option<u64>,
+    pub(super) value: u64,
+    pub(super) replaced: Option<u64>,
 }
 
 impl Step<'_> {
@@ -80,7 +80,7 @@ impl Step<'_> {
     }
 
     /// Returns these additions of an element, the highest first.
-    fn summaries(&mut self, adders: &[NodeNumber], text: &str) -> Result<Vec<Summary>, StoreError> {
+    pub(super) fn summaries(&mut self, adders: &[NodeNumber], text: &str) -> Result<Vec<Summary>, StoreError> {
         let mut additions = Vec::with_capacity(adders.len());
         for &adder in adders {
             if let Some((height, value)) = self.merge.best_of(&[adder], text)? {

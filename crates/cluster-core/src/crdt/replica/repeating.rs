@@ -3,6 +3,7 @@
 //! A repeated addition is *late*. It names its origins, the nodes that it stands for, because several peers can repeat the same one.
 //! A copy does not, so a repeated removal finds it by its value.
 
+use super::concurrent::Summary;
 use super::copying::{HIDDEN, WEAK};
 use super::pages::{StoredElement, StoredNode};
 use super::{PRIORITY_MAX, Step};
@@ -77,7 +78,7 @@ impl Step<'_> {
         unseen: &[NodeNumber],
         staying: &[NodeNumber],
     ) -> Result<Vec<(u64, Element)>, StoreError> {
-        let mut late = self.last_of_each_author(unseen, text)?;
+        let mut late = self.last_additions(unseen, text)?;
         let Some(((height, winner), others)) = late.split_first_mut() else { return Ok(late) };
         others.iter_mut().for_each(|(height, _)| *height = HIDDEN);
         *height = match self.merge.best_of(staying, text)?.filter(|(height, _)| *height > HIDDEN) {
@@ -187,31 +188,34 @@ impl Step<'_> {
         Ok(found)
     }
 
-    /// Returns the last addition of each author, with its height, the winner first. It stands for the author's earlier ones. Those
-    /// of other authors may be concurrent, so they must outlive its removal. So may those that an author has only
-    /// copied or repeated.
-    fn last_of_each_author(&mut self, adders: &[NodeNumber], text: &str) -> Result<Vec<(u64, Element)>, StoreError> {
-        let mut by_author: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for &adder in adders {
-            let author = self.merge.stamp_of(adder)?.map(|stamp| stamp.author);
-            let additions = by_author.entry((author, (!is_change(adder)).then_some(adder))).or_default();
-            additions.extend(self.merge.best_of(&[adder], text)?.map(|addition| (addition, adder)));
-            additions.sort_by(|a, b| b.cmp(a));
-            additions.truncate(ORIGINS_MAX);
+    /// Returns the additions that no later one has replaced, with their heights, the winner first. Each stands for those that it
+    /// replaces, and for the earlier changes of their authors. The others may be concurrent, so they must outlive its removal.
+    fn last_additions(&mut self, adders: &[NodeNumber], text: &str) -> Result<Vec<(u64, Element)>, StoreError> {
+        let (mut groups, mut by_author, mut by_value) = (Vec::<Vec<_>>::new(), BTreeMap::new(), BTreeMap::new());
+        for Summary { adder, value, replaced, .. } in self.summaries(adders, text)? {
+            // What an author has only copied or repeated comes from several others.
+            let author = self.merge.stamp_of(adder)?.map(|stamp| stamp.author).filter(|_| is_change(adder));
+            let known = author.and_then(|author| by_author.get(&author)).or(by_value.get(&value));
+            let group = known.copied().unwrap_or(groups.len());
+            match groups.get_mut(group) {
+                Some(members) => members.push(adder),
+                None => groups.push(vec![adder]),
+            }
+            by_author.extend(author.map(|author| (author, group)));
+            by_value.extend(replaced.map(|value| (value, group)));
         }
-        let mut by_author: Vec<_> = by_author.into_values().collect();
-        by_author.sort_by(|a, b| b.cmp(a));
         let mut last = Vec::new();
-        for additions in by_author {
+        for group in groups {
             let mut origins = Vec::new();
-            for (_, adder) in &additions {
+            for adder in group.iter().take(ORIGINS_MAX) {
                 let named = self.merge.origins_of(*adder, text)?;
                 origins.extend(if named.is_empty() { Vec::from_iter(self.merge.multihash_of(*adder)?) } else { named });
             }
             origins.truncate(ORIGINS_MAX);
-            let late = |((height, value), _)| (height, Element::late(text.to_owned(), value, &origins));
-            last.extend(additions.into_iter().next().map(late));
+            let late = |(height, value)| (height, Element::late(text.to_owned(), value, &origins));
+            last.extend(self.merge.best_of(&group[..1], text)?.map(late));
         }
+        last.sort_by(|(height, one), (other_height, other)| (other_height, &other.value).cmp(&(height, &one.value)));
         Ok(last)
     }
 }

@@ -351,3 +351,22 @@ fn a_kept_node_reaches_the_others_although_only_a_cleanup_links_to_it() {
 
     assert_eq!([cluster.value("a"), absent.value("a")], [Some("first".into()), Some("first".into())]);
 }
+
+#[test]
+fn a_missed_change_is_repeated_without_the_one_of_an_earlier_run_that_it_replaces() {
+    let [mut cluster, mut absent, mut removing] = [1, 2, 3].map(Peer::new);
+    // Of two hidden additions, the greater value would win.
+    absent.pin("a", "2: earlier");
+    absent.upgrade(4);
+    absent.pin("a", "1: later");
+    cluster.pin("a", "of the cluster");
+    cluster.change_and_compact();
+    removing.hear(&cluster);
+    absent.hear(&cluster);
+    removing.unpin("a");
+
+    cluster.hear(&absent);
+    cluster.hear(&removing);
+
+    assert_eq!(cluster.value("a"), Some("1: later".into()));
+}
