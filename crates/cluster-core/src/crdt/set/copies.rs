@@ -50,8 +50,7 @@ impl Merge<'_> {
         }
         let mut originals = Vec::new();
         for &adder in earlier(copy, adders) {
-            let is_copied = !has_role(adder, Role::AfterCut) && !has_role(adder, Role::Late);
-            if is_copied && (covered.is_empty() || !covered.contains(&self.fingerprint_of(adder, text)?)) {
+            if is_copied(adder) && (covered.is_empty() || !covered.contains(&self.fingerprint_of(adder, text)?)) {
                 originals.push(adder);
             }
         }
@@ -83,7 +82,7 @@ impl Merge<'_> {
     }
 
     /// Whether this is a copy, and none of these additions is an original of it, or repeats one. If another copy keeps the pin,
-    /// only an original with the same value counts.
+    /// or the additions may have come too late for the copy, only one with the same value counts.
     pub(super) fn is_dead_copy(
         &mut self,
         adder: NodeNumber,
@@ -91,7 +90,9 @@ impl Merge<'_> {
         text: &str,
     ) -> Result<bool, StoreError> {
         let originals = earlier(adder, adders);
-        if !self.is_open_copy(adder) || !originals.is_empty() && other_copies(adder, adders).next().is_none() {
+        if !self.is_open_copy(adder)
+            || originals.iter().any(|other| is_copied(*other)) && other_copies(adder, adders).next().is_none()
+        {
             return Ok(false);
         }
         for &other in originals.iter().chain(adders.iter().filter(|other| has_role(**other, Role::Late))) {
@@ -106,6 +107,11 @@ impl Merge<'_> {
 /// Those of these additions, in ascending order, that are of earlier generations than this copy.
 fn earlier(copy: NodeNumber, adders: &[NodeNumber]) -> &[NodeNumber] {
     split_at_generation(adders, generation_of(copy)).0
+}
+
+/// Whether the copies of later generations stand for the additions of this node. Otherwise, it may have arrived after their cut.
+fn is_copied(adder: NodeNumber) -> bool {
+    !has_role(adder, Role::AfterCut) && !has_role(adder, Role::Late)
 }
 
 /// The other copies of the same generation among these additions.

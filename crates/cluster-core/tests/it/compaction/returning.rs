@@ -370,3 +370,25 @@ fn a_missed_change_is_repeated_without_the_one_of_an_earlier_run_that_it_replace
 
     assert_eq!(cluster.value("a"), Some("1: later".into()));
 }
+
+#[test]
+fn a_copy_is_removed_with_its_original_although_another_addition_has_come_after_the_cut() {
+    let [mut cluster, mut absent] = [1, 2].map(Peer::new);
+    cluster.pin("a", "first");
+    absent.hear(&cluster);
+    absent.unpin("a");
+    absent.pin("a", "second");
+    cluster.open();
+    cluster.copy();
+    // The walk brings the addition before the removal.
+    cluster.fetch(&absent, usize::MAX);
+    cluster.step(Event::Decided(Decision { lead: Lead::Opening, ..Decision::default() }));
+    cluster.step(Event::Compact);
+    cluster.fill(true);
+    absent.unpin("a");
+
+    absent.hear(&cluster);
+    cluster.hear(&absent);
+
+    assert_eq!([cluster.value("a"), absent.value("a")], [None, None]);
+}
