@@ -1,6 +1,6 @@
 //! The replica as a state machine. Local changes become new nodes of the DAG. Heads that other peers announce are
-//! followed down to nodes that are known here (a *walk*), and their deltas are merged. Each step returns one batch to
-//! be written.
+//! followed down to nodes that are known here (a *walk*, see `walking`), and their deltas are merged. Each step returns
+//! one batch to be written.
 //!
 //! As in go-ds-crdt 0.6.8, with one difference on disk: the blocks that a walk still needs are stored with each step,
 //! so that it goes on after a crash. go-ds-crdt forgets them.
@@ -18,6 +18,7 @@ mod pages;
 mod pending;
 mod repeating;
 mod stored;
+mod walking;
 
 pub use self::builder::Builder;
 pub use self::history::{Decision, Lead, Progress};
@@ -26,12 +27,13 @@ pub use self::stored::{pin_count, pin_digest, placements, read_digest};
 use self::history::{Durable, History};
 use self::pending::Pending;
 use self::stored::{counted_placements, number, read_totals, u64_of};
+use self::walking::Repair;
 use super::delta::{self, Delta, Element, Node};
 use super::keys::{
     KEY_COUNT, KEY_DIGEST, KEY_NEXT, KEY_PLACED, KEY_VERSION, NodeNumber, PREFIX_HEAD, PREFIX_PLACEMENT, PREFIX_WANTED,
-    Role, VERSION, VERSION_COMPACTED, VERSION_REMOVING, cid_of_key, cid_of_row_key, has_role, key_of_cid,
+    Role, VERSION, VERSION_COMPACTED, VERSION_REMOVING, cid_of_row_key, key_of_cid,
 };
-use super::set::{Merge, SetChange, tombstone};
+use super::set::{Merge, SetChange};
 use super::stamp::Purpose;
 use crate::pinset::PIN_BYTES_MAX;
 use crate::pinset::derived::Hook;
@@ -52,28 +54,8 @@ const TOMBSTONES_MAX: usize = 4_000;
 /// Maximum number of blocks that walks may wait for at a time.
 const WANTED_MAX: usize = 100_000;
 
-/// Once so many blocks are wanted, no further heads are followed until they are announced again. They must leave room for what
-/// is below the others.
-const HEADS_MAX: usize = 20_000;
-
-/// Maximum number of unknown heads that are taken from one announcement. Any peer can announce thousands that do not
-/// exist.
-const HEADS_AT_ONCE: usize = 1_000;
-
-/// Maximum number of blocks that are asked for at once. A walk begins with one, since most walks end there, and asks
-/// for more as it goes on.
-const BELOW_MAX: u32 = 2_000;
-
 /// Blocks that are asked for at once when a walk goes on after a restart.
 const BELOW_RESUMED: u32 = 64;
-
-/// How many nodes one step of a repair looks at, and about how many bytes of them: some milliseconds of work, so that
-/// other events need not wait. After an import nodes have a megabyte each.
-const REPAIR_STEP: usize = 500;
-const REPAIR_BYTES: usize = 1 << 20;
-
-/// How many finished walks are remembered, in addition to two for each block that is wanted.
-const WALKS_ENDED_MAX: usize = 1_000;
 
 /// The highest height that a node may have: one node each microsecond for eight years. A node at the end of the number
 /// range would leave no height for the nodes above it.
@@ -213,14 +195,6 @@ struct Way {
     /// The number of the next node when a head above the block was announced. It is not stored: after a restart, all walks
     /// count as new.
     since: NodeNumber,
-}
-
-/// A walk through the whole DAG, from what were its heads when it began.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Repair {
-    /// Nodes to look at, each with the head that it is below and that head's height.
-    waiting: Vec<(Cid, Cid, u64)>,
-    visited: BTreeSet<NodeNumber>,
 }
 
 impl Replica {
@@ -517,223 +491,9 @@ impl<'a> Step<'a> {
         Ok(number)
     }
 
-    fn announced(&mut self, heads: &[Cid]) -> Result<(), StoreError> {
-        for head in heads {
-            self.replica.seen.insert(*head);
-            let has_room = self.fetch.len() < HEADS_AT_ONCE && self.replica.wanted.len() < HEADS_MAX;
-            if has_room && !self.replica.wanted.contains_key(head) && !self.is_processed(head)? {
-                let since = self.merge.next_number();
-                self.want(*head, Way { root: *head, height: 0, since });
-            }
-        }
-        Ok(())
-    }
-
-    fn is_processed(&mut self, cid: &Cid) -> Result<bool, StoreError> {
-        let known = self.merge.number_of(&cid.hash().to_bytes())?;
-        Ok(known.is_some_and(|(_, processed)| processed))
-    }
-
-    fn want(&mut self, cid: Cid, way: Way) {
-        if self.replica.wanted.len() < WANTED_MAX {
-            self.replica.wanted.insert(cid, way);
-            let brought = self.replica.walks.get(&way.root).copied().unwrap_or(0);
-            self.fetch.push(Wanted { cid, most: brought.saturating_mul(4).saturating_add(1).min(BELOW_MAX) });
-        }
-    }
-
-    fn blocks(&mut self, blocks: Vec<(Cid, Bytes)>) -> Result<(), StoreError> {
-        let mut late = BTreeMap::new();
-        for (cid, block) in blocks {
-            self.arrived(cid, &block, &mut late)?;
-        }
-        self.remove_all(late, Purpose::Change)?;
-        self.clean_up_holes()?;
-        // Blocks that were requested on the way down may have arrived in the same event.
-        let wanted = &self.replica.wanted;
-        self.fetch.retain(|fetch| wanted.contains_key(&fetch.cid));
-        self.forget_ended_walks();
-        Ok(())
-    }
-
-    /// If an announced head does not arrive at all, it is forgotten: a peer may have announced it and lost it in a
-    /// crash. Any peer that has it will announce it again. Blocks below a node that is here are still wanted. But the
-    /// nodes above them have already changed the pinset, so they are announced now: the peer that has the rest may
-    /// never return.
-    fn missing(&mut self, cid: Cid) {
-        let Some(Way { root, height, .. }) = self.replica.wanted.get(&cid).copied() else { return };
-        if root == cid {
-            self.replica.wanted.remove(&cid);
-            return;
-        }
-        self.replica.history.note_missing(&cid);
-        self.fetch.push(Wanted { cid, most: BELOW_RESUMED });
-        if self.replica.heads.insert(root, height).is_none() {
-            self.announce.push(root);
-        }
-    }
-
-    /// Searches the finished walks only when at least half of the remembered ones have ended, so that it is worth the
-    /// effort.
-    fn forget_ended_walks(&mut self) {
-        let Replica { wanted, walks, taken_over, unpinned, .. } = &mut *self.replica;
-        if wanted.is_empty() {
-            walks.clear();
-            taken_over.clear();
-            unpinned.clear();
-        } else if walks.len().max(taken_over.len()) > WALKS_ENDED_MAX + 2 * wanted.len() {
-            let under_way: BTreeSet<Cid> = wanted.values().map(|way| way.root).collect();
-            walks.retain(|root, _| under_way.contains(root));
-            taken_over.retain(|_, above| under_way.contains(above));
-        }
-    }
-
-    /// Merges a block. What it adds may have been unpinned here meanwhile: the tombstones for that are added to `late`, by
-    /// their keys.
-    fn arrived(
-        &mut self,
-        cid: Cid,
-        block: &Bytes,
-        late: &mut BTreeMap<String, Vec<Element>>,
-    ) -> Result<(), StoreError> {
-        // Blocks that were not requested are ignored.
-        let Some(mut way) = self.replica.wanted.remove(&cid) else { return Ok(()) };
-        if self.is_processed(&cid)? {
-            return Ok(());
-        }
-        let node = match Node::decode(block) {
-            // The nodes below it are valid, because other peers have built on them.
-            Ok(node) if node.delta.priority > PRIORITY_MAX => {
-                self.refused.push((cid, format!("invalid node height {}: too large", node.delta.priority)));
-                Node { delta: Delta::default(), ..node }
-            }
-            Ok(node) => node,
-            Err(error) => {
-                self.refused.push((cid, error.to_string()));
-                return Ok(());
-            }
-        };
-        let number = self.merge_node(&cid, block.to_vec(), &node.delta)?;
-        if has_role(number, Role::Stub) {
-            self.holes.extend((cid != way.root).then_some(number));
-            self.end_walk(&cid, way);
-            return Ok(());
-        }
-        if !self.replica.unpinned.is_empty() {
-            for element in &node.delta.elements {
-                let unpinned = cid_of_key(&element.key).and_then(|pin| self.replica.unpinned.get(&pin));
-                let is_earlier = |u: &Unpinned| u.at >= way.since && u.height >= node.delta.priority;
-                if unpinned.is_some_and(is_earlier) {
-                    let tombstone = tombstone(&element.key, &cid.hash().to_bytes());
-                    late.entry(element.key.clone()).or_default().push(tombstone);
-                }
-            }
-        }
-        let brought = self.replica.walks.entry(way.root).or_insert(0);
-        *brought = brought.saturating_add(1);
-        if cid == way.root {
-            way.height = node.delta.priority;
-        }
-        // As in go-ds-crdt: if the store is empty, an announced node becomes a head at once.
-        if node.links.is_empty() || (cid == way.root && self.replica.heads.is_empty()) {
-            self.replica.heads.insert(way.root, way.height);
-        }
-        for child in node.links {
-            self.descend(child, way)?;
-        }
-        Ok(())
-    }
-
-    /// Ends the walk that has led to this node, because the node is forgotten.
-    fn end_walk(&mut self, cid: &Cid, way: Way) {
-        if *cid != way.root {
-            self.replica.heads.insert(way.root, way.height);
-        }
-    }
-
-    /// Continues below a node. Where the walk reaches a known node, its root becomes a head.
-    fn descend(&mut self, child: Cid, way: Way) -> Result<(), StoreError> {
-        let known = self.merge.number_of(&child.hash().to_bytes())?;
-        let processed = known.is_some_and(|(_, processed)| processed);
-        self.holes.extend(known.map(|(number, _)| number).filter(|number| has_role(*number, Role::Stub)));
-        let Way { root, height: root_height, .. } = way;
-        self.take_over(child, root, root_height);
-        if self.replica.heads.contains_key(&child) && child != root {
-            self.replica.heads.remove(&child);
-            self.replica.heads.insert(root, root_height);
-        } else if processed || self.replica.wanted.contains_key(&child) {
-            self.replica.heads.insert(root, root_height);
-            return Ok(());
-        }
-        if !processed {
-            self.want(child, way);
-        }
-        Ok(())
-    }
-
-    /// If a walk from this node is under way, it goes on as a part of the walk from `root`, which is above the node.
-    /// Otherwise it would end with another head, which stays until something is written here. Peers that only read
-    /// would collect thousands of heads, which slows down each change.
-    fn take_over(&mut self, node: Cid, root: Cid, root_height: u64) {
-        let Replica { wanted, walks, taken_over, .. } = &mut *self.replica;
-        // Searching is worth the effort only if there was such a walk.
-        if node == root || !(walks.contains_key(&node) || wanted.get(&node).is_some_and(|way| way.root == node)) {
-            return;
-        }
-        let moved: Vec<_> = wanted.values_mut().filter(|way| way.root == node).collect();
-        if moved.is_empty() {
-            return;
-        }
-        moved.into_iter().for_each(|way| (way.root, way.height) = (root, root_height));
-        taken_over.values_mut().filter(|above| **above == node).for_each(|above| *above = root);
-        taken_over.insert(node, root);
-        let brought = walks.remove(&node).unwrap_or(0);
-        let total = walks.entry(root).or_insert(0);
-        *total = total.saturating_add(brought);
-    }
-
     fn rebroadcast(&mut self) -> Result<(), StoreError> {
         let seen = std::mem::take(&mut self.replica.seen);
         self.announce = self.heads_to_announce()?.into_iter().filter(|head| !seen.contains(head)).collect();
-        Ok(())
-    }
-
-    /// Continues the walk through the whole DAG, or begins one. Requests every node that has not been processed.
-    fn repair(&mut self) -> Result<(), StoreError> {
-        // The nodes that are about to be dropped would take the place of heads that stay.
-        if self.replica.history.durable.forgetting.is_some() {
-            self.replica.repair = None;
-            return Ok(());
-        }
-        let heads = self.replica.heads.iter().rev().map(|(head, height)| (*head, *head, *height));
-        let begin = || Repair { waiting: heads.collect(), visited: BTreeSet::new() };
-        let mut repair = self.replica.repair.take().unwrap_or_else(begin);
-        let (mut nodes, mut bytes) = (0, 0);
-        while nodes < REPAIR_STEP
-            && bytes < REPAIR_BYTES
-            && let Some((cid, head, height)) = repair.waiting.pop()
-        {
-            nodes += 1;
-            match self.merge.number_of(&cid.hash().to_bytes())? {
-                Some((number, _)) if has_role(number, Role::Stub) => self.replica.history.has_hole = true,
-                Some((number, true)) => {
-                    if !repair.visited.insert(number) {
-                        continue;
-                    }
-                    let block = self.store.get(Table::CrdtBlocks, &number.to_be_bytes())?;
-                    bytes += block.as_ref().map_or(0, Bytes::len);
-                    let links = block.and_then(|block| Node::decode(&block).ok()).map(|node| node.links);
-                    // A node below another node is not a head.
-                    for link in links.iter().flatten() {
-                        self.replica.heads.remove(link);
-                    }
-                    repair.waiting.extend(links.into_iter().flatten().map(|link| (link, head, height)));
-                }
-                _ if self.replica.wanted.contains_key(&cid) => {}
-                _ => self.want(cid, Way { root: head, height, since: 0 }),
-            }
-        }
-        self.replica.repair = Some(repair).filter(|repair| !repair.waiting.is_empty());
         Ok(())
     }
 

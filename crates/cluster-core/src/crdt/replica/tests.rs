@@ -1,5 +1,6 @@
 //! Tests single steps of a replica.
 
+use super::walking::{HEADS_AT_ONCE, REPAIR_STEP, WALKS_ENDED_MAX};
 use super::*;
 use crate::crdt::keys::{block_key, element_value};
 use cluster_datastore::MemoryStore;
