@@ -1,7 +1,9 @@
 //! Starts a real Kubo, if `IPFS_CLUSTER_TEST_KUBO` is the path of its program.
 
 use cluster_types::{Cid, Multiaddr};
+use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
+use std::iter::once;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use tempfile::TempDir;
@@ -12,7 +14,8 @@ const PROGRAM: &str = "IPFS_CLUSTER_TEST_KUBO";
 /// A running Kubo with its own folder. It listens on loopback and knows no other peers. It is killed when it is dropped.
 #[derive(Debug)]
 pub struct RealKubo {
-    program: PathBuf,
+    /// The words of a command line, of which the last one is the program.
+    program: Vec<OsString>,
     folder: TempDir,
     daemon: Option<Child>,
 }
@@ -44,7 +47,17 @@ impl RealKubo {
     /// When it does not start.
     #[must_use]
     pub fn start_with(routing: &str, settings: &[(&str, &str)]) -> Option<Self> {
-        let program = Self::program()?;
+        Self::start_by(None, routing, settings)
+    }
+
+    /// As [`start_with`](Self::start_with). Each of its commands is appended to `launcher`, which can run it in another network.
+    ///
+    /// # Panics
+    /// When it does not start.
+    #[must_use]
+    pub fn start_by(launcher: Option<&Command>, routing: &str, settings: &[(&str, &str)]) -> Option<Self> {
+        let words = launcher.into_iter().flat_map(|launcher| once(launcher.get_program()).chain(launcher.get_args()));
+        let program = words.map(OsString::from).chain([Self::program()?.into()]).collect();
         let folder = tempfile::tempdir().expect("temp folder");
         let mut kubo = Self { program, folder, daemon: None };
         kubo.run(&["init"]);
@@ -82,8 +95,8 @@ impl RealKubo {
     /// A command with these arguments, which talks to this Kubo.
     #[must_use]
     pub fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(&self.program);
-        command.args(args).env("IPFS_PATH", self.folder.path()).env("IPFS_TELEMETRY", "off");
+        let mut command = Command::new(&self.program[0]);
+        command.args(&self.program[1..]).args(args).env("IPFS_PATH", self.folder.path()).env("IPFS_TELEMETRY", "off");
         command
     }
 
