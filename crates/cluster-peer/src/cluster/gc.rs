@@ -2,8 +2,17 @@
 
 use super::MainCluster;
 use cluster_component::errors::ClusterError;
+use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
-use cluster_types::{GlobalRepoGc, RepoGc};
+use cluster_types::{GlobalRepoGc, RepoGc, TrackerStatus};
+use futures::TryStreamExt;
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a collection waits for unpins. One takes milliseconds; a long queue is left to the next collection.
+const UNPINNED_WITHIN: Duration = Duration::from_secs(2);
+const LOOKED_FOR_EVERY: Duration = Duration::from_millis(10);
 
 impl MainCluster {
     pub(super) async fn gc_everywhere(&self) -> Result<GlobalRepoGc, ClusterError> {
@@ -24,8 +33,23 @@ impl MainCluster {
     }
 
     pub(super) async fn gc_here(&self) -> Result<RepoGc, ClusterError> {
+        let _errors_only_leave_garbage = in_time(&*self.parts.clock, UNPINNED_WITHIN, self.wait_for_unpins()).await;
         let keys = self.parts.connector.repo_gc().await?;
         let (peer, peername) = (self.parts.rpc.me(), self.config.peername.clone());
         Ok(RepoGc { peer, peername, keys, error: String::new() })
+    }
+
+    /// Returns when the daemon has unpinned what has left the pinset. An unpin is acknowledged before that.
+    async fn wait_for_unpins(&self) -> Result<(), ClusterError> {
+        self.parts.consensus.wait_for_sync().await?;
+        let tracker = Arc::clone(&self.parts.rpc.local()?.tracker);
+        tracker.catch_up().await;
+        loop {
+            let pages = Arc::clone(&tracker).status_all(TrackerStatus::UNPIN_QUEUED | TrackerStatus::UNPINNING);
+            if pages.try_all(|page| ready(page.is_empty())).await? {
+                return Ok(());
+            }
+            sleep(&*self.parts.clock, LOOKED_FOR_EVERY).await;
+        }
     }
 }
