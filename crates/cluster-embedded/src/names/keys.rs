@@ -69,8 +69,8 @@ impl Keystore {
             Ok(name) => self.all()?.into_iter().map(|(_, key)| key).find(|key| id(key) == name),
             Err(_) => self.named(key)?,
         };
-        found
-            .ok_or_else(|| ConnectorError::NotFound(format!("no key named {key} was found: `ipfs key list` shows all")))
+        // Programs for Kubo compare this text.
+        found.ok_or_else(|| ConnectorError::NotFound("no key by the given name was found".into()))
     }
 
     pub(crate) fn add(&self, name: &str, key: NewKey) -> Result<PeerId, ConnectorError> {

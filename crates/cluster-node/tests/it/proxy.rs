@@ -120,6 +120,8 @@ async fn a_daemon_is_asked_for_indirect_pins_and_for_the_defaults_of_add() {
     let sharded = add(json!({ "CidVersion": 1, "UnixFSHAMTDirectorySizeThreshold": "1B" })).await;
     assert_eq!([&plain[0]["Hash"], &sharded[0]["Hash"]], [THREE, THREE]);
     assert_ne!(plain[1]["Hash"], sharded[1]["Hash"]);
+    script("config?arg=Internal.UnixFSShardingSizeThreshold", 200, &[json!({ "Value": "1B" })]);
+    assert_eq!(add(json!({ "CidVersion": 1 })).await, sharded, "the earlier key counts too");
 
     let root = plain[1]["Hash"].as_str().expect("a CID");
     post(&proxy, &format!("pin/add?arg={root}"), "").await;
@@ -384,6 +386,44 @@ async fn a_silent_garbage_collection_lists_no_blocks() {
         assert!(kubo.world().blocks.is_empty());
     }
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_garbage_collection_right_after_an_unpin_removes_its_blocks() {
+    let home = tempfile::tempdir().expect("a folder");
+    let embedded = EmbeddedConfig { gateway_multiaddress: String::new(), ..EmbeddedConfig::default() };
+    let config = IpfsProxyConfig { like_kubo: true, ..IpfsProxyConfig::default() };
+    let node = start_with(&home, ConnectorChoice::Embedded(embedded), config).await;
+    let proxy = node.api_addresses()[0].clone();
+
+    for round in 0..30 {
+        let cid = post(&proxy, "add?cid-version=1&pin=false", &form("f", &round.to_string())).await["Hash"].take();
+        for command in ["pin/add", "pin/rm"] {
+            post(&proxy, &format!("{command}?arg={}", cid.as_str().expect("a CID")), "").await;
+        }
+        assert_eq!(lines(&proxy, "repo/gc").await, [json!({ "Key": { "/": cid } })], "round {round}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_like_kubo_refuses_an_update_from_a_direct_pin_or_to_a_recursive_one() {
+    for like_kubo in [false, true] {
+        let home = tempfile::tempdir().expect("a folder");
+        let (_kubo, node, proxy) = with_daemon(&home, IpfsProxyConfig { like_kubo, ..Default::default() }).await;
+        let ask = async |command: String| post(&proxy, &command, "").await;
+        ask(format!("pin/add?arg={ONE}&arg={TWO}")).await;
+        ask(format!("pin/add?arg={THREE}&recursive=false")).await;
+
+        for (from, kind, words) in [(ONE, "recursive", "'to' cid was"), (THREE, "direct", "'from' cid was")] {
+            let answer = ask(format!("pin/update?arg={from}&arg={TWO}")).await;
+
+            let is_refused = answer["Message"].as_str().is_some_and(|text| text.starts_with(words));
+            let is_kept = ask(format!("pin/ls?arg={from}&type={kind}")).await["Keys"][from].is_object();
+            assert_eq!((is_refused, is_kept), (like_kubo, like_kubo), "{answer}");
+        }
+        node.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -360,7 +360,7 @@ fn proc_the_lines_of_an_add_have_the_mode_and_time_of_their_root() {
 
     let with_progress = [in_d("d/a", false), in_d("d/a", true), in_d("d", true), b(false), b(true)];
     assert_eq!(added("progress&preserve-mode&preserve-mtime"), with_progress, "empty files have progress too");
-    assert_eq!(added("silent"), [in_d("d", true), b(true)]);
+    assert_eq!(added("silent"), [in_d("d", true)]);
 }
 
 #[test]
@@ -510,6 +510,12 @@ fn proc_errors_of_the_embedded_node_have_only_kubos_text() {
         ("dag/import".into(), "unexpected EOF"),
         ("files/mkdir?arg=/d".into(), "file already exists"),
         ("config?arg=X".into(), "failed to get config value: \"X not found\""),
+        ("config?arg=Swarm.X.Y".into(), "failed to get config value: \"Swarm.X not found\""),
+        (format!("name/publish?arg={data}&key=k&allow-offline"), "no key by the given name was found"),
+        (
+            format!("pin/add?arg={SUB}&offline"),
+            &format!("pin: block was not found locally (offline): ipld: could not find {SUB}"),
+        ),
     ] {
         // The commands about pins would read a file as more arguments.
         let has_file = !command.starts_with("pin/");
@@ -517,6 +523,18 @@ fn proc_errors_of_the_embedded_node_have_only_kubos_text() {
         assert_eq!(rows(&answer.body)[0]["Message"], text, "{command}");
     }
     assert_eq!(rows(&ok(port, &format!("block/rm?arg={data}")))[0]["Error"], "pinned: recursive");
+}
+
+#[test]
+fn proc_the_embedded_node_describes_itself_in_the_forms_of_kubo() {
+    let home = tempfile::tempdir().expect("home");
+    let (_peer, port) = start(home.path());
+    let value = |command: &str, key: &str| rows(&ok(port, command))[0][key].take();
+
+    assert_eq!(value("id?peerid-base=base36", "ID"), value("key/list", "Keys")[0]["Id"]);
+    assert_eq!(value("config?arg=Addresses.API", "Value"), format!("/ip4/127.0.0.1/tcp/{port}"));
+    let most = value("config?arg=Datastore.StorageMax", "Value");
+    assert!(most.as_str().and_then(|most| most.strip_suffix('B')?.parse::<u64>().ok()) > Some(0), "{most}");
 }
 
 #[test]

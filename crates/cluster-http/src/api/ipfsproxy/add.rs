@@ -3,6 +3,7 @@
 use super::access::Access;
 use super::options::CidFormat;
 use super::service::{Answer, Backend, Proxy, ProxyRequest};
+use super::wording::Wording;
 use super::{delegate, import, node, outlast};
 use crate::api::common::multipart;
 use crate::api::restapi::add as rest_add;
@@ -76,7 +77,7 @@ async fn adder(proxy: &Proxy, request: &mut ProxyRequest, given: Params) -> Resu
     let (Backend::Daemon(daemon), true) = (&proxy.backend, proxy.imports_as_daemon) else {
         return Ok((Arc::clone(&proxy.adder), given));
     };
-    let section = daemon.0.call(import::COMMAND, &request.parts.headers).await;
+    let section = import::section(&daemon.0, &request.parts.headers).await;
     let sharding = section.and_then(|section| import::apply(&section, &mut request.query));
     let sharding =
         sharding.map_err(|error| format!("cannot read Import in the IPFS daemon's configuration: {error}"))?;
@@ -133,8 +134,10 @@ struct Entries {
     cids: CidFormat,
     wraps: bool,
     shows_progress: bool,
-    /// Whether the files in directories get no line with their CID.
+    /// Whether files get no line with their CID.
     is_silent: bool,
+    /// Whether a file that is a root gets its line anyway, as from the reference.
+    shows_roots: bool,
 }
 
 /// The entries that the adder has taken, and whose last line has not come yet. Its queue of lines limits their number.
@@ -162,6 +165,7 @@ impl Entries {
             wraps: params.wrap,
             shows_progress: params.progress,
             is_silent,
+            shows_roots: request.wording == Wording::Reference,
         }
     }
 
@@ -204,7 +208,7 @@ impl Entries {
         match (hash, open.files.front_mut()) {
             (None, Some((path, is_due))) => (own.name, *is_due) = (path.clone(), false),
             (Some(hash), Some((path, is_due))) if *path == added.name => {
-                (has_own, has_before) = (is_root || !self.is_silent, *is_due);
+                (has_own, has_before) = (!self.is_silent || is_root && self.shows_roots, *is_due);
                 open.files.pop_front();
                 if own.name.is_empty() {
                     own.name = hash;

@@ -14,6 +14,7 @@ use http_body_util::{BodyExt, BodyStream, Empty, Limited};
 use hyper::body::{Body, Frame, Incoming};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
+use serde_json::json;
 use std::error::Error;
 
 /// How many idle connections to the daemon are kept for the next requests.
@@ -98,10 +99,11 @@ impl Upstream {
     /// Passes on a request to the daemon. If it cannot be reached, the response is an empty 502, as in the reference.
     pub(super) async fn pass(&self, from: &str, mut request: Request<RequestBody>) -> Response<ResponseBody> {
         let takes_trailers = crate::server::takes_trailers(request.headers());
+        let last_line = if LOOKUPS.contains(&request.uri().path()) { error_event } else { error_line };
         without_hops(request.headers_mut());
         forwarded_for(request.headers_mut(), from);
         match self.send(request.map(BodyExt::boxed_unsync)).await {
-            Ok(response) => answer(response, takes_trailers),
+            Ok(response) => answer(response, takes_trailers, last_line),
             Err(error) => {
                 tracing::error!(target: "ipfsproxy", "http: proxy error: {error}");
                 let mut response = Response::new(empty());
@@ -122,8 +124,26 @@ const STREAM_OUTPUT: &str = "x-stream-output";
 /// Kubo sets this header when it sends several objects.
 const CHUNKED_OUTPUT: &str = "x-chunked-output";
 
+/// The commands whose lines are the events of a query. Their clients fail at any other line.
+const LOOKUPS: [&str; 2] = ["/api/v0/routing/findpeer", "/api/v0/routing/findprovs"];
+
+/// Kubo's number for the event of a failed query.
+const QUERY_ERROR: u8 = 3;
+
+/// Writes an error as a line of a response.
+type ErrorLine = fn(&str) -> Vec<u8>;
+
+fn error_event(message: &str) -> Vec<u8> {
+    let event = json!({ "Extra": message, "ID": "", "Message": message, "Responses": null, "Type": QUERY_ERROR });
+    format!("{event}\n").into()
+}
+
 /// Passes on the daemon's response. Its body is sent while it arrives. Trailers go to clients that accept them.
-pub(super) fn answer(response: Response<Incoming>, takes_trailers: bool) -> Response<ResponseBody> {
+pub(super) fn answer(
+    response: Response<Incoming>,
+    takes_trailers: bool,
+    last_line: ErrorLine,
+) -> Response<ResponseBody> {
     let (mut parts, body) = response.into_parts();
     without_hops(&mut parts.headers);
     let has = |name: &str| parts.headers.contains_key(name);
@@ -131,7 +151,11 @@ pub(super) fn answer(response: Response<Incoming>, takes_trailers: bool) -> Resp
         body.map_err(|error| Aborted(root_cause(&error))).boxed_unsync()
     } else {
         let is_json = parts.headers.get(CONTENT_TYPE).is_some_and(|media| media == "application/json");
-        if is_json && !has(STREAM_OUTPUT) { with_error_line(pieces(body)) } else { cut_by_error(pieces(body)) }
+        if is_json && !has(STREAM_OUTPUT) {
+            with_error_line(pieces(body), last_line)
+        } else {
+            cut_by_error(pieces(body))
+        }
     };
     Response::from_parts(parts, body)
 }
@@ -146,12 +170,15 @@ fn cut_by_error(pieces: impl Stream<Item = Result<Bytes, String>> + Send + 'stat
 }
 
 /// JSON lines for a client that does not read trailers. An error becomes the last line.
-pub(super) fn with_error_line(pieces: impl Stream<Item = Result<Bytes, String>> + Send + 'static) -> ResponseBody {
-    let lines = futures::stream::unfold(Some(pieces.boxed()), |pieces| async move {
+pub(super) fn with_error_line(
+    pieces: impl Stream<Item = Result<Bytes, String>> + Send + 'static,
+    last_line: ErrorLine,
+) -> ResponseBody {
+    let lines = futures::stream::unfold(Some(pieces.boxed()), move |pieces| async move {
         let mut pieces = pieces?;
         Some(match pieces.next().await? {
             Ok(piece) => (Ok(piece), Some(pieces)),
-            Err(error) => (Ok(error_line(&error).into()), None),
+            Err(error) => (Ok(last_line(&error).into()), None),
         })
     });
     chunked(lines, CUT)
@@ -234,7 +261,7 @@ mod tests {
             let nothing = Empty::new().map_err(|never| match never {}).boxed_unsync();
             let request = Request::post("/api/v0/cat").body(nothing);
             let response = upstream.send(request.expect("a request")).await.expect("answered");
-            let body = answer(response, false).into_body().collect().await.expect("whole").to_bytes();
+            let body = answer(response, false, error_line).into_body().collect().await.expect("whole").to_bytes();
             assert_eq!(body, "hi");
         }
     }
@@ -249,9 +276,17 @@ mod tests {
     /// Otherwise a failed `ipfs ping`, or `ipfs dag stat` on a DAG with missing blocks, would report success.
     #[tokio::test]
     async fn a_failed_daemon_listing_ends_with_an_error_line() {
-        let body = with_error_line(failing("it is not here")).collect().await.expect("a proper end");
+        let body = with_error_line(failing("it is not here"), error_line).collect().await.expect("a proper end");
 
         assert_eq!(body.to_bytes(), "half{\"Message\":\"it is not here\",\"Code\":0,\"Type\":\"error\"}\n");
+    }
+
+    #[tokio::test]
+    async fn a_failed_lookup_ends_with_an_event_of_the_query() {
+        let body = with_error_line(failing("not found"), error_event).collect().await.expect("a proper end").to_bytes();
+
+        let event: serde_json::Value = serde_json::from_slice(&body["half".len()..]).expect("JSON");
+        assert_eq!((&event["Type"], &event["Extra"]), (&json!(3), &json!("not found")));
     }
 
     /// Otherwise `ipfs cat` would write half a file and report success.

@@ -1,8 +1,10 @@
 //! The section `Import` of a daemon's configuration, as the defaults of `add`.
 
+use super::forward::Upstream;
 use crate::api::common::query::{self, Pairs};
 use cluster_component::component::DirectorySharding;
-use serde_json::Value;
+use http::HeaderMap;
+use serde_json::{Map, Value};
 
 /// The keys that stand for an option of `add`, with its name.
 const OPTIONS: [(&str, &str); 7] = [
@@ -15,13 +17,30 @@ const OPTIONS: [(&str, &str); 7] = [
     ("UnixFSHAMTDirectoryMaxFanout", "max-hamt-fanout"),
 ];
 
-/// The command that returns the section.
-pub(super) const COMMAND: &str = "config?arg=Import";
+/// The key for the size above which a directory is sharded, and the earlier one that Kubo still reads.
+const THRESHOLD: &str = "UnixFSHAMTDirectorySizeThreshold";
+const OLD_THRESHOLD: &str = "Internal.UnixFSShardingSizeThreshold";
 
-/// Adds the options that the client has not set. `response` is that of [`COMMAND`]. Returns what no option can express.
-pub(super) fn apply(response: &[u8], options: &mut Pairs) -> Result<DirectorySharding, String> {
-    let response: Value = serde_json::from_slice(response).map_err(|error| error.to_string())?;
-    let text = |key: &str| match &response["Value"][key] {
+/// Reads the section. `headers` are those of the client.
+pub(super) async fn section(daemon: &Upstream, headers: &HeaderMap) -> Result<Value, String> {
+    let value = async |key: &str| {
+        let response = daemon.call(&format!("config?arg={key}"), headers).await?;
+        let mut response: Map<_, _> = serde_json::from_slice(&response).map_err(|error| error.to_string())?;
+        Ok::<_, String>(response.remove("Value").unwrap_or_default())
+    };
+    let mut section = value("Import").await?;
+    // Kubo returns an error for a key that is not set.
+    if section[THRESHOLD].is_null()
+        && let (Some(keys), Ok(old)) = (section.as_object_mut(), value(OLD_THRESHOLD).await)
+    {
+        keys.insert(THRESHOLD.into(), old);
+    }
+    Ok(section)
+}
+
+/// Adds the options that the client has not set. Returns what no option can express.
+pub(super) fn apply(section: &Value, options: &mut Pairs) -> Result<DirectorySharding, String> {
+    let text = |key: &str| match &section[key] {
         Value::Null => None,
         Value::String(text) => Some(text.clone()),
         other => Some(other.to_string()),
@@ -35,7 +54,7 @@ pub(super) fn apply(response: &[u8], options: &mut Pairs) -> Result<DirectorySha
         }
     }
     let read = |size: String| bytes(&size).ok_or_else(|| format!("invalid size {size:?}"));
-    let above_bytes = text("UnixFSHAMTDirectorySizeThreshold").map(read).transpose()?;
+    let above_bytes = text(THRESHOLD).map(read).transpose()?;
     let estimation = text("UnixFSHAMTDirectorySizeEstimation").unwrap_or_default();
     let is_off = estimation == "disabled" || above_bytes == Some(0);
     let above_bytes = if is_off { Some(usize::MAX) } else { above_bytes };
@@ -64,7 +83,7 @@ mod tests {
 
     fn applied(section: &Value, options: &str) -> Result<(Pairs, DirectorySharding), String> {
         let mut options = query::parse(options);
-        let sharding = apply(json!({ "Key": "Import", "Value": section }).to_string().as_bytes(), &mut options)?;
+        let sharding = apply(section, &mut options)?;
         Ok((options, sharding))
     }
 

@@ -40,7 +40,7 @@ pub(super) async fn path_to_pin(
     let known = proxy.rpc.call::<Cluster::PinGet>(Target::Local, cid).await;
     let is_new = !known.is_ok_and(|pin| pin.options.mode == PinMode::Recursive || mode == PinMode::Direct);
     if is_new {
-        check_stored(&access, cid, mode).await.map_err(|error| format!("cannot pin {cid} offline: {error}"))?;
+        check_stored(&access, cid, mode).await.map_err(|error| request.wording.of_offline_pin(cid, &error))?;
     }
     Ok((format!("/ipfs/{cid}"), is_new))
 }

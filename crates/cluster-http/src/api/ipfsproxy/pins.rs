@@ -3,7 +3,7 @@
 use super::access::Access;
 use super::options::CidFormat;
 use super::service::{Answer, Proxy, ProxyRequest};
-use super::wording::Wording;
+use super::wording::{NOT_RECURSIVE, Wording};
 use super::{indirect, offline};
 use crate::api::common::multipart;
 use crate::server::{RequestBody, buffered};
@@ -154,6 +154,7 @@ pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Result<Vec<
 
 async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: String) -> Result<Vec<Cid>, RpcError> {
     let from = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, from).await?;
+    let to = if proxy.is_like_kubo { checked_update(&proxy.rpc, from, to).await? } else { to };
     let options = PinOptions { pin_update: Some(from), ..PinOptions::default() };
     let pinned = proxy.rpc.call::<Cluster::PinPath>(Target::Local, (to, options)).await?;
     // If a pin is updated to itself, it must not be removed.
@@ -161,6 +162,22 @@ async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: Strin
         proxy.rpc.call::<Cluster::Unpin>(Target::Local, from).await?;
     }
     Ok(vec![from, pinned.cid])
+}
+
+/// Refuses the updates that Kubo refuses. Returns the path of the new CID.
+async fn checked_update(rpc: &Rpc, from: Cid, to: String) -> Result<String, RpcError> {
+    let mode = async |cid: Cid| match rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
+        Err(error) if error.kind == RpcErrorKind::NotFound => Ok(None),
+        pin => pin.map(|pin| Some(pin.options.mode)),
+    };
+    let to = rpc.call::<IPFSConnector::Resolve>(Target::Local, to).await?;
+    let refusal = match (mode(from).await?, mode(to).await?) {
+        (Some(PinMode::Direct), _) => NOT_RECURSIVE,
+        (Some(_), Some(PinMode::Recursive)) if to != from => "'to' cid was already recursively pinned",
+        // The update itself reports a missing pin, after it has waited for an open batch.
+        _ => return Ok(format!("/ipfs/{to}")),
+    };
+    Err(RpcError::new(RpcErrorKind::Invalid, refusal))
 }
 
 fn streams(request: &ProxyRequest) -> bool {

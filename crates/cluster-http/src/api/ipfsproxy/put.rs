@@ -2,7 +2,7 @@
 
 use super::forward::{Upstream, answer, pieces};
 use super::outlast;
-use super::service::{Answer, ProxyRequest};
+use super::service::{Answer, ProxyRequest, error_line};
 use crate::api::common::query;
 use crate::server::{RequestBody, ahead_of_client, chunked};
 use bytes::{Bytes, BytesMut};
@@ -142,7 +142,7 @@ pub(super) async fn send(
     let from = upstream.send(passed_on).await.map_err(failed)?;
     if from.status() != StatusCode::OK {
         let status = from.status();
-        let (_, body) = answer(from, request.takes_trailers()).into_parts();
+        let (_, body) = answer(from, request.takes_trailers(), error_line).into_parts();
         return Err(request.answer(status, body).into());
     }
     Ok(objects(pieces(from.into_body())))

@@ -80,6 +80,8 @@ pub(super) struct Proxy {
     pub(super) adder: Arc<dyn Adder>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) backend: Backend,
+    /// Where the proxy listens.
+    pub(super) addresses: Vec<Multiaddr>,
     /// The folder of the peer.
     pub(super) folder: PathBuf,
     /// Whether the daemon sets the defaults of `add`.
@@ -138,11 +140,22 @@ impl IpfsProxy {
         let journal = Journal::new(log, metrics, tracer);
         let (folder, imports_as_daemon, is_like_kubo) =
             (folder.to_owned(), config.node_import_defaults, config.like_kubo);
+        let addresses = listeners.addresses().to_vec();
         Ok(Self {
             listeners,
             limits: config.timeouts().limits(config.max_header_bytes),
             backend: named.to_owned(),
-            handler: Arc::new(Proxy { rpc, adder, clock, backend, folder, imports_as_daemon, is_like_kubo, journal }),
+            handler: Arc::new(Proxy {
+                rpc,
+                adder,
+                clock,
+                backend,
+                addresses,
+                folder,
+                imports_as_daemon,
+                is_like_kubo,
+                journal,
+            }),
         })
     }
 }
@@ -314,7 +327,7 @@ impl ProxyRequest {
     /// The body of a list of JSON lines. An error is in a trailer, or else in the last line.
     pub(super) fn lines(&self, chunks: impl Stream<Item = Result<Bytes, String>> + Send + 'static) -> ResponseBody {
         let chunks = self.until_timeout(chunks, String::from);
-        if self.takes_trailers() { chunked(chunks, self.ending()) } else { with_error_line(chunks) }
+        if self.takes_trailers() { chunked(chunks, self.ending()) } else { with_error_line(chunks, error_line) }
     }
 
     /// How the response to a command that stores content ends. Without trailers, the connection is cut after the line
@@ -470,7 +483,7 @@ impl Proxy {
                 match (node::refusal(&request), ours) {
                     (Some(refusal), _) => refusal,
                     (None, Some(Ours::Cluster(command))) => self.answer(command, request, body).await,
-                    (None, _) => node::answer(&self.rpc, node, command, &request, body).await,
+                    (None, _) => node::answer(self, node, command, &request, body).await,
                 }
             }
         }

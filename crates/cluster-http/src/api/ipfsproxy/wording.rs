@@ -1,8 +1,12 @@
 //! The errors for which Kubo and the reference have different texts. Programs compare these texts, some of them as a whole.
 
+use super::indirect::MISSING;
 use cluster_component::errors::NOT_PINNED;
-use cluster_types::AddParams;
+use cluster_types::{AddParams, Cid};
 use dag::hash::HashFunction;
+
+/// Kubo's error for an update of a CID that has no recursive pin.
+pub(super) const NOT_RECURSIVE: &str = "'from' cid was not recursively pinned already";
 
 /// Whose texts a client expects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,8 +38,17 @@ impl Wording {
     /// `pin update` has failed.
     pub(super) fn of_update(self, error: &str) -> String {
         match (self, error) {
-            (Self::Kubo, NOT_PINNED) => "'from' cid was not recursively pinned already".into(),
+            (Self::Kubo, NOT_PINNED) => NOT_RECURSIVE.into(),
             _ => self.of_daemon(error),
+        }
+    }
+
+    /// An offline `pin add` has not found all blocks.
+    pub(super) fn of_offline_pin(self, cid: Cid, error: &str) -> String {
+        match self {
+            Self::Reference => format!("cannot pin {cid} offline: {error}"),
+            Self::Kubo if error.starts_with(MISSING) => format!("pin: block was not found locally (offline): {error}"),
+            Self::Kubo => format!("pin: {error}"),
         }
     }
 

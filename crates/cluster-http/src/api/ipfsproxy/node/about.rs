@@ -1,16 +1,17 @@
 //! What the node says about itself: `id`, `version`, `config`, `bootstrap list`, and its addresses.
 
+use super::names::writer;
 use super::{Node, Refused, arguments, interfaces};
-use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
+use crate::api::ipfsproxy::service::{Answer, Proxy, ProxyRequest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use cluster_component::rpc::{Cluster, Rpc, Target};
+use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, Target};
 use serde_json::{Value, json};
 
 pub(super) async fn id(rpc: &Rpc, node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     let me = rpc.call::<Cluster::ID>(Target::Local, ()).await?;
-    let id = me.ipfs.id.map(|id| id.to_string()).ok_or_else(|| Refused::failed(me.ipfs.error))?;
-    if let Some(other) = request.arguments().into_iter().find(|argument| *argument != id) {
+    let id = me.ipfs.id.ok_or_else(|| Refused::failed(me.ipfs.error))?;
+    if let Some(other) = request.arguments().into_iter().find(|argument| *argument != id.to_string()) {
         return id_of_other(node, request, &other).await;
     }
     let mut addresses: Vec<String> = me.ipfs.addresses.unwrap_or_default().iter().map(ToString::to_string).collect();
@@ -19,6 +20,7 @@ pub(super) async fn id(rpc: &Rpc, node: &Node, request: &ProxyRequest) -> Result
         addresses.push(format!("/p2p/{id}"));
     }
     let key = interfaces(node).map(|node| STANDARD.encode(node.public_key())).unwrap_or_default();
+    let id = writer(request, "peerid-base", "b58mh")?(id);
     let agent = format!("ipfs-cluster/{}/embedded", me.version);
     Ok(request
         .object(&json!({ "ID": id, "PublicKey": key, "Addresses": addresses, "AgentVersion": agent, "Protocols": [] })))
@@ -35,9 +37,9 @@ async fn id_of_other(node: &Node, request: &ProxyRequest, text: &str) -> Result<
         found.iter().map(|address| format!("{}/p2p/{peer}", cluster_transport::split(address).0)).collect();
     let hash = peer.as_ref();
     let key = if hash.code() == 0 { STANDARD.encode(hash.digest()) } else { String::new() };
-    Ok(request.object(
-        &json!({ "ID": peer.to_string(), "PublicKey": key, "Addresses": addresses, "AgentVersion": "", "Protocols": [] }),
-    ))
+    let id = writer(request, "peerid-base", "b58mh")?(peer);
+    Ok(request
+        .object(&json!({ "ID": id, "PublicKey": key, "Addresses": addresses, "AgentVersion": "", "Protocols": [] })))
 }
 
 pub(super) async fn addresses(rpc: &Rpc, request: &ProxyRequest) -> Result<Answer, Refused> {
@@ -54,8 +56,13 @@ pub(super) async fn version(rpc: &Rpc, request: &ProxyRequest) -> Result<Answer,
 }
 
 /// Reads the settings, under the keys of Kubo's configuration.
-pub(super) fn config(node: &Node, command: &str, request: &ProxyRequest) -> Result<Answer, Refused> {
-    let settings = interfaces(node)?.settings();
+pub(super) async fn config(
+    proxy: &Proxy,
+    node: &Node,
+    command: &str,
+    request: &ProxyRequest,
+) -> Result<Answer, Refused> {
+    let settings = settings(proxy, node).await?;
     match command {
         "config/show" => return Ok(request.object(&settings)),
         "config" => {}
@@ -66,7 +73,27 @@ pub(super) fn config(node: &Node, command: &str, request: &ProxyRequest) -> Resu
             "the configuration is read-only here: change ipfs_connector.embedded in service.json",
         ));
     };
-    let value = key.split('.').try_fold(&settings, |value: &Value, name| value.get(name));
-    let value = value.ok_or_else(|| Refused::failed(format!("failed to get config value: \"{key} not found\"")))?;
+    let (mut value, mut length) = (&settings, 0);
+    for name in key.split('.') {
+        // As in Kubo, the error has the key up to its first unknown part.
+        let missing = || format!("failed to get config value: \"{} not found\"", &key[..length + name.len()]);
+        value = value.get(name).ok_or_else(|| Refused::failed(missing()))?;
+        length += name.len() + 1;
+    }
     Ok(request.object(&json!({ "Key": key, "Value": value })))
+}
+
+/// The settings of the node, with the address of the proxy as that of its API.
+async fn settings(proxy: &Proxy, node: &Node) -> Result<Value, Refused> {
+    let mut settings = interfaces(node)?.settings();
+    settings["Addresses"]["API"] = match &proxy.addresses[..] {
+        [address] => json!(address.to_string()),
+        all => all.iter().map(ToString::to_string).collect(),
+    };
+    // Programs for Kubo cannot read a percentage.
+    if settings["Datastore"]["StorageMax"].as_str().is_some_and(|most| most.trim_end().ends_with('%')) {
+        let bytes = proxy.rpc.call::<IPFSConnector::RepoStat>(Target::Local, ()).await?.storage_max;
+        settings["Datastore"]["StorageMax"] = format!("{bytes}B").into();
+    }
+    Ok(settings)
 }

@@ -19,7 +19,7 @@ mod refs;
 
 pub(super) use mfs::link;
 
-use super::service::{Answer, ProxyRequest};
+use super::service::{Answer, Proxy, ProxyRequest};
 use super::{options, pins};
 use crate::api::common::multipart;
 use crate::server::{Ending, RequestBody, ResponseBody, ahead_of_client, buffered, chunked};
@@ -28,7 +28,7 @@ use cluster_component::component::Part;
 use cluster_component::content::{Content, RootedPath, rooted};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ipfs_node::IpfsNode;
-use cluster_component::rpc::{Rpc, RpcError};
+use cluster_component::rpc::RpcError;
 use cluster_types::{Cid, GoDuration};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
@@ -94,7 +94,14 @@ pub(super) fn refusal(request: &ProxyRequest) -> Option<Answer> {
     request.parts.headers.contains_key(ORIGIN).then(|| request.error(StatusCode::FORBIDDEN, text))
 }
 
-pub(super) async fn answer(rpc: &Rpc, node: &Node, command: &str, request: &ProxyRequest, body: RequestBody) -> Answer {
+pub(super) async fn answer(
+    proxy: &Proxy,
+    node: &Node,
+    command: &str,
+    request: &ProxyRequest,
+    body: RequestBody,
+) -> Answer {
+    let rpc = &proxy.rpc;
     let node = match patience(request) {
         Ok(None) => node,
         Ok(Some(wait)) => &Arc::clone(node).within(wait),
@@ -148,7 +155,7 @@ pub(super) async fn answer(rpc: &Rpc, node: &Node, command: &str, request: &Prox
         "id" => about::id(rpc, node, request).await,
         "version" => about::version(rpc, request).await,
         "repo/version" => Ok(request.object(&serde_json::json!({ "Version": "embedded" }))),
-        "config" | "config/show" | "bootstrap" | "bootstrap/list" => about::config(node, command, request),
+        "config" | "config/show" | "bootstrap" | "bootstrap/list" => about::config(proxy, node, command, request).await,
         "" => Err(Refused(StatusCode::NOT_FOUND, "404 page not found".into())),
         other => Err(Refused::unsupported(format!("{other}: the embedded IPFS node does not support this command"))),
     };

@@ -27,7 +27,7 @@ pub(super) async fn key(
     request: &ProxyRequest,
     body: RequestBody,
 ) -> Result<Answer, Refused> {
-    let (keys, written) = (interfaces(node)?, writer(request)?);
+    let (keys, written) = (interfaces(node)?, writer(request, "ipns-base", "base36")?);
     let entry = |name: &str, id: PeerId| json!({ "Name": name, "Id": written(id) });
     let answer = match command {
         "key/gen" | "key/import" => {
@@ -71,7 +71,8 @@ pub(super) async fn key(
 }
 
 pub(super) async fn publish(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
-    let ([text], keys, written) = (exactly(request, ["ipfs-path"])?, interfaces(node)?, writer(request)?);
+    let ([text], keys, written) =
+        (exactly(request, ["ipfs-path"])?, interfaces(node)?, writer(request, "ipns-base", "base36")?);
     refuse_offline(node, request, "publish")?;
     let path = pins::path(&text).map_err(Refused::failed)?;
     let (lifetime, sequence) = (duration(request, "lifetime", LIFETIME)?, number(request, "sequence")?);
@@ -137,13 +138,17 @@ fn duration(request: &ProxyRequest, name: &str, default: Duration) -> Result<Dur
     }
 }
 
-/// Returns a function that writes IPNS names as the option `ipns-base` says.
-fn writer(request: &ProxyRequest) -> Result<impl Fn(PeerId) -> String + Send + Sync + use<>, Refused> {
-    let base = match request.value("ipns-base") {
-        "" | "base36" | "k" => Some(Base::Base36Lower),
+/// Returns a function that writes IDs and IPNS names in the base that this option names.
+pub(super) fn writer(
+    request: &ProxyRequest,
+    option: &str,
+    default: &str,
+) -> Result<impl Fn(PeerId) -> String + Send + Sync + use<>, Refused> {
+    let base = match Some(request.value(option)).filter(|base| !base.is_empty()).unwrap_or(default) {
+        "base36" | "k" => Some(Base::Base36Lower),
         "base32" | "b" => Some(Base::Base32Lower),
         "b58mh" | "v0" => None,
-        other => return Err(Refused::wrong(format!("option ipns-base: use base36, base32 or b58mh, not {other:?}"))),
+        other => return Err(Refused::wrong(format!("option {option}: use base36, base32 or b58mh, not {other:?}"))),
     };
     Ok(move |id: PeerId| {
         base.map_or_else(
