@@ -20,10 +20,16 @@ impl Merge<'_> {
         if generation_of(removed) <= self.floor.generation || earlier(removed, &row.adders).is_empty() {
             return Ok(false);
         }
-        let gone = match self.is_open_copy(removed) {
+        let found = match self.is_open_copy(removed) {
             true => self.originals(removed, text, &row.adders)?,
             false => self.replaced(removed, text, &row.adders)?,
         };
+        // After an upgrade, nodes of any generation have numbers of generation 0 until they are counted.
+        let mut gone = Vec::with_capacity(found.len());
+        for adder in found {
+            let generation = self.stamp_of(adder)?.map_or(0, |stamp| stamp.generation);
+            gone.extend((generation < generation_of(removed)).then_some(adder));
+        }
         if gone.is_empty() {
             return Ok(false);
         }

@@ -392,3 +392,21 @@ fn a_copy_is_removed_with_its_original_although_another_addition_has_come_after_
 
     assert_eq!([cluster.value("a"), absent.value("a")], [None, None]);
 }
+
+#[test]
+fn an_upgraded_peer_does_not_take_a_later_copy_for_what_a_removed_change_replaces() {
+    let ([mut cluster, mut absent], mut upgraded) = ([1, 2].map(Peer::new), Peer::earlier());
+    cluster.pin("a", "first");
+    cluster.change_and_compact();
+    absent.hear(&cluster);
+    absent.pin("a", "second");
+    absent.unpin("a");
+    cluster.change_and_compact();
+    upgraded.hear(&cluster);
+    upgraded.upgrade(3);
+
+    // It has not counted its nodes yet, so they all have numbers of generation 0.
+    upgraded.fetch(&absent, usize::MAX);
+
+    assert_eq!(upgraded.value("a"), Some("first".into()));
+}
