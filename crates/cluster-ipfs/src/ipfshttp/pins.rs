@@ -111,7 +111,13 @@ impl IpfsHttp {
         let origins: Vec<_> = origins.filter(|origin| self.may_lead_to(origin)).cloned().collect();
         let work = async {
             match pin.options.pin_update {
-                Some(from) if self.updatable(&from, pin).await => self.update(&from, &pin.cid).await,
+                Some(from) if self.updatable(&from, pin).await => match self.update(&from, &pin.cid).await {
+                    // Clients remove the old pin right after an update, so the daemon can have unpinned it meanwhile.
+                    Err(ConnectorError::Refused(_)) if !self.updatable(&from, pin).await => {
+                        self.add(pin, progress).await
+                    }
+                    updated => updated,
+                },
                 _ => self.add(pin, progress).await,
             }
         };

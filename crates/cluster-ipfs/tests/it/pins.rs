@@ -10,7 +10,7 @@ use cluster_component::ports::Block;
 use cluster_component::rpc::Rpc;
 use cluster_ipfs::{IpfsHttp, IpfsHttpConfig, Parts};
 use cluster_testkit::ManualClock;
-use cluster_testkit::kubo::FakeKubo;
+use cluster_testkit::kubo::{FakeKubo, Scripted};
 use cluster_types::{IpfsPinStatus, PeerId, Pin, PinOptions};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -155,6 +155,24 @@ async fn serve_lists_alone(listener: TcpListener, held: &'static str, updating: 
             }
         }));
     }
+}
+
+#[tokio::test]
+async fn an_update_becomes_a_new_pin_if_the_old_cid_is_unpinned_meanwhile() {
+    const OLD: &str = "bafkreifjjcie6lypi6ny7amxnfftagclbuxndqonfipmb64f2km2devei4";
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    // Only the first question finds the old pin.
+    let body = format!(r#"{{"Cid":"{OLD}","Type":"recursive"}}"#).into();
+    let question = format!("POST /api/v0/pin/ls?stream=true&arg={OLD}&type=recursive");
+    kubo.world().scripted.insert(question, Scripted { status: 200, headers: Vec::new(), body });
+    let mut pin = item(-1);
+    pin.options.pin_update = Some(OLD.parse().expect("a CID"));
+
+    connector.pin(&pin, None).await.expect("it is pinned");
+
+    assert!(kubo.world().scripted.is_empty());
+    assert_eq!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Recursive));
 }
 
 /// An update has no timeout of its own, but it must not stay in flight forever and block other pins.
