@@ -6,7 +6,7 @@ use multihash_codetable::{Code, MultihashDigest};
 use ring::digest::{Digest, SHA256};
 
 #[cfg(target_arch = "x86_64")]
-use crate::lanes;
+use crate::{lanes, pairs};
 
 /// Other processors have their own instructions for SHA2-256.
 #[cfg(not(target_arch = "x86_64"))]
@@ -18,6 +18,15 @@ mod lanes {
     }
 
     pub(super) fn sha2_256(_messages: &[&[u8]; LANES]) -> Option<[[u8; 32]; LANES]> {
+        None
+    }
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+mod pairs {
+    pub(super) use super::lanes::pay;
+
+    pub(super) fn sha2_256(_messages: &[&[u8]; 2]) -> Option<[[u8; 32]; 2]> {
         None
     }
 }
@@ -132,13 +141,20 @@ fn each_sha2_256(all: &[impl AsRef<[u8]>]) -> Vec<[u8; 32]> {
             let filled = || std::array::from_fn(|lane| few[lane.min(last)].as_ref());
             match (few.len() > 3).then(|| lanes::sha2_256(&filled())).flatten() {
                 Some(eight) => digests.extend_from_slice(&eight[..few.len()]),
-                None => digests.extend(
-                    few.iter().map(|data| <[u8; 32]>::try_from(sha2_256(data.as_ref()).as_ref()).expect("32 bytes")),
-                ),
+                None => few.chunks(2).for_each(|two| one_or_two_sha2_256(two, &mut digests)),
             }
         }
     }
     digests
+}
+
+/// Appends the digests of one input, or of two of the same length.
+fn one_or_two_sha2_256(all: &[impl AsRef<[u8]>], digests: &mut Vec<[u8; 32]>) {
+    let alone = |data: &[u8]| <[u8; 32]>::try_from(sha2_256(data).as_ref()).expect("32 bytes");
+    match all.as_array().and_then(|[one, other]| pairs::sha2_256(&[one.as_ref(), other.as_ref()])) {
+        Some(two) => digests.extend(two),
+        None => digests.extend(all.iter().map(|data| alone(data.as_ref()))),
+    }
 }
 
 fn double_sha2_256(data: &[u8]) -> Multihash<64> {
@@ -155,7 +171,7 @@ pub const INLINE_MAX: usize = 64;
 /// How many blocks of the same length [`Naming::cids`] should get at a time to be fastest on this machine.
 #[must_use]
 pub fn together() -> usize {
-    if lanes::pay() { lanes::LANES } else { 1 }
+    if lanes::pay() { lanes::LANES } else { 1 + usize::from(pairs::pay()) }
 }
 
 /// How the CID of a block is made.

@@ -11,10 +11,10 @@ use std::arch::x86_64::{
 pub(crate) const LANES: usize = 8;
 
 /// The block size of SHA2-256 in bytes.
-const BLOCK: usize = 64;
+pub(crate) const BLOCK: usize = 64;
 
 /// FIPS 180-4, section 4.2.2.
-const ROUNDS: [u32; 64] = [
+pub(crate) const ROUNDS: [u32; 64] = [
     0x428a_2f98,
     0x7137_4491,
     0xb5c0_fbcf,
@@ -82,7 +82,7 @@ const ROUNDS: [u32; 64] = [
 ];
 
 /// FIPS 180-4, section 5.3.3.
-const START: [u32; 8] =
+pub(crate) const START: [u32; 8] =
     [0x6a09_e667, 0xbb67_ae85, 0x3c6e_f372, 0xa54f_f53a, 0x510e_527f, 0x9b05_688c, 0x1f83_d9ab, 0x5be0_cd19];
 
 /// Whether this processor hashes several messages faster together than one after the other.
@@ -101,25 +101,33 @@ pub(crate) fn sha2_256(messages: &[&[u8]; LANES]) -> Option<[[u8; 32]; LANES]> {
     Some(unsafe { digests(messages) })
 }
 
+/// Returns what follows the whole blocks of each message, with its padding, and the length of that: one or two blocks.
+pub(crate) fn padded_ends<const N: usize>(messages: &[&[u8]; N]) -> ([[u8; 2 * BLOCK]; N], usize) {
+    let length = messages[0].len();
+    assert!(messages.iter().all(|message| message.len() == length), "messages have the same length");
+    // The padding is a one bit, zeros, and the length in bits. It ends the last block, or needs one more block if there
+    // is no room.
+    let rest = length % BLOCK;
+    let end = if rest < BLOCK - 8 { BLOCK } else { 2 * BLOCK };
+    let ends = messages.map(|message| {
+        let mut last = [0; 2 * BLOCK];
+        last[..rest].copy_from_slice(&message[length - rest..]);
+        last[rest] = 0x80;
+        last[end - 8..end].copy_from_slice(&(length as u64 * 8).to_be_bytes());
+        last
+    });
+    (ends, end)
+}
+
 #[target_feature(enable = "avx2")]
 fn digests(messages: &[&[u8]; LANES]) -> [[u8; 32]; LANES] {
     let length = messages[0].len();
-    assert!(messages.iter().all(|message| message.len() == length), "messages have the same length");
+    let (ends, end) = padded_ends(messages);
     let mut state = START.map(|word| all(word));
     let whole = length - length % BLOCK;
     for at in (0..whole).step_by(BLOCK) {
         compress(&mut state, &messages.map(|message| &message[at..at + BLOCK]));
     }
-    // The padding is a one bit, zeros, and the length in bits. It ends the last block, or needs one more block if there
-    // is no room.
-    let end = if length - whole < BLOCK - 8 { BLOCK } else { 2 * BLOCK };
-    let ends = messages.map(|message| {
-        let mut last = [0; 2 * BLOCK];
-        last[..length - whole].copy_from_slice(&message[whole..]);
-        last[length - whole] = 0x80;
-        last[end - 8..end].copy_from_slice(&(length as u64 * 8).to_be_bytes());
-        last
-    });
     for at in (0..end).step_by(BLOCK) {
         compress(&mut state, &ends.each_ref().map(|last| &last[at..at + BLOCK]));
     }
