@@ -10,6 +10,7 @@
 mod calls;
 mod client;
 pub mod error;
+mod file_chunks;
 pub mod host;
 mod over_libp2p;
 mod search;

@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::io::AsyncReadExt;
 use url::Url;
 
-/// How many bytes are read from a file at a time.
+/// How many bytes are read from standard input at a time.
 const READ_BYTES: usize = 256 << 10;
 
 /// A function that is called with the number of bytes of the contents that were just sent.
@@ -145,7 +145,7 @@ impl Upload {
             EntryKind::Directory => futures::stream::empty().boxed(),
             EntryKind::Symlink(target) => one(Bytes::from(target.clone())),
             EntryKind::Bytes(bytes) => one(bytes.clone()),
-            EntryKind::File(path, _) => file(path.clone()),
+            EntryKind::File(path, _) => crate::file_chunks::read(path.clone()),
             EntryKind::Web(url) => crate::web::fetch(url.clone()),
             EntryKind::Stdin => {
                 self.stdin_begun.store(true, Ordering::Relaxed);
@@ -176,17 +176,6 @@ fn head(boundary: &str, entry: &Entry) -> String {
     format!(
         "--{boundary}\r\nContent-Disposition: form-data; name=\"file\"; filename=\"{name}\"\r\nContent-Type: {kind}\r\n\r\n"
     )
-}
-
-fn file(path: PathBuf) -> BoxStream<'static, io::Result<Bytes>> {
-    let shown = path.display().to_string();
-    let opened = async move {
-        match tokio::fs::File::open(&path).await {
-            Ok(file) => chunks(file, shown),
-            Err(error) => futures::stream::iter([Err(io::Error::other(format!("open {shown}: {error}")))]).boxed(),
-        }
-    };
-    futures::stream::once(opened).flatten().boxed()
 }
 
 fn chunks(
