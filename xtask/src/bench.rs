@@ -31,6 +31,9 @@ const STOP_MAX: Duration = Duration::from_secs(20);
 /// Longer than the slowest known build needs to track a million pins.
 const TRACK_MAX: Duration = Duration::from_secs(1_800);
 
+/// How long after its start a peer counts as idle.
+const IDLE_AFTER: Duration = Duration::from_secs(5);
+
 /// Default number of pins in a stored pinset.
 const PINS: u64 = 200_000;
 
@@ -170,7 +173,7 @@ fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figu
     let kubo = Process::fake_kubo(tools)?;
     let mut peer = Peer::init(contestant, &kubo.address, &[])?;
     peer.start()?;
-    note("memory, empty", peer.resident()?);
+    note("memory, empty", peer.resident_when_idle()?);
     peer.restart(false)?; // The second start also removes files that the creation of the datastore has left.
     note("POST /pins, 1 connection, 2,000 pins", tools.load(&[&peer.api, "pin", "2000", "1"])?);
     let begun = Instant::now();
@@ -205,7 +208,7 @@ fn adds(contestant: &Contestant, tools: &Tools, kubo: Option<&Path>) -> Result<V
     let mut lines = Vec::new();
     let mut peer = Peer::init_embedded(contestant)?;
     peer.start()?;
-    let empty = peer.resident()?;
+    let empty = peer.resident_when_idle()?;
     for _ in 0..ADDS {
         lines.push(format!("add of {ADD_MIB} MiB: {}", tools.load(&[&peer.api, "add", ADD_MIB])?));
     }
@@ -472,6 +475,12 @@ impl Peer {
             line.trim().trim_end_matches(" kB").parse::<u64>().unwrap_or_default() / 1_024
         };
         Ok(format!("{} MiB (peak {})", of("VmRSS:"), of("VmHWM:")))
+    }
+
+    /// The memory of a peer that has just started, once it has released what only its start needs.
+    fn resident_when_idle(&self) -> Result<String> {
+        std::thread::sleep(IDLE_AFTER);
+        self.resident()
     }
 
     /// CPU time so far, in seconds.
