@@ -271,6 +271,10 @@ pub trait PinTracker: Component {
     /// By default it does nothing.
     async fn catch_up(&self) {}
 
+    /// Returns when the changes of the pinset that were published before the call are handled. This reads the pinset only if
+    /// notifications were lost. By default it does nothing.
+    async fn wait_for_changes(&self) {}
+
     /// The CIDs that are allocated to others now, but stay pinned here until enough of those hold them. By default
     /// there are none.
     ///

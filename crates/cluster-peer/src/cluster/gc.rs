@@ -43,7 +43,7 @@ impl MainCluster {
     async fn wait_for_unpins(&self) -> Result<(), ClusterError> {
         self.parts.consensus.wait_for_sync().await?;
         let tracker = Arc::clone(&self.parts.rpc.local()?.tracker);
-        tracker.catch_up().await;
+        tracker.wait_for_changes().await;
         loop {
             let pages = Arc::clone(&tracker).status_all(TrackerStatus::UNPIN_QUEUED | TrackerStatus::UNPINNING);
             if pages.try_all(|page| ready(page.is_empty())).await? {

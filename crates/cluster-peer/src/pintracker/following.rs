@@ -7,10 +7,12 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::blocking;
 use cluster_core::tracker::machine::{Aim, Event};
 use cluster_types::Cid;
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::watch;
+use tokio::task::coop::unconstrained;
 
 /// The maximum number of changes that are handled in one step.
 const CHANGES_AT_ONCE: usize = 256;
@@ -20,6 +22,43 @@ const CHANGES_AT_ONCE: usize = 256;
 const RESULTS_AT_ONCE: usize = 64;
 const RECORDED_WITHIN: Duration = Duration::from_millis(5);
 
+/// The callers that wait until all published changes are handled. Each takes the next number.
+#[derive(Default)]
+pub(super) struct Waiters {
+    taken: watch::Sender<u64>,
+    served: watch::Sender<u64>,
+}
+
+impl Waiters {
+    pub(super) async fn wait(&self) {
+        let mut own = 0;
+        self.taken.send_modify(|taken| {
+            *taken += 1;
+            own = *taken;
+        });
+        let _the_sender_is_ours = self.served.subscribe().wait_for(|served| *served >= own).await.is_ok();
+    }
+
+    /// Waits for the next changes. If there are none at the moment, all callers so far can go on.
+    async fn serve_until_next<T>(&self, changes: &mut (impl Stream<Item = T> + Unpin)) -> Option<T> {
+        let mut taken = self.taken.subscribe();
+        loop {
+            // The number is read first: the changes of these callers were published before they took it.
+            let number = *taken.borrow_and_update();
+            if let Some(next) = unconstrained(changes.next()).now_or_never() {
+                return next;
+            }
+            self.served.send_replace(number);
+            // Order: a new caller must wait for the changes anyway.
+            tokio::select! {
+                biased;
+                next = changes.next() => return next,
+                _ = taken.changed() => {}
+            }
+        }
+    }
+}
+
 impl TrackerShell {
     /// Receives the changes of the pinset.
     pub(super) async fn follow_changes(self: Arc<Self>) {
@@ -27,7 +66,7 @@ impl TrackerShell {
         let (mut missed, now) = (None, || self.parts.clock.now().mono);
         loop {
             let next = match missed {
-                None => Some(changes.next().await),
+                None => Some(self.waiters.serve_until_next(&mut changes).await),
                 Some(since) if now() < since + MISSED_MAX => changes.next().now_or_never(),
                 Some(_) => None,
             };
@@ -114,5 +153,28 @@ impl TrackerShell {
         };
         self.log_store_error(self.carry_out_all(effects).and(begun));
         is_busy
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+
+    #[test]
+    fn a_caller_waits_until_the_changes_before_it_are_taken_and_handled() {
+        let (waiters, (publish, mut changes)) = (Waiters::default(), futures::channel::mpsc::unbounded());
+        publish.unbounded_send("change").expect("open");
+        let mut caller = pin!(waiters.wait());
+
+        assert_eq!(caller.as_mut().now_or_never(), None);
+        assert_eq!(waiters.serve_until_next(&mut changes).now_or_never(), Some(Some("change")));
+        assert_eq!(caller.as_mut().now_or_never(), None);
+        let mut idle = pin!(waiters.serve_until_next(&mut changes));
+        assert_eq!((idle.as_mut().now_or_never(), caller.now_or_never()), (None, Some(())));
+
+        let mut later = pin!(waiters.wait());
+        assert_eq!(later.as_mut().now_or_never(), None);
+        assert_eq!((idle.now_or_never(), later.now_or_never()), (None, Some(())));
     }
 }

@@ -8,6 +8,7 @@
 
 use super::answering::Answering;
 use super::at_hand::AtHand;
+use super::following::Waiters;
 use super::leaving::Confirmations;
 use super::progress::Progresses;
 use super::rows::Rows;
@@ -114,6 +115,7 @@ pub(super) struct TrackerShell {
     /// than there is work in flight.
     ends: UnboundedSender<Event>,
     ended: Mutex<Option<UnboundedReceiver<Event>>>,
+    pub(super) waiters: Waiters,
     tasks: Mutex<Option<TaskScope>>,
 }
 
@@ -154,6 +156,7 @@ impl TrackerShell {
             large_list: Arc::new(Semaphore::new(1)),
             aborts: Mutex::default(),
             ends,
+            waiters: Waiters::default(),
             ended: Mutex::new(Some(ended)),
             tasks: Mutex::default(),
         }
@@ -530,6 +533,10 @@ impl PinTracker for TrackerComponent {
 
     async fn catch_up(&self) {
         self.0.compare_until_done().await;
+    }
+
+    async fn wait_for_changes(&self) {
+        self.0.waiters.wait().await;
     }
 
     async fn surplus(&self) -> Result<Surplus, TrackerError> {
