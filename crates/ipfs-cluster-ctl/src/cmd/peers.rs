@@ -113,23 +113,26 @@ async fn draining(client: &Client) -> Result<Vec<PeerId>, Failure> {
 async fn remove(client: &Client, name: &str, no_wait: bool) -> Result<(), Failure> {
     let peer = &find(client, name).await?;
     let before = client.peer_drain_progress(peer).await;
+    let mut is_unknown = false;
     if let Ok(DrainProgress { answers: false, only_copies, unknown, .. }) = before {
         if only_copies == 0 && is_unlisted(client, peer).await {
-            if unknown {
-                // It can still be a stopped follower that only other members have met.
-                client.peer_rm(peer).await?;
-                let reason = format!(
-                    "no known peer has the ID {peer} (`ipfs-cluster-ctl health` lists the peers). \
-                     In case it is a stopped follower, it is now marked as removed"
-                );
-                return Err(Failure::local("removing the peer", reason));
+            is_unknown = unknown;
+            if !unknown {
+                eprintln!("warning: {peer} is not a member: it is stopped and has no pins, or it was already removed");
             }
-            eprintln!("warning: {peer} is not a member: it is stopped and has no pins, or it was already removed");
         } else if !confirm(name, only_copies)? {
             return Err(Failure::local("removing the peer", "nothing was changed"));
         }
     }
+    // An unknown peer can still be a stopped follower that only other members have met.
     client.peer_rm(peer).await?;
+    if is_unknown {
+        let reason = format!(
+            "no known peer has the ID {peer} (`ipfs-cluster-ctl health` lists the peers). \
+             In case it is a stopped follower, it is now marked as removed"
+        );
+        return Err(Failure::local("removing the peer", reason));
+    }
     // Peers of the reference and earlier versions do not support draining. They remove a peer immediately.
     if no_wait || matches!(&before, Err(ClientError::Api { .. })) {
         return Ok(());
