@@ -6,6 +6,7 @@
 //! Both programs run on the same machine within minutes: compare their ratios, not results of different days. After
 //! that, two crdt peers and three raft peers are measured, only with our program.
 
+mod adds;
 mod cluster;
 mod drain;
 mod raft;
@@ -36,6 +37,9 @@ const IDLE_AFTER: Duration = Duration::from_secs(5);
 
 /// Default number of pins in a stored pinset.
 const PINS: u64 = 200_000;
+
+/// The size of a large file.
+const ADD_MIB: &str = "256";
 
 /// The command-line options.
 struct Options {
@@ -131,12 +135,10 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     if options.wants("scale") {
         columns[0].extend(scale::measure(&contestants[0], &tools, options.pins)?);
     }
-    print(&contestants, &columns);
     if options.wants("adds") {
-        for line in adds(&contestants[0], &tools, options.kubo.as_deref())? {
-            println!("{line}");
-        }
+        columns[0].extend(adds::measure(&contestants[0], &tools, options.kubo.as_deref())?);
     }
+    print(&contestants, &columns);
     Ok(())
 }
 
@@ -201,73 +203,6 @@ fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figu
     }
     note("memory after that", peer.resident()?);
     Ok(figures)
-}
-
-/// Measures adds: to the embedded node, to a Kubo, and to a peer that uses this Kubo.
-fn adds(contestant: &Contestant, tools: &Tools, kubo: Option<&Path>) -> Result<Vec<String>> {
-    let mut lines = Vec::new();
-    let mut peer = Peer::init_embedded(contestant)?;
-    peer.start()?;
-    let empty = peer.resident_when_idle()?;
-    for _ in 0..ADDS {
-        lines.push(format!("add of {ADD_MIB} MiB: {}", tools.load(&[&peer.api, "add", ADD_MIB])?));
-    }
-    lines.push(format!("memory: {empty} before, {} after", peer.resident()?));
-    lines.push(format!("add of {ADD_FILES} files: {}", tools.load(&[&peer.api, "tree", ADD_FILES])?));
-    lines.push(format!("memory after that: {}", peer.resident()?));
-    drop(peer);
-    if let Some(kubo) = kubo {
-        let kubo = Kubo::start(kubo)?;
-        let mut peer = Peer::init(contestant, &multiaddr(&kubo.process.address), &[])?;
-        peer.start()?;
-        for _ in 0..ADDS {
-            let figure = tools.load(&[&kubo.process.address, "add", ADD_MIB, "/api/v0/add"])?;
-            lines.push(format!("add of {ADD_MIB} MiB to a Kubo: {figure}"));
-            let figure = tools.load(&[&peer.api, "add", ADD_MIB])?;
-            lines.push(format!("add of {ADD_MIB} MiB to a peer that uses this Kubo: {figure}"));
-        }
-        lines.push(format!("memory of the peer: {}", peer.resident()?));
-    }
-    Ok(lines)
-}
-
-/// How often a file is added. The first adds create files and fill caches.
-const ADDS: usize = 5;
-
-const ADD_MIB: &str = "256";
-
-const ADD_FILES: &str = "100000";
-
-/// A Kubo without a network.
-struct Kubo {
-    process: Process,
-    _folder: TempDir,
-}
-
-impl Kubo {
-    fn start(program: &Path) -> Result<Self> {
-        let (folder, address) = (tempfile::tempdir()?, format!("127.0.0.1:{}", free_port()?));
-        let command = |args: &[&str]| {
-            let mut command = Command::new(program);
-            command.args(args).env("IPFS_PATH", folder.path()).stdout(Stdio::null()).stderr(Stdio::null());
-            command
-        };
-        let api = multiaddr(&address);
-        for args in [
-            ["init", "--empty-repo"].as_slice(),
-            &["config", "Addresses.API", &api],
-            &["config", "Addresses.Gateway", ""],
-        ] {
-            ensure!(command(args).status()?.success(), "{} {} failed", program.display(), args.join(" "));
-        }
-        let process = Process { child: command(&["daemon", "--offline"]).spawn()?, address };
-        let begun = Instant::now();
-        while TcpStream::connect(&process.address).is_err() {
-            ensure!(begun.elapsed() < START_MAX, "{} did not start in time", program.display());
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        Ok(Self { process, _folder: folder })
-    }
 }
 
 fn print(contestants: &[Contestant], columns: &[Vec<Figure>]) {
