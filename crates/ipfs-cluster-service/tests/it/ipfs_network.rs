@@ -7,11 +7,46 @@ use crate::peer::Peer;
 use crate::place::Place;
 use cluster_testkit::real_kubo::RealKubo;
 use serde_json::json;
-use std::process::Command;
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
 /// More than a relay passes on.
 const FILE_BYTES: usize = 2 << 20;
+
+/// The variable with the path of a miniupnpd for nftables.
+const MINIUPNPD: &str = "IPFS_CLUSTER_TEST_MINIUPNPD";
+
+/// The chains in which miniupnpd puts its rules. Only connections that they translate may pass the router.
+const UPNP_CHAINS: &str = "
+    ip netns exec $1 nft -f - <<'END'
+        insert rule ip closed passing ct status dnat accept
+        table inet upnp {
+            chain allowed {}
+            chain inward {}
+            chain outward {}
+            chain arriving {
+                type nat hook prerouting priority -100
+                jump inward
+            }
+        }
+END";
+
+const UPNP_SETTINGS: &str = "
+    ext_ifname=eth
+    listening_ip=lan
+    ipv6_disable=yes
+    secure_mode=yes
+    upnp_table_name=upnp
+    upnp_nat_table_name=upnp
+    upnp_forward_chain=allowed
+    upnp_nat_chain=inward
+    upnp_nat_postrouting_chain=outward
+    uuid=00000000-0000-0000-0000-000000000001
+";
+
+/// Only the machine with this name asks its router to forward a port.
+const WITH_UPNP: &str = "upnp";
 
 fn start(machines: &Arc<Machines>, name: &str, ip: &str, listen: &str, bootstrap: &[String]) -> (Place, Peer) {
     let place = Place::new(&[], ip).on(machines, name);
@@ -20,12 +55,17 @@ fn start(machines: &Arc<Machines>, name: &str, ip: &str, listen: &str, bootstrap
         let announced: Vec<String> = bootstrap.is_empty().then(|| format!("/ip4/{ip}/{listen}")).into_iter().collect();
         let swarm = json!({
             "enabled": true, "listen_multiaddresses": [format!("/ip4/0.0.0.0/{listen}")],
-            "announce_multiaddresses": announced, "bootstrap": bootstrap, "upnp": false,
+            "announce_multiaddresses": announced, "bootstrap": bootstrap, "upnp": name == WITH_UPNP,
         });
         file["ipfs_connector"] = json!({ "embedded": { "swarm": swarm } });
     });
     let peer = place.start();
     (place, peer)
+}
+
+fn address_of_first(first: &Peer, listen: &str) -> String {
+    let id: serde_json::Value = serde_json::from_str(&first.ctl(&["--enc", "json", "id"]).stdout).expect("JSON");
+    format!("/ip4/5.5.5.1/{listen}/p2p/{}", id["ipfs"]["id"].as_str().expect("an ID"))
 }
 
 /// A node behind a router that has a file, and the relay through which others find it.
@@ -44,8 +84,7 @@ impl Offer {
         machines.add("relay", "5.5.5.1");
         machines.add_behind_router("giver", "5.5.5.2", None);
         let (of_relay, relay) = start(&machines, "relay", "5.5.5.1", listen, &[]);
-        let id: serde_json::Value = serde_json::from_str(&relay.ctl(&["--enc", "json", "id"]).stdout).expect("JSON");
-        let bootstrap = [format!("/ip4/5.5.5.1/{listen}/p2p/{}", id["ipfs"]["id"].as_str().expect("an ID"))];
+        let bootstrap = [address_of_first(&relay, listen)];
         let (place, giver) = start(&machines, "giver", "192.168.0.2", listen, &bootstrap);
         let file = place.path().join("file");
         std::fs::write(&file, crate::tree::bytes(1, FILE_BYTES)).expect("written");
@@ -97,4 +136,41 @@ fn proc_a_kubo_finds_and_fetches_content_behind_a_router_by_tcp() {
 #[test]
 fn proc_a_kubo_finds_and_fetches_content_behind_a_router_by_quic() {
     kubo_fetches_through_a_router("udp/4001/quic-v1");
+}
+
+/// A program that is killed when this is dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _already_gone = self.0.kill();
+        let _already_gone = self.0.wait();
+    }
+}
+
+#[test]
+fn proc_a_real_router_forwards_the_port_that_a_node_requests_by_upnp() {
+    let Some(program) = std::env::var_os(MINIUPNPD) else {
+        return cluster_testkit::skip(format!("{MINIUPNPD} does not name a `miniupnpd` program"));
+    };
+    let Some(machines) = Machines::new().map(Arc::new) else { return };
+    let folder = tempfile::tempdir().expect("a folder");
+    machines.add("first", "5.5.5.1");
+    machines.add_behind_router(WITH_UPNP, "5.5.5.2", None);
+    let router = format!("r{WITH_UPNP}");
+    machines.run(UPNP_CHAINS, &[&router]);
+    std::fs::write(folder.path().join("settings"), UPNP_SETTINGS).expect("written");
+    let mut command = Command::new(program);
+    command.args(["-d", "-P"]).arg(folder.path().join("pid")).arg("-f").arg(folder.path().join("settings"));
+    let mut router = Running(machines.on(&router, &command).stderr(Stdio::piped()).spawn().expect("it starts"));
+    let mut log = BufReader::new(router.0.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
+    assert!(log.any(|line| line.contains("HTTP listening")), "miniupnpd has ended");
+    std::thread::spawn(move || log.count());
+    let (_first_place, first) = start(&machines, "first", "5.5.5.1", "tcp/4001", &[]);
+
+    let (_place, node) =
+        start(&machines, WITH_UPNP, "192.168.0.2", "tcp/4001", &[address_of_first(&first, "tcp/4001")]);
+
+    let line = node.hear("can be reached directly");
+    assert!(line.contains("/ip4/5.5.5.2/tcp/4001"), "{line}");
 }
