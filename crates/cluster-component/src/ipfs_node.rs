@@ -1,12 +1,13 @@
 //! What an IPFS node in this process offers in addition to its [content](crate::content): keys and names, a mutable file system,
 //! and its place in the IPFS network. All of it belongs to this one peer, and is not replicated.
 
-use crate::content::ContentBytes;
+use crate::content::{ContentBytes, NameTarget};
 use crate::errors::ConnectorError;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_types::{Cid, IpfsPath, Multiaddr, PeerId, Timestamp};
 use futures::stream::BoxStream;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The name of the node's own key.
@@ -74,6 +75,18 @@ pub trait Keys: Send + Sync + 'static {
 
     /// Makes the next lookup of a name ignore the cache.
     fn expire(&self, name: &str);
+
+    /// As [`Content::lookup`](crate::content::Content::lookup), with these limits for a search in the DHT.
+    async fn lookup_within(&self, name: String, search: NameSearch) -> Result<NameTarget, ConnectorError>;
+}
+
+/// When a search for the records of a name ends, at the latest. The best record so far is then used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct NameSearch {
+    /// After this many valid records. `None`: any number.
+    pub records: Option<u64>,
+    /// After this time. `None`: the node's default.
+    pub time: Option<Duration>,
 }
 
 /// Where a new key comes from.
@@ -103,6 +116,8 @@ pub struct Publication {
     pub ttl: Duration,
     /// Its sequence number. `None`: the next one.
     pub sequence: Option<u64>,
+    /// Whether the record has the fields of version 1 too, which old resolvers need.
+    pub with_version_1: bool,
 }
 
 /// The mutable file system (MFS): a directory that can be changed, and that garbage collection keeps.
@@ -221,15 +236,28 @@ pub struct Connection {
     pub is_outbound: bool,
     /// The addresses at which it listens.
     pub listens: Vec<Multiaddr>,
+    /// The round-trip time of the latest ping that it has answered.
+    pub latency: Option<Duration>,
+    /// What it has said about itself, if anything.
+    pub identity: Option<PeerIdentity>,
+}
+
+/// What a peer says about itself. The texts contain no control characters.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PeerIdentity {
+    /// Its public key, as protobuf.
+    pub public_key: Vec<u8>,
+    /// The name and version of its program.
+    pub agent: String,
+    /// The protocols that it supports, sorted.
+    pub protocols: Vec<String>,
 }
 
 /// What a node has exchanged with the IPFS network.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Traffic {
-    /// The bytes of all protocols that it has received.
-    pub received_bytes: u64,
-    /// Those that it has sent.
-    pub sent_bytes: u64,
+    /// The bytes that it has received and sent, by protocol.
+    pub bytes: BTreeMap<String, (u64, u64)>,
     /// The blocks among them.
     pub blocks: Exchanged,
     /// The blocks that it is requesting.

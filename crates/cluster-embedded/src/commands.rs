@@ -5,10 +5,11 @@ use crate::store::BlockError;
 use crate::swarm::{Dht, Host, Search};
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_component::content::ContentBytes;
+use cluster_component::content::{ContentBytes, NameTarget};
 use cluster_component::errors::{ConnectorError, NetError};
 use cluster_component::ipfs_node::{
-    Connection, Edit, FileWrite, Files, IpfsNetwork, IpfsNode, Keys, NewKey, Publication, Removal, Surveyed, Traffic,
+    Connection, Edit, FileWrite, Files, IpfsNetwork, IpfsNode, Keys, NameSearch, NewKey, Publication, Removal,
+    Surveyed, Traffic,
 };
 use cluster_types::{Cid, Multiaddr, PeerId};
 use futures::StreamExt;
@@ -101,6 +102,10 @@ impl Keys for EmbeddedContent {
 
     fn expire(&self, name: &str) {
         self.node.names.expire(name);
+    }
+
+    async fn lookup_within(&self, name: String, search: NameSearch) -> Result<NameTarget, ConnectorError> {
+        self.node.lookup_within(name, search).await
     }
 }
 

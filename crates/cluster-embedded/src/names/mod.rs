@@ -13,7 +13,8 @@ use crate::swarm::Search;
 use bytes::Bytes;
 use cluster_component::content::NameTarget;
 use cluster_component::errors::ConnectorError;
-use cluster_component::ports::in_time;
+use cluster_component::ipfs_node::NameSearch;
+use cluster_component::ports::{Clock, in_time};
 use cluster_transport::{NameError, Names as Dns};
 use cluster_types::{IpfsPath, PeerId, peer_id};
 use parking_lot::Mutex;
@@ -22,6 +23,7 @@ use std::hash::Hash;
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
+use tokio::sync::mpsc::Receiver;
 
 /// What comes before a name in its key in the DHT.
 pub(crate) const KEY_PREFIX: &[u8] = b"/ipns/";
@@ -38,8 +40,10 @@ const FAILED_FOR: Duration = Duration::from_secs(30);
 /// The timeout of a DNS lookup.
 const DNS_MAX: Duration = Duration::from_secs(5);
 
-/// The timeout of a search in the DHT, and how long it goes on for newer records after the first valid one.
-const SEARCH_MAX: Duration = Duration::from_secs(20);
+/// The timeout of a search in the DHT, the longest one that a client can set, and how long the search goes on for newer
+/// records after the first valid one.
+const SEARCH_DEFAULT: Duration = Duration::from_secs(20);
+const SEARCH_MAX: Duration = Duration::from_secs(600);
 const SEARCH_AFTER_FIRST: Duration = Duration::from_secs(3);
 
 /// What the node knows about names.
@@ -115,6 +119,22 @@ fn dht_key(name: PeerId) -> Vec<u8> {
     [KEY_PREFIX, &name.to_bytes()].concat()
 }
 
+/// Reads the results of a search until one of its limits is reached.
+async fn best_of(mut values: Receiver<Vec<u8>>, name: PeerId, search: NameSearch, clock: &dyn Clock) -> Option<Record> {
+    let mut until = clock.now().mono + search.time.unwrap_or(SEARCH_DEFAULT).min(SEARCH_MAX);
+    let (mut best, mut left) = (None::<Record>, search.records.unwrap_or(u64::MAX));
+    while left > 0
+        && let Some(Some(value)) = in_time(clock, until.saturating_sub(clock.now().mono), values.recv()).await
+    {
+        let now = clock.now();
+        if let Ok(record) = Record::verify(name, value.into(), now.wall) {
+            (until, left) = (until.min(now.mono + SEARCH_AFTER_FIRST), left - 1);
+            best = best.into_iter().chain([record]).max_by_key(Record::rank);
+        }
+    }
+    best
+}
+
 /// Whether a text is the name of a host, and not an IP address.
 pub(crate) fn is_host_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
@@ -125,8 +145,12 @@ pub(crate) fn is_host_name(text: &str) -> bool {
 impl Node {
     /// Returns the target of one name.
     pub(crate) async fn lookup(&self, name: String) -> Result<NameTarget, ConnectorError> {
+        self.lookup_within(name, NameSearch::default()).await
+    }
+
+    pub(crate) async fn lookup_within(&self, name: String, search: NameSearch) -> Result<NameTarget, ConnectorError> {
         if let Ok(key) = peer_id::parse(&name) {
-            return self.lookup_key(key, &name).await;
+            return self.lookup_key(key, &name, search).await;
         }
         let domain = name.trim_end_matches('.').to_ascii_lowercase();
         if !domain.contains('.') || !is_host_name(&domain) {
@@ -152,13 +176,13 @@ impl Node {
         result
     }
 
-    async fn lookup_key(&self, name: PeerId, typed: &str) -> Result<NameTarget, ConnectorError> {
+    async fn lookup_key(&self, name: PeerId, typed: &str, search: NameSearch) -> Result<NameTarget, ConnectorError> {
         let (known, is_fresh) = self.known_record(name);
         let best = if is_fresh || self.sources.outside.is_none() {
             known
         } else {
             // Another lookup may have found a newer record in the meantime.
-            let found = self.search(name).await;
+            let found = self.search(name, search).await;
             let best = found.into_iter().chain(self.known_record(name).0).max_by_key(Record::rank);
             if let Some(best) = &best {
                 self.names.found.put(name, best.clone(), self.clock.now().mono + best.ttl.min(FRESH_MAX));
@@ -186,19 +210,9 @@ impl Node {
     }
 
     /// Returns the best valid record that peers of the DHT send in time.
-    async fn search(&self, name: PeerId) -> Option<Record> {
-        let mut values = self.sources.outside.as_ref()?.search(Search::Values(dht_key(name))).await;
-        let (mut best, mut until) = (None::<Record>, self.clock.now().mono + SEARCH_MAX);
-        while let Some(Some(value)) =
-            in_time(&*self.clock, until.saturating_sub(self.clock.now().mono), values.recv()).await
-        {
-            let now = self.clock.now();
-            if let Ok(record) = Record::verify(name, value.into(), now.wall) {
-                until = until.min(now.mono + SEARCH_AFTER_FIRST);
-                best = best.into_iter().chain([record]).max_by_key(Record::rank);
-            }
-        }
-        best
+    async fn search(&self, name: PeerId, search: NameSearch) -> Option<Record> {
+        let values = self.sources.outside.as_ref()?.search(Search::Values(dht_key(name))).await;
+        best_of(values, name, search, &*self.clock).await
     }
 
     /// Verifies a record from a client, and stores it.
@@ -227,6 +241,7 @@ mod tests {
     use cluster_component::content::rooted;
     use cluster_datastore::MemoryStore;
     use cluster_testkit::ManualClock;
+    use futures::FutureExt;
     use libp2p_identity::Keypair;
     use std::sync::Arc;
 
@@ -248,6 +263,29 @@ mod tests {
 
         let looping = |_| async { Ok(NameTarget { path: path.clone(), ttl: Duration::ZERO, record: None }) };
         assert!(rooted(&path, looping).await.is_err_and(|error| error.to_string().contains("more than 32 names")));
+    }
+
+    #[test]
+    fn a_search_ends_after_the_requested_number_of_valid_records_or_time() {
+        let (key, clock) = (Keypair::generate_ed25519(), ManualClock::default());
+        let search = |records, time| {
+            let (found, values) = tokio::sync::mpsc::channel(4);
+            let records_found = [1, 2, 3].map(|sequence| signed(&key, PATH, sequence).to_vec());
+            [vec![0]].into_iter().chain(records_found).for_each(|value| found.try_send(value).expect("room"));
+            let best = best_of(values, key.public().to_peer_id(), NameSearch { records, time }, &clock);
+            let (mut best, mut seconds) = (std::pin::pin!(best), 0);
+            loop {
+                if let Some(best) = best.as_mut().now_or_never() {
+                    return (best.map(|record| record.sequence), seconds);
+                }
+                clock.advance(Duration::from_secs(1));
+                seconds += 1;
+            }
+        };
+
+        assert_eq!(search(None, None), (Some(3), SEARCH_AFTER_FIRST.as_secs()));
+        assert_eq!(search(Some(2), Some(Duration::MAX)), (Some(2), 0));
+        assert_eq!(search(None, Some(Duration::from_secs(1))), (Some(3), 1));
     }
 
     #[test]

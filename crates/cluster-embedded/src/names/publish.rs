@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::store::BlockError;
 use crate::swarm::Host;
 use cluster_component::errors::ConnectorError;
-use cluster_component::ipfs_node::Publication;
+use cluster_component::ipfs_node::{NameSearch, Publication};
 use cluster_component::ports::sleep;
 use cluster_types::store::Table;
 use cluster_types::{PeerId, Timestamp};
@@ -29,11 +29,12 @@ fn row_key(name: PeerId) -> Vec<u8> {
 
 impl Node {
     pub(crate) async fn publish(self: &Arc<Self>, publication: Publication) -> Result<PeerId, ConnectorError> {
-        let Publication { key, path, lifetime, ttl, sequence } = publication;
+        let Publication { key, path, lifetime, ttl, sequence, with_version_1 } = publication;
         let key = self.blocking(move |node| node.own.keys.find(&key)).await?;
         let name = key.public().to_peer_id();
         // The key may have published from another node before.
-        let elsewhere = if self.published(name)?.is_none() { self.search(name).await } else { None };
+        let elsewhere =
+            if self.published(name)?.is_none() { self.search(name, NameSearch::default()).await } else { None };
         let sign = move |node: &Node| {
             node.replace_record(&key, |last| {
                 let last = last.or(elsewhere);
@@ -47,7 +48,8 @@ impl Node {
                     (Some(wanted), _) => wanted,
                     (None, last) => last.as_ref().map_or(0, |last| last.sequence.saturating_add(1)),
                 };
-                Record::sign(&key, &path, sequence, node.clock.now().wall.saturating_add(lifetime), ttl).map(Some)
+                let expires = node.clock.now().wall.saturating_add(lifetime);
+                Record::sign(&key, &path, sequence, expires, ttl, with_version_1).map(Some)
             })
         };
         for record in self.blocking(sign).await?.iter() {
@@ -100,8 +102,9 @@ impl Node {
             let name = key.public().to_peer_id();
             let renew = move |node: &Node| {
                 let soonest = node.clock.now().wall.saturating_add(RENEWED_FOR);
-                let renewed =
-                    |last: Record| Record::sign(&key, &last.path, last.sequence, last.expires.max(soonest), last.ttl);
+                let renewed = |Record { path, sequence, expires, ttl, has_version_1, .. }| {
+                    Record::sign(&key, &path, sequence, expires.max(soonest), ttl, has_version_1)
+                };
                 node.replace_record(&key, |last| last.map(renewed).transpose())
             };
             if let Some(record) = self.blocking(renew).await? {

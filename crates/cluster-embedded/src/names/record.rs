@@ -35,6 +35,8 @@ pub(crate) struct Record {
     pub(super) sequence: u64,
     pub(super) expires: Timestamp,
     pub(super) ttl: Duration,
+    /// Whether it has a signature of version 1 too.
+    pub(super) has_version_1: bool,
     pub(super) bytes: Bytes,
 }
 
@@ -58,16 +60,17 @@ impl Record {
         }
         let path = path(text(&data, "Value")?).ok_or("its value is not a path")?;
         let (sequence, ttl) = (number(&data, "Sequence")?, Duration::from_nanos(number(&data, "TTL")?));
-        Ok(Self { path, sequence, expires, ttl, bytes })
+        Ok(Self { path, sequence, expires, ttl, has_version_1: fields.contains_key(&SIGNATURE_V1), bytes })
     }
 
-    /// Signs a record, with the fields of version 1 too, which old resolvers need.
+    /// Signs a record. Old resolvers need the fields of version 1.
     pub(super) fn sign(
         key: &Keypair,
         path: &IpfsPath,
         sequence: u64,
         expires: Timestamp,
         ttl: Duration,
+        with_version_1: bool,
     ) -> Result<Self, String> {
         let (value, validity) = (path.as_str().as_bytes(), expires.to_string().into_bytes());
         let ttl = u64::try_from(ttl.as_nanos()).unwrap_or(u64::MAX).min(i64::MAX.unsigned_abs());
@@ -81,12 +84,14 @@ impl Record {
         let data = serde_ipld_dagcbor::to_vec(&BTreeMap::from(data)).map_err(|error| error.to_string())?;
         let sign = |parts: &[&[u8]]| key.sign(&parts.concat()).map_err(|error| error.to_string());
         let (mut record, name) = (Writer::default(), key.public().to_peer_id());
-        record.bytes(VALUE, value);
-        record.bytes(SIGNATURE_V1, &sign(&[value, &validity, b"EOL"])?);
-        record.required_number(3, 0);
-        record.bytes(4, &validity);
-        record.required_number(5, sequence);
-        record.required_number(6, ttl);
+        if with_version_1 {
+            record.bytes(VALUE, value);
+            record.bytes(SIGNATURE_V1, &sign(&[value, &validity, b"EOL"])?);
+            record.required_number(3, 0);
+            record.bytes(4, &validity);
+            record.required_number(5, sequence);
+            record.required_number(6, ttl);
+        }
         if PublicKey::try_decode_protobuf(name.as_ref().digest()).is_err() {
             record.bytes(PUBLIC_KEY, &key.public().encode_protobuf());
         }

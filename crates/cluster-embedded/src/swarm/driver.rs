@@ -8,7 +8,7 @@ use super::pace::Paces;
 use super::reach::Reach;
 use super::{Command, Shared, lock};
 use bitswap::{Bitswap, PROTOCOLS};
-use cluster_component::ipfs_node::Connection;
+use cluster_component::ipfs_node::{Connection, PeerIdentity};
 use cluster_component::tasks::TaskScope;
 use cluster_transport::streams::Inbound;
 use cluster_transport::{Kind, Options, Shares, Silences, is_relayed, kind, split};
@@ -60,6 +60,8 @@ pub(super) struct Standing {
     gave: bool,
     /// Whether it relays connections.
     pub(super) relays: bool,
+    latency: Option<Duration>,
+    identity: Option<PeerIdentity>,
 }
 
 /// Runs the swarm.
@@ -276,8 +278,16 @@ impl Driver {
             return;
         }
         self.lost.remove(&peer);
-        let standing =
-            Standing { since: Instant::now(), address, dialed, listens: Vec::new(), gave: false, relays: false };
+        let standing = Standing {
+            since: Instant::now(),
+            address,
+            dialed,
+            listens: Vec::new(),
+            gave: false,
+            relays: false,
+            latency: None,
+            identity: None,
+        };
         self.standing.insert(peer, standing);
         lock(&self.shared.connected).insert(peer);
         self.trim(peer);
@@ -340,6 +350,7 @@ impl Driver {
                 }
                 standing.listens = dht::to_note(&info.listen_addrs, &standing.address, standing.dialed);
                 standing.relays = info.protocols.contains(&relay::HOP_PROTOCOL_NAME);
+                standing.identity = Some(identity(&info));
                 let listens = standing.listens.clone();
                 // Public Kubos offer the local DHT too, and their connections can seem to come from a private address, as
                 // behind Docker's proxy. So in the public network, a neighbour is one that this node has dialed directly.
@@ -356,6 +367,9 @@ impl Driver {
             BehaviourEvent::Autonat(event) => self.on_probe(&event),
             BehaviourEvent::Dcutr(event) => tracing::debug!(?event, "tried to connect without a relay"),
             BehaviourEvent::Ping(event) => {
+                if let (Ok(latency), Some(standing)) = (&event.result, self.standing.get_mut(&event.peer)) {
+                    standing.latency = Some(*latency);
+                }
                 if self.silences.note(&event) {
                     self.swarm.close_connection(event.connection);
                 }
@@ -386,5 +400,15 @@ fn connection((peer, standing): (&PeerId, &Standing)) -> Connection {
         address: split(&standing.address).0,
         is_outbound: standing.dialed,
         listens: standing.listens.clone(),
+        latency: standing.latency,
+        identity: standing.identity.clone(),
     }
+}
+
+/// Clients print these texts on terminals. The library limits the message that they come from to 4 KiB.
+fn identity(info: &identify::Info) -> PeerIdentity {
+    let printable = |text: &str| text.replace(|char: char| !matches!(char, ' '..='~'), "\u{fffd}");
+    let mut protocols: Vec<String> = info.protocols.iter().map(|protocol| printable(protocol.as_ref())).collect();
+    protocols.sort();
+    PeerIdentity { public_key: info.public_key.encode_protobuf(), agent: printable(&info.agent_version), protocols }
 }

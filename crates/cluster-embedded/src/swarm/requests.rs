@@ -57,10 +57,9 @@ impl Host {
     }
 
     pub(crate) fn traffic(&self) -> Traffic {
-        let totals = self.shared.meter.totals();
+        let totals = self.shared.meter.totals().into_iter();
         Traffic {
-            received_bytes: totals.values().map(|totals| totals.received).sum(),
-            sent_bytes: totals.values().map(|totals| totals.sent).sum(),
+            bytes: totals.map(|(protocol, totals)| (protocol, (totals.received, totals.sent))).collect(),
             blocks: *lock(&self.shared.exchanged),
             wanted: self.bitswap.wanted().into_iter().map(Cid).collect(),
             partners: lock(&self.shared.speakers).iter().copied().collect(),

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 /// A peer with an embedded node, and its proxy.
 pub(crate) struct Node {
     pub(crate) peer: Peer,
-    proxy: String,
+    pub(crate) proxy: String,
     pub(crate) folder: TempDir,
 }
 

@@ -17,6 +17,7 @@ mod golden;
 mod import;
 mod ipfs_api;
 mod ipfs_network;
+mod ipfs_options;
 mod links;
 mod load;
 mod long_links;

@@ -2,13 +2,14 @@
 //! answered here, in the form of Kubo's responses. All others are passed on to the daemon unchanged, or answered by the
 //! embedded node if that takes the daemon's place.
 //!
-//! Reading order: [`config`], `service` (the path of a request), `options` (how options are read), `forward` and `dial` (requests to the daemon),
+//! Reading order: [`config`], `service` (the path of a request), `commands` and `options` (which options exist, and how they are read), `forward` and `dial` (requests to the daemon),
 //! `headers` (headers copied from the daemon), then `pins`, `add`, `put` and `repo` (intercepted commands), with
 //! `access`, `indirect` and `import` (what they ask the daemon or the node), `outlast` (work that continues after the client disconnects),
 //! `offline` (pins without the network), `waiting` (the end of `pin add` and `pin update`), `delegate` (adds that only the daemon can do), `wording` (texts of errors), and `node` (commands of the embedded node).
 
 mod access;
 mod add;
+mod commands;
 pub mod config;
 mod delegate;
 mod dial;

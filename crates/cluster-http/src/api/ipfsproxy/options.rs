@@ -1,101 +1,14 @@
 //! Reads options as Kubo does: by their long or short names, and booleans in all its spellings. The commands then
-//! see only long names, and `true` or `false`.
+//! see only long names, and `true` or `false`. `commands.rs` lists the options.
 
+use super::commands::{self, GLOBAL};
 use crate::api::common::query::{self, Pairs};
 use cluster_types::{Cid, GoDuration};
 use multibase::Base;
 
-/// The options of a command that need translation.
-struct Options {
-    /// Short names, each with its long name.
-    short: &'static [(&'static str, &'static str)],
-    /// The long names of booleans.
-    booleans: &'static [&'static str],
-}
-
-/// The options that every command has.
-const GLOBAL: Options =
-    Options { short: &[("enc", "encoding")], booleans: &["offline", "stream-channels", "upgrade-cidv0-in-output"] };
-
-/// Those of the commands that change the mutable file system.
-const FILES: Options = Options {
-    short: &[
-        ("cid-ver", "cid-version"),
-        ("e", "create"),
-        ("n", "count"),
-        ("o", "offset"),
-        ("p", "parents"),
-        ("r", "recursive"),
-        ("t", "truncate"),
-    ],
-    booleans: &["create", "force", "parents", "raw-leaves", "recursive", "truncate", "with-local"],
-};
-
-const ADD: Options = Options {
-    short: &[
-        ("E", "empty-dirs"),
-        ("H", "hidden"),
-        ("n", "only-hash"),
-        ("p", "progress"),
-        ("r", "recursive"),
-        ("s", "chunker"),
-        ("t", "trickle"),
-        ("w", "wrap-with-directory"),
-    ],
-    booleans: &[
-        "empty-dirs",
-        "fast-provide-dag",
-        "fast-provide-wait",
-        "hidden",
-        "inline",
-        "nocopy",
-        "only-hash",
-        "pin",
-        "preserve-mode",
-        "preserve-mtime",
-        "progress",
-        "raw-leaves",
-        "recursive",
-        "silent",
-        "trickle",
-        "wrap-with-directory",
-    ],
-};
-
-/// The options of a command that this program answers, with or without a daemon.
-fn of(command: &str) -> Options {
-    let (short, booleans): (&[_], &[_]) = match command {
-        "add" => return ADD,
-        "pin/add" => (&[("r", "recursive"), ("n", "name")], &["recursive", "fast-provide-dag", "fast-provide-wait"]),
-        "pin/rm" => (&[("r", "recursive")], &["recursive"]),
-        "pin/ls" => (&[("t", "type"), ("n", "name"), ("s", "stream")], &["stream", "names"]),
-        "pin/verify" => (&[("q", "quiet")], &["verbose", "quiet"]),
-        "pin/update" => (&[], &["unpin", "fast-provide-dag", "fast-provide-wait"]),
-        "repo/stat" => (&[("s", "size-only")], &["size-only"]),
-        "repo/gc" => (&[], &["stream-errors"]),
-        "block/put" => (&[("f", "format")], &["pin"]),
-        "dag/put" => (&[], &["pin"]),
-        "dag/import" => (&[], &["pin-roots", "local-only", "stats", "fast-provide-dag", "fast-provide-wait"]),
-        "cat" => (&[("o", "offset"), ("l", "length")], &[]),
-        "get" => (&[("a", "archive"), ("C", "compress"), ("l", "compression-level")], &["archive", "compress"]),
-        "ls" => (&[("s", "stream")], &["stream", "resolve-type", "size"]),
-        "refs" => (&[("e", "edges"), ("u", "unique"), ("r", "recursive")], &["edges", "unique", "recursive"]),
-        "resolve" | "name/resolve" => (&[("r", "recursive"), ("n", "nocache")], &["recursive", "nocache"]),
-        "name/publish" => (&[("k", "key"), ("t", "lifetime")], &["resolve", "allow-offline", "allow-delegated"]),
-        "key/gen" => (&[("t", "type"), ("s", "size")], &[]),
-        "key/rename" | "block/rm" => (&[("f", "force"), ("q", "quiet")], &["force", "quiet"]),
-        "key/sign" | "key/verify" => (&[("k", "key"), ("s", "signature")], &[]),
-        "files/read" => (&[("o", "offset"), ("n", "count")], &[]),
-        "files/ls" => (&[("l", "long")], &["long", "U"]),
-        _ if command.starts_with("files/") => return FILES,
-        "routing/findprovs" => (&[("n", "num-providers")], &[]),
-        "routing/provide" => (&[("r", "recursive")], &["recursive"]),
-        "dag/export" => (&[], &["local-only"]),
-        "routing/put" => (&[], &["allow-offline"]),
-        _ => (&[], &[]),
-    };
-    Options { short, booleans }
-}
+/// The most warnings about one request, and the most characters of an unknown name in one.
+const WARNINGS_MAX: usize = 8;
+const NAME_CHARS_MAX: usize = 64;
 
 /// Parses a boolean. An option without a value is on.
 pub(super) fn boolean(value: &str) -> Option<bool> {
@@ -114,28 +27,58 @@ pub(super) struct NotBoolean {
     value: String,
 }
 
+/// Returns the long name of an option, and whether it is a boolean. `None` if the command does not have it.
+fn find<'a>(command: &str, name: &'a str) -> Option<(&'a str, bool)> {
+    let own = commands::options(command).into_iter().flat_map(commands::Options::names);
+    // An option that a command ignores can be a global boolean, so those come first.
+    GLOBAL.names().chain(own).find_map(|(long, short, is_boolean)| match long.ends_with('-') {
+        true => name.starts_with(long).then_some((name, false)),
+        false => (long == name || short == Some(name)).then_some((long, is_boolean)),
+    })
+}
+
 /// Translates the options of a command.
 pub(super) fn normalized(command: &str, pairs: &Pairs) -> Result<Pairs, NotBoolean> {
-    let own = of(command);
-    let translate = |(name, value): &(String, String)| {
-        let long = own.short.iter().chain(GLOBAL.short).find(|(short, _)| short == name);
-        let name = long.map_or(name.as_str(), |(_, long)| long);
-        if !own.booleans.contains(&name) && !GLOBAL.booleans.contains(&name) {
-            return Ok((name.to_owned(), value.clone()));
+    let translate = |(name, value): &(String, String)| match find(command, name).unwrap_or((name, false)) {
+        (name, false) => Ok((name.to_owned(), value.clone())),
+        (name, true) => {
+            let on = boolean(value).ok_or_else(|| NotBoolean { name: name.to_owned(), value: value.clone() })?;
+            Ok((name.to_owned(), on.to_string()))
         }
-        let on = boolean(value).ok_or_else(|| NotBoolean { name: name.to_owned(), value: value.clone() })?;
-        Ok((name.to_owned(), on.to_string()))
     };
     pairs.iter().map(translate).collect()
 }
 
-/// Refuses options that ask for something that neither the cluster nor the embedded node does.
-pub(super) fn check_supported(pairs: &Pairs) -> Result<(), String> {
-    let value = |name: &str| query::first(pairs, name);
-    match ["fast-provide-dag", "fast-provide-wait"].into_iter().find(|name| value(name) == "true") {
-        Some(name) => Err(format!("option {name} is not supported: each peer announces its pins in the background")),
-        None => Ok(()),
+/// Returns a warning for each of the [`normalized`] options that has no effect. Warnings contain only printable ASCII.
+///
+/// # Errors
+/// When an option asks for something that neither the cluster nor the embedded node does.
+pub(super) fn review(command: &str, pairs: &Pairs) -> Result<Vec<String>, String> {
+    let Some(own) = commands::options(command) else { return Ok(Vec::new()) };
+    let encoding = query::first(pairs, "encoding");
+    let is_unencodable = !matches!(encoding, "" | "json") && !commands::has_no_encoding(command);
+    if is_unencodable && commands::of_cluster(command).is_some() {
+        return Err(format!("encoding {encoding:?} is not supported: use json"));
     }
+    if let Some((name, reason)) = own.refused.iter().find(|(name, _)| query::first(pairs, name) == "true") {
+        return Err(format!("option {name} is not supported: {reason}"));
+    }
+    let warning = |(name, value): &(String, String)| match own.ignored.iter().find(|(ignored, _)| ignored == name) {
+        // Only this option asks for something when it is off, too.
+        Some((_, reason)) if name == "fast-provide-root" || boolean(value) != Some(false) => {
+            Some(format!("option {name} of {command} has no effect: {reason}"))
+        }
+        _ if name == "encoding" && is_unencodable => {
+            Some(format!("option encoding of {command} has no effect: the response is JSON"))
+        }
+        _ if find(command, name).is_some() => None,
+        _ => {
+            let printable = |char: char| if char.is_ascii_alphanumeric() || "-_.".contains(char) { char } else { '?' };
+            let name: String = name.chars().take(NAME_CHARS_MAX).map(printable).collect();
+            Some(format!("option {name} of {command} is unknown, and has no effect"))
+        }
+    };
+    Ok(pairs.iter().filter_map(warning).take(WARNINGS_MAX).collect())
 }
 
 /// Reads the option `timeout`.
@@ -211,6 +154,36 @@ mod tests {
         assert_eq!(read("pin/add", "r=FALSE&n=t"), Ok(query::parse("recursive=false&name=t")));
         let refused = read("pin/update", "unpin=no").expect_err("invalid");
         assert_eq!(refused.to_string(), "option unpin: \"no\" is neither true nor false");
+    }
+
+    #[test]
+    fn an_option_that_is_not_carried_out_causes_a_warning_or_an_error() {
+        let read = |command: &str, text: &str| {
+            review(command, &normalized(command, &query::parse(text)).expect("valid")).map(|all| all.join("; "))
+        };
+        for (command, options) in [
+            ("add", "Q&meta-a=b&replication-min=1&fscache=false&offline=0&fast-provide-wait=False"),
+            ("cat", "arg=x&encoding=text&p"),
+            ("files/mkdir", "enc=text&f=false"),
+            ("pubsub/sub", "anything"),
+        ] {
+            assert_eq!(read(command, options), Ok(String::new()), "{command}");
+        }
+
+        let unknown = |name: &str| format!("option {name} of cat is unknown, and has no effect");
+        assert_eq!(read("cat", "lenght=1&%22%0A%C3%A4"), Ok(format!("{}; {}", unknown("lenght"), unknown("???"))));
+        assert_eq!(read("cat", &"x&".repeat(100)), Ok(vec![unknown("x"); WARNINGS_MAX].join("; ")));
+        for (command, option) in [
+            ("add", "fscache"),
+            ("pin/add", "fast-provide-root=false"),
+            ("swarm/peers", "streams"),
+            ("files/ls", "enc=xml"),
+        ] {
+            assert!(read(command, option).is_ok_and(|warning| warning.contains("has no effect: ")), "{option}");
+        }
+        for (command, option) in [("pin/ls", "enc=text"), ("pin/add", "fast-provide-dag")] {
+            assert!(read(command, option).is_err_and(|error| error.contains("is not supported: ")), "{option}");
+        }
     }
 
     #[test]

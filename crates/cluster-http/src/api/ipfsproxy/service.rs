@@ -25,9 +25,12 @@ use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
 use cluster_types::Multiaddr;
 use futures::{Stream, StreamExt, stream};
+use http::header::WARNING;
 use http::request::Parts as Head;
-use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use parking_lot::Mutex;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,6 +41,9 @@ const COMMANDS: &str = "/api/v0/";
 
 /// The error after a client's `timeout`, as in Kubo.
 const LATE: &str = "context deadline exceeded";
+
+/// The most different warnings about options that are logged. Clients can invent any number of them.
+const LOGGED_MAX: usize = 256;
 
 /// The response to a request.
 pub(super) type Answer = Response<ResponseBody>;
@@ -89,6 +95,8 @@ pub(super) struct Proxy {
     /// Whether commands about pins behave like Kubo's, where that differs from the reference.
     pub(super) is_like_kubo: bool,
     journal: Journal,
+    /// The warnings about options that were logged. Each is logged once.
+    logged: Mutex<BTreeSet<String>>,
 }
 
 /// Answers the commands that do not concern pins.
@@ -155,6 +163,7 @@ impl IpfsProxy {
                 imports_as_daemon,
                 is_like_kubo,
                 journal,
+                logged: Mutex::default(),
             }),
         })
     }
@@ -237,7 +246,7 @@ pub(super) struct ProxyRequest {
     pub(super) headers: HeaderMap,
     /// Whose texts its errors have.
     pub(super) wording: Wording,
-    /// When the `timeout` of a command of the cluster ends.
+    /// When the client's `timeout` ends.
     deadline: Option<Instant>,
 }
 
@@ -283,7 +292,7 @@ impl ProxyRequest {
         query::first(&self.query, key)
     }
 
-    /// Reads a boolean that is listed in `options.rs`.
+    /// Reads a boolean that is listed as one in `commands.rs`.
     pub(super) fn flag(&self, key: &str, default: bool) -> bool {
         match self.value(key) {
             "" => default,
@@ -291,7 +300,7 @@ impl ProxyRequest {
         }
     }
 
-    /// Reads a boolean that is not listed in `options.rs`. An invalid value counts as off, as in the reference.
+    /// Reads a boolean that `commands.rs` lists among the values. An invalid value counts as off, as in the reference.
     pub(super) fn is_on(&self, key: &str) -> bool {
         self.query.iter().find(|(name, _)| name == key).is_some_and(|(_, value)| options::boolean(value) == Some(true))
     }
@@ -457,8 +466,8 @@ impl Proxy {
             (Backend::Daemon(daemon), Some(ours)) => {
                 let (upstream, extracted) = &**daemon;
                 let (parts, body) = request.into_parts();
-                let headers = extracted.of(&parts, upstream).await;
-                let request = match headers.and_then(|headers| self.request(ours.name(), parts, &pairs, headers)) {
+                let (name, headers) = (ours.name(), extracted.of(&parts, upstream).await);
+                let request = match headers.and_then(|headers| self.request(name, parts, &pairs, headers)) {
                     Ok(request) => request,
                     Err(refusal) => return *refusal,
                 };
@@ -468,47 +477,64 @@ impl Proxy {
                         let text = "this origin is not allowed: see API.HTTPHeaders in the IPFS daemon's configuration";
                         request.error(StatusCode::FORBIDDEN, text)
                     }
-                    Ours::Cluster(command) => self.answer(command, request, body).await,
+                    Ours::Cluster(command) => {
+                        self.carry_out(name, request, |request| self.run(command, request, body)).await
+                    }
                     Ours::Put(what) => put::put(&self.rpc, upstream, request, body, what).await,
                 }
             }
             (Backend::Node(node), ours) => {
                 let (parts, body) = request.into_parts();
-                let command =
-                    ours.as_ref().map_or_else(|| path.strip_prefix(COMMANDS).unwrap_or(""), |ours| ours.name());
-                let request = match self.request(command, parts, &pairs, super::headers::own()) {
+                let name = ours.as_ref().map_or_else(|| path.strip_prefix(COMMANDS).unwrap_or(""), |ours| ours.name());
+                let request = match self.request(name, parts, &pairs, super::headers::own()) {
                     Ok(request) => request,
                     Err(refusal) => return *refusal,
                 };
-                match (node::refusal(&request), ours) {
-                    (Some(refusal), _) => refusal,
-                    (None, Some(Ours::Cluster(command))) => self.answer(command, request, body).await,
-                    (None, _) => node::answer(self, node, command, &request, body).await,
+                if let Some(refusal) = node::refusal(&request) {
+                    return refusal;
                 }
+                let answer = |request| async move {
+                    match ours {
+                        Some(Ours::Cluster(command)) => self.run(command, request, body).await,
+                        _ => node::answer(self, node, name, &request, body).await,
+                    }
+                };
+                self.carry_out(name, request, answer).await
             }
         }
     }
 
-    /// Answers a command of the cluster, within the client's timeout. A change that has begun is still completed.
-    async fn answer(self: &Arc<Self>, command: Command, mut request: ProxyRequest, body: RequestBody) -> Answer {
-        let encoding = request.value("encoding");
-        if !matches!(encoding, "" | "json") {
-            return request.error(StatusCode::BAD_REQUEST, format!("encoding {encoding:?} is not supported: use json"));
-        }
-        request.deadline =
-            match options::check_supported(&request.query).and_then(|()| options::timeout(&request.query)) {
-                Ok(timeout) => timeout.filter(|timeout| timeout.0 > 0).map(|timeout| Instant::now() + timeout.get()),
-                Err(text) => return request.error(StatusCode::BAD_REQUEST, text),
-            };
-        if request.query.iter().any(|(name, _)| name == "fast-provide-root")
-            || command == Command::Add && request.is_on("offline")
-        {
-            let text = "fast-provide-root, and offline in add, have no effect: each peer announces its pins as it is configured";
-            tracing::warn!(target: "ipfsproxy", "{text}");
-        }
-        let Some(deadline) = request.deadline else { return self.run(command, request, body).await };
+    /// Checks the options of a command, and answers it within the client's timeout. A change of the pinset that has begun is
+    /// still completed.
+    async fn carry_out<F: Future<Output = Answer>>(
+        &self,
+        command: &str,
+        mut request: ProxyRequest,
+        answer: impl FnOnce(ProxyRequest) -> F,
+    ) -> Answer {
+        let read = options::review(command, &request.query)
+            .and_then(|warnings| Ok((warnings, options::timeout(&request.query)?)));
+        let (warnings, timeout) = match read {
+            Ok(read) => read,
+            Err(text) => return request.error(StatusCode::BAD_REQUEST, text),
+        };
+        warnings.into_iter().for_each(|warning| self.warn(&mut request, warning));
+        request.deadline = timeout.filter(|timeout| timeout.0 > 0).map(|timeout| Instant::now() + timeout.get());
+        let Some(deadline) = request.deadline else { return answer(request).await };
         let late = request.error(StatusCode::INTERNAL_SERVER_ERROR, LATE);
-        timeout_at(deadline, self.run(command, request, body)).await.unwrap_or(late)
+        timeout_at(deadline, answer(request)).await.unwrap_or(late)
+    }
+
+    /// Adds a warning to the response, and logs it if it is new.
+    fn warn(&self, request: &mut ProxyRequest, warning: String) {
+        if let Ok(value) = HeaderValue::try_from(format!("299 - \"{warning}\"")) {
+            request.headers.append(WARNING, value);
+        }
+        let mut logged = self.logged.lock();
+        if logged.len() < LOGGED_MAX && !logged.contains(&warning) {
+            tracing::warn!(target: "ipfsproxy", "{warning}");
+            logged.insert(warning);
+        }
     }
 
     async fn run(self: &Arc<Self>, command: Command, mut request: ProxyRequest, body: RequestBody) -> Answer {

@@ -5,14 +5,20 @@ use super::{Node, Refused, arguments, interfaces};
 use crate::api::ipfsproxy::service::{Answer, Proxy, ProxyRequest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use cluster_component::ipfs_node::PeerIdentity;
 use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, Target};
+use cluster_transport::split;
+use cluster_types::{Multiaddr, PeerId, peer_id};
 use serde_json::{Value, json};
 
 pub(super) async fn id(rpc: &Rpc, node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     let me = rpc.call::<Cluster::ID>(Target::Local, ()).await?;
     let id = me.ipfs.id.ok_or_else(|| Refused::failed(me.ipfs.error))?;
-    if let Some(other) = request.arguments().into_iter().find(|argument| *argument != id.to_string()) {
-        return id_of_other(node, request, &other).await;
+    for text in request.arguments() {
+        match peer_id::parse(&text).map_err(|_| Refused::failed("invalid peer id"))? {
+            own if own == id => {}
+            other => return id_of_other(node, request, other).await,
+        }
     }
     let mut addresses: Vec<String> = me.ipfs.addresses.unwrap_or_default().iter().map(ToString::to_string).collect();
     if addresses.is_empty() {
@@ -26,26 +32,32 @@ pub(super) async fn id(rpc: &Rpc, node: &Node, request: &ProxyRequest) -> Result
         .object(&json!({ "ID": id, "PublicKey": key, "Addresses": addresses, "AgentVersion": agent, "Protocols": [] })))
 }
 
-/// Another peer has the addresses that are found for it, and the public key that its ID contains, if any.
-async fn id_of_other(node: &Node, request: &ProxyRequest, text: &str) -> Result<Answer, Refused> {
-    let peer = cluster_types::peer_id::parse(text).map_err(|_| Refused::failed("invalid peer id"))?;
-    let found = interfaces(node)?.find_peer(peer).await?;
+async fn id_of_other(node: &Node, request: &ProxyRequest, peer: PeerId) -> Result<Answer, Refused> {
+    let network = interfaces(node)?;
+    let found = network.find_peer(peer).await?;
     if found.is_empty() {
         return Err(Refused::failed("routing: not found"));
     }
-    let addresses: Vec<String> =
-        found.iter().map(|address| format!("{}/p2p/{peer}", cluster_transport::split(address).0)).collect();
-    let hash = peer.as_ref();
-    let key = if hash.code() == 0 { STANDARD.encode(hash.digest()) } else { String::new() };
+    let connected = network.connections().await?.into_iter().find(|known| known.peer == peer);
     let id = writer(request, "peerid-base", "b58mh")?(peer);
-    Ok(request
-        .object(&json!({ "ID": id, "PublicKey": key, "Addresses": addresses, "AgentVersion": "", "Protocols": [] })))
+    Ok(request.object(&identity(peer, id, &found, connected.and_then(|connected| connected.identity))))
+}
+
+/// Describes another peer. If it has not introduced itself, it has only the public key that its ID contains, if any.
+pub(super) fn identity(peer: PeerId, id: String, addresses: &[Multiaddr], known: Option<PeerIdentity>) -> Value {
+    let addresses: Vec<String> = addresses.iter().map(|address| format!("{}/p2p/{peer}", split(address).0)).collect();
+    let PeerIdentity { public_key, agent, protocols } = known.unwrap_or_else(|| {
+        let public_key = if peer.as_ref().code() == 0 { peer.as_ref().digest().to_vec() } else { Vec::new() };
+        PeerIdentity { public_key, ..PeerIdentity::default() }
+    });
+    json!({ "ID": id, "PublicKey": STANDARD.encode(public_key), "Addresses": addresses, "AgentVersion": agent, "Protocols": protocols })
 }
 
 pub(super) async fn addresses(rpc: &Rpc, request: &ProxyRequest) -> Result<Answer, Refused> {
-    let addresses = rpc.call::<Cluster::ID>(Target::Local, ()).await?.ipfs.addresses.unwrap_or_default();
-    let texts: Vec<String> = addresses.iter().map(|address| cluster_transport::split(address).0.to_string()).collect();
-    Ok(request.object(&json!({ "Strings": texts })))
+    let me = rpc.call::<Cluster::ID>(Target::Local, ()).await?.ipfs;
+    let end = me.id.filter(|_| request.flag("id", false)).map(|id| format!("/p2p/{id}")).unwrap_or_default();
+    let text = |address: &Multiaddr| format!("{}{end}", split(address).0);
+    Ok(request.object(&json!({ "Strings": me.addresses.iter().flatten().map(text).collect::<Vec<_>>() })))
 }
 
 /// The version is that of this peer, because there is no Kubo.
@@ -53,6 +65,10 @@ pub(super) async fn version(rpc: &Rpc, request: &ProxyRequest) -> Result<Answer,
     let version = rpc.call::<Cluster::Version>(Target::Local, ()).await?.version;
     let system = format!("{}/{}", std::env::consts::ARCH, std::env::consts::OS);
     Ok(request.object(&json!({ "Version": version, "Commit": "", "Repo": "", "System": system, "Golang": "" })))
+}
+
+pub(super) fn bootstrap(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
+    Ok(request.object(&json!({ "Peers": interfaces(node)?.settings()["Bootstrap"] })))
 }
 
 /// Reads the settings, under the keys of Kubo's configuration.
@@ -63,10 +79,8 @@ pub(super) async fn config(
     request: &ProxyRequest,
 ) -> Result<Answer, Refused> {
     let settings = settings(proxy, node).await?;
-    match command {
-        "config/show" => return Ok(request.object(&settings)),
-        "config" => {}
-        _ => return Ok(request.object(&json!({ "Peers": settings["Bootstrap"] }))),
+    if command == "config/show" {
+        return Ok(request.object(&settings));
     }
     let [key] = &arguments(request, "key")?[..] else {
         return Err(Refused::unsupported(

@@ -18,8 +18,8 @@ pub(super) async fn convert(command: &str, request: &ProxyRequest, body: Request
             options::base(name).ok_or_else(|| Refused::failed(format!("unsupported multibase encoding: {name}")))?
         }
     };
-    let data = data_of(first_part(request, body, "file").await?).await.ok().filter(|data| data.len() <= BYTES_MAX);
-    let data = data.ok_or_else(|| Refused::failed(format!("the input must be a file of at most {BYTES_MAX} bytes")))?;
+    let data = data_of(first_part(request, body, "file").await?, BYTES_MAX).await;
+    let data = data.map_err(|_| Refused::failed(format!("the input must be a file of at most {BYTES_MAX} bytes")))?;
     let (decodes, encodes) = (command != "multibase/encode", command != "multibase/decode");
     let work = tokio::task::spawn_blocking(move || {
         let bytes = if decodes { decoded(&data)? } else { data.to_vec() };

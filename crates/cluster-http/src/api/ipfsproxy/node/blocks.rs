@@ -20,7 +20,10 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// The maximum size of a new block. Bitswap cannot carry larger ones.
-const BLOCK_MAX: usize = 2 << 20;
+pub(super) const BLOCK_MAX: usize = 2 << 20;
+
+/// The maximum with `allow-big-block`. The node cannot store larger ones.
+const BIG_BLOCK_MAX: usize = 4 << 20;
 
 /// Codecs, by the names that users know.
 const CODECS: [(&str, u64); 7] = [
@@ -120,13 +123,13 @@ fn names(request: &ProxyRequest) -> Result<Names, Refused> {
 
 /// Stores the blocks of a form. If the request asks for it, the cluster pins them.
 pub(super) async fn put(rpc: &Rpc, node: &Node, request: &ProxyRequest, body: RequestBody) -> Result<Answer, Refused> {
-    let (names, pin) = (names(request)?, request.flag("pin", false));
+    let (names, pin, bytes_max) = (names(request)?, request.flag("pin", false), bytes_max(request));
     let parts = parts(request, body).await?;
     let (rpc, node, cids) = (rpc.clone(), Arc::clone(node), request.cids);
     let rows = parts.and_then(move |part| {
         let (rpc, node) = (rpc.clone(), Arc::clone(&node));
         async move {
-            let data = data_of(part).await?;
+            let data = data_of(part, bytes_max).await?;
             let (cid, size) = (Cid(names.naming.cid(names.codec, &data)), data.len());
             let block = Block::verified(cid, data);
             store(&rpc, &block).await?;
@@ -139,13 +142,17 @@ pub(super) async fn put(rpc: &Rpc, node: &Node, request: &ProxyRequest, body: Re
     as_stored(request, rows.boxed()).await
 }
 
-pub(super) async fn data_of(part: Part) -> Result<Bytes, String> {
+fn bytes_max(request: &ProxyRequest) -> usize {
+    if request.flag("allow-big-block", false) { BIG_BLOCK_MAX } else { BLOCK_MAX }
+}
+
+pub(super) async fn data_of(part: Part, bytes_max: usize) -> Result<Bytes, String> {
     let PartKind::File(mut pieces) = part.kind else { return Err(format!("{:?} is not a file", part.path)) };
     let mut data = BytesMut::new();
     while let Some(piece) = pieces.next().await {
         data.extend_from_slice(&piece.map_err(|error| error.to_string())?);
-        if data.len() > BLOCK_MAX {
-            return Err(format!("the block has more than {BLOCK_MAX} bytes: add it as a file instead"));
+        if data.len() > bytes_max {
+            return Err(format!("the block has more than {bytes_max} bytes: add it as a file instead"));
         }
     }
     Ok(data.freeze())
@@ -216,11 +223,11 @@ pub(super) async fn dag_put(
     let hash = hash.ok_or_else(|| Refused::wrong(format!("unrecognized multihash function: {name:?}")))?;
     let (naming, pin) = (Naming { version_1: true, hash, inline: None }, request.flag("pin", false));
     let parts = parts(request, body).await?;
-    let (rpc, node) = (rpc.clone(), Arc::clone(node));
+    let (rpc, node, bytes_max) = (rpc.clone(), Arc::clone(node), bytes_max(request));
     let rows = parts.and_then(move |part| {
         let (rpc, node, from, to) = (rpc.clone(), Arc::clone(&node), from.clone(), to.clone());
         async move {
-            let data = converted(data_of(part).await?, &from, &to)?;
+            let data = converted(data_of(part, bytes_max).await?, &from, &to)?;
             let cid = Cid(naming.cid(codec, &data));
             // A block that is not a valid node could be neither pinned nor read.
             if matches!(codec, DAG_PB | links::DAG_CBOR) {

@@ -3,7 +3,7 @@
 //!
 //! Reading order: `files` (`cat`, `ls`), `get`, `refs`, `blocks` (`block`, `dag get`, `dag put`), `cars` (`dag import`,
 //! `dag export`), `paths` (`resolve`, `files stat`), `mfs` (the other `files` commands), `names` (`key`, `name publish`, records),
-//! `network` (`swarm`, `routing`, `stats`), `about` (`id`, `version`, `config`), `bases` (`multibase`).
+//! `network` (`swarm`, `routing`), `traffic` (`stats`, `bitswap`), `sizes` (`dag stat`), `about` (`id`, `version`, `config`), `bases` (`multibase`).
 
 mod about;
 mod bases;
@@ -16,6 +16,8 @@ mod names;
 mod network;
 mod paths;
 mod refs;
+mod sizes;
+mod traffic;
 
 pub(super) use mfs::link;
 
@@ -36,6 +38,7 @@ use http::header::{ALLOW, CONTENT_TYPE, ORIGIN, TRAILER};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde::Serialize;
 use std::sync::Arc;
+use std::time::Duration;
 
 const CHUNKED_OUTPUT: HeaderName = HeaderName::from_static("x-chunked-output");
 const STREAM_OUTPUT: HeaderName = HeaderName::from_static("x-stream-output");
@@ -134,7 +137,7 @@ pub(super) async fn answer(
         }
         "refs/local" => refs::local(node, request).await,
         "pin/verify" => refs::verify(rpc, node, request).await,
-        "dag/stat" => refs::stat(node, request).await,
+        "dag/stat" => sizes::stat(node, request).await,
         "block/rm" => blocks::remove(rpc, node, request).await,
         "key/list" | "key/ls" | "key/rm" | "key/rename" | "key/gen" | "key/import" | "key/sign" | "key/verify" => {
             names::key(node, command, request, body).await
@@ -150,12 +153,14 @@ pub(super) async fn answer(
         "swarm/addrs" => network::addresses(node, request).await,
         "swarm/connect" => network::connect(node, request).await,
         "swarm/disconnect" => network::disconnect(node, request).await,
-        "stats/bw" | "stats/bitswap" | "bitswap/stat" | "bitswap/wantlist" => network::traffic(node, command, request),
+        "stats/bw" => traffic::bandwidth(node, request).await,
+        "stats/bitswap" | "bitswap/stat" | "bitswap/wantlist" => traffic::bitswap(node, command, request),
         "swarm/addrs/local" | "swarm/addrs/listen" => about::addresses(rpc, request).await,
         "id" => about::id(rpc, node, request).await,
         "version" => about::version(rpc, request).await,
         "repo/version" => Ok(request.object(&serde_json::json!({ "Version": "embedded" }))),
-        "config" | "config/show" | "bootstrap" | "bootstrap/list" => about::config(proxy, node, command, request).await,
+        "config" | "config/show" => about::config(proxy, node, command, request).await,
+        "bootstrap" | "bootstrap/list" => about::bootstrap(node, request),
         "" => Err(Refused(StatusCode::NOT_FOUND, "404 page not found".into())),
         other => Err(Refused::unsupported(format!("{other}: the embedded IPFS node does not support this command"))),
     };
@@ -165,7 +170,6 @@ pub(super) async fn answer(
 /// How long the client wants to wait for a missing block, by Kubo's options `offline` and `timeout`. `None`: as long as
 /// the configuration says.
 fn patience(request: &ProxyRequest) -> Result<Option<GoDuration>, Refused> {
-    options::check_supported(&request.query).map_err(Refused::wrong)?;
     if request.is_offline() {
         return Ok(Some(GoDuration::default()));
     }
@@ -235,6 +239,15 @@ fn number(request: &ProxyRequest, name: &str) -> Result<Option<u64>, Refused> {
     }
 }
 
+/// Reads an option that is a duration. `None` if it is not set.
+fn duration(request: &ProxyRequest, name: &str) -> Result<Option<Duration>, Refused> {
+    match (request.value(name), request.value(name).parse::<GoDuration>()) {
+        ("", _) => Ok(None),
+        (_, Ok(duration)) if duration.0 >= 0 => Ok(Some(duration.get())),
+        (text, _) => Err(Refused::wrong(format!("option {name}: {text:?} is not a duration such as 30s or 24h"))),
+    }
+}
+
 /// The parts of the form in a request.
 async fn parts(request: &ProxyRequest, body: RequestBody) -> Result<BoxStream<'static, Result<Part, String>>, Refused> {
     let boundary = multipart::boundary(&request.parts.headers);
@@ -266,12 +279,14 @@ async fn as_lines(request: &ProxyRequest, lines: Chunks) -> Result<Answer, Refus
 
 /// A response with a line for each piece of content that is stored.
 async fn as_stored(request: &ProxyRequest, lines: Chunks) -> Result<Answer, Refused> {
-    Ok(streamed(request, chunked(begun(ahead_of_client(lines)).await?, request.ending()), CHUNKED_OUTPUT))
+    let lines = request.until_timeout(begun(ahead_of_client(lines)).await?, String::from);
+    Ok(streamed(request, chunked(lines, request.ending()), CHUNKED_OUTPUT))
 }
 
 /// A response with bytes of this type.
 async fn as_raw(request: &ProxyRequest, bytes: Chunks, media: &'static str) -> Result<Answer, Refused> {
-    let body = chunked(begun(bytes).await?, Ending { last_line: None, ..request.ending() });
+    let bytes = request.until_timeout(begun(bytes).await?, String::from);
+    let body = chunked(bytes, Ending { last_line: None, ..request.ending() });
     let mut answer = streamed(request, body, STREAM_OUTPUT);
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media));
     Ok(answer)
@@ -282,6 +297,10 @@ async fn as_bytes(request: &ProxyRequest, bytes: Chunks, length: u64, media: &'s
     let mut answer = as_raw(request, bytes, media).await?;
     answer.headers_mut().insert(LENGTH, HeaderValue::from(length));
     Ok(answer)
+}
+
+fn texts(values: &[impl ToString]) -> Vec<String> {
+    values.iter().map(ToString::to_string).collect()
 }
 
 fn line<T: Serialize>(value: &T) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! Keys and IPNS names: `key`, `name publish`, and `routing get` and `routing put` for their records.
 
-use super::blocks::data_of;
-use super::{Node, Refused, arguments, exactly, first_part, interfaces, locate, number};
+use super::blocks::{BLOCK_MAX, data_of};
+use super::{Node, Refused, arguments, duration, exactly, first_part, interfaces, locate, number};
 use crate::api::ipfsproxy::pins;
 use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
 use crate::server::RequestBody;
@@ -9,13 +9,16 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use cluster_component::ipfs_node::{NewKey, OWN_KEY, Publication};
-use cluster_types::{GoDuration, PeerId, peer_id};
+use cluster_types::{PeerId, peer_id};
 use multibase::Base;
 use serde_json::{Value, json};
 use std::time::Duration;
 
 /// Kubo's number for an event of the kind "value" in a routing query.
 const VALUE_EVENT: u8 = 5;
+
+/// The default format of `ipfs key export`.
+const KEY_FORMAT: &str = "libp2p-protobuf-cleartext";
 
 /// The defaults of a record. As in Kubo.
 const LIFETIME: Duration = Duration::from_secs(48 * 3_600);
@@ -37,6 +40,10 @@ pub(super) async fn key(
                     // Go's client sends -1 for the default.
                     let bits = if request.value("size") == "-1" { None } else { number(request, "size")? };
                     NewKey::Generated { kind: request.value("type").into(), bits }
+                }
+                _ if !["", KEY_FORMAT].contains(&request.value("format")) => {
+                    let text = format!("option format: only {KEY_FORMAT} is supported: export the key in that format");
+                    return Err(Refused::unsupported(text));
                 }
                 _ => NewKey::Imported(data(request, body, "key").await?),
             };
@@ -75,13 +82,14 @@ pub(super) async fn publish(node: &Node, request: &ProxyRequest) -> Result<Answe
         (exactly(request, ["ipfs-path"])?, interfaces(node)?, writer(request, "ipns-base", "base36")?);
     refuse_offline(node, request, "publish")?;
     let path = pins::path(&text).map_err(Refused::failed)?;
-    let (lifetime, sequence) = (duration(request, "lifetime", LIFETIME)?, number(request, "sequence")?);
+    let (lifetime, sequence) = (duration(request, "lifetime")?.unwrap_or(LIFETIME), number(request, "sequence")?);
     let publication = Publication {
         key: key_of(request),
         path: path.clone(),
         lifetime,
-        ttl: duration(request, "ttl", TTL)?,
+        ttl: duration(request, "ttl")?.unwrap_or(TTL),
         sequence,
+        with_version_1: request.flag("v1compat", true),
     };
     if request.flag("resolve", true) {
         node.block(&locate(node, &text).await?.0).await?;
@@ -103,11 +111,6 @@ pub(super) async fn get_record(node: &Node, request: &ProxyRequest) -> Result<An
 }
 
 fn refuse_offline(node: &Node, request: &ProxyRequest, verb: &str) -> Result<(), Refused> {
-    if request.flag("allow-delegated", false) {
-        return Err(Refused::unsupported(
-            "option allow-delegated is not supported: the embedded IPFS node uses only the DHT",
-        ));
-    }
     if request.flag("allow-offline", false) || interfaces(node)?.is_online() {
         return Ok(());
     }
@@ -127,15 +130,7 @@ fn key_of(request: &ProxyRequest) -> String {
 }
 
 async fn data(request: &ProxyRequest, body: RequestBody, name: &str) -> Result<Bytes, Refused> {
-    data_of(first_part(request, body, name).await?).await.map_err(Refused::failed)
-}
-
-fn duration(request: &ProxyRequest, name: &str, default: Duration) -> Result<Duration, Refused> {
-    match (request.value(name), request.value(name).parse::<GoDuration>()) {
-        ("", _) => Ok(default),
-        (_, Ok(duration)) if duration.0 >= 0 => Ok(duration.get()),
-        (text, _) => Err(Refused::wrong(format!("option {name}: {text:?} is not a duration such as 24h"))),
-    }
+    data_of(first_part(request, body, name).await?, BLOCK_MAX).await.map_err(Refused::failed)
 }
 
 /// Returns a function that writes IDs and IPNS names in the base that this option names.

@@ -1,11 +1,12 @@
-//! The node in the IPFS network: `swarm`, `routing`, `bitswap` and `stats`.
+//! The node in the IPFS network: `swarm` and `routing`.
 
-use super::{Node, Refused, arguments, as_lines, done, exactly, interfaces, line, number, resolve};
+use super::about::identity;
+use super::{Node, Refused, arguments, as_lines, done, exactly, interfaces, line, number, resolve, texts};
 use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
 use bytes::Bytes;
 use cluster_component::ipfs_node::Connection;
 use cluster_transport::split;
-use cluster_types::{Multiaddr, PeerId, peer_id};
+use cluster_types::{GoDuration, Multiaddr, PeerId, peer_id};
 use futures::StreamExt;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -19,7 +20,18 @@ const PROVIDER: u8 = 4;
 const PROVIDERS: u64 = 20;
 
 pub(super) async fn peers(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
-    let peer = |to: Connection| json!({ "Addr": to.address.to_string(), "Peer": to.peer.to_string(), "Direction": 1 + u8::from(to.is_outbound) });
+    let wants = |option| request.flag("verbose", false) || request.flag(option, false);
+    let peer = |to: Connection| {
+        let mut peer = json!({ "Addr": to.address.to_string(), "Peer": to.peer.to_string(), "Direction": 1 + u8::from(to.is_outbound) });
+        if wants("latency") {
+            let nanos = to.latency.and_then(|time| i64::try_from(time.as_nanos()).ok());
+            peer["Latency"] = nanos.map_or_else(|| "n/a".into(), |nanos| GoDuration(nanos).to_string()).into();
+        }
+        if wants("identify") {
+            peer["Identify"] = identity(to.peer, to.peer.to_string(), &to.listens, to.identity);
+        }
+        peer
+    };
     let peers: Vec<Value> = interfaces(node)?.connections().await?.into_iter().map(peer).collect();
     Ok(request.object(&json!({ "Peers": peers })))
 }
@@ -87,27 +99,6 @@ pub(super) async fn provide(node: &Node, request: &ProxyRequest) -> Result<Answe
     Ok(done(request))
 }
 
-/// The figures since the start. Rates are not measured.
-pub(super) fn traffic(node: &Node, command: &str, request: &ProxyRequest) -> Result<Answer, Refused> {
-    if let Some(option) = ["peer", "proto", "p", "t"].into_iter().find(|name| !request.value(name).is_empty()) {
-        return Err(Refused::unsupported(format!(
-            "option {option} is not supported: the embedded IPFS node has only totals"
-        )));
-    }
-    let traffic = interfaces(node)?.traffic();
-    let wanted: Vec<Value> = traffic.wanted.iter().map(|cid| json!({ "/": request.cids.text(*cid) })).collect();
-    let (received, sent) = (traffic.blocks.received, traffic.blocks.sent);
-    Ok(request.object(&match command {
-        "stats/bw" => json!({ "TotalIn": traffic.received_bytes, "TotalOut": traffic.sent_bytes, "RateIn": 0, "RateOut": 0 }),
-        "bitswap/wantlist" => json!({ "Keys": wanted }),
-        _ => json!({
-            "ProvideBufLen": 0, "Wantlist": wanted, "Peers": texts(&traffic.partners),
-            "BlocksReceived": received.blocks, "DataReceived": received.bytes, "BlocksSent": sent.blocks, "DataSent": sent.bytes,
-            "DupBlksReceived": 0, "DupDataReceived": 0,
-        }),
-    }))
-}
-
 fn peer_addresses(request: &ProxyRequest) -> Result<Vec<(PeerId, Multiaddr)>, Refused> {
     let read = |text: &String| {
         let address = text.parse().ok().and_then(|address| Some((split(&address).1?, address)));
@@ -118,8 +109,4 @@ fn peer_addresses(request: &ProxyRequest) -> Result<Vec<(PeerId, Multiaddr)>, Re
 
 fn event(kind: u8, peer: PeerId, addresses: &[Multiaddr]) -> Bytes {
     line(&json!({ "Extra": "", "ID": "", "Responses": [{ "Addrs": texts(addresses), "ID": peer.to_string() }], "Type": kind })).into()
-}
-
-fn texts(values: &[impl ToString]) -> Vec<String> {
-    values.iter().map(ToString::to_string).collect()
 }

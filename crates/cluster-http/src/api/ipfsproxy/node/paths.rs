@@ -1,14 +1,17 @@
 //! What paths and names lead to: `resolve`, `dag resolve`, `name resolve` and `files stat`.
 
 use super::files::go_mode;
-use super::{Node, Refused, arguments, interfaces, locate, mfs, root_of};
+use super::{Node, Refused, arguments, duration, interfaces, locate, mfs, number};
 use crate::api::ipfsproxy::pins;
 use crate::api::ipfsproxy::service::{Answer, ProxyRequest};
-use cluster_component::content::ContentKind;
+use cluster_component::content::{ContentKind, RootedPath, rooted};
+use cluster_component::ipfs_node::NameSearch;
 use cluster_types::{Cid, IpfsPath};
 use dag::links::Walk;
 use dag::pb;
 use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
 
 pub(super) async fn dag_resolve(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     let (cid, keys) = locate(node, &arguments(request, "ref")?[0]).await?;
@@ -23,7 +26,8 @@ pub(super) async fn resolve_path(node: &Node, request: &ProxyRequest) -> Result<
     if path.root().is_none() && !request.flag("recursive", true) {
         return one_step(node, request, &path).await;
     }
-    let (cid, keys) = locate(node, &text).await?;
+    let path = root_of(node, request, &path).await?;
+    let (cid, keys) = node.locate(&path.root, &path.names).await?;
     let namespace = if text.starts_with("/ipld/") { "ipld" } else { "ipfs" };
     Ok(path_answer(request, &format!("/{namespace}/{}", request.cids.text(cid)), &keys.join("/")))
 }
@@ -41,14 +45,31 @@ pub(super) async fn resolve_name(node: &Node, request: &ProxyRequest) -> Result<
     if path.root().is_none() && !request.flag("recursive", true) {
         return one_step(node, request, &path).await;
     }
-    let path = root_of(node, &text).await?;
+    let path = root_of(node, request, &path).await?;
     Ok(path_answer(request, &format!("/ipfs/{}", request.cids.text(path.root)), &path.names))
+}
+
+/// Reads the limits of a search in the DHT. As in Kubo, 0 means that there is none.
+fn search(request: &ProxyRequest) -> Result<NameSearch, Refused> {
+    let records = number(request, "dht-record-count")?.filter(|records| *records > 0);
+    let time = duration(request, "dht-timeout")?.map(|time| if time.is_zero() { Duration::MAX } else { time });
+    Ok(NameSearch { records, time })
+}
+
+/// Resolves the name at the beginning of a path, if it has one.
+async fn root_of(node: &Node, request: &ProxyRequest, path: &IpfsPath) -> Result<RootedPath, Refused> {
+    let search = search(request)?;
+    let lookup = async |name| match Arc::clone(node).node() {
+        Some(node) => node.lookup_within(name, search).await,
+        None => node.lookup(name).await,
+    };
+    Ok(rooted(path, lookup).await?)
 }
 
 /// Replaces the name at the beginning of a path by its target, which can be another name.
 async fn one_step(node: &Node, request: &ProxyRequest, path: &IpfsPath) -> Result<Answer, Refused> {
     let segments: Vec<&str> = path.segments().collect();
-    let target = node.lookup(segments[1].to_owned()).await?;
+    let target = interfaces(node)?.lookup_within(segments[1].to_owned(), search(request)?).await?;
     Ok(path_answer(request, target.path.as_str().trim_end_matches('/'), &segments[2..].join("/")))
 }
 
@@ -70,7 +91,7 @@ pub(super) async fn stat(node: &Node, request: &ProxyRequest) -> Result<Answer, 
     let hash = request.cids.text(cid);
     let mut answer = json!({ "Hash": hash, "Size": size, "CumulativeSize": total, "Blocks": links, "Type": kind });
     if request.flag("with-local", false) {
-        let here = super::refs::measure(node, Walk::new(*cid), false).await?;
+        let here = super::sizes::measure(node, Walk::new(*cid), false, |_| ()).await?;
         (answer["WithLocality"], answer["Local"], answer["SizeLocal"]) =
             (true.into(), here.is_complete.into(), if here.is_complete { total } else { here.bytes }.into());
     }

@@ -1,4 +1,4 @@
-//! Walks over DAGs: `refs` (the links below some roots, in depth-first order), `dag stat` and `pin verify`.
+//! Walks over DAGs: `refs` (the links below some roots, in depth-first order) and `pin verify`.
 
 use super::{Node, Refused, arguments, as_lines, interfaces, line, resolve};
 use crate::api::ipfsproxy::indirect::held_roots;
@@ -168,53 +168,6 @@ impl Walk {
         self.levels.push(Level { source: cid, links: found.into_iter() });
         Ok(())
     }
-}
-
-/// The size of a DAG.
-#[derive(Default)]
-pub(super) struct Measured {
-    pub(super) blocks: u64,
-    pub(super) bytes: u64,
-    pub(super) is_complete: bool,
-}
-
-/// Adds up the blocks of a walk. Unless it `fetches`, missing blocks and those below them are left out.
-pub(super) async fn measure(node: &Node, mut walk: dag::links::Walk, fetches: bool) -> Result<Measured, Refused> {
-    let mut measured = Measured { is_complete: true, ..Measured::default() };
-    while let Some(cid) = walk.next() {
-        if !fetches && !node.has(&Cid(cid)).await? {
-            measured.is_complete = false;
-            continue;
-        }
-        let block = node.block(&Cid(cid)).await?;
-        walk.supply(&cid, &block).map_err(|error| Refused::failed(error.to_string()))?;
-        (measured.blocks, measured.bytes) = (measured.blocks + 1, measured.bytes + block.len() as u64);
-    }
-    Ok(measured)
-}
-
-/// `dag stat`: the size of each DAG, and of all of them without the blocks that they share.
-pub(super) async fn stat(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
-    let (mut each, mut sum, mut together) = (Vec::new(), 0, None::<dag::links::Walk>);
-    let mut all = Measured::default();
-    for text in arguments(request, "root")? {
-        let cid = resolve(node, &text).await?;
-        let measured = measure(node, dag::links::Walk::new(*cid), true).await?;
-        each.push(
-            serde_json::json!({ "Cid": request.cids.text(cid), "Size": measured.bytes, "NumBlocks": measured.blocks }),
-        );
-        sum += measured.bytes;
-        together.get_or_insert_with(|| dag::links::Walk::new(*cid)).also(*cid);
-        all = measured;
-    }
-    // A single DAG shares nothing, and need not be read again.
-    if let Some(walk) = together.filter(|_| each.len() > 1) {
-        all = measure(node, walk, true).await?;
-    }
-    Ok(request.object(&serde_json::json!({
-        "UniqueBlocks": all.blocks, "TotalSize": all.bytes, "SharedSize": sum.saturating_sub(all.bytes),
-        "Ratio": sum as f64 / all.bytes.max(1) as f64, "DagStats": each,
-    })))
 }
 
 /// `pin verify`: reports the recursive pins of this peer whose blocks are not all stored, and with `verbose` also the others.
