@@ -175,8 +175,9 @@ impl IpfsNetwork for EmbeddedContent {
     }
 
     async fn find_providers(&self, cid: Cid) -> Result<BoxStream<'static, PeerId>, ConnectorError> {
-        let is_pinned = self.node.pins.get(&cid).map_err(BlockError::from)?.is_some();
-        let me = is_pinned.then(|| self.node.own.keys.own.public().to_peer_id());
+        // It serves every block that it has, also one whose pin is still on its way.
+        let is_stored = self.node.blocking(move |node| node.store.size(&cid)).await?.is_some();
+        let me = is_stored.then(|| self.node.own.keys.own.public().to_peer_id());
         let found = self.search(Search::Providers(cid)).await?;
         Ok(stream::iter(me).chain(found.filter_map(|bytes| ready(PeerId::from_bytes(&bytes).ok()))).boxed())
     }

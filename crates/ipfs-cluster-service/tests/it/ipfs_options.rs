@@ -73,6 +73,16 @@ fn proc_the_options_about_connections_and_traffic_are_carried_out() {
 }
 
 #[test]
+fn proc_a_node_is_a_provider_of_a_block_before_it_is_pinned() {
+    let node = online();
+    let cid = node.put("new");
+
+    let found = node.json(&format!("routing/findprovs?arg={cid}&n=1"));
+
+    assert_eq!(found["Responses"][0]["ID"], node.json("id")["ID"]);
+}
+
+#[test]
 fn proc_the_options_about_blocks_and_records_are_carried_out() {
     let node = Node::start(|_| {});
     let (big, too_big) = ("b".repeat(3 << 20), "b".repeat((4 << 20) + 1));
