@@ -325,7 +325,7 @@ impl Replica {
             Event::Rebroadcast => step.rebroadcast()?,
             Event::Greet => step.announce = step.heads_to_announce()?,
             Event::Repair => step.repair()?,
-            Event::Decided(decision) => step.replica.history.decide(decision),
+            Event::Decided(decision) => step.decided(decision),
             Event::Compact => step.compact()?,
         }
         let implied = step.merge.take_implied();

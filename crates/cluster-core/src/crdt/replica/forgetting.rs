@@ -32,7 +32,8 @@ pub(super) struct Check {
     visited: BTreeSet<NodeNumber>,
     /// The height and the stamp of the seal, once it is read.
     seal: Option<(u64, Stamp)>,
-    /// Whether the last of `waiting` is not here.
+    /// Whether the last of `waiting` is not here. Only its arrival or a higher floor ends that: all peers may have forgotten it, and
+    /// any other retry would be work without end.
     is_stuck: bool,
     /// Whether no peer has it.
     is_hopeless: bool,
@@ -130,9 +131,6 @@ impl Step<'_> {
             let Some(cid) = check.waiting.last().copied().filter(|_| is_needed && bytes < PAGE_BYTES) else { break };
             let Some((number, true)) = self.merge.number_of(&cid.hash().to_bytes())? else {
                 check.is_stuck = true;
-                if let Some((height, _)) = check.seal.as_ref().filter(|_| !self.replica.wants(&cid)) {
-                    self.want(cid, Way { root: seal, height: *height, since: 0 });
-                }
                 break;
             };
             check.waiting.pop();
@@ -149,12 +147,24 @@ impl Step<'_> {
             Some(stamp) if check.waiting.is_empty() => self.carry_out(stamp),
             Some(_) => {
                 self.replica.history.seals.insert(seal, check);
+                self.want_for_checks();
                 return Ok(());
             }
             None => {} // It has arrived after its generation was forgotten.
         }
         self.rows.delete(Table::CrdtMeta, [PREFIX_SEAL, &seal.to_bytes()].concat());
         Ok(())
+    }
+
+    /// Requests the nodes that checks wait for, unless they are wanted already. A walk may have given one up, or had no room for it.
+    pub(super) fn want_for_checks(&mut self) {
+        let missing: Vec<_> =
+            self.replica.history.seals.iter().filter_map(|(seal, check)| check.missing(*seal)).collect();
+        for (cid, way) in missing {
+            if !self.replica.wants(&cid) {
+                self.want(cid, way);
+            }
+        }
     }
 
     /// A later seal has overtaken this one. If that is of another history, only the copies are left of what this one accounts for.
@@ -448,7 +458,13 @@ impl Check {
         !self.is_hopeless && self.seal.as_ref().is_none_or(|(_, stamp)| matches!(stamp.purpose, Purpose::Seal(_)))
     }
 
-    pub(super) fn retry(&mut self) {
+    /// The node that this check of a seal waits for, and the way to it.
+    fn missing(&self, seal: Cid) -> Option<(Cid, Way)> {
+        let (cid, (height, _)) = self.waiting.last().zip(self.seal.as_ref()).filter(|_| self.is_stuck)?;
+        Some((*cid, Way { root: seal, height: *height, since: 0 }))
+    }
+
+    fn retry(&mut self) {
         self.is_stuck = false;
     }
 

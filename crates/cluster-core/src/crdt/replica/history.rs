@@ -272,15 +272,6 @@ impl History {
         self.page_rows.unwrap_or(PAGE_ROWS)
     }
 
-    pub(super) fn decide(&mut self, decision: Decision) {
-        self.decision = decision;
-        // The other coordinator may fill this generation. No two may do that: the copies of one would outlive their originals.
-        if decision.lead == Lead::Other {
-            self.copying = None;
-        }
-        self.seals.values_mut().for_each(Check::retry);
-    }
-
     pub(super) fn is_signed(&self) -> bool {
         self.author.is_some()
     }
@@ -361,6 +352,16 @@ impl History {
 }
 
 impl Step<'_> {
+    pub(super) fn decided(&mut self, decision: Decision) {
+        let history = &mut self.replica.history;
+        history.decision = decision;
+        // The other coordinator may fill this generation. No two may do that: the copies of one would outlive their originals.
+        if decision.lead == Lead::Other {
+            history.copying = None;
+        }
+        self.want_for_checks();
+    }
+
     pub(super) fn compact(&mut self) -> Result<(), StoreError> {
         match self.replica.work() {
             Some(Work::Count) => self.count(),
