@@ -7,6 +7,7 @@
 //!
 //! The history is compacted in the same steps: `history` has its state, `copying` fills a new generation (`concurrent` finds the
 //! additions that need a copy next to the winner's), `forgetting` removes the earlier ones, and `repeating` saves the changes that have missed it.
+//! `revising` applies a second seal of the same generation.
 
 mod builder;
 mod concurrent;
@@ -17,6 +18,7 @@ mod layers;
 mod pages;
 mod pending;
 mod repeating;
+mod revising;
 mod stored;
 mod walking;
 

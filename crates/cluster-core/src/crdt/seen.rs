@@ -85,6 +85,12 @@ impl Seen {
         }
     }
 
+    /// Whether the node with this block and delta has no stamp, and is listed by its hash.
+    #[must_use]
+    pub fn lists_unstamped(&self, block: &[u8], delta: &Delta) -> bool {
+        delta.stamp.is_none() && self.unstamped.contains(&(delta.priority, fingerprint(block)))
+    }
+
     /// Whether the node with this stamp is in the set.
     #[must_use]
     pub fn has_stamp(&self, stamp: &Stamp) -> bool {

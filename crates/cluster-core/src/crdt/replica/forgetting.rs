@@ -181,6 +181,7 @@ impl Step<'_> {
         let history = &mut self.replica.history;
         match &stamp.purpose {
             Purpose::Seal(seen) => {
+                history.durable.revising = (stamp.generation == history.durable.floor).then_some(0);
                 if stamp.generation > history.durable.floor {
                     let skipped = history.durable.forgetting.as_ref().map_or(0, |earlier| earlier.real_copies);
                     let real_copies = if seen.covers(&history.seen) { skipped } else { history.durable.floor };

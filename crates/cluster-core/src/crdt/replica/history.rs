@@ -1,7 +1,7 @@
 //! The state of compaction: which generation is written, which are forgotten, and what is to be done next.
 //!
 //! ```text
-//! "generation": 1 generation │ 2 floor │ 3 cut … │ 4 forgetting (see `forgetting.rs`)
+//! "generation": 1 generation │ 2 floor │ 3 cut … │ 4 forgetting (see `forgetting.rs`) │ 5 next node to revise
 //! ```
 
 use super::copying::{Copying, HIDDEN, Survey};
@@ -111,6 +111,8 @@ pub(super) struct Durable {
     /// The cuts that this peer has had since all generations were sealed, the latest last.
     pub(super) cuts: Vec<Cut>,
     pub(super) forgetting: Option<Forgetting>,
+    /// The next node to look at, after a second seal of the floor's generation.
+    pub(super) revising: Option<NodeNumber>,
 }
 
 /// The next part of a compaction.
@@ -118,6 +120,7 @@ enum Work {
     Count,
     Forget,
     Check(Cid),
+    Revise(NodeNumber),
     Open,
     Survey,
     Copy,
@@ -194,6 +197,9 @@ impl Replica {
         }
         if let Some((seal, _)) = check {
             return Some(Work::Check(*seal));
+        }
+        if let Some(from) = durable.revising {
+            return Some(Work::Revise(from));
         }
         let is_due = match history.is_open() {
             // Its coordinator has given it up, or was another peer.
@@ -367,6 +373,7 @@ impl Step<'_> {
             Some(Work::Count) => self.count(),
             Some(Work::Forget) => self.forget(),
             Some(Work::Check(seal)) => self.check(seal),
+            Some(Work::Revise(from)) => self.revise(from),
             Some(Work::Open) => self.open(),
             Some(Work::Survey) => self.survey(),
             Some(Work::Copy) => self.copy(),
@@ -448,6 +455,7 @@ impl Durable {
         out.number(2, self.floor.into());
         self.cuts.iter().for_each(|cut| out.required_number(3, *cut));
         self.forgetting.iter().for_each(|forgetting| out.bytes(4, &forgetting.encode()));
+        self.revising.iter().for_each(|next| out.required_number(5, *next));
         out.0
     }
 
@@ -459,6 +467,7 @@ impl Durable {
                 (2, Value::Number(number)) => durable.floor = number.try_into().map_err(|_| Malformed)?,
                 (3, Value::Number(cut)) => durable.cuts.push(cut),
                 (4, Value::Bytes(bytes)) => durable.forgetting = Some(Forgetting::decode(bytes)?),
+                (5, Value::Number(next)) => durable.revising = Some(next),
                 _ => {}
             }
         }

@@ -1,6 +1,7 @@
 //! Parts of a cluster that have compacted on their own, and meet again, step by step.
 
 use super::peer::Peer;
+use cluster_core::crdt::Event;
 
 #[test]
 fn a_newcomer_that_gets_the_seals_of_two_parts_keeps_the_pins_of_both() {
@@ -35,4 +36,36 @@ fn a_part_repeats_its_copies_although_a_newcomer_has_dropped_them() {
     cluster.hear(&alone);
 
     assert_eq!([cluster.value("a"), alone.value("a")], [Some("first".into()), Some("first".into())]);
+}
+
+#[test]
+fn a_node_without_a_stamp_stops_counting_when_a_second_seal_of_the_generation_lists_it() {
+    for has_node_before_seal in [true, false] {
+        let ([mut cluster, mut alone, mut member], mut earlier) = ([1, 2, 3].map(Peer::new), Peer::earlier());
+        ["a", "c"].into_iter().for_each(|content| earlier.pin(content, "first"));
+        cluster.hear(&earlier);
+        cluster.change_and_compact();
+        alone.change_and_compact();
+        for peer in if has_node_before_seal { [&earlier, &alone] } else { [&alone, &earlier] } {
+            member.hear(peer);
+        }
+        member.fetch(&cluster, usize::MAX);
+        // A restart after each page loses no work.
+        for seed in 4.. {
+            member.step(Event::Compact);
+            member.upgrade(seed);
+            if !member.1.is_compacting() {
+                break;
+            }
+        }
+
+        cluster.unpin("a");
+        member.hear(&cluster);
+        cluster.hear(&member);
+        earlier.hear(&member);
+
+        for peer in [&cluster, &member, &earlier] {
+            assert_eq!([peer.value("a"), peer.value("c")], [None, Some("first".into())]);
+        }
+    }
 }
