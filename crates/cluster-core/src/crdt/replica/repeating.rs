@@ -128,7 +128,9 @@ impl Step<'_> {
             // A checked copy stands for every change that the seal accounts for, also for those whose values it hides.
             let is_spare = has_role(adder, Role::CheckedCopy) && !self.has_sealed_change(old)?;
             let lacks_origins = has_role(adder, Role::Late) && self.merge.origins_of(adder, text)?.is_empty();
-            copies.extend((has_role(adder, Role::Copy) || is_spare || lacks_origins).then_some(adder));
+            // The originals of an open generation's copy may be on their way. The members that have them remove it with them.
+            let is_sealed = has_role(adder, Role::Copy) && generation_of(adder) == self.replica.history.durable.floor;
+            copies.extend((is_sealed || is_spare || lacks_origins).then_some(adder));
         }
         Ok(copies)
     }

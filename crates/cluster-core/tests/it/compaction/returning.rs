@@ -410,3 +410,52 @@ fn an_upgraded_peer_does_not_take_a_later_copy_for_what_a_removed_change_replace
 
     assert_eq!(upgraded.value("a"), Some("first".into()));
 }
+
+#[test]
+fn a_missed_removal_spares_the_copy_of_an_equal_addition_that_is_still_on_its_way() {
+    let [mut cluster, mut adding, mut absent] = [1, 2, 3].map(Peer::new);
+    adding.pin("a", "same");
+    adding.unpin("a");
+    absent.hear(&adding);
+    adding.pin("a", "same");
+    cluster.change_and_compact();
+    absent.fetch(&cluster, usize::MAX);
+    adding.hear(&cluster);
+    cluster.hear(&adding);
+    cluster.open_next();
+    absent.walk(cluster.copy(), &cluster, usize::MAX);
+    absent.survey();
+
+    // The seal waits for this member to get the same old nodes.
+    absent.hear(&cluster);
+    cluster.hear(&absent);
+    cluster.fill(true);
+    absent.hear(&cluster);
+    cluster.hear(&absent);
+
+    assert_eq!(absent.1.progress().floor, 2);
+    assert_eq!([cluster.value("a"), absent.value("a")], [Some("same".into()), Some("same".into())]);
+}
+
+#[test]
+fn a_missed_removal_also_removes_the_copy_of_an_open_generation() {
+    for is_sealed_first in [true, false] {
+        let [mut cluster, mut absent] = [1, 2].map(Peer::new);
+        cluster.pin("a", "first");
+        absent.hear(&cluster);
+        absent.unpin("a");
+        cluster.change_and_compact();
+        cluster.open_next();
+        cluster.copy();
+        absent.hear(&cluster);
+        if !is_sealed_first {
+            cluster.hear(&absent);
+        }
+
+        cluster.fill(true);
+        absent.hear(&cluster);
+        cluster.hear(&absent);
+
+        assert_eq!([cluster.value("a"), absent.value("a")], [None, None]);
+    }
+}
