@@ -108,7 +108,7 @@ impl Embedded {
         let (store, id) = (Arc::new(store), key.public().to_peer_id());
         let swarm = config.swarm.clone();
         let (keys, datastore) = (Keystore::new(parts.folder.join("keys"), key.clone()), Arc::clone(&parts.store));
-        let own = Arc::new(Own { keys, datastore, wanted: parts.wanted, editing: tokio::sync::Mutex::default() });
+        let own = Arc::new(Own { keys, datastore, wanted: parts.wanted, editing: Arc::default() });
         let (pins, clock) = (Pins::new(parts.store), parts.clock);
         let host = || Arc::new(Host::new(key, swarm.clone(), Arc::clone(&store), pins.clone(), Arc::clone(&clock)));
         let outside = swarm.enabled.then(host);

@@ -38,7 +38,7 @@ pub(crate) struct Own {
     pub(crate) datastore: Arc<dyn Datastore>,
     pub(crate) wanted: Option<Wanted>,
     /// Held while the mutable file system is changed.
-    pub(crate) editing: tokio::sync::Mutex<()>,
+    pub(crate) editing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Own {

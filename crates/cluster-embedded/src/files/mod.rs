@@ -138,9 +138,11 @@ impl Node {
     where
         F: Future<Output = Result<Cid, ConnectorError>>,
     {
-        let _one_at_a_time = self.own.editing.lock().await;
+        let turn = Arc::clone(&self.own.editing).lock_owned().await;
         let root = change(self.files_root().await?).await?;
         let commit = self.blocking(move |node| {
+            // This runs even if the caller gives up, so the next change must wait for it.
+            let _until_written = turn;
             node.store.commit(&lease)?;
             node.own.set_row(ROOT.to_vec(), root.to_bytes())
         });

@@ -2,6 +2,7 @@
 
 mod connector;
 mod content;
+mod files;
 mod kubo;
 mod liar;
 mod store;
