@@ -10,7 +10,6 @@ use cluster_types::{Cid, IpfsPath};
 use dag::links::Walk;
 use dag::pb;
 use serde_json::json;
-use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) async fn dag_resolve(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
@@ -26,7 +25,7 @@ pub(super) async fn resolve_path(node: &Node, request: &ProxyRequest) -> Result<
     if path.root().is_none() && !request.flag("recursive", true) {
         return one_step(node, request, &path).await;
     }
-    let path = root_of(node, request, &path).await?;
+    let path = root_within(node, &path, search(request)?).await?;
     let (cid, keys) = node.locate(&path.root, &path.names).await?;
     let namespace = if text.starts_with("/ipld/") { "ipld" } else { "ipfs" };
     Ok(path_answer(request, &format!("/{namespace}/{}", request.cids.text(cid)), &keys.join("/")))
@@ -45,7 +44,7 @@ pub(super) async fn resolve_name(node: &Node, request: &ProxyRequest) -> Result<
     if path.root().is_none() && !request.flag("recursive", true) {
         return one_step(node, request, &path).await;
     }
-    let path = root_of(node, request, &path).await?;
+    let path = root_within(node, &path, search(request)?).await?;
     Ok(path_answer(request, &format!("/ipfs/{}", request.cids.text(path.root)), &path.names))
 }
 
@@ -56,14 +55,10 @@ fn search(request: &ProxyRequest) -> Result<NameSearch, Refused> {
     Ok(NameSearch { records, time })
 }
 
-/// Resolves the name at the beginning of a path, if it has one.
-async fn root_of(node: &Node, request: &ProxyRequest, path: &IpfsPath) -> Result<RootedPath, Refused> {
-    let search = search(request)?;
-    let lookup = async |name| match Arc::clone(node).node() {
-        Some(node) => node.lookup_within(name, search).await,
-        None => node.lookup(name).await,
-    };
-    Ok(rooted(path, lookup).await?)
+/// Resolves the name at the beginning of a path, if it has one, within these limits.
+async fn root_within(node: &Node, path: &IpfsPath, search: NameSearch) -> Result<RootedPath, Refused> {
+    let keys = interfaces(node)?;
+    Ok(rooted(path, |name| keys.lookup_within(name, search)).await?)
 }
 
 /// Replaces the name at the beginning of a path by its target, which can be another name.
