@@ -536,7 +536,10 @@ impl PinTracker for TrackerComponent {
     }
 
     async fn wait_for_changes(&self) {
-        self.0.waiters.wait().await;
+        // Before its start, the tracker receives no changes.
+        if self.0.is_running() {
+            self.0.waiters.wait().await;
+        }
     }
 
     async fn surplus(&self) -> Result<Surplus, TrackerError> {
