@@ -21,6 +21,9 @@ const LINKS_MAX: usize = 100_000;
 /// The field of a delta that has its stamp. It is far from those that go-ds-crdt uses.
 const STAMP: u64 = 1_000;
 
+/// The field of an element that has the height of its change. go-ds-crdt uses the first three.
+const CHANGE_HEIGHT: u64 = 15;
+
 /// An addition to the set, or a removal if `id` is set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Element {
@@ -29,8 +32,20 @@ pub struct Element {
     /// In removals: the block key of the node that added the element. In additions: empty, the [origins](Self::origins), or the
     /// [replaced value](Self::replaced_value).
     pub id: String,
-    /// In additions: the stored pin. In removals: empty, or the [removed value](Self::removed_value).
+    /// In additions: the stored pin. In removals: empty, or the fingerprint of the [removed value](Self::removed).
     pub value: Vec<u8>,
+    /// In copies, repetitions and their removals: the height of the change that they stand for. Otherwise, or if it is unknown, 0.
+    pub change_height: u64,
+}
+
+/// What an addition has in common with its copies and repetitions. A pin that is removed and added again can have the same value,
+/// but not the same height.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Identity {
+    /// The fingerprint of the value.
+    pub value: u64,
+    /// The height of the change that has added it. 0 if it is unknown: earlier versions did not pass it on.
+    pub change_height: u64,
 }
 
 /// The changes of one node.
@@ -136,11 +151,38 @@ impl Delta {
     }
 }
 
-impl Element {
-    /// An addition that repeats those of the nodes with these multihashes.
+impl Identity {
+    /// Whether both can stand for the same change.
     #[must_use]
-    pub fn late(key: String, value: Vec<u8>, origins: &[Vec<u8>]) -> Self {
-        Self { key, id: origins.iter().map(|origin| block_key(origin)).collect(), value }
+    pub fn matches(self, other: Self) -> bool {
+        let heights = [self.change_height, other.change_height];
+        self.value == other.value && (heights[0] == heights[1] || heights.contains(&0))
+    }
+
+    /// Whether a copy with this identity can stand for the other addition too: equal values share the copy of the highest.
+    #[must_use]
+    pub fn covers(self, other: Self) -> bool {
+        self.matches(other) || self.value == other.value && other.change_height < self.change_height
+    }
+}
+
+impl Element {
+    /// An addition, as the reference writes it.
+    #[must_use]
+    pub fn addition(key: String, value: Vec<u8>) -> Self {
+        Self { key, value, ..Self::default() }
+    }
+
+    /// The removal of the addition of this key by the node with this multihash.
+    #[must_use]
+    pub fn tombstone(key: &str, multihash: &[u8]) -> Self {
+        Self { key: key.to_owned(), id: block_key(multihash), ..Self::default() }
+    }
+
+    /// This addition, as a repetition of those of the nodes with these multihashes.
+    #[must_use]
+    pub fn with_origins(self, origins: &[Vec<u8>]) -> Self {
+        Self { id: origins.iter().map(|origin| block_key(origin)).collect(), ..self }
     }
 
     /// The multihashes of the nodes whose additions this one repeats, the latest first. go-ds-crdt overwrites the ID of an addition
@@ -153,7 +195,8 @@ impl Element {
     /// An addition, with the fingerprint of the value that the element had at its author.
     #[must_use]
     pub fn replacing(key: String, value: Vec<u8>, replaced: Option<u64>) -> Self {
-        Self { key, id: replaced.map(|fingerprint| format!("{fingerprint:x}")).unwrap_or_default(), value }
+        let id = replaced.map(|fingerprint| format!("{fingerprint:x}")).unwrap_or_default();
+        Self { id, ..Self::addition(key, value) }
     }
 
     /// The fingerprint of the value that this addition replaces, if it has one. Unlike origins, it has no slash.
@@ -162,24 +205,27 @@ impl Element {
         u64::from_str_radix(&self.id, 16).ok()
     }
 
-    /// This removal, with the fingerprint of the value that it removes.
+    /// This removal, with the identity of the addition that it removes.
     #[must_use]
-    pub fn with_removed_value(self, fingerprint: Option<u64>) -> Self {
-        Self { value: fingerprint.map(|number| number.to_be_bytes().to_vec()).unwrap_or_default(), ..self }
+    pub fn with_removed(self, removed: Option<Identity>) -> Self {
+        let value = removed.map(|removed| removed.value.to_be_bytes().to_vec()).unwrap_or_default();
+        Self { value, change_height: removed.map_or(0, |removed| removed.change_height), ..self }
     }
 
-    /// The fingerprint of the value that this removal removes, if it has one. go-ds-crdt does not read the value of a removal
+    /// The identity of the addition that this removal removes, if it has one. go-ds-crdt does not read the value of a removal
     /// (`set.go`, `putTombs`).
     #[must_use]
-    pub fn removed_value(&self) -> Option<u64> {
-        self.value[..].try_into().ok().map(u64::from_be_bytes)
+    pub fn removed(&self) -> Option<Identity> {
+        let value = u64::from_be_bytes(self.value[..].try_into().ok()?);
+        Some(Identity { value, change_height: self.change_height })
     }
 
     /// Size of the element in bytes.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         let field = |len: usize| if len == 0 { 0 } else { 1 + varint_len(len as u64) + len };
-        field(self.key.len()) + field(self.id.len()) + field(self.value.len())
+        let height = if self.change_height == 0 { 0 } else { 1 + varint_len(self.change_height) };
+        field(self.key.len()) + field(self.id.len()) + field(self.value.len()) + height
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
@@ -189,6 +235,10 @@ impl Element {
                 varint(out, bytes.len() as u64);
                 out.extend_from_slice(bytes);
             }
+        }
+        if self.change_height > 0 {
+            key(out, CHANGE_HEIGHT, 0);
+            varint(out, self.change_height);
         }
     }
 
@@ -201,6 +251,7 @@ impl Element {
                 (1, Value::Bytes(bytes)) => element.key = text(bytes)?,
                 (2, Value::Bytes(bytes)) => element.id = text(bytes)?,
                 (3, Value::Bytes(bytes)) => element.value = bytes.to_vec(),
+                (CHANGE_HEIGHT, Value::Number(height)) => element.change_height = height,
                 _ => {}
             }
         }

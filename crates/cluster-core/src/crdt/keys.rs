@@ -171,6 +171,12 @@ pub fn has_role(number: NodeNumber, role: Role) -> bool {
     (number >> SERIAL_BITS) % (1 << ROLE_BITS) == role as u64
 }
 
+/// Whether the additions of a node are changes, and neither copies nor repetitions.
+#[must_use]
+pub fn is_change(number: NodeNumber) -> bool {
+    has_role(number, Role::Change) || has_role(number, Role::AfterCut)
+}
+
 /// The row key for the key of an element.
 #[must_use]
 pub fn row_key(text: &str) -> Vec<u8> {

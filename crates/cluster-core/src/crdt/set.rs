@@ -16,8 +16,8 @@ mod copies;
 pub use self::additions::Addition;
 
 use self::additions::Decoded;
-use super::delta::{Delta, Element, Node};
-use super::keys::{NodeNumber, ROW_KEY_BYTES_MAX, Role, block_key, generation_of, has_role, node_number};
+use super::delta::{Delta, Element, Identity, Node};
+use super::keys::{NodeNumber, ROW_KEY_BYTES_MAX, Role, generation_of, has_role, is_change, node_number};
 use super::keys::{Row, cid_of_row_key, is_pin, multihash_of_block_key, row_key, split_at_generation, tomb_key};
 use super::seen::fingerprint;
 use super::stamp::Generation;
@@ -195,8 +195,8 @@ impl<'a> Merge<'a> {
 
     /// Returns the tombstones that remove an element: one for each node that added it, as far as the store knows.
     ///
-    /// The origins of a late addition get one too. One for an addition of an earlier generation than `written` has the
-    /// [fingerprint](Element::removed_value) of its value, because this peer may forget the addition before it learns of its copy.
+    /// The origins of a late addition get one too. One for an addition of an earlier generation than `written` has its
+    /// [identity](Element::removed), because this peer may forget the addition before it learns of its copy.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -208,13 +208,15 @@ impl<'a> Merge<'a> {
         let mut tombstones = Vec::with_capacity(row.adders.len());
         // Newest first, as in the recorded history of the reference. Readers do not depend on the order.
         for &adder in row.adders.iter().rev() {
-            let value = match generation_of(adder) < written && !has_copy {
-                true if row.adders.len() == 1 => Some(fingerprint(&row.value)),
-                true => self.fingerprint_of(adder, text)?,
+            let removed = match generation_of(adder) < written && !has_copy {
+                true if row.adders.len() == 1 && is_change(adder) => {
+                    Some(Identity { value: fingerprint(&row.value), change_height: row.priority })
+                }
+                true => self.identity_of(adder, text)?,
                 false => None,
             };
-            tombstones.extend(self.tombstone_of(adder, text)?.map(|tombstone| tombstone.with_removed_value(value)));
-            tombstones.extend(self.origins_of(adder, text)?.iter().map(|origin| tombstone(text, origin)));
+            tombstones.extend(self.tombstone_of(adder, text)?.map(|tombstone| tombstone.with_removed(removed)));
+            tombstones.extend(self.origins_of(adder, text)?.iter().map(|origin| Element::tombstone(text, origin)));
         }
         Ok(tombstones)
     }
@@ -253,7 +255,7 @@ impl<'a> Merge<'a> {
     }
 
     fn tombstone_of(&self, adder: NodeNumber, text: &str) -> Result<Option<Element>, StoreError> {
-        Ok(self.multihash_of(adder)?.map(|multihash| tombstone(text, &multihash)))
+        Ok(self.multihash_of(adder)?.map(|multihash| Element::tombstone(text, &multihash)))
     }
 
     /// Adds tombstones for these additions to those that the caller must publish.
@@ -452,11 +454,6 @@ fn is_storable(key: &[u8]) -> bool {
 /// The multihash of the node and the row key that a tombstone names. As in go-ds-crdt, one without a block key removes nothing.
 fn target(tombstone: &Element) -> Option<(Vec<u8>, Vec<u8>)> {
     multihash_of_block_key(&tombstone.id).zip(Some(row_key(&tombstone.key)).filter(|key| is_storable(key)))
-}
-
-/// The tombstone for the addition of this key by the node with this multihash.
-pub(super) fn tombstone(text: &str, multihash: &[u8]) -> Element {
-    Element { key: text.to_owned(), id: block_key(multihash), value: Vec::new() }
 }
 
 pub(super) fn read_row(key: &[u8], bytes: &[u8]) -> Result<Row, StoreError> {

@@ -12,7 +12,8 @@ fn cid() -> impl Strategy<Value = Cid> {
 }
 
 fn element() -> impl Strategy<Value = Element> {
-    (".{0,12}", ".{0,12}", vec(any::<u8>(), 0..40)).prop_map(|(key, id, value)| Element { key, id, value })
+    (".{0,12}", ".{0,12}", vec(any::<u8>(), 0..40), prop_oneof![Just(0), any::<u64>()])
+        .prop_map(|(key, id, value, change_height)| Element { key, id, value, change_height })
 }
 
 fn node() -> impl Strategy<Value = Node> {

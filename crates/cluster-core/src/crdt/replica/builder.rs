@@ -28,7 +28,7 @@ pub struct Builder {
 impl Builder {
     /// Adds a pin in its stored form. Returns the rows of a node when its pins are complete.
     pub fn put(&mut self, cid: Cid, pin: Vec<u8>) -> Option<Batch> {
-        let element = Element { key: key_of_cid(&cid), id: String::new(), value: pin };
+        let element = Element::addition(key_of_cid(&cid), pin);
         // An import can have pins above the limit. They begin a new node, so that it is not too large to be sent.
         let before = (element.value.len() > PIN_BYTES_MAX && !self.cids.is_empty()).then(|| self.node());
         self.bytes += element.encoded_len();
@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn the_builder_writes_the_same_rows_as_sequential_additions() {
         let pin = |number: usize, size| (cid_of(&number.to_be_bytes()), vec![number as u8; size]);
-        let element = Element { key: key_of_cid(&pin(0, 0).0), id: String::new(), value: vec![0; 400] };
+        let element = Element::addition(key_of_cid(&pin(0, 0).0), vec![0; 400]);
         let large = DELTA_BYTES_MAX.div_ceil(element.encoded_len());
         let groups = [
             (0..large).map(|number| pin(number, 400)).collect::<Vec<_>>(),

@@ -4,6 +4,7 @@
 use super::Step;
 use super::copying::HIDDEN;
 use super::pages::StoredElement;
+use crate::crdt::delta::Element;
 use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role, split_at_generation};
 use crate::crdt::seen::fingerprint;
 use cluster_types::store::StoreError;
@@ -49,24 +50,27 @@ pub(super) struct Summary {
 }
 
 impl Step<'_> {
-    /// Returns the values of an element's additions in earlier generations that no later one has replaced, except this one.
-    pub(super) fn concurrent_values(
+    /// Returns copies of an element's additions in earlier generations that no later one has replaced, except for this value.
+    pub(super) fn hidden_copies(
         &mut self,
         StoredElement { key, text, row }: &StoredElement,
         winner: &[u8],
-    ) -> Result<Vec<Vec<u8>>, StoreError> {
+    ) -> Result<Vec<Element>, StoreError> {
         let (old, _) = split_at_generation(&row.adders, self.replica.history.durable.generation);
         if old.len() < 2 || !self.merge.has_conflict(key)? && !self.has_hidden(old, text)? {
             return Ok(Vec::new());
         }
         let additions = self.summaries(old, text)?;
-        let (mut copied, mut values) = (BTreeSet::from([fingerprint(winner)]), Vec::new());
+        let (mut copied, mut copies) = (BTreeSet::from([fingerprint(winner)]), Vec::new());
         for addition in unreplaced(&additions, &self.replica.history.survey.heights) {
-            if values.len() < HIDDEN_MAX && copied.insert(addition.value) {
-                values.extend(self.merge.best_of(&[addition.adder], text)?.map(|(_, value)| value));
+            if copies.len() < HIDDEN_MAX
+                && copied.insert(addition.value)
+                && let Some(added) = self.merge.best_of(&[addition.adder], text)?
+            {
+                copies.push(self.merge.copy_of(&[addition.adder], text, added)?);
             }
         }
-        Ok(values)
+        Ok(copies)
     }
 
     /// Earlier versions wrote hidden additions, but marked no conflicts.

@@ -9,7 +9,6 @@ use super::{Pending, Step};
 use crate::crdt::delta::{Delta, Element, Node};
 use crate::crdt::keys::{NodeNumber, Role, first_number, generation_of, has_role, split_at_generation};
 use crate::crdt::seen::{Seen, fingerprint};
-use crate::crdt::set::Addition;
 use crate::crdt::stamp::{Cut, Purpose};
 use cluster_types::Cid;
 use cluster_types::store::StoreError;
@@ -114,10 +113,8 @@ impl Step<'_> {
             copying.key.clone_from(&element.key);
             self.replica.history.pins_done += 1;
             let Some((height, winner)) = self.copy_of(&element)? else { continue };
-            let hidden = self.concurrent_values(&element, &winner)?;
-            for (height, value) in hidden.into_iter().map(|value| (HIDDEN, value)).chain([(height, winner)]) {
-                copies.push(height, Element { key: element.text.clone(), id: String::new(), value });
-            }
+            self.hidden_copies(&element, &winner.value)?.into_iter().for_each(|copy| copies.push(HIDDEN, copy));
+            copies.push(height, winner);
             if self.merge.decoded_bytes() > READ_BYTES_MAX {
                 break;
             }
@@ -137,16 +134,19 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// The height and the value of the copy that stands for the winner of an element's additions in earlier generations.
-    fn copy_of(&mut self, StoredElement { text, row, .. }: &StoredElement) -> Result<Option<Addition>, StoreError> {
+    /// The copy that stands for the winner of an element's additions in earlier generations, with its height.
+    fn copy_of(
+        &mut self,
+        StoredElement { text, row, .. }: &StoredElement,
+    ) -> Result<Option<(u64, Element)>, StoreError> {
         let (old, new) = split_at_generation(&row.adders, self.replica.history.durable.generation);
         if new.is_empty() {
-            return Ok(Some((WEAK, row.value.clone())));
+            return Ok(Some((WEAK, self.merge.copy_of(old, text, (row.priority, row.value.clone()))?)));
         }
+        let Some(older) = self.merge.best_of(old, text)? else { return Ok(None) };
         // The new additions may be removed by a peer that had not seen the old ones. And if an old one wins, it must go on winning.
-        let newer = self.merge.best_of(if old.is_empty() { &[] } else { new }, text)?;
-        let older = self.merge.best_of(old, text)?;
-        Ok(older.map(|older| if Some(&older) > newer.as_ref() { older } else { (WEAK, older.1) }))
+        let height = if Some(&older) > self.merge.best_of(new, text)?.as_ref() { older.0 } else { WEAK };
+        Ok(Some((height, self.merge.copy_of(old, text, older)?)))
     }
 
     pub(super) fn seal(&mut self) -> Result<(), StoreError> {

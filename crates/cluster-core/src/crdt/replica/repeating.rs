@@ -1,16 +1,15 @@
 //! Makes the changes again that have missed a compaction: `forgetting` finds their nodes.
 //!
 //! A repeated addition is *late*. It names its origins, the nodes that it stands for, because several peers can repeat the same one.
-//! A copy does not, so a repeated removal finds it by its value.
+//! A copy does not, so a repeated removal finds it by its [`Identity`].
 
 use super::concurrent::Summary;
 use super::copying::{HIDDEN, WEAK};
 use super::pages::{StoredElement, StoredNode};
 use super::{PRIORITY_MAX, Step};
-use crate::crdt::delta::{Delta, Element, Node};
-use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role};
+use crate::crdt::delta::{Delta, Element, Identity, Node};
+use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role, is_change};
 use crate::crdt::keys::{multihash_of_block_key, row_key, split_at_generation};
-use crate::crdt::seen::fingerprint;
 use crate::crdt::stamp::Purpose;
 use cluster_types::Cid;
 use cluster_types::store::StoreError;
@@ -40,22 +39,24 @@ impl Step<'_> {
             if copies.is_empty() && !is_unseen {
                 continue;
             }
-            let mut gone = None;
+            let (tombstones, mut gone) = (removals.entry(text.clone()).or_default(), None);
             match self.removed_by(tombstone)? {
-                Some((removed, value)) if generation_of(removed) < floor => {
+                Some((number, removed)) if generation_of(number) < floor => {
                     // A copy may also stand for an equal addition that nobody has removed.
-                    let living = self.other_additions(&adders, tombstone, removed)?;
-                    gone = self.with_value(&living, text, value)?.is_empty().then_some(value);
+                    let living = self.other_additions(&adders, tombstone, number)?;
+                    let is_dead =
+                        |copy: &Identity| copy.matches(removed) && !living.iter().any(|other| copy.covers(*other));
+                    for copy in copies {
+                        if self.merge.identity_of(copy, text)?.as_ref().is_some_and(is_dead) {
+                            tombstones.extend(self.merge.tombstones_of(&[copy], text)?);
+                        }
+                    }
+                    gone = Some(removed).filter(is_dead);
                 }
                 Some(_) => {} // Its copies belong to a later compaction.
                 None => is_whole &= copies.is_empty(),
             }
-            let tombstones = removals.entry(text.clone()).or_default();
-            if let Some(value) = gone {
-                let copies: Vec<_> = self.with_value(&copies, text, value)?.into_keys().collect();
-                tombstones.extend(self.merge.tombstones_of(&copies, text)?);
-            }
-            tombstones.extend(is_unseen.then(|| tombstone.clone().with_removed_value(gone)));
+            tombstones.extend(is_unseen.then(|| tombstone.clone().with_removed(gone)));
         }
         Ok(is_whole)
     }
@@ -85,8 +86,8 @@ impl Step<'_> {
             Some((above, current)) if current != winner.value => {
                 // If the cluster has a version that this peer did not know, that one wins.
                 let (old, _) = split_at_generation(&row.adders, self.replica.history.durable.floor);
-                let known = self.with_value(old, text, fingerprint(&current))?;
-                let replaces = known.into_values().any(|earlier| (earlier, &current) < (*height, &winner.value));
+                let known = self.heights_of(old, text, &current)?;
+                let replaces = known.into_iter().any(|earlier| (earlier, &current) < (*height, &winner.value));
                 // Hidden, it would also lose against the old additions that stay, which it may have replaced.
                 let keeps_height = above > *height && old.iter().any(|adder| staying.contains(adder));
                 match replaces {
@@ -116,7 +117,7 @@ impl Step<'_> {
         self.publish_node(Node { delta: Delta { priority: top, ..Delta::default() }, links }, Purpose::Late).map(drop)
     }
 
-    /// Those of the `new` additions that a removal of an `old` one must find by their values.
+    /// Those of the `new` additions that a removal of an `old` one must find by their identities.
     fn possible_copies(
         &mut self,
         old: &[NodeNumber],
@@ -128,20 +129,18 @@ impl Step<'_> {
             // A checked copy stands for every change that the seal accounts for, also for those whose values it hides.
             let is_spare = has_role(adder, Role::CheckedCopy) && !self.has_sealed_change(old)?;
             let lacks_origins = has_role(adder, Role::Late) && self.merge.origins_of(adder, text)?.is_empty();
-            // The originals of an open generation's copy may be on their way. The members that have them remove it with them.
-            let is_sealed = has_role(adder, Role::Copy) && generation_of(adder) == self.replica.history.durable.floor;
-            copies.extend((is_sealed || is_spare || lacks_origins).then_some(adder));
+            copies.extend((has_role(adder, Role::Copy) || is_spare || lacks_origins).then_some(adder));
         }
         Ok(copies)
     }
 
-    /// Those of these additions that are no originals, copies or repetitions of the one that a tombstone names, which has this number.
+    /// The identities of those of these additions that are no originals, copies or repetitions of the one that a tombstone names, which has this number.
     fn other_additions(
         &mut self,
         adders: &[NodeNumber],
         tombstone: &Element,
         number: NodeNumber,
-    ) -> Result<Vec<NodeNumber>, StoreError> {
+    ) -> Result<Vec<Identity>, StoreError> {
         let (mut others, removed) = (Vec::new(), multihash_of_block_key(&tombstone.id));
         let generation = generation_of(number);
         let is_copy = has_role(number, Role::Copy) || has_role(number, Role::CheckedCopy);
@@ -149,7 +148,9 @@ impl Step<'_> {
             let origin = self.merge.origins_of(adder, &tombstone.key)?.into_iter().next();
             let is_other =
                 is_change(adder) || generation_of(adder) <= generation || origin.is_some() && origin != removed;
-            others.extend(is_other.then_some(adder));
+            if is_other {
+                others.extend(self.merge.identity_of(adder, &tombstone.key)?);
+            }
         }
         Ok(others)
     }
@@ -164,30 +165,25 @@ impl Step<'_> {
         Ok(false)
     }
 
-    /// The number and the fingerprint of the addition that a tombstone removes. If the addition is not here, it counts as a
+    /// The number and the identity of the addition that a tombstone removes. If the addition is not here, it counts as a
     /// change of the first generation.
-    fn removed_by(&mut self, tombstone: &Element) -> Result<Option<(NodeNumber, u64)>, StoreError> {
+    fn removed_by(&mut self, tombstone: &Element) -> Result<Option<(NodeNumber, Identity)>, StoreError> {
         if let Some(multihash) = multihash_of_block_key(&tombstone.id)
             && let Some((number, true)) = self.merge.number_of(&multihash)?
         {
-            return Ok(self.merge.fingerprint_of(number, &tombstone.key)?.map(|value| (number, value)));
+            return Ok(self.merge.identity_of(number, &tombstone.key)?.map(|identity| (number, identity)));
         }
-        Ok(tombstone.removed_value().map(|value| (0, value)))
+        Ok(tombstone.removed().map(|identity| (0, identity)))
     }
 
-    /// Those of these nodes that have added a value with this fingerprint, with their heights.
-    fn with_value(
-        &mut self,
-        adders: &[NodeNumber],
-        text: &str,
-        value: u64,
-    ) -> Result<BTreeMap<NodeNumber, u64>, StoreError> {
-        let mut found = BTreeMap::new();
+    /// The heights of those of these nodes that have added this value.
+    fn heights_of(&mut self, adders: &[NodeNumber], text: &str, value: &[u8]) -> Result<Vec<u64>, StoreError> {
+        let mut heights = Vec::new();
         for adder in adders {
-            let equal = self.merge.best_of(&[*adder], text)?.filter(|(_, added)| fingerprint(added) == value);
-            found.extend(equal.map(|(height, _)| (*adder, height)));
+            let equal = self.merge.best_of(&[*adder], text)?.filter(|(_, added)| added == value);
+            heights.extend(equal.map(|(height, _)| height));
         }
-        Ok(found)
+        Ok(heights)
     }
 
     /// Returns the additions that no later one has replaced, with their heights, the winner first. Each stands for those that it
@@ -214,14 +210,11 @@ impl Step<'_> {
                 origins.extend(if named.is_empty() { Vec::from_iter(self.merge.multihash_of(*adder)?) } else { named });
             }
             origins.truncate(ORIGINS_MAX);
-            let late = |(height, value)| (height, Element::late(text.to_owned(), value, &origins));
-            last.extend(self.merge.best_of(&group[..1], text)?.map(late));
+            if let Some(added @ (height, _)) = self.merge.best_of(&group[..1], text)? {
+                last.push((height, self.merge.copy_of(&group[..1], text, added)?.with_origins(&origins)));
+            }
         }
         last.sort_by(|(height, one), (other_height, other)| (other_height, &other.value).cmp(&(height, &one.value)));
         Ok(last)
     }
-}
-
-fn is_change(adder: NodeNumber) -> bool {
-    has_role(adder, Role::Change) || has_role(adder, Role::AfterCut)
 }

@@ -154,9 +154,9 @@ fn a_node_of_excessive_height_is_rejected_and_the_next_builds_on_valid_nodes() {
 fn elements_with_oversized_keys_are_skipped_and_the_others_merged() {
     let (store, mut replica) = (MemoryStore::new(), Replica::default());
     let pinned = delta::cid_of(b"an item");
-    let element = |key: String| Element { key, id: String::new(), value: b"a pin".to_vec() };
+    let element = |key: String| Element::addition(key, b"a pin".to_vec());
     let long = "k".repeat(usize::from(u16::MAX));
-    let tombstone = Element { key: long.clone(), id: block_key(&pinned.hash().to_bytes()), value: Vec::new() };
+    let tombstone = Element::tombstone(&long, &pinned.hash().to_bytes());
     let elements = vec![element(long), element(key_of_cid(&pinned))];
     let delta = Delta { elements, tombstones: vec![tombstone], priority: 1, stamp: None };
     let block = Node { delta, links: Vec::new() }.encode();

@@ -4,7 +4,6 @@
 use super::{BELOW_RESUMED, PRIORITY_MAX, Replica, Step, Unpinned, WANTED_MAX, Wanted, Way};
 use crate::crdt::delta::{Delta, Element, Node};
 use crate::crdt::keys::{NodeNumber, Role, cid_of_key, has_role};
-use crate::crdt::set::tombstone;
 use crate::crdt::stamp::Purpose;
 use bytes::Bytes;
 use cluster_types::Cid;
@@ -147,7 +146,7 @@ impl Step<'_> {
                 let unpinned = cid_of_key(&element.key).and_then(|pin| self.replica.unpinned.get(&pin));
                 let is_earlier = |u: &Unpinned| u.at >= way.since && u.height >= node.delta.priority;
                 if unpinned.is_some_and(is_earlier) {
-                    let tombstone = tombstone(&element.key, &cid.hash().to_bytes());
+                    let tombstone = Element::tombstone(&element.key, &cid.hash().to_bytes());
                     late.entry(element.key.clone()).or_default().push(tombstone);
                 }
             }

@@ -1,10 +1,10 @@
 //! Reads what a node has added. A row has only the value that wins, so the others come from the blocks of their nodes.
 
 use super::{Merge, read_block, read_node};
-use crate::crdt::delta::Element;
-use crate::crdt::keys::{NodeNumber, Role, has_role};
+use crate::crdt::delta::{Element, Identity};
+use crate::crdt::keys::{NodeNumber, Role, has_role, is_change};
 use crate::crdt::seen::fingerprint;
-use crate::crdt::stamp::Stamp;
+use crate::crdt::stamp::{Purpose, Stamp};
 use cluster_types::store::StoreError;
 use std::collections::BTreeMap;
 
@@ -54,6 +54,34 @@ impl Merge<'_> {
     /// When the store cannot be read.
     pub fn fingerprint_of(&mut self, adder: NodeNumber, text: &str) -> Result<Option<u64>, StoreError> {
         Ok(self.best_of(&[adder], text)?.map(|(_, value)| fingerprint(&value)))
+    }
+
+    /// Returns the identity of a node's addition.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn identity_of(&mut self, adder: NodeNumber, text: &str) -> Result<Option<Identity>, StoreError> {
+        let Decoded { height, stamp, elements } = self.decoded(adder)?;
+        let is_derived = matches!(stamp, Some(Stamp { purpose: Purpose::Copy(_) | Purpose::Late, .. }));
+        Ok(elements.get(text).map(|element| Identity {
+            value: fingerprint(&element.value),
+            change_height: if is_derived { element.change_height } else { *height },
+        }))
+    }
+
+    /// Returns a copy of one of these additions, which has this height and value. It reads no block of a change.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn copy_of(&mut self, adders: &[NodeNumber], text: &str, addition: Addition) -> Result<Element, StoreError> {
+        let ((height, value), mut heights) = (addition, Vec::new());
+        for &adder in adders.iter().filter(|adder| !is_change(**adder)) {
+            let decoded = self.decoded(adder)?;
+            let equal = decoded.elements.get(text).filter(|other| decoded.height == height && other.value == value);
+            heights.extend(equal.map(|other| other.change_height));
+        }
+        let change_height = heights.into_iter().max().unwrap_or(height);
+        Ok(Element { change_height, ..Element::addition(text.to_owned(), value) })
     }
 
     /// Returns the addition that wins among those of these nodes.

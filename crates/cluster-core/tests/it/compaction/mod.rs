@@ -2,6 +2,7 @@
 //! join, are removed and return; some start as an earlier version, and one may never compact (`plain`).
 
 mod concurrent;
+mod equal;
 mod holes;
 mod observed;
 mod peer;

@@ -36,11 +36,11 @@ impl Plain {
         let highest = self.nodes.values().map(|(_, node)| node.delta.priority).max().unwrap_or(0);
         let mut delta = Delta { priority: highest + 1, ..Delta::default() };
         match value {
-            Some(value) => delta.elements.push(Element { key, id: String::new(), value }),
+            Some(value) => delta.elements.push(Element::addition(key, value)),
             None => {
                 let additions = self.additions().into_iter().filter(|(_, _, element)| element.key == key);
                 delta.tombstones =
-                    additions.map(|(id, ..)| Element { key: key.clone(), id, value: Vec::new() }).collect();
+                    additions.map(|(id, ..)| Element { key: key.clone(), id, ..Element::default() }).collect();
             }
         }
         let block = Node { delta, links: self.heads() }.encode();

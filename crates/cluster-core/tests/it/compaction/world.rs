@@ -90,6 +90,7 @@ pub(super) struct World<'a> {
     model: BTreeMap<Cid, Option<Vec<u8>>>,
     observed: Observed,
     values: u64,
+    last_values: BTreeMap<Cid, Vec<u8>>,
     /// Who has made the last change of each pin.
     last_changed_by: BTreeMap<Cid, usize>,
     /// The values that were added again after a compaction, and by whom.
@@ -133,6 +134,7 @@ impl<'a> World<'a> {
             model: BTreeMap::new(),
             observed: Observed::default(),
             values: 0,
+            last_values: BTreeMap::new(),
             last_changed_by: BTreeMap::new(),
             repeated: BTreeSet::new(),
             is_split: false,
@@ -449,14 +451,21 @@ impl<'a> World<'a> {
         }
         self.values += 1;
         let is_removal = (number > 0 || !is_own) && self.chance.one_in(2);
-        let value = (!is_removal)
+        let mut value = (!is_removal)
             .then(|| [&[at as u8], &self.chance.next().to_be_bytes()[..], &self.values.to_be_bytes()].concat());
+        // A pin has its time in seconds, so one that is removed and added again at once has the same value. Here that can happen
+        // at any time, so that many faults and compactions fall between the two.
+        if let (Some(value), Some(None)) = (&mut value, self.model.get(&cid))
+            && let Some(removed) = self.last_values.get(&cid).filter(|_| is_own && self.values.is_multiple_of(2))
+        {
+            value.clone_from(removed);
+        }
+        self.last_values.extend(value.clone().map(|value| (cid, value)));
         self.log(at, || format!("changes {} to {:?}", short(&cid), value.as_ref().and_then(|value| value.last())));
         if kind < 3 {
             self.model.insert(cid, value.clone());
             self.last_changed_by.insert(cid, at);
         }
-        // A pin has its time in seconds, so one that is removed and added again at once has the same value.
         if is_own && number > 0 && value.is_some() && self.values.is_multiple_of(4) {
             self.apply(at, cid, value.clone());
             self.apply(at, cid, None);

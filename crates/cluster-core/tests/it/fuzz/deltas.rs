@@ -1,8 +1,8 @@
 //! Checks that hold for a replica, whatever other peers send. The programs in `fuzz/` use this file too.
 
 use cluster_core::crdt::agreement::Report;
-use cluster_core::crdt::delta::{cid_of, decode_heads, encode_heads};
-use cluster_core::crdt::keys::{block_key, is_pin};
+use cluster_core::crdt::delta::{Identity, cid_of, decode_heads, encode_heads};
+use cluster_core::crdt::keys::is_pin;
 use cluster_core::crdt::replica::{pin_count, pin_digest, read_digest};
 use cluster_core::crdt::seen::{Seen, fingerprint};
 use cluster_core::crdt::stamp::{Purpose, Stamp};
@@ -47,9 +47,12 @@ fn stamped() -> Vec<Vec<u8>> {
     // A late addition with its origin, and a removal with the fingerprint of its value.
     let (mut noted, origin) = (with(Purpose::Late), cid_of(&HISTORY[0]).hash().to_bytes());
     let Element { key, value, .. } = noted.delta.elements.remove(0);
-    let removal = Element { key: key.clone(), id: block_key(&origin), value: Vec::new() };
-    noted.delta.tombstones.push(removal.with_removed_value(Some(fingerprint(&value))));
-    noted.delta.elements.push(Element::late(key, value, &[origin]));
+    let removal = Element::tombstone(&key, &origin);
+    noted
+        .delta
+        .tombstones
+        .push(removal.with_removed(Some(Identity { value: fingerprint(&value), change_height: 300 })));
+    noted.delta.elements.push(Element { change_height: 300, ..Element::addition(key, value) }.with_origins(&[origin]));
     purposes.into_iter().map(with).chain([noted]).map(|node| node.encode()).collect()
 }
 
