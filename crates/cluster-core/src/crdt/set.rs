@@ -254,6 +254,11 @@ impl<'a> Merge<'a> {
         self.store.get(Table::CrdtElements, key)?.map(|bytes| read_row(key, &bytes)).transpose()
     }
 
+    /// Takes the stored row of an element that is about to get an addition, so that it need not be read again.
+    pub fn expect_addition(&mut self, key: Vec<u8>, stored: Option<Row>) {
+        self.rows.entry(key).or_insert(stored);
+    }
+
     fn tombstone_of(&self, adder: NodeNumber, text: &str) -> Result<Option<Element>, StoreError> {
         Ok(self.multihash_of(adder)?.map(|multihash| Element::tombstone(text, &multihash)))
     }

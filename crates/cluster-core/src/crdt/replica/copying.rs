@@ -115,6 +115,7 @@ impl Step<'_> {
             let Some((height, winner)) = self.copy_of(&element)? else { continue };
             self.hidden_copies(&element, &winner.value)?.into_iter().for_each(|copy| copies.push(HIDDEN, copy));
             copies.push(height, winner);
+            self.merge.expect_addition(element.key, Some(element.row));
             if self.merge.decoded_bytes() > READ_BYTES_MAX {
                 break;
             }

@@ -18,8 +18,7 @@ impl Merge<'_> {
     pub fn value_to_replace(&mut self, key: Vec<u8>) -> Result<Option<u64>, StoreError> {
         let row = self.row(&key)?;
         let value = row.as_ref().map(|row| fingerprint(&row.value));
-        // The merge of the addition then need not read the row again.
-        self.rows.insert(key, row);
+        self.expect_addition(key, row);
         Ok(value)
     }
 
