@@ -2,7 +2,7 @@
 
 use super::walking::{HEADS_AT_ONCE, REPAIR_STEP, WALKS_ENDED_MAX};
 use super::*;
-use crate::crdt::keys::{block_key, element_value};
+use crate::crdt::keys::element_value;
 use cluster_datastore::MemoryStore;
 use cluster_types::store::{Datastore, DatastoreRead};
 

@@ -9,13 +9,13 @@ fn values_after_meeting(mut cluster: Peer, mut absent: Peer) -> [Option<String>;
 }
 
 #[test]
-fn a_missed_removal_spares_an_equal_addition_after_any_number_of_compactions() {
+fn a_missed_removal_spares_a_repeated_equal_addition_after_any_number_of_compactions() {
     for compactions in 1..4 {
         let [mut cluster, mut adding, mut absent] = [1, 2, 3].map(Peer::new);
         adding.pin("a", "same");
         absent.hear(&adding);
         absent.unpin("a");
-        adding.hear(&absent);
+        adding.unpin("a");
         adding.pin("a", "same");
         cluster.change_and_compact();
         adding.hear(&cluster);
