@@ -4,6 +4,7 @@ use super::batches::MARK;
 use super::journal::Active;
 use super::options::FjallOptions;
 use super::replay::Replay;
+use super::writeback::Writeback;
 use cluster_types::store::{Batch, Change, Row, Table};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode, SeqNo};
 use parking_lot::Mutex;
@@ -39,6 +40,7 @@ pub(super) struct Engine {
     marks: OnceLock<Keyspace>,
     journal: Mutex<Active>,
     pub(super) replay: Replay,
+    writeback: Writeback,
     /// How many batches there had been at the last check whether the store is idle.
     looked_at: AtomicU64,
 }
@@ -52,6 +54,7 @@ impl Engine {
             marks,
             journal,
             replay: Replay::default(),
+            writeback: Writeback::default(),
             looked_at: AtomicU64::new(db.visible_seqno()),
             db,
             options: options.clone(),
@@ -184,6 +187,10 @@ impl Engine {
 
     /// Makes everything that was written before durable.
     pub(super) fn sync(&self) -> fjall::Result<()> {
+        let tables = || self.tables.iter().filter_map(OnceLock::get);
+        if self.db.active_compactions() > 0 || tables().any(|table| table.sealed_memtable_count() > 0) {
+            self.writeback.start(|| tables().map(|table| table.path().to_owned()).collect());
+        }
         // Each batch was handed to the operating system when it was written (`PersistMode::Buffer`).
         self.journal.lock().sync()?;
         self.healthy()

@@ -9,6 +9,7 @@ mod options;
 mod replay;
 mod reviving;
 mod unsynced;
+mod writeback;
 
 pub use self::batches::read_any_journal;
 pub(crate) use self::error::check_keys;
