@@ -14,4 +14,5 @@ mod holders;
 pub mod informer;
 pub mod monitor;
 pub mod pintracker;
+mod rest;
 pub mod state;

@@ -13,6 +13,9 @@ use std::time::Duration;
 /// While changes come in, compaction rests this many times as long as it has worked. Otherwise it does not rest.
 const REST: u32 = 3;
 
+/// The longest rest. A page can seem to take hours, if the machine was suspended or the disk hung.
+pub(super) const REST_MAX: Duration = Duration::from_secs(5);
+
 /// The rows of a page of work while changes come in, and otherwise. A change waits for at most one page, but each page ends with a
 /// sync.
 const PAGE_ROWS_BUSY: usize = 125;
@@ -118,7 +121,7 @@ impl Writer {
             self.replica.set_page_rows(if is_busy { PAGE_ROWS_BUSY } else { PAGE_ROWS_IDLE });
             self.apply(Event::Compact);
             let ended = self.now();
-            self.compacting.rests_until = if is_busy { ended + (ended - begun) * REST } else { ended };
+            self.compacting.rests_until = if is_busy { ended + REST_MAX.min((ended - begun) * REST) } else { ended };
         }
         let (now, before) = (self.replica.progress(), self.compacting.decided_at);
         if (now.generation, now.floor, now.cut) != (before.generation, before.floor, before.cut) {

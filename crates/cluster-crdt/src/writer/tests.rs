@@ -1,6 +1,7 @@
 //! Tests of the writer, turn by turn.
 
 use super::*;
+use cluster_core::crdt::replica::{Decision, Lead};
 use cluster_core::crdt::{Delta, Node, delta};
 use cluster_datastore::MemoryStore;
 use cluster_testkit::ManualClock;
@@ -85,6 +86,23 @@ fn changes_that_wait_together_share_one_block_and_one_sync() {
     assert!(answers.iter_mut().all(|answered| matches!(answered.try_recv(), Ok(Ok(())))));
     let blocks = memory.page(Table::CrdtBlocks, std::ops::Bound::Unbounded, 99).expect("read");
     assert_eq!((memory.syncs() - syncs, blocks.len()), (1, 1));
+}
+
+#[test]
+fn compaction_goes_on_soon_after_a_page_during_which_the_machine_was_suspended() {
+    let (memory, clock) = (Arc::new(MemoryStore::new()), Arc::new(ManualClock::default()));
+    let (mut writer, _queue, _fetched) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
+    writer.clock = Arc::clone(&clock) as _;
+    writer.compacting.note_round(Peers::default());
+    writer.turn(Some(order(LocalChange::Put(delta::cid_of(b"pin"), Vec::new())).0));
+    let opening = Event::Decided(Decision { is_free: true, lead: Lead::Opening, ..Decision::default() });
+    writer.apply(opening.clone());
+    memory.during_next_sync(move || clock.advance(Duration::from_secs(3_600)));
+
+    writer.compact();
+
+    writer.apply(opening);
+    assert_eq!(writer.compacts_at(), Some(Duration::from_secs(3_600) + compacting::REST_MAX));
 }
 
 const LONG: Grouping = Grouping { size: 3, age: Duration::from_secs(3_600) };

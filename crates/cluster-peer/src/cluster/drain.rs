@@ -8,6 +8,7 @@
 use super::MainCluster;
 use super::common::CommonPins;
 use super::membership::SAID_AFTER;
+use crate::rest::rest_after;
 use cluster_component::component::WantedPlacement;
 use cluster_component::errors::{ClusterError, OTHER_CLUSTER};
 use cluster_component::ports::{Clock, in_time, sleep};
@@ -33,7 +34,7 @@ const KEY: &[u8] = b"drain";
 /// The wait between two measurements. After a long one, the wait is longer, too.
 const MEASURED_EVERY: Duration = Duration::from_secs(2);
 
-/// The minimum wait after a measurement, as a multiple of its duration.
+/// The rest after a measurement, as a multiple of its duration.
 const REST: u32 = 10;
 
 /// How long everything must have been handed over before the peer counts as drained. Members that have not heard yet that it
@@ -376,7 +377,7 @@ impl MainCluster {
                 }
             }
             let took = self.parts.clock.now().mono.saturating_sub(now);
-            sleep(&*self.parts.clock, MEASURED_EVERY.max(took * REST)).await;
+            sleep(&*self.parts.clock, MEASURED_EVERY.max(rest_after(took, REST))).await;
         }
     }
 

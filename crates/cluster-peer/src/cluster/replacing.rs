@@ -5,6 +5,7 @@
 use super::MainCluster;
 use super::drain::too_few;
 use crate::holders::{AskPeer, ask_by_rpc};
+use crate::rest::rest_after;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
@@ -21,7 +22,7 @@ use std::time::Duration;
 /// The wait between two rounds.
 const ASKED_EVERY: Duration = Duration::from_secs(2);
 
-/// The minimum wait after a round, as a multiple of its duration.
+/// The rest after a round, as a multiple of its duration.
 const REST: u32 = 4;
 
 /// How many pins are asked about at once.
@@ -68,7 +69,7 @@ impl MainCluster {
                     }
                 }
                 let took = self.parts.clock.now().mono.saturating_sub(begun);
-                sleep(&*self.parts.clock, ASKED_EVERY.max(took * REST)).await;
+                sleep(&*self.parts.clock, ASKED_EVERY.max(rest_after(took, REST))).await;
             }
         }
     }

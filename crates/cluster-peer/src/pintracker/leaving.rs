@@ -5,6 +5,7 @@
 //! large pinset.
 
 use super::shell::TrackerShell;
+use crate::rest::rest_after;
 use cluster_component::errors::TrackerError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::blocking;
@@ -53,7 +54,7 @@ const ROUND_MIN: Duration = Duration::from_secs(1);
 /// The longest such wait.
 const ROUND_MAX: Duration = Duration::from_secs(30);
 
-/// The minimum wait after a round, as a multiple of the time that it spent on pins that are not confirmed yet.
+/// The rest after a round, as a multiple of the time that it spent on pins that are not confirmed yet.
 const REST: u32 = 4;
 
 /// What the other peers have said about pins that belong to them.
@@ -155,7 +156,7 @@ impl TrackerShell {
                 wait = if round.confirmed > 0 { ROUND_MIN } else { (wait * 5 / 4).min(ROUND_MAX) };
                 // Pins that come in the meantime are asked about at once, but a long round is not repeated all the
                 // time.
-                let rest = (took * REST).mul_f64(round.kept as f64 / (round.kept + round.confirmed) as f64);
+                let rest = rest_after(took, REST).mul_f64(round.kept as f64 / (round.kept + round.confirmed) as f64);
                 sleep(&*self.parts.clock, rest).await;
                 let _either = in_time(&*self.parts.clock, wait, self.confirmations.needed.notified()).await;
             }
