@@ -12,11 +12,14 @@ pub(super) struct Options {
     pub(super) passive: &'static [&'static str],
     /// Options without which the result is still correct, each with the reason why it has no effect. They cause a warning.
     pub(super) ignored: &'static [(&'static str, &'static str)],
+    /// The same for booleans that are on by default. They ask for something when they are off, too.
+    pub(super) ignored_switches: &'static [(&'static str, &'static str)],
     /// Booleans that must not be on, each with the reason.
     pub(super) refused: &'static [(&'static str, &'static str)],
 }
 
-const NONE: Options = Options { booleans: &[], values: &[], passive: &[], ignored: &[], refused: &[] };
+const NONE: Options =
+    Options { booleans: &[], values: &[], passive: &[], ignored: &[], ignored_switches: &[], refused: &[] };
 
 /// The options that every command has.
 pub(super) const GLOBAL: Options = Options {
@@ -33,7 +36,7 @@ const NO_STREAMS: &str = "the embedded IPFS node does not list the streams of a 
 
 /// The options of commands that pin, about announcing the content.
 const PINNING: Options = Options {
-    ignored: &[("fast-provide-root", IN_THE_BACKGROUND)],
+    ignored_switches: &[("fast-provide-root", IN_THE_BACKGROUND)],
     refused: &[("fast-provide-dag", IN_THE_BACKGROUND), ("fast-provide-wait", IN_THE_BACKGROUND)],
     ..NONE
 };
@@ -98,7 +101,6 @@ const ADD: Options = Options {
         "stdin-name",
     ],
     ignored: &[
-        ("fast-provide-root", IN_THE_BACKGROUND),
         ("fscache", "the cluster sends all blocks to the peers that store them"),
         ("offline", IN_THE_BACKGROUND),
     ],
@@ -160,10 +162,7 @@ fn of_content(command: &str) -> Option<Options> {
         "dag/import" => Options {
             booleans: &["local-only", "pin-roots", "stats"],
             passive: &["silent"],
-            ignored: &[
-                ("allow-big-block", "a block of a CAR file can have 2 MiB"),
-                ("fast-provide-root", IN_THE_BACKGROUND),
-            ],
+            ignored: &[("allow-big-block", "a block of a CAR file can have 2 MiB")],
             ..PINNING
         },
         "dag/export" => Options { booleans: &["local-only"], passive: &["progress|p"], ..NONE },
@@ -253,7 +252,8 @@ impl Options {
     /// Each name with its short form, and whether its value must be a boolean.
     pub(super) fn names(self) -> impl Iterator<Item = (&'static str, Option<&'static str>, bool)> {
         let booleans = self.booleans.iter().chain(self.refused.iter().map(|(name, _)| name));
-        let others = self.values.iter().chain(self.passive).chain(self.ignored.iter().map(|(name, _)| name));
+        let ignored = self.ignored.iter().chain(self.ignored_switches).map(|(name, _)| name);
+        let others = self.values.iter().chain(self.passive).chain(ignored);
         booleans.map(|name| (*name, true)).chain(others.map(|name| (*name, false))).map(|(name, is_boolean)| {
             let (long, short) = name.split_once('|').map_or((name, None), |(long, short)| (long, Some(short)));
             (long, short, is_boolean)

@@ -63,11 +63,12 @@ pub(super) fn review(command: &str, pairs: &Pairs) -> Result<Vec<String>, String
     if let Some((name, reason)) = own.refused.iter().find(|(name, _)| query::first(pairs, name) == "true") {
         return Err(format!("option {name} is not supported: {reason}"));
     }
-    let warning = |(name, value): &(String, String)| match own.ignored.iter().find(|(ignored, _)| ignored == name) {
-        // Only this option asks for something when it is off, too.
-        Some((_, reason)) if name == "fast-provide-root" || boolean(value) != Some(false) => {
-            Some(format!("option {name} of {command} has no effect: {reason}"))
-        }
+    let ignored = |name: &str, value: &str| {
+        let asked = own.ignored.iter().filter(|_| boolean(value) != Some(false));
+        asked.chain(own.ignored_switches).find(|(ignored, _)| *ignored == name)
+    };
+    let warning = |(name, value): &(String, String)| match ignored(name, value) {
+        Some((_, reason)) => Some(format!("option {name} of {command} has no effect: {reason}")),
         _ if name == "encoding" && is_unencodable => {
             Some(format!("option encoding of {command} has no effect: the response is JSON"))
         }

@@ -23,7 +23,7 @@ use cluster_component::ports::Clock;
 use cluster_component::rpc::{Rpc, RpcError};
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
-use cluster_types::Multiaddr;
+use cluster_types::{GoDuration, Multiaddr};
 use futures::{Stream, StreamExt, stream};
 use http::header::WARNING;
 use http::request::Parts as Head;
@@ -246,7 +246,8 @@ pub(super) struct ProxyRequest {
     pub(super) headers: HeaderMap,
     /// Whose texts its errors have.
     pub(super) wording: Wording,
-    /// When the client's `timeout` ends.
+    /// The client's option `timeout`, and when it ends.
+    pub(super) timeout: Option<GoDuration>,
     deadline: Option<Instant>,
 }
 
@@ -266,6 +267,7 @@ impl ProxyRequest {
             in_path: None,
             headers,
             wording,
+            timeout: None,
             deadline: None,
         };
         let read = options::normalized(command, pairs).map_err(|invalid| match command {
@@ -519,6 +521,7 @@ impl Proxy {
             Err(text) => return request.error(StatusCode::BAD_REQUEST, text),
         };
         warnings.into_iter().for_each(|warning| self.warn(&mut request, warning));
+        request.timeout = timeout;
         request.deadline = timeout.filter(|timeout| timeout.0 > 0).map(|timeout| Instant::now() + timeout.get());
         let Some(deadline) = request.deadline else { return answer(request).await };
         let late = request.error(StatusCode::INTERNAL_SERVER_ERROR, LATE);

@@ -21,8 +21,8 @@ mod traffic;
 
 pub(super) use mfs::link;
 
+use super::pins;
 use super::service::{Answer, Proxy, ProxyRequest};
-use super::{options, pins};
 use crate::api::common::multipart;
 use crate::server::{Ending, RequestBody, ResponseBody, ahead_of_client, buffered, chunked};
 use bytes::Bytes;
@@ -106,9 +106,8 @@ pub(super) async fn answer(
 ) -> Answer {
     let rpc = &proxy.rpc;
     let node = match patience(request) {
-        Ok(None) => node,
-        Ok(Some(wait)) => &Arc::clone(node).within(wait),
-        Err(Refused(status, text)) => return request.error(status, text),
+        None => node,
+        Some(wait) => &Arc::clone(node).within(wait),
     };
     let answered = match command {
         "cat" => files::cat(node, request).await,
@@ -169,11 +168,8 @@ pub(super) async fn answer(
 
 /// How long the client wants to wait for a missing block, by Kubo's options `offline` and `timeout`. `None`: as long as
 /// the configuration says.
-fn patience(request: &ProxyRequest) -> Result<Option<GoDuration>, Refused> {
-    if request.is_offline() {
-        return Ok(Some(GoDuration::default()));
-    }
-    options::timeout(&request.query).map_err(Refused::wrong)
+fn patience(request: &ProxyRequest) -> Option<GoDuration> {
+    if request.is_offline() { Some(GoDuration::default()) } else { request.timeout }
 }
 
 /// The interfaces of the node other than its content.
