@@ -56,6 +56,32 @@ fn a_waiter_is_notified_only_of_its_own_block() {
 }
 
 #[test]
+fn after_a_collection_the_segments_follow_what_is_pinned_however_often_it_was_replaced() {
+    let on_disk = |folder: &Path| -> u64 {
+        let files = std::fs::read_dir(folder).expect("listed");
+        files.map(|file| file.and_then(|file| file.metadata()).expect("a file").len()).sum()
+    };
+    let [folder, fresh] = [(); 2].map(|()| tempfile::tempdir().expect("temp folder"));
+    let store = open(folder.path(), &Arc::new(MemoryStore::new()));
+    let mut pinned: Vec<_> = (0..100).map(|seed| blocks(seed, 3_000)).collect();
+    let all = |pinned: &[(Cid, Blocks)]| pinned.iter().flat_map(|(_, blocks)| blocks.clone()).collect::<Blocks>();
+    put(&open(fresh.path(), &Arc::new(MemoryStore::new())), &all(&pinned));
+    put(&store, &all(&pinned));
+
+    // Small changes leave their garbage, until it adds up.
+    for (round, replaced) in [1, 3, 1, 30, 4, 100, 2, 2, 2, 60].into_iter().cycle().take(50).enumerate() {
+        for number in 0..replaced {
+            pinned[(round * 37 + number) % 100] = blocks((100 + round * 100 + number) as u64, 3_000);
+        }
+        put(&store, &all(&pinned));
+        store.collect(|add| pinned.iter().try_for_each(|(root, _)| add(Root::Pinned(*root, None)))).expect("collected");
+
+        assert!(100 * on_disk(folder.path()) <= 106 * on_disk(fresh.path()), "round {round}");
+        assert!(has_all(&store, &all(&pinned)), "round {round}");
+    }
+}
+
+#[test]
 fn a_torn_write_is_truncated_at_any_offset() {
     let (_, kept) = blocks(1, 3_000);
     let (_, torn) = blocks(2, 900);
