@@ -17,6 +17,10 @@ const SIM_CLUSTERS: &str = "1000";
 /// The tests that play recordings of the reference. These contain timeouts and lifetimes, so no other test runs next to them.
 const RECORDINGS: &str = "proc_golden";
 
+/// Ends a test program that hangs. Its output then names the tests that have run for more than a minute.
+const TIME_LIMIT: &str =
+    r#"--config=target.'cfg(target_os = "linux")'.runner=["timeout", "--foreground", "--verbose", "40m"]"#;
+
 /// Formats the workspace for guided fuzzing, which `--all` does not include.
 const FMT_FUZZ: &[&str] = &["fmt", "--manifest-path", "fuzz/Cargo.toml"];
 
@@ -64,8 +68,8 @@ pub(crate) fn ci() -> Result<()> {
             (package::VARIABLE, &packages.display().to_string()),
             ("CLUSTER_TEST_SKIPPED", &skipped),
         ];
-        cargo(&["test", "--workspace", "--locked", "--", "--skip", RECORDINGS], &variables)?;
-        cargo(&["test", "--workspace", "--locked", "--test", "it", RECORDINGS], &variables)
+        cargo(&["test", TIME_LIMIT, "--workspace", "--locked", "--", "--skip", RECORDINGS], &variables)?;
+        cargo(&["test", TIME_LIMIT, "--workspace", "--locked", "--test", "it", RECORDINGS], &variables)
     })?;
     step(&mut times, "documentation", || {
         cargo(&["doc", "--workspace", "--no-deps", "--locked"], &[("RUSTDOCFLAGS", "-D warnings")])
