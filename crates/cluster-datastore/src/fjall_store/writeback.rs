@@ -30,7 +30,8 @@ impl Writeback {
     /// Follows the files of the tables with these folders until none grows, unless that is under way.
     pub(super) fn start(&self, tables: impl FnOnce() -> Vec<PathBuf>) {
         let mut running = self.0.lock();
-        if running.as_ref().is_none_or(JoinHandle::is_finished) {
+        // Linux reports a failure to each descriptor. Elsewhere, this thread could take it from the engine.
+        if cfg!(target_os = "linux") && running.as_ref().is_none_or(JoinHandle::is_finished) {
             let folders: Vec<_> =
                 tables().iter().flat_map(|table| [table.join("tables"), table.join("blobs")]).collect();
             *running = thread::Builder::new().name("writeback".into()).spawn(move || follow(&folders)).ok();
@@ -44,7 +45,6 @@ fn follow(folders: &[PathBuf]) {
         thread::sleep(CHECKED_EVERY);
         idle += 1;
         for path in grown(folders, &mut synced) {
-            // Linux reports a failure to each descriptor, so the engine still gets it from its own sync.
             let _the_engine_reports_errors = File::open(path).and_then(|file| file.sync_data());
             idle = 0;
         }
