@@ -134,7 +134,8 @@ impl Step<'_> {
         Ok(copies)
     }
 
-    /// The identities of those of these additions that are no originals, copies or repetitions of the one that a tombstone names, which has this number.
+    /// The identities of those of these additions that are no originals, copies or repetitions of the one that a tombstone names, which has
+    /// this number.
     fn other_additions(
         &mut self,
         adders: &[NodeNumber],

@@ -47,6 +47,11 @@ impl Observed {
         }
     }
 
+    /// Returns the pins whose additions were all removed.
+    pub(super) fn removed(&self) -> impl Iterator<Item = Cid> {
+        self.pins.iter().filter(|(_, pin)| pin.unremoved.is_empty()).map(|(cid, _)| *cid)
+    }
+
     /// Returns a pin that the pinset lacks, and an addition of it that no peer has removed.
     pub(super) fn lost(&self, pinset: &BTreeMap<Cid, Vec<u8>>) -> Option<(&Cid, &Vec<u8>)> {
         let mut missing = self.pins.iter().filter(|(cid, _)| !pinset.contains_key(cid));

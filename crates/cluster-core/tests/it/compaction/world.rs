@@ -540,17 +540,18 @@ impl<'a> World<'a> {
                 }
             }
         }
+        let revived = self.observed.removed().filter(|_| self.has_split()).collect();
         if self.is_up(PLAIN) && !self.is_plain_stale {
             self.tally.plain_joins += 1;
-            if let Some(pin) = difference(&self.plain.pinset(), &pinset) {
+            if let Some(pin) = difference(&self.plain.pinset(), &pinset, &revived) {
                 return Err(format!("{pin} differs at the peer that does not compact"));
             }
         }
-        if self.is_plain_stale { Ok(()) } else { self.check_newcomer(&pinset) }
+        if self.is_plain_stale { Ok(()) } else { self.check_newcomer(&pinset, &revived) }
     }
 
     /// The history is a complete DAG, from which anybody computes the same pinset.
-    fn check_newcomer(&self, pinset: &BTreeMap<Cid, Vec<u8>>) -> Result<(), String> {
+    fn check_newcomer(&self, pinset: &BTreeMap<Cid, Vec<u8>>, revived: &BTreeSet<Cid>) -> Result<(), String> {
         let mut newcomer = Plain::default();
         self.peers.iter().for_each(|peer| newcomer.want(&peer.replica.heads().keys().copied().collect::<Vec<_>>()));
         while let Some(cid) = newcomer.wanted.first().copied() {
@@ -561,7 +562,8 @@ impl<'a> World<'a> {
             }
             newcomer.merge(cid, self.block(0, &cid).ok_or(format!("node {} below the heads is missing", short(&cid)))?);
         }
-        difference(&newcomer.pinset(), pinset).map_or(Ok(()), |pin| Err(format!("{pin} differs at a newcomer")))
+        difference(&newcomer.pinset(), pinset, revived)
+            .map_or(Ok(()), |pin| Err(format!("{pin} differs at a newcomer")))
     }
 }
 
@@ -594,9 +596,14 @@ fn pin(owner: usize, number: u64) -> Cid {
     cid_of(&[owner as u8, number as u8])
 }
 
-/// The first pin in which two pinsets differ.
-fn difference(one: &BTreeMap<Cid, Vec<u8>>, other: &BTreeMap<Cid, Vec<u8>>) -> Option<String> {
-    one.keys().chain(other.keys()).find(|cid| one.get(cid) != other.get(cid)).map(short)
+/// The first pin in which the pinset of a peer that does not compact differs. It can lack removed pins that a split has `revived`.
+fn difference(
+    plain: &BTreeMap<Cid, Vec<u8>>,
+    other: &BTreeMap<Cid, Vec<u8>>,
+    revived: &BTreeSet<Cid>,
+) -> Option<String> {
+    let expected = other.keys().filter(|cid| !revived.contains(cid));
+    plain.keys().chain(expected).find(|cid| plain.get(cid) != other.get(cid)).map(short)
 }
 
 fn short(cid: &Cid) -> String {
