@@ -50,6 +50,10 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(12 * 60);
 /// Changes are often missed while many pins come in at once, and each comparison reads the whole pinset.
 pub(super) const MISSED_MAX: Duration = Duration::from_secs(5);
 
+/// Why work was given up whose pin has changed, before the machine has received that change.
+const UNPINNED_MEANWHILE: &str = "the CID is not in the pinset (any more)";
+const PINNED_MEANWHILE: &str = "the pin belongs to this peer again";
+
 /// Returns this peer's name, and the ID and addresses of its daemon as far as they are known.
 pub type Whoami = Arc<dyn Fn() -> (String, IpfsId) + Send + Sync>;
 
@@ -296,8 +300,7 @@ impl TrackerShell {
         let work = async move {
             let Some(result) = token.run_until_cancelled(this.work(kind, &cid)).await else { return };
             this.aborts.lock().remove(&op);
-            // Waiting for the copies of other peers is part of every move.
-            if let Some(failure) = result.as_ref().err().filter(|failure| !failure.message.starts_with(KEPT)) {
+            if let Some(failure) = result.as_ref().err().filter(|failure| !is_expected(failure)) {
                 tracing::warn!(%cid, ?kind, error = failure.message, "pin or unpin failed: will retry later");
             }
             let _tracker_has_ended = this.ends.send(Event::Done(op, result)); // After a restart the work begins again.
@@ -320,7 +323,7 @@ impl TrackerShell {
         // If the pin is missing, the CID was unpinned in the meantime, and the machine will soon receive that change.
         // It counts as a failure, because the daemon was not asked to pin it.
         let pin = self.at_hand.take(cid).map_err(failure)?;
-        let pin = pin.ok_or_else(|| failure("the CID is not in the pinset (any more)"))?;
+        let pin = pin.ok_or_else(|| failure(UNPINNED_MEANWHILE))?;
         // If other peers hold it by now, nothing need be pinned for them. What the daemon may have is unpinned next.
         if self.aim(&pin) == Aim::Remote && self.is_held_by_others(&pin).await {
             return Ok(None);
@@ -345,7 +348,7 @@ impl TrackerShell {
         let pin = self.read_about(*cid, |this, cid| this.state.get(cid)).await.map_err(failure)?;
         // The machine is about to receive that change. Until then, this may be the only copy.
         if pin.as_ref().is_some_and(|pin| matches!(self.aim(pin), Aim::Pinned(_))) {
-            return Err(failure("the pin belongs to this peer again"));
+            return Err(failure(PINNED_MEANWHILE));
         }
         if let Some(pin) = pin.filter(|pin| self.aim(pin) == Aim::Remote && !pin.is_everywhere()) {
             // If the daemon does not have the content, the others need not be asked. After the index was lost, this is
@@ -572,4 +575,9 @@ const QUEUE_COUNT_MAX: u64 = 1_000_000;
 /// The error of a piece of work, in the form that the machine expects.
 fn failure(reason: impl fmt::Display) -> Failure {
     Failure { message: reason.to_string(), lacks_content: false }
+}
+
+/// Whether a failure needs no warning. Waiting for the copies of other peers is part of every move.
+fn is_expected(failure: &Failure) -> bool {
+    [KEPT, UNPINNED_MEANWHILE, PINNED_MEANWHILE].iter().any(|reason| failure.message.starts_with(reason))
 }
