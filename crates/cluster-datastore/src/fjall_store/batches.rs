@@ -1,4 +1,4 @@
-//! Reads the batches of a journal.
+//! Writes and reads the batches of a journal.
 //!
 //! The format is that of fjall 3 (`journal/entry.rs`). A batch has a start with the number of its items and its sequence
 //! number, the items, and an end with the XXH3 checksum of the items' bytes. No checksum covers the start, but sequence
@@ -7,8 +7,8 @@
 //! After each sync, the store writes a *mark*: a batch with one row, whose value is a sequence number. Everything up to the
 //! first batch with at least that number was synced. A mark needs no sync of its own: the next one stores it.
 
+use super::buffer::Log;
 use fjall::SeqNo;
-use memmap2::MmapMut;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read};
@@ -54,12 +54,44 @@ pub(super) struct Reader<'a> {
     refused_from: Option<SeqNo>,
     /// The last complete batch.
     pub(super) last: Option<SeqNo>,
-    items: Items,
-    places: Places,
+    /// By the engine's number of a table.
+    tables: BTreeMap<u64, Kept>,
 }
 
-/// By the engine's number of a table: where its items are, the oldest first.
-pub(super) type Places = BTreeMap<u64, Vec<Place>>;
+/// The items of a table.
+#[derive(Default)]
+struct Kept {
+    log: Log,
+    /// The number of each batch, and where its items end. Some are read before it is known which are in files.
+    ends: Vec<(SeqNo, usize)>,
+}
+
+/// The engine's number of a table, a key, and its value unless the row is deleted.
+pub(super) type NewItem<'a> = (u64, (&'a [u8], Option<&'a [u8]>));
+
+/// Returns the bytes of a batch.
+pub(super) fn encode<'a>(number: SeqNo, items: impl IntoIterator<Item = NewItem<'a>>) -> Vec<u8> {
+    let items: Vec<_> = items.into_iter().collect();
+    let bytes = items.iter().map(|(_, (key, value))| ITEM_HEAD_BYTES + key.len() + value.map_or(0, <[u8]>::len));
+    let mut out = Vec::with_capacity(START_BYTES + bytes.sum::<usize>() + END_BYTES);
+    out.push(START);
+    out.extend((items.len() as u32).to_le_bytes());
+    out.extend(number.to_le_bytes());
+    for (table, (key, value)) in items {
+        out.extend([ITEM, if value.is_some() { PUT } else { DELETE }, UNCOMPRESSED]);
+        let value = value.unwrap_or_default();
+        out.extend(table.to_le_bytes());
+        out.extend((key.len() as u16).to_le_bytes());
+        out.extend([(value.len() as u32).to_le_bytes(); 2].as_flattened());
+        out.extend(key);
+        out.extend(value);
+    }
+    let checksum = xxh3_64(&out[START_BYTES..]);
+    out.push(END);
+    out.extend(checksum.to_le_bytes());
+    out.extend(TRAILER);
+    out
+}
 
 /// What a journal contains.
 #[derive(Debug, Default)]
@@ -75,9 +107,8 @@ pub(super) struct Contents {
 }
 
 impl<'a> Reader<'a> {
-    /// A reader for journals with this many bytes in total.
-    pub(super) fn new(bytes: usize, flushed: &'a OnceLock<Flushed>, refused_from: Option<SeqNo>) -> io::Result<Self> {
-        Ok(Self { flushed, refused_from, last: None, items: Items::new(bytes)?, places: BTreeMap::new() })
+    pub(super) fn new(flushed: &'a OnceLock<Flushed>, refused_from: Option<SeqNo>) -> Self {
+        Self { flushed, refused_from, last: None, tables: BTreeMap::new() }
     }
 
     pub(super) fn read(&mut self, journal: &mut impl Read) -> io::Result<Contents> {
@@ -104,7 +135,7 @@ impl<'a> Reader<'a> {
             if contents.is_out_of_order || contents.is_refused {
                 break;
             }
-            self.keep(&batch);
+            self.keep(&batch)?;
             at += batch.len();
             contents.whole += batch.len() as u64;
             unsynced.push_back((batch.number, contents.whole));
@@ -114,28 +145,29 @@ impl<'a> Reader<'a> {
         Ok(contents)
     }
 
-    fn keep(&mut self, batch: &Batch<'_>) {
+    fn keep(&mut self, batch: &Batch<'_>) -> io::Result<()> {
         self.last = Some(batch.number);
         let flushed = self.flushed.get();
         for item in batch.items() {
             if flushed.is_none_or(|flushed| flushed.get(&item.table) < Some(&batch.number)) {
-                let at = self.items.push(&item);
-                self.places.entry(item.table).or_default().push(Place { number: batch.number, at });
+                let Kept { log, ends } = self.tables.entry(item.table).or_default();
+                log.push(item.key, item.value()?.as_deref());
+                ends.pop_if(|(number, _)| *number == batch.number);
+                ends.push((batch.number, log.end()));
             }
         }
+        Ok(())
     }
 
-    /// Returns the items that are not in files.
-    ///
-    /// Those that were read before that was known are left out by the same numbers as the later ones. The engine must not be asked
-    /// again: a compaction can lower its answer, and a put would then be replayed without the delete that follows it.
-    pub(super) fn into_unflushed(mut self) -> (Items, Places) {
-        for (table, flushed) in self.flushed.get().into_iter().flatten() {
-            if let Some(places) = self.places.get_mut(table) {
-                places.drain(..places.partition_point(|place| place.number <= *flushed));
-            }
-        }
-        (self.items, self.places)
+    /// Returns the items that are not in files, by the engine's number of their table.
+    pub(super) fn into_unflushed(self) -> BTreeMap<u64, Log> {
+        let unflushed = |(table, Kept { mut log, ends })| {
+            let flushed = self.flushed.get().and_then(|flushed| flushed.get(&table));
+            let in_files = ends.iter().take_while(|(number, _)| Some(number) <= flushed).last();
+            log.remove_before(in_files.map_or(0, |(_, end)| *end));
+            (table, log)
+        };
+        self.tables.into_iter().map(unflushed).collect()
     }
 
     /// Whether a mark in `rest`, which follows the last complete batch, says that more than this batch was synced.
@@ -145,52 +177,11 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Items in one piece of memory, because an allocation for each would take longer than reading them.
-pub(super) struct Items {
-    memory: MmapMut,
-    used: usize,
-}
-
-/// Where an item is in [`Items`].
-#[derive(Clone, Copy)]
-pub(super) struct Place {
-    /// The number of its batch.
-    pub(super) number: SeqNo,
-    at: usize,
-}
-
-impl Items {
-    /// Memory that is never used costs nothing.
-    fn new(bytes_max: usize) -> io::Result<Self> {
-        let memory = MmapMut::map_anon(bytes_max)?;
-        // With small pages, getting the memory takes as long as all the rest.
-        #[cfg(target_os = "linux")]
-        let _only_a_hint = memory.advise(memmap2::Advice::HugePage);
-        Ok(Self { memory, used: 0 })
-    }
-
-    /// Returns where the item is now.
-    fn push(&mut self, item: &Item<'_>) -> usize {
-        let at = self.used;
-        self.used += item.bytes.len();
-        self.memory[at..self.used].copy_from_slice(item.bytes);
-        at
-    }
-
-    pub(super) fn get(&self, place: &Place) -> Item<'_> {
-        Item::parse(&self.memory[place.at..]).expect("it was parsed before")
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        self.used
-    }
-}
-
 /// A change of a row, as it stands in a journal.
-pub(super) struct Item<'a> {
+struct Item<'a> {
     /// The engine's number of its table.
     table: u64,
-    pub(super) key: &'a [u8],
+    key: &'a [u8],
     /// The value as it is stored, and its length when it is decompressed.
     stored: &'a [u8],
     value_bytes: usize,
@@ -221,7 +212,7 @@ impl<'a> Item<'a> {
     }
 
     /// The new value. `None`: the row is deleted.
-    pub(super) fn value(&self) -> io::Result<Option<Cow<'a, [u8]>>> {
+    fn value(&self) -> io::Result<Option<Cow<'a, [u8]>>> {
         let invalid = || io::Error::new(io::ErrorKind::InvalidData, "unsupported item in the journal");
         match (self.bytes[1], self.bytes[2]) {
             _ if self.key.is_empty() => Err(invalid()),
@@ -286,58 +277,88 @@ fn array<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Unusable> {
 #[doc(hidden)]
 pub fn read_any_journal(bytes: &[u8]) {
     let flushed = OnceLock::from(Flushed::from([(2, 100)]));
-    let new_reader = || Reader::new(bytes.len(), &flushed, None).expect("there is memory");
+    let new_reader = || Reader::new(&flushed, None);
     let mut reader = new_reader();
-    let contents = reader.read(&mut &*bytes).expect("memory can be read");
+    let Ok(contents) = reader.read(&mut &*bytes) else { return };
     let (mut whole, rest) = bytes.split_at(contents.whole as usize);
     reader.was_synced(rest);
     let again = new_reader().read(&mut whole).expect("memory can be read");
     assert!(again.whole == contents.whole && contents.synced <= contents.whole);
-    reader.places.values().flatten().for_each(|place| drop(reader.items.get(place).value()));
+    drop(reader.into_unflushed());
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::buffer::Rows;
     use super::*;
 
     fn sample(number: u64, value: &[u8]) -> Vec<u8> {
         batch(number, b"k", value)
     }
 
-    /// A batch with one item of table 7, as the engine writes it.
+    /// A batch with one item of table 7.
     fn batch(number: u64, key: &[u8], value: &[u8]) -> Vec<u8> {
-        let mut body = vec![ITEM, 0, 0];
-        body.extend(7u64.to_le_bytes());
-        body.extend((key.len() as u16).to_le_bytes());
-        body.extend((value.len() as u32).to_le_bytes());
-        body.extend((value.len() as u32).to_le_bytes());
-        body.extend(key);
-        body.extend(value);
-        let mut out = vec![START];
-        out.extend(1u32.to_le_bytes());
-        out.extend(number.to_le_bytes());
-        out.extend(&body);
-        out.push(END);
-        out.extend(xxh3_64(&body).to_le_bytes());
-        out.extend(TRAILER);
-        out
+        encode(number, [(7, (key, Some(value)))])
     }
 
     fn whole_bytes(journal: &mut &[u8]) -> io::Result<u64> {
-        Reader::new(journal.len(), &OnceLock::new(), None)?.read(journal).map(|read| read.whole)
+        Reader::new(&OnceLock::new(), None).read(journal).map(|read| read.whole)
     }
 
     #[test]
-    fn rows_that_are_in_files_are_left_out() {
+    fn rows_that_are_in_files_are_left_out_whenever_that_becomes_known() {
         let large = vec![3; 3 * BUFFER_BYTES];
-        let journal = [sample(1, b"one"), sample(2, b"two"), sample(3, &large), sample(4, b"four")].concat();
-        let flushed = OnceLock::from(Flushed::from([(7, 2)]));
-        let mut reader = Reader::new(journal.len(), &flushed, None).expect("memory");
+        let batches = [batch(1, b"a", b"one"), batch(2, b"b", b"two"), batch(3, b"c", &large), batch(4, b"d", b"four")];
+        for known_after in 0..=batches.len() {
+            let flushed = OnceLock::new();
+            let mut reader = Reader::new(&flushed, None);
+
+            reader.read(&mut &batches[..known_after].concat()[..]).expect("read");
+            flushed.set(Flushed::from([(7, 2)])).expect("unknown");
+            reader.read(&mut &batches[known_after..].concat()[..]).expect("read");
+
+            let rows = Rows::from(reader.into_unflushed().remove(&7).expect("rows"));
+            let kept = [b"a", b"b", b"c", b"d"].map(|key| rows.get(key, |value| value.expect("a put").to_vec()));
+            assert!(kept == [None, None, Some(large.clone()), Some(b"four".to_vec())], "{known_after}");
+        }
+    }
+
+    /// The journal that fjall writes for one batch with these rows, and the numbers of that batch and its table.
+    fn written_by_fjall(rows: &[(&[u8], Option<&[u8]>)]) -> (Vec<u8>, SeqNo, u64) {
+        let folder = tempfile::tempdir().expect("folder");
+        let db = fjall::Database::builder(folder.path()).open().expect("open");
+        let (table, mut batch) = (db.keyspace("table", Default::default).expect("created"), db.batch());
+        for (key, value) in rows {
+            match value {
+                Some(value) => batch.insert(&table, *key, *value),
+                None => batch.remove(&table, *key),
+            }
+        }
+        let number = db.seqno();
+        batch.durability(Some(fjall::PersistMode::Buffer)).commit().expect("written");
+        let mut journal = std::fs::read(folder.path().join("0.jnl")).expect("read");
+        journal.truncate(whole_bytes(&mut &journal[..]).expect("read") as usize);
+        (journal, number, table.id())
+    }
+
+    #[test]
+    fn a_batch_is_written_as_fjall_writes_it() {
+        let rows: [(&[u8], Option<&[u8]>); 3] = [(b"put", Some(b"value")), (b"empty", Some(b"")), (b"deleted", None)];
+        let (journal, number, table) = written_by_fjall(&rows);
+
+        assert_eq!(encode(number, rows.map(|row| (table, row))), journal);
+    }
+
+    #[test]
+    fn the_compressed_values_of_earlier_versions_are_read() {
+        let (value, unknown) = (b"value".repeat(5_000), OnceLock::new());
+        let ((journal, _, table), mut reader) =
+            (written_by_fjall(&[(b"key", Some(&value))]), Reader::new(&unknown, None));
 
         reader.read(&mut &journal[..]).expect("read");
 
-        let kept = reader.places[&7].iter().map(|place| (place.number, reader.items.get(place).stored));
-        assert!(kept.eq([(3, &large[..]), (4, b"four")]));
+        let rows = Rows::from(reader.into_unflushed().remove(&table).expect("rows"));
+        assert!(journal.len() < 1_000 && rows.get(b"key", |found| found == Some(&value)) == Some(true));
     }
 
     #[test]
@@ -346,7 +367,7 @@ mod tests {
         let others = [sample(3, b"three"), batch(4, MARK, &3_u64.to_be_bytes()), batch(5, MARK, &[0; 8])].concat();
 
         let unknown = OnceLock::new();
-        let mut reader = Reader::new(1_000, &unknown, None).expect("memory");
+        let mut reader = Reader::new(&unknown, None);
 
         let contents = reader.read(&mut synced.chain(&others[..])).expect("read");
 

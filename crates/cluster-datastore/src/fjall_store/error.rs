@@ -34,10 +34,6 @@ pub(super) fn from_engine(error: &fjall::Error, path: &Path) -> StoreError {
         fjall::Error::InvalidVersion(_) | fjall::Error::Storage(fjall::LsmError::InvalidVersion(_)) => {
             StoreError::Closed(format!("{path} was written by another version; use the version that wrote it"))
         }
-        fjall::Error::Poisoned => StoreError::Closed(format!(
-            "a background write to {path} failed; check the log and repair the device, then the datastore \
-             recovers automatically"
-        )),
         other => StoreError::Corrupt(format!("{path}: {other}")),
     }
 }

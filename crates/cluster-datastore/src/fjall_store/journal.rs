@@ -1,4 +1,4 @@
-//! The engine's journals: checks those that a killed process has left, keeps them from the engine, and syncs the active one.
+//! The journals: writes the active one, checks those that a killed process has left, and keeps these from the engine.
 //!
 //! What was written after the last sync may be on the device only in part, and its pages may have been stored in any order.
 //! The engine takes such a hole for damage, and takes real damage for the end of the journal. The marks of `batches` tell
@@ -7,16 +7,18 @@
 //! After a failed sync, Linux marks the pages as clean: they can be read for a while, but no later sync stores them. This
 //! process may not know of that failure. So it writes again what no mark covers, and never appends to a journal that it finds.
 
-use super::batches::{BUFFER_BYTES, Contents, Reader};
+use super::batches::{self, BUFFER_BYTES, Contents, NewItem, Reader};
 use super::error::from_io;
 use super::folder::sync_folder;
 use cluster_types::store::StoreError;
+use fjall::SeqNo;
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The file that the engine locks to keep other processes out.
 const ENGINE_LOCK: &str = "lock";
@@ -33,7 +35,6 @@ pub(super) struct Left {
     store: PathBuf,
     /// The oldest first. They can be read while they are hidden.
     journals: Vec<(PathBuf, File)>,
-    pub(super) bytes: u64,
     /// The journal for the engine, unless an empty one follows these already.
     next: Option<PathBuf>,
 }
@@ -61,7 +62,7 @@ impl Left {
             bytes += length;
         }
         journals.pop_if(|_| next.is_none());
-        Ok((bytes > 0).then(|| Self { store: store.to_owned(), journals, bytes, next }))
+        Ok((bytes > 0).then(|| Self { store: store.to_owned(), journals, next }))
     }
 
     /// Leaves the engine only an empty journal, until [`show`]. It would replay the others row by row, with a system call for each.
@@ -92,12 +93,6 @@ impl Left {
             end = Some(End { path: path.clone(), unsynced: contents.synced..contents.whole, torn });
         }
         Ok(end)
-    }
-
-    /// Removes the journals. Call this when all their rows are in files.
-    pub(super) fn remove(&self) -> io::Result<()> {
-        // The oldest first: replayed without a later one, it could bring back rows that were deleted.
-        self.journals.iter().try_for_each(|(path, _)| fs::remove_file(path).and_then(|()| sync_folder(&self.store)))
     }
 }
 
@@ -133,32 +128,58 @@ pub(super) fn show(store: &Path) -> io::Result<()> {
     list(store, HIDDEN)?.values().try_for_each(|path| fs::rename(path, path.with_extension(JOURNAL)))
 }
 
-/// The journal to which the engine writes.
-///
-/// It is synced through a descriptor of its own, for two reasons. The engine would block all writes during the sync. And
-/// Linux reports a failure once to each descriptor, so a sync of the engine in the background could take ours.
+/// The journal that gets the batches.
 pub(super) struct Active {
     store: PathBuf,
-    number: u64,
-    file: File,
+    pub(super) number: u64,
+    pub(super) file: Arc<File>,
+    pub(super) bytes: u64,
 }
 
 impl Active {
+    /// Opens the last journal. If there is none, it creates one: the engine would fill its own with zeros.
     pub(super) fn open(store: &Path) -> io::Result<Self> {
-        let (number, path) = list(store, JOURNAL)?.pop_last().ok_or(io::ErrorKind::NotFound)?;
-        Ok(Self { store: store.to_owned(), number, file: OpenOptions::new().write(true).open(path)? })
+        match list(store, JOURNAL)?.pop_last() {
+            Some((number, _)) => Self::numbered(store, number, false),
+            None => Self::numbered(store, 0, true),
+        }
     }
 
-    /// Makes everything durable that the engine has handed to the operating system.
-    pub(super) fn sync(&mut self) -> io::Result<()> {
-        // The engine numbers its journals consecutively, and removes the oldest first (`journal/manager.rs`).
-        let exists = |number: u64| self.store.join(format!("{number}.{JOURNAL}")).try_exists();
-        if exists(self.number + 1)? || !exists(self.number)? {
-            self.file.sync_data()?;
-            *self = Self::open(&self.store)?;
-        }
-        self.file.sync_data()
+    /// Creates the journal that follows this one.
+    pub(super) fn next(&self) -> io::Result<Self> {
+        Self::numbered(&self.store, self.number + 1, true)
     }
+
+    /// Hands a batch to the operating system.
+    pub(super) fn append<'a>(&mut self, number: SeqNo, items: impl IntoIterator<Item = NewItem<'a>>) -> io::Result<()> {
+        let batch = batches::encode(number, items);
+        self.bytes += batch.len() as u64;
+        self.file.write_all(&batch)
+    }
+
+    fn numbered(store: &Path, number: u64, is_new: bool) -> io::Result<Self> {
+        let file =
+            OpenOptions::new().append(true).create_new(is_new).open(store.join(format!("{number}.{JOURNAL}")))?;
+        if is_new {
+            sync_folder(store)?;
+        }
+        Ok(Self { store: store.to_owned(), number, file: Arc::new(file), bytes: 0 })
+    }
+}
+
+/// Removes the journals before this one. Call this when all their rows are in files.
+pub(super) fn remove_before(store: &Path, number: u64) -> io::Result<()> {
+    // The oldest first: replayed without a later one, it could bring back rows that were deleted.
+    for (_, path) in list(store, JOURNAL)?.range(..number) {
+        let file = OpenOptions::new().write(true).open(path)?;
+        fs::remove_file(path)?;
+        sync_folder(store)?;
+        // The engine keeps the journal open that it has found at its start, which would keep its space.
+        if file.metadata()?.nlink() == 0 {
+            file.set_len(0)?;
+        }
+    }
+    Ok(())
 }
 
 /// Empties the journals. Call this when everything in them was written to files, and the engine is closed.
@@ -178,7 +199,7 @@ fn damaged(store: &Path, journal: &Path, at: u64) -> StoreError {
     ))
 }
 
-/// Returns the contents of a journal, and what follows them. Zeros at the end are space that the engine has reserved.
+/// Returns the contents of a journal, and what follows them. Zeros at the end are space that an earlier version has reserved.
 fn read(reader: &mut Reader<'_>, mut file: &File) -> io::Result<(Contents, Vec<u8>)> {
     let contents = reader.read(&mut file)?;
     let written = written_bytes(file, contents.whole);
@@ -198,7 +219,7 @@ fn read(reader: &mut Reader<'_>, mut file: &File) -> io::Result<(Contents, Vec<u
     Ok((contents, rest))
 }
 
-/// The engine reserves space as a hole. Returns where that begins, at or after `from`; or more, if the file system does not say.
+/// That space is a hole. Returns where that begins, at or after `from`; or more, if the file system does not say.
 fn written_bytes(file: &File, from: u64) -> u64 {
     use rustix::fs::{SeekFrom, seek};
     let hole = seek(file, SeekFrom::Hole(from)).ok();

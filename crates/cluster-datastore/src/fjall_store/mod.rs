@@ -1,13 +1,19 @@
 //! The store on disk: a fjall database in a folder, with one keyspace for each [`Table`].
+//!
+//! The engine has the sorted files. The journal and the changes in memory are ours, in its format. Its own journal cannot be smaller
+//! than 64 MB (`worker_pool.rs`), all of which a start after a kill must check, and it blocks all writes while it registers a file.
 
+mod background;
 mod batches;
+mod buffer;
 mod engine;
 mod error;
+mod files;
 mod folder;
 mod journal;
 mod options;
-mod replay;
 mod reviving;
+mod tables;
 mod unsynced;
 mod writeback;
 
@@ -15,18 +21,21 @@ pub use self::batches::read_any_journal;
 pub(crate) use self::error::check_keys;
 pub use self::options::FjallOptions;
 
+use self::buffer::Order;
 use self::engine::Engine;
 use self::error::{check_key, from_engine};
 use self::unsynced::Unsynced;
 use bytes::Bytes;
 use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, VisitRow, is_empty_range};
-use fjall::Readable;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::fmt;
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// How long `close` waits for a checkpoint. The rest stays in the journal, so nothing is lost.
+const CLOSE_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// A datastore on disk. Dropping it closes it, as [`close`](Self::close) does.
 ///
@@ -51,6 +60,14 @@ struct Writing {
     /// Before this time, the engine is not opened again.
     retry_at: Option<Instant>,
     is_closed: bool,
+}
+
+impl Writing {
+    fn seal(&mut self, engine: &Engine) -> std::io::Result<()> {
+        // After a failure, the journals are cut before this batch, and only the last one can be cut.
+        self.unsynced.next = engine.db.seqno();
+        engine.seal()
+    }
 }
 
 /// The state of the engine.
@@ -83,34 +100,24 @@ impl FjallStore {
         Ok(store)
     }
 
-    /// Syncs the store, writes the memtables to files so that the next open is quick, and releases the folder. Running
+    /// Syncs the store, writes its changes to files so that the next open is quick, and releases the folder. Running
     /// scans end first. After this, all methods return an error.
     ///
     /// # Errors
     /// If the device fails. Everything that was synced before is kept, but the next open takes longer.
     pub fn close(&self) -> Result<(), StoreError> {
-        let synced = self.sync();
-        self.engine().iter().for_each(|engine| engine.replay.wait());
-        let mut writing = self.writing();
-        writing.is_closed = true;
-        let mut slot = self.engine.write();
-        match std::mem::replace(&mut *slot, Slot::Closed) {
-            Slot::Open(_) if synced.is_err() => synced,
-            Slot::Open(engine) => match Arc::try_unwrap(engine) {
-                Ok(engine) => {
-                    let flushed = engine.flush().map_err(|e| self.explain(&e))?;
-                    drop(engine);
-                    if flushed { journal::empty(&self.path).map_err(|e| self.io(&e)) } else { Ok(()) }
-                }
-                // Somebody may still be writing, so the journal is needed.
-                Err(engine) => engine.flush().map(drop).map_err(|e| self.explain(&e)),
-            },
-            Slot::Broken(error) => Err(error),
-            Slot::Closed => Ok(()),
+        let (_no_syncs, mut writing) = (self.syncing.lock(), self.writing());
+        if writing.is_closed {
+            return Ok(());
         }
+        let written = self.write_files(&mut writing, CLOSE_WAIT_MAX);
+        writing.is_closed = true;
+        *self.engine.write() = Slot::Closed;
+        // Only marks are left in it.
+        if written? { journal::empty(&self.path).map_err(|e| self.io(&e)) } else { Ok(()) }
     }
 
-    /// Writes the memtables to files if little was written since the last call. This way, an idle store uses less
+    /// Writes the changes to files if little was written since the last call. This way, an idle store uses less
     /// memory, and a start after a kill has less to replay. After a failure of the device, the store is opened again
     /// first. Call it at regular intervals, on a thread that may wait for the device.
     ///
@@ -122,12 +129,62 @@ impl FjallStore {
         }
         self.writing().retry_at = None;
         self.sync()?;
+        self.wait_for_checkpoint()?;
+        if self.engine()?.should_rest() { self.checkpoint() } else { Ok(()) }
+    }
+
+    /// Writes all changes so far to files. Writes go on meanwhile.
+    fn checkpoint(&self) -> Result<(), StoreError> {
+        self.wait_for_checkpoint()?;
+        // If another one has begun by now, it has these changes.
+        self.sync_and_seal(|engine| !engine.background.has_checkpoint() && engine.buffered_bytes() > 0)?;
+        self.wait_for_checkpoint()
+    }
+
+    fn wait_for_checkpoint(&self) -> Result<(), StoreError> {
         // This lock is held until the end, so that the folder is released when `close` returns.
-        let rested = match &*self.engine.read() {
-            Slot::Open(engine) => engine.rest(),
+        let waited = match &*self.engine.read() {
+            Slot::Open(engine) => engine.background.wait_for_checkpoint(Duration::MAX).map(drop),
             Slot::Broken(_) | Slot::Closed => Ok(()),
         };
-        rested.map_err(|e| self.failed(&mut self.writing(), &e))
+        waited.map_err(|e| self.failed(&mut self.writing(), e))
+    }
+
+    /// Syncs, and writes all changes to files, for a caller that holds both locks. Returns whether no wait was longer than `most`.
+    fn write_files(&self, writing: &mut Writing, most: Duration) -> Result<bool, StoreError> {
+        let engine = self.working_engine(writing)?;
+        engine.sync().map_err(|e| self.failed(writing, e))?;
+        writing.unsynced.synced(writing.unsynced.len());
+        while engine.background.wait_for_checkpoint(most).map_err(|e| self.failed(writing, e))? {
+            if engine.buffered_bytes() == 0 {
+                return Ok(true);
+            }
+            writing.seal(&engine).map_err(|e| self.failed(writing, e))?;
+        }
+        Ok(false)
+    }
+
+    /// Syncs, and then begins a checkpoint if `seals` says so.
+    fn sync_and_seal(&self, seals: fn(&Engine) -> bool) -> Result<(), StoreError> {
+        let wanted = self.writing().unsynced.written();
+        let _one_at_a_time = self.syncing.lock();
+        let mut writing = self.writing();
+        // While this function holds the engine, it is not replaced, and nobody else removes batches.
+        let engine = self.working_engine(&mut writing)?;
+        let (count, last, seals) = (writing.unsynced.len(), writing.unsynced.last, seals(&engine));
+        // The sync that this one has waited for may have covered its batches.
+        if writing.unsynced.durable >= wanted && !seals {
+            return Ok(());
+        }
+        // Writes wait only for the last sync of a journal, which must cover all of it.
+        let synced = if seals { engine.sync() } else { MutexGuard::unlocked(&mut writing, || engine.sync()) };
+        synced.map_err(|e| self.failed(&mut writing, e))?;
+        writing.unsynced.synced(count);
+        let sealed = if seals { writing.seal(&engine) } else { Ok(()) };
+        if let Err(error) = sealed.and_then(|()| engine.mark(last)) {
+            self.failed(&mut writing, error); // The batches are durable all the same.
+        }
+        Ok(())
     }
 
     fn writing(&self) -> MutexGuard<'_, Writing> {
@@ -173,58 +230,39 @@ impl Drop for FjallStore {
 
 impl DatastoreRead for FjallStore {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let engine = self.engine()?;
-        let Some(keyspace) = engine.table(table) else { return Ok(None) };
-        if let Some(rows) = engine.replay.of(keyspace) {
-            rows.fill_from(Bound::Included(key)).map_err(|e| self.io(&e))?;
-        }
-        // A snapshot, because a plain read of the engine can see a part of a batch that is just being written.
-        let value = engine.db.snapshot().get(keyspace, key).map_err(|e| self.explain(&e))?;
-        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
+        self.engine()?.tables.get(table, key).map_err(|e| self.explain(&e.into()))
     }
 
     fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>, visit: VisitRow<'_>) -> Result<(), StoreError> {
         let engine = self.engine()?;
-        let Some(keyspace) = engine.table(table) else { return Ok(()) };
-        let replayed = engine.replay.of(keyspace);
-        // A snapshot, because the engine's plain ranges also see later writes.
-        let (snapshot, mut from) = (engine.db.snapshot(), from);
-        loop {
-            let hidden = replayed.as_ref().map_or(Ok(None), |rows| rows.fill_from(from)).map_err(|e| self.io(&e))?;
-            let hidden = hidden.filter(|hidden| !is_empty_range(Bound::Included(hidden), to));
-            for row in snapshot.range::<&[u8], _>(keyspace, (from, hidden.map_or(to, Bound::Excluded))) {
-                let (key, value) = row.into_inner().map_err(|e| self.explain(&e))?;
-                if visit(&key, &value).is_break() {
-                    return Ok(());
-                }
-            }
-            let Some(hidden) = hidden else { return Ok(()) };
-            from = Bound::Included(hidden);
+        if is_empty_range(from, to) {
+            return Ok(());
         }
+        engine.tables.scan(table, (from, to), Order::Ascending, visit).map_err(|e| self.explain(&e.into()))
     }
 
     fn last(&self, table: Table) -> Result<Option<Row>, StoreError> {
-        let engine = self.engine()?;
-        let Some(keyspace) = engine.table(table) else { return Ok(None) };
-        engine.replay.of(keyspace).map_or(Ok(()), |rows| rows.fill_all()).map_err(|e| self.io(&e))?;
-        let Some(row) = engine.db.snapshot().last_key_value(keyspace) else { return Ok(None) };
-        let (key, value) = row.into_inner().map_err(|e| self.explain(&e))?;
-        Ok(Some((Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value))))
+        let (all, mut last) = ((Bound::Unbounded, Bound::Unbounded), None);
+        let scanned = self.engine()?.tables.scan(table, all, Order::Descending, &mut |key, value| {
+            last = Some((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            ControlFlow::Break(())
+        });
+        scanned.map(|()| last).map_err(|e| self.explain(&e.into()))
     }
 }
 
 impl Datastore for FjallStore {
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
         check_keys(&batch)?;
-        // Without the lock, so that writes to other tables go on.
-        let _the_write_reports_errors = self.engine().map(|engine| engine.wait_for_room(&batch));
+        // Without the lock, so that syncs go on.
+        let _the_write_reports_errors = self.engine().map(|engine| engine.wait_for_room());
         let mut writing = self.writing();
         let engine = self.working_engine(&mut writing)?;
         if batch.is_empty() {
             return Ok(());
         }
         let before = engine.db.seqno();
-        engine.write(&batch).map_err(|e| self.failed(&mut writing, &e))?;
+        engine.write(&batch).map_err(|e| self.failed(&mut writing, e))?;
         writing.unsynced.push(batch, before, engine.db.seqno());
         if writing.unsynced.is_full() {
             drop((writing, engine));
@@ -234,25 +272,7 @@ impl Datastore for FjallStore {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        let wanted = self.writing().unsynced.written();
-        let _one_at_a_time = self.syncing.lock();
-        let mut writing = self.writing();
-        // While this function holds the engine, it is not replaced, and nobody else removes batches.
-        let engine = self.working_engine(&mut writing)?;
-        let (count, last) = (writing.unsynced.len(), writing.unsynced.last);
-        // The sync that this one has waited for may have covered its batches.
-        if writing.unsynced.durable >= wanted {
-            return Ok(());
-        }
-        drop(writing);
-        let synced = engine.sync();
-        let mut writing = self.writing();
-        synced.map_err(|e| self.failed(&mut writing, &e))?;
-        writing.unsynced.synced(count);
-        if let Err(error) = engine.mark(last) {
-            self.failed(&mut writing, &error); // The batches are durable all the same.
-        }
-        Ok(())
+        self.sync_and_seal(Engine::is_full)
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -260,21 +280,25 @@ impl Datastore for FjallStore {
     }
 
     fn reclaim(&self, table: Table) -> Result<(), StoreError> {
-        let reclaimed = self.engine()?.reclaim(table);
-        reclaimed.map_err(|e| self.explain(&e))
+        self.checkpoint()?;
+        let engine = self.working_engine(&mut self.writing())?;
+        files::merge_all(engine.table(table)).map_err(|e| self.explain(&e.into()))
     }
 
     fn load(&self, table: Table, rows: &mut dyn Iterator<Item = Row>) -> Result<(), StoreError> {
-        let mut checked = Ok(());
-        let mut valid = rows.map_while(|row| {
-            checked = check_key(table, &row.0);
-            checked.is_ok().then_some(row)
-        });
-        let (engine, mut synced) = (self.working_engine(&mut self.writing())?, Ok(()));
-        // The rows are durable at once, so what was written before must be, too.
-        let loaded = engine.load(table, &mut valid, || self.sync().map_err(|error| synced = Err(error)).is_ok());
-        loaded.map_err(|e| self.failed(&mut self.writing(), &e))?;
-        synced.and(checked)
+        // While this function holds the engine, it is not replaced.
+        let engine = self.working_engine(&mut self.writing())?;
+        let mut files = engine.table(table).start_ingestion().map_err(|e| self.failed(&mut self.writing(), e))?;
+        for (key, value) in rows {
+            check_key(table, &key)?;
+            files.write(key.as_ref(), value.as_ref()).map_err(|e| self.failed(&mut self.writing(), e))?;
+        }
+        // The rows are durable at once, so what was written before must be, too. In a buffer, it would also hide them.
+        let (_no_syncs, mut writing) = (self.syncing.lock(), self.writing());
+        self.write_files(&mut writing, Duration::MAX)?;
+        files.finish().map_err(|e| self.failed(&mut writing, e))?;
+        engine.background.merge(table as usize);
+        Ok(())
     }
 }
 

@@ -4,7 +4,7 @@
 use super::batches::Reader;
 use super::engine::Engine;
 use super::journal::{self, End, Left};
-use super::{FjallStore, Slot, Writing, folder, replay};
+use super::{FjallStore, Slot, Writing, folder};
 use cluster_types::store::StoreError;
 use fjall::SeqNo;
 use std::panic::resume_unwind;
@@ -32,20 +32,22 @@ impl FjallStore {
         let unsynced = &mut writing.unsynced;
         unsynced.next = engine.db.seqno();
         let writable = recovered.map_err(fjall::Error::from).and_then(|()| {
+            engine.start()?;
             if refused_from.is_some() {
                 // The device has just failed, so nothing may depend on the old journals.
-                engine.finish_replay()?;
+                engine.background.wait_for_checkpoint(Duration::MAX)?;
             }
-            engine.create_tables()?;
             if unsynced.len() > 0 {
                 engine.write(&unsynced.merged())?;
                 unsynced.next = engine.db.seqno();
                 engine.sync()?;
                 unsynced.synced(unsynced.len());
             }
-            engine.mark(engine.db.seqno())
+            Ok(engine.mark(engine.db.seqno())?)
         });
         writing.failure = writable.err().map(|e| self.explain(&e));
+        // Nobody must wait for threads that may not have started.
+        writing.failure.iter().for_each(|failure| engine.background.fail(&io::Error::other(failure.clone())));
         Ok(engine)
     }
 
@@ -53,7 +55,7 @@ impl FjallStore {
         Engine::open(&self.path, &self.options).map(Arc::new).map_err(|e| self.explain(&e))
     }
 
-    /// Opens the engine without the journals that were left, and replays these in the background. Also returns whether it can be
+    /// Opens the engine without the journals that were left, whose rows become its first checkpoint. Also returns whether it can be
     /// written to.
     fn open_after_kill(
         &self,
@@ -61,7 +63,7 @@ impl FjallStore {
         refused_from: Option<SeqNo>,
     ) -> Result<(Arc<Engine>, io::Result<()>), StoreError> {
         let flushed = OnceLock::new();
-        let mut reader = Reader::new(left.bytes as usize, &flushed, refused_from).map_err(|e| self.io(&e))?;
+        let mut reader = Reader::new(&flushed, refused_from);
         let cut = |end: &Option<End>| end.iter().try_for_each(End::cut).map_err(|e| self.io(&e));
         if let Err(error) = left.hide() {
             // The device may have no room for a name. Then the engine replays the journals, which is enough for reads.
@@ -72,14 +74,14 @@ impl FjallStore {
         // Opening mostly waits for the device, and checking needs the processor.
         let (opened, checked) = thread::scope(|scope| {
             let checking = thread::Builder::new().spawn_scoped(scope, || left.check(&mut reader));
-            let opened = self.open_as_it_is().inspect(|engine| drop(flushed.set(replay::flushed(engine))));
+            let opened = self.open_as_it_is().inspect(|engine| drop(flushed.set(engine.flushed())));
             (opened, checking.map(|checking| checking.join().unwrap_or_else(|panic| resume_unwind(panic))))
         });
         journal::show(&self.path).map_err(|e| self.io(&e))?;
         let (end, engine) = (checked.map_err(|e| self.io(&e))??, opened?);
         cut(&end)?;
         let durable = end.iter().try_for_each(End::write_again).and_then(|()| folder::sync_folder(&self.path));
-        replay::start(&engine, reader, left).map_err(|e| self.io(&e))?;
+        engine.replay(reader);
         Ok((engine, durable))
     }
 
@@ -90,11 +92,7 @@ impl FjallStore {
             return Err(failure.clone());
         }
         // The rows that are in memory are written to files.
-        let unflushed = |engine: Arc<Engine>| {
-            let _is_the_known_failure_or_a_later_one = engine.finish_replay();
-            engine.db.write_buffer_size() + engine.replay.bytes()
-        };
-        folder::probe(&self.path, self.engine().map_or(0, unflushed))?;
+        folder::probe(&self.path, self.engine().map_or(0, |engine| engine.buffered_bytes()))?;
         self.replace_engine(writing);
         writing.retry_at = writing.failure.is_some().then(|| Instant::now() + RETRY_AFTER);
         writing.failure.clone().map_or(Ok(()), Err)?;
@@ -112,16 +110,13 @@ impl FjallStore {
             }
             thread::sleep(Duration::from_millis(1));
         }
-        // This hands the rest of a failed write to the journal, where it must not count.
         *slot = Slot::Closed;
         let opened = self.open_engine(writing, Some(writing.unsynced.next));
         *slot = opened.inspect_err(|error| writing.failure = Some(error.clone())).map_or_else(Slot::Broken, Slot::Open);
     }
 
     /// Remembers that the device has failed, and returns the error for the caller.
-    pub(super) fn failed(&self, writing: &mut Writing, error: &fjall::Error) -> StoreError {
-        // If writing has failed in the background, the engine does not say why.
-        let cause = matches!(error, fjall::Error::Poisoned).then(|| folder::probe(&self.path, 0).err());
-        writing.failure.insert(cause.flatten().unwrap_or_else(|| self.explain(error))).clone()
+    pub(super) fn failed(&self, writing: &mut Writing, error: impl Into<fjall::Error>) -> StoreError {
+        writing.failure.insert(self.explain(&error.into())).clone()
     }
 }

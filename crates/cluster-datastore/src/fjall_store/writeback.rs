@@ -1,6 +1,6 @@
 //! Syncs the files that the engine writes in the background, while they grow.
 //!
-//! The engine syncs a file once, when it is complete. It can have 64 MiB by then, and a sync of the journal waits behind all of them
+//! The engine syncs a file once, when it is complete. It can have 16 MiB by then, and a sync of the journal waits behind all of them
 //! at the device. In small parts, the same bytes delay no change by more than a few milliseconds.
 
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ const PART_BYTES: u64 = 1 << 20;
 /// The thread ends after this many checks in a row without a sync.
 const IDLE_CHECKS_MAX: u32 = 10;
 
-/// How many of the newest files of a folder can be growing: one for each thread of the engine that is likely to work on it.
+/// How many of the newest files of a folder can be growing: those of a checkpoint, a merge and an import.
 const GROWING_MAX: usize = 3;
 
 /// The thread that syncs, if it runs.

@@ -232,7 +232,7 @@ fn an_orderly_stop_leaves_nothing_in_the_journal() {
     }
 }
 
-/// Writes so much that the engine must write a memtable to a file. Returns the next unused key, or the error if a write
+/// Writes so much that the store must write files. Returns the next unused key, or the error if a write
 /// fails.
 fn write_much(store: &FjallStore, from: u32) -> Result<u32, StoreError> {
     for key in from..from + 400 {
@@ -243,7 +243,7 @@ fn write_much(store: &FjallStore, from: u32) -> Result<u32, StoreError> {
     Ok(from + 400)
 }
 
-/// Memtables are written to files when only few writes come, and nothing is lost by that.
+/// Changes are written to files when only few writes come, and nothing is lost by that.
 #[test]
 fn idle_store_releases_memory() {
     let folder = tempfile::tempdir().expect("folder");
@@ -268,7 +268,7 @@ fn idle_store_releases_memory() {
 fn store_outlives_a_failure_of_the_device() {
     let folder = tempfile::tempdir().expect("folder");
     let path = folder.path().join("store");
-    let options = FjallOptions { memtable_bytes: 1024 * 1024, ..FjallOptions::default() };
+    let options = FjallOptions { journal_bytes: 1024 * 1024, ..FjallOptions::default() };
     let store = FjallStore::open(&path, options.clone()).expect("open");
     put(&store, 1, b"before");
     store.sync().expect("sync");

@@ -137,8 +137,8 @@ fn a_store_on_a_full_disk_opens_and_can_be_read() {
     });
 }
 
-/// Replaces and deletes rows of three tables. Some values are so large that the journal compresses them.
-fn change(store: &FjallStore, chance: &Chance, batches: usize) -> Vec<Batch> {
+/// Replaces and deletes rows of three tables. Some values are so large that they get files of their own.
+pub(crate) fn change(store: &FjallStore, chance: &Chance, batches: usize) -> Vec<Batch> {
     let mut written = Vec::new();
     for _ in 0..batches {
         let mut batch = Batch::new();
@@ -157,13 +157,13 @@ fn change(store: &FjallStore, chance: &Chance, batches: usize) -> Vec<Batch> {
     written
 }
 
-fn key(chance: &Chance) -> Vec<u8> {
+pub(crate) fn key(chance: &Chance) -> Vec<u8> {
     (chance.below(3_000) as u16).to_be_bytes().to_vec()
 }
 
-const CHANGED: [Table; 3] = [Table::Pins, Table::Status, Table::CrdtBlocks];
+pub(crate) const CHANGED: [Table; 3] = [Table::Pins, Table::Status, Table::CrdtBlocks];
 
-fn contents(store: &dyn Datastore) -> [Vec<Row>; 3] {
+pub(crate) fn contents(store: &dyn Datastore) -> [Vec<Row>; 3] {
     CHANGED.map(|table| store.page(table, Bound::Unbounded, usize::MAX).expect("read"))
 }
 
@@ -207,7 +207,12 @@ fn model_of(contents: [Vec<Row>; 3]) -> MemoryStore {
     model
 }
 
-fn range(store: &dyn Datastore, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Vec<(Vec<u8>, Vec<u8>)> {
+pub(crate) fn range(
+    store: &dyn Datastore,
+    table: Table,
+    from: Bound<&[u8]>,
+    to: Bound<&[u8]>,
+) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut rows = Vec::new();
     let mut visit = |key: &[u8], value: &[u8]| {
         rows.push((key.to_vec(), value.to_vec()));
@@ -294,7 +299,7 @@ fn a_journal_whose_rows_are_in_files_changes_nothing() {
 fn a_store_agrees_with_a_map_through_random_faults_of_its_disk() {
     Disk::of_this_test(|disk| {
         let (folder, chance) = (tempfile::tempdir().expect("folder"), Chance::new(1));
-        let options = FjallOptions { memtable_bytes: 1 << 20, ..FjallOptions::default() };
+        let options = FjallOptions { journal_bytes: 1 << 20, ..FjallOptions::default() };
         let store = FjallStore::open(folder.path(), options).expect("open");
         let (mut expected, filling) = (std::collections::BTreeMap::new(), noise(1, 60_000));
         for step in 0..2_000_u32 {

@@ -1,5 +1,6 @@
 //! Runs the contract suite on both stores, and tests what is special about the store on disk.
 
+mod checkpoints;
 mod contract;
 mod fjall;
 mod fuzz;

@@ -1,0 +1,225 @@
+//! The threads of a store. One carries out *checkpoints*: it writes a sealed buffer to files, and then removes its journal. The
+//! others merge files. After the first failure, all of them end.
+
+use super::buffer::Buffer;
+use super::folder::sync_folder;
+use super::tables::Tables;
+use super::{files, journal};
+use fjall::{Keyspace, SeqNo};
+use parking_lot::{Condvar, Mutex};
+use std::collections::{BTreeSet, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+use std::{io, thread};
+
+/// With one, a long merge would hold up those of all other tables.
+const MERGING_THREADS: usize = 2;
+
+/// The threads leave the processor and the disk to the start of the peer for this long, unless somebody waits for them.
+const BEGIN_AFTER: Duration = Duration::from_millis(100);
+
+/// The threads. Dropping this waits until each has completed its file or its merge.
+pub(super) struct Background {
+    shared: Arc<Shared>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+}
+
+/// A buffer whose journals are synced, and get no more batches.
+#[derive(Clone)]
+pub(super) struct Checkpoint {
+    pub(super) buffer: Arc<Buffer>,
+    /// At least the number of its last batch, and less than that of the next one.
+    pub(super) number: SeqNo,
+    /// The first journal that is still needed afterwards.
+    pub(super) next_journal: u64,
+    /// Whether an earlier process or engine has left it.
+    pub(super) is_replay: bool,
+}
+
+struct Shared {
+    store: PathBuf,
+    tables: Arc<Tables>,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    checkpoint: Option<Checkpoint>,
+    /// The tables that may have files to merge, each once, and those at which a thread is.
+    unmerged: VecDeque<usize>,
+    merging: BTreeSet<usize>,
+    /// How many have ended.
+    merges: u64,
+    failure: Option<(io::ErrorKind, String)>,
+    is_awaited: bool,
+    has_ended: bool,
+}
+
+impl Background {
+    pub(super) fn new(store: PathBuf, tables: Arc<Tables>) -> Self {
+        let state = Mutex::new(State { unmerged: (0..tables.keyspaces.len()).collect(), ..State::default() });
+        Self { shared: Arc::new(Shared { store, tables, state, changed: Condvar::new() }), threads: Mutex::default() }
+    }
+
+    pub(super) fn start(&self) -> io::Result<()> {
+        self.spawn("checkpoint", Shared::keep_writing)?;
+        (0..MERGING_THREADS).try_for_each(|_| self.spawn("merge", Shared::keep_merging))
+    }
+
+    /// Seals a buffer, and has it written. No other checkpoint can be under way.
+    pub(super) fn begin(&self, checkpoint: Checkpoint) {
+        assert!(!self.has_checkpoint(), "the rows of the sealed buffer would disappear");
+        self.shared.tables.seal(Arc::clone(&checkpoint.buffer));
+        self.shared.update(|state| state.checkpoint = Some(checkpoint));
+    }
+
+    pub(super) fn has_checkpoint(&self) -> bool {
+        self.shared.state.lock().checkpoint.is_some()
+    }
+
+    /// Waits until no checkpoint is under way. Returns whether that was in time.
+    pub(super) fn wait_for_checkpoint(&self, most: Duration) -> io::Result<bool> {
+        self.shared.update(|state| state.is_awaited = true);
+        let mut state = self.shared.state.lock();
+        self.shared.changed.wait_while_for(&mut state, |state| state.checkpoint.is_some() && !state.has_ended, most);
+        state.check().map(|()| state.checkpoint.is_none())
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        let state = self.shared.state.lock();
+        state.checkpoint.is_some() || !state.merging.is_empty()
+    }
+
+    /// Call this when a table has got new files.
+    pub(super) fn merge(&self, table: usize) {
+        self.shared.update(|state| state.queue(table));
+    }
+
+    /// Returns the first failure, of a thread or of [`fail`](Self::fail).
+    pub(super) fn check(&self) -> io::Result<()> {
+        self.shared.state.lock().check()
+    }
+
+    pub(super) fn fail(&self, error: &io::Error) {
+        self.shared.fail(error);
+    }
+
+    fn spawn(&self, name: &str, work: fn(&Shared) -> lsm_tree::Result<()>) -> io::Result<()> {
+        let shared = Arc::clone(&self.shared);
+        self.threads.lock().push(thread::Builder::new().name(name.into()).spawn(move || shared.run(work))?);
+        Ok(())
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        self.shared.update(|state| state.has_ended = true);
+        self.threads.get_mut().drain(..).for_each(|thread| drop(thread.join()));
+    }
+}
+
+impl Shared {
+    fn run(&self, work: fn(&Self) -> lsm_tree::Result<()>) {
+        self.changed.wait_while_for(&mut self.state.lock(), |state| !state.is_awaited && !state.has_ended, BEGIN_AFTER);
+        match catch_unwind(AssertUnwindSafe(|| work(self))) {
+            Ok(Ok(())) => {}
+            Ok(Err(lsm_tree::Error::Io(error))) => self.fail(&error),
+            Ok(Err(error)) => self.fail(&io::Error::other(error)),
+            Err(_) => self.fail(&io::Error::other("a thread of the datastore has panicked")),
+        }
+    }
+
+    fn keep_writing(&self) -> lsm_tree::Result<()> {
+        while let Some(checkpoint) = self.wait_for(|state| state.checkpoint.clone()) {
+            for (at, rows) in checkpoint.buffer.0.iter().enumerate() {
+                let Some(table) = self.tables.keyspaces[at].get() else { continue };
+                if self.wait_for_merges(at, table).is_none() {
+                    return Ok(());
+                }
+                if files::write(table, rows, checkpoint.number)? {
+                    self.update(|state| state.queue(at));
+                } else if checkpoint.is_replay {
+                    sync_folder(table.path())?; // The process may have ended after it wrote these files, before it did this.
+                }
+            }
+            self.tables.drop_sealed();
+            journal::remove_before(&self.store, checkpoint.next_journal)?;
+            self.update(|state| state.checkpoint = None);
+        }
+        Ok(())
+    }
+
+    /// Waits while the table has too many new files, and merges can change that. Returns `None` if the thread must end.
+    fn wait_for_merges(&self, at: usize, table: &Keyspace) -> Option<()> {
+        loop {
+            let (is_merged, merges) = self.wait_for(|state| Some((state.is_merged(at), state.merges)))?;
+            if is_merged || !files::are_too_many(table) {
+                return Some(());
+            }
+            self.wait_for(|state| (state.merges > merges).then_some(()))?;
+        }
+    }
+
+    fn keep_merging(&self) -> lsm_tree::Result<()> {
+        while let Some(at) = self.wait_for(State::take_unmerged) {
+            let goes_on = self.tables.keyspaces[at].get().map_or(Ok(false), files::merge)?;
+            self.update(|state| {
+                state.merging.remove(&at);
+                state.merges += 1;
+                if goes_on {
+                    state.queue(at);
+                }
+            });
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the thread must end.
+    fn wait_for<T>(&self, mut find: impl FnMut(&mut State) -> Option<T>) -> Option<T> {
+        let mut state = self.state.lock();
+        while !state.has_ended {
+            if let Some(found) = find(&mut state) {
+                return Some(found);
+            }
+            self.changed.wait(&mut state);
+        }
+        None
+    }
+
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        change(&mut self.state.lock());
+        self.changed.notify_all();
+    }
+
+    fn fail(&self, error: &io::Error) {
+        self.update(|state| {
+            state.failure.get_or_insert_with(|| (error.kind(), error.to_string()));
+            state.has_ended = true;
+        });
+    }
+}
+
+impl State {
+    fn check(&self) -> io::Result<()> {
+        self.failure.as_ref().map_or(Ok(()), |(kind, text)| Err(io::Error::new(*kind, text.clone())))
+    }
+
+    fn queue(&mut self, table: usize) {
+        if !self.unmerged.contains(&table) {
+            self.unmerged.push_back(table);
+        }
+    }
+
+    fn take_unmerged(&mut self) -> Option<usize> {
+        let first = self.unmerged.iter().position(|table| !self.merging.contains(table))?;
+        self.unmerged.remove(first).inspect(|table| _ = self.merging.insert(*table))
+    }
+
+    fn is_merged(&self, table: usize) -> bool {
+        !self.unmerged.contains(&table) && !self.merging.contains(&table)
+    }
+}

@@ -1,0 +1,115 @@
+//! The rows of all tables: the engine's files, and the buffers with the changes that are not in them yet.
+
+use super::buffer::{Bounds, Buffer, Cursor, Order};
+use bytes::Bytes;
+use cluster_types::store::{Table, VisitRow};
+use fjall::{AbstractTree, Keyspace, SeqNo};
+use lsm_tree::{Guard, InternalValue, IterGuardImpl, Memtable, ValueType};
+use parking_lot::RwLock;
+use std::cmp::Ordering;
+use std::sync::{Arc, OnceLock};
+
+/// Reads ask the engine for its latest files, and keep these until they end (lsm-tree, `SuperVersion`). So the engine need keep no
+/// earlier version of a row.
+pub(super) const LATEST: SeqNo = SeqNo::MAX;
+
+/// What readers and the threads in the background share.
+pub(super) struct Tables {
+    /// Those of [`Table::ALL`], unless they could not be created yet. Then the other ones that the store has, as of other versions.
+    pub(super) keyspaces: Vec<OnceLock<Keyspace>>,
+    /// The one that gets the writes, and then the one that is being written to files, if there is one.
+    buffers: RwLock<Arc<[Arc<Buffer>]>>,
+}
+
+impl Tables {
+    pub(super) fn new(keyspaces: Vec<OnceLock<Keyspace>>) -> Self {
+        Self { keyspaces, buffers: RwLock::new(Arc::new([Arc::new(Buffer::empty())])) }
+    }
+
+    pub(super) fn buffers(&self) -> Arc<[Arc<Buffer>]> {
+        Arc::clone(&self.buffers.read())
+    }
+
+    /// Replaces all buffers by an empty one on top of this one.
+    pub(super) fn seal(&self, sealed: Arc<Buffer>) {
+        *self.buffers.write() = Arc::new([Arc::new(Buffer::empty()), sealed]);
+    }
+
+    /// Call this when the rows of the sealed buffer are in files.
+    pub(super) fn drop_sealed(&self) {
+        let mut buffers = self.buffers.write();
+        *buffers = buffers[..1].into();
+    }
+
+    pub(super) fn get(&self, table: Table, key: &[u8]) -> lsm_tree::Result<Option<Bytes>> {
+        let copy = |value: Option<&[u8]>| value.map(Bytes::copy_from_slice);
+        if let Some(changed) = self.buffers().iter().find_map(|buffer| buffer.of(table).get(key, copy)) {
+            return Ok(changed);
+        }
+        let Some(keyspace) = self.keyspaces[table as usize].get() else { return Ok(None) };
+        Ok(copy(keyspace.tree.get(key, LATEST)?.as_deref()))
+    }
+
+    pub(super) fn scan(
+        &self,
+        table: Table,
+        bounds: Bounds<'_>,
+        order: Order,
+        visit: VisitRow<'_>,
+    ) -> lsm_tree::Result<()> {
+        let Some(keyspace) = self.keyspaces[table as usize].get() else { return Ok(()) };
+        loop {
+            let buffers = self.buffers();
+            let cursors = buffers.iter().map(|buffer| buffer.of(table).scan(bounds, order));
+            let cursors: Vec<_> = cursors.filter(|cursor| cursor.row().is_some()).collect();
+            let files = keyspace.tree.range::<&[u8], _>(bounds, LATEST, stops(&cursors));
+            // Otherwise the files may have newer rows than the cursors.
+            if Arc::ptr_eq(&buffers, &self.buffers.read()) {
+                return merge(cursors, files, order, visit);
+            }
+        }
+    }
+}
+
+/// To find its next row, the engine steps over any number of deleted ones, although the scan may end among buffered rows before
+/// them. So it gets some of the buffered keys as rows, at which it stops. The buffers hide these.
+fn stops(cursors: &[Cursor<'_>]) -> Option<(Arc<Memtable>, SeqNo)> {
+    let stops = (!cursors.is_empty()).then(|| Memtable::new(0))?;
+    for cursor in cursors {
+        cursor.sample(|key| _ = stops.insert(InternalValue::from_components(key, [], LATEST - 1, ValueType::Value)));
+    }
+    Some((Arc::new(stops), LATEST))
+}
+
+/// Visits the rows of the cursors, of which the first is the newest, and the rows of the files that they do not hide.
+fn merge(
+    mut cursors: Vec<Cursor<'_>>,
+    mut files: impl DoubleEndedIterator<Item = IterGuardImpl>,
+    order: Order,
+    visit: VisitRow<'_>,
+) -> lsm_tree::Result<()> {
+    let mut passed = Vec::new();
+    'files: loop {
+        let stored = order.take(&mut files, 0).map(Guard::into_inner).transpose()?;
+        while let Some((key, value)) =
+            cursors.iter().filter_map(Cursor::row).min_by(|one, other| order.compare(one.0, other.0))
+        {
+            let side = stored.as_ref().map_or(Ordering::Less, |(stored, _)| order.compare(key, stored));
+            if side.is_gt() {
+                break;
+            }
+            if value.is_some_and(|value| visit(key, value).is_break()) {
+                return Ok(());
+            }
+            key.clone_into(&mut passed);
+            let have_it = cursors.iter_mut().filter(|cursor| cursor.row().is_some_and(|(key, _)| key == passed));
+            have_it.for_each(Cursor::advance);
+            if side.is_eq() {
+                continue 'files;
+            }
+        }
+        if stored.is_none_or(|(key, value)| visit(&key, &value).is_break()) {
+            return Ok(());
+        }
+    }
+}
