@@ -1,6 +1,7 @@
 //! The two tasks that feed the state machine: one with the changes of the pinset, and one with the results of work. Both handle many
 //! at a time, since each step writes to the datastore.
 
+use super::flow::CHANGES_AT_ONCE;
 use super::shell::{MISSED_MAX, TrackerShell};
 use cluster_component::component::PinsetChange;
 use cluster_component::ports::{in_time, sleep};
@@ -13,9 +14,6 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
-
-/// The maximum number of changes that are handled in one step.
-const CHANGES_AT_ONCE: usize = 256;
 
 /// While the daemon has more work, results are collected until there are this many, or for this long. Each write must first
 /// leave the async thread, which takes longer than a pin.
@@ -79,6 +77,7 @@ impl TrackerShell {
                 continue;
             };
             let Some(next) = next else { return };
+            let (count, begun) = (next.len(), now());
             let turn = self.turn.lock().await;
             let events = next.into_iter().filter_map(|change| match change {
                 PinsetChange::Pinned(pin) => {
@@ -108,7 +107,11 @@ impl TrackerShell {
                 missed.get_or_insert_with(now);
             }
             self.log_store_error(applied);
-            tokio::task::yield_now().await;
+            let pause = self.flow.lock().pause_after_changes(count, (begun, now()));
+            match pause {
+                Some(pause) => sleep(&*self.parts.clock, pause).await,
+                None => tokio::task::yield_now().await,
+            }
         }
     }
 
@@ -121,7 +124,7 @@ impl TrackerShell {
                 Some(None) => return,
                 first => results.extend(first.flatten()),
             }
-            tokio::task::yield_now().await;
+            self.let_others_go_first().await;
             let _turn = self.turn.lock().await;
             results.extend(std::iter::from_fn(|| ended.try_recv().ok()).take(CHANGES_AT_ONCE));
             let (is_busy, now) = (self.begin_after(&results[known..]), clock.now().mono);
@@ -135,6 +138,15 @@ impl TrackerShell {
                 self.at_hand.read_ahead(&next);
             });
             self.confirmations.ask_if_needed();
+        }
+    }
+
+    async fn let_others_go_first(&self) {
+        let (clock, begun) = (&*self.parts.clock, self.parts.clock.now().mono);
+        tokio::task::yield_now().await;
+        let pause = self.flow.lock().pause_before_work((begun, clock.now().mono));
+        if let Some(pause) = pause {
+            sleep(clock, pause).await;
         }
     }
 

@@ -11,6 +11,7 @@ mod at_hand;
 mod compare;
 pub mod config;
 mod failed;
+mod flow;
 mod following;
 mod leaving;
 mod listing;

@@ -8,6 +8,7 @@
 
 use super::answering::Answering;
 use super::at_hand::AtHand;
+use super::flow::Flow;
 use super::following::Waiters;
 use super::leaving::Confirmations;
 use super::progress::Progresses;
@@ -119,6 +120,7 @@ pub(super) struct TrackerShell {
     /// than there is work in flight.
     ends: UnboundedSender<Event>,
     ended: Mutex<Option<UnboundedReceiver<Event>>>,
+    pub(super) flow: Mutex<Flow>,
     pub(super) waiters: Waiters,
     tasks: Mutex<Option<TaskScope>>,
 }
@@ -160,6 +162,7 @@ impl TrackerShell {
             large_list: Arc::new(Semaphore::new(1)),
             aborts: Mutex::default(),
             ends,
+            flow: Mutex::default(),
             waiters: Waiters::default(),
             ended: Mutex::new(Some(ended)),
             tasks: Mutex::default(),
