@@ -291,12 +291,13 @@ impl Writer {
         if self.is_repairing() {
             self.apply(Event::Repair);
         }
-        if !stop {
-            self.compact();
-        }
         let much = !self.replica.is_walking() || self.unsynced_changes.len() >= PENDING_MAX;
         if stop || (much && self.retry_at.is_none()) {
             self.settle();
+        }
+        // This comes after the sync: its rows share the next one, so that a change need not wait for two.
+        if !stop {
+            self.compact();
         }
         self.mark_clean_if_whole();
         stop
