@@ -40,7 +40,8 @@ impl Cid {
     /// keys would begin with the same bytes, and a store compares keys much faster if their first four bytes differ.
     #[must_use]
     pub fn sort_key(&self) -> Vec<u8> {
-        let mut key = Vec::with_capacity(self.0.encoded_len() + 2);
+        // While it is written, a key has its first byte and up to five bytes of padding more.
+        let mut key = Vec::with_capacity(self.0.encoded_len() + 6);
         self.write_sort_key(&mut key);
         key
     }
