@@ -1,5 +1,5 @@
 //! Measures the real program over HTTP, with a daemon that answers immediately, and compares it with a build of the
-//! reference: `cargo xtask bench [--reference FOLDER] [--pins COUNT] [--kubo FILE] [--service FILE] [--only PART]`.
+//! reference: `cargo xtask bench [--reference FOLDER] [--pins COUNT] [--changes COUNT] [--kubo FILE] [--service FILE] [--only PART]`.
 //! Adds are measured with the embedded node, which the reference does not have, and for comparison with a Kubo and with
 //! a peer that uses this Kubo.
 //!
@@ -48,6 +48,8 @@ struct Options {
     reference: Option<PathBuf>,
     kubo: Option<PathBuf>,
     pins: u64,
+    /// The part `scale` makes at least this many changes before it measures compactions.
+    changes: u64,
     /// One of `PARTS`. `None`: all of them.
     only: Option<String>,
 }
@@ -58,17 +60,19 @@ const PARTS: [&str; 8] = ["peer", "crdt", "raft", "adds", "search", "hook", "dra
 
 impl Options {
     fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
-        let mut options = Self { service: None, reference: None, kubo: None, pins: PINS, only: None };
+        let mut options = Self { service: None, reference: None, kubo: None, pins: PINS, changes: 0, only: None };
         while let Some(flag) = args.next() {
             let value = args.next().with_context(|| format!("{flag} requires a value"))?;
+            let number = || value.parse().with_context(|| format!("{flag} {value}: not a number"));
             match flag.as_str() {
                 "--service" => options.service = Some(value.into()),
                 "--reference" => options.reference = Some(value.into()),
                 "--kubo" => options.kubo = Some(value.into()),
-                "--pins" => options.pins = value.parse().with_context(|| format!("--pins {value}: not a number"))?,
+                "--pins" => options.pins = number()?,
+                "--changes" => options.changes = number()?,
                 "--only" if PARTS.contains(&value.as_str()) => options.only = Some(value),
                 "--only" => bail!("--only {value}: expected one of {}", PARTS.join(", ")),
-                _ => bail!("unknown flag {flag}: expected --service, --reference, --pins, --kubo or --only"),
+                _ => bail!("unknown flag {flag}: expected --service, --reference, --pins, --changes, --kubo or --only"),
             }
         }
         Ok(options)
@@ -133,7 +137,7 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
         columns[0].extend(drain::measure(&contestants[0], &tools, options.pins)?);
     }
     if options.wants("scale") {
-        columns[0].extend(scale::measure(&contestants[0], &tools, options.pins)?);
+        columns[0].extend(scale::measure(&contestants[0], &tools, options.pins, options.changes)?);
     }
     if options.wants("adds") {
         columns[0].extend(adds::measure(&contestants[0], &tools, options.kubo.as_deref())?);

@@ -39,7 +39,7 @@ fn main() -> Result<()> {
              docs     Regenerate the pages that are derived from the code\n  \
              man      Write manual pages and shell completions for packages: FOLDER\n  \
              package  Build a tarball and a .deb in target/package: [--from FOLDER]\n  \
-             bench    Benchmark the real program: [--service FILE] [--reference FOLDER] [--pins COUNT] [--kubo FILE] \
+             bench    Benchmark the real program: [--service FILE] [--reference FOLDER] [--pins COUNT] [--changes COUNT] [--kubo FILE] \
              [--only PART]"
         ),
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 /// Changes per second while latency is measured.
 const RATE: u64 = 1_000;
 
-/// The changes go on for this many compactions. The first one replaces the history of the import.
+/// This many compactions are measured.
 const COMPACTIONS: u64 = 2;
 
 const WITHOUT_INDEXES: (&str, &str) = ("CLUSTER_DISABLESEARCHINDEXES", "true");
@@ -24,7 +24,7 @@ const JOINED_PINS_MAX: u64 = 20_000_000;
 const RAFT_PINS_MAX: u64 = 100_000;
 const RAFT_ROUNDS: u64 = 5;
 
-pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<Vec<Figure>> {
+pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64, changes: u64) -> Result<Vec<Figure>> {
     let mut figures = Vec::new();
     let mut note = |work: &str, text: String| figures.push(Figure::noted(work, text));
     let held = if pins > CHANGED_PINS_MAX { pins } else { 0 };
@@ -52,7 +52,8 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Resu
     }
     note("memory after that", peer.resident()?);
     if pins <= CHANGED_PINS_MAX {
-        churn(peer, tools, pins, fresh, &mut note)?;
+        let replaced = age(peer, tools, pins, changes)?;
+        churn(peer, tools, (pins, replaced), fresh, &mut note)?;
     }
     if pins > JOINED_PINS_MAX {
         return Ok(figures);
@@ -90,8 +91,7 @@ fn churn_with_raft(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<
     peer.restart(false)?;
     let (fresh, mut sizes) = (peer.disk_bytes()?, Vec::new());
     for round in 0..RAFT_ROUNDS {
-        let (count, first) = (pins.to_string(), (round * pins).to_string());
-        tools.load(&[&peer.api, "churn", &count, "0", &first, &count])?;
+        replace(&peer, tools, pins, (round * pins, pins), 0)?;
         sizes.push(format!("{}", peer.disk_bytes()? / 1_000_000));
     }
     Ok(format!(
@@ -102,9 +102,42 @@ fn churn_with_raft(contestant: &Contestant, tools: &Tools, pins: u64) -> Result<
     ))
 }
 
+/// Replaces `count` of the pins, from number `first`, with `rate` changes per second. With 0, as fast as the daemon follows.
+fn replace(peer: &Peer, tools: &Tools, pins: u64, (first, count): (u64, u64), rate: u64) -> Result<String> {
+    let args = [count, rate, first, pins].map(|number| number.to_string());
+    let figure = tools.load(&[&peer.api, "churn", &args[0], &args[1], &args[2], &args[3]])?;
+    if rate == 0 {
+        peer.wait_until_tracked()?;
+    }
+    Ok(figure)
+}
+
+/// Makes this many changes, and waits until no compaction is under way. Returns how many pins it has replaced.
+fn age(peer: &Peer, tools: &Tools, pins: u64, changes: u64) -> Result<u64> {
+    let (mut replaced, count) = (0, pins.min(50 * RATE));
+    while 2 * replaced < changes {
+        replace(peer, tools, pins, (replaced, count), 0)?;
+        replaced += count;
+        eprintln!("  {} changes: {} MB", 2 * replaced, peer.disk_bytes()? / 1_000_000);
+    }
+    let begun = Instant::now();
+    while peer.json("/state")?["history"]["stage"] != "idle" {
+        ensure!(begun.elapsed() < TRACK_MAX, "the history was not compacted in time");
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    Ok(replaced)
+}
+
 /// Replaces pins as fast as possible, but at a steady rate shortly before a compaction and during it.
-fn churn(peer: &Peer, tools: &Tools, pins: u64, fresh: u64, note: &mut impl FnMut(&str, String)) -> Result<()> {
-    let (mut replaced, mut peak, mut done, begun) = (0, 0, 0, Instant::now());
+fn churn(
+    peer: &Peer,
+    tools: &Tools,
+    (pins, mut replaced): (u64, u64),
+    fresh: u64,
+    note: &mut impl FnMut(&str, String),
+) -> Result<()> {
+    let first = peer.json("/state")?["history"]["generation"].as_u64().context("the state has no generation")?;
+    let (mut peak, mut done, begun) = (0, 0, Instant::now());
     let (mut usual, mut during, mut compacting) = (Vec::new(), Vec::new(), Duration::ZERO);
     let times = |bytes: u64| format!("{:.2} times that of the import", bytes as f64 / fresh as f64);
     while done < COMPACTIONS {
@@ -112,11 +145,11 @@ fn churn(peer: &Peer, tools: &Tools, pins: u64, fresh: u64, note: &mut impl FnMu
         let history = peer.json("/state")?["history"].take();
         let number = |name: &str| history[name].as_u64().with_context(|| format!("no {name} in {history}"));
         let (is_idle, left) = (history["stage"] == "idle", number("compacts_at")?.saturating_sub(number("entries")?));
-        let has_ended = history["stage"] != "removing" && number("generation")? > done;
+        let has_ended = history["stage"] != "removing" && number("generation")? > first + done;
         let (count, rate) =
             if is_idle && !has_ended && left > 40 * RATE { (pins.min(10 * RATE), 0) } else { (5 * RATE / 2, RATE) };
-        let (args, asked) = ([count, rate, replaced, pins].map(|number| number.to_string()), Instant::now());
-        let figure = tools.load(&[&peer.api, "churn", &args[0], &args[1], &args[2], &args[3]])?;
+        let asked = Instant::now();
+        let figure = replace(peer, tools, pins, (replaced, count), rate)?;
         replaced += count;
         let p99 =
             figure.rsplit(' ').nth(1).and_then(|ms| ms.parse::<f64>().ok()).context("no latency in the result")?;
@@ -130,7 +163,7 @@ fn churn(peer: &Peer, tools: &Tools, pins: u64, fresh: u64, note: &mut impl FnMu
         peak = peak.max(disk);
         if has_ended {
             done += 1;
-            note(&format!("disk after {} changes and compaction {done}", 2 * replaced), times(disk));
+            note(&format!("disk after {} changes and compaction {}", 2 * replaced, first + done), times(disk));
         }
     }
     note("disk at its peak", times(peak));
