@@ -63,7 +63,7 @@ fn open(path: &Path) -> Arc<FjallStore> {
     try_open(path).expect("open")
 }
 
-/// Also waits for the replay of the journal, because files that are being replaced cannot be copied.
+/// Also waits for the replay of the journal, so that there is only one.
 fn try_open(path: &Path) -> Result<Arc<FjallStore>, StoreError> {
     let store = FjallStore::open(path, FjallOptions::default())?;
     store.rest()?;

@@ -2,20 +2,34 @@
 
 use cluster_datastore::{FjallOptions, FjallStore};
 use cluster_types::store::{Batch, Datastore, DatastoreRead, StoreError, Table};
-use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-/// Copies a folder while it may be in use.
+/// Copies a folder as it is at one moment. An open store can merge files at any time, so this retries until none has changed.
 pub(crate) fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("create");
-    for entry in fs::read_dir(from).expect("read folder") {
-        let entry = entry.expect("entry");
-        if entry.file_type().expect("type").is_dir() {
-            copy(&entry.path(), &to.join(entry.file_name()));
-        } else {
-            fs::copy(entry.path(), to.join(entry.file_name())).expect("copy");
+    let attempt = || -> io::Result<bool> {
+        fs::create_dir_all(to).and_then(|()| fs::remove_dir_all(to))?;
+        let before = entries(from)?;
+        for (path, ..) in &before {
+            let target = to.join(path.strip_prefix(from).expect("it is within"));
+            if path.is_dir() { fs::create_dir(target) } else { fs::copy(path, target).map(drop) }?;
+        }
+        Ok(before == entries(from)?)
+    };
+    assert!((0..1_000).any(|_| attempt().is_ok_and(|is_whole| is_whole)), "cannot copy {from:?}: {:?}", attempt());
+}
+
+/// This file or folder and all within it, with their inodes and lengths.
+fn entries(path: &Path) -> io::Result<Vec<(PathBuf, u64, u64)>> {
+    let about = path.metadata()?;
+    let mut found = vec![(path.to_owned(), about.ino(), about.len())];
+    if about.is_dir() {
+        for entry in fs::read_dir(path)? {
+            found.extend(entries(&entry?.path())?);
         }
     }
+    Ok(found)
 }
 
 pub(crate) fn open(path: &Path) -> Result<FjallStore, StoreError> {
