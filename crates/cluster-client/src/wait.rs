@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// an earlier failure.
 const NEWS: Duration = Duration::from_secs(1);
 
-/// While the change feed is followed, the status is requested only this often, for its progress.
+/// While the change feed is followed, the status is requested at least this often, for its progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 /// What to wait for.
@@ -60,6 +60,12 @@ impl WaitFor {
         Ok(statuses().filter(concerned).all(|s| s == self.target))
     }
 
+    /// How long to wait for an event before the next request. None comes if the pin was added again without a change, although its
+    /// status is `pin_queued` for a moment. So the first requests follow each other quickly.
+    fn pause_after(&self, waited: Duration) -> Duration {
+        (waited / 2).min(PROGRESS_EVERY).max(self.interval)
+    }
+
     /// As [`is_reached`](Self::is_reached), but ignores failures shortly after the wait began: they are from before the
     /// change.
     fn is_reached_after(&self, waited: Duration, info: &GlobalPinInfo) -> Result<bool, WaitError> {
@@ -104,7 +110,7 @@ impl Client {
                 tokio::time::sleep(wait.interval).await;
                 continue;
             };
-            match tokio::time::timeout(PROGRESS_EVERY.max(wait.interval), events.next()).await {
+            match tokio::time::timeout(wait.pause_after(begun.elapsed()), events.next()).await {
                 Ok(Some(Ok(event))) if !matches!(event.kind, EventKind::PinReplicated | EventKind::PinFailed) => {}
                 // The feed has ended, or will report nothing more: it does not report copies above the minimum.
                 Ok(_) => feed = None,
@@ -149,6 +155,13 @@ mod tests {
     fn a_failed_peer_ends_the_wait() {
         let failed = info(&[TrackerStatus::PINNED, TrackerStatus::PIN_ERROR]);
         assert_eq!(wait(1).is_reached(&failed), Err(WaitError::Failed(TrackerStatus::PINNED)));
+    }
+
+    #[test]
+    fn without_events_the_status_is_requested_often_at_first() {
+        let wait = WaitFor { interval: Duration::from_millis(200), ..wait(0) };
+        let pauses = [0, 400, 1_000, 60_000].map(|ms| wait.pause_after(Duration::from_millis(ms)).as_millis());
+        assert_eq!(pauses, [200, 200, 500, 2_000]);
     }
 
     /// A user who repins a failed pin must not get the old failure as the result.

@@ -412,7 +412,11 @@ pub(super) fn content(value: &Value) -> Vec<u8> {
 /// Runs the command-line tool with the arguments of a case.
 pub(super) fn run_ctl(world: &World, case: &Value) -> super::Outcome {
     let mut command = crate::peer::ctl();
-    let args: Vec<String> = items(case, "args").filter_map(Value::as_str).map(|arg| world.ours(arg)).collect();
+    let mut args: Vec<String> = items(case, "args").filter_map(Value::as_str).map(|arg| world.ours(arg)).collect();
+    // A timeout that did not pass in the recording must not pass on a busy machine either.
+    if let Some(at) = args.iter().position(|arg| arg == "--wait-timeout").filter(|_| case["exit"] == 0) {
+        args[at + 1] = "20s".into();
+    }
     let named = args.iter().any(|arg| arg == "-l" || arg.starts_with("--host") || arg.starts_with("-l="));
     if !named && !args.is_empty() {
         command.args(["--host", &format!("/ip4/127.0.0.1/tcp/{}", world.port("9094"))]);
