@@ -2,14 +2,11 @@
 
 use bytes::Bytes;
 use cluster_component::ports::{Below, Block, LocalBlocks};
-use cluster_core::crdt::Node;
+use cluster_core::crdt::{Node, blocks};
 use cluster_types::Cid;
-use cluster_types::store::{Datastore, Table};
+use cluster_types::store::Datastore;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-
-/// The length in bytes of the number that is the key of a node's block.
-const NUMBER: usize = 8;
 
 /// The blocks of the replica in a store.
 #[allow(missing_debug_implementations)] // A store does not implement `Debug`.
@@ -26,8 +23,7 @@ impl LocalBlocks for ReplicaBlocks {
     /// If the store cannot be read, there is no block for others. This peer reports the error itself when it uses the
     /// store.
     fn get(&self, cid: &Cid) -> Option<Bytes> {
-        let row = self.0.get(Table::CrdtIndex, &cid.hash().to_bytes()).ok()??;
-        self.0.get(Table::CrdtBlocks, row.get(..NUMBER)?).ok()?
+        blocks::by_hash(&*self.0, &cid.hash().to_bytes()).ok()?
     }
 
     fn get_below(&self, cid: &Cid, below: &Below, bytes_max: usize) -> Vec<Block> {

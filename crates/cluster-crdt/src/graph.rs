@@ -1,6 +1,7 @@
 //! The DAG of a replica that is not running: returns a summary, draws the DAG, and sets the mark that blocks may be
 //! missing (`dirty`).
 
+use cluster_core::crdt::blocks;
 use cluster_core::crdt::keys::KEY_DIRTY;
 use cluster_core::crdt::{Node, Replica, ReplicaError, delta};
 use cluster_types::Cid;
@@ -107,9 +108,7 @@ fn draw_node(cid: &Cid, node: &Node, out: &mut impl Write) -> io::Result<()> {
 fn node(store: &dyn DatastoreRead, cid: &Cid) -> Result<Node, GraphError> {
     let multihash = cid.0.hash().to_bytes();
     let missing = || GraphError::Block(*cid);
-    let row = store.get(Table::CrdtIndex, &multihash)?.ok_or_else(missing)?;
-    let number = row.get(..8).ok_or_else(missing)?;
-    let block = store.get(Table::CrdtBlocks, number)?.ok_or_else(missing)?;
+    let block = blocks::by_hash(store, &multihash)?.ok_or_else(missing)?;
     debug_assert_eq!(delta::cid_of(&block), *cid);
     Node::decode(&block).map_err(|_| missing())
 }

@@ -1,7 +1,7 @@
 //! The layout of the replica on disk. It is our own, not that of go-ds-crdt.
 //!
 //! ```text
-//! crdt_meta      "version"             → 1; 2 from the first compaction on; 0 while everything is being removed or imported
+//! crdt_meta      "version"             → 1; 3 (or 2) from the first compaction on; 0 while everything is being removed or imported
 //!                "next"                → serial number of the next node, 8 bytes big-endian
 //!                "count"               → number of pins, 8 bytes big-endian
 //!                "digest"              → digest of all pins, 32 bytes; written with the first change
@@ -24,7 +24,7 @@
 //!                "r" + peer ID, "r"    → when that peer was last seen, and when this roster began; see `agreement.rs`
 //! crdt_index     multihash of a node   → number, 8 bytes big-endian, and 1 if it has been processed, else 0
 //! crdt_nodes     number                → multihash
-//! crdt_blocks    number                → block
+//! crdt_blocks    number                → block; see `blocks.rs`
 //! crdt_elements  sort key of a CID     → row (below). If the element's key is not a CID: 0xff + key
 //! crdt_tombs     multihash + key       → this node's addition of the key was removed before the node arrived: the generation of
 //!                                        the removal, 4 bytes big-endian, or empty for 0
@@ -33,6 +33,7 @@
 //!
 //! number:  25 bits generation │ 3 bits role │ 36 bits serial number
 //! row:  varint priority │ varint number of adders │ varint each adder's node number │ value to the end
+//! packed row:  0, 0 │ row, whose value lacks its first field: the CID, which is in the key
 //! ```
 //!
 //! A row contains everything that is known about an element, where go-ds-crdt has five or six keys. Rows refer to nodes
@@ -41,14 +42,15 @@
 use super::delta::cid_of_multihash;
 use super::stamp::Generation;
 use cluster_types::Cid;
+use cluster_types::protobuf::Writer;
 use data_encoding::BASE32_NOPAD;
 use unsigned_varint::{decode, encode};
 
 /// The version of this layout while all nodes are of generation 0. Earlier versions of the program can use it.
 pub const VERSION: u8 = 1;
 
-/// The version once there is a later generation.
-pub const VERSION_COMPACTED: u8 = 2;
+/// The version once there is a later generation. Version 2 is the same, without packed rows and blocks.
+pub const VERSION_COMPACTED: u8 = 3;
 
 /// The version while everything is being removed or imported: if that is interrupted, the remains are not a valid
 /// replica.
@@ -118,6 +120,9 @@ pub const ROW_KEY_BYTES_MAX: usize = 65_000;
 /// The first byte of a row key whose element key is not a CID. No sort key of a CID begins with it.
 const FOREIGN: u8 = 0xff;
 
+/// How a packed row begins. No other row does, because each has an adder.
+const PACKED: &[u8] = &[0, 0];
+
 /// The number of a node at this peer. Nodes sort by their generation.
 pub type NodeNumber = u64;
 
@@ -157,6 +162,11 @@ pub fn first_number(generation: Generation) -> NodeNumber {
 #[must_use]
 pub fn generation_of(number: NodeNumber) -> Generation {
     (number >> (SERIAL_BITS + ROLE_BITS)) as Generation
+}
+
+/// Whether the block of this node, and the rows that it adds, are packed. Those of generation 0 keep the form of [`VERSION`].
+pub(super) fn is_packed(number: NodeNumber) -> bool {
+    generation_of(number) > 0
 }
 
 /// Splits ascending numbers into those of earlier generations than this one, and the others.
@@ -250,30 +260,37 @@ pub fn conflict_key(row_key: &[u8]) -> Vec<u8> {
 pub struct Row {
     /// Height of the node whose value wins.
     pub priority: u64,
-    /// The nodes whose additions have not been removed, in ascending order.
+    /// The nodes whose additions have not been removed, in ascending order. A stored row has at least one.
     pub adders: Vec<NodeNumber>,
     /// The value that wins.
     pub value: Vec<u8>,
 }
 
 impl Row {
-    /// The row as bytes.
+    /// The bytes that are stored with this row key.
     #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self, key: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.value.len() + 8 + self.adders.len() * 4);
+        let may_pack = self.adders.last().copied().is_some_and(is_packed);
+        let packed = may_pack.then(|| self.value.strip_prefix(&cid_field(key)?[..])).flatten();
+        out.extend_from_slice(if packed.is_some() { PACKED } else { &[] });
         let mut buffer = encode::u64_buffer();
         out.extend_from_slice(encode::u64(self.priority, &mut buffer));
         out.extend_from_slice(encode::u64(self.adders.len() as u64, &mut buffer));
         for adder in &self.adders {
             out.extend_from_slice(encode::u64(*adder, &mut buffer));
         }
-        out.extend_from_slice(&self.value);
+        out.extend_from_slice(packed.unwrap_or(&self.value));
         out
     }
 
     /// Reads a row. `None` if it is damaged.
     #[must_use]
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
+    pub fn decode(key: &[u8], bytes: &[u8]) -> Option<Self> {
+        let (mut value, bytes) = match bytes.strip_prefix(PACKED) {
+            Some(rest) => (cid_field(key)?, rest),
+            None => (Vec::new(), bytes),
+        };
         let (priority, rest) = decode::u64(bytes).ok()?;
         let (count, mut rest) = decode::u64(rest).ok()?;
         let mut adders = Vec::new();
@@ -282,17 +299,25 @@ impl Row {
             adders.push(adder);
             rest = after;
         }
-        Some(Self { priority, adders, value: rest.to_vec() })
+        value.extend_from_slice(rest);
+        Some(Self { priority, adders, value })
     }
 }
 
-/// The value in the row of an element. `None` if the row is damaged. The state reads pins with this.
+/// The value in the row of an element, which may lack the CID. `None` if the row is damaged. The state reads pins with this.
 #[must_use]
 pub fn element_value(row: &[u8]) -> Option<&[u8]> {
-    let (_, rest) = decode::u64(row).ok()?;
+    let (_, rest) = decode::u64(row.strip_prefix(PACKED).unwrap_or(row)).ok()?;
     let (count, mut rest) = decode::u64(rest).ok()?;
     for _ in 0..count {
         rest = decode::u64(rest).ok()?.1;
     }
     Some(rest)
+}
+
+/// The first field of the stored pin with this row key.
+fn cid_field(key: &[u8]) -> Option<Vec<u8>> {
+    let mut field = Writer(Vec::with_capacity(128));
+    field.bytes(1, &cid_of_row_key(key)?.to_bytes());
+    Some(field.0)
 }

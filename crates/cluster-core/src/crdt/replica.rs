@@ -207,7 +207,7 @@ impl Replica {
     pub fn load(store: &dyn DatastoreRead) -> Result<Self, ReplicaError> {
         if let Some(version) = store.get(Table::CrdtMeta, KEY_VERSION)? {
             match version.first() {
-                Some(&(VERSION | VERSION_COMPACTED)) => {}
+                Some(VERSION..=VERSION_COMPACTED) => {}
                 Some(&VERSION_REMOVING) => return Err(ReplicaError::Removing),
                 other => return Err(ReplicaError::UnknownVersion(other.copied().unwrap_or(0))),
             }
@@ -284,10 +284,14 @@ impl Replica {
         under_way.iter().copied().chain(below).collect()
     }
 
-    /// Writes the totals, but only these placements.
-    fn put_totals<'a>(&'a self, batch: &mut Batch, placements: impl Iterator<Item = &'a Placement>) {
+    fn put_version(&self, batch: &mut Batch) {
         let version = if self.history.durable.generation == 0 { VERSION } else { VERSION_COMPACTED };
         batch.put(Table::CrdtMeta, KEY_VERSION, vec![version]);
+    }
+
+    /// Writes the totals, but only these placements.
+    fn put_totals<'a>(&'a self, batch: &mut Batch, placements: impl Iterator<Item = &'a Placement>) {
+        self.put_version(batch);
         self.history.put_size(self.next_number, batch);
         batch.put(Table::CrdtMeta, KEY_NEXT, self.next_number.to_be_bytes().to_vec());
         batch.put(Table::CrdtMeta, KEY_COUNT, self.totals.pins.to_be_bytes().to_vec());
@@ -508,6 +512,8 @@ impl<'a> Step<'a> {
             self.replica.put_all_totals(&mut batch, &stale);
         } else if self.merged {
             self.replica.put_totals(&mut batch, changed.placements());
+        } else if !batch.is_empty() {
+            self.replica.put_version(&mut batch); // These may be the first packed rows.
         }
         let (heads, wanted, durable) = &self.before;
         batch.changes.extend(self.rows.changes);

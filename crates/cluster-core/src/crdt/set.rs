@@ -16,6 +16,7 @@ mod copies;
 pub use self::additions::Addition;
 
 use self::additions::Decoded;
+use super::blocks;
 use super::delta::{Delta, Element, Identity, Node};
 use super::keys::{NodeNumber, ROW_KEY_BYTES_MAX, Role, generation_of, has_role, is_change, node_number};
 use super::keys::{Row, cid_of_row_key, is_pin, multihash_of_block_key, row_key, split_at_generation, tomb_key};
@@ -436,11 +437,11 @@ impl<'a> Merge<'a> {
             put_number(&mut batch, multihash, number, processed);
         }
         for (number, block) in self.blocks {
-            batch.put(Table::CrdtBlocks, number.to_be_bytes().to_vec(), block);
+            blocks::put(&mut batch, number, block);
         }
         for (key, row) in self.rows {
-            match row {
-                Some(row) => batch.put(Table::CrdtElements, key, row.encode()),
+            match row.map(|row| row.encode(&key)) {
+                Some(row) => batch.put(Table::CrdtElements, key, row),
                 None => batch.delete(Table::CrdtElements, key),
             }
         }
@@ -462,12 +463,11 @@ fn target(tombstone: &Element) -> Option<(Vec<u8>, Vec<u8>)> {
 }
 
 pub(super) fn read_row(key: &[u8], bytes: &[u8]) -> Result<Row, StoreError> {
-    Row::decode(bytes).ok_or_else(|| StoreError::Corrupt(format!("the row of {:?}", cid_of_row_key(key))))
+    Row::decode(key, bytes).ok_or_else(|| StoreError::Corrupt(format!("the row of {:?}", cid_of_row_key(key))))
 }
 
 pub(super) fn read_block(store: &dyn DatastoreRead, number: NodeNumber) -> Result<Bytes, StoreError> {
-    let block = store.get(Table::CrdtBlocks, &number.to_be_bytes())?;
-    block.ok_or_else(|| StoreError::Corrupt(format!("the block of node {number}")))
+    blocks::by_number(store, number)?.ok_or_else(|| StoreError::Corrupt(format!("the block of node {number}")))
 }
 
 /// Decodes a block of the store, which was valid when it arrived.

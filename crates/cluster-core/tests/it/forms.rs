@@ -1,5 +1,6 @@
 //! Tests what the replica and the tracker store and send: it can be read back, and invalid bytes cause no panic.
 
+use cluster_core::crdt::blocks;
 use cluster_core::crdt::delta::{Delta, Element, Node, decode_heads, encode_heads};
 use cluster_core::crdt::keys;
 use cluster_core::tracker::row::{Class, Row, attention_key, read_attention_key};
@@ -83,9 +84,16 @@ proptest! {
             let key = attention_key(class, due, &cid.sort_key());
             prop_assert_eq!(read_attention_key(&key), Some((class, due, cid)));
         }
-        let bytes = element.encode();
+        let (key, bytes) = (cid.sort_key(), element.encode(&cid.sort_key()));
         prop_assert_eq!(keys::element_value(&bytes), Some(&element.value[..]));
-        prop_assert_eq!(keys::Row::decode(&bytes), Some(element));
+        prop_assert_eq!(keys::Row::decode(&key, &bytes), Some(element));
+    }
+
+    /// Keys follow each other, are cut off, have a wrong length, lower case, or bits left over.
+    #[test]
+    fn any_block_is_unpacked_as_it_was(parts in vec("[!9;<]?/[A-Z2-7]{31,58}a?|[/;A]{0,3}", 0..6)) {
+        let block = parts.concat().into_bytes();
+        prop_assert_eq!(blocks::unpack(blocks::pack(&block).into()), Ok(block.into()));
     }
 
     #[test]
@@ -101,7 +109,7 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_cause_no_panic(bytes in vec(any::<u8>(), 0..200), text in ".{0,20}") {
-        let _either = (Node::decode(&bytes), decode_heads(&bytes), Row::decode(&bytes), keys::Row::decode(&bytes));
+        let _either = (Node::decode(&bytes), decode_heads(&bytes), Row::decode(&bytes), keys::Row::decode(&[], &bytes));
         let _either = (keys::element_value(&bytes), keys::key_text(&bytes), read_attention_key(&bytes));
         let _either = (keys::cid_of_row_key(&bytes), keys::cid_of_key(&text), keys::multihash_of_block_key(&text));
     }
@@ -120,12 +128,12 @@ proptest! {
             prop_assert_eq!(Node::decode(&read.encode()), Ok(read));
         }
         let _either = (decode_heads(&spoil(encode_heads(&node.links))), Row::decode(&spoil(row.encode())));
-        let _either = keys::Row::decode(&spoil(element.encode()));
+        let _either = keys::Row::decode(&[], &spoil(element.encode(&[])));
     }
 }
 
 fn keys_row() -> impl Strategy<Value = keys::Row> {
-    (any::<u64>(), vec(any::<u64>(), 0..4), vec(any::<u8>(), 0..40)).prop_map(|(priority, adders, value)| keys::Row {
+    (any::<u64>(), vec(any::<u64>(), 1..4), vec(any::<u8>(), 0..40)).prop_map(|(priority, adders, value)| keys::Row {
         priority,
         adders,
         value,

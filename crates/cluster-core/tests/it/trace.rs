@@ -154,7 +154,7 @@ fn replaying_the_recorded_history_gives_the_same_result() {
         assert_eq!(changed, hooks(&step), "{name}");
         for (key, expected) in rows(&step) {
             let row = peer.store.get(Table::CrdtElements, &key).expect("read").expect(&name);
-            let row = Row::decode(&row).expect("a row");
+            let row = Row::decode(&key, &row).expect("a row");
             assert_eq!((row.priority, row.value), expected, "{name}");
         }
         let announced = effects.iter().find_map(|e| if let Effect::Announce(heads) = e { Some(heads) } else { None });

@@ -45,19 +45,20 @@ pub(super) fn of_table(table: Table) -> KeyspaceCreateOptions {
     let base = KeyspaceCreateOptions::default()
         .index_block_partitioning_policy(in_pieces.clone())
         .filter_block_partitioning_policy(in_pieces);
+    // By default, the engine compresses from the third level on, when it rewrites a file. But it never rewrites rows that come in
+    // order, as after an import or in a log: it only moves their files down.
+    let compressed = base.clone().data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4));
     match table {
         // Keys of CIDs have only their first bytes in common, and larger blocks compress better. Both save a few bytes of each row.
-        // By default, the engine compresses from the third level on, when it rewrites a file. But it never rewrites rows that
-        // come in order, as after an import: it only moves their files down.
-        Table::CrdtElements | Table::Status | Table::Pins => base
+        Table::CrdtElements | Table::Status | Table::Pins => compressed
             .data_block_size_policy(BlockSizePolicy::all(8 << 10))
-            .data_block_restart_interval_policy(RestartIntervalPolicy::all(16))
-            .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4)),
+            .data_block_restart_interval_policy(RestartIntervalPolicy::all(16)),
         // Blocks have up to 1 MiB and are written only once. Their bytes are stored separately, so that compaction
         // moves only the references to them.
         Table::CrdtBlocks | Table::RaftLog => {
-            base.with_kv_separation(Some(KvSeparationOptions::default().separation_threshold(4096)))
+            compressed.with_kv_separation(Some(KvSeparationOptions::default().separation_threshold(4096)))
         }
+        Table::Feed | Table::RaftMeta => compressed,
         _ => base,
     }
 }

@@ -2,6 +2,7 @@
 
 use super::history::entries;
 use super::{DELTA_BYTES_MAX, Replica, write_difference};
+use crate::crdt::blocks;
 use crate::crdt::delta::{Delta, Element, Node, cid_of};
 use crate::crdt::keys::{PREFIX_HEAD, Row, key_of_cid};
 use crate::crdt::set::put_number;
@@ -64,13 +65,14 @@ impl Builder {
 
         let mut batch = Batch::new();
         put_number(&mut batch, head.hash().to_bytes(), number, true);
-        batch.put(Table::CrdtBlocks, number.to_be_bytes().to_vec(), block);
+        blocks::put(&mut batch, number, block);
         // The indexes of an import are built at the next start.
         let mut hook = Hook::default();
         for (cid, element) in cids.iter().zip(node.delta.elements) {
             let key = cid.sort_key();
             hook.changed(&key, None, Some(&element.value), &mut batch);
-            batch.put(Table::CrdtElements, key, Row { priority, adders: vec![number], value: element.value }.encode());
+            let row = Row { priority, adders: vec![number], value: element.value }.encode(&key);
+            batch.put(Table::CrdtElements, key, row);
         }
         totals.apply(&hook.finish(&mut batch));
         batch

@@ -8,6 +8,7 @@ use super::copying::{Copying, HIDDEN, Survey};
 use super::forgetting::{Check, Forgetting};
 use super::pages::{self, PAGE_ROWS};
 use super::{Replica, Step, for_each};
+use crate::crdt::blocks;
 use crate::crdt::delta::{Delta, cid_of};
 use crate::crdt::keys::{KEY_GENERATION, KEY_SEEN, KEY_SEEN_LATE, KEY_SIZE, PREFIX_SEAL};
 use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role, node_number};
@@ -428,7 +429,7 @@ impl Step<'_> {
         while history.uncounted > 0 && nodes < history.page_rows() && bytes < pages::PAGE_BYTES {
             history.uncounted -= 1;
             nodes += 1;
-            let Some(block) = self.store.get(Table::CrdtBlocks, &history.uncounted.to_be_bytes())? else { continue };
+            let Some(block) = blocks::by_number(self.store, history.uncounted)? else { continue };
             let delta = read_node(&block)?.delta;
             history.entries += entries(&delta);
             if delta.stamp.as_ref().is_some_and(|stamp| stamp.generation > 0) {

@@ -1,5 +1,6 @@
 //! Reads nodes and elements in pages. A page is a few milliseconds of work, so that changes need not wait for a compaction.
 
+use crate::crdt::blocks;
 use crate::crdt::delta::Node;
 use crate::crdt::keys::{NodeNumber, Row, key_text};
 use crate::crdt::set::{read_node, read_row};
@@ -72,7 +73,11 @@ pub(super) fn nodes(
     most: usize,
 ) -> Result<Vec<StoredNode>, StoreError> {
     let page = numbered(store, (Table::CrdtBlocks, &[]), numbers, most)?;
-    page.into_iter().map(|(number, block)| Ok(StoredNode { number, node: read_node(&block)?, block })).collect()
+    let read = |(number, row)| {
+        let block = blocks::unpack(row)?;
+        Ok(StoredNode { number, node: read_node(&block)?, block })
+    };
+    page.into_iter().map(read).collect()
 }
 
 /// Returns the first elements after this row key.

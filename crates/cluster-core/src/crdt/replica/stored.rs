@@ -1,7 +1,7 @@
 //! What is stored about the whole pinset: the number of pins, their digest, and their placements. Reading these needs no
 //! replica.
 
-use super::super::keys::{KEY_COUNT, KEY_DIGEST, KEY_PLACED, PREFIX_PLACEMENT, cid_of_row_key, element_value};
+use super::super::keys::{KEY_COUNT, KEY_DIGEST, KEY_PLACED, PREFIX_PLACEMENT, Row, cid_of_row_key};
 use crate::pinset::totals::{self, Totals};
 use cluster_types::store::{DatastoreRead, DatastoreReadExt, StoreError, Table};
 use cluster_types::{PinsetDigest, Placement};
@@ -48,8 +48,8 @@ pub fn read_digest(store: &dyn DatastoreRead) -> Result<PinsetDigest, StoreError
 pub(super) fn read_totals(store: &dyn DatastoreRead) -> Result<Totals, StoreError> {
     let mut found = Totals::default();
     store.scan(Table::CrdtElements, Bound::Unbounded, Bound::Unbounded, &mut |key, row| {
-        if let (Some(_), Some(value)) = (cid_of_row_key(key), element_value(row)) {
-            found.add(key, value);
+        if let (Some(_), Some(row)) = (cid_of_row_key(key), Row::decode(key, row)) {
+            found.add(key, &row.value);
         }
         ControlFlow::Continue(())
     })?;

@@ -2,12 +2,13 @@
 //! the whole DAG, to find blocks that are missing below the heads.
 
 use super::{BELOW_RESUMED, PRIORITY_MAX, Replica, Step, Unpinned, WANTED_MAX, Wanted, Way};
+use crate::crdt::blocks;
 use crate::crdt::delta::{Delta, Element, Node};
 use crate::crdt::keys::{NodeNumber, Role, cid_of_key, has_role};
 use crate::crdt::stamp::Purpose;
 use bytes::Bytes;
 use cluster_types::Cid;
-use cluster_types::store::{StoreError, Table};
+use cluster_types::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Once so many blocks are wanted, no further heads are followed until they are announced again. They must leave room for what
@@ -236,7 +237,7 @@ impl Step<'_> {
                     if !repair.visited.insert(number) {
                         continue;
                     }
-                    let block = self.store.get(Table::CrdtBlocks, &number.to_be_bytes())?;
+                    let block = blocks::by_number(self.store, number)?;
                     bytes += block.as_ref().map_or(0, Bytes::len);
                     let links = block.and_then(|block| Node::decode(&block).ok()).map(|node| node.links);
                     // A node below another node is not a head.

@@ -5,6 +5,7 @@ mod concurrent;
 mod equal;
 mod holes;
 mod observed;
+mod packed;
 mod peer;
 mod plain;
 mod returning;

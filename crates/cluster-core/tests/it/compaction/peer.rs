@@ -4,12 +4,12 @@ use bytes::Bytes;
 use cluster_core::crdt::delta::cid_of;
 use cluster_core::crdt::keys::{Row, element_value};
 use cluster_core::crdt::replica::{Decision, Lead, Wanted};
-use cluster_core::crdt::{Effect, Event, LocalChange, Replica};
+use cluster_core::crdt::{Effect, Event, LocalChange, Replica, blocks};
 use cluster_datastore::MemoryStore;
 use cluster_types::Cid;
 use cluster_types::store::{Datastore, DatastoreRead, Table};
 
-pub(super) struct Peer(MemoryStore, pub(super) Replica);
+pub(super) struct Peer(pub(super) MemoryStore, pub(super) Replica);
 
 impl Peer {
     pub(super) fn new(seed: u8) -> Self {
@@ -55,8 +55,9 @@ impl Peer {
 
     /// How many living additions a pin has.
     pub(super) fn additions(&self, content: &str) -> usize {
-        let row = self.0.get(Table::CrdtElements, &cid_of(content.as_bytes()).sort_key()).expect("read");
-        row.and_then(|row| Row::decode(&row)).map_or(0, |row| row.adders.len())
+        let key = cid_of(content.as_bytes()).sort_key();
+        let row = self.0.get(Table::CrdtElements, &key).expect("read");
+        row.and_then(|row| Row::decode(&key, &row)).map_or(0, |row| row.adders.len())
     }
 
     /// Merges the history of another peer, and does the work that follows from it.
@@ -83,8 +84,7 @@ impl Peer {
     }
 
     fn block(&self, cid: &Cid) -> Option<Bytes> {
-        let number = self.0.get(Table::CrdtIndex, &cid.hash().to_bytes()).expect("read")?;
-        self.0.get(Table::CrdtBlocks, &number[..8]).expect("read")
+        blocks::by_hash(&self.0, &cid.hash().to_bytes()).expect("read")
     }
 
     /// Opens a generation, if none is open, and does nothing else.

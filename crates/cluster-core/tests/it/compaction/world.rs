@@ -8,10 +8,10 @@ use cluster_core::crdt::delta::{cid_of, cid_of_multihash};
 use cluster_core::crdt::keys::{cid_of_key, cid_of_row_key, element_value, multihash_of_block_key};
 use cluster_core::crdt::replica::read_digest;
 use cluster_core::crdt::stamp::{Generation, Purpose, Stamp};
-use cluster_core::crdt::{Change, Effect, Element, Event, LocalChange, Node, Replica};
+use cluster_core::crdt::{Change, Effect, Element, Event, LocalChange, Node, Replica, blocks};
 use cluster_datastore::MemoryStore;
 use cluster_testkit::Chance;
-use cluster_types::store::{Batch, Change as Write, Datastore, DatastoreRead, DatastoreReadExt, Table};
+use cluster_types::store::{Batch, Change as Write, Datastore, DatastoreReadExt, Table};
 use cluster_types::{Cid, CompactionStage, PeerId, Time, Timestamp};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -333,11 +333,14 @@ impl<'a> World<'a> {
                 Effect::Write(batch) => {
                     for write in &batch.changes {
                         if let Write::Put { table: Table::CrdtBlocks, key, value } = write {
-                            self.log(at, || format!("stores {:x} {}", Bytes::clone(key), describe(value)));
-                            self.observed.store(at, value);
+                            let block = blocks::unpack(value.clone()).expect("a block");
+                            self.log(at, || format!("stores {key:x} {}", describe(&block)));
+                            self.observed.store(at, &block);
+                            if is_compact {
+                                self.note_node(at, &block);
+                            }
                         }
                     }
-                    self.note_nodes(at, batch.changes.iter().filter(|_| is_compact));
                     self.peers[at].store.write(batch).expect("written");
                 }
                 Effect::Announce(heads) => {
@@ -363,26 +366,21 @@ impl<'a> World<'a> {
         }
     }
 
-    fn note_nodes<'w>(&mut self, at: usize, writes: impl Iterator<Item = &'w Write>) {
-        for write in writes {
-            let Write::Put { table: Table::CrdtBlocks, value, .. } = write else { continue };
-            let delta = Node::decode(value).expect("a node").delta;
-            match delta.stamp {
-                Some(Stamp { purpose: Purpose::Late, .. }) => {
-                    self.tally.late_pins += delta.elements.len() as u64;
-                    self.repeated.extend(delta.elements.into_iter().map(|element| (element.value, at)));
-                }
-                Some(Stamp { purpose: Purpose::Copy(_) | Purpose::Seal(_), .. }) => {
-                    self.leaders.insert(at);
-                    self.is_plain_stale |=
-                        self.is_up(PLAIN) && (!self.reaches(at, PLAIN) || self.sides != [0; PEERS + 1]);
-                    let up = || (0..PEERS).filter(|other| self.is_up(*other));
-                    let miscounts = up().any(|other| other != at && !self.known[at].contains(&id(other)));
-                    self.is_split |=
-                        miscounts && 2 * up().filter(|other| self.reaches(at, *other)).count() <= up().count();
-                }
-                _ => {}
+    fn note_node(&mut self, at: usize, block: &[u8]) {
+        let delta = Node::decode(block).expect("a node").delta;
+        match delta.stamp {
+            Some(Stamp { purpose: Purpose::Late, .. }) => {
+                self.tally.late_pins += delta.elements.len() as u64;
+                self.repeated.extend(delta.elements.into_iter().map(|element| (element.value, at)));
             }
+            Some(Stamp { purpose: Purpose::Copy(_) | Purpose::Seal(_), .. }) => {
+                self.leaders.insert(at);
+                self.is_plain_stale |= self.is_up(PLAIN) && (!self.reaches(at, PLAIN) || self.sides != [0; PEERS + 1]);
+                let up = || (0..PEERS).filter(|other| self.is_up(*other));
+                let miscounts = up().any(|other| other != at && !self.known[at].contains(&id(other)));
+                self.is_split |= miscounts && 2 * up().filter(|other| self.reaches(at, *other)).count() <= up().count();
+            }
+            _ => {}
         }
     }
 
@@ -575,8 +573,7 @@ impl Peer {
     }
 
     fn block(&self, cid: &Cid) -> Option<Bytes> {
-        let row = self.store.get(Table::CrdtIndex, &cid.hash().to_bytes()).expect("read")?;
-        self.store.get(Table::CrdtBlocks, &row[..8]).expect("read")
+        blocks::by_hash(&self.store, &cid.hash().to_bytes()).expect("read")
     }
 
     fn pinset(&self) -> BTreeMap<Cid, Vec<u8>> {

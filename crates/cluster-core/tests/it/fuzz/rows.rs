@@ -1,5 +1,6 @@
-//! Checks that hold for the readers of stored pins, exported pins, statuses and keys. The programs in `fuzz/` use this file too.
+//! Checks that hold for the readers of stored pins, exported pins, statuses, keys and packed rows. The programs in `fuzz/` use this file too.
 
+use cluster_core::crdt::{blocks, keys};
 use cluster_core::feed::Entry;
 use cluster_core::feed::copies::Watch;
 use cluster_core::feed::members::Member;
@@ -7,8 +8,10 @@ use cluster_core::tracker::row::{Class, Row, attention_key, read_attention_key};
 use cluster_types::search::PinQuery;
 use cluster_types::{Cid, Pin, PinOptions, PinProgress, Timestamp, TrackerStatus};
 
+const CID: &str = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN";
+
 pub(crate) fn samples() -> Vec<Vec<u8>> {
-    let cid: Cid = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN".parse().expect("a CID");
+    let cid: Cid = CID.parse().expect("a CID");
     let (since, peer) = (Timestamp::from_unix(1_800_000_000, 5), cid.to_string().parse().expect("a peer"));
     let options = PinOptions {
         name: "name".into(),
@@ -20,7 +23,12 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
     let pin = Pin { allocations: vec![peer], timestamp: since, ..Pin::new(cid, options) };
     let (waiting, size) = (Some((Class::Normal, 7)), Some(PinProgress { blocks: 3, bytes: 700_000 }));
     let row = Row { status: TrackerStatus::PIN_ERROR, since, attempts: 2, waiting, size, error: "refused".into() };
+    let element = keys::Row { priority: 1, adders: vec![keys::first_number(1)], value: pin.to_proto() };
+    let key = format!("\n8{}", keys::key_of_cid(&cid)).into_bytes();
     vec![
+        element.encode(&cid.sort_key()),
+        blocks::pack(&key),
+        key,
         pin.to_proto(),
         serde_json::to_vec(&pin).expect("JSON"),
         row.encode(),
@@ -42,6 +50,12 @@ pub(crate) fn check(bytes: &[u8]) {
     if let Some((class, due, cid)) = read_attention_key(bytes) {
         assert_eq!(read_attention_key(&attention_key(class, due, &cid.sort_key())), Some((class, due, cid)));
     }
+    let key = CID.parse::<Cid>().expect("a CID").sort_key();
+    if let Some(row) = keys::Row::decode(&key, bytes).filter(|row| !row.adders.is_empty()) {
+        assert_eq!(keys::Row::decode(&key, &row.encode(&key)), Some(row));
+    }
+    assert_eq!(blocks::unpack(blocks::pack(bytes).into()).as_deref(), Ok(bytes));
+    assert!(blocks::unpack(bytes.to_vec().into()).unwrap_or_default().len() <= 2 * bytes.len());
     assert!(Entry::read_all(bytes).unwrap_or_default().len() <= bytes.len() / 17);
     assert!(Watch::from_bytes(bytes).is_none_or(|watch| Watch::from_bytes(&watch.to_bytes()) == Some(watch)));
     assert!(Member::from_bytes(bytes).is_none_or(|member| member.to_bytes() == bytes));
