@@ -40,7 +40,7 @@ pub(crate) struct Checked {
 
 impl Checked {
     /// Reads all pins of the input. Another thread sorts and writes them meanwhile.
-    pub(crate) fn read(input: &mut impl Read, overrides: &Overrides) -> Result<Self, OfflineError> {
+    pub(crate) fn read(input: &mut dyn Read, overrides: &Overrides) -> Result<Self, OfflineError> {
         let mut values = PinReader::new(cluster_component::text::utf8_reader(input)?);
         std::thread::scope(|scope| {
             let (read, pins) = mpsc::sync_channel(PARTS_AHEAD);

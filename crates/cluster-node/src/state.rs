@@ -215,7 +215,7 @@ impl Offline {
     /// When a pin is invalid (nothing was changed then), or the store fails.
     pub fn import(
         &mut self,
-        input: &mut impl Read,
+        input: &mut dyn Read, // Not generic: the parser would be compiled with the program's crate, which is not optimized.
         overrides: &Overrides,
         members: &BTreeSet<PeerId>,
         written: &mut dyn FnMut(u64, u64),
