@@ -20,6 +20,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// it takes longer than the interval of `recover_all`.
 const LARGE_LIST: usize = 1_000_000;
 
+/// The multihash code of a CID that contains its data.
+const INLINED: u64 = 0;
+
 impl TrackerShell {
     /// Finds pins that have no row or a wrong one, and rows that have no pin, and corrects them. Returns whether it could
     /// compare all of them.
@@ -124,11 +127,11 @@ impl TrackerShell {
     }
 
     /// Builds the index again. CIDs that the daemon has pinned already get a row that says so, and the daemon is not
-    /// asked to pin them again.
-    pub(super) async fn take_over_what_is_held(self: &Arc<Self>) {
+    /// asked to pin them again. Returns whether the daemon has listed its pins.
+    pub(super) async fn take_over_what_is_held(self: &Arc<Self>) -> bool {
         // An error means that the connector is being stopped. Then this task is stopped too.
         let _ready = self.parts.connector.ready().await;
-        self.report_own_pins(|held, pin, row| (row.is_none() && held.has(pin)).then_some(Event::Held(pin.cid))).await;
+        self.report_own_pins(|held, pin, row| (row.is_none() && held.has(pin)).then_some(Event::Held(pin.cid))).await
     }
 
     /// Compares the CIDs that this peer should pin with the daemon's list of pins, and applies the events that follow.
@@ -206,7 +209,12 @@ impl Held {
 fn fingerprint(cid: &Cid, direct: bool) -> u64 {
     let mut hasher = DefaultHasher::new();
     (cid, direct).hash(&mut hasher);
-    hasher.finish()
+    // Lookups come in the order of the CIDs. With the first bytes of these in front, they stay in the processor's cache.
+    let front = cid.0.hash().digest().first_chunk().copied().map_or(0, u16::from_be_bytes);
+    match cid.0.hash().code() {
+        INLINED => hasher.finish(),
+        _ => u64::from(front) << 48 | hasher.finish() >> 16,
+    }
 }
 
 #[cfg(test)]

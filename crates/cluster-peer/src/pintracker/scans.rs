@@ -12,6 +12,9 @@ use std::cmp::Ordering;
 use std::ops::{Bound, ControlFlow};
 use tokio::sync::mpsc;
 
+/// Each scan has to find its first row in the files, which takes as long as reading a hundred. These take less than 1 MB.
+const ROWS_AT_ONCE: usize = 4 * PAGE_MAX;
+
 /// What happens to rows that have no pin (any more).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Gone {
@@ -49,9 +52,9 @@ struct Rows {
     ended: bool,
 }
 
-/// Reads the pinset in a task of its own, one page ahead, so that a long list uses two processors.
+/// Reads the pinset in a task of its own, a few pages ahead, so that a long list uses two processors.
 pub(super) fn read_ahead(tasks: &TaskScope, mut pinset: PageStream<Pin, StateError>) -> PageStream<Pin, StateError> {
-    let (sender, receiver) = mpsc::channel(1);
+    let (sender, receiver) = mpsc::channel(ROWS_AT_ONCE / PAGE_MAX);
     tasks.spawn_until_stopped("read-pinset", async move {
         loop {
             let page = pinset.next().await;
@@ -72,16 +75,16 @@ pub(super) fn read_ahead(tasks: &TaskScope, mut pinset: PageStream<Pin, StateErr
 impl Rows {
     fn read_on(&mut self, store: &dyn Datastore) -> Result<(), TrackerError> {
         let from = self.last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let (page, mut ahead) = (&mut self.page, Vec::with_capacity(PAGE_MAX));
+        let (page, mut ahead) = (&mut self.page, Vec::with_capacity(ROWS_AT_ONCE));
         page.clear();
         store.scan(Table::Status, from, Bound::Unbounded, &mut |key, row| {
             let start = page.len();
             page.extend_from_slice(key);
             page.extend_from_slice(row);
             ahead.push([start, start + key.len(), page.len()]);
-            if ahead.len() < PAGE_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if ahead.len() < ROWS_AT_ONCE { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        self.ended = ahead.len() < PAGE_MAX;
+        self.ended = ahead.len() < ROWS_AT_ONCE;
         self.last = ahead.last().map(|[start, end, _]| page[*start..*end].to_vec());
         self.ahead = ahead.into_iter();
         Ok(())

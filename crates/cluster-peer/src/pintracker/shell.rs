@@ -428,10 +428,8 @@ impl TrackerShell {
     }
 
     async fn keep_comparing(self: Arc<Self>) {
-        if self.memory == Memory::Lost || self.starts_over() {
-            self.take_over_what_is_held().await;
-        }
-        let mut is_compared = false;
+        let lacks_rows = self.memory == Memory::Lost || self.starts_over();
+        let mut is_compared = lacks_rows && self.take_over_what_is_held().await;
         loop {
             self.compare_until_done().await;
             // Once this has worked, the daemon lists all its pins only when somebody calls `recover_all`, as the main
