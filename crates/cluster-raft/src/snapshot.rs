@@ -24,6 +24,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The approximate size of a piece, in bytes.
 const PIECE_BYTES: usize = 256 << 10;
 
+/// The space of a replaced snapshot is freed at once if there are this many pieces: 4 MiB. That takes several syncs.
+const RECLAIMED_PIECES: u32 = 16;
+
 const POINTER: &str = "snapshot";
 
 /// Why a snapshot cannot be read or written.
@@ -275,7 +278,14 @@ impl Snapshots {
             self.retire(old);
         }
         self.store.sync()?;
-        Ok(self.remove_unused()?)
+        self.remove_unused()?;
+        drop(current);
+        if file.pieces >= RECLAIMED_PIECES
+            && let Err(error) = self.store.reclaim(Table::RaftMeta)
+        {
+            tracing::warn!(%error, "cannot free the space of the last raft snapshot; the next one will retry");
+        }
+        Ok(())
     }
 
     /// Marks a snapshot to be removed once nobody uses it.

@@ -140,7 +140,7 @@ impl Shared {
                 if self.wait_for_merges(at, table).is_none() {
                     return Ok(());
                 }
-                if files::write(table, rows, checkpoint.number)? {
+                if self.tables.change_files(at, |table| files::write(table, rows, checkpoint.number))? {
                     self.update(|state| state.queue(at));
                 } else if checkpoint.is_replay {
                     sync_folder(table.path())?; // The process may have ended after it wrote these files, before it did this.
@@ -166,7 +166,7 @@ impl Shared {
 
     fn keep_merging(&self) -> lsm_tree::Result<()> {
         while let Some(at) = self.wait_for(State::take_unmerged) {
-            let goes_on = self.tables.keyspaces[at].get().map_or(Ok(false), files::merge)?;
+            let goes_on = self.tables.change_files(at, files::merge)?;
             self.update(|state| {
                 state.merging.remove(&at);
                 state.merges += 1;

@@ -22,7 +22,8 @@ const UNMERGED_USUAL: usize = 8;
 /// With this many, the table gets no more until a merge has ended. Each read has to look into all of them.
 const UNMERGED_MAX: usize = 20;
 
-/// A table of this size is rewritten when a third of its entries are deletions. That takes a few seconds at most.
+/// A table of this size is rewritten when a quarter of its entries are deletions. That takes a few seconds at most. A larger one is
+/// rewritten when at most a tenth of its entries would remain.
 const REWRITTEN_BYTES: Range<u64> = 1 << 20..256 << 20;
 
 /// Writes changes durably, as rows of the batch with this number. Returns whether there were any.
@@ -48,9 +49,7 @@ pub(super) fn write(table: &Keyspace, rows: &Rows, number: SeqNo) -> lsm_tree::R
 
 /// Merges some files if that is due. Returns whether more may be.
 pub(super) fn merge(table: &Keyspace) -> lsm_tree::Result<bool> {
-    // The engine drops deletions only in a merge into the last level. The files of a queue overlap no others, so it merely moves them there.
-    let deletions = table.tree.tombstone_count();
-    if REWRITTEN_BYTES.contains(&table.disk_space()) && 3 * deletions > table.approximate_len() as u64 {
+    if is_worth_rewriting(table.disk_space(), table.tree.tombstone_count(), table.approximate_len() as u64) {
         return merge_all(table).map(|()| false);
     }
     let before = table.tree.current_version().id();
@@ -74,6 +73,12 @@ pub(super) fn merge_all(table: &Keyspace) -> lsm_tree::Result<()> {
 /// Whether new files should wait for a merge.
 pub(super) fn are_too_many(table: &Keyspace) -> bool {
     table.tree.l0_run_count() >= UNMERGED_MAX
+}
+
+/// The engine drops deletions only in a merge into the last level. The files of a queue overlap no others, so it merely moves them there.
+fn is_worth_rewriting(bytes: u64, deletions: u64, entries: u64) -> bool {
+    let percent = if bytes < REWRITTEN_BYTES.end { 25 } else { 45 };
+    bytes >= REWRITTEN_BYTES.start && 100 * deletions > percent * entries
 }
 
 /// Sizes the levels by the last one. With the engine's fixed sizes, the one above it can be as large, and have every row once more.

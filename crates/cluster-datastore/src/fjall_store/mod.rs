@@ -11,6 +11,7 @@ mod error;
 mod files;
 mod folder;
 mod journal;
+mod lookup;
 mod options;
 mod reviving;
 mod tables;
@@ -282,7 +283,7 @@ impl Datastore for FjallStore {
     fn reclaim(&self, table: Table) -> Result<(), StoreError> {
         self.checkpoint()?;
         let engine = self.working_engine(&mut self.writing())?;
-        files::merge_all(engine.table(table)).map_err(|e| self.explain(&e.into()))
+        engine.tables.change_files(table as usize, files::merge_all).map_err(|e| self.explain(&e.into()))
     }
 
     fn load(&self, table: Table, rows: &mut dyn Iterator<Item = Row>) -> Result<(), StoreError> {
@@ -296,7 +297,7 @@ impl Datastore for FjallStore {
         // The rows are durable at once, so what was written before must be, too. In a buffer, it would also hide them.
         let (_no_syncs, mut writing) = (self.syncing.lock(), self.writing());
         self.write_files(&mut writing, Duration::MAX)?;
-        files.finish().map_err(|e| self.failed(&mut writing, e))?;
+        engine.tables.change_files(table as usize, |_| files.finish()).map_err(|e| self.failed(&mut writing, e))?;
         engine.background.merge(table as usize);
         Ok(())
     }

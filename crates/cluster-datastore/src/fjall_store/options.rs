@@ -2,6 +2,7 @@
 
 use cluster_types::store::Table;
 use fjall::config::{BlockSizePolicy, CompressionPolicy, PartitioningPolicy, RestartIntervalPolicy};
+use fjall::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry};
 use fjall::{CompressionType, KeyspaceCreateOptions, KvSeparationOptions};
 
 const MIB: u64 = 1024 * 1024;
@@ -52,13 +53,15 @@ pub(super) fn of_table(table: Table) -> KeyspaceCreateOptions {
         // Keys of CIDs have only their first bytes in common, and larger blocks compress better. Both save a few bytes of each row.
         Table::CrdtElements | Table::Status | Table::Pins => compressed
             .data_block_size_policy(BlockSizePolicy::all(8 << 10))
-            .data_block_restart_interval_policy(RestartIntervalPolicy::all(16)),
-        // Blocks have up to 1 MiB and are written only once. Their bytes are stored separately, so that compaction
+            .data_block_restart_interval_policy(RestartIntervalPolicy::all(32))
+            // New files would get twice as many bits, and keep them when they are moved.
+            .filter_policy(FilterPolicy::all(FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(10.0)))),
+        // Blocks, and pieces of snapshots, have up to 1 MiB and are written only once. Their bytes are stored separately, so that compaction
         // moves only the references to them.
-        Table::CrdtBlocks | Table::RaftLog => {
+        Table::CrdtBlocks | Table::RaftLog | Table::RaftMeta => {
             compressed.with_kv_separation(Some(KvSeparationOptions::default().separation_threshold(4096)))
         }
-        Table::Feed | Table::RaftMeta => compressed,
+        Table::Feed => compressed,
         _ => base,
     }
 }

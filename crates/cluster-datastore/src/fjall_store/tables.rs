@@ -1,6 +1,7 @@
 //! The rows of all tables: the engine's files, and the buffers with the changes that are not in them yet.
 
 use super::buffer::{Bounds, Buffer, Cursor, Order};
+use super::lookup::Lookup;
 use bytes::Bytes;
 use cluster_types::store::{Table, VisitRow};
 use fjall::{AbstractTree, Keyspace, SeqNo};
@@ -17,13 +18,15 @@ pub(super) const LATEST: SeqNo = SeqNo::MAX;
 pub(super) struct Tables {
     /// Those of [`Table::ALL`], unless they could not be created yet. Then the other ones that the store has, as of other versions.
     pub(super) keyspaces: Vec<OnceLock<Keyspace>>,
+    lookups: Vec<Lookup>,
     /// The one that gets the writes, and then the one that is being written to files, if there is one.
     buffers: RwLock<Arc<[Arc<Buffer>]>>,
 }
 
 impl Tables {
     pub(super) fn new(keyspaces: Vec<OnceLock<Keyspace>>) -> Self {
-        Self { keyspaces, buffers: RwLock::new(Arc::new([Arc::new(Buffer::empty())])) }
+        let lookups = keyspaces.iter().map(|_| Lookup::default()).collect();
+        Self { keyspaces, lookups, buffers: RwLock::new(Arc::new([Arc::new(Buffer::empty())])) }
     }
 
     pub(super) fn buffers(&self) -> Arc<[Arc<Buffer>]> {
@@ -41,13 +44,23 @@ impl Tables {
         *buffers = buffers[..1].into();
     }
 
+    /// Changes the files of a table, if it exists. Every such change must go through this function.
+    pub(super) fn change_files<T: Default, E>(
+        &self,
+        at: usize,
+        change: impl FnOnce(&Keyspace) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let Some(table) = self.keyspaces[at].get() else { return Ok(T::default()) };
+        change(table).inspect(|_| self.lookups[at].refresh(table))
+    }
+
     pub(super) fn get(&self, table: Table, key: &[u8]) -> lsm_tree::Result<Option<Bytes>> {
         let copy = |value: Option<&[u8]>| value.map(Bytes::copy_from_slice);
         if let Some(changed) = self.buffers().iter().find_map(|buffer| buffer.of(table).get(key, copy)) {
             return Ok(changed);
         }
         let Some(keyspace) = self.keyspaces[table as usize].get() else { return Ok(None) };
-        Ok(copy(keyspace.tree.get(key, LATEST)?.as_deref()))
+        Ok(copy(self.lookups[table as usize].get(keyspace, key)?.as_deref()))
     }
 
     pub(super) fn scan(
