@@ -7,6 +7,7 @@
 //! that, two crdt peers and three raft peers are measured, only with our program.
 
 mod adds;
+mod churn;
 mod cluster;
 mod drain;
 mod raft;
@@ -48,15 +49,15 @@ struct Options {
     reference: Option<PathBuf>,
     kubo: Option<PathBuf>,
     pins: u64,
-    /// The part `scale` makes at least this many changes before it measures compactions.
+    /// The parts `scale` and `snapshots` make this many changes before they measure the disk.
     changes: u64,
     /// One of `PARTS`. `None`: all of them.
     only: Option<String>,
 }
 
 /// The parts that can be measured separately: one peer, two peers with crdt, three peers with raft, adds, searches, the
-/// cost of what is derived from pins, the removal of a peer, and a large pinset that keeps changing.
-const PARTS: [&str; 8] = ["peer", "crdt", "raft", "adds", "search", "hook", "drain", "scale"];
+/// cost of what is derived from pins, the removal of a peer, and a large pinset that keeps changing, with crdt and with raft.
+const PARTS: [&str; 9] = ["peer", "crdt", "raft", "adds", "search", "hook", "drain", "scale", "snapshots"];
 
 impl Options {
     fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
@@ -138,6 +139,9 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     }
     if options.wants("scale") {
         columns[0].extend(scale::measure(&contestants[0], &tools, options.pins, options.changes)?);
+    }
+    if options.wants("snapshots") {
+        columns[0].extend(scale::with_raft(&contestants[0], &tools, options.pins, options.changes)?);
     }
     if options.wants("adds") {
         columns[0].extend(adds::measure(&contestants[0], &tools, options.kubo.as_deref())?);

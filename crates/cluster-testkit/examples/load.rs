@@ -3,7 +3,7 @@
 //! * `load 127.0.0.1:9094 pin COUNT CONNECTIONS [FIRST [PEERS]]` makes this many pins, from number FIRST. With PEERS, a
 //!   pin is only done when this many peers have pinned it.
 //! * `load 127.0.0.1:9094 churn COUNT RATE FIRST PINS` replaces this many of PINS pins, from number FIRST, with RATE changes per
-//!   second; 0: as fast as possible.
+//!   second, and prints the microseconds of each. With RATE 0, it sends two lists.
 //! * `load 127.0.0.1:9094 status COUNT PINS` asks for the status of this many of PINS pins.
 //! * `load 127.0.0.1:9094 list PATH` reads a list.
 //! * `load 127.0.0.1:9094 add MIB [TARGET]` adds one file.
@@ -32,14 +32,12 @@ fn main() {
             pin(host, count, connections, number(4).unwrap_or(0), number(5).unwrap_or(0))
         }
         (Some(host), Some("churn"), Some(count), Some(rate)) => {
-            let (first, pins) = (number(4).unwrap_or(0), number(5).unwrap_or(count));
-            send(host, (2 * count, 32, rate), |at| match at % 2 {
-                0 => format!("DELETE /pins/{}", cid(first + at / 2)),
-                _ => format!("POST /pins/{}?name=pin+{}", cid(first + pins + at / 2), first + pins + at / 2),
-            });
+            churn(host, (count, rate), number(4).unwrap_or(0), number(5).unwrap_or(count));
         }
         (Some(host), Some("status"), Some(count), Some(pins)) => {
-            send(host, (count, 1, 0), |at| format!("GET /pins/{}", cid(at * pins / count)));
+            let begun = Instant::now();
+            let times = send(host, (count, 1, 0), |at| format!("GET /pins/{}", cid(at * pins / count)));
+            report(&format!("{count} requests"), times, begun);
         }
         (Some(host), Some("add"), Some(mib), _) => add(host, mib, args.get(3).map_or("/add", String::as_str)),
         (Some(host), Some("tree"), Some(files), _) => tree(host, files, args.get(3).map_or("/add", String::as_str)),
@@ -118,8 +116,25 @@ fn pin(host: &str, count: u64, connections: u64, first: u64, peers: u64) {
     report(&format!("{count} pins, {connections} connections"), times, begun);
 }
 
-/// Sends numbered requests, at a rate per second unless that is 0.
-fn send(host: &str, (count, connections, rate): (u64, u64, u64), request: impl Fn(u64) -> String + Sync) {
+fn churn(host: &str, (count, rate): (u64, u64), first: u64, pins: u64) {
+    if rate == 0 {
+        let named = (first + pins..first + pins + count).map(|number| format!("{},pin {number}\n", cid(number)));
+        send_list(host, "DELETE", &cids(count, first), count);
+        return send_list(host, "POST", &format!("cid,name\n{}", named.collect::<String>()), count);
+    }
+    let times = send(host, (2 * count, 32, rate), |at| match at % 2 {
+        0 => format!("DELETE /pins/{}", cid(first + at / 2)),
+        _ => format!("POST /pins/{}?name=pin+{}", cid(first + pins + at / 2), first + pins + at / 2),
+    });
+    println!("{}", times.iter().map(|time| format!("{} ", time.as_micros())).collect::<String>());
+}
+
+/// Sends numbered requests, at a rate per second unless that is 0. Returns how long each took.
+fn send(
+    host: &str,
+    (count, connections, rate): (u64, u64, u64),
+    request: impl Fn(u64) -> String + Sync,
+) -> Vec<Duration> {
     let (next, begun) = (AtomicU64::new(0), Instant::now());
     let work = || {
         let mut stream = TcpStream::connect(host).expect("the peer listens");
@@ -138,11 +153,10 @@ fn send(host: &str, (count, connections, rate): (u64, u64, u64), request: impl F
         };
         numbers.map(timed).collect::<Vec<_>>()
     };
-    let times = std::thread::scope(|scope| {
+    std::thread::scope(|scope| {
         let threads: Vec<_> = (0..connections).map(|_| scope.spawn(work)).collect();
         threads.into_iter().flat_map(|thread| thread.join().expect("a client")).collect()
-    });
-    report(&format!("{count} requests"), times, begun);
+    })
 }
 
 fn report(work: &str, mut times: Vec<Duration>, begun: Instant) {
@@ -154,12 +168,20 @@ fn report(work: &str, mut times: Vec<Duration>, begun: Instant) {
 }
 
 fn bulk(host: &str, count: u64, first: u64) {
-    let (list, begun): (String, _) =
-        ((first..first + count).map(|number| format!("{}\n", cid(number))).collect(), Instant::now());
-    let mut stream = post(host, "/pins", list.len());
-    stream.write_all(list.as_bytes()).expect("sent");
-    let answer = std::io::read_to_string(stream).expect("answered");
+    let (list, begun) = (cids(count, first), Instant::now());
+    send_list(host, "POST", &list, count);
     println!("list of {count}: {:.0}/s", count as f64 / begun.elapsed().as_secs_f64());
+}
+
+fn cids(count: u64, first: u64) -> String {
+    (first..first + count).map(|number| format!("{}\n", cid(number))).collect()
+}
+
+fn send_list(host: &str, method: &str, list: &str, count: u64) {
+    let mut stream = TcpStream::connect(host).expect("the peer listens");
+    let request = format!("{method} /pins HTTP/1.0\r\nHost: {host}\r\nContent-Length: {}\r\n\r\n{list}", list.len());
+    stream.write_all(request.as_bytes()).expect("sent");
+    let answer = std::io::read_to_string(stream).expect("answered");
     assert_eq!((answer.matches("\"cid\"").count() as u64, answer.find("\"error\"")), (count, None));
 }
 

@@ -38,7 +38,8 @@ const ADDRESS: &str = "/ip4/10.9.9.9/tcp/4001";
 pub struct World {
     /// Recursive pins.
     pub recursive: BTreeSet<String>,
-    /// The list of all recursive pins also has the first so many of [`numbered_cid`], which take no memory.
+    /// The list of all recursive pins also has the first so many of [`numbered_cid`], which take no memory. If there are any,
+    /// each CID that is asked for counts as one of them.
     pub numbered: u64,
     /// Direct pins.
     pub direct: BTreeSet<String>,
@@ -309,6 +310,7 @@ fn pin_ls(cid: &str, kind: &str, world: &World) -> Response<Body> {
     }
     match pins.get(cid) {
         Some(cid) => plain(row(cid)),
+        None if world.numbered > 0 && kind != "direct" => plain(row(&cid.to_owned())),
         None => error(&format!("path '{cid}' is not pinned")),
     }
 }
