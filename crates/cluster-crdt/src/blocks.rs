@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use cluster_component::ports::{Below, Block, LocalBlocks};
-use cluster_core::crdt::{Node, blocks};
+use cluster_core::crdt::blocks;
+use cluster_core::crdt::delta::links_of;
 use cluster_types::Cid;
 use cluster_types::store::Datastore;
 use std::collections::{BTreeSet, VecDeque};
@@ -39,8 +40,7 @@ impl LocalBlocks for ReplicaBlocks {
             && let Some(cid) = waiting.pop_front()
         {
             let Some(data) = self.get(&cid) else { continue };
-            let links = Node::decode(&data).map(|node| node.links).unwrap_or_default();
-            waiting.extend(links.into_iter().filter(|link| seen.insert(*link)));
+            waiting.extend(links_of(&data).filter(|link| seen.insert(*link)));
             bytes += data.len();
             blocks.push(Block::claimed(cid, data));
         }

@@ -301,6 +301,15 @@ impl Node {
     }
 }
 
+/// The links of a block that is known to be valid. This does not read its delta.
+pub fn links_of(block: &[u8]) -> impl Iterator<Item = Cid> {
+    let mut fields = Reader(block);
+    std::iter::from_fn(move || fields.field().ok()?).filter_map(|field| match field {
+        (2, Value::Bytes(bytes)) => link(bytes).ok(),
+        _ => None,
+    })
+}
+
 fn link(bytes: &[u8]) -> Result<Cid, DeltaError> {
     let mut fields = Reader(bytes);
     while let Some((number, value)) = fields.field()? {

@@ -144,6 +144,8 @@ pub enum Role {
     Stub = 4,
     /// They are changes of an earlier generation, which arrived after this peer had a cut. So copies may not stand for them.
     AfterCut = 5,
+    /// The same for copies of nodes that this peer may lack.
+    CopyAfterCut = 6,
 }
 
 /// The number of a node.
@@ -185,6 +187,18 @@ pub fn has_role(number: NodeNumber, role: Role) -> bool {
 #[must_use]
 pub fn is_change(number: NodeNumber) -> bool {
     has_role(number, Role::Change) || has_role(number, Role::AfterCut)
+}
+
+/// Whether the additions of a node are copies, checked or not.
+#[must_use]
+pub fn is_copy(number: NodeNumber) -> bool {
+    is_unchecked_copy(number) || has_role(number, Role::CheckedCopy)
+}
+
+/// Whether the additions of a node are copies of nodes that this peer may lack.
+#[must_use]
+pub fn is_unchecked_copy(number: NodeNumber) -> bool {
+    has_role(number, Role::Copy) || has_role(number, Role::CopyAfterCut)
 }
 
 /// The row key for the key of an element.

@@ -560,6 +560,9 @@ fn write_difference<V: PartialEq>(
     after: &BTreeMap<Cid, V>,
     encode: impl Fn(&V) -> Vec<u8>,
 ) {
+    if before == after {
+        return;
+    }
     let key = |cid: &Cid| [prefix, &cid.to_bytes()].concat();
     for cid in before.keys().filter(|cid| !after.contains_key(cid)) {
         batch.delete(Table::CrdtMeta, key(cid));

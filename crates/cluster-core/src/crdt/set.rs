@@ -21,7 +21,7 @@ use super::delta::{Delta, Element, Identity, Node};
 use super::keys::{NodeNumber, ROW_KEY_BYTES_MAX, Role, generation_of, has_role, is_change, node_number};
 use super::keys::{Row, cid_of_row_key, is_pin, multihash_of_block_key, row_key, split_at_generation, tomb_key};
 use super::seen::fingerprint;
-use super::stamp::Generation;
+use super::stamp::{Generation, Purpose};
 use crate::pinset::derived::Hook;
 use crate::pinset::totals::Changed;
 use bytes::Bytes;
@@ -60,6 +60,8 @@ pub struct Merge<'a> {
     store: &'a dyn DatastoreRead,
     rows: BTreeMap<Vec<u8>, Option<Row>>,
     tombs: BTreeMap<Vec<u8>, Generation>,
+    /// Stored tombstones that do not count, unless they are in `tombs`.
+    void_tombs: Vec<Vec<u8>>,
     conflicts: BTreeMap<Vec<u8>, Generation>,
     numbers: BTreeMap<Vec<u8>, (NodeNumber, bool)>,
     blocks: BTreeMap<NodeNumber, Vec<u8>>,
@@ -89,6 +91,7 @@ impl<'a> Merge<'a> {
             store,
             rows: BTreeMap::new(),
             tombs: BTreeMap::new(),
+            void_tombs: Vec::new(),
             conflicts: BTreeMap::new(),
             numbers: BTreeMap::new(),
             blocks: BTreeMap::new(),
@@ -171,9 +174,14 @@ impl<'a> Merge<'a> {
                 self.rows.insert(key, Some(row));
             }
         }
+        let is_cleanup = delta.stamp.as_ref().is_some_and(|stamp| stamp.purpose == Purpose::Cleanup);
         for (multihash, key) in delta.tombstones.iter().filter_map(target) {
             let tomb = tomb_key(&multihash, &key);
-            if self.store.get(Table::CrdtTombs, &tomb)?.is_some() {
+            let stored = self.store.get(Table::CrdtTombs, &tomb)?;
+            if is_cleanup {
+                // It would remove the repetitions of its addition. If a real removal has the same row, that gives it a generation.
+                self.void_tombs.extend(stored.filter(Bytes::is_empty).map(|_| tomb));
+            } else if stored.is_some() || self.number_of(&multihash)?.is_none() {
                 let generation = self.tombs.entry(tomb).or_default();
                 *generation = generation_of(new).max(*generation);
             }
@@ -393,7 +401,7 @@ impl<'a> Merge<'a> {
                 continue;
             }
             if self.has_tomb(&tomb_key(multihash, &key))? {
-                if generation_of(number) > self.floor.generation
+                if generation_of(number) >= self.floor.generation.max(1)
                     && let Some(mut row) = self.row(&key)?
                     && self.remove_earlier(number, &element.key, &mut row)?
                 {
@@ -445,6 +453,7 @@ impl<'a> Merge<'a> {
                 None => batch.delete(Table::CrdtElements, key),
             }
         }
+        self.void_tombs.into_iter().for_each(|tomb| batch.delete(Table::CrdtTombs, tomb));
         for (tomb, generation) in self.tombs.into_iter().chain(self.conflicts) {
             let row = if generation == 0 { Vec::new() } else { generation.to_be_bytes().to_vec() };
             batch.put(Table::CrdtTombs, tomb, row);

@@ -1,7 +1,7 @@
 //! Tests what the replica and the tracker store and send: it can be read back, and invalid bytes cause no panic.
 
 use cluster_core::crdt::blocks;
-use cluster_core::crdt::delta::{Delta, Element, Node, decode_heads, encode_heads};
+use cluster_core::crdt::delta::{Delta, Element, Node, decode_heads, encode_heads, links_of};
 use cluster_core::crdt::keys;
 use cluster_core::tracker::row::{Class, Row, attention_key, read_attention_key};
 use cluster_types::{Cid, PinProgress, Timestamp, TrackerStatus};
@@ -73,6 +73,7 @@ proptest! {
     fn nodes_and_heads_are_read_back(node in node(), heads in vec(cid(), 0..6)) {
         let block = node.encode();
         prop_assert_eq!(Node::decode(&block), Ok(node.clone()));
+        prop_assert_eq!(&links_of(&block).collect::<Vec<_>>(), &node.links);
         prop_assert_eq!(node.delta.encoded_len() <= block.len(), true);
         prop_assert_eq!(decode_heads(&encode_heads(&heads)), Ok(heads));
     }

@@ -7,7 +7,7 @@ use super::layers::Layers;
 use super::pages::{self, PAGE_BYTES, StoredElement};
 use super::{Pending, Step};
 use crate::crdt::delta::{Delta, Element, Node};
-use crate::crdt::keys::{NodeNumber, Role, first_number, generation_of, has_role, split_at_generation};
+use crate::crdt::keys::{NodeNumber, Role, first_number, generation_of, has_role, is_copy, split_at_generation};
 use crate::crdt::seen::{Seen, fingerprint};
 use crate::crdt::stamp::{Cut, Purpose};
 use cluster_types::Cid;
@@ -30,6 +30,10 @@ pub(super) struct Survey {
     seen: Seen,
     /// Empty unless the history is complete from its first node on.
     pub(super) heights: Heights,
+    /// Whether nodes below the surveyed ones are missing or forgotten.
+    has_hole: bool,
+    /// The first and the last node without a stamp.
+    unstamped: Option<(NodeNumber, NodeNumber)>,
     cut: Option<Cut>,
 }
 
@@ -46,6 +50,12 @@ pub(super) struct Copying {
 impl Survey {
     pub(super) fn cut(&self) -> Option<Cut> {
         self.cut
+    }
+
+    /// Whether one of these additions may replace one in a missing node without a stamp. That would be merged whenever it arrives.
+    fn may_replace_missing(&self, adders: &[NodeNumber]) -> bool {
+        let has_any = |(first, last)| adders.iter().any(|adder| (first..=last).contains(adder));
+        self.has_hole && self.unstamped.is_some_and(has_any)
     }
 }
 
@@ -75,10 +85,15 @@ impl Step<'_> {
         for stored in page.iter().filter(|stored| !has_role(stored.number, Role::Stub) && is_old(&stored.node.delta)) {
             survey.sum = survey.sum.wrapping_add(fingerprint(&stored.block));
             survey.seen.insert(&stored.block, &stored.node.delta);
-            if history.durable.floor == 0 {
+            if stored.node.delta.stamp.is_none() {
+                survey.unstamped.get_or_insert((stored.number, stored.number)).1 = stored.number;
+            }
+            // The copies of a generation that was given up are at the height of the first node, but not concurrent with it.
+            if history.durable.floor == 0 && !(is_copy(stored.number) && stored.node.delta.priority == WEAK) {
                 survey.heights.insert(stored.node.delta.priority);
             }
         }
+        survey.has_hole |= page.iter().any(|stored| has_role(stored.number, Role::Stub));
         if let Some(last) = page.last() {
             survey.next = last.number + 1;
             return Ok(());
@@ -90,7 +105,7 @@ impl Step<'_> {
                 .number_of(&way.root.hash().to_bytes())?
                 .is_some_and(|(root, _)| generation_of(root) < generation)
             {
-                survey.heights = Heights::default();
+                (survey.heights, survey.has_hole) = (Heights::default(), true);
             }
         }
         let cut = *survey.cut.insert(survey.sum ^ fingerprint(&generation.to_be_bytes()));
@@ -142,7 +157,9 @@ impl Step<'_> {
     ) -> Result<Option<(u64, Element)>, StoreError> {
         let (old, new) = split_at_generation(&row.adders, self.replica.history.durable.generation);
         if new.is_empty() {
-            return Ok(Some((WEAK, self.merge.copy_of(old, text, (row.priority, row.value.clone()))?)));
+            let height =
+                if self.replica.history.survey.may_replace_missing(old) { row.priority.max(WEAK) } else { WEAK };
+            return Ok(Some((height, self.merge.copy_of(old, text, (row.priority, row.value.clone()))?)));
         }
         let Some(older) = self.merge.best_of(old, text)? else { return Ok(None) };
         // The new additions may be removed by a peer that had not seen the old ones. And if an old one wins, it must go on winning.

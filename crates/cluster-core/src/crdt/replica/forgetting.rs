@@ -14,9 +14,9 @@ use super::layers::Layers;
 use super::pages::{self, PAGE_BYTES, StoredElement, StoredNode};
 use super::repeating::Removals;
 use super::{Pending, Step, Way, pinset_change};
-use crate::crdt::delta::Delta;
+use crate::crdt::delta::{Delta, links_of};
 use crate::crdt::keys::{KEY_SEEN, KEY_SEEN_LATE, PREFIX_MARK, PREFIX_SEAL};
-use crate::crdt::keys::{NodeNumber, Role, first_number, generation_of, has_role};
+use crate::crdt::keys::{NodeNumber, Role, first_number, generation_of, has_role, is_unchecked_copy};
 use crate::crdt::seen::Seen;
 use crate::crdt::set::{read_block, read_node};
 use crate::crdt::stamp::{Generation, Purpose, Stamp};
@@ -137,9 +137,11 @@ impl Step<'_> {
             if !has_role(number, Role::Stub) && check.visited.insert(number) {
                 let block = read_block(self.store, number)?;
                 bytes += block.len();
-                let node = read_node(&block)?;
-                check.waiting.extend(node.links);
-                check.seal = check.seal.or(node.delta.stamp.map(|stamp| (node.delta.priority, stamp)));
+                check.waiting.extend(links_of(&block));
+                if check.seal.is_none() {
+                    let delta = read_node(&block)?.delta;
+                    check.seal = delta.stamp.map(|stamp| (delta.priority, stamp));
+                }
             }
         }
         match check.seal.as_ref().map(|(_, stamp)| stamp) {
@@ -249,9 +251,17 @@ impl Step<'_> {
                 let is_whole = self.repeat_removals(&node.delta, mark == Some(Mark::Unseen), &mut removals)?;
                 node.delta.stamp.iter().filter(|_| !is_whole).for_each(|stamp| at.repeated.remove(stamp));
             }
+            // The cluster may have had the removal of such a copy, without knowing what it stands for.
+            if has_role(*number, Role::CheckedCopy) && !self.replica.history.has_seen(&stored.block, &node.delta) {
+                let tombstones = self.removals_of(stored)?;
+                self.repeat_removals(&Delta { tombstones, ..Delta::default() }, false, &mut removals)?;
+            }
             mark.into_iter().for_each(|mark| self.set_mark(*number, mark));
             if mark == Some(Mark::Kept) {
-                self.keep_removals_of(stored, &mut removals)?;
+                // The nodes that have removed its additions may be dropped.
+                for tombstone in self.removals_of(stored)? {
+                    removals.entry(tombstone.key.clone()).or_default().push(tombstone);
+                }
                 at.has_kept = true;
                 self.replica.history.has_hole = true; // Most likely.
                 continue;
@@ -280,7 +290,7 @@ impl Step<'_> {
             ref purpose => *purpose == Purpose::Cleanup,
         };
         // Another peer may have forgotten the originals of a copy that this one cannot check. It must then repeat the copy.
-        if !(is_spare && has_role(*number, Role::Copy)) {
+        if !(is_spare && is_unchecked_copy(*number)) {
             at.repeated.insert(block, &node.delta);
         }
         (!is_spare).then_some(Mark::Unseen)
@@ -483,6 +493,14 @@ impl Check {
 impl Forgetting {
     pub(super) fn has_begun(&self) -> bool {
         self.stage > Stage::Review || self.next > 0
+    }
+
+    /// Its nodes do not link to the additions that were repeated so far. A peer that relied on this one could drop its own before it
+    /// gets them.
+    pub(super) fn note_new_generation(&mut self) {
+        if self.stage == Stage::Elements && !self.key.is_empty() {
+            self.repeated = Seen::default();
+        }
     }
 
     /// Whether it is known that all additions of the earlier generations are simply dropped.

@@ -298,13 +298,15 @@ impl History {
     /// Where a new node belongs.
     pub(super) fn place(&self, block: &[u8], delta: &Delta) -> (Generation, Role) {
         let Durable { generation, floor, ref cuts, .. } = self.durable;
-        let change = |of| (of, if of < generation && !cuts.is_empty() { Role::AfterCut } else { Role::Change });
+        let is_after_cut = |of| of < generation && !cuts.is_empty();
+        let change = |of| (of, if is_after_cut(of) { Role::AfterCut } else { Role::Change });
         match &delta.stamp {
             // If the cluster has not seen it, its author makes its changes again.
             Some(stamp) if stamp.generation < floor => (floor, Role::Stub),
             Some(stamp) => match stamp.purpose {
                 _ if stamp.generation == 0 => change(0),
                 Purpose::Copy(cut) if cuts.contains(&cut) => (stamp.generation, Role::CheckedCopy),
+                Purpose::Copy(_) if is_after_cut(stamp.generation) => (stamp.generation, Role::CopyAfterCut),
                 Purpose::Copy(_) => (stamp.generation, Role::Copy),
                 Purpose::Late => (stamp.generation, Role::Late),
                 _ => change(stamp.generation),
@@ -354,6 +356,7 @@ impl History {
     /// Writes to this generation from now on.
     pub(super) fn enter(&mut self, generation: Generation) {
         self.durable.generation = generation;
+        self.durable.forgetting.iter_mut().for_each(Forgetting::note_new_generation);
         (self.survey, self.copying, self.pins_done) = (Survey::default(), None, 0);
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cluster_types::store::{self, DatastoreRead, StoreError, Table};
 use std::ops::{Bound, ControlFlow, Range};
 
-/// A page ends when it has this many rows, or this many bytes.
+/// A page ends when it has this many rows, or this many bytes. A page of fewer rows has a quarter of the bytes.
 pub(super) const PAGE_ROWS: usize = 500;
 pub(super) const PAGE_BYTES: usize = 256 << 10;
 
@@ -36,9 +36,10 @@ pub(super) fn rows(
     most: usize,
 ) -> Result<Vec<store::Row>, StoreError> {
     let (mut rows, mut bytes) = (Vec::new(), 0);
+    let bytes_max = if most < PAGE_ROWS { PAGE_BYTES / 4 } else { PAGE_BYTES };
     store.scan(table, from, to, &mut |key, value| {
         bytes += key.len() + value.len();
-        if bytes > PAGE_BYTES && !rows.is_empty() {
+        if bytes > bytes_max && !rows.is_empty() {
             return ControlFlow::Break(());
         }
         rows.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));

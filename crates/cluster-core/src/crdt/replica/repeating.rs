@@ -8,7 +8,7 @@ use super::copying::{HIDDEN, WEAK};
 use super::pages::{StoredElement, StoredNode};
 use super::{PRIORITY_MAX, Step};
 use crate::crdt::delta::{Delta, Element, Identity, Node};
-use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role, is_change};
+use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role, is_change, is_copy, is_unchecked_copy};
 use crate::crdt::keys::{multihash_of_block_key, row_key, split_at_generation};
 use crate::crdt::stamp::Purpose;
 use cluster_types::Cid;
@@ -61,14 +61,15 @@ impl Step<'_> {
         Ok(is_whole)
     }
 
-    /// Adds tombstones for the removed additions of a node that stays. The nodes that have removed them may be dropped.
-    pub(super) fn keep_removals_of(&mut self, kept: &StoredNode, removals: &mut Removals) -> Result<(), StoreError> {
-        for Element { key: text, .. } in &kept.node.delta.elements {
-            if self.merge.row(&row_key(text))?.is_none_or(|row| !row.adders.contains(&kept.number)) {
-                removals.entry(text.clone()).or_default().extend(self.merge.tombstones_of(&[kept.number], text)?);
+    /// Returns tombstones for the additions of a node that are removed here.
+    pub(super) fn removals_of(&self, stored: &StoredNode) -> Result<Vec<Element>, StoreError> {
+        let mut tombstones = Vec::new();
+        for Element { key: text, .. } in &stored.node.delta.elements {
+            if self.merge.row(&row_key(text))?.is_none_or(|row| !row.adders.contains(&stored.number)) {
+                tombstones.extend(self.merge.tombstones_of(&[stored.number], text)?);
             }
         }
-        Ok(())
+        Ok(tombstones)
     }
 
     /// Returns the additions of an element that must be made again, with their heights: the winner of the `unseen` ones first, and
@@ -129,7 +130,7 @@ impl Step<'_> {
             // A checked copy stands for every change that the seal accounts for, also for those whose values it hides.
             let is_spare = has_role(adder, Role::CheckedCopy) && !self.has_sealed_change(old)?;
             let lacks_origins = has_role(adder, Role::Late) && self.merge.origins_of(adder, text)?.is_empty();
-            copies.extend((has_role(adder, Role::Copy) || is_spare || lacks_origins).then_some(adder));
+            copies.extend((is_unchecked_copy(adder) || is_spare || lacks_origins).then_some(adder));
         }
         Ok(copies)
     }
@@ -144,8 +145,7 @@ impl Step<'_> {
     ) -> Result<Vec<Identity>, StoreError> {
         let (mut others, removed) = (Vec::new(), multihash_of_block_key(&tombstone.id));
         let generation = generation_of(number);
-        let is_copy = has_role(number, Role::Copy) || has_role(number, Role::CheckedCopy);
-        for &adder in if is_copy { split_at_generation(adders, generation).1 } else { adders } {
+        for &adder in if is_copy(number) { split_at_generation(adders, generation).1 } else { adders } {
             let origin = self.merge.origins_of(adder, &tombstone.key)?.into_iter().next();
             let is_other =
                 is_change(adder) || generation_of(adder) <= generation || origin.is_some() && origin != removed;

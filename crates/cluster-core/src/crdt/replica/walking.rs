@@ -3,7 +3,7 @@
 
 use super::{BELOW_RESUMED, PRIORITY_MAX, Replica, Step, Unpinned, WANTED_MAX, Wanted, Way};
 use crate::crdt::blocks;
-use crate::crdt::delta::{Delta, Element, Node};
+use crate::crdt::delta::{Delta, Element, Node, links_of};
 use crate::crdt::keys::{NodeNumber, Role, cid_of_key, has_role};
 use crate::crdt::stamp::Purpose;
 use bytes::Bytes;
@@ -237,14 +237,12 @@ impl Step<'_> {
                     if !repair.visited.insert(number) {
                         continue;
                     }
-                    let block = blocks::by_number(self.store, number)?;
-                    bytes += block.as_ref().map_or(0, Bytes::len);
-                    let links = block.and_then(|block| Node::decode(&block).ok()).map(|node| node.links);
-                    // A node below another node is not a head.
-                    for link in links.iter().flatten() {
-                        self.replica.heads.remove(link);
+                    let block = blocks::by_number(self.store, number)?.unwrap_or_default();
+                    bytes += block.len();
+                    for link in links_of(&block) {
+                        self.replica.heads.remove(&link); // A node below another node is not a head.
+                        repair.waiting.push((link, head, height));
                     }
-                    repair.waiting.extend(links.into_iter().flatten().map(|link| (link, head, height)));
                 }
                 _ if self.replica.wanted.contains_key(&cid) => {}
                 _ => self.want(cid, Way { root: head, height, since: 0 }),

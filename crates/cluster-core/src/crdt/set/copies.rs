@@ -3,7 +3,7 @@
 //! for the additions of earlier ones that it replaces.
 
 use super::Merge;
-use crate::crdt::keys::{NodeNumber, Role, Row, generation_of, has_role, split_at_generation};
+use crate::crdt::keys::{NodeNumber, Role, Row, generation_of, has_role, is_change, is_copy, split_at_generation};
 use crate::crdt::seen::fingerprint;
 use cluster_types::store::StoreError;
 use std::collections::BTreeSet;
@@ -17,6 +17,9 @@ impl Merge<'_> {
         text: &str,
         row: &mut Row,
     ) -> Result<bool, StoreError> {
+        if generation_of(removed) == self.floor.generation && is_change(removed) {
+            return self.remove_replaced_copies(removed, text, row);
+        }
         if generation_of(removed) <= self.floor.generation || earlier(removed, &row.adders).is_empty() {
             return Ok(false);
         }
@@ -30,10 +33,31 @@ impl Merge<'_> {
             let generation = self.stamp_of(adder)?.map_or(0, |stamp| stamp.generation);
             gone.extend((generation < generation_of(removed)).then_some(adder));
         }
+        self.remove_implied(&gone, text, row)
+    }
+
+    /// The removal may arrive only after the seal. Then a copy is all that is left of what the change has replaced.
+    fn remove_replaced_copies(&mut self, change: NodeNumber, text: &str, row: &mut Row) -> Result<bool, StoreError> {
+        let mut gone = Vec::new();
+        for &copy in
+            row.adders.iter().filter(|adder| is_copy(**adder) && generation_of(**adder) == generation_of(change))
+        {
+            if let Some(replaced) = self.replaced_by(change, text)?
+                && let Some((copied, changed)) = self.identity_of(copy, text)?.zip(self.identity_of(change, text)?)
+                && copied.value == replaced
+                && copied.change_height < changed.change_height
+            {
+                gone.push(copy);
+            }
+        }
+        self.remove_implied(&gone, text, row)
+    }
+
+    fn remove_implied(&mut self, gone: &[NodeNumber], text: &str, row: &mut Row) -> Result<bool, StoreError> {
         if gone.is_empty() {
             return Ok(false);
         }
-        self.imply_removal(&gone, text)?;
+        self.imply_removal(gone, text)?;
         row.adders.retain(|adder| !gone.contains(adder));
         Ok(true)
     }
@@ -117,7 +141,7 @@ fn earlier(copy: NodeNumber, adders: &[NodeNumber]) -> &[NodeNumber] {
 
 /// Whether the copies of later generations stand for the additions of this node. Otherwise, it may have arrived after their cut.
 fn is_copied(adder: NodeNumber) -> bool {
-    !has_role(adder, Role::AfterCut) && !has_role(adder, Role::Late)
+    ![Role::AfterCut, Role::CopyAfterCut, Role::Late].into_iter().any(|role| has_role(adder, role))
 }
 
 /// The other copies of the same generation among these additions.

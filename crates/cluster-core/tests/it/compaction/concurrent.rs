@@ -223,3 +223,19 @@ fn a_removal_below_a_seal_that_the_others_never_got_finds_the_hidden_copies() {
 
     assert_eq!([first.value("a"), others.value("a")], [None, None]);
 }
+
+#[test]
+fn the_copies_of_a_generation_that_was_given_up_make_no_addition_concurrent() {
+    let mut peer = Peer::earlier();
+    ["first", "second"].into_iter().for_each(|value| peer.pin("a", value));
+    peer.upgrade(1);
+    peer.survey();
+    peer.open();
+    peer.copy();
+    peer.upgrade(2);
+
+    peer.open_another();
+    peer.fill(true);
+
+    assert_eq!((peer.1.progress().floor, peer.additions("a")), (2, 1));
+}

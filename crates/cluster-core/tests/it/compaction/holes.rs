@@ -48,3 +48,35 @@ fn peer_with_a_check_above_a_hole() -> Peer {
     assert_eq!(upgraded.1.wanted().len(), 1, "the check waits for the forgotten node");
     upgraded
 }
+
+#[test]
+fn a_missing_node_without_a_stamp_does_not_win_against_the_copy_of_a_later_one() {
+    let (mut cluster, mut earlier, mut slow) = (Peer::new(1), Peer::earlier(), Peer::earlier());
+    ["c", "a"].into_iter().for_each(|content| earlier.pin(content, "first"));
+    slow.hear(&earlier);
+    earlier.pin("a", "second");
+    cluster.fetch(&earlier, 1);
+    cluster.change_and_compact();
+
+    cluster.hear(&slow);
+
+    assert_eq!([cluster.value("a"), cluster.value("c")], [Some("second".into()), Some("first".into())]);
+}
+
+#[test]
+fn a_removal_is_repeated_if_the_cluster_had_it_without_the_copy_that_it_names() {
+    let [mut cluster, mut absent] = [1, 2].map(Peer::new);
+    absent.pin("a", "first");
+    cluster.hear(&absent);
+    absent.compact_alone();
+    absent.unpin("a");
+    cluster.fetch(&absent, 1);
+    cluster.open_another();
+    cluster.fill(true);
+    assert_eq!(cluster.value("a"), Some("first".into()));
+
+    absent.hear(&cluster);
+    cluster.hear(&absent);
+
+    assert_eq!([cluster.value("a"), absent.value("a")], [None, None]);
+}

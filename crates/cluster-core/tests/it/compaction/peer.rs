@@ -96,6 +96,12 @@ impl Peer {
         }
     }
 
+    /// Gives up the generation that another peer or an earlier run has opened.
+    pub(super) fn open_another(&mut self) {
+        self.step(Event::Decided(Decision { lead: Lead::Opening, ..Decision::default() }));
+        self.step(Event::Compact);
+    }
+
     /// Changes another pin until a compaction is due, and opens a generation.
     pub(super) fn open_next(&mut self) {
         (0..9).for_each(|number| self.pin("b", &number.to_string()));

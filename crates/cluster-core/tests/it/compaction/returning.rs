@@ -294,6 +294,41 @@ fn an_upgraded_peer_repeats_a_missed_addition_that_its_own_node_links_to() {
 }
 
 #[test]
+fn the_removal_of_a_change_that_arrives_after_the_seal_also_removes_the_copy_of_what_it_replaces() {
+    let [mut cluster, mut newcomer] = [1, 2].map(Peer::new);
+    cluster.pin("a", "first");
+    cluster.open();
+    let before = cluster.1.heads().clone();
+    cluster.pin("a", "second");
+    let change = cluster.1.heads().keys().filter(|head| !before.contains_key(head));
+    newcomer.walk(change.copied().collect(), &cluster, usize::MAX);
+    newcomer.unpin("a");
+    cluster.fill(true);
+
+    cluster.hear(&newcomer);
+    newcomer.hear(&cluster);
+
+    assert_eq!([cluster.value("a"), newcomer.value("a")], [None, None]);
+}
+
+#[test]
+fn an_upgraded_peer_repeats_a_pin_although_it_has_merged_the_cleanup_of_its_origin() {
+    let ([mut cluster, mut absent], mut earlier) = ([1, 2].map(Peer::new), Peer::earlier());
+    absent.pin("a", "missed");
+    cluster.change_and_compact();
+    absent.step(Event::Decided(Decision { has_earlier: true, ..Decision::default() }));
+    absent.hear(&cluster);
+    earlier.hear(&absent);
+    cluster.change_and_compact();
+
+    earlier.upgrade(3);
+    earlier.hear(&cluster);
+    cluster.hear(&earlier);
+
+    assert_eq!([cluster.value("a"), earlier.value("a")], [Some("missed".into()), Some("missed".into())]);
+}
+
+#[test]
 fn a_newcomer_that_removes_a_change_also_removes_what_it_replaces_in_earlier_generations() {
     for member_has_change in [true, false] {
         let [mut cluster, mut member, mut newcomer] = [1, 2, 3].map(Peer::new);
@@ -457,5 +492,26 @@ fn a_missed_removal_also_removes_the_copy_of_an_open_generation() {
         cluster.hear(&absent);
 
         assert_eq!([cluster.value("a"), absent.value("a")], [None, None]);
+    }
+}
+
+#[test]
+fn a_peer_keeps_a_missed_pin_until_it_has_the_repetition_of_another() {
+    for pages in 0..12 {
+        let [mut cluster, mut first, mut second] = [1, 2, 3].map(Peer::new);
+        first.pin("a", "missed");
+        second.hear(&first);
+        cluster.change_and_compact();
+        first.fetch(&cluster, usize::MAX);
+        (0..pages).for_each(|_| first.step(Event::Compact));
+        let repetitions = first.1.heads().clone();
+        cluster.open_next();
+        first.hear(&cluster);
+
+        let later = first.1.heads().keys().filter(|head| !repetitions.contains_key(head));
+        second.walk(later.copied().collect(), &first, usize::MAX);
+        second.hear(&cluster);
+
+        assert_eq!(second.value("a"), Some("missed".into()), "a generation was opened after {pages} pages");
     }
 }

@@ -69,3 +69,20 @@ fn a_node_without_a_stamp_stops_counting_when_a_second_seal_of_the_generation_li
         }
     }
 }
+
+#[test]
+fn the_removal_of_a_copy_spares_a_copy_of_another_part_that_arrived_after_the_cut() {
+    let [mut cluster, mut alone, mut newcomer] = [1, 2, 3].map(Peer::new);
+    alone.pin("a", "of the other part");
+    alone.compact_alone();
+    cluster.change_and_compact();
+    cluster.pin("a", "of the cluster");
+    cluster.open_next();
+    newcomer.walk(cluster.copy(), &cluster, usize::MAX);
+    newcomer.unpin("a");
+
+    cluster.fetch(&alone, usize::MAX);
+    cluster.fetch(&newcomer, usize::MAX);
+
+    assert_eq!(cluster.value("a"), Some("of the other part".into()));
+}

@@ -4,7 +4,7 @@ use super::observed::Observed;
 use super::plain::Plain;
 use bytes::Bytes;
 use cluster_core::crdt::agreement::{Agreement, Peers, Report, Settings};
-use cluster_core::crdt::delta::{cid_of, cid_of_multihash};
+use cluster_core::crdt::delta::{cid_of, cid_of_multihash, links_of};
 use cluster_core::crdt::keys::{cid_of_key, cid_of_row_key, element_value, multihash_of_block_key};
 use cluster_core::crdt::replica::read_digest;
 use cluster_core::crdt::stamp::{Generation, Purpose, Stamp};
@@ -408,7 +408,7 @@ impl<'a> World<'a> {
             let (mut blocks, mut waiting, most) = (Vec::new(), VecDeque::from([cid]), 1 + self.chance.place(30));
             while let Some(next) = waiting.pop_front().filter(|_| blocks.len() < most) {
                 let block = self.block(at, &next);
-                waiting.extend(block.iter().flat_map(|block| Node::decode(block).expect("a node").links));
+                waiting.extend(block.iter().flat_map(|block| links_of(block)));
                 blocks.extend(block.map(|block| (next, block)));
             }
             self.peers[at].wanted.remove(&cid);
