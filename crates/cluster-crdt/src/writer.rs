@@ -115,6 +115,8 @@ pub(crate) struct Writer {
     /// The changes of the pinset that are not synced yet. They are published after the sync: daemons act on them, and a
     /// crash of this peer does not undo what a daemon has done.
     unsynced_changes: Vec<Change>,
+    /// The heads of a compaction that are announced after the next sync.
+    unsynced_heads: Vec<Effect>,
     /// When a failed store is retried, unless a local change tries it earlier; `None` if it works. Until it works
     /// again, events of other peers are ignored, and the replica in memory may be ahead of the store.
     retry_at: Option<Duration>,
@@ -168,6 +170,7 @@ impl Writer {
             closers: Vec::new(),
             unsynced_since: None,
             unsynced_changes: Vec::new(),
+            unsynced_heads: Vec::new(),
             retry_at: None,
             retry_wait: RETRY_MIN,
             following: Following::new(metrics, Arc::clone(&clock)),
@@ -460,6 +463,7 @@ impl Writer {
 
     fn try_step(&mut self, event: Event, effects: &mut Vec<Effect>) -> Result<(), StoreError> {
         let (is_ours, has_blocks) = (matches!(event, Event::Local(_)), matches!(event, Event::Blocks(_)));
+        let is_compaction = matches!(event, Event::Compact);
         self.replica.step(event, &*self.store, effects).map_err(store_error)?;
         for effect in effects.iter_mut() {
             match effect {
@@ -482,6 +486,9 @@ impl Writer {
         if has_blocks || !self.replica.is_walking() {
             self.retry_wait = RETRY_MIN;
         }
+        // The nodes of a compaction share the next sync, so that a change need not wait for two.
+        self.unsynced_heads
+            .extend(effects.extract_if(.., |effect| is_compaction && matches!(effect, Effect::Announce(_))));
         // Heads must be durable before they are announced: if a power cut removed one, no peer could ever fetch it. The
         // sync also covers what an earlier, failed sync left behind.
         if is_ours || effects.iter().any(|effect| matches!(effect, Effect::Announce(_))) { self.sync() } else { Ok(()) }
@@ -495,6 +502,8 @@ impl Writer {
         for change in self.unsynced_changes.drain(..).filter_map(pinset_change) {
             let _nobody_listens = self.changes.send(change); // Changes are hints; the state is the truth.
         }
+        let heads = std::mem::take(&mut self.unsynced_heads);
+        self.carry_out(heads);
         Ok(())
     }
 

@@ -16,8 +16,7 @@ const REST: u32 = 3;
 /// The longest rest. A page can seem to take hours, if the machine was suspended or the disk hung.
 pub(super) const REST_MAX: Duration = Duration::from_secs(5);
 
-/// The rows of a page of work while changes come in, and otherwise. A change waits for at most one page, but a page can need a
-/// sync.
+/// The rows of a page of work while changes come in, and otherwise. A change waits for at most one page.
 const PAGE_ROWS_BUSY: usize = 125;
 const PAGE_ROWS_IDLE: usize = 500;
 
