@@ -96,3 +96,15 @@ fn file_bytes(table: &Keyspace) -> u64 {
     let bytes: u64 = table.tree.current_version().iter_levels().map(|level| level.size()).sum();
     (bytes / FILES).clamp(FILE_BYTES.0, FILE_BYTES.1)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_table_is_rewritten_only_if_little_would_remain() {
+        let rewritten = |bytes| [20, 33, 49].map(|deletions| is_worth_rewriting(bytes, deletions, 100));
+
+        assert_eq!([1 << 10, 1 << 25, 1 << 35].map(rewritten), [[false; 3], [false, true, true], [false, false, true]]);
+    }
+}

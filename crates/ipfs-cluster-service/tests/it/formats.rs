@@ -62,18 +62,33 @@ fn proc_a_crdt_folder_of_version_2_opens_without_loss() {
     opens_whole("2-crdt.tar.gz");
 }
 
+/// It was killed after a compaction.
+#[test]
+fn proc_a_crdt_folder_of_version_3_opens_without_loss() {
+    opens_whole("3-crdt.tar.gz");
+}
+
 #[test]
 fn proc_a_crdt_folder_of_version_1_is_compacted_without_loss() {
+    is_compacted_whole("1-crdt.tar.gz", 0);
+}
+
+#[test]
+fn proc_a_crdt_folder_of_version_2_is_compacted_without_loss() {
+    is_compacted_whole("2-crdt.tar.gz", 1);
+}
+
+fn is_compacted_whole(name: &str, generation: u32) {
     let home = tempfile::tempdir().expect("home");
-    unpack("1-crdt.tar.gz", home.path());
+    unpack(name, home.path());
     let mut file = read(home.path().join("service.json"));
     eager(&mut file);
     std::fs::write(home.path().join("service.json"), file.to_string()).expect("written");
     let mut peer = Peer::start(home.path());
-    assert_eq!(history_is(&peer, |history| history.entries > 0).generation, 0);
+    assert_eq!(history_is(&peer, |history| history.entries > 0).generation, generation);
 
     churn(&peer);
-    history_is(&peer, is_compact);
+    history_is(&peer, |history| is_compact(history) && history.generation > generation);
     peer.kill();
 
     is_whole(&home);
