@@ -88,16 +88,43 @@ fn changes_that_wait_together_share_one_block_and_one_sync() {
     assert_eq!((memory.syncs() - syncs, blocks.len()), (1, 1));
 }
 
+/// An hour passes after its first reading.
+#[derive(Default)]
+struct Suspended(ManualClock);
+
+#[async_trait::async_trait]
+impl Clock for Suspended {
+    fn now(&self) -> cluster_types::Time {
+        let now = self.0.now();
+        self.0.advance(Duration::from_secs(3_600) - now.mono);
+        now
+    }
+
+    async fn sleep_until(&self, at: Duration) {
+        self.0.sleep_until(at).await;
+    }
+}
+
+#[test]
+fn the_node_of_a_compaction_waits_for_the_next_sync() {
+    let memory = Arc::new(MemoryStore::new());
+    let (mut writer, _queue, _fetched) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
+    writer.apply(Event::Decided(Decision { lead: Lead::Opening, ..Decision::default() }));
+
+    assert!(!writer.step(Event::Compact).expect("opened").iter().any(|effect| matches!(effect, Effect::Announce(_))));
+    assert_eq!((memory.unsynced(), writer.unsynced_heads.len()), (1, 1));
+    writer.settle();
+    assert_eq!((memory.unsynced(), writer.unsynced_heads.len()), (0, 0));
+}
+
 #[test]
 fn compaction_goes_on_soon_after_a_page_during_which_the_machine_was_suspended() {
-    let (memory, clock) = (Arc::new(MemoryStore::new()), Arc::new(ManualClock::default()));
-    let (mut writer, _queue, _fetched) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
-    writer.clock = Arc::clone(&clock) as _;
+    let (mut writer, _queue, _fetched) = writer(&(Arc::new(MemoryStore::new()) as Arc<dyn Datastore>));
     writer.compacting.note_round(Peers::default());
     writer.turn(Some(order(LocalChange::Put(delta::cid_of(b"pin"), Vec::new())).0));
     let opening = Event::Decided(Decision { is_free: true, lead: Lead::Opening, ..Decision::default() });
     writer.apply(opening.clone());
-    memory.during_next_sync(move || clock.advance(Duration::from_secs(3_600)));
+    writer.clock = Arc::new(Suspended::default());
 
     writer.compact();
 
