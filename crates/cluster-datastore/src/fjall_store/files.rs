@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// A table has about this many files, within these sizes. Four of them make the level into which new files are merged. So a merge
 /// rewrites a part of the table, and needs only that much additional space.
 const FILES: u64 = 64;
-const FILE_BYTES: (u64, u64) = (2 << 20, 16 << 20);
+const FILE_BYTES: (u64, u64) = (1 << 20, 16 << 20);
 
 /// When a level would be more than this many times as large as the one above it, there is one more.
 const RATIO_MAX: f32 = 20.0;

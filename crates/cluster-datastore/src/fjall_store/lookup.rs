@@ -1,15 +1,13 @@
-//! Looks up single rows in the files of a table, without the engine's lock. The engine holds that during the four syncs with which it
+//! Lists the files of a table, and looks up rows in them, without the engine's lock. The engine holds that during the four syncs with which it
 //! stores each new list of files (lsm-tree, `version/persist.rs`), and every change of a pin would wait for them.
 
+use super::runs::Run;
 use super::tables::LATEST;
 use fjall::{AbstractTree, Keyspace};
+use lsm_tree::UserValue;
 use lsm_tree::table::filter::standard_bloom::Builder;
-use lsm_tree::{Table as File, UserValue};
 use parking_lot::{RwLock, RwLockUpgradableReadGuard};
 use std::sync::Arc;
-
-/// Files in the order of their keys, which do not overlap.
-type Run = Vec<File>;
 
 /// The runs of a table, the newest first. `None`: the engine must be asked.
 #[derive(Default)]
@@ -29,9 +27,13 @@ impl Lookup {
         let _deleted_without_the_lock = RwLockUpgradableReadGuard::upgrade(known).replace(runs);
     }
 
+    pub(super) fn runs(&self) -> Option<Arc<[Run]>> {
+        self.0.read().clone()
+    }
+
     /// Searches as the engine does (lsm-tree, `Tree::get_internal_entry_from_tables`).
     pub(super) fn get(&self, table: &Keyspace, key: &[u8]) -> lsm_tree::Result<Option<UserValue>> {
-        let Some(runs) = self.0.read().clone() else { return table.tree.get(key, LATEST) };
+        let Some(runs) = self.runs() else { return table.tree.get(key, LATEST) };
         let hash = Builder::get_hash(key);
         for run in runs.iter() {
             let file = run.get(run.partition_point(|file| &file.metadata.key_range.max()[..] < key));

@@ -14,6 +14,7 @@ mod journal;
 mod lookup;
 mod options;
 mod reviving;
+mod runs;
 mod tables;
 mod unsynced;
 mod writeback;

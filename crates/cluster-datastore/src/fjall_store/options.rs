@@ -54,6 +54,9 @@ pub(super) fn of_table(table: Table) -> KeyspaceCreateOptions {
         Table::CrdtElements | Table::Status | Table::Pins => compressed
             .data_block_size_policy(BlockSizePolicy::all(8 << 10))
             .data_block_restart_interval_policy(RestartIntervalPolicy::all(32))
+            // Rows that come in order stay in their first files. Each lookup would read 180 kB of index and filter.
+            .index_block_partitioning_policy(PartitioningPolicy::all(true))
+            .filter_block_partitioning_policy(PartitioningPolicy::all(true))
             // New files would get twice as many bits, and keep them when they are moved.
             .filter_policy(FilterPolicy::all(FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(10.0)))),
         // Blocks, and pieces of snapshots, have up to 1 MiB and are written only once. Their bytes are stored separately, so that compaction

@@ -2,10 +2,11 @@
 
 use super::buffer::{Bounds, Buffer, Cursor, Order};
 use super::lookup::Lookup;
+use super::runs::{self, Entry};
 use bytes::Bytes;
 use cluster_types::store::{Table, VisitRow};
 use fjall::{AbstractTree, Keyspace, SeqNo};
-use lsm_tree::{Guard, InternalValue, IterGuardImpl, Memtable, ValueType};
+use lsm_tree::{Guard, InternalValue, Memtable, ValueType};
 use parking_lot::RwLock;
 use std::cmp::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -75,10 +76,18 @@ impl Tables {
             let buffers = self.buffers();
             let cursors = buffers.iter().map(|buffer| buffer.of(table).scan(bounds, order));
             let cursors: Vec<_> = cursors.filter(|cursor| cursor.row().is_some()).collect();
-            let files = keyspace.tree.range::<&[u8], _>(bounds, LATEST, stops(&cursors));
             // Otherwise the files may have newer rows than the cursors.
-            if Arc::ptr_eq(&buffers, &self.buffers.read()) {
-                return merge(cursors, files, order, visit);
+            let are_current = || Arc::ptr_eq(&buffers, &self.buffers.read());
+            if let (Order::Ascending, Some(runs)) = (order, self.lookups[table as usize].runs()) {
+                if are_current() {
+                    return merge(cursors, runs::scan(&runs, bounds)?, order, visit);
+                }
+                continue;
+            }
+            let mut files = keyspace.tree.range::<&[u8], _>(bounds, LATEST, stops(&cursors));
+            if are_current() {
+                let rows = std::iter::from_fn(|| order.take(&mut files, 0).map(Guard::into_inner));
+                return merge(cursors, rows.map(|row| row.map(|(key, value)| (key, Some(value)))), order, visit);
             }
         }
     }
@@ -97,13 +106,13 @@ fn stops(cursors: &[Cursor<'_>]) -> Option<(Arc<Memtable>, SeqNo)> {
 /// Visits the rows of the cursors, of which the first is the newest, and the rows of the files that they do not hide.
 fn merge(
     mut cursors: Vec<Cursor<'_>>,
-    mut files: impl DoubleEndedIterator<Item = IterGuardImpl>,
+    mut files: impl Iterator<Item = lsm_tree::Result<Entry>>,
     order: Order,
     visit: VisitRow<'_>,
 ) -> lsm_tree::Result<()> {
     let mut passed = Vec::new();
     'files: loop {
-        let stored = order.take(&mut files, 0).map(Guard::into_inner).transpose()?;
+        let stored = files.next().transpose()?;
         while let Some((key, value)) =
             cursors.iter().filter_map(Cursor::row).min_by(|one, other| order.compare(one.0, other.0))
         {
@@ -121,7 +130,7 @@ fn merge(
                 continue 'files;
             }
         }
-        if stored.is_none_or(|(key, value)| visit(&key, &value).is_break()) {
+        if stored.is_none_or(|(key, value)| value.is_some_and(|value| visit(&key, &value).is_break())) {
             return Ok(());
         }
     }
