@@ -76,7 +76,7 @@ impl TrackerShell {
         mut page: impl FnMut(&mut BothScans) -> Result<(), TrackerError>,
     ) -> Result<(), TrackerError> {
         let mut both = self.both_scans();
-        while both.read_on(&*self.parts.store).await? {
+        while both.read_on().await? {
             page(&mut both)?;
             tokio::task::yield_now().await;
         }

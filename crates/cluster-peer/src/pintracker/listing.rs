@@ -1,7 +1,7 @@
 //! The status of pins. It is read from the index, and combined with the work in flight and with what the daemon
 //! answers.
 
-use super::scans::{BothScans, Gone, read_ahead};
+use super::scans::{BothScans, Gone};
 use super::shell::TrackerShell;
 use cluster_component::errors::{StateError, TrackerError};
 use cluster_component::tasks::blocking;
@@ -236,11 +236,7 @@ impl TrackerShell {
 
     /// Reads the pinset and the index side by side.
     pub(super) fn both_scans(&self) -> BothScans {
-        let pinset = Arc::clone(&self.state).list();
-        BothScans::new(match self.tasks() {
-            Some(tasks) => read_ahead(&tasks, pinset),
-            None => pinset,
-        })
+        BothScans::new(Arc::clone(&self.state).list(), Arc::clone(&self.parts.store), self.tasks().as_ref())
     }
 
     /// A stream of what `page` returns for each page of both scans, until it returns an error.
@@ -252,7 +248,7 @@ impl TrackerShell {
         let pages = futures::stream::unfold((self, both, page), |(this, both, page)| async move {
             let mut both = both?;
             loop {
-                let infos = match both.read_on(&*this.parts.store).await {
+                let infos = match both.read_on().await {
                     Ok(false) => return None,
                     Ok(true) => page(&this, &mut both),
                     Err(error) => Err(error),

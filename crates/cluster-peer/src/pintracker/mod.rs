@@ -6,6 +6,7 @@
 //! `progress` (of pins in flight), `leaving` (unpinning what others have now), `share` (for peers with little disk
 //! space).
 
+mod ahead;
 mod answering;
 mod at_hand;
 mod compare;

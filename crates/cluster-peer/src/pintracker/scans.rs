@@ -1,6 +1,7 @@
 //! Reads the pinset and the index side by side. Both are in the listing order, so this needs only constant memory,
 //! whatever their size.
 
+use super::ahead::{Pages, read_ahead};
 use cluster_component::errors::{StateError, TrackerError};
 use cluster_component::tasks::TaskScope;
 use cluster_component::{PAGE_MAX, PageStream};
@@ -10,10 +11,13 @@ use cluster_types::{Cid, Pin};
 use futures::StreamExt;
 use std::cmp::Ordering;
 use std::ops::{Bound, ControlFlow};
-use tokio::sync::mpsc;
+use std::sync::Arc;
 
-/// Each scan has to find its first row in the files, which takes as long as reading a hundred. These take less than 1 MB.
+/// Each scan has to find its first row in the files again, so a page of rows is longer than one of pins. It takes less than 1 MB.
 const ROWS_AT_ONCE: usize = 4 * PAGE_MAX;
+
+/// Enough for the usual row with its key.
+const ROW_BYTES: usize = 72;
 
 /// What happens to rows that have no pin (any more).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,48 +39,36 @@ pub(super) struct BothScans {
     pinset: Option<PageStream<Pin, StateError>>,
     /// The pins that were read but not yet returned.
     pins: std::vec::IntoIter<Pin>,
+    /// The same for the index.
+    index: Option<Pages<Rows, StoreError>>,
     rows: Rows,
     /// Here the key of the next pin is written, to compare it with that of the next row.
     key: Vec<u8>,
 }
 
-/// The scan of the index.
+/// A page of the index.
 #[derive(Debug, Default)]
 struct Rows {
-    /// The keys and the rows of the last page, one after the other. They are in one piece of memory because millions of
+    /// The keys and the rows, one after the other. They are in one piece of memory because millions of
     /// small allocations are slow.
     page: Vec<u8>,
     /// For each row that was not yet returned, where its key begins and ends in `page`, and where the row ends.
     ahead: std::vec::IntoIter<[usize; 3]>,
-    last: Option<Vec<u8>>,
-    ended: bool,
 }
 
-/// Reads the pinset in a task of its own, a few pages ahead, so that a long list uses two processors.
-pub(super) fn read_ahead(tasks: &TaskScope, mut pinset: PageStream<Pin, StateError>) -> PageStream<Pin, StateError> {
-    let (sender, receiver) = mpsc::channel(ROWS_AT_ONCE / PAGE_MAX);
-    tasks.spawn_until_stopped("read-pinset", async move {
-        loop {
-            let page = pinset.next().await;
-            let ended = page.is_none();
-            if sender.send(page).await.is_err() || ended {
-                return;
-            }
-        }
+fn index(store: Arc<dyn Datastore>) -> Pages<Rows, StoreError> {
+    let mut from = Some(Bound::Unbounded);
+    let pages = std::iter::from_fn(move || {
+        let rows = Rows::read(&*store, from.take()?.as_ref().map(Vec::as_slice));
+        from = rows.as_ref().ok().and_then(Rows::continues_after).map(Bound::Excluded);
+        Some(rows)
     });
-    let pages = futures::stream::unfold(receiver, |mut receiver| async move {
-        let stopped = || Some(Err(StoreError::Closed("the tracker was stopped".into()).into()));
-        let page = receiver.recv().await.unwrap_or_else(stopped)?;
-        Some((page, receiver))
-    });
-    pages.boxed()
+    futures::stream::iter(pages).boxed()
 }
 
 impl Rows {
-    fn read_on(&mut self, store: &dyn Datastore) -> Result<(), TrackerError> {
-        let from = self.last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let (page, mut ahead) = (&mut self.page, Vec::with_capacity(ROWS_AT_ONCE));
-        page.clear();
+    fn read(store: &dyn Datastore, from: Bound<&[u8]>) -> Result<Self, StoreError> {
+        let (mut page, mut ahead) = (Vec::with_capacity(ROWS_AT_ONCE * ROW_BYTES), Vec::with_capacity(ROWS_AT_ONCE));
         store.scan(Table::Status, from, Bound::Unbounded, &mut |key, row| {
             let start = page.len();
             page.extend_from_slice(key);
@@ -84,10 +76,12 @@ impl Rows {
             ahead.push([start, start + key.len(), page.len()]);
             if ahead.len() < ROWS_AT_ONCE { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        self.ended = ahead.len() < ROWS_AT_ONCE;
-        self.last = ahead.last().map(|[start, end, _]| page[*start..*end].to_vec());
-        self.ahead = ahead.into_iter();
-        Ok(())
+        Ok(Self { page, ahead: ahead.into_iter() })
+    }
+
+    /// The last key, if the page is full.
+    fn continues_after(&self) -> Option<Vec<u8>> {
+        self.ahead.as_slice().get(ROWS_AT_ONCE - 1).map(|[start, end, _]| self.page[*start..*end].to_vec())
     }
 
     /// The key of the next row.
@@ -102,20 +96,30 @@ impl Rows {
 }
 
 impl BothScans {
-    pub(super) fn new(pinset: PageStream<Pin, StateError>) -> Self {
-        Self { pinset: Some(pinset), pins: Vec::new().into_iter(), rows: Rows::default(), key: Vec::new() }
+    /// With `tasks`, both are read ahead.
+    pub(super) fn new(
+        pinset: PageStream<Pin, StateError>,
+        store: Arc<dyn Datastore>,
+        tasks: Option<&TaskScope>,
+    ) -> Self {
+        let (pinset, index) = (Some(read_ahead(tasks, pinset)), Some(read_ahead(tasks, index(store))));
+        Self { pinset, pins: Vec::new().into_iter(), index, rows: Rows::default(), key: Vec::new() }
     }
 
     /// Reads the next page of a scan if all of its last one was returned. Returns whether any entries remain.
-    pub(super) async fn read_on(&mut self, store: &dyn Datastore) -> Result<bool, TrackerError> {
+    pub(super) async fn read_on(&mut self) -> Result<bool, TrackerError> {
         if let Some(pinset) = self.pinset.as_mut().filter(|_| self.pins.len() == 0) {
             match pinset.next().await {
                 Some(pins) => self.pins = pins?.into_iter(),
                 None => self.pinset = None,
             }
         }
-        if self.rows.ahead.len() == 0 && !self.rows.ended {
-            self.rows.read_on(store)?;
+        // The last page can be empty.
+        while let Some(index) = self.index.as_mut().filter(|_| self.rows.ahead.len() == 0) {
+            match index.next().await {
+                Some(rows) => self.rows = rows?,
+                None => self.index = None,
+            }
         }
         Ok(self.pins.len() + self.rows.ahead.len() > 0)
     }
@@ -132,7 +136,7 @@ impl Iterator for BothScans {
                     pin.cid.write_sort_key(&mut self.key);
                     self.key.as_slice().cmp(row)
                 }
-                (Some(_), None) if self.rows.ended => Ordering::Less,
+                (Some(_), None) if self.index.is_none() => Ordering::Less,
                 (None, Some(_)) if self.pinset.is_none() => Ordering::Greater,
                 _ => return None,
             };
