@@ -44,13 +44,13 @@ pub struct RaftConfig {
     /// The most log entries in one message. Default 64.
     #[serde(deserialize_with = "or_entries")]
     pub max_append_entries: i64,
-    /// How many log entries are kept after a snapshot, for peers that are a little behind. Default 10240.
+    /// The most log entries that are kept after a snapshot, for peers that are a little behind. Default 10240.
     #[serde(deserialize_with = "or_trailing")]
     pub trailing_logs: u64,
     /// Ignored: see `snapshot_threshold`.
     #[serde(deserialize_with = "or_snapshot_interval")]
     pub snapshot_interval: GoDuration,
-    /// The number of log entries between snapshots. Default 8192.
+    /// The most log entries between snapshots. Default 8192.
     #[serde(deserialize_with = "or_threshold")]
     pub snapshot_threshold: u64,
     /// Ignored: a leader that cannot reach a majority never acknowledges changes.

@@ -28,6 +28,7 @@ mod runtime;
 mod snapshot;
 #[cfg(test)]
 mod suite;
+mod trimming;
 mod types;
 pub mod wire;
 

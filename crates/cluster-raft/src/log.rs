@@ -10,11 +10,13 @@
 
 use crate::disk::{Disk, FromStore};
 use crate::identity::ClusterId;
+use crate::trimming::Sizes;
 use crate::types::{FormError, LogId, Member, StorageError, TypeConfig, check_form, decode, encode};
 use bytes::Bytes;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, StoreError, Table};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, Entry, OptionalSend, RaftLogId, RaftLogReader, StorageIOError, Vote};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 use std::future::ready;
@@ -35,6 +37,8 @@ const STEP: usize = 10_000;
 pub(crate) struct LogStore {
     store: Arc<dyn Datastore>,
     pub(crate) disk: Arc<Disk>,
+    /// Those of the entries that were checked or written.
+    pub(crate) sizes: Arc<Mutex<Sizes>>,
     /// The first index of the last message that was read with this clone, and its limit in bytes. The engine has a
     /// clone for each member that it sends entries to.
     last_message: Option<(u64, usize)>,
@@ -69,7 +73,7 @@ pub(crate) fn key(index: u64) -> [u8; 8] {
 
 impl LogStore {
     pub(crate) fn new(store: Arc<dyn Datastore>) -> Self {
-        Self { store, disk: Arc::default(), last_message: None }
+        Self { store, disk: Arc::default(), sizes: Arc::default(), last_message: None }
     }
 
     fn meta<T: for<'de> Deserialize<'de>>(&self, name: &str) -> Result<Option<T>, LogError> {
@@ -186,6 +190,7 @@ impl LogStore {
                 wrong = Some(LogError::Damaged { what: format!("entry {next}"), error });
                 return ControlFlow::Break(());
             }
+            self.sizes.lock().insert(index, row.len() as u64);
             next += 1;
             ControlFlow::Continue(())
         })?;
@@ -216,6 +221,7 @@ impl LogStore {
             let index = entry.get_log_id().index;
             let what = || format!("entry {index}");
             let row = encode(entry).map_err(|error| LogError::Damaged { what: what(), error })?;
+            self.sizes.lock().insert(index, row.len() as u64);
             batch.put(Table::RaftLog, key(index).to_vec(), row);
         }
         Ok(self.store.write(batch)?)
@@ -223,12 +229,14 @@ impl LogStore {
 
     /// Removes the entries up to and including this index, the first one first, so that a crash leaves no gap.
     fn remove_up_to(&self, index: u64) -> Result<(), LogError> {
+        self.sizes.lock().retain(|kept, _| *kept > index);
         let keys = self.keys((Bound::Unbounded, Bound::Included(&key(index))))?;
         self.remove(&keys)
     }
 
     /// Removes the entries from this index on, the last one first, so that a crash leaves no gap.
     fn remove_from(&self, index: u64) -> Result<(), LogError> {
+        self.sizes.lock().retain(|kept, _| *kept < index);
         let mut keys = self.keys((Bound::Included(&key(index)), Bound::Unbounded))?;
         keys.reverse();
         self.remove(&keys)

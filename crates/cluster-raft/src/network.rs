@@ -245,6 +245,7 @@ impl RaftNetwork<TypeConfig> for Link {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Member>, SendError> {
+        self.network.machine.snapshots().note_sending();
         // Order: if the replication has ended, stop, rather than do more work for it.
         tokio::select! {
             biased;

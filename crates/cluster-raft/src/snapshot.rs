@@ -5,8 +5,10 @@
 //! raft_meta  "snapshot"                                  → which snapshot is the current one
 //!            "s" │ number, 8 bytes │ piece, 4 bytes      → checksum, 4 bytes │ pins, each with its length before it
 //! ```
+//!
+//! A large snapshot can lack all its pieces, while the next one is written: see [`Snapshots::make_room`].
 
-use crate::types::{FormError, Member, TypeConfig, decode, encode};
+use crate::types::{FormError, LogId, Member, TypeConfig, decode, encode};
 use bytes::{BufMut, Bytes, BytesMut};
 use cluster_component::component::State;
 use cluster_component::errors::StateError;
@@ -19,12 +21,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The approximate size of a piece, in bytes.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The space of a replaced snapshot is freed at once if there are this many pieces: 4 MiB. That takes several syncs.
+/// The space of a removed snapshot is freed at once if it has this many pieces: 4 MiB. That takes several syncs.
 const RECLAIMED_PIECES: u32 = 16;
 
 const POINTER: &str = "snapshot";
@@ -40,6 +42,10 @@ pub(crate) enum SnapshotError {
     Damaged { number: u64, what: String, error: FormError },
     #[error("raft snapshot {0} has been replaced by a newer one")]
     Replaced(u64),
+    #[error(
+        "raft snapshot {0} is missing: if you have just switched to state.mapstate, start the peer once with state.dsstate"
+    )]
+    Removed(u64),
 }
 
 /// One snapshot, whose pieces are in the datastore.
@@ -127,8 +133,7 @@ impl SnapshotFile {
     /// When a piece is missing or damaged.
     pub(crate) fn check(&self) -> Result<(), SnapshotError> {
         (0..self.pieces).try_for_each(|piece| match self.piece(piece) {
-            // A missing piece may also mean that the snapshot has just been replaced. Then another one is built for
-            // nothing.
+            Err(SnapshotError::Replaced(number)) if piece == 0 => Err(SnapshotError::Removed(number)),
             Err(SnapshotError::Replaced(_)) => Err(damaged(self.number, format!("piece {piece}"), FormError::Missing)),
             other => other.map(drop),
         })
@@ -154,14 +159,19 @@ impl SnapshotFile {
         self.number
     }
 
-    /// Removes all its pieces. It must not be the current snapshot.
+    /// Removes all its pieces at once.
     pub(crate) fn remove(&self) -> Result<(), StoreError> {
-        for piece in 0..self.pieces {
-            let mut batch = Batch::new();
-            batch.delete(Table::RaftMeta, piece_key(self.number, piece));
-            self.store.write(batch)?;
-        }
-        Ok(())
+        let mut batch = Batch::new();
+        (0..self.pieces).for_each(|piece| batch.delete(Table::RaftMeta, piece_key(self.number, piece)));
+        self.store.write(batch)
+    }
+
+    fn is_used(&self) -> bool {
+        Arc::strong_count(&self.users) > 1
+    }
+
+    fn is_large(&self) -> bool {
+        self.pieces >= RECLAIMED_PIECES
     }
 }
 
@@ -192,6 +202,8 @@ pub(crate) struct Snapshots {
     next: AtomicU64,
     /// Pieces written and read so far.
     handled: Arc<AtomicU64>,
+    /// Whether a member has needed a snapshot since the last one was begun.
+    was_sent: AtomicBool,
 }
 
 impl Snapshots {
@@ -222,7 +234,14 @@ impl Snapshots {
             (pointer, file)
         });
         let next = AtomicU64::new(last + 1);
-        Ok(Self { store, current: Mutex::new(current), lent: Mutex::default(), next, handled })
+        Ok(Self {
+            store,
+            current: Mutex::new(current),
+            lent: Mutex::default(),
+            next,
+            handled,
+            was_sent: AtomicBool::new(false),
+        })
     }
 
     /// Grows with each piece that is received, checked or installed. By this number others see that there is progress.
@@ -239,6 +258,35 @@ impl Snapshots {
     pub(crate) fn current(&self) -> Option<(SnapshotMeta<Member, ()>, SnapshotFile)> {
         let current = lock_blocking(&self.current);
         current.as_ref().map(|(pointer, file)| (pointer.meta.clone(), file.clone()))
+    }
+
+    /// The approximate size of the current snapshot.
+    pub(crate) fn bytes(&self) -> u64 {
+        lock_blocking(&self.current).as_ref().map_or(0, |(_, file)| u64::from(file.pieces) * PIECE_BYTES as u64)
+    }
+
+    pub(crate) fn note_sending(&self) {
+        self.was_sent.store(true, Ordering::Relaxed);
+    }
+
+    /// Removes the pieces of a large current snapshot before the next one is built, so that the disk need not have room for both.
+    /// They stay unless `state` is in the same store, readable, and has `applied` all of them. Then no crash keeps this removal
+    /// without these pins, and every version rebuilds a snapshot whose pieces are missing.
+    pub(crate) fn make_room(&self, state: &dyn State, applied: Option<LogId>) -> Result<(), SnapshotError> {
+        let is_spare = |(pointer, file): &&(Pointer, SnapshotFile)| {
+            file.is_large() && !file.is_used() && pointer.meta.last_log_id <= applied
+        };
+        // The engine keeps asking for the snapshot of an absent member, and applies nothing while it waits for one.
+        if self.was_sent.swap(false, Ordering::Relaxed)
+            || !state.store().is_some_and(|store| Arc::ptr_eq(&store, &self.store))
+            || lock_blocking(&self.current).as_ref().filter(is_spare).is_none()
+        {
+            return Ok(());
+        }
+        state.freeze(&mut |_, _| Ok(()))?;
+        lock_blocking(&self.current).iter().filter(is_spare).try_for_each(|(_, file)| file.remove())?;
+        self.reclaim();
+        Ok(())
     }
 
     /// Creates a snapshot of the state, and makes it the current one. `describe` returns its metadata, given its number
@@ -278,14 +326,8 @@ impl Snapshots {
             self.retire(old);
         }
         self.store.sync()?;
-        self.remove_unused()?;
         drop(current);
-        if file.pieces >= RECLAIMED_PIECES
-            && let Err(error) = self.store.reclaim(Table::RaftMeta)
-        {
-            tracing::warn!(%error, "cannot free the space of the last raft snapshot; the next one will retry");
-        }
-        Ok(())
+        Ok(self.remove_unused()?)
     }
 
     /// Marks a snapshot to be removed once nobody uses it.
@@ -294,12 +336,23 @@ impl Snapshots {
     }
 
     fn remove_unused(&self) -> Result<(), StoreError> {
-        let mut removed = Ok(());
+        let (mut removed, mut frees_much) = (Ok(()), false);
         // A member on a slow link would never get a snapshot if each new one removed the one that is being sent.
         lock_blocking(&self.lent).retain(|_, file| {
-            Arc::strong_count(&file.users) > 1 || file.remove().map_err(|error| removed = Err(error)).is_err()
+            let stays = file.is_used() || file.remove().map_err(|error| removed = Err(error)).is_err();
+            frees_much |= !stays && file.is_large();
+            stays
         });
+        if frees_much {
+            self.reclaim();
+        }
         removed
+    }
+
+    fn reclaim(&self) {
+        if let Err(error) = self.store.reclaim(Table::RaftMeta) {
+            tracing::warn!(%error, "cannot free the space of the last raft snapshot; the next one will retry");
+        }
     }
 
     /// Returns a received snapshot as one of this datastore. If it is in another datastore, it is copied.

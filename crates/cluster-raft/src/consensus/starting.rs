@@ -9,6 +9,7 @@ use crate::network::Network;
 use crate::offline;
 use crate::proposer::{Proposer, QUEUE_MAX};
 use crate::runtime::{Runtime, sleep, spawn};
+use crate::trimming::keep_trimming;
 use crate::types::{Engine, Member};
 use cluster_component::burst::log_changes;
 use cluster_component::errors::StartError;
@@ -91,6 +92,7 @@ impl RaftConsensus {
         });
         let (changes_of_members, waiting) = mpsc::channel(CHANGES_OF_MEMBERS_MAX);
         spawn("raft-members", make_changes(members, waiting));
+        spawn("raft-trimming", keep_trimming(engine.clone(), log.clone(), Arc::clone(&machine)));
         spawn("raft-leader", log_leaders(engine.clone()));
         let words = ["pin committed to global state", "unpin committed to global state"];
         let write = |line: fmt::Arguments<'_>| tracing::info!("{line}");

@@ -6,4 +6,5 @@ mod damage;
 mod histories;
 mod identities;
 mod offline;
+mod space;
 mod world;
