@@ -4,6 +4,7 @@
 mod concurrent;
 mod equal;
 mod holes;
+mod joining;
 mod observed;
 mod packed;
 mod peer;
