@@ -24,7 +24,7 @@ pub(super) struct Churn<'a> {
     tools: &'a Tools,
     pins: u64,
     replaced: u64,
-    /// The bytes on disk after the import, and during the measurement.
+    /// The bytes on disk after a fresh import, and during the measurement.
     fresh: u64,
     sizes: Vec<u64>,
 }
@@ -34,14 +34,18 @@ impl<'a> Churn<'a> {
         Self { peer, tools, pins, replaced: 0, fresh, sizes: Vec::new() }
     }
 
-    /// Makes this many changes with lists, as fast as the daemon follows.
-    pub(super) fn age(&mut self, changes: u64) -> Result<()> {
+    /// Makes this many changes with lists, as fast as the daemon follows. The new pins differ in their times and have longer names,
+    /// so `import` then returns the disk of a fresh import of these.
+    pub(super) fn age(&mut self, changes: u64, import: impl FnOnce() -> Result<u64>) -> Result<()> {
         while 2 * self.replaced < changes {
             self.replace(self.pins.min(LIST_PINS), 0)?;
             self.peer.wait_until_tracked()?;
             if self.replaced.is_multiple_of(50 * LIST_PINS) {
                 eprintln!("  {} changes: {}", 2 * self.replaced, self.times(self.peer.disk_bytes()?));
             }
+        }
+        if changes > 0 {
+            self.fresh = import()?;
         }
         Ok(())
     }

@@ -4,9 +4,11 @@ use super::churn::Churn;
 use super::cluster::{in_step, introduce};
 use super::{Contestant, Figure, Peer, Process, TRACK_MAX, Tools};
 use anyhow::{Context, Result, ensure};
+use std::io::{BufRead, BufWriter, Write};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+const WITH_RAFT: &[&str] = &["--consensus", "raft"];
 const WITHOUT_INDEXES: (&str, &str) = ("CLUSTER_DISABLESEARCHINDEXES", "true");
 
 /// Larger pinsets are not changed, and the daemon has them from the start. Pinning or replacing them would take hours.
@@ -49,7 +51,7 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64, changes
     note("status of one pin, during the comparisons after a start", status(peer)?);
     if pins <= CHANGED_PINS_MAX {
         let mut churn = Churn::new(peer, tools, pins, fresh);
-        churn.age(changes)?;
+        churn.age(changes, || disk_of_copy(peer, (contestant, &[]), tools, &mut note))?;
         churn.measure_compactions(&mut note)?;
         note("memory after that", peer.resident()?);
     }
@@ -68,7 +70,7 @@ pub(super) fn with_raft(contestant: &Contestant, tools: &Tools, pins: u64, chang
     let mut figures = Vec::new();
     let mut note = |work: &str, text: String| figures.push(Figure::noted(work, text));
     let kubo = Process::fake_kubo(tools)?;
-    let mut peer = Peer::init(contestant, &kubo.address, &["--consensus", "raft"])?;
+    let mut peer = Peer::init(contestant, &kubo.address, WITH_RAFT)?;
     peer.variables.push(WITHOUT_INDEXES);
     import_generated(&peer, tools, pins)?;
     peer.start()?;
@@ -77,9 +79,36 @@ pub(super) fn with_raft(contestant: &Contestant, tools: &Tools, pins: u64, chang
     let fresh = peer.disk_bytes()?;
     note("disk with raft", format!("{} bytes per pin", fresh / pins));
     let mut churn = Churn::new(&peer, tools, pins, fresh);
-    churn.age(changes)?;
+    churn.age(changes, || disk_of_copy(&peer, (contestant, WITH_RAFT), tools, &mut note))?;
     churn.measure_snapshots(&mut note)?;
     Ok(figures)
+}
+
+/// Imports the pinset of a running peer at a new one. Returns the bytes on its disk, once it has pinned all and is stopped.
+fn disk_of_copy(
+    of: &Peer,
+    (contestant, args): (&Contestant, &[&str]),
+    tools: &Tools,
+    note: &mut impl FnMut(&str, String),
+) -> Result<u64> {
+    let kubo = Process::fake_kubo(tools)?;
+    let mut copy = Peer::init(contestant, &kubo.address, args)?;
+    copy.variables.push(WITHOUT_INDEXES);
+    let mut import = copy.command().args(["state", "import", "--force"]).stdin(Stdio::piped()).spawn()?;
+    let mut input = BufWriter::new(import.stdin.take().context("its input is piped")?);
+    let lines = of.request("GET", "/allocations")?.lines();
+    for pin in lines.skip_while(|line| line.as_ref().is_ok_and(|header| !header.starts_with('{'))) {
+        writeln!(input, "{}", pin?)?;
+    }
+    drop(input.into_inner()?);
+    ensure!(import.wait()?.success(), "cannot import the changed pins");
+    copy.start()?;
+    wait_until_idle(&copy)?;
+    let pins = copy.json("/state")?["pins"].take();
+    copy.process = None;
+    let bytes = copy.disk_bytes()?;
+    note("disk of a fresh import after the changes", format!("{:.1} MB for {pins} pins", bytes as f64 / 1e6));
+    Ok(bytes)
 }
 
 /// Waits until all pins are pinned. It asks only when the peer is idle: before, each answer would read the pinset.
