@@ -1,3 +1,5 @@
+//! Tests how the machine applies entries, and builds and installs snapshots.
+
 mod room;
 
 use super::*;
