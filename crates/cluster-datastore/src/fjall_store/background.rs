@@ -44,6 +44,8 @@ struct Shared {
     tables: Arc<Tables>,
     state: Mutex<State>,
     changed: Condvar,
+    /// Held while a small table is merged. That is quick, but takes space for much of the table, and all are due at the same time.
+    small_merge: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -62,7 +64,10 @@ struct State {
 impl Background {
     pub(super) fn new(store: PathBuf, tables: Arc<Tables>) -> Self {
         let state = Mutex::new(State { unmerged: (0..tables.keyspaces.len()).collect(), ..State::default() });
-        Self { shared: Arc::new(Shared { store, tables, state, changed: Condvar::new() }), threads: Mutex::default() }
+        Self {
+            shared: Arc::new(Shared { store, tables, state, changed: Condvar::new(), small_merge: Mutex::default() }),
+            threads: Mutex::default(),
+        }
     }
 
     pub(super) fn start(&self) -> io::Result<()> {
@@ -166,6 +171,8 @@ impl Shared {
 
     fn keep_merging(&self) -> lsm_tree::Result<()> {
         while let Some(at) = self.wait_for(State::take_unmerged) {
+            let is_small = self.tables.keyspaces[at].get().is_some_and(files::is_small);
+            let _one_at_a_time = is_small.then(|| self.small_merge.lock());
             let goes_on = self.tables.change_files(at, files::merge)?;
             self.update(|state| {
                 state.merging.remove(&at);

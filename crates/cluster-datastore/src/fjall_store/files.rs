@@ -70,6 +70,11 @@ pub(super) fn merge_all(table: &Keyspace) -> lsm_tree::Result<()> {
     (0..passes).try_for_each(|_| table.tree.major_compact(file_bytes(table), LATEST))
 }
 
+/// Whether no merge of the table takes more than a few seconds.
+pub(super) fn is_small(table: &Keyspace) -> bool {
+    table.disk_space() < REWRITTEN_BYTES.end
+}
+
 /// Whether new files should wait for a merge.
 pub(super) fn are_too_many(table: &Keyspace) -> bool {
     table.tree.l0_run_count() >= UNMERGED_MAX
