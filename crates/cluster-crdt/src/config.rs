@@ -27,7 +27,7 @@ pub struct CrdtConfig {
     /// How often the latest changes are announced again, for peers that missed them. Default `1m`.
     #[serde(skip_serializing_if = "is_default_rebroadcast")]
     pub rebroadcast_interval: GoDuration,
-    /// The history is compacted when its superfluous entries reach this number, and a third of the number of pins; 0: never, at
+    /// The history is compacted when its superfluous entries reach this number, and a quarter of the number of pins; 0: never, at
     /// any member. Default 100000.
     #[serde(skip_serializing_if = "is_default_compact_after")]
     pub compact_after: u64,

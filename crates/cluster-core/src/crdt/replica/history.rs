@@ -178,11 +178,11 @@ impl Replica {
         Progress { generation, floor, cut, entries: *entries, due_at: self.due_at(), stage, pins_done }
     }
 
-    /// A compaction writes each pin once more, so it waits until that removes a third as much. With more, the disk would grow by
+    /// A compaction writes each pin once more, so it waits until that removes a quarter as much. With more, the disk would grow by
     /// more than half: until the end, it has the old history, the copies, and the changes that have come meanwhile.
     fn due_at(&self) -> u64 {
         let pins = self.totals.pins;
-        pins.saturating_add((pins / 3).max(self.history.decision.entries_min))
+        pins.saturating_add((pins / 4).max(self.history.decision.entries_min))
     }
 
     fn work(&self) -> Option<Work> {
