@@ -4,7 +4,9 @@
 //! since the configuration chooses which implementation runs.
 
 mod state;
+mod verify;
 
+pub use self::verify::{Damage, Pace, Verified};
 pub use self::state::{State, StateRead, VisitPin, WantedPlacement, count_placements};
 
 use crate::PageStream;
@@ -382,6 +384,24 @@ pub trait IpfsConnector: Component {
     /// garbage only on request need no lease.
     fn lease(&self) -> BlockLease {
         Box::new(())
+    }
+
+    /// Reads and hashes every block of a pin that is stored here, down to the depth of the pin. Nothing is fetched.
+    /// If the copy is not whole, [`pin_ls_cid`](Self::pin_ls_cid) returns `Unknown` from then on, and the next
+    /// [`pin`](Self::pin) fetches what is missing or damaged. The good blocks stay, and are served to other peers.
+    ///
+    /// `None`: this connector cannot read its blocks, which is the default.
+    ///
+    /// # Errors
+    /// When the daemon cannot be asked. That says nothing about the copy.
+    async fn verify(&self, _pin: &Pin, _pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
+        Ok(None)
+    }
+
+    /// The damage that the connector notices by itself: at its start, in a read, or in a collection. The stream has one
+    /// reader, and includes what was noticed before the call. By default there is none.
+    fn damage(&self) -> BoxStream<'static, Damage> {
+        futures::stream::pending().boxed()
     }
 }
 

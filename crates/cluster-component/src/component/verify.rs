@@ -1,0 +1,36 @@
+//! What a connector reports when it checks the bytes of a copy.
+
+use cluster_types::Cid;
+use futures::future::BoxFuture;
+use std::sync::Arc;
+
+/// Called with the bytes that a check has read since the last call. The check continues when the future ends.
+pub type Pace = Arc<dyn Fn(u64) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// The result of reading and hashing one copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Verified {
+    /// The blocks that match their CIDs.
+    pub blocks: u64,
+    /// The bytes of those blocks.
+    pub bytes: u64,
+    /// The blocks that are missing, unreadable, or do not match their CIDs. Blocks below them are not counted.
+    pub damaged: u64,
+}
+
+impl Verified {
+    /// Whether every block is there and matches its CID.
+    #[must_use]
+    pub fn is_whole(&self) -> bool {
+        self.damaged == 0
+    }
+}
+
+/// Damage that a connector has noticed outside a check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Damage {
+    /// The copy of this pinned root is not whole.
+    Pin(Cid),
+    /// Any pin can be affected, for example because the daemon was replaced: compare all of them with the daemon.
+    Unknown,
+}
