@@ -6,8 +6,8 @@
 mod state;
 mod verify;
 
-pub use self::verify::{Damage, Pace, Verified};
 pub use self::state::{State, StateRead, VisitPin, WantedPlacement, count_placements};
+pub use self::verify::{Damage, Pace, Verified};
 
 use crate::PageStream;
 use crate::errors::{

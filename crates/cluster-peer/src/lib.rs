@@ -14,5 +14,6 @@ mod holders;
 pub mod informer;
 pub mod monitor;
 pub mod pintracker;
+mod placement;
 mod rest;
 pub mod state;

@@ -129,6 +129,12 @@ fn report(consensus: &dyn component::Consensus) -> Result<PinsetReport, ClusterE
     Ok(PinsetReport { digest: consensus.state().digest()?, is_behind })
 }
 
+async fn statuses(tracker: &dyn component::PinTracker, cids: Vec<CidOf>) -> Result<Vec<PinInfo>, RpcError> {
+    /// How many pins the daemon is asked about at the same time.
+    const AT_ONCE: usize = 16;
+    Ok(stream::iter(cids).map(|cid| async move { tracker.status(&cid).await }).buffered(AT_ONCE).collect().await)
+}
+
 /// With raft, a peer may have moved to another cluster whose members still know it, and trusts them.
 async fn check_member(consensus: &dyn component::Consensus, peer: &PeerId) -> Result<(), ClusterError> {
     if consensus.leadership() == Leadership::EveryPeer || consensus.peers().await?.contains(peer) {
@@ -256,6 +262,8 @@ rpc_table! {
         Trusted unary Recover (CidOf) -> PinInfo = |c, cid| c.tracker.recover(&cid);
         /// Retries all failed pins.
         Closed stream RecoverAll (()) -> PinInfo = |c, ()| Arc::clone(&c.tracker).recover_all();
+        /// The status of several pins.
+        Trusted unary Statuses (Vec<CidOf>) -> Vec<PinInfo> = |c, cids| statuses(&*c.tracker, cids);
         /// The number of queued pins.
         Closed unary PinQueueSize (()) -> u64 = |c, ()| value(c.tracker.pin_queue_len());
     }

@@ -1,12 +1,13 @@
-//! Decides which peers get a pin: the candidates, how many are needed, in which order they are chosen, who replaces a
-//! peer that leaves, and which peer takes care of that.
+//! Decides which peers get a pin: the candidates, how many are needed, in which order they are chosen, where its copies
+//! move later (`plan`), and which peer takes care of that.
 
 pub mod balanced;
 pub mod by_metric;
 pub mod closest;
-pub mod rebalance;
-pub mod replace;
+pub mod facts;
+pub mod plan;
 pub mod request;
+pub mod room;
 
 use cluster_types::{Cid, PeerId};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,25 +1,22 @@
 //! Draining: a peer moves its content to others before it is removed, stops permanently, or is switched off.
 //!
 //! The draining peer stores that it drains, and says so in its pings. It publishes no metrics, so that no allocator
-//! chooses it, not even that of the reference. The other members move its pins (`repin`). Its tracker keeps each CID
+//! chooses it, not even that of the reference. The other members move its pins (`placement`). Its tracker keeps each CID
 //! until enough of the new peers have confirmed that they hold it. This file waits for that, measures it, and lets the
 //! peer leave last.
 
 use super::MainCluster;
 use super::common::CommonPins;
 use super::membership::SAID_AFTER;
+use crate::placement::TOO_FEW;
 use crate::rest::rest_after;
-use cluster_component::component::WantedPlacement;
 use cluster_component::errors::{ClusterError, OTHER_CLUSTER};
 use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
 use cluster_core::pinset::handover::{Left, Pace};
-use cluster_types::drain::{REASONS_MAX, count_waiting};
+use cluster_types::drain::REASONS_MAX;
 use cluster_types::store::{Batch, StoreError, Table};
-use cluster_types::{
-    DrainOrder, DrainProgress, DrainRequest, DrainState, PeerId, PingNotes, Placement, Timestamp, Waiting,
-};
-use futures::StreamExt;
+use cluster_types::{DrainOrder, DrainProgress, DrainRequest, DrainState, PeerId, Placement, Timestamp, Waiting};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -43,9 +40,6 @@ const SETTLED_AFTER: Duration = Duration::from_secs(4);
 
 /// The time within which the pin of an upload comes.
 const PINNED_AFTER: Duration = Duration::from_secs(10);
-
-/// How many pins that cannot be moved are examined for the reasons.
-const EXAMINED_MAX: usize = 1_000;
 
 /// The timeout for a call to another peer about its draining.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -75,6 +69,12 @@ pub(super) struct OwnDrain {
     /// Held while an order is checked and stored, so that a cancellation is either in time or refused.
     ordering: tokio::sync::Mutex<()>,
     pub(super) uploads: Uploads,
+}
+
+impl OwnDrain {
+    pub(super) fn is_on(&self) -> bool {
+        self.drain.borrow().is_some() || self.is_leaving.load(Ordering::Relaxed)
+    }
 }
 
 /// The uploads to this peer. The pin of an upload comes only after its end.
@@ -150,18 +150,12 @@ impl Measured {
 impl MainCluster {
     /// Whether this peer is draining.
     pub(super) fn is_draining(&self) -> bool {
-        self.own_drain.drain.borrow().is_some() || self.own_drain.is_leaving.load(Ordering::Relaxed)
+        self.own_drain.is_on()
     }
 
-    /// The members that are draining, as they say in their pings.
+    /// The members that are draining.
     pub(super) fn draining(&self) -> BTreeSet<PeerId> {
-        let pings = self.parts.monitor.latest("ping");
-        let is_draining = |value: &str| value.contains("draining") && PingNotes::of(value).draining;
-        let others = pings.into_iter().filter(|(_, ping)| is_draining(&ping.value)).map(|(peer, _)| peer);
-        let me = self.parts.rpc.me();
-        let mut draining: BTreeSet<PeerId> = others.filter(|peer| *peer != me).collect();
-        draining.extend(self.is_draining().then_some(me));
-        draining
+        self.roster.draining()
     }
 
     /// Continues a drain that was interrupted by a restart.
@@ -245,16 +239,7 @@ impl MainCluster {
 
     /// How many pins are allocated to this peer by name.
     fn allocated_here(&self) -> Result<u64, ClusterError> {
-        self.allocated_to(&[self.parts.rpc.me()].into())
-    }
-
-    /// How many pins are allocated to any of these peers by name.
-    pub(super) fn allocated_to(&self, peers: &BTreeSet<PeerId>) -> Result<u64, ClusterError> {
-        if peers.is_empty() {
-            return Ok(0);
-        }
-        let placements = self.state.placements()?.into_iter();
-        Ok(placements.filter(|(at, _)| at.peers.iter().any(|peer| peers.contains(peer))).map(|(_, pins)| pins).sum())
+        Ok(self.planner.allocated_to(&[self.parts.rpc.me()].into())?)
     }
 
     /// Changes whether a member is draining, or only returns its progress.
@@ -412,7 +397,6 @@ impl MainCluster {
     async fn measure(&self, common: &mut CommonPins, is_last: bool) -> Result<Measured, ClusterError> {
         let me = self.parts.rpc.me();
         self.parts.consensus.wait_for_sync().await?;
-        let is_mine = move |placement: &Placement| placement.peers.contains(&me);
         let allocated = self.allocated_here()?;
         let tracker = Arc::clone(&self.parts.rpc.local()?.tracker);
         if is_last {
@@ -421,8 +405,7 @@ impl MainCluster {
         }
         let surplus = tracker.surplus().await?;
         let shared = common.check(self).await?;
-        let (mut waiting, movable) =
-            if allocated > 0 { self.examine(Arc::new(is_mine)).await? } else { (Vec::new(), 0) };
+        let (mut waiting, movable) = if allocated > 0 { self.planner.examine(me).await? } else { (Vec::new(), 0) };
         waiting.extend(surplus.waiting);
         waiting.extend(shared.waiting);
         waiting.truncate(REASONS_MAX);
@@ -433,29 +416,6 @@ impl MainCluster {
             is_receiving,
             can_go_on: movable + surplus.pins + shared.pins > 0 || is_receiving || shared.is_unfinished,
         })
-    }
-
-    /// Why pins are still allocated to this peer, and how many of them can be moved.
-    async fn examine(&self, is_mine: WantedPlacement) -> Result<(Vec<Waiting>, u64), ClusterError> {
-        let choice = self.choice().await?;
-        let (gone, mut waiting, mut movable, mut examined) = (self.draining(), Vec::new(), 0, 0);
-        let mut pages = self.placed(is_mine);
-        while let Some(page) = pages.next().await {
-            for pin in page? {
-                match self.replaced(&choice, &pin, &gone)? {
-                    Ok(_) => {
-                        movable += 1;
-                        count_waiting(&mut waiting, "other members are about to take them", pin.cid);
-                    }
-                    Err(short) => count_waiting(&mut waiting, &too_few(short.needed, short.available), pin.cid),
-                }
-                examined += 1;
-            }
-            if examined >= EXAMINED_MAX {
-                break;
-            }
-        }
-        Ok((waiting, movable))
     }
 
     /// Removes this peer from the cluster after it was drained, and signals that it should stop.
@@ -520,15 +480,4 @@ impl MainCluster {
             );
         }
     }
-}
-
-/// How the reason begins for pins that only the operator can free.
-const TOO_FEW: &str = "too few other peers";
-
-/// The reason why pins cannot be moved.
-pub(super) fn too_few(needed: i64, available: usize) -> String {
-    format!(
-        "{TOO_FEW} ({available} of {needed}) can take them: add a peer, or pin them again with a lower replication \
-         factor (sharded content must be unpinned and added again)"
-    )
 }

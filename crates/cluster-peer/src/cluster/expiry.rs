@@ -63,7 +63,10 @@ impl MainCluster {
                 );
                 (knows_others, wall_at_0, is_set) = (now() + pings_heard, self.wall_at_0(), true);
             }
-            // A clock that was set to a wrong time would end many pins at once.
+            if expiries.next().is_some_and(|next| next < self.parts.clock.now().wall) && self.is_alone().await {
+                (knows_others, is_set) = (now() + pings_heard, true);
+            }
+            // A wrong clock would end many pins at once.
             let left = is_set && now() < knows_others || self.expire(&mut expiries, now() >= knows_others).await;
             if expiries.is_blind() || now() >= read_next {
                 self.read_expiries(&mut expiries).await;
@@ -87,6 +90,12 @@ impl MainCluster {
                 }
             }
         }
+    }
+
+    /// Whether there are other members, but none is present to confirm the time.
+    async fn is_alone(&self) -> bool {
+        let me = self.parts.rpc.me();
+        !self.roster.quorum().await.is_ok_and(|all| all.members <= 1 || all.present.iter().any(|peer| *peer != me))
     }
 
     /// What the wall clock showed when the steady clock began, in nanoseconds. This changes only if the wall clock is set.

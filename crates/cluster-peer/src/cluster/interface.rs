@@ -26,7 +26,8 @@ impl Component for MainCluster {
         if self.parts.informers.is_empty() {
             return Err(StartError { component: "cluster", reason: "no informers are passed".into() });
         }
-        self.resume_drain().map_err(|error| StartError { component: "cluster", reason: error.to_string() })?;
+        let loaded = self.resume_drain().and_then(|()| self.roster.load());
+        loaded.map_err(|error| StartError { component: "cluster", reason: error.to_string() })?;
         let _first_start = self.tasks.set(tasks.clone());
         self.expect_metrics();
         self.report_addresses();
@@ -39,7 +40,7 @@ impl Component for MainCluster {
         tasks.spawn_until_stopped("cluster-expire", Arc::clone(&self).keep_expiring());
         tasks.spawn_until_stopped("cluster-follow", Arc::clone(&self).keep_following());
         tasks.spawn_until_stopped("cluster-recover", Arc::clone(&self).keep_recovering());
-        tasks.spawn_until_stopped("cluster-heal", Arc::clone(&self).keep_healing());
+        tasks.spawn_until_stopped("cluster-repair", Arc::clone(&self.planner).keep_repairing());
         tasks.spawn_until_stopped("cluster-watch", Arc::clone(&self).watch_members());
         tasks.spawn_until_stopped("cluster-drain", Arc::clone(&self).keep_draining());
         tasks.spawn_until_stopped("cluster-replace", Arc::clone(&self).keep_replacing());
@@ -185,7 +186,9 @@ impl Cluster for MainCluster {
     }
 
     async fn rebalance(self: Arc<Self>, order: RebalanceOrder) -> Result<Rebalance, ClusterError> {
-        self.rebalance_copies(order).await
+        self.refuse_if_follower()?;
+        let (pinned, tasks) = (Arc::clone(&self).list_status(TrackerStatus::PINNED), self.tasks.get());
+        Arc::clone(&self.planner).rebalance(order, pinned, tasks.ok_or(ClusterError::Shutdown)?).await
     }
 
     async fn copies(&self) -> Result<BelowMinimum, ClusterError> {

@@ -46,13 +46,9 @@ impl MainCluster {
         }
     }
 
-    /// The members that are present, this peer always included. (With Raft a peer stays a member while it does not
-    /// run.)
+    /// The members that are present, this peer always included.
     pub(super) async fn members_present(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
-        let (me, there) = (self.parts.rpc.me(), self.parts.monitor.senders("ping"));
-        let mut members = self.parts.consensus.peers().await?;
-        members.retain(|peer| *peer == me || there.contains(peer));
-        Ok(members)
+        self.roster.present().await
     }
 
     /// Asks the daemon for its ID and addresses.
@@ -117,12 +113,12 @@ impl MainCluster {
         IpfsId { id: ping.ipfs_id, addresses: ping.ipfs_addresses }
     }
 
-    /// The name of a peer, from its latest ping.
+    /// The name of a peer; empty if it is not known.
     pub(super) fn name_of(&self, peer: &PeerId) -> String {
         if *peer == self.parts.rpc.me() {
             return self.config.peername.clone();
         }
-        self.parts.monitor.latest_ping(peer).peer_name
+        self.roster.name_of(peer)
     }
 }
 

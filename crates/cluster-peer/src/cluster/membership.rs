@@ -138,7 +138,7 @@ impl MainCluster {
             // The error text of the reference's Raft.
             return Err(ClusterError::Invalid("cannot remove ourselves from a 1-peer cluster".into()));
         }
-        let is_gone = !members.contains(&peer) && !self.answers(&peer).await;
+        let is_gone = !members.contains(&peer) && !self.planner.answers(&peer).await;
         // With crdt, this peer may not have received a ping of the other one yet.
         let is_member = members.contains(&peer) || !is_gone && !self.has_left(&peer).await?;
         if is_member && self.drain_and_remove(peer).await? {
@@ -150,12 +150,15 @@ impl MainCluster {
     /// Moves the pins of a peer to others, removes it, and asks it to leave. Does not wait until others have the
     /// content.
     pub(super) async fn remove_at_once(&self, peer: PeerId, is_gone: bool) -> Result<(), ClusterError> {
-        let mut moved = self.reallocate_from(peer, is_gone).await?;
+        if !is_gone {
+            self.planner.check_removal(peer).await?;
+        }
+        let mut moved = self.planner.remove(peer).await?;
         self.parts.consensus.remove_peer(&peer).await?;
         if peer != self.parts.rpc.me() {
             // Until it was removed, the peer could get new pins: move those too. (If this peer has removed itself, it
             // cannot change the pinset any more.)
-            moved += self.reallocate_from(peer, true).await?;
+            moved += self.planner.remove(peer).await?;
         }
         tracing::info!(%peer, pins = moved, "a peer was removed");
         // A leader notifies the peer itself. Also, the peer may be in another cluster by now, and this call would
@@ -171,10 +174,10 @@ impl MainCluster {
     /// Asks a member to drain, and then to leave. If it runs a version that cannot do this, this peer does
     /// the work. Returns false if it has moved to another cluster, or does not answer.
     async fn drain_and_remove(&self, peer: PeerId) -> Result<bool, ClusterError> {
-        if !self.answers(&peer).await {
+        if !self.planner.answers(&peer).await {
             return Ok(false);
         }
-        self.check_reallocation(peer).await?;
+        self.planner.check_removal(peer).await?;
         match self.drain_member(peer, Some(DrainOrder::Remove)).await {
             Ok(_) => {}
             Err(DrainRefused::Cannot) => {

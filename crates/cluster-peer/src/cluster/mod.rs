@@ -2,11 +2,11 @@
 //!
 //! `interface` shows which method does what. The other files have one concern each: `pin` (pin and unpin), `allocation`
 //! (which peers get a pin), `status` with `source` and `merge` (one list from the answers of all members), `members`
-//! (who they are), `membership` (adding and removing peers, joining, leaving), `presence`, `alerts` and `repin`
-//! (draining and lost peers, and their pins), `drain` with `common` (this peer moves its content to others),
+//! (who they are), `membership` (adding and removing peers, joining, leaving), `presence` and `alerts`
+//! (peers that come and go), `drain` with `common` (this peer moves its content to others),
 //! `replacing` (removing peers that cannot do that), `duplicate` (another peer with the same identity), `health`,
-//! `rebalance`, `search`,
-//! `feed` (events), `expiry`, `gc`, `graph`, and `upkeep` (periodic work).
+//! `search`, `feed` (events), `expiry`, `gc`, `graph`, and `upkeep` (periodic work). Where copies go is decided outside,
+//! by the planner (`placement`).
 
 mod alerts;
 mod allocation;
@@ -26,8 +26,6 @@ mod membership;
 mod merge;
 mod pin;
 mod presence;
-mod rebalance;
-mod repin;
 mod replacing;
 mod search;
 mod source;
@@ -36,19 +34,19 @@ mod upkeep;
 
 pub use config::ClusterConfig;
 
+use crate::placement::{Planner, Roster};
 use cluster_component::component::{Consensus, Informer, IpfsConnector, PeerMonitor, PinAllocator, StateRead};
 use cluster_component::ports::{Clock, Network};
 use cluster_component::rpc::{Rpc, RpcError, RpcErrorKind};
 use cluster_component::tasks::{SharedBlocking, TaskScope};
 use cluster_component::trace::Tracer;
-use cluster_types::rebalance::Rebalance;
 use cluster_types::store::Datastore;
 use cluster_types::{Alert, PeerId};
 use drain::OwnDrain;
 use health::Repairs;
 use parking_lot::Mutex;
 use replacing::Replaced;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -100,21 +98,21 @@ pub struct MainCluster {
     ready: watch::Sender<bool>,
     /// Whether the daemon answered when the last ping was sent.
     daemon_answers: AtomicBool,
+    /// Whether it did not answer before that either. Other peers then do not count its copies.
+    daemon_is_down: AtomicBool,
     /// Whether this peer is no longer a member: it was removed, or it left.
     removed: watch::Sender<bool>,
     /// Why the pinset cannot be used, if it cannot.
     failed: watch::Sender<Option<String>>,
-    /// Wakes the task that moves pins when a peer is lost.
-    lost: Notify,
-    /// Wakes the same task when a member starts or stops draining.
-    drains: Notify,
+    roster: Arc<Roster>,
+    planner: Arc<Planner>,
     /// Held while a member is added or removed, since only one such change can happen at a time.
     membership: tokio::sync::Mutex<()>,
     /// Held while the shards of a sharded pin are unpinned.
     unpinning_shards: tokio::sync::Mutex<()>,
     /// Notified when this peer has joined a cluster.
     joined: Notify,
-    own_drain: OwnDrain,
+    own_drain: Arc<OwnDrain>,
     feed: feed::Feed,
     /// How far the build of the search indexes is.
     pins_indexed: Mutex<u64>,
@@ -125,18 +123,12 @@ pub struct MainCluster {
     replaces: Notify,
     /// The members whose removal after a drain was requested at this peer, and when.
     removals: Mutex<BTreeMap<PeerId, Duration>>,
-    /// The trusted members that were present since the start. Followers come and go, and nobody misses them.
-    seen: Mutex<BTreeSet<PeerId>>,
     repairs: Mutex<Repairs>,
     followed: Mutex<follow::Names>,
     /// Held while the versions of a followed name are changed.
     following: tokio::sync::Mutex<()>,
-    /// The last plan to move copies to peers with more free space.
-    rebalance: Mutex<Rebalance>,
     /// The scope of this component's tasks, for work that somebody orders.
     tasks: OnceLock<TaskScope>,
-    /// Since when members are silent, by the steady clock.
-    absences: Mutex<BTreeMap<PeerId, Duration>>,
     /// Until when metrics of other peers can be on their way, by the steady clock.
     unheard_until: Mutex<Duration>,
 }
@@ -155,6 +147,10 @@ impl MainCluster {
         let (ready, _) = watch::channel(false);
         let (removed, _) = watch::channel(false);
         let (failed, _) = watch::channel(None);
+        let own_drain = Arc::new(OwnDrain::default());
+        let drain = Arc::clone(&own_drain);
+        let roster = Arc::new(Roster::new(&config, &parts, Box::new(move || drain.is_on())));
+        let planner = Arc::new(Planner::new(&config, &parts, Arc::clone(&roster)));
         Self {
             config,
             parts,
@@ -162,27 +158,25 @@ impl MainCluster {
             alerts: Mutex::default(),
             ready,
             daemon_answers: AtomicBool::new(false),
+            daemon_is_down: AtomicBool::new(false),
             removed,
             failed,
-            lost: Notify::new(),
-            drains: Notify::new(),
+            roster,
+            planner,
             membership: tokio::sync::Mutex::default(),
             unpinning_shards: tokio::sync::Mutex::default(),
             joined: Notify::new(),
-            own_drain: OwnDrain::default(),
+            own_drain,
             feed: feed::Feed::default(),
             reads: SharedBlocking::default(),
             pins_indexed: Mutex::default(),
             replaced_peers: Mutex::default(),
             replaces: Notify::new(),
             removals: Mutex::default(),
-            seen: Mutex::default(),
             repairs: Mutex::default(),
             followed: Mutex::default(),
             following: tokio::sync::Mutex::default(),
-            rebalance: Mutex::default(),
             tasks: OnceLock::new(),
-            absences: Mutex::default(),
             unheard_until: Mutex::default(),
         }
     }

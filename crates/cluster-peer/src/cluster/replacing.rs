@@ -3,7 +3,6 @@
 //! content. This peer does that work; if it stops meanwhile, the command can be repeated.
 
 use super::MainCluster;
-use super::drain::too_few;
 use crate::holders::{AskPeer, ask_by_rpc};
 use crate::rest::rest_after;
 use cluster_component::errors::ClusterError;
@@ -96,33 +95,10 @@ impl MainCluster {
 
     /// Allocates the pins of a peer to others, too, and asks whether those have them. Returns what is left.
     async fn replace(&self, peer: PeerId) -> Result<Vec<Waiting>, ClusterError> {
-        let mut choice = self.choice().await?;
-        choice.members.remove(&peer);
-        let (gone, mut waiting) = (BTreeSet::from([peer]), Vec::new());
-        let ask = ask_by_rpc(self.parts.rpc.clone(), Arc::clone(&self.parts.clock));
-        let mut pages = self.pins_of(peer);
+        let (ask, mut waiting) = (ask_by_rpc(self.parts.rpc.clone(), Arc::clone(&self.parts.clock)), Vec::new());
+        let mut pages = self.planner.pins_of(peer);
         while let Some(page) = pages.next().await {
-            let (mut moves, mut extended) = (Vec::new(), Vec::new());
-            for pin in page? {
-                let mut others = pin.clone();
-                others.allocations.retain(|holder| *holder != peer);
-                let needed = usize::try_from(pin.options.replication_factor_min).unwrap_or(1).max(1);
-                if others.allocations.iter().filter(|holder| choice.members.contains(holder)).count() >= needed {
-                    extended.push(others);
-                    continue;
-                }
-                match self.replaced(&choice, &pin, &gone)? {
-                    Ok(mut allocations) => {
-                        count_waiting(&mut waiting, "other peers are about to fetch them", pin.cid);
-                        allocations.push(peer);
-                        moves.push((pin, allocations));
-                    }
-                    Err(short) => {
-                        count_waiting(&mut waiting, &too_few(short.needed, short.available), pin.cid);
-                    }
-                }
-            }
-            self.log_all(moves).await?;
+            let extended = self.planner.duplicate(peer, page?, &mut waiting).await?;
             for pins in extended.chunks(PINS_AT_ONCE) {
                 self.count_unconfirmed(pins, &ask, &mut waiting).await;
             }
@@ -148,7 +124,7 @@ impl MainCluster {
         }
     }
 
-    /// Counts the pins forevery member that the others are still fetching, perhaps from this peer.
+    /// Counts the pins for every member that the others are still fetching, perhaps from this peer.
     async fn count_common(&self, peer: PeerId, waiting: &mut Vec<Waiting>) -> Result<(), ClusterError> {
         let on_its_way = TrackerStatus::PIN_QUEUED | TrackerStatus::PINNING;
         for other in self.members_present().await?.into_iter().filter(|other| *other != peer) {

@@ -1,42 +1,20 @@
 //! Runs searches and the build of their indexes. Each step runs off the async threads, and the work can end after any step.
 
 use super::MainCluster;
+use crate::state::placed::Pinset;
 use cluster_component::PageStream;
-use cluster_component::component::{StateRead, WantedPlacement};
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::ports::sleep;
-use cluster_core::search::{Build, Count, Pins, PinsOfPeer, Search};
+use cluster_core::search::{Build, Count, Search};
+use cluster_types::Pin;
 use cluster_types::search::{IndexProgress, PinQuery};
-use cluster_types::store::{Datastore, DatastoreRead};
-use cluster_types::{Cid, Pin, Placement};
+use cluster_types::store::Datastore;
 use futures::{StreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a build logs its progress, and retries after an error.
 const REPORTED_EVERY: Duration = Duration::from_secs(10);
-
-#[derive(Clone)]
-struct Pinset {
-    state: Arc<dyn StateRead>,
-    indexes: Option<Arc<dyn Datastore>>,
-}
-
-impl Pins for Pinset {
-    type Error = StateError;
-
-    fn get(&self, cid: &Cid) -> Result<Option<Pin>, StateError> {
-        self.state.get(cid)
-    }
-
-    fn page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Pin>, StateError> {
-        self.state.page(after, limit)
-    }
-
-    fn indexes(&self) -> Option<&dyn DatastoreRead> {
-        self.indexes.as_deref().map(|store| store as &dyn DatastoreRead)
-    }
-}
 
 impl MainCluster {
     pub(super) fn index_progress(&self) -> Result<IndexProgress, StateError> {
@@ -67,24 +45,6 @@ impl MainCluster {
                     return Ok(found.map(|found| (found, (this, query, Some((pins, search))))));
                 }
             }
-        });
-        pages.boxed()
-    }
-
-    /// The pins with these placements, in any order. If they are few and have a peer in common, as when it drains or is lost,
-    /// this reads that peer's index instead of the pinset.
-    pub(super) fn placed(&self, wanted: WantedPlacement) -> PageStream<Pin, StateError> {
-        let pins = self.pinset().ok().filter(|pins| pins.indexes.is_some());
-        let begun = pins.and_then(|pins| Some((pins, PinsOfPeer::covering(&self.state.placements().ok()?, &*wanted)?)));
-        let Some(begun) = begun else { return Arc::clone(&self.state).placed(wanted) };
-        let pages = stream::try_unfold((begun, wanted), |((pins, mut walk), wanted)| async move {
-            while let Some(mut page) = walk.step(&pins)? {
-                page.retain(|pin| Placement::of(pin).is_some_and(|placement| wanted(&placement)));
-                if !page.is_empty() {
-                    return Ok(Some((page, ((pins, walk), wanted))));
-                }
-            }
-            Ok(None)
         });
         pages.boxed()
     }
@@ -138,12 +98,14 @@ impl MainCluster {
         if reported > begun {
             tracing::info!("the search indexes are complete");
         }
+        if wanted {
+            self.planner.use_indexes();
+        }
         Ok(())
     }
 
     fn pinset(&self) -> Result<Pinset, StateError> {
-        let is_ready = self.index_progress()? == IndexProgress::Ready;
-        Ok(Pinset { state: Arc::clone(&self.state), indexes: self.state.store().filter(|_| is_ready) })
+        Ok(Pinset::new(&self.state, self.index_progress()? == IndexProgress::Ready))
     }
 
     async fn off_thread<T: Send + 'static>(

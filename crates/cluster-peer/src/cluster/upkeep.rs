@@ -3,6 +3,7 @@
 
 use super::MainCluster;
 use super::members::is_reachable_by_others;
+use crate::placement::Notes;
 use cluster_component::component::Informer;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
@@ -63,7 +64,9 @@ impl MainCluster {
         // The last ping is valid for two intervals, so the daemon must not hold this one back for a whole one.
         let wait = self.config.monitor_ping_interval.get() / 2;
         let answered = in_time(&*self.parts.clock, wait, self.ask_daemon()).await.and_then(Result::ok);
-        self.daemon_answers.store(answered.is_some(), Ordering::Relaxed);
+        let has_answered = self.daemon_answers.swap(answered.is_some(), Ordering::Relaxed);
+        // One late answer can be a busy moment.
+        self.daemon_is_down.store(answered.is_none() && !has_answered, Ordering::Relaxed);
         let daemon = answered.unwrap_or_else(|| self.daemon_of(&self.parts.rpc.me()));
         self.publish_ping(&self.ping_value(daemon)).await;
     }
@@ -77,7 +80,9 @@ impl MainCluster {
     }
 
     async fn publish_ping(&self, value: &PingValue) {
-        let notes = PingNotes { draining: self.is_draining(), left: self.own_drain.has_left.load(Ordering::Relaxed) };
+        let drain = PingNotes { draining: self.is_draining(), left: self.own_drain.has_left.load(Ordering::Relaxed) };
+        let ipfs_down = self.daemon_is_down.load(Ordering::Relaxed);
+        let notes = Notes { drain, follower: self.config.follower_mode, ipfs_down };
         let ping = self.ping_of(self.parts.rpc.me(), notes.with(value));
         if let Err(error) = self.parts.monitor.publish(ping).await {
             tracing::warn!(%error, "the ping could not be published");

@@ -4,4 +4,5 @@
 pub mod dsstate;
 mod listing;
 pub mod mapstate;
+pub(crate) mod placed;
 pub mod replicastate;

@@ -77,6 +77,12 @@ fn pin_of(line: Line, defaults: &Pairs, now: Timestamp) -> Result<Pin, String> {
             pairs.push((name, value));
         }
     }
+    // A restored pin returns to the peers that had it, which can still have the blocks.
+    if !pairs.iter().any(|(name, value)| name == "user-allocations" && !value.is_empty()) {
+        let exported = pairs.iter().find(|(name, _)| name == "allocations").map(|(_, peers)| peers.clone());
+        pairs.retain(|(name, _)| name != "user-allocations");
+        pairs.extend(exported.map(|peers| ("user-allocations".to_owned(), peers)));
+    }
     Ok(Pin::new(cid, pin_query::options_from_query(&pairs, now).map_err(|error| error.to_string())?))
 }
 

@@ -1,7 +1,7 @@
 //! Reads lists of CIDs: one CID a line, CSV with a header, or JSON lines. The first line shows which one it is.
 
 use cluster_component::text::{utf8_or_windows, utf8_reader};
-use cluster_types::Cid;
+use cluster_types::{Cid, PeerId};
 use serde_json::{Map, Value};
 use std::io::{BufRead, Cursor, Read};
 
@@ -155,6 +155,8 @@ fn fields(pairs: Pairs, has_options: bool) -> Result<(Cid, Pairs), String> {
             "type" if value.ends_with("-pin") => {
                 return Err("this pin is a part of sharded content: use `state import`".into());
             }
+            // Where an export says that the content was. Other programs can mean something else by this column.
+            "allocations" if value.split(',').all(|peer| peer.parse::<PeerId>().is_ok()) => options.push((name, value)),
             "mode" => options.push((name, value.to_ascii_lowercase())),
             _ => options.extend(is_option(&name)?.then_some((name, value))),
         }

@@ -5,7 +5,6 @@
 
 use super::RETRIED_AFTER;
 use crate::cluster::MainCluster;
-use crate::cluster::health::is_below_minimum;
 use crate::holders::ask_by_rpc;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
@@ -211,10 +210,10 @@ impl Checks {
         let (cluster, mut batch) = (Arc::clone(&self.cluster), Batch::new());
         let failed = Arc::clone(&cluster).list_status(TrackerStatus::PIN_ERROR | TrackerStatus::UNEXPECTEDLY_UNPINNED);
         let mut pages = failed.map_ok(|page| page.into_iter().filter_map(|info| info.cid).collect::<Vec<_>>()).boxed();
-        let present = cluster.members_present().await?;
-        if present != std::mem::replace(&mut self.swept_with, present.clone()) {
-            let lost =
-                Arc::clone(&cluster.state).placed(Arc::new(move |placement| is_below_minimum(placement, &present)));
+        let facts = cluster.roster.facts_of_present().await?;
+        let up: BTreeSet<PeerId> = facts.up().copied().collect();
+        if up != std::mem::replace(&mut self.swept_with, up.clone()) {
+            let lost = Arc::clone(&cluster.state).placed(Arc::new(move |placement| facts.is_short(placement)));
             pages = lost.map(|page| Ok(page?.into_iter().map(|pin| pin.cid).collect())).chain(pages).boxed();
         }
         while self.watched.len() < WATCHED_MAX / 2

@@ -1,0 +1,92 @@
+//! Carries out the decisions about where copies go (`cluster_core::allocate::plan`).
+//!
+//! [`Roster`] knows the members, and gives the facts that the planner and the health report share. [`Planner`] is the
+//! worker: `choice` finds the peers that can take a pin, `survey` asks them for their copies, `pass` plans and logs the
+//! moves of many pins, `repair` decides when to do that, and `rebalance` and `removal` do it on request.
+
+mod choice;
+mod pass;
+mod ping;
+mod rebalance;
+mod removal;
+mod repair;
+mod roster;
+mod survey;
+
+pub(crate) use choice::Choice;
+pub(crate) use ping::Notes;
+pub(crate) use removal::TOO_FEW;
+pub(crate) use roster::Roster;
+
+use crate::cluster::{ClusterConfig, Parts};
+use cluster_component::PageStream;
+use cluster_component::component::{Consensus, PeerMonitor, PinAllocator, StateRead, WantedPlacement};
+use cluster_component::errors::StateError;
+use cluster_component::ports::Clock;
+use cluster_component::rpc::Rpc;
+use cluster_types::rebalance::Rebalance;
+use cluster_types::{PeerId, Pin, Placement};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Chooses the peers for new pins, and moves the copies of existing ones.
+pub(crate) struct Planner {
+    config: ClusterConfig,
+    roster: Arc<Roster>,
+    rpc: Rpc,
+    consensus: Arc<dyn Consensus>,
+    state: Arc<dyn StateRead>,
+    monitor: Arc<dyn PeerMonitor>,
+    allocator: Arc<dyn PinAllocator>,
+    clock: Arc<dyn Clock>,
+    /// Whether the search indexes are complete.
+    is_indexed: AtomicBool,
+    /// What new pins have taken since each peer reported its free space.
+    assigned: Mutex<choice::Assigned>,
+    /// The last plan to move copies to peers with more free space.
+    rebalance: Mutex<Rebalance>,
+}
+
+impl Planner {
+    pub(crate) fn new(config: &ClusterConfig, parts: &Parts, roster: Arc<Roster>) -> Self {
+        Self {
+            config: config.clone(),
+            roster,
+            rpc: parts.rpc.clone(),
+            consensus: Arc::clone(&parts.consensus),
+            state: parts.consensus.state(),
+            monitor: Arc::clone(&parts.monitor),
+            allocator: Arc::clone(&parts.allocator),
+            clock: Arc::clone(&parts.clock),
+            is_indexed: AtomicBool::new(false),
+            assigned: Mutex::default(),
+            rebalance: Mutex::default(),
+        }
+    }
+
+    /// Call this when the search indexes are complete. They find the pins of a peer without reading the pinset.
+    pub(crate) fn use_indexes(&self) {
+        self.is_indexed.store(true, Ordering::Release);
+    }
+
+    /// The pins with these placements, in any order.
+    pub(crate) fn placed(&self, wanted: WantedPlacement) -> PageStream<Pin, StateError> {
+        crate::state::placed::placed(&self.state, self.is_indexed.load(Ordering::Acquire), wanted)
+    }
+
+    /// The pins that are allocated to a peer.
+    pub(crate) fn pins_of(&self, peer: PeerId) -> PageStream<Pin, StateError> {
+        self.placed(Arc::new(move |placement: &Placement| placement.peers.contains(&peer)))
+    }
+
+    /// How many pins are allocated to any of these peers by name.
+    pub(crate) fn allocated_to(&self, peers: &BTreeSet<PeerId>) -> Result<u64, StateError> {
+        if peers.is_empty() {
+            return Ok(0);
+        }
+        let placements = self.state.placements()?.into_iter();
+        Ok(placements.filter(|(at, _)| at.peers.iter().any(|peer| peers.contains(peer))).map(|(_, pins)| pins).sum())
+    }
+}

@@ -1,0 +1,152 @@
+//! Plans and logs the moves of many pins, from the facts of one moment.
+
+use super::survey::Survey;
+use super::{Choice, Planner};
+use cluster_component::errors::ClusterError;
+use cluster_component::tasks::blocking;
+use cluster_core::allocate::facts::{Facts, Reach};
+use cluster_core::allocate::plan::{Case, Goal, Held, Plan, plan};
+use cluster_core::allocate::room::Room;
+use cluster_types::{Cid, PeerId, Pin, PinInfoShort, TrackerStatus};
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// After this many attempts, a peer counts as failing for a pin.
+const FAILING_FROM: u32 = 3;
+
+/// A pin as it was read, and its new allocations.
+pub(super) type Move = (Pin, Vec<PeerId>);
+
+/// The state of one pass. It counts what it has assigned.
+pub(super) struct Pass<'a> {
+    planner: &'a Planner,
+    pub(super) choice: Choice,
+    pub(super) room: Room,
+    /// The peers that are up, less those that did not answer. A peer that has just stopped still has valid metrics.
+    answering: BTreeSet<PeerId>,
+}
+
+impl<'a> Pass<'a> {
+    pub(super) fn new(planner: &'a Planner, facts: Facts) -> Self {
+        let answering = facts.up().copied().collect();
+        Self { planner, choice: planner.choice(facts), room: planner.room(), answering }
+    }
+
+    /// Plans one pin without asking anybody, and without counting it.
+    pub(super) fn sketch(&self, pin: &Pin, goal: Goal, bytes: u64) -> Result<Plan, ClusterError> {
+        self.plan(pin, goal, bytes, &BTreeMap::new())
+    }
+
+    /// Asks the peers about these pins, and plans them.
+    pub(super) async fn plans(&mut self, pins: Vec<Pin>, goal: Goal) -> Result<Vec<(Pin, Plan)>, ClusterError> {
+        let cids: Vec<Cid> = pins.iter().map(|pin| pin.cid).collect();
+        let survey = self.planner.survey(&mut self.answering, &cids).await;
+        let mut plans = Vec::with_capacity(pins.len());
+        for pin in pins {
+            let bytes = survey.bytes(&pin.cid);
+            let plan = self.plan(&pin, goal, bytes, &self.copies(&survey, &pin.cid))?;
+            self.room.assign(&pin.allocations, &plan.allocations, bytes);
+            plans.push((pin, plan));
+        }
+        Ok(plans)
+    }
+
+    /// As [`plans`](Self::plans), but only the pins that move.
+    pub(super) async fn moves(&mut self, pins: Vec<Pin>, goal: Goal) -> Result<Vec<Move>, ClusterError> {
+        let plans = self.plans(pins, goal).await?.into_iter().map(|(pin, plan)| (pin, plan.allocations));
+        Ok(plans.filter(|(pin, allocations)| *allocations != pin.allocations).collect())
+    }
+
+    fn copies(&self, survey: &Survey, cid: &Cid) -> BTreeMap<PeerId, Held> {
+        let failing = survey.of(cid).filter(|(peer, at)| keeps_failing(at) && self.planner.roster.is_steady(peer));
+        let failing = failing.map(|(peer, _)| (*peer, Held::Failing));
+        failing.chain(survey.holders(cid).map(|peer| (*peer, Held::Complete))).collect()
+    }
+
+    /// Peers that did not answer are used only if the pin cannot do without them.
+    fn plan(&self, pin: &Pin, goal: Goal, bytes: u64, copies: &BTreeMap<PeerId, Held>) -> Result<Plan, ClusterError> {
+        let count = |factor: i32| usize::try_from(factor).unwrap_or(0);
+        let wanted = (count(pin.options.replication_factor_min), count(pin.options.replication_factor_max));
+        let among = |order: &[PeerId]| {
+            let case = Case { allocations: &pin.allocations, wanted, bytes, copies, order };
+            plan(&self.choice.facts, &self.room, &case, goal)
+        };
+        let all = self.planner.free_peers(&self.choice, &self.room, pin)?;
+        let answering: Vec<PeerId> = all.iter().filter(|peer| self.answering.contains(peer)).copied().collect();
+        let plan = among(&answering);
+        Ok(if plan.shortage.is_some() && answering.len() < all.len() { among(&all) } else { plan })
+    }
+}
+
+/// Whether a pin has failed several times at a peer, and is not making progress now.
+pub(super) fn keeps_failing(at: &PinInfoShort) -> bool {
+    let has_failed = at.status == TrackerStatus::PIN_ERROR
+        || at.is_retrying() && at.progress.is_none_or(|progress| progress.bytes == 0);
+    has_failed && at.attempt_count >= FAILING_FROM
+}
+
+impl Planner {
+    /// The facts, in which holders that send no pings but answer a call are up. Their messages may only be lost.
+    pub(super) async fn probed(&self, mut facts: Facts) -> Result<Facts, ClusterError> {
+        let mut silent = self.roster.missing().await?;
+        let placed: BTreeSet<PeerId> = self.state.placements()?.into_keys().flat_map(|at| at.peers).collect();
+        silent.retain(|peer| placed.contains(peer));
+        for peer in self.answering(silent).await {
+            facts.members.entry(peer).or_default().reach = Reach::Up;
+        }
+        Ok(facts)
+    }
+
+    /// Logs pins with new allocations, together, so that they share a sync. Returns how many. A pin that was changed or
+    /// unpinned since it was read stays as it is.
+    pub(super) async fn log_all(&self, moves: Vec<Move>) -> Result<usize, ClusterError> {
+        if moves.is_empty() {
+            return Ok(0);
+        }
+        self.consensus.wait_for_sync().await?; // So that all acknowledged changes are visible.
+        let mut pins = Vec::new();
+        blocking(|| {
+            for (pin, allocations) in moves {
+                if self.state.get(&pin.cid)?.as_ref() == Some(&pin) {
+                    tracing::info!(cid = %pin.cid, ?allocations, "reallocating a pin");
+                    pins.push(Pin { allocations, ..pin });
+                }
+            }
+            Ok::<_, ClusterError>(())
+        })?;
+        let moved = pins.len();
+        let logged = join_all(pins.into_iter().map(|pin| self.consensus.log_pin(pin))).await;
+        logged.into_iter().collect::<Result<(), _>>()?;
+        Ok(moved)
+    }
+
+    /// As [`log_all`](Self::log_all), for moves that no client has just asked for. A move writes the whole pin, and would
+    /// undo what clients do at peers out of reach. Pings stay valid for a while after a partition, so the members are called.
+    pub(super) async fn log_with_majority(&self, moves: Vec<Move>) -> Result<usize, ClusterError> {
+        if moves.is_empty() {
+            return Ok(0);
+        }
+        if !self.has_majority(|peer| async move { self.answers(&peer).await }).await? {
+            return Err(ClusterError::NotReady("most members do not answer, so this peer moves no copies"));
+        }
+        self.log_all(moves).await
+    }
+
+    /// Whether more than half of the members are present and agree. Returns as soon as enough have.
+    pub(super) async fn has_majority<F>(&self, agrees: impl Fn(PeerId) -> F) -> Result<bool, ClusterError>
+    where
+        F: Future<Output = bool>,
+    {
+        let quorum = self.roster.quorum().await?;
+        let mut answers: FuturesUnordered<F> = quorum.present.iter().copied().map(agrees).collect();
+        let mut count = 0;
+        while !quorum.is_reached_by(count)
+            && let Some(agrees) = answers.next().await
+        {
+            count += usize::from(agrees);
+        }
+        Ok(quorum.is_reached_by(count))
+    }
+}

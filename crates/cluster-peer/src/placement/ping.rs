@@ -1,0 +1,67 @@
+//! What a peer says about itself in its pings.
+
+use cluster_types::{PeerId, PingNotes, PingValue};
+use serde::{Deserialize, Serialize};
+use std::ops::Not;
+
+/// The fields of a ping that peers of the reference neither send nor read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Notes {
+    #[serde(flatten)]
+    pub(crate) drain: PingNotes,
+    /// Whether the peer is a follower. Followers come and go, and nobody misses them.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) follower: bool,
+    /// Whether its IPFS daemon does not answer.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) ipfs_down: bool,
+}
+
+#[derive(Serialize, Deserialize, Default)]
+struct Both {
+    #[serde(flatten)]
+    value: PingValue,
+    #[serde(flatten)]
+    notes: Notes,
+}
+
+impl Notes {
+    /// The value of a ping: both parts as one JSON object.
+    pub(crate) fn with(self, value: &PingValue) -> String {
+        serde_json::to_string(&Both { value: value.clone(), notes: self }).unwrap_or_default()
+    }
+}
+
+/// A ping that was read.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Heard {
+    /// The value as it arrived. Empty for a peer that has joined, until its first own ping.
+    pub(super) text: String,
+    pub(super) name: String,
+    pub(super) daemon: Option<PeerId>,
+    pub(super) notes: Notes,
+}
+
+impl Heard {
+    pub(super) fn of(text: String) -> Self {
+        let Both { value, notes } = serde_json::from_str(&text).unwrap_or_default();
+        Self { text, name: value.peer_name, daemon: value.ipfs_id, notes }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earlier_versions_read_a_ping_with_all_notes() {
+        let value = PingValue { peer_name: "one".into(), ipfs_id: Some(PeerId::random()), ..PingValue::default() };
+        let notes = Notes { drain: PingNotes { draining: true, left: false }, follower: true, ipfs_down: true };
+
+        let heard = Heard::of(notes.with(&value));
+
+        assert_eq!((heard.notes, heard.daemon, &*heard.name), (notes, value.ipfs_id, "one"));
+        assert_eq!(PingNotes::of(&heard.text), notes.drain);
+        assert_eq!(Notes::default().with(&value), PingNotes::default().with(&value));
+    }
+}

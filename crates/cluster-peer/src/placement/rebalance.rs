@@ -1,0 +1,156 @@
+//! Moves copies on request: to other sites, and to peers with more free space. The plan is made from the present state each
+//! time, so that the work can be interrupted and begun again at any time.
+
+use super::Planner;
+use super::pass::Pass;
+use cluster_component::PageStream;
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::sleep;
+use cluster_component::tasks::TaskScope;
+use cluster_core::allocate::plan::{Goal, Plan};
+use cluster_types::rebalance::{Rebalance, RebalanceOrder, Rebalanced};
+use cluster_types::{Cid, GlobalPinInfo, PeerId};
+use futures::StreamExt;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The maximum number of pins that one run moves. They are kept in memory, about 500 bytes each. The next run continues.
+const MOVES_MAX: usize = 100_000;
+
+/// How many pins are copied at the same time, so that the other work of the peers goes on.
+const MOVES_AT_ONCE: usize = 4;
+
+/// How often the new holders are asked whether they have their copies.
+const ASKED_EVERY: Duration = Duration::from_secs(2);
+
+/// How long a copy can take before the next one begins.
+const COPY_MAX: Duration = Duration::from_secs(3600);
+
+/// The statuses of the pins that some peer has pinned.
+pub(crate) type Pinned = PageStream<GlobalPinInfo, ClusterError>;
+
+/// A pin that is to be moved.
+struct Planned {
+    cid: Cid,
+    before: Vec<PeerId>,
+    after: Vec<PeerId>,
+    bytes: u64,
+}
+
+impl Planned {
+    fn new_holders(&self) -> BTreeSet<PeerId> {
+        self.after.iter().filter(|peer| !self.before.contains(peer)).copied().collect()
+    }
+
+    /// The copies that move, and their bytes.
+    fn amount(&self) -> (u64, u64) {
+        let copies = self.new_holders().len() as u64;
+        (copies, copies * self.bytes)
+    }
+}
+
+impl Planner {
+    /// Plans and moves copies, or only reports. `pinned` is read only for a plan.
+    pub(crate) async fn rebalance(
+        self: Arc<Self>,
+        order: RebalanceOrder,
+        pinned: Pinned,
+        tasks: &TaskScope,
+    ) -> Result<Rebalance, ClusterError> {
+        match order {
+            RebalanceOrder::Report => {}
+            RebalanceOrder::Stop => self.rebalance.lock().running = false,
+            RebalanceOrder::DryRun => return Ok(self.plan_rebalance(pinned).await?.1),
+            RebalanceOrder::Start => {
+                if self.rebalance.lock().running {
+                    return Err(ClusterError::Invalid(
+                        "a rebalance is already running: wait for it to finish, or stop it first".into(),
+                    ));
+                }
+                if let Some(problem) = self.roster.quorum().await?.problem() {
+                    return Err(ClusterError::Invalid(problem));
+                }
+                let (planned, mut report) = self.plan_rebalance(pinned).await?;
+                report.started_at = Some(self.clock.now().wall);
+                report.running = !planned.is_empty();
+                *self.rebalance.lock() = report;
+                tasks.spawn_until_stopped("cluster-rebalance", Arc::clone(&self).move_copies(planned));
+            }
+        }
+        Ok(self.rebalance.lock().clone())
+    }
+
+    async fn plan_rebalance(&self, mut pinned: Pinned) -> Result<(Vec<Planned>, Rebalance), ClusterError> {
+        // Nobody is lost here: a rebalance leaves the pins of missing peers alone.
+        let mut pass = Pass::new(self, self.roster.facts_of_present().await?);
+        let (before, mut planned, mut report) = (pass.room.clone(), Vec::new(), Rebalance::default());
+        'pins: while let Some(page) = pinned.next().await {
+            for item in page? {
+                let sizes = item.peer_map.values().filter_map(|peer| peer.progress);
+                let bytes = sizes.map(|size| size.bytes).max().unwrap_or(0);
+                let pin = item.cid.map(|cid| self.state.get(&cid)).transpose()?.flatten();
+                let Some(pin) = pin.filter(|pin| !pin.is_everywhere()) else { continue };
+                let Plan { allocations, .. } = pass.sketch(&pin, Goal::Balance, bytes)?;
+                if allocations == pin.allocations {
+                    continue;
+                }
+                pass.room.assign(&pin.allocations, &allocations, bytes);
+                pass.room.release(&pin.allocations, &allocations, bytes);
+                let one = Planned { cid: pin.cid, before: pin.allocations, after: allocations, bytes };
+                (report.pins, report.bytes) = (report.pins + one.amount().0, report.bytes + one.amount().1);
+                planned.push(one);
+                if planned.len() == MOVES_MAX {
+                    break 'pins;
+                }
+            }
+        }
+        let peer = |peer: PeerId| {
+            let (free_before, free_after) = before.free(&peer).zip(pass.room.free(&peer))?;
+            Some(Rebalanced { peer: Some(peer), peername: self.roster.name_of(&peer), free_before, free_after })
+        };
+        report.peers = self.takers(&pass.choice).into_iter().filter_map(peer).collect();
+        Ok((planned, report))
+    }
+
+    async fn move_copies(self: Arc<Self>, planned: Vec<Planned>) {
+        let this = &*self;
+        let work = |planned: Planned| async move {
+            if !this.rebalance.lock().running {
+                return;
+            }
+            let moved = this.move_copy(&planned).await.unwrap_or_else(|error| {
+                tracing::warn!(cid = %planned.cid, %error, "a copy could not be moved");
+                false
+            });
+            let (mut report, (copies, bytes)) = (this.rebalance.lock(), planned.amount());
+            match moved {
+                true => (report.pins_done, report.bytes_done) = (report.pins_done + copies, report.bytes_done + bytes),
+                false => report.pins_late += copies,
+            }
+        };
+        futures::stream::iter(planned).for_each_concurrent(MOVES_AT_ONCE, work).await;
+        let mut report = self.rebalance.lock();
+        report.running = false;
+        let Rebalance { pins_done, bytes_done, pins_late, .. } = *report;
+        tracing::info!(pins = pins_done, bytes = bytes_done, late = pins_late, "copies were moved");
+    }
+
+    /// Allocates a pin to its new holders, and waits until they have it, or until it has changed again.
+    async fn move_copy(&self, planned: &Planned) -> Result<bool, ClusterError> {
+        let pin_at =
+            |at: &[PeerId]| Ok::<_, ClusterError>(self.state.get(&planned.cid)?.filter(|p| p.allocations == at));
+        let Some(pin) = pin_at(&planned.before)? else { return Ok(true) };
+        self.log_with_majority(vec![(pin, planned.after.clone())]).await?;
+        self.consensus.wait_for_sync().await?;
+        let (begun, new) = (self.clock.now().mono, planned.new_holders());
+        while self.clock.now().mono < begun + COPY_MAX {
+            sleep(&*self.clock, ASKED_EVERY).await;
+            let survey = self.survey(&mut new.clone(), &[planned.cid]).await;
+            if survey.holders(&planned.cid).count() == new.len() || pin_at(&planned.after)?.is_none() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,129 @@
+//! The planner's part in draining and removing a peer.
+
+use super::Planner;
+use super::pass::Pass;
+use cluster_component::errors::ClusterError;
+use cluster_core::allocate::Shortage;
+use cluster_core::allocate::facts::Fate;
+use cluster_core::allocate::plan::Goal;
+use cluster_types::drain::count_waiting;
+use cluster_types::{PeerId, Pin, PinType, Waiting};
+use futures::StreamExt;
+
+/// How many pins of a draining peer are examined for the reasons why they stay.
+const EXAMINED_MAX: usize = 1_000;
+
+/// How the reason begins for pins that only the operator can free.
+pub(crate) const TOO_FEW: &str = "too few other peers";
+
+impl Planner {
+    async fn pass_without(&self, peer: PeerId, fate: Fate) -> Result<Pass<'_>, ClusterError> {
+        let mut facts = self.roster.facts().await?;
+        facts.members.entry(peer).or_default().fate = fate;
+        Ok(Pass::new(self, facts))
+    }
+
+    /// Moves every pin of a peer to others, also if they are too few. Returns how many were moved.
+    pub(crate) async fn remove(&self, peer: PeerId) -> Result<usize, ClusterError> {
+        let mut pass = self.pass_without(peer, Fate::Removed).await?;
+        let (mut moved, mut pages) = (0, self.pins_of(peer));
+        while let Some(page) = pages.next().await {
+            moved += self.log_all(pass.moves(page?, Goal::Copies).await?).await?;
+        }
+        Ok(moved)
+    }
+
+    /// Checks that others can take every pin of a peer.
+    ///
+    /// # Errors
+    /// How many pins would be held by fewer peers than their minimum.
+    pub(crate) async fn check_removal(&self, peer: PeerId) -> Result<(), ClusterError> {
+        let pass = self.pass_without(peer, Fate::Drains).await?;
+        let (mut stuck, mut example, mut pages) = (0_usize, None::<Pin>, self.pins_of(peer));
+        while let Some(page) = pages.next().await {
+            for pin in page? {
+                if pass.sketch(&pin, Goal::Copies, 0)?.shortage.is_some() {
+                    stuck += 1;
+                    example.get_or_insert(pin);
+                }
+            }
+        }
+        let Some(Pin { cid, kind, options, .. }) = example else { return Ok(()) };
+        let lower = match kind {
+            PinType::Shard => format!(
+                "add the sharded content of {:?} again with fewer copies, after unpinning its root (`pin ls --filter meta-pin`)",
+                options.name
+            ),
+            _ => "pin again with a lower replication factor".into(),
+        };
+        let pins = if stuck == 1 { format!("the pin {cid}") } else { format!("{stuck} pins, such as {cid},") };
+        Err(ClusterError::Invalid(format!(
+            "cannot remove {peer}: {pins} would have fewer copies than the minimum. Add a peer, or {lower}. Nothing was changed"
+        )))
+    }
+
+    /// Why pins are still allocated to a draining peer, and how many of them can be moved.
+    pub(crate) async fn examine(&self, peer: PeerId) -> Result<(Vec<Waiting>, u64), ClusterError> {
+        let (mut pass, problem) = (self.pass_without(peer, Fate::Drains).await?, self.roster.quorum().await?.problem());
+        let (mut waiting, mut movable, mut examined, mut pages) = (Vec::new(), 0, 0, self.pins_of(peer));
+        while examined < EXAMINED_MAX
+            && let Some(page) = pages.next().await
+        {
+            let page = page?;
+            examined += page.len();
+            for (pin, plan) in pass.plans(page, Goal::Copies).await? {
+                let reason = plan.shortage.map(too_few).or_else(|| problem.clone());
+                movable += u64::from(reason.is_none());
+                count_waiting(
+                    &mut waiting,
+                    reason.as_deref().unwrap_or("other members are about to take them"),
+                    pin.cid,
+                );
+            }
+        }
+        Ok((waiting, movable))
+    }
+
+    /// For a peer that unpins a CID as soon as it is allocated to others: allocates its pins to others, too. Returns the
+    /// pins of a page that have enough others already, without that peer, and counts the rest in `waiting`.
+    pub(crate) async fn duplicate(
+        &self,
+        peer: PeerId,
+        page: Vec<Pin>,
+        waiting: &mut Vec<Waiting>,
+    ) -> Result<Vec<Pin>, ClusterError> {
+        let (mut pass, mut short, mut ready) = (self.pass_without(peer, Fate::Drains).await?, Vec::new(), Vec::new());
+        for pin in page {
+            let mut others = pin.clone();
+            others.allocations.retain(|holder| *holder != peer);
+            let facts = &pass.choice.facts;
+            let stays = |holder: &&PeerId| facts.of(holder).is_usable();
+            let needed = usize::try_from(pin.options.replication_factor_min).unwrap_or(1).max(1);
+            if facts.stores(others.allocations.iter().filter(stays)) >= needed {
+                ready.push(others);
+            } else {
+                short.push(pin);
+            }
+        }
+        let mut moves = Vec::new();
+        for (pin, mut plan) in pass.plans(short, Goal::Copies).await? {
+            if let Some(shortage) = plan.shortage {
+                count_waiting(waiting, &too_few(shortage), pin.cid);
+                continue;
+            }
+            count_waiting(waiting, "other peers are about to fetch them", pin.cid);
+            plan.allocations.push(peer);
+            moves.push((pin, plan.allocations));
+        }
+        self.log_with_majority(moves).await?;
+        Ok(ready)
+    }
+}
+
+/// The reason why pins cannot be moved.
+fn too_few(Shortage { needed, available, .. }: Shortage) -> String {
+    format!(
+        "{TOO_FEW} ({available} of {needed}) can take them: add a peer, or pin them again with a lower replication \
+         factor (sharded content must be unpinned and added again)"
+    )
+}

@@ -1,0 +1,288 @@
+//! The work that the planner does by itself: it moves the pins of draining, lost and failing peers, and gives a site its
+//! copies back after an outage.
+//!
+//! Which peer moves a pin is decided without communication: it is the member whose ID is closest to the CID.
+
+use super::Planner;
+use super::pass::{Pass, keeps_failing};
+use super::survey::CALL_TIMEOUT;
+use cluster_component::component::WantedPlacement;
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::{in_time, sleep};
+use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcErrorKind, Target};
+use cluster_component::tasks::blocking;
+use cluster_core::allocate::closest::is_closest;
+use cluster_core::allocate::facts::{Facts, Fate, Reach, needed};
+use cluster_core::allocate::plan::{Goal, is_crowded};
+use cluster_types::{Cid, PeerId, Pin, Placement, TrackerStatus};
+use futures::StreamExt;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the members are looked at. It is also the wait after the first pass that leaves work. That wait doubles, up
+/// to the interval at which the pins are checked anyway.
+const LOOKED_EVERY: Duration = Duration::from_secs(2);
+
+/// While pins are allocated to draining peers, a pass runs at least this often.
+const DRAINED_EVERY: Duration = Duration::from_secs(30);
+
+/// After this many passes in a row that have left pins to other peers, this peer moves them itself. The closest peer can be
+/// one that does not move pins.
+const LEFT_TO_OTHERS_MAX: u32 = 3;
+
+/// After a start or a partition, a peer waits for the pinset of the others for at most this many ping intervals. While
+/// clients change pins all the time, two digests are never equal.
+const PINGS_TO_CATCH_UP: u32 = 8;
+
+/// How many peers one pass asks for their failed pins. They take turns, so that the calls do not grow with the square of
+/// the members.
+const ASKED_FOR_FAILURES: usize = 8;
+
+/// The state of the loop.
+struct Repairs<'a> {
+    planner: &'a Planner,
+    /// What the last pass began with. A change starts another.
+    seen: Seen,
+    next_pass: Duration,
+    backoff: Duration,
+    left_to_others: u32,
+    /// When the peers are asked for their failed pins, and how often that was done.
+    next_failures: Duration,
+    round: usize,
+    /// Since when a majority is present, and whether this peer has had their pinset since.
+    majority: Option<(Duration, bool)>,
+}
+
+#[derive(Debug, PartialEq, Eq, Default)]
+struct Seen {
+    present: Facts,
+    lost: usize,
+    /// The pins of draining peers. These can get more, from members that have not heard of the drain.
+    draining_pins: u64,
+}
+
+/// The result of one pass, in pins.
+#[derive(Debug, Default)]
+struct Done {
+    moved: usize,
+    /// Those that no peer can take at the moment.
+    stuck: usize,
+    /// Those that another peer is to move.
+    of_others: usize,
+}
+
+impl Planner {
+    /// Runs for as long as it is polled.
+    pub(crate) async fn keep_repairing(self: Arc<Self>) {
+        let mut repairs = Repairs {
+            planner: &self,
+            seen: Seen::default(),
+            next_pass: Duration::ZERO,
+            backoff: LOOKED_EVERY,
+            left_to_others: 0,
+            next_failures: self.clock.now().mono + self.config.state_sync_interval.get(),
+            round: 0,
+            majority: None,
+        };
+        while !self.config.follower_mode {
+            sleep(&*self.clock, LOOKED_EVERY).await;
+            if let Err(error) = repairs.look().await {
+                tracing::warn!(%error, "cannot reallocate pins, retrying");
+                repairs.back_off();
+                sleep(&*self.clock, repairs.backoff.min(DRAINED_EVERY)).await;
+            }
+        }
+    }
+
+    /// Whether a member has the pinset of this peer. One that cannot say counts as having it.
+    async fn has_same_pinset(&self, peer: PeerId) -> bool {
+        let asking = self.rpc.call::<ClusterRpc::PinsetReport>(Target::Peer(peer), ());
+        match in_time(&*self.clock, CALL_TIMEOUT, asking).await {
+            Some(Ok(theirs)) => self.state.digest() == Ok(theirs.digest),
+            Some(Err(error)) => error.kind != RpcErrorKind::Unreachable,
+            None => false,
+        }
+    }
+}
+
+impl Repairs<'_> {
+    fn now(&self) -> Duration {
+        self.planner.clock.now().mono
+    }
+
+    async fn look(&mut self) -> Result<(), ClusterError> {
+        let Planner { roster, config, .. } = self.planner;
+        let present = roster.facts_of_present().await?;
+        roster.note_times(&present);
+        let seen = Seen { present, lost: roster.lost(), draining_pins: self.planner.allocated_to(&roster.draining())? };
+        let is_new = (&seen.present, seen.lost) != (&self.seen.present, self.seen.lost);
+        if is_new || seen.draining_pins > self.seen.draining_pins {
+            (self.next_pass, self.backoff) = (Duration::ZERO, LOOKED_EVERY);
+        }
+        self.seen = seen;
+        if self.now() < self.next_pass || !self.may_move().await? {
+            return Ok(());
+        }
+        let done = self.pass().await?;
+        if done.moved + done.stuck > 0 {
+            tracing::info!(moved = done.moved, stuck = done.stuck, "checked the pins that need other peers");
+        }
+        self.left_to_others = if done.of_others > 0 { self.left_to_others + 1 } else { 0 };
+        match done.stuck + done.of_others {
+            0 => (self.next_pass, self.backoff) = (self.now() + config.state_sync_interval.get(), LOOKED_EVERY),
+            // The peers that could take the pins may not have published their metrics yet.
+            _ => self.back_off(),
+        }
+        if !config.disable_repinning {
+            self.next_pass = self.next_pass.min(self.next_failures);
+        }
+        if self.seen.draining_pins > 0 {
+            self.next_pass = self.next_pass.min(self.now() + DRAINED_EVERY);
+        }
+        Ok(())
+    }
+
+    fn back_off(&mut self) {
+        self.next_pass = self.now() + self.backoff;
+        self.backoff = (self.backoff * 2).min(self.planner.config.state_sync_interval.get());
+    }
+
+    /// A move writes the whole pin. So a peer that may lack changes of the others moves nothing: it would undo them.
+    async fn may_move(&mut self) -> Result<bool, ClusterError> {
+        let (planner, now) = (self.planner, self.now());
+        if let Some(problem) = planner.roster.quorum().await?.problem() {
+            if self.majority.take().is_some() {
+                tracing::warn!("{problem}");
+            }
+            return Ok(false);
+        }
+        let (since, is_current) = self.majority.get_or_insert_with(|| {
+            planner.roster.wait_again();
+            (now, false)
+        });
+        *is_current = *is_current
+            || now >= *since + planner.config.monitor_ping_interval.get() * PINGS_TO_CATCH_UP
+            || planner.has_majority(|peer| planner.has_same_pinset(peer)).await?;
+        Ok(*is_current && !planner.consensus.is_catching_up())
+    }
+
+    async fn pass(&mut self) -> Result<Done, ClusterError> {
+        let (planner, mut done) = (self.planner, Done::default());
+        let (mut facts, repins) = (planner.roster.facts().await?, !planner.config.disable_repinning);
+        let actors = self.actors(&facts).await?;
+        if planner.state.placements()?.keys().any(|placement| needs_peers(&facts, placement, repins)) {
+            facts = planner.probed(facts).await?;
+            let known = facts.clone();
+            let wanted = Arc::new(move |placement: &Placement| needs_peers(&known, placement, repins));
+            self.move_placed(&mut Pass::new(planner, facts.clone()), &actors, wanted, Goal::Copies, &mut done).await?;
+        }
+        if repins {
+            let mut pass = Pass::new(planner, facts);
+            self.restore_sites(&mut pass, &actors, &mut done).await?;
+            self.leave_failing(&mut pass, &actors, &mut done).await?;
+        }
+        Ok(done)
+    }
+
+    /// The members among which the pins are divided. `None`: this peer moves all of them.
+    async fn actors(&self, facts: &Facts) -> Result<Option<BTreeSet<PeerId>>, ClusterError> {
+        let mut actors = self.planner.roster.quorum().await?.present;
+        actors.retain(|peer| facts.of(peer).fate == Fate::Stays);
+        Ok((self.left_to_others < LEFT_TO_OTHERS_MAX).then_some(actors))
+    }
+
+    /// Whether this peer moves a pin.
+    fn takes(&self, cid: &Cid, actors: &Option<BTreeSet<PeerId>>) -> bool {
+        let me = self.planner.rpc.me();
+        actors.as_ref().is_none_or(|actors| actors.contains(&me) && is_closest(&me, actors, cid))
+    }
+
+    async fn move_placed(
+        &self,
+        pass: &mut Pass<'_>,
+        actors: &Option<BTreeSet<PeerId>>,
+        wanted: WantedPlacement,
+        goal: Goal,
+        done: &mut Done,
+    ) -> Result<(), ClusterError> {
+        let mut pages = self.planner.placed(wanted);
+        while let Some(page) = pages.next().await {
+            let (pins, of_others): (Vec<Pin>, _) = page?.into_iter().partition(|pin| self.takes(&pin.cid, actors));
+            let (count, mut movable) = (pins.len(), Vec::new());
+            done.of_others += of_others.len();
+            // The peers are asked only about pins that can move.
+            for pin in pins {
+                if pass.sketch(&pin, goal, 0)?.allocations != pin.allocations {
+                    movable.push(pin);
+                }
+            }
+            let moved = self.planner.log_with_majority(pass.moves(movable, goal).await?).await?;
+            (done.moved, done.stuck) = (done.moved + moved, done.stuck + count - moved);
+        }
+        Ok(())
+    }
+
+    /// Spreads crowded pins over the sites of the members that have returned. Other crowded pins wait for a rebalance:
+    /// a client may have chosen their peers, and a new site is no reason to copy half of the content unasked.
+    async fn restore_sites(
+        &self,
+        pass: &mut Pass<'_>,
+        actors: &Option<BTreeSet<PeerId>>,
+        done: &mut Done,
+    ) -> Result<(), ClusterError> {
+        let (facts, takers) = (pass.choice.facts.clone(), self.planner.takers(&pass.choice));
+        let mut returned = self.planner.roster.returned(&facts);
+        let count = returned.len();
+        returned.retain(|peer| takers.contains(peer));
+        // Their metrics can be on their way.
+        done.stuck += count - returned.len();
+        let (order, left) = (returned.clone(), done.stuck + done.of_others);
+        let wanted = move |placement: &Placement| is_crowded(&facts, &placement.peers, &order);
+        if !returned.is_empty() && self.planner.state.placements()?.keys().any(&wanted) {
+            self.move_placed(pass, actors, Arc::new(wanted), Goal::Spread, done).await?;
+        }
+        if done.stuck + done.of_others == left {
+            returned.into_iter().for_each(|peer| self.planner.roster.settle(peer));
+        }
+        Ok(())
+    }
+
+    /// Moves pins away from the peers at which they keep failing.
+    async fn leave_failing(
+        &mut self,
+        pass: &mut Pass<'_>,
+        actors: &Option<BTreeSet<PeerId>>,
+        done: &mut Done,
+    ) -> Result<(), ClusterError> {
+        let planner = self.planner;
+        if self.now() < self.next_failures {
+            return Ok(());
+        }
+        self.next_failures = self.now() + planner.config.state_sync_interval.get();
+        self.round += 1;
+        // Most failures are of content that nobody has, and are nobody's work. So pins of others are not counted, but taken
+        // in some rounds.
+        let actors = if self.round.is_multiple_of(LEFT_TO_OTHERS_MAX as usize) { &None } else { actors };
+        let up: Vec<PeerId> = pass.choice.facts.up().filter(|peer| planner.roster.is_steady(peer)).copied().collect();
+        let asked = up.iter().cycle().skip(self.round * ASKED_FOR_FAILURES % up.len().max(1));
+        for peer in asked.take(ASKED_FOR_FAILURES.min(up.len())).copied().collect::<Vec<_>>() {
+            let mut pages = planner.rpc.stream::<TrackerRpc::StatusAll>(Target::Peer(peer), TrackerStatus::ERROR);
+            while let Some(Some(Ok(page))) = in_time(&*planner.clock, CALL_TIMEOUT, pages.next()).await {
+                let failing = page.iter().filter(|info| keeps_failing(&info.status) && self.takes(&info.cid, actors));
+                let pins = failing.filter_map(|info| planner.state.get(&info.cid).transpose());
+                let mut pins = blocking(|| pins.collect::<Result<Vec<Pin>, _>>())?;
+                pins.retain(|pin| pin.allocations.contains(&peer));
+                done.moved += planner.log_with_majority(pass.moves(pins, Goal::Copies).await?).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the pins of a placement have a draining holder, or too few that are up or may return soon.
+fn needs_peers(facts: &Facts, placement: &Placement, repins: bool) -> bool {
+    let counted = placement.peers.iter().filter(|peer| facts.of(peer).reach != Reach::Lost);
+    let is_short = repins && !placement.is_everywhere() && facts.stores(counted) < needed(placement);
+    is_short || placement.peers.iter().any(|peer| facts.of(peer).fate == Fate::Drains)
+}

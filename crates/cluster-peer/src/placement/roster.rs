@@ -1,0 +1,323 @@
+//! The members of the cluster: who is present, who is missing and since when. With crdt, the consensus knows only the peers
+//! that send pings, so each peer stores the members that it has seen until they are removed.
+
+use super::ping::Heard;
+use crate::cluster::{ClusterConfig, Parts};
+use cluster_component::component::{Consensus, Leadership, PeerMonitor, StateRead};
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::Clock;
+use cluster_component::tasks::blocking;
+use cluster_core::allocate::facts::{Facts, Fate, Member, Reach};
+use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
+use cluster_types::{MetricName, PeerId, PingNotes};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The key of a member's row is this, and its ID.
+const PREFIX: &[u8] = b"member/";
+
+/// The most members that are stored. A cluster that trusts everybody can be joined by anybody who has its secret.
+const MEMBERS_MAX: usize = 10_000;
+
+/// Whether this peer is draining.
+pub(crate) type IsDraining = Box<dyn Fn() -> bool + Send + Sync>;
+
+/// The members, as this peer knows them.
+pub(crate) struct Roster {
+    me: PeerId,
+    consensus: Arc<dyn Consensus>,
+    state: Arc<dyn StateRead>,
+    monitor: Arc<dyn PeerMonitor>,
+    store: Arc<dyn Datastore>,
+    clock: Arc<dyn Clock>,
+    is_draining: IsDraining,
+    /// The metrics that name the site of a peer.
+    tags: Vec<MetricName>,
+    /// How long a peer is down before it is lost. `None`: never.
+    delay: Option<Duration>,
+    /// The same at least, for a peer that has not been up since this one started: after a restart of the whole cluster,
+    /// some peers come minutes later.
+    delay_after_start: Duration,
+    /// The latest pings. They rarely change, and each allocation needs them.
+    pings: Mutex<BTreeMap<PeerId, Arc<Heard>>>,
+    rows: Mutex<Rows>,
+    /// Whether each peer is up, and since when by the steady clock.
+    since: Mutex<BTreeMap<PeerId, Since>>,
+}
+
+#[derive(Default)]
+struct Rows {
+    known: BTreeMap<PeerId, Row>,
+    stored: BTreeMap<PeerId, Row>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Row {
+    name: String,
+    /// Whether it was lost, and its site has not got its copies back since.
+    was_lost: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Since {
+    Up(Duration),
+    Down { lost_at: Duration },
+}
+
+/// The members that can change the pinset.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Quorum {
+    pub(crate) present: BTreeSet<PeerId>,
+    pub(crate) members: usize,
+}
+
+impl Quorum {
+    /// Whether so many members are more than half of all. At most one side of a partition has that many.
+    pub(crate) fn is_reached_by(&self, count: usize) -> bool {
+        count * 2 > self.members
+    }
+
+    /// Why no copies move, if too few members are present.
+    pub(crate) fn problem(&self) -> Option<String> {
+        (!self.is_reached_by(self.present.len())).then(|| {
+            format!(
+                "only {} of {} members are present, so this peer moves no copies: start the others, or remove them with \
+                 `ipfs-cluster-ctl peers rm`",
+                self.present.len(),
+                self.members
+            )
+        })
+    }
+}
+
+impl Roster {
+    pub(crate) fn new(config: &ClusterConfig, parts: &Parts, is_draining: IsDraining) -> Self {
+        Self {
+            me: parts.rpc.me(),
+            consensus: Arc::clone(&parts.consensus),
+            state: parts.consensus.state(),
+            monitor: Arc::clone(&parts.monitor),
+            store: Arc::clone(&parts.store),
+            clock: Arc::clone(&parts.clock),
+            is_draining,
+            tags: parts.allocator.needs().iter().filter(|name| name.starts_with("tag:")).cloned().collect(),
+            delay: (!config.disable_repinning).then(|| config.repinning_delay.get()),
+            delay_after_start: config.state_sync_interval.get(),
+            pings: Mutex::default(),
+            rows: Mutex::default(),
+            since: Mutex::default(),
+        }
+    }
+
+    /// Reads the stored members.
+    pub(crate) fn load(&self) -> Result<(), StoreError> {
+        let mut stored = BTreeMap::new();
+        self.store.scan_prefix(Table::Peer, PREFIX, &mut |key, row| {
+            let row = serde_json::from_slice(row).unwrap_or_default();
+            stored.extend(PeerId::from_bytes(&key[PREFIX.len()..]).ok().map(|peer| (peer, row)));
+            ControlFlow::Continue(())
+        })?;
+        *self.rows.lock() = Rows { known: stored.clone(), stored };
+        Ok(())
+    }
+
+    /// Stores the members that are new, and forgets those that were removed.
+    pub(crate) async fn remember(&self) -> Result<(), ClusterError> {
+        let (members, pings) = (self.consensus.peers().await?, self.pings());
+        let known = {
+            let mut rows = self.rows.lock();
+            for (peer, ping) in pings.iter().filter(|(peer, ping)| **peer != self.me && !ping.text.is_empty()) {
+                if ping.notes.follower || !self.consensus.trusts(peer) {
+                    rows.known.remove(peer);
+                } else if members.contains(peer) && (rows.known.len() < MEMBERS_MAX || rows.known.contains_key(peer)) {
+                    rows.known.entry(*peer).or_default().name.clone_from(&ping.name);
+                }
+            }
+            rows.known.retain(|peer, _| members.contains(peer) || !self.is_out(peer, &members));
+            if rows.known == rows.stored {
+                return Ok(());
+            }
+            rows.known.clone()
+        };
+        blocking(|| self.write(&known))?;
+        self.rows.lock().stored = known;
+        Ok(())
+    }
+
+    fn write(&self, known: &BTreeMap<PeerId, Row>) -> Result<(), StoreError> {
+        let (mut batch, key) = (Batch::new(), |peer: &PeerId| [PREFIX, &peer.to_bytes()].concat());
+        for peer in self.rows.lock().stored.keys().filter(|peer| !known.contains_key(peer)) {
+            batch.delete(Table::Peer, key(peer));
+        }
+        for (peer, row) in known {
+            batch.put(Table::Peer, key(peer), serde_json::to_vec(row).unwrap_or_default());
+        }
+        self.store.write(batch)?;
+        self.store.sync()
+    }
+
+    /// The valid pings.
+    fn pings(&self) -> BTreeMap<PeerId, Arc<Heard>> {
+        let (latest, mut pings) = (self.monitor.latest("ping"), self.pings.lock());
+        pings.retain(|peer, ping| latest.get(peer).is_some_and(|latest| latest.value == ping.text));
+        for (peer, ping) in latest {
+            pings.entry(peer).or_insert_with(|| Arc::new(Heard::of(ping.value)));
+        }
+        pings.clone()
+    }
+
+    /// The members that send pings, and this peer. (With raft, a peer stays a member while it does not run.)
+    pub(crate) async fn present(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+        let there = self.monitor.senders("ping");
+        let mut members = self.consensus.peers().await?;
+        members.retain(|peer| *peer == self.me || there.contains(peer));
+        Ok(members)
+    }
+
+    /// The members that are draining, as they say in their pings.
+    pub(crate) fn draining(&self) -> BTreeSet<PeerId> {
+        let others = self.pings().into_iter().filter(|(peer, ping)| ping.notes.drain.draining && *peer != self.me);
+        others.map(|(peer, _)| peer).chain((self.is_draining)().then_some(self.me)).collect()
+    }
+
+    /// Peers that are not present, although they are members or have pins.
+    pub(crate) async fn missing(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+        let (present, mut missing) = (self.present().await?, self.voters().await?);
+        missing.extend(self.state.placements()?.into_keys().flat_map(|placement| placement.peers));
+        missing.retain(|peer| !present.contains(peer) && !self.consensus.has_left(peer));
+        Ok(missing)
+    }
+
+    /// The members that can change the pinset, present or not.
+    async fn voters(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+        let mut members = self.consensus.peers().await?;
+        if self.consensus.leadership() == Leadership::EveryPeer {
+            members.extend(self.rows.lock().known.keys().filter(|peer| !self.is_out(peer, &BTreeSet::new())));
+            members.retain(|peer| self.is_voter(peer));
+        }
+        Ok(members)
+    }
+
+    /// Whether a member is trusted, and no follower.
+    pub(crate) fn is_voter(&self, peer: &PeerId) -> bool {
+        // The first test spares most pings the parsing.
+        let is_follower = |text: String| text.contains("follower") && Heard::of(text).notes.follower;
+        self.consensus.trusts(peer)
+            && !self.monitor.latest_for("ping", peer).is_some_and(|ping| is_follower(ping.value))
+    }
+
+    pub(crate) async fn quorum(&self) -> Result<Quorum, ClusterError> {
+        let (voters, present) = (self.voters().await?, self.present().await?);
+        Ok(Quorum { present: &voters & &present, members: voters.len() })
+    }
+
+    /// Whether a peer was removed, or has left. Where every peer can change the pinset, one that is silent for a while
+    /// is not among the peers of the consensus either, but it may return with the only copies.
+    pub(crate) async fn has_left(&self, peer: &PeerId) -> Result<bool, ClusterError> {
+        Ok(self.is_out(peer, &self.consensus.peers().await?))
+    }
+
+    fn is_out(&self, peer: &PeerId, members: &BTreeSet<PeerId>) -> bool {
+        if self.consensus.leadership() != Leadership::EveryPeer {
+            return !members.contains(peer);
+        }
+        let last_ping = || self.monitor.latest_for("ping", peer);
+        self.consensus.has_left(peer) || last_ping().is_some_and(|ping| PingNotes::of(&ping.value).left)
+    }
+
+    /// The name of a peer, from its latest ping or its row. Empty if it is not known.
+    pub(crate) fn name_of(&self, peer: &PeerId) -> String {
+        let name = self.monitor.latest_ping(peer).peer_name;
+        let stored = || self.rows.lock().known.get(peer).map(|row| row.name.clone()).unwrap_or_default();
+        if name.is_empty() { stored() } else { name }
+    }
+
+    /// The facts about the members that are present. This does not read the datastore.
+    pub(crate) async fn facts_of_present(&self) -> Result<Facts, ClusterError> {
+        let (mut members, pings) = (self.consensus.peers().await?, self.pings());
+        members.retain(|peer| *peer == self.me || pings.contains_key(peer));
+        let member = |peer: PeerId| {
+            let (notes, daemon) = pings.get(&peer).map(|ping| (ping.notes, ping.daemon)).unwrap_or_default();
+            let drains = if peer == self.me { (self.is_draining)() } else { notes.drain.draining };
+            let member = Member {
+                reach: if notes.ipfs_down { Reach::Down } else { Reach::Up },
+                fate: if drains { Fate::Drains } else { Fate::Stays },
+                daemon,
+                site: self.tags.iter().map(|tag| Some(self.monitor.latest_for(tag, &peer)?.value)).collect(),
+            };
+            (peer, member)
+        };
+        Ok(Facts { members: members.into_iter().map(member).collect() })
+    }
+
+    /// The facts about all members, and about the other peers that have pins.
+    pub(crate) async fn facts(&self) -> Result<Facts, ClusterError> {
+        let (mut facts, missing) = (self.facts_of_present().await?, self.missing().await?);
+        let placed = self.state.placements()?.into_keys().flat_map(|placement| placement.peers);
+        for peer in missing.into_iter().chain(placed) {
+            facts.members.entry(peer).or_default();
+        }
+        self.note_times(&facts);
+        let (now, mut since) = (self.clock.now().mono, self.since.lock());
+        since.retain(|peer, _| facts.members.contains_key(peer));
+        for (peer, member) in facts.members.iter_mut().filter(|_| self.delay.is_some()) {
+            if matches!(since.get(peer), Some(Since::Down { lost_at }) if *lost_at <= now) {
+                member.reach = Reach::Lost;
+                self.rows.lock().known.entry(*peer).and_modify(|row| row.was_lost = true);
+            }
+        }
+        Ok(facts)
+    }
+
+    /// Notes which peers have come up or gone down. Call it every few seconds.
+    pub(super) fn note_times(&self, facts: &Facts) {
+        let (now, delay, mut since) = (self.clock.now().mono, self.delay.unwrap_or_default(), self.since.lock());
+        for peer in facts.members.keys() {
+            since.entry(*peer).or_insert(Since::Down { lost_at: now + delay.max(self.delay_after_start) });
+        }
+        for (peer, since) in since.iter_mut() {
+            *since = match (*since, facts.of(peer).reach == Reach::Up) {
+                (Since::Up(_), false) => Since::Down { lost_at: now + delay },
+                (Since::Down { .. }, true) => Since::Up(now),
+                (same, _) => same,
+            };
+        }
+    }
+
+    /// Gives the peers that are down the whole delay again. They may have been out of reach only for this peer.
+    pub(super) fn wait_again(&self) {
+        let until = self.clock.now().mono + self.delay.unwrap_or_default();
+        for since in self.since.lock().values_mut() {
+            if let Since::Down { lost_at } = since {
+                *lost_at = until.max(*lost_at);
+            }
+        }
+    }
+
+    /// How many peers have been down for the delay.
+    pub(super) fn lost(&self) -> usize {
+        let now = self.clock.now().mono;
+        self.since.lock().values().filter(|since| matches!(since, Since::Down { lost_at } if *lost_at <= now)).count()
+    }
+
+    /// Whether a peer has been up for the delay, so that its errors are not those of a restart.
+    pub(super) fn is_steady(&self, peer: &PeerId) -> bool {
+        let (now, since) = (self.clock.now().mono, self.since.lock().get(peer).copied());
+        matches!((since, self.delay), (Some(Since::Up(since)), Some(delay)) if now >= since + delay)
+    }
+
+    /// The members that were lost and are up again, until [`settle`](Self::settle) is called for them.
+    pub(super) fn returned(&self, facts: &Facts) -> Vec<PeerId> {
+        let rows = self.rows.lock();
+        facts.up().filter(|peer| rows.known.get(peer).is_some_and(|row| row.was_lost)).copied().collect()
+    }
+
+    pub(super) fn settle(&self, peer: PeerId) {
+        self.rows.lock().known.entry(peer).and_modify(|row| row.was_lost = false);
+    }
+}
