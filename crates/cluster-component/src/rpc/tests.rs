@@ -67,6 +67,7 @@ fn method_policies_match_the_reference() {
         "PinTracker.Recover",
         "PinTracker.Status",
         "PinTracker.StatusAll",
+        "PinTracker.Statuses",
         "IPFSConnector.BlockStream",
         "IPFSConnector.RepoStat",
         "IPFSConnector.SwarmPeers",

@@ -43,6 +43,8 @@ impl Place {
     /// The same, with another program, which may be the reference's.
     pub(crate) fn made_by(program: Command, args: &[&str], ip: &str) -> Self {
         let (folder, kubo) = (tempfile::tempdir().expect("a folder"), FakeKubo::start());
+        // Peers whose daemons have one ID would count as one copy.
+        kubo.world().id = Some(cluster_types::PeerId::random().to_string());
         init_by(program, folder.path(), &kubo, args);
         let chosen = read(folder.path().join("service.json"))["cluster"]["listen_multiaddress"].to_string();
         let port = port_of(&chosen);

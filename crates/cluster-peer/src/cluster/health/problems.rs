@@ -50,7 +50,7 @@ impl MainCluster {
                 problems.push((Degraded, format!("{name} has a different pinset than this peer: {advice}")));
             }
         }
-        for group in facts.sharing() {
+        for group in facts.sharing().into_iter().filter(|group| group.iter().any(|peer| self.roster.is_voter(peer))) {
             let names = group.iter().map(|peer| self.title(peer)).collect::<Vec<_>>().join(" and ");
             let advice = "give each its own (ipfs_connector.ipfshttp.node_multiaddress)";
             problems.push((Degraded, format!("{names} use one IPFS daemon, and count as one copy: {advice}")));

@@ -14,6 +14,7 @@ mod health;
 mod ledger;
 mod log;
 mod peer;
+mod placement;
 mod raft;
 mod scenarios;
 mod waits;
