@@ -4,17 +4,20 @@ use crate::config::EmbeddedConfig;
 use crate::delivered::Delivered;
 use crate::identity;
 use crate::listing;
+use crate::marker;
 use crate::names::{Keystore, Names};
 use crate::node::{Node, Own};
 use crate::pins::{Pins, depth_of};
 use crate::sources::Sources;
-use crate::store::{BlockError, Blockstore, Limits, Root, Size};
+use crate::store::{BlockError, Blockstore, Collected, Limits, Root, Size};
 use crate::swarm::Host;
 use crate::writing::Writing;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::PageStream;
-use cluster_component::component::{BlockLease, Blocks, Component, IpfsConnector, ProgressSink, StateRead};
+use cluster_component::component::{
+    BlockLease, Blocks, Component, Damage, IpfsConnector, Pace, ProgressSink, StateRead, Verified,
+};
 use cluster_component::content::{Content, rooted};
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
@@ -22,6 +25,7 @@ use cluster_component::ports::{BlockExchange, Clock, LocalBlocks};
 use cluster_component::tasks::{Spawn, TaskScope};
 use cluster_types::store::{Datastore, StoreError};
 use cluster_types::{Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
+use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use std::fmt;
@@ -97,18 +101,19 @@ impl Embedded {
     /// Opens the node's folder, and creates it if it does not exist. Repairs what a crash has left behind.
     ///
     /// # Errors
-    /// When the folder or the datastore cannot be used.
+    /// When the folder or the datastore cannot be used, or they do not belong together.
     pub fn open(config: EmbeddedConfig, parts: Parts) -> Result<Self, StartError> {
         let failed = |reason: String| StartError { component: "embedded", reason };
         let segments = parts.folder.join("segments");
-        std::fs::create_dir_all(&segments).map_err(|e| failed(format!("{}: {e}", segments.display())))?;
+        marker::check_or_make(&parts.folder, &*parts.store).map_err(|e| failed(e.to_string()))?;
         let key = identity::load_or_make(&parts.folder.join("key")).map_err(|e| failed(e.to_string()))?;
         let store = Blockstore::open(&segments, Arc::clone(&parts.store), limits(&config));
         let store = store.map_err(|e| failed(e.to_string()))?;
         let (store, id) = (Arc::new(store), key.public().to_peer_id());
         let swarm = config.swarm.clone();
         let (keys, datastore) = (Keystore::new(parts.folder.join("keys"), key.clone()), Arc::clone(&parts.store));
-        let own = Arc::new(Own { keys, datastore, wanted: parts.wanted, editing: Arc::default() });
+        let (editing, reports) = Default::default();
+        let own = Arc::new(Own { keys, datastore, wanted: parts.wanted, editing, reports });
         let (pins, clock) = (Pins::new(parts.store), parts.clock);
         let host = || Arc::new(Host::new(key, swarm.clone(), Arc::clone(&store), pins.clone(), Arc::clone(&clock)));
         let outside = swarm.enabled.then(host);
@@ -178,6 +183,7 @@ impl Component for Embedded {
         if self.node.config.gc_watermark > 0 {
             tasks.spawn_until_stopped("ipfs upkeep", Arc::clone(&self).keep_room());
         }
+        tasks.spawn_until_stopped("ipfs damage", Arc::clone(&self.node).watch_for_damage());
         let this = Arc::clone(&self);
         tasks.spawn_until_stopped("ipfs uploads", async move { this.delivered.watch(&*this.node.clock).await });
         match &self.node.sources.outside {
@@ -259,7 +265,7 @@ impl IpfsConnector for Embedded {
         let as_wanted = held.filter(|held| held.satisfies(pin.max_depth));
         Ok(match as_wanted {
             // It must be pinned again. But what is left of it may be the only copy, so it does not count as unpinned.
-            Some(_) if self.node.pins.is_incomplete(&pin.cid) => IpfsPinStatus::Unknown,
+            Some(held) if held.is_damaged => IpfsPinStatus::Unknown,
             Some(held) => held.status,
             None => IpfsPinStatus::Unpinned,
         })
@@ -288,8 +294,11 @@ impl IpfsConnector for Embedded {
     async fn repo_gc(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
         let collected = self.node.blocking(move |node| {
             let collected = node.store.collect(|root| node.roots(root));
-            if let Err(BlockError::Incomplete(roots, _)) = &collected {
-                roots.iter().for_each(|root| node.pins.note_incomplete(Cid(*root)));
+            if let Ok(Collected { damaged: roots, .. }) | Err(BlockError::Incomplete(roots, _)) = &collected
+                && node.note_damaged(roots.iter().copied().map(Cid))?
+            {
+                // Other pins can have the same blocks.
+                node.store.suspect_all()?;
             }
             collected
         });
@@ -335,6 +344,14 @@ impl IpfsConnector for Embedded {
     fn lease(&self) -> BlockLease {
         Box::new(self.node.store.lease())
     }
+
+    async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
+        self.node.verify(pin, pace).await.map(Some)
+    }
+
+    fn damage(&self) -> BoxStream<'static, Damage> {
+        Arc::clone(&self.node).damage()
+    }
 }
 
 /// Called with each root. An error from it stops the listing.
@@ -348,7 +365,7 @@ impl Node {
             _ => root(Root::Pinned(*held.cid, held.depth)),
         })?;
         self.own.wanted.iter().try_for_each(|wanted| wanted.roots(root))?;
-        crate::files::stored_root(&*self.own.datastore)?.map_or(Ok(()), |files| root(Root::Wanted(*files, None)))
+        crate::files::stored_root(&*self.own.datastore)?.map_or(Ok(()), |files| root(Root::Spared(*files, None)))
     }
 }
 

@@ -1,4 +1,5 @@
-//! Fetches a DAG for a pin: walks over its blocks, and waits for each one that is missing.
+//! Fetches a DAG for a pin: walks over its blocks, hashes those that are stored, and waits for each one that is missing
+//! or damaged.
 
 use crate::node::Node;
 use crate::pins::depth_of;
@@ -14,9 +15,10 @@ use futures::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of blocks that are visited between two progress reports. This runs on a thread that can block on the
+/// The most blocks, and bytes, that are read between two progress reports. This runs on a thread that can block on the
 /// disk.
 const STEP_BLOCKS: usize = 2_048;
+const STEP_BYTES: u64 = 32 << 20;
 
 /// How many blocks are requested at a time. With the largest blocks, at most 64 MiB are in transit.
 const FETCHES_AT_ONCE: usize = 16;
@@ -43,22 +45,21 @@ struct Step {
 impl Node {
     /// Continues a walk until enough blocks were visited or are missing.
     fn step(&self, mut walk: Walk) -> Result<Step, ConnectorError> {
-        let (mut done, mut missing) = (PinProgress::default(), Vec::new());
+        let (mut checker, mut done, mut missing) = (self.store.checker(), PinProgress::default(), Vec::new());
         for _ in 0..STEP_BLOCKS {
             let Some(cid) = walk.next() else { return Ok(Step { walk, done, missing, ended: true }) };
-            let Some(present) = self.store.present(&cid)? else {
-                missing.push(Cid(cid));
-                if missing.len() == FETCHES_AT_ONCE {
-                    break;
-                }
-                continue;
-            };
-            if !present.leaf && cid.codec() != dag::RAW {
-                let data = self.store.get(&cid)?.ok_or(BlockError::Damaged(cid))?;
+            // This protects the block from a collection that has already begun.
+            self.store.present(&cid)?;
+            if let Some(data) = checker.get(&cid)? {
                 walk.supply(&cid, &data).map_err(|e| unwalkable(&e))?;
+                done.blocks += 1;
+                done.bytes += data.len() as u64;
+            } else {
+                missing.push(Cid(cid));
             }
-            done.blocks += 1;
-            done.bytes += present.length;
+            if missing.len() == FETCHES_AT_ONCE || done.bytes >= STEP_BYTES {
+                break;
+            }
         }
         Ok(Step { walk, done, missing, ended: false })
     }
@@ -71,20 +72,21 @@ impl Node {
     ) -> Result<(), ConnectorError> {
         let (cid, max_depth) = (pin.cid, pin.max_depth);
         let (lease, coming) = (self.store.lease_below(*cid), self.pins.begin(&cid));
-        if max_depth == 0 {
-            // This protects the block from a collection that has already begun.
-            self.blocking(move |node| node.store.present(&cid)).await?;
-            let data = self.wait_for(cid, cid).await?;
-            progress.iter().for_each(|told| told(PinProgress { blocks: 1, bytes: data.len() as u64 }));
-        } else {
-            self.bring(cid, max_depth, progress).await?;
-        }
+        let damages = self.store.damages();
+        self.bring(cid, max_depth, progress).await?;
         self.blocking(move |node| {
             node.store.commit(&lease)?;
-            match coming.finish(max_depth).map_err(BlockError::from)? {
-                true => Ok(()),
-                false => Err(ConnectorError::Unavailable(format!("{cid} was unpinned while it was being pinned"))),
+            if !coming.finish(max_depth).map_err(BlockError::from)? {
+                return Err(ConnectorError::Unavailable(format!("{cid} was unpinned while it was being pinned")));
             }
+            // Damage that was noticed meanwhile may have been traced before this pin had its row.
+            if node.store.damages() != damages
+                && let Some(block) = node.first_missing(cid, depth_of(max_depth))?
+            {
+                node.note_damaged([cid])?;
+                return Err(BlockError::Damaged(block).into());
+            }
+            Ok(())
         })
         .await?;
         if let Some(host) = &self.sources.outside {
@@ -101,7 +103,7 @@ impl Node {
     ) -> Result<(), ConnectorError> {
         let (mut walk, mut total) = (Walk::to_depth(*root, depth_of(max_depth)), PinProgress::default());
         loop {
-            let step = self.blocking(move |node| node.step(walk)).await?;
+            let (step, before) = (self.blocking(move |node| node.step(walk)).await?, total);
             walk = step.walk;
             total.blocks += step.done.blocks;
             total.bytes += step.done.bytes;
@@ -114,7 +116,7 @@ impl Node {
                 total.bytes += data.len() as u64;
                 walk.supply(&cid, &data).map_err(|e| unwalkable(&e))?;
             }
-            if let Some(progress) = &progress {
+            if let Some(progress) = progress.as_ref().filter(|_| total != before) {
                 progress(total);
             }
             if ended {

@@ -2,7 +2,8 @@
 //! keeps pins, collects garbage, and serves content to the gateway.
 //!
 //! Reading order: [`store`] (blocks on disk), `pins` (what is pinned), `node` (ties these together with the sources of
-//! missing blocks), `fetch` (pinning: fetches a whole DAG), [`connector`] (the component), `writing` and `listing`
+//! missing blocks), `fetch` (pinning: fetches a whole DAG), `verify` (checks copies, and traces damage to pins),
+//! `marker` (ties the folder to the datastore), [`connector`] (the component), `writing` and `listing`
 //! (storing streams of blocks, and listing pins), `content` (reads files for the gateway), `names` (IPNS and
 //! DNSLink), `files` (the mutable file system), `commands` (all that the proxy asks for, other than content),
 //! `swarm` (the connection to the IPFS network), `upkeep` (garbage collection when the node is nearly full), `repository` (the blocks and pins of
@@ -20,6 +21,7 @@ mod fetch;
 mod files;
 pub mod identity;
 mod listing;
+mod marker;
 mod names;
 mod node;
 mod pins;
@@ -28,6 +30,7 @@ mod sources;
 pub mod store;
 mod swarm;
 mod upkeep;
+mod verify;
 mod writing;
 
 pub use config::EmbeddedConfig;

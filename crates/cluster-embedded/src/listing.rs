@@ -118,8 +118,8 @@ fn list_roots(
         let page = node.pins.page(after.as_ref(), ROOTS).map_err(BlockError::from)?;
         let last = page.len() < ROOTS;
         after = page.last().map(|pin| pin.cid);
-        let pins = page.into_iter().map(|held| IpfsPin { cid: held.cid, status: held.status });
-        if !pins.filter(|pin| pin.status == kind && !node.pins.is_incomplete(&pin.cid)).all(&mut *report) {
+        let pins = page.into_iter().filter(|held| held.status == kind && !held.is_damaged);
+        if !pins.map(|held| IpfsPin { cid: held.cid, status: held.status }).all(&mut *report) {
             return Ok(false);
         }
         if last {

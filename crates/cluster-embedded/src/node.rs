@@ -7,6 +7,7 @@ use crate::names::{Keystore, Names};
 use crate::pins::Pins;
 use crate::sources::Sources;
 use crate::store::{BlockError, Blockstore};
+use crate::verify::Reports;
 use bytes::Bytes;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Clock;
@@ -39,6 +40,7 @@ pub(crate) struct Own {
     pub(crate) wanted: Option<Wanted>,
     /// Held while the mutable file system is changed.
     pub(crate) editing: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) reports: Reports,
 }
 
 impl Own {

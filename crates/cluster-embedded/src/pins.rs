@@ -1,10 +1,11 @@
 //! Stores what is pinned: one row for each root, in the order in which pins are listed.
 
+use cluster_component::PAGE_MAX;
 use cluster_component::tasks::lock_blocking;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, IpfsPinStatus};
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -13,9 +14,6 @@ pub(crate) struct Pins {
     store: Arc<dyn Datastore>,
     /// The pins in progress. This lock is held while a row of one of them is written or removed.
     coming: Arc<Mutex<Coming>>,
-    /// Pinned roots with a missing block, as far as that was noticed. They do not count as pinned until they are pinned
-    /// again, but their rows still protect what is left of them.
-    incomplete: Arc<Mutex<BTreeSet<Cid>>>,
 }
 
 /// Pins whose blocks are still being fetched, by number.
@@ -61,6 +59,9 @@ pub(crate) struct Held {
     pub(crate) status: IpfsPinStatus,
     /// How many levels of links below it are pinned with it. `None`: all.
     pub(crate) depth: Option<u32>,
+    /// Whether a block is missing or damaged, as far as that was noticed. The root does not count as pinned until it is
+    /// pinned again, but its row still protects what is left of it.
+    pub(crate) is_damaged: bool,
 }
 
 impl Held {
@@ -82,14 +83,18 @@ pub(crate) fn depth_of(max_depth: i32) -> Option<u32> {
 const RECURSIVE: u8 = 1;
 const DIRECT: u8 = 2;
 
+/// A flag in the first byte of a row.
+const DAMAGED: u8 = 0x80;
+
 fn read(cid: Cid, row: &[u8]) -> Held {
-    let (status, depth) = match row {
-        [RECURSIVE] => (IpfsPinStatus::Recursive, None),
-        [RECURSIVE, depth] => (IpfsPinStatus::Recursive, Some(u32::from(*depth))),
-        [DIRECT] => (IpfsPinStatus::Direct, Some(0)),
+    let (kind, rest) = row.split_first().unwrap_or((&0, &[]));
+    let (status, depth) = match (kind & !DAMAGED, rest) {
+        (RECURSIVE, []) => (IpfsPinStatus::Recursive, None),
+        (RECURSIVE, [depth]) => (IpfsPinStatus::Recursive, Some(u32::from(*depth))),
+        (DIRECT, []) => (IpfsPinStatus::Direct, Some(0)),
         _ => (IpfsPinStatus::Unknown, None),
     };
-    Held { cid, status, depth }
+    Held { cid, status, depth, is_damaged: kind & DAMAGED != 0 }
 }
 
 fn row(max_depth: i32) -> Vec<u8> {
@@ -103,24 +108,37 @@ fn row(max_depth: i32) -> Vec<u8> {
 
 impl Pins {
     pub(crate) fn new(store: Arc<dyn Datastore>) -> Self {
-        Self { store, coming: Arc::default(), incomplete: Arc::default() }
+        Self { store, coming: Arc::default() }
     }
 
     fn coming(&self) -> MutexGuard<'_, Coming> {
         lock_blocking(&self.coming)
     }
 
-    /// Remembers that a block of this pinned root is missing.
-    pub(crate) fn note_incomplete(&self, cid: Cid) {
-        self.incomplete().insert(cid);
+    /// Records that a block of this root is missing, if it is pinned. Returns whether that was not known. It is durable
+    /// after [`sync`](Self::sync).
+    pub(crate) fn note_damaged(&self, cid: &Cid) -> Result<bool, StoreError> {
+        let _no_unpin_meanwhile = self.coming();
+        let mut row = self.store.get(Table::BlockPins, &cid.sort_key())?.unwrap_or_default().to_vec();
+        let Some(kind) = row.first_mut().filter(|kind| **kind & DAMAGED == 0) else { return Ok(false) };
+        *kind |= DAMAGED;
+        let mut batch = Batch::new();
+        batch.put(Table::BlockPins, cid.sort_key(), row);
+        self.store.write(batch).map(|()| true)
     }
 
-    pub(crate) fn is_incomplete(&self, cid: &Cid) -> bool {
-        self.incomplete().contains(cid)
+    /// As [`note_damaged`](Self::note_damaged), for all pins.
+    pub(crate) fn note_all_damaged(&self) -> Result<(), StoreError> {
+        let mut page = self.page(None, PAGE_MAX)?;
+        while let Some(last) = page.last() {
+            page.iter().try_for_each(|held| self.note_damaged(&held.cid).map(drop))?;
+            page = self.page(Some(&last.cid), PAGE_MAX)?;
+        }
+        Ok(())
     }
 
-    fn incomplete(&self) -> MutexGuard<'_, BTreeSet<Cid>> {
-        self.incomplete.lock()
+    pub(crate) fn sync(&self) -> Result<(), StoreError> {
+        self.store.sync()
     }
 
     /// Begins a pin, before its blocks are stored.
@@ -147,7 +165,6 @@ impl Pins {
         let mut batch = Batch::new();
         for (cid, max_depth) in pins {
             batch.put(Table::BlockPins, cid.sort_key(), row(*max_depth));
-            self.incomplete().remove(cid);
         }
         self.store.write(batch)
     }
@@ -162,7 +179,6 @@ impl Pins {
             }
             let mut batch = Batch::new();
             batch.delete(Table::BlockPins, cid.sort_key());
-            self.incomplete().remove(cid);
             self.store.write(batch)?;
         }
         self.store.sync().map(|()| true)

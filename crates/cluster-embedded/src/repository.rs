@@ -6,6 +6,7 @@
 use crate::config::EmbeddedConfig;
 use crate::connector::limits;
 use crate::fetch::unwalkable;
+use crate::marker;
 use crate::pins::{Held, Pins};
 use crate::store::{BlockError, Blockstore};
 use bytes::Bytes;
@@ -38,9 +39,25 @@ impl Repository {
     pub fn open(config: &EmbeddedConfig, folder: &Path, store: Arc<dyn Datastore>) -> Result<Self, StartError> {
         let failed = |reason: String| StartError { component: "embedded", reason };
         let segments = folder.join("segments");
-        std::fs::create_dir_all(&segments).map_err(|e| failed(format!("{}: {e}", segments.display())))?;
+        marker::check_or_make(folder, &*store).map_err(|e| failed(e.to_string()))?;
         let blocks = Blockstore::open(&segments, Arc::clone(&store), limits(config));
         Ok(Self { store: blocks.map_err(|e| failed(e.to_string()))?, pins: Pins::new(store) })
+    }
+
+    /// Opens the folder as it is, also if the datastore describes another one, and builds the index from its segments. Each
+    /// pin is checked, or fetched again, when the peer runs. No block is removed.
+    ///
+    /// # Errors
+    /// When the folder or the datastore cannot be used.
+    pub fn rebuild(config: &EmbeddedConfig, folder: &Path, store: Arc<dyn Datastore>) -> Result<Self, StartError> {
+        marker::forget_folder(&store).map_err(|e| StartError { component: "embedded", reason: e.to_string() })?;
+        Self::open(config, folder, store)
+    }
+
+    /// The size of all segments in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.store.bytes()
     }
 
     /// Whether the root is already pinned in this way, or pinned recursively although a direct pin would be enough.
@@ -50,7 +67,7 @@ impl Repository {
     pub fn holds(&self, pin: &IpfsPin) -> Result<bool, ConnectorError> {
         let held = self.pins.get(&pin.cid).map_err(BlockError::from)?;
         let is_better = |held: &Held| pin.status == IpfsPinStatus::Direct && held.status == IpfsPinStatus::Recursive;
-        Ok(held.is_some_and(|held| held.satisfies(depth_of(pin)) || is_better(&held)))
+        Ok(held.is_some_and(|held| !held.is_damaged && (held.satisfies(depth_of(pin)) || is_better(&held))))
     }
 
     /// Stores a single block. It is durable as soon as something is pinned.

@@ -7,6 +7,7 @@ use crate::datastore::{self, Store};
 use crate::folder::Folder;
 use crate::ports::SystemClock;
 use cluster_component::errors::{ConnectorError, StartError};
+use cluster_embedded::EmbeddedConfig;
 use cluster_ipfs::Source;
 use cluster_types::store::{Datastore, StoreError};
 use cluster_types::{Cid, IpfsPin, IpfsPinStatus};
@@ -16,6 +17,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::path::Path;
 use std::sync::Arc;
 
 /// How many bytes of a file are read at a time.
@@ -89,6 +91,25 @@ impl Repository {
     /// # Errors
     /// When the configuration uses another daemon, or the folder cannot be used.
     pub fn open(configuration: &Configuration, folder: &Folder) -> Result<Self, RepositoryError> {
+        Self::open_by(cluster_embedded::Repository::open, configuration, folder)
+    }
+
+    /// Builds the index from the segments that are in the folder now, whichever folder it has described. Returns their
+    /// size in bytes.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn rebuild(configuration: &Configuration, folder: &Folder) -> Result<u64, RepositoryError> {
+        let repository = Self::open_by(cluster_embedded::Repository::rebuild, configuration, folder)?;
+        let bytes = repository.node.bytes();
+        repository.close().map(|()| bytes)
+    }
+
+    fn open_by(
+        open: impl FnOnce(&EmbeddedConfig, &Path, Arc<dyn Datastore>) -> Result<cluster_embedded::Repository, StartError>,
+        configuration: &Configuration,
+        folder: &Folder,
+    ) -> Result<Self, RepositoryError> {
         let config = match &configuration.connector {
             ConnectorChoice::Embedded(config) => config,
             other => return Err(RepositoryError::NotEmbedded(other.address().to_owned())),
@@ -96,7 +117,7 @@ impl Repository {
         folder.create()?;
         let store = datastore::open(configuration, folder)?;
         let shared = Arc::clone(&store) as Arc<dyn Datastore>;
-        Ok(Self { node: cluster_embedded::Repository::open(config, &folder.embedded(), shared)?, store })
+        Ok(Self { node: open(config, &folder.embedded(), shared)?, store })
     }
 
     /// Imports a CAR file, and pins its roots recursively: all of them, or none. If all roots are pinned already, the

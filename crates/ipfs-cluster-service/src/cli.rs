@@ -251,6 +251,11 @@ pub(crate) enum Embedded {
     /// twice. The cluster's pinset is not changed: run `ipfs-cluster-ctl pin add ROOT` for that, which uses the
     /// imported blocks.
     Import(EmbeddedImport),
+    /// Accept the folder `embedded` as it is, after its disk was lost or replaced
+    ///
+    /// Builds the index of the blocks from the files that are there, and removes no block. After the next start, the peer
+    /// checks each of its pins, and fetches what is missing from the other peers. The peer must be stopped.
+    Rebuild,
 }
 
 #[derive(Debug, Args)]

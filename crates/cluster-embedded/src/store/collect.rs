@@ -5,10 +5,10 @@ use super::error::BlockError;
 use super::lease::short;
 use super::log::{Entry, sync_folder};
 use super::segment::{Key, Location, Record, Scan, path, record_len};
-use super::{Blockstore, Present, lock};
+use super::{Blockstore, Present, is_leaf, lock};
 use cid::Cid;
 use dag::links::Walk;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::path::Path;
 
@@ -24,10 +24,12 @@ const ROOM_SPARE: u64 = 1 << 20;
 /// What a collection keeps. The number limits how many levels of links below the root are kept; `None` means all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Root {
-    /// The whole DAG, which must be complete: if a block is missing, the collection fails.
+    /// The whole DAG. If a block is missing that may have links, the collection fails.
     Pinned(Cid, Option<u32>),
-    /// The stored part of the DAG.
+    /// The stored part of the DAG. If a block with links is damaged, the collection fails.
     Wanted(Cid, Option<u32>),
+    /// The part of the DAG that can be reached through stored blocks.
+    Spared(Cid, Option<u32>),
     /// One block.
     Single(Cid),
 }
@@ -41,6 +43,8 @@ pub struct Collected {
     pub freed_bytes: u64,
     /// Errors that did not stop the collection. The segments that they concern are still there.
     pub failures: Vec<String>,
+    /// Pinned roots that lack blocks without links. Of those that share such a block, only one is named.
+    pub damaged: Vec<Cid>,
 }
 
 fn busy() -> BlockError {
@@ -62,8 +66,8 @@ impl Blockstore {
     ) -> Result<Collected, BlockError> {
         let _one_at_a_time = self.collecting.try_lock().ok_or_else(busy)?;
         let _lease = self.leases.begin_with_all(self.end());
-        let (removed, live_bytes) = self.remove_garbage(&mut roots, |live, swept| self.sweep(live, swept))?;
-        let mut collected = Collected { removed, ..Collected::default() };
+        self.check_segments()?;
+        let (mut collected, live_bytes) = self.remove_garbage(&mut roots, |live, swept| self.sweep(live, swept))?;
         let before = self.bytes();
         if let Err(error) = self.compact(&live_bytes, &mut collected.failures) {
             collected.failures.push(format!("cannot reclaim all space: {error}"));
@@ -89,7 +93,7 @@ impl Blockstore {
             let rows = keys.into_values().filter_map(|key| Some(self.index.get(&key).transpose()?.map(|at| (key, at))));
             self.sweep_rows(rows.collect::<Result<_, _>>()?, live, swept).map(drop)
         };
-        Ok(self.remove_garbage(&mut roots, sweep)?.0)
+        Ok(self.remove_garbage(&mut roots, sweep)?.0.removed)
     }
 
     /// Finds the blocks that must stay, and lets `sweep` remove others. Returns the removed ones, and the result of `sweep`.
@@ -97,25 +101,26 @@ impl Blockstore {
         &self,
         roots: &mut impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
         sweep: impl FnOnce(&HashSet<u128>, &mut Vec<(Key, Location)>) -> Result<T, BlockError>,
-    ) -> Result<(Vec<Cid>, T), BlockError> {
+    ) -> Result<(Collected, T), BlockError> {
         self.sync()?;
-        let mut kept =
-            Kept { store: self, live: HashSet::new(), seen: None, incomplete: BTreeMap::new(), swept: Vec::new() };
+        let (live, incomplete, damaged) = Default::default();
+        let mut kept = Kept { store: self, live, seen: None, incomplete, damaged, swept: Vec::new() };
         // These roots are read before the pins. If one of them is pinned in the meantime, it is found in one of the two
         // lists. They are followed after the pins: no block is followed twice, and below a pin none may be missing.
         let brought = self.leases.lock().roots();
         roots(&mut |root| kept.add(root))?;
         kept.must_be_complete()?;
-        brought.into_iter().try_for_each(|root| kept.add(Root::Wanted(root, None)))?;
+        brought.into_iter().try_for_each(|root| kept.add(Root::Spared(root, None)))?;
         let result = sweep(&kept.live, &mut kept.swept)?;
         // Both steps may have taken minutes. Swept blocks of roots that were pinned in the meantime are restored.
         if let Err(error) = roots(&mut |root| kept.add(root.as_far_as_stored())) {
             self.index.put(&kept.swept)?;
             return Err(error);
         }
-        let Kept { live, swept, .. } = kept;
+        let Kept { live, swept, damaged, .. } = kept;
         let removed = swept.into_iter().filter(|(key, _)| !live.contains(&short(key)));
-        Ok((removed.map(|(key, _)| Cid::new_v1(dag::RAW, key)).collect(), result))
+        let removed = removed.map(|(key, _)| Cid::new_v1(dag::RAW, key)).collect();
+        Ok((Collected { removed, damaged: damaged.into_iter().collect(), ..Collected::default() }, result))
     }
 
     /// Removes the index rows of garbage, and adds them to `swept`. Returns how many bytes of each segment are kept.
@@ -203,14 +208,15 @@ impl Blockstore {
         loop {
             let offset = scan.offset();
             let Some(record) = scan.next().map_err(refused)? else { break };
-            let here = |row: super::Location| row.segment == number && u64::from(row.offset) == offset;
-            if self.row(&record.key)?.is_some_and(here) {
+            let here = |row: &Location| row.segment == number && u64::from(row.offset) == offset;
+            if self.row(&record.key)?.filter(here).is_some_and(|row| !row.is_damaged() || record.matches_hash()) {
                 copy.take(self, record)?;
             }
         }
         copy.write(self)?;
         // The scan ends at a damaged record, but there may be good ones behind it.
-        let damaged = match std::fs::metadata(&path).map_err(refused)?.len() > scan.offset() {
+        let length = std::fs::metadata(&path).map_err(refused)?.len().max(self.index.length(number)?);
+        let damaged = match length > scan.offset() {
             true => self.rescue(number, scan.offset(), &mut copy)?,
             false => 0,
         };
@@ -227,16 +233,16 @@ impl Blockstore {
     fn rescue(&self, number: u32, offset: u64, copy: &mut Copy) -> Result<u64, BlockError> {
         // After this, the rows of blocks that were copied before refer to the copies.
         self.sync()?;
-        let (path, mut damaged) = (path(&self.folder, number), 0);
+        let (path, mut checker, mut damaged) = (path(&self.folder, number), self.checker(), 0);
         for (key, location) in self.index.behind(number, offset)? {
-            match self.read(&key, location) {
+            match checker.read(&key, location) {
                 Ok(Some(record)) => copy.take(self, record)?,
                 Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
                     return Err(BlockError::io(&path, &error));
                 }
                 Ok(None) | Err(_) => {
                     damaged += 1;
-                    self.give_up(&key, location)?;
+                    self.set_damaged(&key, location, true)?;
                 }
             }
         }
@@ -246,6 +252,8 @@ impl Blockstore {
     }
 
     fn remove_segment(&self, number: u32, path: &Path) -> Result<(), BlockError> {
+        let _not_lost = lock(&self.suspects);
+        self.index.forget_length(number)?;
         std::fs::remove_file(path).map_err(|e| BlockError::io(path, &e))?;
         self.files.close(number);
         lock(&self.log).forget(number);
@@ -287,7 +295,7 @@ impl Root {
     /// The same root, but missing blocks are not an error.
     fn as_far_as_stored(self) -> Self {
         match self {
-            Self::Pinned(cid, depth) => Self::Wanted(cid, depth),
+            Self::Pinned(cid, depth) | Self::Wanted(cid, depth) => Self::Spared(cid, depth),
             root => root,
         }
     }
@@ -299,8 +307,10 @@ struct Kept<'a> {
     live: HashSet<u128>,
     /// The blocks that were swept, in the order of their keys in the index.
     swept: Vec<(Key, Location)>,
-    /// The pinned roots that are incomplete, each with a block that is missing.
+    /// The roots below which not all blocks are known, each with a block that is missing.
     incomplete: BTreeMap<Cid, Cid>,
+    /// The pinned roots that lack only blocks without links.
+    damaged: BTreeSet<Cid>,
     /// The walk over the earlier roots, which remembers the blocks that it has visited.
     seen: Option<Walk>,
 }
@@ -314,9 +324,12 @@ impl Kept<'_> {
                     self.present(&cid)?;
                 }
             }
-            Root::Pinned(cid, depth) => self.follow(cid, depth, true)?,
-            Root::Wanted(cid, depth) if self.present(&cid)?.is_some() => self.follow(cid, depth, false)?,
-            Root::Wanted(..) => {}
+            Root::Pinned(cid, depth) => self.follow(root, cid, depth)?,
+            Root::Wanted(cid, depth) | Root::Spared(cid, depth) => {
+                if self.present(&cid)?.is_some() || self.store.row(cid.hash())?.is_some() {
+                    self.follow(root, cid, depth)?;
+                }
+            }
         }
         Ok(())
     }
@@ -351,10 +364,10 @@ impl Kept<'_> {
         }
     }
 
-    fn follow(&mut self, root: Cid, depth: Option<u32>, whole: bool) -> Result<(), BlockError> {
+    fn follow(&mut self, kind: Root, root: Cid, depth: Option<u32>) -> Result<(), BlockError> {
         if depth.is_some() {
             // This needs a walk of its own: other walks may have followed the same blocks to another depth.
-            return self.walk(&mut Walk::to_depth(root, depth), root, whole);
+            return self.walk(&mut Walk::to_depth(root, depth), kind);
         }
         let mut walk = match self.seen.take() {
             None => Walk::new(root),
@@ -363,29 +376,39 @@ impl Kept<'_> {
                 walk
             }
         };
-        self.walk(&mut walk, root, whole)?;
+        self.walk(&mut walk, kind)?;
         self.seen = Some(walk);
         Ok(())
     }
 
-    fn walk(&mut self, walk: &mut Walk, root: Cid, whole: bool) -> Result<(), BlockError> {
+    fn note_missing(&mut self, below: Root, cid: Cid) -> Result<(), BlockError> {
+        let (Root::Pinned(root, depth) | Root::Wanted(root, depth)) = below else { return Ok(()) };
+        let (row, is_pinned) = (self.store.row(cid.hash())?, matches!(below, Root::Pinned(..)));
+        // The links of the blocks of a shard do not belong to it.
+        let is_deepest = depth == Some(1) && cid != root;
+        if is_deepest || cid.codec() == dag::RAW || row.is_some_and(|row| is_leaf(&cid, row)) {
+            self.damaged.extend(is_pinned.then_some(root));
+        } else if is_pinned || row.is_some() {
+            self.incomplete.entry(root).or_insert(cid);
+        }
+        Ok(())
+    }
+
+    fn walk(&mut self, walk: &mut Walk, root: Root) -> Result<(), BlockError> {
         while let Some(cid) = walk.next() {
             self.live.insert(short(cid.hash()));
             let data = match self.present(&cid)? {
                 Some(present) if cid.codec() == dag::RAW || present.leaf => continue,
-                Some(_) => self.store.get(&cid)?,
-                None => None,
+                _ => self.store.get(&cid)?,
             };
             let Some(data) = data else {
-                if whole {
-                    self.incomplete.entry(root).or_insert(cid);
-                }
+                self.note_missing(root, cid)?;
                 continue;
             };
             match walk.supply(&cid, &data) {
                 Ok(()) => {}
                 // A DAG with such a block can only be pinned as a single block, not as a whole.
-                Err(error) if whole => return Err(BlockError::Invalid(error.to_string())),
+                Err(error) if matches!(root, Root::Pinned(..)) => return Err(BlockError::Invalid(error.to_string())),
                 Err(_) => {}
             }
         }

@@ -1,15 +1,23 @@
 //! The index in the datastore: it maps multihashes to positions in the segments. It also records from which segment on
-//! rows may be missing.
+//! rows may be missing, and how long each segment is.
 
 use super::segment::{Key, Location};
 use bytes::Bytes;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
-use std::ops::Bound;
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
 /// The key of a row in [`Table::BlockMeta`]. The row has the version of the format, and the first segment whose blocks
 /// may lack rows.
 const CHECKPOINT: &[u8] = b"checkpoint";
+
+/// The beginning of the keys of rows in [`Table::BlockMeta`] that end with the number of a segment. Such a row has the
+/// length of the segment at its last sync. That of a lost segment is 0, and stays, so that its number is not used again.
+const LENGTH: &[u8] = b"segment/";
+
+/// The key of an empty row in [`Table::BlockMeta`] that exists while damage was not traced to the pins that it affects.
+const UNTRACED: &[u8] = b"untraced";
 
 /// The version of the format.
 const VERSION: u8 = 1;
@@ -40,6 +48,91 @@ impl Index {
             self.store.write(batch)?;
         }
         Ok(())
+    }
+
+    /// Adds the rows of blocks that were just synced, in the order of their positions, and records the new lengths of
+    /// their segments.
+    pub(super) fn put_synced(&self, rows: &[(Key, Location)]) -> Result<(), StoreError> {
+        for rows in rows.chunks(PAGE) {
+            let mut batch = Batch::new();
+            for rows in rows.chunk_by(|(_, one), (_, next)| one.segment == next.segment) {
+                rows.iter().for_each(|(key, at)| batch.put(Table::BlockIndex, key.to_bytes(), at.to_row()));
+                rows.last().into_iter().for_each(|(key, at)| put_length(&mut batch, at.segment, at.end(key)));
+            }
+            self.store.write(batch)?;
+        }
+        Ok(())
+    }
+
+    /// Writes a row whose flag for damage has changed.
+    pub(super) fn put_flagged(&self, key: &Key, location: Location) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        batch.put(Table::BlockIndex, key.to_bytes(), location.to_row());
+        if location.is_damaged() {
+            batch.put(Table::BlockMeta, UNTRACED, Bytes::new());
+        }
+        self.store.write(batch)
+    }
+
+    pub(super) fn is_untraced(&self) -> Result<bool, StoreError> {
+        Ok(self.store.get(Table::BlockMeta, UNTRACED)?.is_some())
+    }
+
+    pub(super) fn set_untraced(&self, is_untraced: bool) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        match is_untraced {
+            true => batch.put(Table::BlockMeta, UNTRACED, Bytes::new()),
+            false => batch.delete(Table::BlockMeta, UNTRACED),
+        }
+        self.store.write(batch)
+    }
+
+    /// The lengths that the segments had at their last syncs. Invalid rows are ignored: the next start writes them again.
+    pub(super) fn lengths(&self) -> Result<BTreeMap<u32, u64>, StoreError> {
+        let (mut lengths, last) = (BTreeMap::new(), length_key(u32::MAX));
+        self.store.scan(Table::BlockMeta, Bound::Included(LENGTH), Bound::Excluded(&last), &mut |key, row| {
+            let number = key.strip_prefix(LENGTH).and_then(|number| number.try_into().ok()).map(u32::from_be_bytes);
+            lengths.extend(number.zip(row[..].try_into().ok().map(u64::from_be_bytes)));
+            ControlFlow::Continue(())
+        })?;
+        Ok(lengths)
+    }
+
+    pub(super) fn set_lengths(&self, lengths: impl IntoIterator<Item = (u32, u64)>) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        lengths.into_iter().for_each(|(segment, length)| put_length(&mut batch, segment, length));
+        if batch.is_empty() { Ok(()) } else { self.store.write(batch) }
+    }
+
+    /// Records durably that a segment is about to be removed.
+    pub(super) fn forget_length(&self, segment: u32) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        batch.delete(Table::BlockMeta, length_key(segment));
+        self.store.write(batch)?;
+        self.store.sync()
+    }
+
+    /// The length that a segment had at its last sync.
+    pub(super) fn length(&self, segment: u32) -> Result<u64, StoreError> {
+        let row = self.store.get(Table::BlockMeta, &length_key(segment))?;
+        Ok(row.and_then(|row| row[..].try_into().ok()).map_or(0, u64::from_be_bytes))
+    }
+
+    /// Removes everything, so that the next start reads all segments.
+    pub(super) fn clear(&self) -> Result<(), StoreError> {
+        let mut after: Option<Bytes> = None;
+        loop {
+            let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            let (rows, mut batch) = (self.store.page(Table::BlockIndex, from, PAGE)?, Batch::new());
+            let Some((last, _)) = rows.last() else { break };
+            after = Some(last.clone());
+            rows.into_iter().for_each(|(key, _)| batch.delete(Table::BlockIndex, key));
+            self.store.write(batch)?;
+        }
+        let mut batch = Batch::new();
+        self.lengths()?.into_keys().for_each(|segment| batch.delete(Table::BlockMeta, length_key(segment)));
+        batch.delete(Table::BlockMeta, CHECKPOINT);
+        self.store.write(batch)
     }
 
     pub(super) fn delete<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) -> Result<(), StoreError> {
@@ -98,6 +191,14 @@ impl Index {
     }
 }
 
+fn length_key(segment: u32) -> Vec<u8> {
+    [LENGTH, &segment.to_be_bytes()].concat()
+}
+
+fn put_length(batch: &mut Batch, segment: u32, length: u64) {
+    batch.put(Table::BlockMeta, length_key(segment), length.to_be_bytes().to_vec());
+}
+
 fn damaged(key: &Key) -> StoreError {
     StoreError::Corrupt(format!("the row of block {} in the index", hex(key.digest())))
 }
@@ -108,6 +209,7 @@ fn hex(bytes: &[u8]) -> String {
 
 fn other_version() -> StoreError {
     StoreError::Corrupt(
-        "the block index was written by another version: run that version, or remove the embedded folder".into(),
+        "the block index was written by another version: run that version, or `ipfs-cluster-service embedded rebuild`"
+            .into(),
     )
 }

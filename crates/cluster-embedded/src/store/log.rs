@@ -6,12 +6,9 @@ use super::records::Records;
 use super::segment::{Key, Location, MAGIC, path, record_len};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// When a segment has this many bytes, a new one is started. A collection copies at most this much to free one segment.
-pub(super) const SEGMENT_MAX: u64 = 128 << 20;
 
 /// A block that is to be written to a segment.
 pub(super) struct Entry<'a> {
@@ -22,6 +19,8 @@ pub(super) struct Entry<'a> {
 
 pub(super) struct Log {
     folder: PathBuf,
+    /// When a segment has this many bytes, a new one is started.
+    segment_max: u64,
     /// The size of each segment in bytes.
     sizes: BTreeMap<u32, u64>,
     active: Option<Active>,
@@ -47,6 +46,14 @@ struct Active {
     len: u64,
 }
 
+impl Active {
+    /// Whether the file was neither deleted, replaced nor truncated. What is appended otherwise is lost, or hides the loss.
+    fn is_intact(&self, folder: &Path) -> bool {
+        let both = std::fs::metadata(path(folder, self.number)).and_then(|named| Ok((named, self.file.metadata()?)));
+        both.is_ok_and(|(named, open)| named.ino() == open.ino() && open.len() >= self.len)
+    }
+}
+
 /// What a sync must write.
 pub(super) struct Unsynced {
     pub(super) files: Vec<(u32, Arc<File>)>,
@@ -57,13 +64,13 @@ pub(super) struct Unsynced {
 }
 
 impl Log {
-    /// Starts with these segments, which are not written to any more. The next segment has at least the number of the
-    /// checkpoint, even if the segments before that were removed. Segments before the checkpoint are not checked after
-    /// a crash.
-    pub(super) fn new(folder: PathBuf, sizes: BTreeMap<u32, u64>, checkpoint: u32) -> Self {
-        let next = sizes.last_key_value().map_or(0, |(number, _)| number + 1).max(checkpoint);
+    /// Starts with these segments, which are not written to any more. The next segment has at least the number
+    /// `next_min`, even if the segments before that are gone.
+    pub(super) fn new(folder: PathBuf, sizes: BTreeMap<u32, u64>, next_min: u32, segment_max: u64) -> Self {
+        let next = sizes.last_key_value().map_or(0, |(number, _)| number + 1).max(next_min);
         Self {
             folder,
+            segment_max,
             sizes,
             next,
             active: None,
@@ -81,7 +88,7 @@ impl Log {
     /// a crash.
     pub(super) fn resume(&mut self, checkpoint: u32) -> Result<(), BlockError> {
         let Some((&number, &len)) = self.sizes.last_key_value() else { return Ok(()) };
-        if len < SEGMENT_MAX / 2 && number >= checkpoint {
+        if len < self.segment_max / 2 && number >= checkpoint && number + 1 == self.next {
             let path = path(&self.folder, number);
             let file = OpenOptions::new().write(true).open(&path).map_err(|e| BlockError::io(&path, &e))?;
             self.active = Some(Active { number, file: Arc::new(file), len });
@@ -114,7 +121,7 @@ impl Log {
 
     /// Appends blocks with as few writes as possible. After an error none of them is stored.
     pub(super) fn append(&mut self, entries: &[Entry<'_>]) -> Result<Vec<(Key, Location)>, BlockError> {
-        if self.active.as_ref().is_none_or(|active| active.len >= SEGMENT_MAX) {
+        if self.active.as_ref().is_none_or(|active| active.len >= self.segment_max || !active.is_intact(&self.folder)) {
             self.begin_segment()?;
         }
         let Some(active) = &mut self.active else { return Ok(Vec::new()) };
@@ -181,6 +188,15 @@ impl Log {
         let among = |active: &Active| segments.iter().any(|(number, _)| *number == active.number);
         if self.active.as_ref().is_some_and(among) {
             self.seal();
+        }
+    }
+
+    /// Records that a segment has lost its end, or is missing (`None`). Nothing more is written to it.
+    pub(super) fn shorten(&mut self, segment: u32, length: Option<u64>) {
+        self.active.take_if(|active| active.number == segment);
+        match length {
+            Some(length) => self.sizes.extend([(segment, length)]),
+            None => self.forget(segment),
         }
     }
 

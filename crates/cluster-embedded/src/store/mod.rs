@@ -6,6 +6,7 @@
 //! start, the last segments are read and missing rows are added. Therefore the index need not be synced.
 
 mod collect;
+mod damage;
 mod error;
 mod files;
 mod group;
@@ -20,6 +21,7 @@ mod segment;
 pub use collect::{Collected, Root};
 pub use error::BlockError;
 pub use lease::Lease;
+pub(crate) use open::has_segments;
 pub use room::{Limits, Size};
 pub(crate) use segment::BLOCK_MAX;
 #[cfg(any(test, fuzzing))]
@@ -35,27 +37,18 @@ use lease::{Leases, Position};
 use log::{Entry, Log, Unsynced, bytes_of};
 use parking_lot::{Mutex, RwLock};
 use room::Room;
-use rustix::io::Errno;
-use segment::{Key, LEAF, Location, Record, record_len};
-use std::collections::{HashMap, HashSet};
+use segment::{Key, LEAF, Location};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
-use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// When this many blocks wait for a sync, one is made automatically. They take about 5 MB of memory.
 const WAITING_BLOCKS_MAX: usize = 16_384;
 
 /// When this many bytes wait for a sync, one is made automatically.
 const WAITING_BYTES_MAX: u64 = 256 << 20;
-
-/// The most blocks that are remembered because the device cannot read them.
-const UNREADABLE_MAX: usize = 100_000;
-
-/// How often a block is looked up again because a collection has moved it in the meantime.
-const MOVES_MAX: usize = 3;
 
 /// The blocks of the embedded node.
 pub struct Blockstore {
@@ -73,9 +66,12 @@ pub struct Blockstore {
     /// Held during a collection, so that there is only one at a time.
     collecting: Mutex<()>,
     arrived: AtomicU64,
-    /// The blocks that the device could not read the last time. They count as missing, so that they are fetched and stored
-    /// again. Their rows stay: the device may have failed only temporarily.
-    unreadable: Mutex<HashSet<Key>>,
+    /// How often damage was noticed since the start. It changes while `log` is locked.
+    damages: AtomicU64,
+    noticed: Notify,
+    /// Segments whose blocks from an offset on must be checked. Held while the files are compared with the index, and
+    /// while a segment is removed, so that it is not taken for lost.
+    suspects: Mutex<BTreeMap<u32, u64>>,
     /// For each block that somebody waits for: a sender that is dropped when the block is stored.
     awaited: Mutex<HashMap<Key, watch::Sender<()>>>,
 }
@@ -149,7 +145,7 @@ impl Blockstore {
     }
 
     /// Stores blocks, after checking each against its CID. They can be read when this returns, and are durable after
-    /// [`commit`](Self::commit).
+    /// [`commit`](Self::commit). A block that is stored already is read, and replaced if it is damaged.
     ///
     /// # Errors
     /// When any of them does not match its CID, or there is no space. Nothing is stored then.
@@ -166,21 +162,33 @@ impl Blockstore {
     /// # Errors
     /// When any of them is too large, or there is no space. Nothing is stored then.
     pub(crate) fn put_verified(&self, blocks: &[(Cid, Bytes)]) -> Result<(), BlockError> {
+        let checker = self.checker();
         for (cid, data) in blocks {
             check_size(cid, data)?;
+            checker.compare(cid, data)?;
         }
         let mut log = lock(&self.log);
         let (mut new, mut seen) = (Vec::with_capacity(blocks.len()), HashSet::with_capacity(blocks.len()));
-        for (cid, data) in blocks.iter().filter(|(cid, _)| cid.hash().code() != 0) {
+        let mut coming = 0;
+        for (cid, data) in blocks.iter().filter(|(cid, _)| cid.hash().code() != 0 && seen.insert(*cid.hash())) {
             let key = *cid.hash();
-            if seen.insert(key) && (self.locate(&key)?.is_none() || self.touch(&key)?.is_none()) {
-                new.push(Entry { key, flags: flags(cid, data), data });
+            let row = if self.row(&key)?.is_some() { self.touch(&key)? } else { None };
+            if row.is_some_and(|row| !row.is_damaged()) {
+                continue;
             }
+            let entry = Entry { key, flags: flags(cid, data), data };
+            // A full node can repair its blocks too: the space of a damaged record is counted already.
+            if row.is_none_or(|row| log.sizes().get(&row.segment).is_none_or(|size| *size < row.end(&key))) {
+                coming += bytes_of(std::slice::from_ref(&entry));
+            }
+            new.push(entry);
         }
         if new.is_empty() {
             return Ok(());
         }
-        self.room.check(log.bytes(), bytes_of(&new))?;
+        if coming > 0 {
+            self.room.check(log.bytes(), coming)?;
+        }
         self.append(&mut log, &new)?;
         let (blocks, bytes) = log.waiting();
         drop(log);
@@ -207,11 +215,6 @@ impl Blockstore {
         let placed = log.append(entries)?;
         *lock(&self.end) = log.end();
         self.fresh.write().extend(placed);
-        // Only now, so that nobody reads such a block at its old place meanwhile and takes it for unreadable again.
-        let mut unreadable = lock(&self.unreadable);
-        for entry in entries {
-            unreadable.remove(&entry.key);
-        }
         Ok(())
     }
 
@@ -263,7 +266,7 @@ impl Blockstore {
         for (number, file) in &unsynced.files {
             file.sync_data().map_err(|e| BlockError::io(&segment::path(&self.folder, *number), &e))?;
         }
-        self.index.put(&unsynced.fresh)?;
+        self.index.put_synced(&unsynced.fresh)?;
         unsynced.checkpoint.map_or(Ok(()), |segment| Ok(self.index.set_checkpoint(segment)?))
     }
 
@@ -280,7 +283,7 @@ impl Blockstore {
     }
 
     /// As [`present`](Self::present), but does not protect the block.
-    fn look_up(&self, cid: &Cid) -> Result<Option<Present>, BlockError> {
+    pub(crate) fn look_up(&self, cid: &Cid) -> Result<Option<Present>, BlockError> {
         if let Some(data) = own(cid) {
             return Ok(Some(Present { length: data.len() as u64, leaf: false }));
         }
@@ -288,10 +291,10 @@ impl Blockstore {
         Ok(found.map(|location| Present { length: location.length.into(), leaf: is_leaf(cid, location) }))
     }
 
-    /// Protects a block and looks it up. A collection cannot remove it in between.
+    /// Protects a block and returns its row. A collection cannot remove it in between.
     fn touch(&self, key: &Key) -> Result<Option<Location>, BlockError> {
         self.leases.lock().touch(key);
-        self.locate(key)
+        self.row(key)
     }
 
     /// Returns the size of a stored block in bytes. Unlike [`present`](Self::present), this does not protect it: it may
@@ -316,75 +319,18 @@ impl Blockstore {
         Ok(rows.into_iter().map(|(key, _)| Cid::new_v1(dag::RAW, key)).collect())
     }
 
-    /// Returns where a block is. One that cannot be read counts as missing.
+    /// Returns where a block is. A damaged one counts as missing.
     fn locate(&self, key: &Key) -> Result<Option<Location>, BlockError> {
-        if lock(&self.unreadable).contains(key) { Ok(None) } else { self.row(key) }
+        Ok(self.row(key)?.filter(|location| !location.is_damaged()))
     }
 
-    /// Returns where a block is, whether it can be read or not.
+    /// Returns where a block is, whether it is damaged or not.
     fn row(&self, key: &Key) -> Result<Option<Location>, BlockError> {
         let fresh = self.fresh.read().get(key).copied();
         match fresh {
             Some(location) => Ok(Some(location)),
             None => Ok(self.index.get(key)?),
         }
-    }
-
-    /// Reads a block, and checks it. A damaged one counts as missing from then on, so that it can be fetched or added
-    /// again.
-    ///
-    /// # Errors
-    /// When it cannot be read.
-    pub fn get(&self, cid: &Cid) -> Result<Option<Bytes>, BlockError> {
-        if let Some(data) = own(cid) {
-            return Ok(Some(data));
-        }
-        let mut moves = 0;
-        loop {
-            let Some(location) = self.row(cid.hash())? else { return Ok(None) };
-            let error = match self.read(cid.hash(), location) {
-                Ok(Some(record)) => {
-                    lock(&self.unreadable).remove(cid.hash());
-                    return Ok(Some(Bytes::from(record.bytes).slice(record.data_at..)));
-                }
-                Ok(None) => io::ErrorKind::UnexpectedEof.into(),
-                Err(error) => error,
-            };
-            match error.kind() {
-                // A collection has moved it in the meantime.
-                io::ErrorKind::NotFound if moves < MOVES_MAX => moves += 1,
-                io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof => {
-                    let segment = segment::path(&self.folder, location.segment);
-                    tracing::error!(%cid, segment = %segment.display(), "a stored block is damaged: check the disk");
-                    return self.give_up(cid.hash(), location).map(|()| None);
-                }
-                _ if error.raw_os_error() == Some(Errno::IO.raw_os_error()) => {
-                    let segment = segment::path(&self.folder, location.segment);
-                    tracing::error!(%cid, segment = %segment.display(), "cannot read a stored block: check the disk");
-                    let mut unreadable = lock(&self.unreadable);
-                    if unreadable.len() < UNREADABLE_MAX {
-                        unreadable.insert(*cid.hash());
-                    }
-                    return Ok(None);
-                }
-                _ => return Err(BlockError::io(&segment::path(&self.folder, location.segment), &error)),
-            }
-        }
-    }
-
-    /// Removes the row of a block that cannot be read.
-    fn give_up(&self, key: &Key, location: Location) -> Result<(), BlockError> {
-        // While this lock is held, nobody decides that the block is here and need not be stored.
-        let _log = lock(&self.log);
-        if self.row(key)? == Some(location) { Ok(self.index.delete([key])?) } else { Ok(()) }
-    }
-
-    fn read(&self, key: &Key, location: Location) -> io::Result<Option<Record>> {
-        let file = self.files.get(location.segment)?;
-        let length = record_len(key.to_bytes().len(), location.length as usize);
-        let mut bytes = vec![0; length as usize];
-        file.read_exact_at(&mut bytes, location.offset.into())?;
-        Ok(Record::parse(bytes).filter(|record| record.key == *key))
     }
 }
 

@@ -9,7 +9,7 @@ use super::log::{Log, sync_folder};
 use super::room::{Limits, Room};
 use super::segment::{Location, MAGIC, Scan, number_of, path};
 use super::{Blockstore, lock};
-use cluster_types::store::Datastore;
+use cluster_types::store::{Datastore, StoreError};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -18,6 +18,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use tokio::sync::Notify;
 
 /// The number of rows that are written at a time.
 const ROWS: usize = 10_000;
@@ -35,15 +36,25 @@ impl Blockstore {
         DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(refused)?;
         let mut sizes = sizes(folder).map_err(refused)?;
         let index = Index::new(store);
-        let end = recover(folder, &index, &mut sizes)?;
-        let checkpoint = index.checkpoint()?;
-        let mut log = Log::new(folder.to_path_buf(), sizes, checkpoint);
-        if end == End::Whole {
+        let suspects = recover(folder, &index, &mut sizes)?;
+        let (checkpoint, synced, room) = (index.checkpoint()?, index.lengths()?, Room::new(folder, limits));
+        let grown = sizes.iter().filter(|(number, size)| synced.get(number).is_none_or(|synced| synced < size));
+        // Reads must work on a full disk.
+        if let Err(error) = index.set_lengths(grown.map(|(number, size)| (*number, *size))) {
+            tracing::warn!(%error, "cannot record the lengths of the segments; the next start retries");
+        }
+        // New blocks must not follow a damaged one, behind which they may not be found after a crash.
+        let is_whole = |(last, size): (&u32, &u64)| !suspects.contains_key(last) && synced.get(last) <= Some(size);
+        let resumes = sizes.last_key_value().is_some_and(is_whole);
+        // Segments before the checkpoint are not checked after a crash, and rows can refer to a missing segment.
+        let next_min = synced.last_key_value().map_or(0, |(number, _)| number + 1).max(checkpoint);
+        let mut log = Log::new(folder.to_path_buf(), sizes, next_min, room.segment_max()?);
+        if resumes {
             log.resume(checkpoint)?;
         }
         Ok(Self {
             folder: folder.to_path_buf(),
-            room: Room::new(folder, limits),
+            room,
             index,
             end: Mutex::new(log.end()),
             log: Mutex::new(log),
@@ -53,9 +64,16 @@ impl Blockstore {
             group: Group::default(),
             collecting: Mutex::new(()),
             arrived: AtomicU64::new(0),
-            unreadable: Mutex::default(),
+            damages: AtomicU64::new(0),
+            noticed: Notify::new(),
+            suspects: Mutex::new(suspects),
             awaited: Mutex::default(),
         })
+    }
+
+    /// Removes the index from this datastore, so that [`open`](Self::open) builds it from the segments.
+    pub(crate) fn discard_index(store: Arc<dyn Datastore>) -> Result<(), StoreError> {
+        Index::new(store).clear()
     }
 
     /// Makes everything durable.
@@ -69,6 +87,11 @@ impl Blockstore {
     }
 }
 
+/// Whether this folder exists and has any segments.
+pub(crate) fn has_segments(folder: &Path) -> bool {
+    sizes(folder).is_ok_and(|sizes| !sizes.is_empty())
+}
+
 fn sizes(folder: &Path) -> io::Result<BTreeMap<u32, u64>> {
     let mut sizes = BTreeMap::new();
     for entry in std::fs::read_dir(folder)? {
@@ -80,19 +103,10 @@ fn sizes(folder: &Path) -> io::Result<BTreeMap<u32, u64>> {
     Ok(sizes)
 }
 
-/// How the last segment ends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
-    /// With a complete block. New blocks can be appended.
-    Whole,
-    /// With good blocks behind a damaged one. New blocks must go to another segment: behind the damaged block, they
-    /// would not be found after a crash.
-    Damaged,
-}
-
-/// Checks and repairs the segments from the checkpoint on.
-fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Result<End, BlockError> {
-    let mut end = End::Whole;
+/// Checks and repairs the segments from the checkpoint on. Returns those that are damaged, each with the offset at which
+/// the damage begins.
+fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Result<BTreeMap<u32, u64>, BlockError> {
+    let mut damaged = BTreeMap::new();
     let checkpoint = index.checkpoint()?;
     let last = sizes.last_key_value().map(|(number, _)| *number);
     let (mut removed, mut rows, mut blocks) = (Vec::new(), Vec::new(), 0_u64);
@@ -115,9 +129,8 @@ fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Resu
             write_magic(&path).map_err(refused)?;
         }
         let mut is_renewed = false;
-        loop {
-            let offset = scan.offset() as u32;
-            let Some(record) = scan.next().map_err(refused)? else { break };
+        while let Some(record) = scan.next_good().map_err(refused)? {
+            let offset = (scan.offset() - record.bytes.len() as u64) as u32;
             let length = record.data_len() as u32;
             let location = Location { segment: number, offset, length, flags: record.flags };
             // After an interrupted collection, a block can be in two places. The later one counts.
@@ -139,11 +152,16 @@ fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Resu
             }
         }
         index.put(&std::mem::take(&mut rows))?;
+        if let Some(at) = scan.skipped {
+            tracing::error!(segment = %path.display(), at, "a segment of blocks is damaged: check the disk");
+            damaged.insert(number, at);
+        }
         if scan.offset() < *size {
             let kept = scan.offset();
             let rest = *size - kept;
             if Some(number) != last {
                 tracing::warn!(segment = %path.display(), kept, rest, "the end of a segment is incomplete");
+                damaged.entry(number).or_insert(kept);
             } else if index.behind(number, kept)?.is_empty() {
                 tracing::warn!(segment = %path.display(), kept, cut = rest, "truncating an incomplete segment");
                 cut(&path, kept).map_err(refused)?;
@@ -152,7 +170,7 @@ fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Resu
                 // The index has rows for what lies behind this place, so it was synced once. This is not an incomplete
                 // write, but damage.
                 tracing::error!(segment = %path.display(), at = kept, "a segment of blocks is damaged: check the disk");
-                end = End::Damaged;
+                damaged.entry(number).or_insert(kept);
             }
         }
     }
@@ -161,7 +179,7 @@ fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Resu
         sync_folder(folder)?;
         tracing::debug!(blocks, from = checkpoint, "the end of the block index was checked");
     }
-    Ok(end)
+    Ok(damaged)
 }
 
 /// Replaces a segment by a durable copy. Blocks without a row may be only in memory, and a sync is not enough for them: if

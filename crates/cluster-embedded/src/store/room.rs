@@ -9,6 +9,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// How many bytes can be written before the free space on the device is read again.
 const UNLOOKED_MAX: u64 = 32 << 20;
 
+/// A segment takes this part of the device, within these limits: a collection needs room for a copy of one.
+const SEGMENT_PART: u64 = 32;
+const SEGMENT_MIN: u64 = 1 << 20;
+const SEGMENT_MAX: u64 = 128 << 20;
+
 /// The limits of the space for blocks. Shares are of the device's size at the moment, because a device can grow while the
 /// node is running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +62,7 @@ pub(super) struct Room {
 
 /// The space of the device at one moment, in bytes.
 struct Measured {
+    size: u64,
     /// Free space, including the reserved bytes.
     free: u64,
     reserved: u64,
@@ -75,7 +81,12 @@ impl Room {
             blocking(|| rustix::fs::statvfs(&self.folder)).map_err(|e| BlockError::io(&self.folder, &e.into()))?;
         let size = system.f_blocks.saturating_mul(system.f_frsize);
         let free = system.f_bavail.saturating_mul(system.f_frsize);
-        Ok(Measured { free, reserved: self.limits.reserved.bytes(size), most: self.limits.most.bytes(size) })
+        Ok(Measured { size, free, reserved: self.limits.reserved.bytes(size), most: self.limits.most.bytes(size) })
+    }
+
+    /// The size at which a segment is full.
+    pub(super) fn segment_max(&self) -> Result<u64, BlockError> {
+        Ok(segment_max(self.measure()?.size))
     }
 
     /// The free bytes on the device. A collection can also use the reserved ones, because it frees more than it takes.
@@ -85,7 +96,7 @@ impl Room {
 
     /// The most bytes that blocks can take on the device, if those that are there take `held` bytes.
     pub(super) fn most(&self, held: u64) -> Result<u64, BlockError> {
-        let Measured { free, reserved, most } = self.measure()?;
+        let Measured { free, reserved, most, .. } = self.measure()?;
         Ok(most.min(held.saturating_add(free.saturating_sub(reserved))))
     }
 
@@ -108,7 +119,7 @@ impl Room {
             self.unlooked.store(unlooked - coming, Ordering::Relaxed);
             return Ok(());
         }
-        let Measured { free, reserved, most } = self.measure()?;
+        let Measured { free, reserved, most, .. } = self.measure()?;
         if then > most {
             return Err(BlockError::Full(format!(
                 "the embedded IPFS node is full ({most} bytes): unpin and run `ipfs-cluster-ctl ipfs gc`, or raise \
@@ -127,9 +138,19 @@ impl Room {
     }
 }
 
+fn segment_max(device: u64) -> u64 {
+    (device / SEGMENT_PART).clamp(SEGMENT_MIN, SEGMENT_MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn segments_are_smaller_on_a_small_device() {
+        let mebibytes = [8, 160, 4_096, 1 << 20].map(|device: u64| segment_max(device << 20) >> 20);
+        assert_eq!(mebibytes, [1, 5, 128, 128]);
+    }
 
     #[test]
     fn reserved_space_stays_free() {

@@ -28,6 +28,9 @@ pub(crate) const BLOCK_MAX: usize = 4 << 20;
 /// Flag: the block is a dag-pb node without links.
 pub(super) const LEAF: u8 = 1;
 
+/// Flag, only in the index: the record was damaged or missing when it was last read.
+pub(super) const DAMAGED: u8 = 0x80;
+
 /// Blocks are stored by their multihash. So all CIDs of the same bytes refer to one stored block.
 pub(super) type Key = Multihash<64>;
 
@@ -43,6 +46,15 @@ pub(super) struct Location {
 }
 
 impl Location {
+    pub(super) fn is_damaged(self) -> bool {
+        self.flags & DAMAGED != 0
+    }
+
+    /// The offset behind the record of the block with this key.
+    pub(super) fn end(self, key: &Key) -> u64 {
+        u64::from(self.offset) + record_len(key.to_bytes().len(), self.length as usize)
+    }
+
     pub(super) fn to_row(self) -> Vec<u8> {
         let numbers = [self.segment, self.offset, self.length];
         let mut row: Vec<u8> = numbers.iter().flat_map(|number| number.to_be_bytes()).collect();
@@ -102,6 +114,10 @@ impl Record {
         Entry { key: self.key, flags: self.flags, data: &self.bytes[self.data_at..] }
     }
 
+    pub(super) fn matches_hash(&self) -> bool {
+        dag::hash::verify(&cid::Cid::new_v1(dag::RAW, self.key), &self.bytes[self.data_at..])
+    }
+
     pub(super) fn data_len(&self) -> usize {
         self.bytes.len() - self.data_at
     }
@@ -129,6 +145,8 @@ pub(super) struct Scan<R = BufReader<File>> {
     offset: u64,
     /// Whether the file begins as a segment must.
     pub(super) has_magic: bool,
+    /// The offset of the first damaged record that [`next_good`](Self::next_good) has skipped.
+    pub(super) skipped: Option<u64>,
 }
 
 impl Scan {
@@ -146,7 +164,7 @@ impl<R: Read> Scan<R> {
         if !has_magic && magic.split_last().map(|(_, name)| name) == MAGIC.split_last().map(|(_, name)| name) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "it was written by another version"));
         }
-        Ok(Self { file, offset: MAGIC.len() as u64, has_magic })
+        Ok(Self { file, offset: MAGIC.len() as u64, has_magic, skipped: None })
     }
 
     /// The offset of the next record. At the end, this is the end of the last complete record.
@@ -156,18 +174,37 @@ impl<R: Read> Scan<R> {
 
     /// Reads the next record. Returns `None` at the end, or if the next record is damaged.
     pub(super) fn next(&mut self) -> io::Result<Option<Record>> {
+        let record = self.next_bytes()?.and_then(Record::parse);
+        self.offset += record.as_ref().map_or(0, |record| record.bytes.len() as u64);
+        Ok(record)
+    }
+
+    /// As [`next`](Self::next), but goes on behind damaged records whose lengths are intact.
+    pub(super) fn next_good(&mut self) -> io::Result<Option<Record>> {
+        let mut at = self.offset;
+        while let Some(bytes) = self.next_bytes()? {
+            let (is_behind_damage, length) = (at > self.offset, bytes.len() as u64);
+            at += length;
+            // A damaged length can lead into the data of a block, which can look like records.
+            let is_doubtful = is_behind_damage || self.skipped.is_some();
+            if let Some(record) = Record::parse(bytes).filter(|record| !is_doubtful || record.matches_hash()) {
+                self.skipped = self.skipped.or(is_behind_damage.then_some(self.offset));
+                self.offset = at;
+                return Ok(Some(record));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads as many bytes as the next header announces.
+    fn next_bytes(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut bytes = vec![0; HEAD];
         if !read_whole(&mut self.file, &mut bytes)? {
             return Ok(None);
         }
         let Some((length, hash_len)) = bytes.first_chunk().and_then(lengths) else { return Ok(None) };
         bytes.resize(record_len(hash_len, length) as usize, 0);
-        if !read_whole(&mut self.file, &mut bytes[HEAD..])? {
-            return Ok(None);
-        }
-        let record = Record::parse(bytes);
-        self.offset += record.as_ref().map_or(0, |record| record.bytes.len() as u64);
-        Ok(record)
+        Ok(read_whole(&mut self.file, &mut bytes[HEAD..])?.then_some(bytes))
     }
 }
 

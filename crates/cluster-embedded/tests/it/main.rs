@@ -2,6 +2,7 @@
 
 mod connector;
 mod content;
+mod damage;
 mod files;
 mod kubo;
 mod liar;

@@ -38,6 +38,14 @@ pub(crate) fn import(folder: &Folder, args: &EmbeddedImport) -> Result<(), Failu
     }
 }
 
+/// Builds the index of the blocks from the folder as it is.
+pub(crate) fn rebuild(folder: &Folder) -> Result<(), Failure> {
+    let _lock = folder.lock().doing("obtaining execution lock")?;
+    let bytes = Repository::rebuild(&load(folder)?, folder).doing("rebuilding the index of the blocks")?;
+    tracing::info!(bytes, "the index was rebuilt: start the peer, which checks its pins and fetches what is missing");
+    Ok(())
+}
+
 fn import_car(repository: &Repository, path: &Path, printer: &mut Printer) -> Result<(), Failure> {
     let failed = |reason: String| Failure::of(format!("importing {}", path.display()), reason);
     let mut file: Box<dyn Read> = if path == Path::new("-") {

@@ -43,6 +43,7 @@ pub(crate) fn run(cli: Cli, command: Command) -> Result<(), Failure> {
         Command::Up(args) => up::run(&folder, &args, cli.force),
         Command::State(command) => state::run(&folder, command, cli.force),
         Command::Embedded(Embedded::Import(args)) => embedded::import(&folder, &args),
+        Command::Embedded(Embedded::Rebuild) => embedded::rebuild(&folder),
         Command::Config(command) => config::run(&folder, &command),
         Command::Version => {
             println!("{}", cluster_node::VERSION);

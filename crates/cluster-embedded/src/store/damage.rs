@@ -1,0 +1,250 @@
+//! Reads blocks, and records which of them are damaged.
+//!
+//! A damaged block keeps its row in the index, with a flag. It counts as missing, so that it is fetched or added again.
+//! The row still says whether the block has links, and where it was: if its file comes back, a read clears the flag.
+
+use super::error::BlockError;
+use super::files::Files;
+use super::segment::{DAMAGED, Key, Location, Record, path};
+use super::{Blockstore, lock, own};
+use bytes::Bytes;
+use cid::Cid;
+use rustix::io::Errno;
+use std::collections::{BTreeMap, HashSet};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::Ordering;
+
+/// A check drops the page cache in pieces of this many bytes. Smaller ones would undo what the system reads ahead.
+const UNCACHED_PIECE: u64 = 4 << 20;
+
+/// Reads and hashes blocks from the files that have the names of the segments now. It keeps these files open, so it
+/// should be used for a moment only.
+pub(crate) struct Checker<'a> {
+    store: &'a Blockstore,
+    files: Files,
+    /// The pieces of segments that were dropped from the page cache. `None`: the cache may answer.
+    uncached: Option<HashSet<(u32, u64)>>,
+}
+
+impl Checker<'_> {
+    /// Makes it read from the device what the system has in its page cache.
+    pub(crate) fn bypassing_cache(self) -> Self {
+        Self { uncached: Some(HashSet::new()), ..self }
+    }
+
+    /// As [`Blockstore::get`], but the block is also compared with its hash.
+    pub(crate) fn get(&mut self, cid: &Cid) -> Result<Option<Bytes>, BlockError> {
+        let store = self.store;
+        store.get_by(cid, |location| self.read(cid.hash(), location))
+    }
+
+    /// Notices it if the stored block differs from these bytes, which match the CID.
+    pub(super) fn compare(&self, cid: &Cid, data: &Bytes) -> Result<(), BlockError> {
+        let read = |at| Ok(read(&self.files, cid.hash(), at)?.filter(|record| record.entry().data == &data[..]));
+        self.store.get_by(cid, read).map(drop)
+    }
+
+    pub(super) fn read(&mut self, key: &Key, location: Location) -> io::Result<Option<Record>> {
+        if let Some(uncached) = &mut self.uncached {
+            let file = self.files.get(location.segment)?;
+            let pieces = u64::from(location.offset) / UNCACHED_PIECE..=location.end(key) / UNCACHED_PIECE;
+            for piece in pieces.filter(|piece| uncached.insert((location.segment, *piece))) {
+                drop_cached(&file, piece * UNCACHED_PIECE);
+            }
+        }
+        Ok(read(&self.files, key, location)?.filter(Record::matches_hash))
+    }
+}
+
+impl Blockstore {
+    /// Begins to check blocks.
+    pub(crate) fn checker(&self) -> Checker<'_> {
+        Checker { store: self, files: Files::new(self.folder.clone()), uncached: None }
+    }
+
+    /// Reads a block, and compares it with its checksum. A damaged one counts as missing from then on, so that it can be
+    /// fetched or added again.
+    ///
+    /// # Errors
+    /// When it cannot be read for a reason that says nothing about the block, such as too many open files.
+    pub fn get(&self, cid: &Cid) -> Result<Option<Bytes>, BlockError> {
+        self.get_by(cid, |location| match location.is_damaged() {
+            true => self.checker().read(cid.hash(), location),
+            false => read(&self.files, cid.hash(), location),
+        })
+    }
+
+    fn get_by(
+        &self,
+        cid: &Cid,
+        mut read: impl FnMut(Location) -> io::Result<Option<Record>>,
+    ) -> Result<Option<Bytes>, BlockError> {
+        if let Some(data) = own(cid) {
+            return Ok(Some(data));
+        }
+        let mut row = self.row(cid.hash())?;
+        while let Some(location) = row {
+            if let Some(record) = self.unless_damaged(location, read(location))? {
+                self.set_damaged(cid.hash(), location, false)?;
+                return Ok(Some(Bytes::from(record.bytes).slice(record.data_at..)));
+            }
+            if self.set_damaged(cid.hash(), location, true)? {
+                let segment = path(&self.folder, location.segment);
+                tracing::error!(%cid, segment = %segment.display(), "a stored block is damaged: check the disk");
+            }
+            // Only a block that was moved or stored again in the meantime is read once more.
+            row = self.locate(cid.hash())?.filter(|now| *now != location);
+        }
+        Ok(None)
+    }
+
+    /// Turns the errors that mean a lost block into `None`.
+    fn unless_damaged(&self, at: Location, read: io::Result<Option<Record>>) -> Result<Option<Record>, BlockError> {
+        read.or_else(|error| {
+            let is_gone = matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof);
+            let is_unreadable = matches!(Errno::from_io_error(&error), Some(Errno::IO | Errno::BADMSG));
+            if is_gone || is_unreadable {
+                Ok(None)
+            } else {
+                Err(BlockError::io(&path(&self.folder, at.segment), &error))
+            }
+        })
+    }
+
+    /// Sets or clears the flag of a block, if this still is its row. Returns whether that has changed the row.
+    pub(super) fn set_damaged(&self, key: &Key, location: Location, is_damaged: bool) -> Result<bool, BlockError> {
+        if location.is_damaged() == is_damaged {
+            return Ok(false);
+        }
+        if self.fresh.read().contains_key(key) {
+            self.sync()?;
+        }
+        {
+            // While these locks are held, the block is neither stored again nor swept.
+            let (_log, _leases) = (lock(&self.log), self.leases.lock());
+            if self.fresh.read().contains_key(key) || self.index.get(key)? != Some(location) {
+                return Ok(false);
+            }
+            self.index.put_flagged(key, Location { flags: location.flags ^ DAMAGED, ..location })?;
+            self.damages.fetch_add(u64::from(is_damaged), Ordering::Release);
+        }
+        // The open file may be one that was deleted or replaced.
+        self.files.close(location.segment);
+        if is_damaged {
+            self.noticed.notify_one()
+        } else {
+            self.report_arrival([key])
+        }
+        Ok(true)
+    }
+
+    /// Returns a number that changes whenever damage is noticed.
+    pub(crate) fn damages(&self) -> u64 {
+        self.damages.load(Ordering::Acquire)
+    }
+
+    /// Returns when damage was noticed since this last returned. Only one caller can wait.
+    pub(crate) async fn damage_noticed(&self) {
+        self.noticed.notified().await;
+    }
+
+    /// Records that blocks of any pin may be missing.
+    pub(crate) fn suspect_all(&self) -> Result<(), BlockError> {
+        let _log = lock(&self.log);
+        self.index.set_untraced(true)?;
+        self.damages.fetch_add(1, Ordering::Release);
+        self.noticed.notify_one();
+        Ok(())
+    }
+
+    /// Whether there is damage that was not traced to its pins yet, also from before the start.
+    pub(crate) fn has_untraced_damage(&self) -> Result<bool, BlockError> {
+        Ok(self.index.is_untraced()?)
+    }
+
+    /// Records that the damage up to this value of [`damages`](Self::damages) was traced.
+    pub(crate) fn traced(&self, damages: u64) -> Result<(), BlockError> {
+        let _log = lock(&self.log);
+        if self.damages() == damages { Ok(self.index.set_untraced(false)?) } else { Ok(()) }
+    }
+
+    /// Compares the files with the lengths that they had at their last syncs. Blocks that were in a missing part, or in
+    /// a part in which the start has found damage, count as missing from then on. Only if there is such a part, this
+    /// reads the whole index.
+    ///
+    /// # Errors
+    /// When the folder or the index cannot be read.
+    pub fn check_segments(&self) -> Result<(), BlockError> {
+        let mut suspects = lock(&self.suspects);
+        let short = self.short_segments()?;
+        for (&number, &length) in &short {
+            lock(&self.log).shorten(number, length);
+            self.files.close(number);
+            let from = suspects.entry(number).or_insert(u64::MAX);
+            *from = length.unwrap_or(0).min(*from);
+        }
+        if suspects.is_empty() {
+            return Ok(());
+        }
+        self.sync()?;
+        self.check_parts(&suspects)?;
+        self.index.set_lengths(short.into_iter().map(|(number, length)| (number, length.unwrap_or(0))))?;
+        suspects.clear();
+        Ok(())
+    }
+
+    /// Returns the segments that are shorter than they were, with their lengths. `None`: the file is missing.
+    fn short_segments(&self) -> Result<BTreeMap<u32, Option<u64>>, BlockError> {
+        let mut short = BTreeMap::new();
+        for (number, synced) in self.index.lengths()? {
+            let path = path(&self.folder, number);
+            let length = match std::fs::metadata(&path) {
+                Ok(metadata) => Some(metadata.len()),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+                Err(error) => return Err(BlockError::io(&path, &error)),
+            };
+            if length.unwrap_or(0) < synced {
+                let what = if length.is_some() { "truncated" } else { "missing" };
+                tracing::error!(segment = %path.display(), "a segment of blocks is {what}: check the disk");
+                short.insert(number, length);
+            }
+        }
+        Ok(short)
+    }
+
+    /// Checks the blocks of these segments that end behind these offsets.
+    fn check_parts(&self, parts: &BTreeMap<u32, u64>) -> Result<(), BlockError> {
+        let mut after = None;
+        loop {
+            let rows = self.index.page(after.as_ref())?;
+            let Some((last, _)) = rows.last() else { return Ok(()) };
+            after = Some(*last);
+            let mut checker = self.checker();
+            for (key, at) in rows {
+                if parts.get(&at.segment).is_some_and(|from| at.end(&key) > *from) {
+                    let record = self.unless_damaged(at, checker.read(&key, at))?;
+                    self.set_damaged(&key, at, record.is_none())?;
+                }
+            }
+        }
+    }
+}
+
+/// Reads the record of a block. `None`: it does not match its checksum, or is that of another block.
+fn read(files: &Files, key: &Key, location: Location) -> io::Result<Option<Record>> {
+    let file = files.get(location.segment)?;
+    let mut bytes = vec![0; (location.end(key) - u64::from(location.offset)) as usize];
+    file.read_exact_at(&mut bytes, location.offset.into())?;
+    Ok(Record::parse(bytes).filter(|record| record.key == *key))
+}
+
+#[cfg(target_os = "linux")]
+fn drop_cached(file: &File, offset: u64) {
+    let length = std::num::NonZeroU64::new(UNCACHED_PIECE);
+    let _only_advice = rustix::fs::fadvise(file, offset, length, rustix::fs::Advice::DontNeed);
+}
+
+#[cfg(not(target_os = "linux"))]
+fn drop_cached(_: &File, _: u64) {}

@@ -1,0 +1,207 @@
+//! Checks the copies of pins. `verify` reads and hashes one of them. In the background, damage that anything has noticed
+//! in a block is traced to all pins that contain the block, and reported, so that the tracker pins them again.
+
+use crate::fetch::unwalkable;
+use crate::node::Node;
+use crate::pins::{Held, depth_of};
+use crate::store::BlockError;
+use cluster_component::component::{Damage, Pace, Verified};
+use cluster_component::errors::ConnectorError;
+use cluster_component::ports::{in_time, sleep};
+use cluster_types::{Cid, Pin};
+use dag::links::Walk;
+use futures::StreamExt;
+use futures::stream::{self, BoxStream};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// A check is paced, and can be cancelled, after this many bytes or blocks.
+const STEP_BYTES: u64 = 4 << 20;
+const STEP_BLOCKS: usize = 1_024;
+
+/// How many pins are traced at a time.
+const TRACED_AT_ONCE: usize = 256;
+
+/// How often the files of the segments are compared with the index, at most.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+/// After a look or a trace, there is none for this many times as long as it took, but not for longer than [`REST_MAX`].
+const REST_FACTOR: u32 = 10;
+const REST_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// How many damaged pins wait for the reader. More are reported as [`Damage::Unknown`].
+const REPORTS_MAX: usize = 1_024;
+
+/// The damage that was not read yet.
+#[derive(Debug, Default)]
+pub(crate) struct Reports {
+    waiting: Mutex<VecDeque<Damage>>,
+    added: Notify,
+}
+
+impl Reports {
+    fn add(&self, root: Cid) {
+        let mut waiting = self.waiting.lock();
+        if waiting.len() >= REPORTS_MAX {
+            *waiting = VecDeque::from([Damage::Unknown]);
+        } else if waiting.front() != Some(&Damage::Unknown) {
+            waiting.push_back(Damage::Pin(root));
+        }
+        self.added.notify_one();
+    }
+
+    async fn next(&self) -> Damage {
+        loop {
+            let first = self.waiting.lock().pop_front();
+            match first {
+                Some(damage) => return damage,
+                None => self.added.notified().await,
+            }
+        }
+    }
+}
+
+impl Node {
+    /// Reads and hashes the stored blocks of a pin.
+    pub(crate) async fn verify(self: &Arc<Self>, pin: &Pin, pace: Option<Pace>) -> Result<Verified, ConnectorError> {
+        let (root, max_depth) = (pin.cid, pin.max_depth);
+        let (mut left, mut total) = (Some(Walk::to_depth(*root, depth_of(max_depth))), Verified::default());
+        while let Some(walk) = left {
+            let (done, rest) = self.blocking(move |node| node.verify_some(walk)).await?;
+            // At once, because the rest can take hours, and can be cancelled.
+            if total.is_whole() && !done.is_whole() {
+                self.blocking(move |node| node.note_failed_check(root, max_depth)).await?;
+            }
+            total.blocks += done.blocks;
+            total.bytes += done.bytes;
+            total.damaged += done.damaged;
+            left = rest;
+            if let Some(pace) = &pace {
+                pace(done.bytes).await;
+            }
+        }
+        Ok(total)
+    }
+
+    /// Checks the next blocks of a walk. Returns the walk unless it has ended.
+    fn verify_some(&self, mut walk: Walk) -> Result<(Verified, Option<Walk>), ConnectorError> {
+        let (mut checker, mut done) = (self.store.checker().bypassing_cache(), Verified::default());
+        for _ in 0..STEP_BLOCKS {
+            let Some(cid) = walk.next() else { return Ok((done, None)) };
+            let Some(data) = checker.get(&cid)? else {
+                done.damaged += 1;
+                continue;
+            };
+            walk.supply(&cid, &data).map_err(|e| unwalkable(&e))?;
+            done.blocks += 1;
+            done.bytes += data.len() as u64;
+            if done.bytes >= STEP_BYTES {
+                break;
+            }
+        }
+        Ok((done, Some(walk)))
+    }
+
+    fn note_failed_check(&self, root: Cid, max_depth: i32) -> Result<(), BlockError> {
+        // A check that went deeper than the pin says nothing about it.
+        if self.pins.get(&root)?.is_some_and(|held| held.satisfies(max_depth)) && self.pins.note_damaged(&root)? {
+            self.pins.sync()?;
+        }
+        Ok(())
+    }
+
+    /// Records and reports that these pins lack blocks. Returns whether that is news.
+    pub(crate) fn note_damaged(&self, roots: impl IntoIterator<Item = Cid>) -> Result<bool, BlockError> {
+        let mut is_news = false;
+        for root in roots {
+            if self.pins.note_damaged(&root)? {
+                tracing::warn!(cid = %root, "the copy of a pin is damaged, and will be repaired from other peers");
+                self.own.reports.add(root);
+                is_news = true;
+            }
+        }
+        if is_news {
+            self.pins.sync()?;
+        }
+        Ok(is_news)
+    }
+
+    /// The pins that were found to be damaged, other than by [`verify`](Self::verify).
+    pub(crate) fn damage(self: Arc<Self>) -> BoxStream<'static, Damage> {
+        stream::unfold(self, |node| async move { Some((node.own.reports.next().await, node)) }).boxed()
+    }
+
+    /// Looks for lost segments, and traces damage, for as long as it is polled.
+    pub(crate) async fn watch_for_damage(self: Arc<Self>) {
+        loop {
+            let begun = self.clock.now().mono;
+            let looked = self.blocking(|node| node.store.check_segments()).await;
+            if let Err(error) = looked.and(self.trace().await) {
+                tracing::warn!(%error, "cannot check the blocks of the embedded IPFS node; retrying");
+            }
+            let took = self.clock.now().mono.saturating_sub(begun);
+            sleep(&*self.clock, REST_MAX.min(took * REST_FACTOR)).await;
+            in_time(&*self.clock, LOOK_EVERY, self.store.damage_noticed()).await;
+        }
+    }
+
+    /// Finds the pins that lack blocks, if damage was noticed. The index does not say which pins a block belongs to, so
+    /// this follows all of them.
+    async fn trace(self: &Arc<Self>) -> Result<(), ConnectorError> {
+        let damages = self.store.damages();
+        if !self.blocking(|node| node.store.has_untraced_damage()).await? {
+            return Ok(());
+        }
+        let mut after = None;
+        while let Some(last) = self.blocking(move |node| node.trace_some(after)).await? {
+            after = Some(last);
+        }
+        self.blocking(move |node| node.store.traced(damages)).await
+    }
+
+    /// Traces the next pins. Returns the last of them.
+    fn trace_some(&self, after: Option<Cid>) -> Result<Option<Cid>, ConnectorError> {
+        let pins = self.pins.page(after.as_ref(), TRACED_AT_ONCE).map_err(BlockError::from)?;
+        let mut damaged = Vec::new();
+        for Held { cid, depth, .. } in pins.iter().filter(|held| !held.is_damaged) {
+            damaged.extend(self.first_missing(*cid, *depth)?.map(|_| *cid));
+        }
+        self.note_damaged(damaged)?;
+        Ok(pins.last().map(|held| held.cid))
+    }
+
+    /// Returns a block of a DAG that is known to be missing or damaged. Only blocks with links are read.
+    pub(crate) fn first_missing(&self, root: Cid, depth: Option<u32>) -> Result<Option<cid::Cid>, BlockError> {
+        let mut walk = Walk::to_depth(*root, depth);
+        while let Some(cid) = walk.next() {
+            let Some(present) = self.store.look_up(&cid)? else { return Ok(Some(cid)) };
+            if !present.leaf && cid.codec() != dag::RAW {
+                let Some(data) = self.store.get(&cid)? else { return Ok(Some(cid)) };
+                if walk.supply(&cid, &data).is_err() {
+                    return Ok(Some(cid));
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[test]
+    fn too_many_reports_become_one_that_covers_all_pins() {
+        let (reports, root) = (Reports::default(), Cid(dag::hash::Naming::default().cid(dag::RAW, b"a")));
+        let read = || std::iter::from_fn(|| reports.next().now_or_never()).collect::<Vec<_>>();
+
+        (0..3 * REPORTS_MAX).for_each(|_| reports.add(root));
+        assert_eq!(read(), [Damage::Unknown]);
+        reports.add(root);
+        assert_eq!(read(), [Damage::Pin(root)]);
+    }
+}
