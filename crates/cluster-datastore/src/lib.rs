@@ -11,6 +11,6 @@ mod fjall_store;
 mod memory;
 mod watched;
 
-pub use self::fjall_store::{FjallOptions, FjallStore, read_any_journal};
+pub use self::fjall_store::{FjallOptions, FjallStore, read_any_journal, read_any_listing};
 pub use self::memory::MemoryStore;
 pub use self::watched::{Access, WatchedStore};

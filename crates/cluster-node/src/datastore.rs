@@ -3,15 +3,22 @@
 
 use crate::config::Configuration;
 use crate::folder::Folder;
+use crate::mounts;
+use crate::state::forget_statuses;
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
+use cluster_core::pinset::derived;
 use cluster_datastore::{FjallOptions, FjallStore};
-use cluster_types::store::StoreError;
+use cluster_types::store::{Datastore, DatastoreExt, StoreError, Table};
 use serde::{Deserialize, Serialize};
+use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The engines of the reference. A file that contains their sections is accepted, but the pinset is kept in our engine.
 pub(crate) const OTHER_STORES: [&str; 4] = ["badger", "badger3", "leveldb", "pebble"];
+
+/// The tables that a start empties if they are damaged. All but the change feed are rebuilt from the pinset; that begins anew.
+const DERIVED_TABLES: &[Table] = &[Table::Status, Table::Attention, Table::Failed, Table::Search, Table::Feed];
 
 /// The engine that is used.
 pub(crate) type Store = FjallStore;
@@ -29,7 +36,23 @@ pub(crate) fn open(configuration: &Configuration, folder: &Folder) -> Result<Arc
             left.display()
         );
     }
-    Store::open(path, FjallOptions::default()).map(Arc::new)
+    mounts::check_datastore(folder, &configuration.datastore.folder)?;
+    let store = Store::open(path, FjallOptions { derived_tables: DERIVED_TABLES, ..FjallOptions::default() })?;
+    mounts::note_datastore(folder, &configuration.datastore.folder);
+    if !store.emptied().is_empty() {
+        store.emptied().iter().try_for_each(|table| begin_rebuild(&store, *table))?;
+        store.confirm_emptied()?;
+    }
+    Ok(Arc::new(store))
+}
+
+/// Removes what depends on a table that has lost its rows, so that its component builds all of it again.
+fn begin_rebuild(store: &dyn Datastore, table: Table) -> Result<(), StoreError> {
+    match table {
+        Table::Search => store.write(derived::reindex()),
+        Table::Feed => store.remove_range(Table::Feed, Bound::Unbounded, Bound::Unbounded),
+        _ => forget_statuses(store),
+    }
 }
 
 /// Returns the folder in which the reference left its pinset, if this peer does not have its own datastore yet. Followers

@@ -8,7 +8,7 @@ use crate::datastore::Store;
 use bytes::Bytes;
 use cluster_component::metrics::Metrics;
 use cluster_component::tasks::blocking;
-use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, VisitRow};
+use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, Visit, VisitRow};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -26,6 +26,16 @@ impl DatastoreRead for UnblockingStore {
         blocking(|| self.inner.scan(table, from, to, visit))
     }
 
+    fn scan_keys(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        visit: &mut dyn FnMut(&[u8]) -> Visit,
+    ) -> Result<(), StoreError> {
+        blocking(|| self.inner.scan_keys(table, from, to, visit))
+    }
+
     fn last(&self, table: Table) -> Result<Option<Row>, StoreError> {
         blocking(|| self.inner.last(table))
     }
@@ -40,6 +50,10 @@ impl Datastore for UnblockingStore {
     fn sync(&self) -> Result<(), StoreError> {
         let _timer = self.metrics.store_syncs.start_timer();
         blocking(|| self.inner.sync())
+    }
+
+    fn check_intact(&self) -> Result<(), StoreError> {
+        self.inner.check_intact()
     }
 
     fn reclaim(&self, table: Table) -> Result<(), StoreError> {

@@ -193,6 +193,20 @@ pub trait DatastoreRead: Send + Sync {
     /// When the store cannot be read. Rows before the error have been visited.
     fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>, visit: VisitRow<'_>) -> Result<(), StoreError>;
 
+    /// As [`scan`](Self::scan), with only the keys. A store on disk reads no large values for this, so damage in these does not matter.
+    ///
+    /// # Errors
+    /// When the store cannot be read. Keys before the error have been visited.
+    fn scan_keys(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        visit: &mut dyn FnMut(&[u8]) -> Visit,
+    ) -> Result<(), StoreError> {
+        self.scan(table, from, to, &mut |key, _| visit(key))
+    }
+
     /// Returns the last row of a table, by key.
     ///
     /// # Errors
@@ -270,6 +284,14 @@ pub trait Datastore: DatastoreRead {
     /// Bytes that the store uses on disk. 0 for stores in memory.
     fn disk_bytes(&self) -> u64;
 
+    /// Reports damage that the store has met, for as long as it exists. This does not wait for the device.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`], which names the table, the file and the repair.
+    fn check_intact(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Gives the space of the removed rows of a table back to the device, now instead of some day. This can take long. Reads and
     /// writes go on meanwhile.
     ///
@@ -316,7 +338,7 @@ pub trait DatastoreExt: Datastore {
         let mut from = from.map(Bytes::copy_from_slice);
         loop {
             let (mut batch, mut last) = (Batch::new(), None);
-            self.scan(table, from.as_ref().map(|key| &key[..]), to, &mut |key, _| {
+            self.scan_keys(table, from.as_ref().map(|key| &key[..]), to, &mut |key| {
                 let key = Bytes::copy_from_slice(key);
                 batch.delete(table, key.clone());
                 last = Some(key);

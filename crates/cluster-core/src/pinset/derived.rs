@@ -119,6 +119,14 @@ pub fn open(
     Ok(batch)
 }
 
+/// Returns the batch that has the search indexes built again, after rows of them were lost.
+#[must_use]
+pub fn reindex() -> Batch {
+    let mut batch = Batch::new();
+    Build::START.put(&mut batch);
+    batch
+}
+
 /// Returns the batch that switches the hook off until the next [`open`], before a whole pinset is replaced.
 #[must_use]
 pub fn close() -> Batch {

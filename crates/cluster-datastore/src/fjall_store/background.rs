@@ -1,10 +1,12 @@
 //! The threads of a store. One carries out *checkpoints*: it writes a sealed buffer to files, and then removes its journal. The
-//! others merge files. After the first failure, all of them end.
+//! others merge files. After the first failure of the device, all of them end. Damage only ends the merges of its table.
 
 use super::buffer::Buffer;
 use super::folder::sync_folder;
+use super::inventory::Inventory;
 use super::tables::Tables;
 use super::{files, journal};
+use cluster_types::store::StoreError;
 use fjall::{Keyspace, SeqNo};
 use parking_lot::{Condvar, Mutex};
 use std::collections::{BTreeSet, VecDeque};
@@ -54,9 +56,13 @@ struct State {
     /// The tables that may have files to merge, each once, and those at which a thread is.
     unmerged: VecDeque<usize>,
     merging: BTreeSet<usize>,
+    /// The tables whose last merge has met damage.
+    unmergeable: BTreeSet<usize>,
     /// How many have ended.
     merges: u64,
     failure: Option<(io::ErrorKind, String)>,
+    /// The damage that is the reason for `failure`, if it is not the device.
+    damage: Option<StoreError>,
     is_awaited: bool,
     has_ended: bool,
 }
@@ -145,6 +151,10 @@ impl Shared {
                 if self.wait_for_merges(at, table).is_none() {
                     return Ok(());
                 }
+                if let Some(damage) = self.tables.damage.of(table).filter(|_| files::are_at_the_limit(table)) {
+                    self.update(|state| state.damage = Some(damage.clone()));
+                    return Err(io::Error::other(damage).into());
+                }
                 if self.tables.change_files(at, |table| files::write(table, rows, checkpoint.number))? {
                     self.update(|state| state.queue(at));
                 } else if checkpoint.is_replay {
@@ -152,6 +162,7 @@ impl Shared {
                 }
             }
             self.tables.drop_sealed();
+            Inventory::of(&self.store, &self.tables, checkpoint.next_journal)?.write(&self.store)?;
             journal::remove_before(&self.store, checkpoint.next_journal)?;
             self.update(|state| state.checkpoint = None);
         }
@@ -173,7 +184,7 @@ impl Shared {
         while let Some(at) = self.wait_for(State::take_unmerged) {
             let is_small = self.tables.keyspaces[at].get().is_some_and(files::is_small);
             let _one_at_a_time = is_small.then(|| self.small_merge.lock());
-            let goes_on = self.tables.change_files(at, files::merge)?;
+            let goes_on = self.merge(at)?;
             self.update(|state| {
                 state.merging.remove(&at);
                 state.merges += 1;
@@ -183,6 +194,21 @@ impl Shared {
             });
         }
         Ok(())
+    }
+
+    /// Returns whether more merges may be due. After one has met damage, there are none until the damaged file is gone.
+    fn merge(&self, at: usize) -> lsm_tree::Result<bool> {
+        let is_damaged = self.tables.keyspaces[at].get().is_some_and(|table| self.tables.damage.of(table).is_some());
+        if is_damaged && self.state.lock().unmergeable.contains(&at) {
+            return Ok(false);
+        }
+        let merged = self.tables.change_files(at, files::merge);
+        if merged.as_ref().is_err_and(|error| self.tables.damage_behind(at, error).is_some()) {
+            self.state.lock().unmergeable.insert(at);
+            return Ok(false);
+        }
+        self.state.lock().unmergeable.remove(&at);
+        merged
     }
 
     /// Returns `None` if the thread must end.
@@ -212,6 +238,7 @@ impl Shared {
 
 impl State {
     fn check(&self) -> io::Result<()> {
+        self.damage.clone().map_or(Ok(()), |damage| Err(io::Error::other(damage)))?;
         self.failure.as_ref().map_or(Ok(()), |(kind, text)| Err(io::Error::new(*kind, text.clone())))
     }
 

@@ -18,6 +18,9 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The key of a mark. It is not UTF-8, so no name or metadata of a pin contains it.
 pub(super) const MARK: &[u8] = b"\xffsynced\xfe";
 
+/// The key of a row in the first batch of a journal, in the table of the marks. It shows that the writer keeps an inventory.
+pub(super) const INVENTORIED: &[u8] = b"\xffinventoried\xfe";
+
 const START: u8 = 1;
 const ITEM: u8 = 2;
 const END: u8 = 3;
@@ -100,6 +103,8 @@ pub(super) struct Contents {
     pub(super) whole: u64,
     /// The length of the part of that which is known to be synced.
     pub(super) synced: u64,
+    /// Whether that part has anything but marks.
+    pub(super) has_rows: bool,
     /// Whether a complete batch follows whose sequence number is impossible.
     pub(super) is_out_of_order: bool,
     /// Whether a batch follows whose write has failed.
@@ -137,6 +142,7 @@ impl<'a> Reader<'a> {
             }
             self.keep(&batch)?;
             at += batch.len();
+            contents.has_rows |= batch.mark().is_none();
             contents.whole += batch.len() as u64;
             unsynced.push_back((batch.number, contents.whole));
             let synced = batch.mark().map_or(0, |mark| unsynced.partition_point(|(number, _)| *number < mark));

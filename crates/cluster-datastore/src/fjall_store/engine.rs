@@ -1,9 +1,12 @@
 //! An open store: its journal, its tables, and the threads that move the rows of the one into the files of the others.
 
 use super::background::{Background, Checkpoint};
-use super::batches::{Flushed, MARK, Reader};
+use super::batches::{Flushed, INVENTORIED, MARK, NewItem, Reader};
 use super::buffer::{Buffer, Rows, row_of};
-use super::journal::Active;
+use super::damage::Damage;
+use super::folder::sync_folder;
+use super::inventory::{Inventory, table_folder};
+use super::journal::{self, Active};
 use super::options::{self, FjallOptions};
 use super::tables::Tables;
 use super::writeback::Writeback;
@@ -24,7 +27,7 @@ const REST_BYTES_MIN: u64 = 1024 * 1024;
 const REST_BATCHES_MAX: u64 = 100;
 
 /// The table of the journal's marks. Nobody reads it.
-const MARKS_TABLE: &str = "marks";
+pub(super) const MARKS_TABLE: &str = "marks";
 
 /// The open engine. Only one thread can write, mark or seal at a time.
 pub(super) struct Engine {
@@ -42,7 +45,7 @@ pub(super) struct Engine {
 
 impl Engine {
     /// Opens the engine for reads. It changes no table before [`start`](Self::start).
-    pub(super) fn open(path: &Path, options: &FjallOptions) -> fjall::Result<Self> {
+    pub(super) fn open(path: &Path, options: &FjallOptions, damage: &Arc<Damage>) -> fjall::Result<Self> {
         let journal = Mutex::new(Active::open(path)?);
         let db = options.builder(path).open()?;
         let mut keyspaces: Vec<_> = Table::ALL.iter().map(|_| OnceLock::new()).collect();
@@ -53,7 +56,10 @@ impl Engine {
                 None => keyspaces.push(keyspace),
             }
         }
-        let tables = Arc::new(Tables::new(keyspaces));
+        if !db.keyspace_exists(MARKS_TABLE) {
+            keyspaces.push(OnceLock::new());
+        }
+        let tables = Arc::new(Tables::new(keyspaces, Arc::clone(damage)));
         Ok(Self {
             background: Background::new(path.to_owned(), Arc::clone(&tables)),
             tables,
@@ -68,7 +74,10 @@ impl Engine {
 
     /// Returns the last batch that is in the files of each table.
     pub(super) fn flushed(&self) -> Flushed {
-        self.keyspaces().filter_map(|table| Some((table.id(), table.tree.get_highest_persisted_seqno()?))).collect()
+        self.tables
+            .existing()
+            .filter_map(|table| Some((table.id(), table.tree.get_highest_persisted_seqno()?)))
+            .collect()
     }
 
     /// Makes the rows of the journals that were left visible. Like fjall, this ignores those of a table that was removed.
@@ -81,14 +90,29 @@ impl Engine {
     }
 
     /// Starts the threads, and creates the tables that are missing. That takes several syncs, for which no request should wait.
-    pub(super) fn start(&self) -> fjall::Result<()> {
+    pub(super) fn start(&self, store: &Path) -> fjall::Result<()> {
         for &table in Table::ALL {
             let keyspace = self.db.keyspace(table.name(), || options::of_table(table))?;
             self.tables.keyspaces[table as usize].get_or_init(|| keyspace);
         }
         let marks = self.db.keyspace(MARKS_TABLE, KeyspaceCreateOptions::default)?;
         self.marks.get_or_init(|| marks.id());
+        // If it is new, the last place is free for it.
+        if let Some(place) = self.tables.keyspaces.last() {
+            place.get_or_init(|| marks);
+        }
+        self.take_inventory(store)?;
         Ok(self.background.start()?)
+    }
+
+    fn take_inventory(&self, store: &Path) -> io::Result<()> {
+        let now = Inventory::of(store, &self.tables, journal::first_of_the_latest(store)?)?;
+        if Inventory::read(store)?.is_some_and(|recorded| recorded.covers(&now)) {
+            return Ok(());
+        }
+        // A process may have ended before its last list of files was durable.
+        now.tables.keys().try_for_each(|id| sync_folder(&table_folder(store, *id)))?;
+        now.write(store)
     }
 
     pub(super) fn table(&self, table: Table) -> &Keyspace {
@@ -100,7 +124,7 @@ impl Engine {
     pub(super) fn write(&self, batch: &Batch) -> io::Result<()> {
         let counted = batch.changes.iter().zip(last_of_each_row(batch)).filter(|(_, counts)| *counts);
         let items = counted.map(|(change, _)| (self.table(change.table()).id(), row_of(change)));
-        self.guarded(|| self.journal.lock().append(self.db.supervisor.seqno.next(), items))?;
+        self.append(items)?;
         self.tables.buffers()[0].write(batch);
         Ok(())
     }
@@ -109,13 +133,21 @@ impl Engine {
     pub(super) fn mark(&self, synced: SeqNo) -> io::Result<()> {
         let synced = synced.to_be_bytes();
         let item = self.marks.get().map(|table| (*table, (MARK, Some(&synced[..]))));
-        self.guarded(|| self.journal.lock().append(self.db.supervisor.seqno.next(), item))
+        self.append(item)
+    }
+
+    fn append<'a>(&self, items: impl IntoIterator<Item = NewItem<'a>>) -> io::Result<()> {
+        self.guarded(|| {
+            let mut journal = self.journal.lock();
+            let sign = self.marks.get().filter(|_| journal.bytes == 0).map(|table| (*table, (INVENTORIED, None)));
+            journal.append(self.db.supervisor.seqno.next(), items.into_iter().chain(sign))
+        })
     }
 
     /// Makes everything that was written before durable. Writes go on meanwhile.
     pub(super) fn sync(&self) -> io::Result<()> {
         if self.background.is_busy() {
-            self.writeback.start(|| self.keyspaces().map(|table| table.path().to_owned()).collect());
+            self.writeback.start(|| self.tables.existing().map(|table| table.path().to_owned()).collect());
         }
         let file = Arc::clone(&self.journal.lock().file);
         self.guarded(|| file.sync_data())
@@ -151,10 +183,6 @@ impl Engine {
         let batches = self.db.seqno();
         let since = batches.saturating_sub(self.looked_at.swap(batches, Ordering::Relaxed));
         since <= REST_BATCHES_MAX && self.buffered_bytes() >= REST_BYTES_MIN
-    }
-
-    fn keyspaces(&self) -> impl Iterator<Item = &Keyspace> {
-        self.tables.keyspaces.iter().filter_map(OnceLock::get)
     }
 
     /// Works on the journal, unless anything has failed before: it may then have a hole, behind which no batch would be found.

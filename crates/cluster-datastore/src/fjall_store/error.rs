@@ -25,7 +25,7 @@ pub(super) fn check_key(table: Table, key: &[u8]) -> Result<(), StoreError> {
 
 /// Translates an error of the engine, and adds the folder.
 pub(super) fn from_engine(error: &fjall::Error, path: &Path) -> StoreError {
-    let path = path.display();
+    let (repair, path) = (repair(path), path.display());
     match error {
         fjall::Error::Io(e) | fjall::Error::Storage(fjall::LsmError::Io(e)) => from_io(e, &path.to_string()),
         fjall::Error::Locked => StoreError::Closed(format!(
@@ -34,12 +34,25 @@ pub(super) fn from_engine(error: &fjall::Error, path: &Path) -> StoreError {
         fjall::Error::InvalidVersion(_) | fjall::Error::Storage(fjall::LsmError::InvalidVersion(_)) => {
             StoreError::Closed(format!("{path} was written by another version; use the version that wrote it"))
         }
-        other => StoreError::Corrupt(format!("{path}: {other}")),
+        other => StoreError::Corrupt(format!("{path}: {other}. {repair}")),
     }
+}
+
+/// What to do about a store whose damage cannot be repaired in place.
+pub(super) fn repair(store: &Path) -> String {
+    format!(
+        "Check the disk. Then restore a backup into an empty folder, or move {} away and join the cluster again with \
+         `up --join ADDRESS` (with raft, a majority must run without this peer). For the steps, or if neither is \
+         possible, see \"A damaged datastore\" in docs/durability.md",
+        store.display()
+    )
 }
 
 /// Translates an error of the operating system, and adds the path.
 pub(super) fn from_io(error: &io::Error, path: &str) -> StoreError {
+    if let Some(damage @ StoreError::Corrupt(_)) = error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        return damage.clone();
+    }
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             StoreError::Full(format!("no space left for {path}: {error}"))

@@ -22,6 +22,9 @@ const UNMERGED_USUAL: usize = 8;
 /// With this many, the table gets no more until a merge has ended. Each read has to look into all of them.
 const UNMERGED_MAX: usize = 20;
 
+/// A table that cannot be merged gets no more than this many. The engine stores their number in one byte (lsm-tree, `encode_into`).
+const UNMERGEABLE_MAX: usize = 100;
+
 /// A table of this size is rewritten when a quarter of its entries are deletions. That takes a few seconds at most. A larger one is
 /// rewritten when at most a tenth of its entries would remain.
 const REWRITTEN_BYTES: Range<u64> = 1 << 20..256 << 20;
@@ -78,6 +81,11 @@ pub(super) fn is_small(table: &Keyspace) -> bool {
 /// Whether new files should wait for a merge.
 pub(super) fn are_too_many(table: &Keyspace) -> bool {
     table.tree.l0_run_count() >= UNMERGED_MAX
+}
+
+/// Whether a table that cannot be merged must get no further file.
+pub(super) fn are_at_the_limit(table: &Keyspace) -> bool {
+    table.tree.l0_run_count() >= UNMERGEABLE_MAX
 }
 
 /// The engine drops deletions only in a merge into the last level. The files of a queue overlap no others, so it merely moves them there.

@@ -101,6 +101,16 @@ fn write_marker(folder: &Path) -> std::io::Result<()> {
     sync_folder(folder)
 }
 
+/// Replaces a file of this folder durably, and in one step.
+pub(super) fn replace_file(folder: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
+    let (path, new) = (folder.join(name), sibling(&folder.join(name)));
+    let mut file = File::create(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(new, path)?;
+    sync_folder(folder)
+}
+
 pub(super) fn sync_folder(folder: &Path) -> std::io::Result<()> {
     File::open(folder)?.sync_all()
 }

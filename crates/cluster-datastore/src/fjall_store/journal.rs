@@ -7,8 +7,8 @@
 //! After a failed sync, Linux marks the pages as clean: they can be read for a while, but no later sync stores them. This
 //! process may not know of that failure. So it writes again what no mark covers, and never appends to a journal that it finds.
 
-use super::batches::{self, BUFFER_BYTES, Contents, NewItem, Reader};
-use super::error::from_io;
+use super::batches::{self, BUFFER_BYTES, Contents, INVENTORIED, NewItem, Reader};
+use super::error::{from_io, repair};
 use super::folder::sync_folder;
 use cluster_types::store::StoreError;
 use fjall::SeqNo;
@@ -46,6 +46,8 @@ pub(super) struct End {
     unsynced: Range<u64>,
     /// What follows them.
     torn: Vec<u8>,
+    /// Whether it has rows, and no other journal follows. Then no checkpoint has begun for it.
+    is_unsealed: bool,
 }
 
 impl Left {
@@ -57,7 +59,7 @@ impl Left {
         for (number, path) in list(store, JOURNAL)? {
             let file = File::open(&path)?;
             let length = file.metadata()?.len();
-            next = (length > 0).then(|| store.join(format!("{}.{JOURNAL}", number + 1)));
+            next = (length > 0).then(|| path_of(store, number + 1));
             journals.push((path, file));
             bytes += length;
         }
@@ -70,6 +72,11 @@ impl Left {
         // If it finds none, it forgets its sequence number (`db.rs`, `recover`).
         self.next.iter().try_for_each(|next| File::create_new(next).map(drop))?;
         self.journals.iter().try_for_each(|(path, _)| fs::rename(path, path.with_extension(HIDDEN)))
+    }
+
+    /// Removes the journal that [`hide`](Self::hide) has created. It would look like the beginning of a checkpoint.
+    pub(super) fn remove_next(&self) -> io::Result<()> {
+        self.next.iter().try_for_each(fs::remove_file)
     }
 
     /// Gives all journals to the reader. Returns their end, unless they have only zeros.
@@ -90,13 +97,20 @@ impl Left {
             if contents.is_out_of_order || !contents.is_refused && reader.was_synced(&torn) {
                 return Err(damaged(&self.store, path, contents.whole));
             }
-            end = Some(End { path: path.clone(), unsynced: contents.synced..contents.whole, torn });
+            let is_last = self.next.is_some() && self.journals.last().is_some_and(|(last, _)| last == path);
+            let is_unsealed = is_last && contents.has_rows;
+            end = Some(End { path: path.clone(), unsynced: contents.synced..contents.whole, torn, is_unsealed });
         }
         Ok(end)
     }
 }
 
 impl End {
+    /// The journal, if no file of a table can have a later batch than it has.
+    pub(super) fn newer_than_all_files(&self) -> Option<&Path> {
+        self.is_unsealed.then_some(&self.path)
+    }
+
     /// Cuts what was never synced, and the batches whose write has failed. This needs no free space.
     pub(super) fn cut(&self) -> io::Result<()> {
         if self.torn.is_empty() {
@@ -126,6 +140,27 @@ impl End {
 /// Gives the hidden journals their names back.
 pub(super) fn show(store: &Path) -> io::Result<()> {
     list(store, HIDDEN)?.values().try_for_each(|path| fs::rename(path, path.with_extension(JOURNAL)))
+}
+
+/// All journals by their numbers, also the hidden ones.
+pub(super) fn all(store: &Path) -> io::Result<BTreeMap<u64, PathBuf>> {
+    Ok(list(store, JOURNAL)?.into_iter().chain(list(store, HIDDEN)?).collect())
+}
+
+/// The number of the first journal after which none is missing.
+pub(super) fn first_of_the_latest(store: &Path) -> io::Result<u64> {
+    let journals = all(store)?;
+    let has_predecessor = |number: &u64| number.checked_sub(1).is_some_and(|before| journals.contains_key(&before));
+    Ok(journals.keys().copied().rfind(|number| !has_predecessor(number)).unwrap_or(0))
+}
+
+/// Whether a version that keeps an inventory has written this journal.
+pub(super) fn is_inventoried(journal: &Path) -> io::Result<bool> {
+    Ok(memchr::memmem::find(&fs::read(journal)?, INVENTORIED).is_some())
+}
+
+pub(super) fn path_of(store: &Path, number: u64) -> PathBuf {
+    store.join(format!("{number}.{JOURNAL}"))
 }
 
 /// The journal that gets the batches.
@@ -158,8 +193,7 @@ impl Active {
     }
 
     fn numbered(store: &Path, number: u64, is_new: bool) -> io::Result<Self> {
-        let file =
-            OpenOptions::new().append(true).create_new(is_new).open(store.join(format!("{number}.{JOURNAL}")))?;
+        let file = OpenOptions::new().append(true).create_new(is_new).open(path_of(store, number))?;
         if is_new {
             sync_folder(store)?;
         }
@@ -191,11 +225,9 @@ pub(super) fn empty(store: &Path) -> io::Result<()> {
 
 fn damaged(store: &Path, journal: &Path, at: u64) -> StoreError {
     StoreError::Corrupt(format!(
-        "{} is damaged at byte {at}, among changes that were acknowledged. Nothing was changed. Check the disk. Then restore \
-         a backup, or move {} away and join the cluster again with `up --join ADDRESS`. If there is neither, see \"A damaged \
-         datastore\" in docs/durability.md",
+        "{} is damaged at byte {at}, among changes that were acknowledged. Nothing was changed. {}",
         journal.display(),
-        store.display()
+        repair(store)
     ))
 }
 
@@ -233,9 +265,14 @@ fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Locks the folder as the engine does. `None`: another process uses it.
-fn lock(store: &Path) -> io::Result<Option<File>> {
+pub(super) fn lock(store: &Path) -> io::Result<Option<File>> {
     let lock = OpenOptions::new().read(true).write(true).open(store.join(ENGINE_LOCK))?;
     Ok(lock.try_lock().is_ok().then_some(lock))
+}
+
+/// Creates the empty file that the engine locks, if a backup has left it out.
+pub(super) fn create_lock(store: &Path) -> io::Result<()> {
+    OpenOptions::new().append(true).create(true).open(store.join(ENGINE_LOCK)).map(drop)
 }
 
 fn cut(journal: &Path, length: u64) -> io::Result<()> {

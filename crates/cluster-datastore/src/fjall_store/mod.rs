@@ -6,11 +6,15 @@
 mod background;
 mod batches;
 mod buffer;
+mod damage;
 mod engine;
 mod error;
 mod files;
 mod folder;
+mod inspection;
+mod inventory;
 mod journal;
+mod listing;
 mod lookup;
 mod options;
 mod reviving;
@@ -21,14 +25,17 @@ mod writeback;
 
 pub use self::batches::read_any_journal;
 pub(crate) use self::error::check_keys;
+pub use self::listing::read_any_listing;
 pub use self::options::FjallOptions;
 
-use self::buffer::Order;
-use self::engine::Engine;
+use self::buffer::{Bounds, Order};
+use self::damage::Damage;
+use self::engine::{Engine, MARKS_TABLE};
 use self::error::{check_key, from_engine};
+use self::tables::Reads;
 use self::unsynced::Unsynced;
 use bytes::Bytes;
-use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, VisitRow, is_empty_range};
+use cluster_types::store::{Batch, Datastore, DatastoreRead, Row, StoreError, Table, Visit, VisitRow, is_empty_range};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
@@ -44,10 +51,15 @@ const CLOSE_WAIT_MAX: Duration = Duration::from_secs(15);
 /// If the device fails or is full, the write or sync that notices it returns the error. Each later write, sync or
 /// [`rest`](FjallStore::rest) first tries to open the store again. So the store works again without a restart as soon as
 /// there is space. Reads go on meanwhile, and no batch that was visible is lost.
+///
+/// A damaged file fails the reads that need it, and [`check_intact`](Datastore::check_intact) reports it from then on. Writes go
+/// on, until its table has too many files that cannot be merged.
 pub struct FjallStore {
     path: PathBuf,
     options: FjallOptions,
     engine: RwLock<Slot>,
+    damage: Arc<Damage>,
+    emptied: Vec<Table>,
     /// Held during a sync, so that the next one knows whether it has failed. It is locked before `writing`.
     syncing: Mutex<()>,
     /// Held during a write. It is locked before `engine`.
@@ -85,21 +97,45 @@ impl FjallStore {
     ///
     /// # Errors
     /// [`StoreError::Closed`] if another process uses the folder, if it contains something else, or if another version
-    /// has written it; [`StoreError::Corrupt`] if its journal is damaged; otherwise the error of the device. A store on a
+    /// has written it; [`StoreError::Corrupt`] if a file is missing, damaged or from another time; otherwise the error of the device. A store on a
     /// full device opens, and can be read.
     pub fn open(path: impl AsRef<Path>, options: FjallOptions) -> Result<Self, StoreError> {
         let path = path.as_ref().to_path_buf();
         folder::prepare(&path, &options)?;
-        let store = Self {
+        let mut store = Self {
+            damage: Arc::new(Damage::new(&path, options.derived_tables)),
+            emptied: Vec::new(),
             path,
             options,
             engine: RwLock::new(Slot::Closed),
             syncing: Mutex::default(),
             writing: Mutex::default(),
         };
-        let engine = store.open_engine(&mut store.writing(), None)?;
+        let engine = store.start_engine(&mut store.writing());
+        let engine = engine.inspect_err(|_| store.writing().is_closed = true)?;
         *store.engine.write() = Slot::Open(engine);
+        let derived = store.options.derived_tables.iter().copied();
+        store.emptied = derived.filter(|table| store.damage.is_marked(table.name())).collect();
+        if store.writing().failure.is_none() {
+            let _usually_there_is_no_mark = store.damage.unmark(MARKS_TABLE);
+        }
         Ok(store)
+    }
+
+    /// The [derived tables](FjallOptions::derived_tables) that were emptied when the store was opened. They still have the rows
+    /// that were in the journal. Each start empties them again, until [`confirm_emptied`](Self::confirm_emptied).
+    #[must_use]
+    pub fn emptied(&self) -> &[Table] {
+        &self.emptied
+    }
+
+    /// Call this after the writes that make the other tables agree with the [`emptied`](Self::emptied) ones. It syncs them.
+    ///
+    /// # Errors
+    /// If the device fails.
+    pub fn confirm_emptied(&self) -> Result<(), StoreError> {
+        self.sync()?;
+        self.emptied.iter().try_for_each(|table| self.damage.unmark(table.name())).map_err(|e| self.io(&e))
     }
 
     /// Syncs the store, writes its changes to files so that the next open is quick, and releases the folder. Running
@@ -213,6 +249,26 @@ impl FjallStore {
         from_engine(error, &self.path)
     }
 
+    /// Translates an error of reading the files of a table.
+    fn unreadable(&self, engine: &Engine, table: Table, error: lsm_tree::Error) -> StoreError {
+        engine.tables.damage_behind(table as usize, &error).unwrap_or_else(|| self.explain(&error.into()))
+    }
+
+    fn read(
+        &self,
+        table: Table,
+        bounds: Bounds<'_>,
+        order: Order,
+        reads: Reads,
+        visit: VisitRow<'_>,
+    ) -> Result<(), StoreError> {
+        let engine = self.engine()?;
+        if is_empty_range(bounds.0, bounds.1) {
+            return Ok(());
+        }
+        engine.tables.scan(table, bounds, order, reads, visit).map_err(|e| self.unreadable(&engine, table, e))
+    }
+
     fn io(&self, error: &std::io::Error) -> StoreError {
         error::from_io(error, &self.path.display().to_string())
     }
@@ -232,24 +288,31 @@ impl Drop for FjallStore {
 
 impl DatastoreRead for FjallStore {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.engine()?.tables.get(table, key).map_err(|e| self.explain(&e.into()))
+        let engine = self.engine()?;
+        engine.tables.get(table, key).map_err(|e| self.unreadable(&engine, table, e))
     }
 
     fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>, visit: VisitRow<'_>) -> Result<(), StoreError> {
-        let engine = self.engine()?;
-        if is_empty_range(from, to) {
-            return Ok(());
-        }
-        engine.tables.scan(table, (from, to), Order::Ascending, visit).map_err(|e| self.explain(&e.into()))
+        self.read(table, (from, to), Order::Ascending, Reads::Rows, visit)
+    }
+
+    fn scan_keys(
+        &self,
+        table: Table,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        visit: &mut dyn FnMut(&[u8]) -> Visit,
+    ) -> Result<(), StoreError> {
+        self.read(table, (from, to), Order::Ascending, Reads::Keys, &mut |key, _| visit(key))
     }
 
     fn last(&self, table: Table) -> Result<Option<Row>, StoreError> {
         let (all, mut last) = ((Bound::Unbounded, Bound::Unbounded), None);
-        let scanned = self.engine()?.tables.scan(table, all, Order::Descending, &mut |key, value| {
+        self.read(table, all, Order::Descending, Reads::Rows, &mut |key, value| {
             last = Some((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
             ControlFlow::Break(())
-        });
-        scanned.map(|()| last).map_err(|e| self.explain(&e.into()))
+        })?;
+        Ok(last)
     }
 }
 
@@ -281,10 +344,14 @@ impl Datastore for FjallStore {
         folder::allocated_bytes(&self.path)
     }
 
+    fn check_intact(&self) -> Result<(), StoreError> {
+        self.damage.check()
+    }
+
     fn reclaim(&self, table: Table) -> Result<(), StoreError> {
         self.checkpoint()?;
         let engine = self.working_engine(&mut self.writing())?;
-        engine.tables.change_files(table as usize, files::merge_all).map_err(|e| self.explain(&e.into()))
+        engine.tables.change_files(table as usize, files::merge_all).map_err(|e| self.unreadable(&engine, table, e))
     }
 
     fn load(&self, table: Table, rows: &mut dyn Iterator<Item = Row>) -> Result<(), StoreError> {

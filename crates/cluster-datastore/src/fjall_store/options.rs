@@ -18,11 +18,14 @@ pub struct FjallOptions {
     pub journal_bytes: u64,
     /// The number of files that are kept open. Default 128, at least 10.
     pub open_files_max: usize,
+    /// The tables that the user of the store can rebuild. If one is damaged, it is emptied when the store is opened: see
+    /// [`emptied`](super::FjallStore::emptied). None of them can have separated values. Default: none.
+    pub derived_tables: &'static [Table],
 }
 
 impl Default for FjallOptions {
     fn default() -> Self {
-        Self { cache_bytes: 8 * MIB, journal_bytes: 8 * MIB, open_files_max: 128 }
+        Self { cache_bytes: 8 * MIB, journal_bytes: 8 * MIB, open_files_max: 128, derived_tables: &[] }
     }
 }
 

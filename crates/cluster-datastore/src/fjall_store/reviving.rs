@@ -3,7 +3,10 @@
 
 use super::batches::Reader;
 use super::engine::Engine;
+use super::inspection::{Occasion, inspect, refusal};
+use super::inventory::Inventory;
 use super::journal::{self, End, Left};
+use super::listing::Fault;
 use super::{FjallStore, Slot, Writing, folder};
 use cluster_types::store::StoreError;
 use fjall::SeqNo;
@@ -19,12 +22,24 @@ const READS_END_WITHIN: Duration = Duration::from_millis(100);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 impl FjallStore {
+    /// Checks the files, and opens the engine for the first time.
+    pub(super) fn start_engine(&self, writing: &mut Writing) -> Result<Arc<Engine>, StoreError> {
+        inspect(&self.path, &self.damage, Occasion::Start)?;
+        let engine = match self.open_engine(writing, None) {
+            // The engine does not say which file it cannot read.
+            Err(StoreError::Corrupt(_) | StoreError::Io(_))
+                if inspect(&self.path, &self.damage, Occasion::FailedStart)? =>
+            {
+                self.open_engine(writing, None)
+            }
+            opened => opened,
+        }?;
+        engine.tables.existing().for_each(|table| self.damage.examine_again(table));
+        Ok(engine)
+    }
+
     /// Opens the engine. If it can only be read, `writing` has the reason.
-    pub(super) fn open_engine(
-        &self,
-        writing: &mut Writing,
-        refused_from: Option<SeqNo>,
-    ) -> Result<Arc<Engine>, StoreError> {
+    fn open_engine(&self, writing: &mut Writing, refused_from: Option<SeqNo>) -> Result<Arc<Engine>, StoreError> {
         let (engine, recovered) = match Left::find(&self.path).map_err(|e| self.io(&e))? {
             Some(left) => self.open_after_kill(left, refused_from)?,
             None => (self.open_as_it_is()?, Ok(())),
@@ -32,7 +47,7 @@ impl FjallStore {
         let unsynced = &mut writing.unsynced;
         unsynced.next = engine.db.seqno();
         let writable = recovered.map_err(fjall::Error::from).and_then(|()| {
-            engine.start()?;
+            engine.start(&self.path)?;
             if refused_from.is_some() {
                 // The device has just failed, so nothing may depend on the old journals.
                 engine.background.wait_for_checkpoint(Duration::MAX)?;
@@ -52,7 +67,7 @@ impl FjallStore {
     }
 
     fn open_as_it_is(&self) -> Result<Arc<Engine>, StoreError> {
-        Engine::open(&self.path, &self.options).map(Arc::new).map_err(|e| self.explain(&e))
+        Engine::open(&self.path, &self.options, &self.damage).map(Arc::new).map_err(|e| self.explain(&e))
     }
 
     /// Opens the engine without the journals that were left, whose rows become its first checkpoint. Also returns whether it can be
@@ -79,6 +94,13 @@ impl FjallStore {
         });
         journal::show(&self.path).map_err(|e| self.io(&e))?;
         let (end, engine) = (checked.map_err(|e| self.io(&e))??, opened?);
+        if let Some(journal) = end.as_ref().and_then(End::newer_than_all_files)
+            && engine.flushed().into_values().max() > reader.last
+            && Inventory::read(&self.path).map_err(|e| self.io(&e))?.is_some()
+        {
+            left.remove_next().map_err(|e| self.io(&e))?;
+            return Err(refusal(&self.path, &Fault::Older(journal.to_owned()), None));
+        }
         cut(&end)?;
         let durable = end.iter().try_for_each(End::write_again).and_then(|()| folder::sync_folder(&self.path));
         engine.replay(reader);
@@ -88,7 +110,8 @@ impl FjallStore {
     /// Replaces the engine if it has failed, and the device works again.
     pub(super) fn revive(&self, writing: &mut Writing) -> Result<(), StoreError> {
         let Some(failure) = &writing.failure else { return Ok(()) };
-        if writing.retry_at.is_some_and(|at| Instant::now() < at) {
+        let is_damaged = matches!(failure, StoreError::Corrupt(_)) && self.damage.check().is_err();
+        if is_damaged || writing.retry_at.is_some_and(|at| Instant::now() < at) {
             return Err(failure.clone());
         }
         // The rows that are in memory are written to files.
@@ -111,7 +134,8 @@ impl FjallStore {
             thread::sleep(Duration::from_millis(1));
         }
         *slot = Slot::Closed;
-        let opened = self.open_engine(writing, Some(writing.unsynced.next));
+        let inspected = inspect(&self.path, &self.damage, Occasion::Revival);
+        let opened = inspected.and_then(|_| self.open_engine(writing, Some(writing.unsynced.next)));
         *slot = opened.inspect_err(|error| writing.failure = Some(error.clone())).map_or_else(Slot::Broken, Slot::Open);
     }
 

@@ -1,12 +1,13 @@
 //! The rows of all tables: the engine's files, and the buffers with the changes that are not in them yet.
 
 use super::buffer::{Bounds, Buffer, Cursor, Order};
+use super::damage::Damage;
 use super::lookup::Lookup;
 use super::runs::{self, Entry};
 use bytes::Bytes;
-use cluster_types::store::{Table, VisitRow};
+use cluster_types::store::{StoreError, Table, VisitRow};
 use fjall::{AbstractTree, Keyspace, SeqNo};
-use lsm_tree::{Guard, InternalValue, Memtable, ValueType};
+use lsm_tree::{Guard, InternalValue, Memtable, UserValue, ValueType};
 use parking_lot::RwLock;
 use std::cmp::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -15,19 +16,37 @@ use std::sync::{Arc, OnceLock};
 /// earlier version of a row.
 pub(super) const LATEST: SeqNo = SeqNo::MAX;
 
+/// What a scan needs.
+#[derive(Clone, Copy)]
+pub(super) enum Reads {
+    Rows,
+    /// The values that it visits can be empty.
+    Keys,
+}
+
 /// What readers and the threads in the background share.
 pub(super) struct Tables {
     /// Those of [`Table::ALL`], unless they could not be created yet. Then the other ones that the store has, as of other versions.
     pub(super) keyspaces: Vec<OnceLock<Keyspace>>,
+    pub(super) damage: Arc<Damage>,
     lookups: Vec<Lookup>,
     /// The one that gets the writes, and then the one that is being written to files, if there is one.
     buffers: RwLock<Arc<[Arc<Buffer>]>>,
 }
 
 impl Tables {
-    pub(super) fn new(keyspaces: Vec<OnceLock<Keyspace>>) -> Self {
+    pub(super) fn new(keyspaces: Vec<OnceLock<Keyspace>>, damage: Arc<Damage>) -> Self {
         let lookups = keyspaces.iter().map(|_| Lookup::default()).collect();
-        Self { keyspaces, lookups, buffers: RwLock::new(Arc::new([Arc::new(Buffer::empty())])) }
+        Self { keyspaces, damage, lookups, buffers: RwLock::new(Arc::new([Arc::new(Buffer::empty())])) }
+    }
+
+    pub(super) fn existing(&self) -> impl Iterator<Item = &Keyspace> {
+        self.keyspaces.iter().filter_map(OnceLock::get)
+    }
+
+    /// Returns the damage that has caused this error of a table. `None`: the device has failed.
+    pub(super) fn damage_behind(&self, at: usize, error: &lsm_tree::Error) -> Option<StoreError> {
+        self.damage.explain(self.keyspaces[at].get()?, error)
     }
 
     pub(super) fn buffers(&self) -> Arc<[Arc<Buffer>]> {
@@ -52,7 +71,10 @@ impl Tables {
         change: impl FnOnce(&Keyspace) -> Result<T, E>,
     ) -> Result<T, E> {
         let Some(table) = self.keyspaces[at].get() else { return Ok(T::default()) };
-        change(table).inspect(|_| self.lookups[at].refresh(table))
+        let changed = change(table)?;
+        self.lookups[at].refresh(table);
+        self.damage.files_changed(table);
+        Ok(changed)
     }
 
     pub(super) fn get(&self, table: Table, key: &[u8]) -> lsm_tree::Result<Option<Bytes>> {
@@ -69,6 +91,7 @@ impl Tables {
         table: Table,
         bounds: Bounds<'_>,
         order: Order,
+        reads: Reads,
         visit: VisitRow<'_>,
     ) -> lsm_tree::Result<()> {
         let Some(keyspace) = self.keyspaces[table as usize].get() else { return Ok(()) };
@@ -86,7 +109,10 @@ impl Tables {
             }
             let mut files = keyspace.tree.range::<&[u8], _>(bounds, LATEST, stops(&cursors));
             if are_current() {
-                let rows = std::iter::from_fn(|| order.take(&mut files, 0).map(Guard::into_inner));
+                let rows = std::iter::from_fn(|| order.take(&mut files, 0)).map(|row| match reads {
+                    Reads::Rows => row.into_inner(),
+                    Reads::Keys => row.key().map(|key| (key, UserValue::empty())),
+                });
                 return merge(cursors, rows.map(|row| row.map(|(key, value)| (key, Some(value)))), order, visit);
             }
         }

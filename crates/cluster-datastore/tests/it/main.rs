@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod contract;
+mod damage;
 mod fjall;
 mod fuzz;
 mod journal;

@@ -70,6 +70,7 @@ impl Cluster for MainCluster {
 
     fn check_ready(&self) -> Result<(), ClusterError> {
         self.check_identity()?;
+        self.parts.store.check_intact()?;
         if self.parts.consensus.leadership() == Leadership::Electing {
             return Err(ClusterError::NotReady(
                 "the cluster has no leader at the moment: see `ipfs-cluster-ctl peers ls`",

@@ -15,6 +15,9 @@ pub(crate) fn run(folder: &Folder, args: &Up, force: bool) -> Result<(), Failure
     let environment = secret::with_flags(Environment::of_process().doing(OF_VARIABLES)?, &args.secret)?;
     secret::refuse_empty(&environment, &args.secret)?;
     let joining = Joining::with_flag(args.join.as_ref())?;
+    if !force && !folder.service_json().exists() {
+        refuse_unmounted_disk(folder)?;
+    }
     let new = (!folder.service_json().exists())
         .then(|| new_configuration(args, joining.member(), &environment))
         .transpose()?;
@@ -47,6 +50,18 @@ pub(crate) fn run(folder: &Folder, args: &Up, force: bool) -> Result<(), Failure
 
 fn wants_raft(args: &Up) -> bool {
     args.consensus.as_deref() == Some("raft")
+}
+
+/// The peer may exist already, on the disk that is missing.
+fn refuse_unmounted_disk(folder: &Folder) -> Result<(), Failure> {
+    let Some(disk) = cluster_node::mounts::unmounted_disk(folder) else { return Ok(()) };
+    let text = format!(
+        "{} has no peer, and /etc/fstab lists a disk for {} that is not mounted (mount it, or pass --force before the command to \
+         set up a new peer without it)",
+        folder.path().display(),
+        disk.display()
+    );
+    Err(Failure::new("starting the peer", text))
 }
 
 fn lock(folder: &Folder) -> Result<FolderLock, Failure> {
