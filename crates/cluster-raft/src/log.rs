@@ -22,6 +22,7 @@ use std::fmt::Debug;
 use std::future::ready;
 use std::ops::{Bound, ControlFlow, RangeBounds};
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// About how many bytes of entries one message to another peer can have. The limit begins with the least, is doubled
 /// each time a message arrives, and halved when one does not arrive in time. The reason: a slow link carries little
@@ -42,6 +43,27 @@ pub(crate) struct LogStore {
     /// The first index of the last message that was read with this clone, and its limit in bytes. The engine has a
     /// clone for each member that it sends entries to.
     last_message: Option<(u64, usize)>,
+    backing: Option<Backing>,
+}
+
+/// Which entries the machine keeps without the log.
+#[derive(Clone, Debug)]
+pub(crate) struct Backing {
+    /// The index of the last one.
+    pub(crate) covered: watch::Receiver<Option<u64>>,
+    /// Closed when no more will follow.
+    pub(crate) alive: watch::Receiver<()>,
+}
+
+impl Backing {
+    async fn wait_for(&mut self, index: u64) -> Result<(), LogError> {
+        // Order: a snapshot that is durable counts, whatever has become of the machine since.
+        tokio::select! {
+            biased;
+            Ok(_) = self.covered.wait_for(|covered| *covered >= Some(index)) => Ok(()),
+            _ = self.alive.changed() => Err(LogError::NotInstalled(index)),
+        }
+    }
 }
 
 /// Why the log cannot be read or written.
@@ -53,6 +75,8 @@ pub(crate) enum LogError {
     Damaged { what: String, error: FormError },
     #[error("a cleanup or import of the pinset was interrupted: run `state cleanup` or `state import` again")]
     Interrupted,
+    #[error("the snapshot up to entry {0} could not be installed")]
+    NotInstalled(u64),
 }
 
 impl LogError {
@@ -73,7 +97,12 @@ pub(crate) fn key(index: u64) -> [u8; 8] {
 
 impl LogStore {
     pub(crate) fn new(store: Arc<dyn Datastore>) -> Self {
-        Self { store, disk: Arc::default(), sizes: Arc::default(), last_message: None }
+        Self { store, disk: Arc::default(), sizes: Arc::default(), last_message: None, backing: None }
+    }
+
+    /// The same log, for the engine: it purges only what the machine keeps.
+    pub(crate) fn backed_by(&self, backing: Backing) -> Self {
+        Self { backing: Some(backing), ..self.clone() }
     }
 
     fn meta<T: for<'de> Deserialize<'de>>(&self, name: &str) -> Result<Option<T>, LogError> {
@@ -244,7 +273,7 @@ impl LogStore {
 
     fn keys(&self, range: (Bound<&[u8]>, Bound<&[u8]>)) -> Result<Vec<Vec<u8>>, LogError> {
         let mut keys = Vec::new();
-        self.store.scan(Table::RaftLog, range.0, range.1, &mut |key, _| {
+        self.store.scan_keys(Table::RaftLog, range.0, range.1, &mut |key| {
             keys.push(key.to_vec());
             ControlFlow::Continue(())
         })?;
@@ -382,6 +411,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// Not synced: if a crash brings the entries back, they are purged again, and all their changes are durable in a
     /// snapshot.
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
+        // The engine does not wait for the installation of a snapshot (openraft, `install_full_snapshot`). After a crash in between,
+        // the log would claim entries that this member has nowhere.
+        if let Some(backing) = &mut self.backing {
+            backing.wait_for(upto.index).await.map_err(writing)?;
+        }
         self.write(|| self.write_meta("purged", &Some(upto))).await.map_err(writing)?;
         self.write(|| self.remove_up_to(upto.index)).await.map_err(writing)
     }

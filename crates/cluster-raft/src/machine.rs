@@ -3,7 +3,7 @@
 
 use crate::disk::{Disk, FromStore};
 use crate::identity::ClusterId;
-use crate::log::{LogError, LogStore};
+use crate::log::{Backing, LogError, LogStore};
 use crate::snapshot::{SnapshotError, SnapshotFile, Snapshots};
 use crate::types::{FormError, LogId, Member, Membership, StorageError, TypeConfig, decode, encode};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::future::ready;
 use std::sync::Arc;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 
 /// How much of the log the pinset has applied.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -117,6 +117,7 @@ impl Machine {
             file.check()?;
             mark = restore(&*state, &meta, &file)?;
         }
+        snapshots.cover(mark.applied);
         Ok(Self { state, snapshots, building: Mutex::default(), mark: Mutex::new(mark), changes })
     }
 
@@ -183,8 +184,9 @@ impl Machine {
         Ok(())
     }
 
-    /// Returns the current snapshot. If it was damaged on the disk, or has made room for one that was interrupted, it is rebuilt from
-    /// the pinset, which has everything that was in it.
+    /// Returns the current snapshot. If sending it has met damage, or it has made room for one that was interrupted, it is rebuilt from
+    /// the pinset, which has everything that was in it. The engine applies nothing meanwhile (openraft, `core/sm/worker.rs`), so this
+    /// does not read all of it.
     fn current_snapshot(&self) -> Result<Option<Snapshot<TypeConfig>>, MachineError> {
         if let Ok(whole) = self.checked_snapshot() {
             return Ok(whole);
@@ -203,7 +205,7 @@ impl Machine {
 
     fn checked_snapshot(&self) -> Result<Option<Snapshot<TypeConfig>>, SnapshotError> {
         let Some((meta, file)) = self.snapshots.current() else { return Ok(None) };
-        file.check().map(|()| Some(Snapshot { meta, snapshot: Box::new(file) }))
+        file.check_quickly().map(|()| Some(Snapshot { meta, snapshot: Box::new(file) }))
     }
 
     /// Creates a snapshot of the current pinset.
@@ -245,7 +247,23 @@ fn restore(state: &dyn State, meta: &SnapshotMeta<Member, ()>, file: &SnapshotFi
 
 /// The machine, as it is given to the engine.
 #[derive(Clone, Debug)]
-pub(crate) struct SharedMachine(pub(crate) Arc<Machine>, pub(crate) Arc<Disk>);
+pub(crate) struct SharedMachine {
+    machine: Arc<Machine>,
+    disk: Arc<Disk>,
+    /// Closed when the engine's task for the machine has ended.
+    alive: watch::Sender<()>,
+}
+
+impl SharedMachine {
+    pub(crate) fn new(machine: Arc<Machine>, disk: Arc<Disk>) -> Self {
+        Self { machine, disk, alive: watch::Sender::default() }
+    }
+
+    /// What the log must ask before it purges entries.
+    pub(crate) fn backing(&self) -> Backing {
+        Backing { covered: self.machine.snapshots.covered(), alive: self.alive.subscribe() }
+    }
+}
 
 fn failed(error: MachineError) -> StorageError {
     StorageIOError::write_state_machine(AnyError::new(&error)).into()
@@ -255,7 +273,7 @@ impl RaftStateMachine<TypeConfig> for SharedMachine {
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
-        let mark = self.0.mark();
+        let mark = self.machine.mark();
         Ok((mark.applied, mark.membership))
     }
 
@@ -265,7 +283,11 @@ impl RaftStateMachine<TypeConfig> for SharedMachine {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().collect();
-        let count = self.1.retry(|| ready(blocking(|| self.0.apply(entries.iter().cloned())))).await.map_err(failed)?;
+        let count = self
+            .disk
+            .retry(|| ready(blocking(|| self.machine.apply(entries.iter().cloned()))))
+            .await
+            .map_err(failed)?;
         Ok(vec![(); count])
     }
 
@@ -274,7 +296,7 @@ impl RaftStateMachine<TypeConfig> for SharedMachine {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
-        Ok(Box::new(self.0.snapshots.begin()))
+        Ok(Box::new(self.machine.snapshots.begin()))
     }
 
     async fn install_snapshot(
@@ -282,20 +304,20 @@ impl RaftStateMachine<TypeConfig> for SharedMachine {
         meta: &SnapshotMeta<Member, ()>,
         snapshot: Box<SnapshotFile>,
     ) -> Result<(), StorageError> {
-        let (machine, meta) = (Arc::clone(&self.0), meta.clone());
-        self.1.retry_blocking(move || machine.install(&meta, (*snapshot).clone())).await.map_err(failed)
+        let (machine, meta) = (Arc::clone(&self.machine), meta.clone());
+        self.disk.retry_blocking(move || machine.install(&meta, (*snapshot).clone())).await.map_err(failed)
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
-        let machine = Arc::clone(&self.0);
-        self.1.retry_blocking(move || machine.current_snapshot()).await.map_err(failed)
+        let machine = Arc::clone(&self.machine);
+        self.disk.retry_blocking(move || machine.current_snapshot()).await.map_err(failed)
     }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SharedMachine {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
-        let machine = Arc::clone(&self.0);
-        self.1.retry_blocking(move || machine.snapshot()).await.map_err(failed)
+        let machine = Arc::clone(&self.machine);
+        self.disk.retry_blocking(move || machine.snapshot()).await.map_err(failed)
     }
 }
 

@@ -14,14 +14,15 @@ use cluster_component::component::State;
 use cluster_component::errors::StateError;
 use cluster_component::tasks::lock_blocking;
 use cluster_types::Pin;
-use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
+use cluster_types::store::{Batch, Datastore, StoreError, Table};
 use openraft::SnapshotMeta;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::ControlFlow;
+use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use tokio::sync::watch;
 
 /// The approximate size of a piece, in bytes.
 const PIECE_BYTES: usize = 256 << 10;
@@ -55,8 +56,9 @@ pub(crate) struct SnapshotFile {
     number: u64,
     pub(crate) pieces: u32,
     handled: Arc<AtomicU64>,
-    /// All copies of this value share it, so that its count shows whether somebody still reads the snapshot.
-    users: Arc<()>,
+    /// The last piece that could not be read, or else the first one. All copies of this value share it, so its count also shows
+    /// whether somebody still reads the snapshot.
+    suspect: Arc<AtomicU32>,
 }
 
 /// Says which snapshot is the current one.
@@ -80,7 +82,7 @@ fn damaged(number: u64, what: impl Into<String>, error: FormError) -> SnapshotEr
 
 impl SnapshotFile {
     fn new(store: &Arc<dyn Datastore>, number: u64, pieces: u32, handled: &Arc<AtomicU64>) -> Self {
-        Self { store: Arc::clone(store), number, pieces, handled: Arc::clone(handled), users: Arc::default() }
+        Self { store: Arc::clone(store), number, pieces, handled: Arc::clone(handled), suspect: Arc::default() }
     }
 
     /// Adds a piece.
@@ -116,9 +118,16 @@ impl SnapshotFile {
 
     /// Reads a piece.
     pub(crate) fn piece(&self, piece: u32) -> Result<Bytes, SnapshotError> {
-        let row = self.store.get(Table::RaftMeta, &piece_key(self.number, piece))?;
-        let row = row.ok_or(SnapshotError::Replaced(self.number))?;
+        self.read(piece).inspect_err(|_| self.suspect.store(piece, Ordering::Relaxed))
+    }
+
+    fn read(&self, piece: u32) -> Result<Bytes, SnapshotError> {
         let of = |error| damaged(self.number, format!("piece {piece}"), error);
+        let row = match self.store.get(Table::RaftMeta, &piece_key(self.number, piece)) {
+            // A store on disk has checksums of its own, and finds the damage first.
+            Err(StoreError::Corrupt(reason)) => return Err(of(FormError::Unreadable(reason))),
+            row => row?.ok_or(SnapshotError::Replaced(self.number))?,
+        };
         let (sum, data) = row.split_first_chunk::<4>().ok_or_else(|| of(FormError::Cut))?;
         if crc32fast::hash(data) != u32::from_be_bytes(*sum) {
             return Err(of(FormError::Checksum));
@@ -132,11 +141,20 @@ impl SnapshotFile {
     /// # Errors
     /// When a piece is missing or damaged.
     pub(crate) fn check(&self) -> Result<(), SnapshotError> {
-        (0..self.pieces).try_for_each(|piece| match self.piece(piece) {
+        (0..self.pieces).try_for_each(|piece| self.check_piece(piece))
+    }
+
+    /// Reads one piece, which shows whether the snapshot was removed, or a reader has met damage in it.
+    pub(crate) fn check_quickly(&self) -> Result<(), SnapshotError> {
+        if self.pieces == 0 { Ok(()) } else { self.check_piece(self.suspect.load(Ordering::Relaxed)) }
+    }
+
+    fn check_piece(&self, piece: u32) -> Result<(), SnapshotError> {
+        match self.piece(piece) {
             Err(SnapshotError::Replaced(number)) if piece == 0 => Err(SnapshotError::Removed(number)),
             Err(SnapshotError::Replaced(_)) => Err(damaged(self.number, format!("piece {piece}"), FormError::Missing)),
             other => other.map(drop),
-        })
+        }
     }
 
     /// The pins. Only one piece is read at a time.
@@ -167,7 +185,7 @@ impl SnapshotFile {
     }
 
     fn is_used(&self) -> bool {
-        Arc::strong_count(&self.users) > 1
+        Arc::strong_count(&self.suspect) > 1
     }
 
     fn is_large(&self) -> bool {
@@ -204,6 +222,8 @@ pub(crate) struct Snapshots {
     handled: Arc<AtomicU64>,
     /// Whether a member has needed a snapshot since the last one was begun.
     was_sent: AtomicBool,
+    /// The index of the last entry that a start would find applied, or in a snapshot.
+    covered: watch::Sender<Option<u64>>,
 }
 
 impl Snapshots {
@@ -215,7 +235,7 @@ impl Snapshots {
         let counts = current.as_ref().map(|pointer| pointer.number);
         let mut stray = Batch::new();
         let mut last = counts.unwrap_or(0);
-        store.scan_prefix(Table::RaftMeta, b"s", &mut |key, _| {
+        store.scan_keys(Table::RaftMeta, Bound::Included(b"s"), Bound::Excluded(b"t"), &mut |key| {
             let number = key.get(1..9).and_then(|n| n.try_into().ok()).map(u64::from_be_bytes);
             if let Some(number) = number.filter(|_| key.len() == 13) {
                 last = last.max(number);
@@ -241,7 +261,18 @@ impl Snapshots {
             next,
             handled,
             was_sent: AtomicBool::new(false),
+            covered: watch::Sender::default(),
         })
+    }
+
+    /// Call this when the log is no longer needed up to this entry.
+    pub(crate) fn cover(&self, last: Option<LogId>) {
+        self.covered.send_modify(|covered| *covered = (*covered).max(last.map(|id| id.index)));
+    }
+
+    /// Follows the index of the last entry that the log need not keep.
+    pub(crate) fn covered(&self) -> watch::Receiver<Option<u64>> {
+        self.covered.subscribe()
     }
 
     /// Grows with each piece that is received, checked or installed. By this number others see that there is progress.
@@ -317,6 +348,7 @@ impl Snapshots {
         if current.as_ref().is_some_and(|(pointer, _)| pointer.meta.last_log_id > meta.last_log_id) {
             return Ok(file.remove()?);
         }
+        let last = meta.last_log_id;
         let pointer = Pointer { number: file.number, pieces: file.pieces, meta };
         let row = encode(&pointer).map_err(|error| damaged(file.number, "the pointer", error))?;
         let mut batch = Batch::new();
@@ -327,6 +359,7 @@ impl Snapshots {
         }
         self.store.sync()?;
         drop(current);
+        self.cover(last);
         Ok(self.remove_unused()?)
     }
 
@@ -336,14 +369,16 @@ impl Snapshots {
     }
 
     fn remove_unused(&self) -> Result<(), StoreError> {
-        let (mut removed, mut frees_much) = (Ok(()), false);
+        let (mut removed, mut frees_any, mut frees_much) = (Ok(()), false, false);
         // A member on a slow link would never get a snapshot if each new one removed the one that is being sent.
         lock_blocking(&self.lent).retain(|_, file| {
             let stays = file.is_used() || file.remove().map_err(|error| removed = Err(error)).is_err();
+            frees_any |= !stays;
             frees_much |= !stays && file.is_large();
             stays
         });
-        if frees_much {
+        // That also drops a damaged file of which nothing else is needed.
+        if frees_much || frees_any && self.store.check_intact().is_err() {
             self.reclaim();
         }
         removed

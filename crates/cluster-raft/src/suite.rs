@@ -25,7 +25,7 @@ fn in_memory(_: &Arc<dyn Datastore>) -> Arc<dyn State> {
 fn build(store: Arc<dyn Datastore>, state: MakeState) -> (LogStore, SharedMachine) {
     let (changes, _) = broadcast::channel(8);
     let machine = Machine::open(&store, state(&store), changes).expect("a machine");
-    (LogStore::new(store), SharedMachine(Arc::new(machine), Arc::default()))
+    (LogStore::new(store), SharedMachine::new(Arc::new(machine), Arc::default()))
 }
 
 struct Memory(MakeState);

@@ -33,6 +33,7 @@ impl RaftConsensus {
         let now = u64::try_from(self.parts.clock.now().wall.unix_nanos() / 1_000).unwrap_or(0);
         let number = log.first_number(now).map_err(|e| damaged(&e))?;
         let restored = log.state().map_err(|e| damaged(&e))?.last_log_id;
+        let shared = SharedMachine::new(Arc::clone(&machine), Arc::clone(&log.disk));
         let engine = Engine::new(
             self.me(),
             Arc::new(self.config.engine()),
@@ -43,8 +44,8 @@ impl RaftConsensus {
                 timeout: self.config.network_timeout.get(),
                 heartbeat: self.config.heartbeat_timeout.get() / 2,
             },
-            log.clone(),
-            SharedMachine(Arc::clone(&machine), Arc::clone(&log.disk)),
+            log.backed_by(shared.backing()),
+            shared,
         );
         let engine = engine.await.map_err(|e| damaged(&e))?;
         let mut founded = engine.is_initialized().await.map_err(|e| failed(e.to_string()))?;

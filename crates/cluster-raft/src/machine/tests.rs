@@ -1,5 +1,6 @@
 //! Tests how the machine applies entries, and builds and installs snapshots.
 
+mod files;
 mod room;
 
 use super::*;
@@ -10,7 +11,9 @@ use cluster_datastore::{Access, MemoryStore, WatchedStore};
 use cluster_peer::state::dsstate::DsState;
 use cluster_testkit::contract::{cid, pin};
 use cluster_types::store::{DatastoreReadExt, Table};
+use futures::FutureExt;
 use openraft::CommittedLeaderId;
+use openraft::storage::RaftLogStorage;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 fn group(from: u64, number: u64, change: &Change) -> Group {
@@ -171,4 +174,30 @@ fn installing_a_snapshot_is_atomic_across_a_crash() {
         cut += 1;
     }
     assert_eq!(seen, [Some(1), Some(50)].into(), "both outcomes must occur");
+}
+
+/// Otherwise a crash would leave a log that claims entries which the member has nowhere.
+#[tokio::test]
+async fn the_log_is_purged_only_once_the_snapshot_is_durable() {
+    let new_machine = |store| Arc::new(open(&store, Arc::new(DsState::empty(MemoryStore::volatile()))));
+    let ahead = new_machine(Arc::new(MemoryStore::new()) as Arc<dyn Datastore>);
+    ahead.apply((1..=5).map(|n| entry(n, group(2, n, &Change::Put(pin(n, "p").to_proto()))))).expect("applied");
+    let snapshot = ahead.snapshot().expect("a snapshot");
+    for is_installed in [true, false] {
+        let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
+        let behind = SharedMachine::new(new_machine(Arc::clone(&store)), Arc::default());
+        let (log, last) = (LogStore::new(store), snapshot.meta.last_log_id);
+        let mut of_engine = log.backed_by(behind.backing());
+        let mut purging = std::pin::pin!(of_engine.purge(last.expect("entries")));
+        assert!((&mut purging).now_or_never().is_none());
+        assert_eq!(log.state().expect("read").last_purged_log_id, None);
+
+        if is_installed {
+            behind.machine.install(&snapshot.meta, (*snapshot.snapshot).clone()).expect("installed");
+        }
+        drop(behind);
+
+        assert_eq!(purging.await.is_ok(), is_installed);
+        assert_eq!(log.state().expect("read").last_purged_log_id, last.filter(|_| is_installed));
+    }
 }
