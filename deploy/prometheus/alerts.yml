@@ -9,6 +9,28 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: "Its copies are unavailable. Check the peer's log and its IPFS daemon."
+      - alert: ClusterContentUnavailable
+        # Each peer reports the whole cluster, so this is one alert instead of one for each peer.
+        expr: max by (job) (ipfscluster_pins_without_copy) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} pins have no copy at any present peer"
+          description: "Start the peers that ipfs-cluster-ctl health lists as missing, or restore their content from a backup."
+      - alert: ClusterCopiesMissing
+        # New copies are begun after cluster.repinning_delay, 5 minutes by default.
+        expr: max by (job) (ipfscluster_pins_below_minimum) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} pins have fewer copies than their minimum"
+          description: "ipfs-cluster-ctl health says why. Start the missing peers, or add one with free space, and check that cluster.disable_repinning is false."
+      - alert: ClusterWebhookEventsLost
+        expr: increase(ipfscluster_webhook_events_skipped[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has skipped events of a webhook"
+          description: "The receiver will never get them, which can include reports of lost copies. The log says why: repair the receiver, or raise its retry_for or cluster.feed_events."
       - alert: ClusterPinsFail
         expr: ipfscluster_pins_pin_error > 0
         for: 1h

@@ -6,6 +6,7 @@ use crate::pins::cid;
 use crate::place::Place;
 use cluster_testkit::kubo::FakeKubo;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Instant;
@@ -110,6 +111,21 @@ fn proc_metrics_have_the_names_of_the_reference_and_count_what_happens() {
     assert!(get(free, "/other").starts_with("HTTP/1.1 404"));
 }
 
+/// The metrics that the shipped alert rules and the dashboard use. Each must report lost copies and lost events.
+fn shipped_metrics() -> BTreeSet<&'static str> {
+    let files = [
+        include_str!("../../../../deploy/prometheus/alerts.yml"),
+        include_str!("../../../../deploy/grafana/ipfs-cluster.json"),
+    ];
+    let used_by = |file: &'static str| {
+        let words = file.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let used: BTreeSet<_> = words.filter_map(|word| word.strip_prefix("ipfscluster_")).collect();
+        assert!(used.is_superset(&["pins_without_copy", "pins_below_minimum", "webhook_events_skipped"].into()));
+        used
+    };
+    files.into_iter().flat_map(used_by).collect()
+}
+
 /// The value of a metric with these labels. A missing one is 0.
 fn value(page: &str, figure: &str) -> f64 {
     let found = page.lines().find_map(|line| line.strip_prefix(figure)?.strip_prefix(' '));
@@ -177,4 +193,10 @@ fn proc_two_peers_count_their_calls_and_how_far_they_are_behind() {
     let page = until(ports[1], "ipfscluster_crdt_convergence_seconds_count");
     assert!(page.contains("ipfscluster_crdt_lag_seconds 0\n"), "{page}");
     assert!(page.contains(&format!("{prefix}_server_latency_bucket{{gorpc_server_method=\"{list}\",le=\"0.01\"}}")));
+
+    // A metric with labels appears with its first value, so this needs a peer that has called others and answered requests.
+    let page = get(ports[0], "/metrics");
+    let exists = |name: &&str| [' ', '{'].iter().any(|end| page.contains(&format!("\nipfscluster_{name}{end}")));
+    let unknown: Vec<_> = shipped_metrics().into_iter().filter(|name| !exists(name)).collect();
+    assert!(unknown.is_empty(), "deploy/ uses metrics that do not exist: {unknown:?}");
 }
