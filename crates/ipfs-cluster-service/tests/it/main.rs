@@ -42,6 +42,7 @@ mod raft_cluster;
 mod raft_histories;
 mod raft_trouble;
 mod reference;
+mod repairs;
 mod restarts;
 mod same_identity;
 mod sharded;
