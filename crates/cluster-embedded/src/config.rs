@@ -33,6 +33,10 @@ pub struct EmbeddedConfig {
     pub storage_reserved: String,
     /// The percentage of `storage_max` above which garbage is collected automatically; 0: never. Default 90.
     pub gc_watermark: u64,
+    /// How long automatic garbage collection spares content after it was unpinned. Default in new files `24h`; if the key
+    /// is missing, `0s`.
+    #[serde(default)]
+    pub unpin_grace: GoDuration,
     /// How long a pin waits for a missing block. Default `2m`.
     pub pin_timeout: GoDuration,
     /// How long other requests wait for a missing block. Default `5m`.
@@ -55,6 +59,7 @@ impl Default for EmbeddedConfig {
             storage_max: "90%".into(),
             storage_reserved: "1%".into(),
             gc_watermark: 90,
+            unpin_grace: GoDuration::from_secs(24 * 60 * 60),
             pin_timeout: GoDuration::from_secs(120),
             ipfs_request_timeout: GoDuration::from_secs(300),
             unpin_disable: false,
@@ -119,6 +124,9 @@ impl ComponentConfig for EmbeddedConfig {
         if self.gc_watermark > 100 {
             let text = format!("embedded.gc_watermark must be a percentage from 0 to 100, not {}", self.gc_watermark);
             return wrong("gc_watermark", text);
+        }
+        if self.unpin_grace.0 < 0 {
+            return wrong("unpin_grace", "embedded.unpin_grace must not be negative".into());
         }
         for (key, span) in [
             ("gateway_timeout", &self.gateway_timeout),

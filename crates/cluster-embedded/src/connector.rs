@@ -9,7 +9,7 @@ use crate::names::{Keystore, Names};
 use crate::node::{Node, Own};
 use crate::pins::{Pins, depth_of};
 use crate::sources::Sources;
-use crate::store::{BlockError, Blockstore, Collected, Limits, Root, Size};
+use crate::store::{BlockError, Blockstore, Collected, Limits, Root, Size, has_segments};
 use crate::swarm::Host;
 use crate::writing::Writing;
 use async_trait::async_trait;
@@ -32,6 +32,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// The number of pins that are read from the pinset at a time.
 const ROOTS: usize = 1_000;
@@ -105,6 +106,8 @@ impl Embedded {
     pub fn open(config: EmbeddedConfig, parts: Parts) -> Result<Self, StartError> {
         let failed = |reason: String| StartError { component: "embedded", reason };
         let segments = parts.folder.join("segments");
+        let has_lost_pins =
+            has_segments(&segments) && marker::is_new(&*parts.store).map_err(|e| failed(e.to_string()))?;
         marker::check_or_make(&parts.folder, &*parts.store).map_err(|e| failed(e.to_string()))?;
         let key = identity::load_or_make(&parts.folder.join("key")).map_err(|e| failed(e.to_string()))?;
         let store = Blockstore::open(&segments, Arc::clone(&parts.store), limits(&config));
@@ -119,6 +122,12 @@ impl Embedded {
         let outside = swarm.enabled.then(host);
         let (sources, names) = (Sources::new(parts.exchange, outside), Arc::new(Names::new(config.name_servers())));
         let node = Node { config, store, pins, sources, clock, spawn: parts.spawn, names, own, gives_up: false };
+        if has_lost_pins {
+            tracing::warn!(
+                "the embedded IPFS node has blocks but lost its pins: no automatic garbage collection for 24 hours"
+            );
+            node.note_pins_lost().map_err(|e| failed(e.to_string()))?;
+        }
         Ok(Self {
             node: Arc::new(node),
             id,
@@ -139,6 +148,11 @@ impl Embedded {
         self.unpins.load(Ordering::Relaxed)
     }
 
+    /// Counts the end of a grace as an unpin, since it makes garbage.
+    pub(crate) fn count_unpin(&self) {
+        self.unpins.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Its content, for the gateway.
     #[must_use]
     pub fn content(&self) -> Arc<dyn Content> {
@@ -147,6 +161,29 @@ impl Embedded {
 }
 
 impl Embedded {
+    /// Collects garbage, except for what is in its grace.
+    pub(crate) async fn collect(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
+        let collected = self.node.blocking(move |node| {
+            let collected = node.store.collect(|root| {
+                node.roots(root)?;
+                // After the pins, since a root gets its grace before it loses its pin.
+                node.in_grace()?.into_iter().try_for_each(|cid| root(Root::Spared(*cid, None)))
+            });
+            if let Ok(Collected { damaged: roots, .. }) | Err(BlockError::Incomplete(roots, _)) = &collected
+                && node.note_damaged(roots.iter().copied().map(Cid))?
+            {
+                // Other pins can have the same blocks.
+                node.store.suspect_all()?;
+            }
+            collected
+        });
+        let collected = collected.await?;
+        tracing::info!(blocks = collected.removed.len(), bytes = collected.freed_bytes, "garbage collection finished");
+        let removed = collected.removed.into_iter().map(|cid| RepoGcKey { key: Some(Cid(cid)), error: String::new() });
+        let failed = collected.failures.into_iter().map(|error| RepoGcKey { key: None, error });
+        Ok(removed.take(GC_ROWS_MAX).chain(failed).collect())
+    }
+
     /// Connects to the origins that a client has named. The errors are added to `refused`.
     async fn connect_to_origins(&self, origins: &[Multiaddr], refused: &Mutex<Vec<String>>) {
         let Some(host) = &self.node.sources.outside else { return };
@@ -253,7 +290,8 @@ impl IpfsConnector for Embedded {
         }
         self.delivered.release(cid);
         let cid = *cid;
-        let was_pinned = self.node.blocking(move |node| node.pins.remove(&cid).map_err(BlockError::from)).await?;
+        let remove = move |node: &Node| node.begin_grace(&cid).and_then(|()| Ok(node.pins.remove(&cid)?));
+        let was_pinned = self.node.blocking(remove).await?;
         self.metrics.ipfs_pins.add(-i64::from(was_pinned));
         self.unpins.fetch_add(1, Ordering::Relaxed);
         Ok(())
@@ -292,21 +330,8 @@ impl IpfsConnector for Embedded {
     }
 
     async fn repo_gc(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
-        let collected = self.node.blocking(move |node| {
-            let collected = node.store.collect(|root| node.roots(root));
-            if let Ok(Collected { damaged: roots, .. }) | Err(BlockError::Incomplete(roots, _)) = &collected
-                && node.note_damaged(roots.iter().copied().map(Cid))?
-            {
-                // Other pins can have the same blocks.
-                node.store.suspect_all()?;
-            }
-            collected
-        });
-        let collected = collected.await?;
-        tracing::info!(blocks = collected.removed.len(), bytes = collected.freed_bytes, "garbage collection finished");
-        let removed = collected.removed.into_iter().map(|cid| RepoGcKey { key: Some(Cid(cid)), error: String::new() });
-        let failed = collected.failures.into_iter().map(|error| RepoGcKey { key: None, error });
-        Ok(removed.take(GC_ROWS_MAX).chain(failed).collect())
+        self.node.blocking(|node| node.end_grace(Duration::ZERO)).await?;
+        self.collect().await
     }
 
     async fn connect_swarms(&self, addresses: &[Multiaddr]) -> Result<(), ConnectorError> {
@@ -364,13 +389,13 @@ impl Node {
             IpfsPinStatus::Direct => root(Root::Single(*held.cid)),
             _ => root(Root::Pinned(*held.cid, held.depth)),
         })?;
-        self.own.wanted.iter().try_for_each(|wanted| wanted.roots(root))?;
+        self.own.wanted.iter().try_for_each(|wanted| wanted.roots(&self.pins, root))?;
         crate::files::stored_root(&*self.own.datastore)?.map_or(Ok(()), |files| root(Root::Spared(*files, None)))
     }
 }
 
 impl Wanted {
-    fn roots(&self, root: OnRoot<'_>) -> Result<(), BlockError> {
+    fn roots(&self, pins: &Pins, root: OnRoot<'_>) -> Result<(), BlockError> {
         let mut after = None;
         loop {
             let unreadable = |e| StoreError::Io(format!("cannot read the pinset, so nothing was removed: {e}"));
@@ -384,6 +409,12 @@ impl Wanted {
                         Some(0) => Root::Single(*pin.cid),
                         depth => Root::Wanted(*pin.cid, depth),
                     })?;
+                    // The version that a pin replaces stays until this peer has the new one.
+                    if let Some(old) = pin.options.pin_update
+                        && pins.get(&pin.cid)?.is_none_or(|held| held.is_damaged)
+                    {
+                        root(Root::Spared(*old, None))?;
+                    }
                 }
             }
             if last {

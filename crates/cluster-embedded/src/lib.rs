@@ -19,6 +19,7 @@ mod content;
 mod delivered;
 mod fetch;
 mod files;
+mod grace;
 pub mod identity;
 mod listing;
 mod marker;

@@ -61,6 +61,12 @@ pub(crate) fn check_or_make(folder: &Path, store: &dyn Datastore) -> Result<(), 
     Ok(())
 }
 
+/// Whether this datastore has never been used with a folder.
+pub(crate) fn is_new(store: &dyn Datastore) -> Result<bool, StoreError> {
+    let is_empty = |table| store.page(table, Bound::Unbounded, 1).map(|rows| rows.is_empty());
+    Ok(is_empty(Table::BlockMeta)? && is_empty(Table::BlockPins)?)
+}
+
 /// Makes the datastore forget the folder that it describes. The next start indexes the folder that is there then, and
 /// each pin must be checked, or fetched, before it counts again.
 pub(crate) fn forget_folder(store: &Arc<dyn Datastore>) -> Result<(), StoreError> {

@@ -2,7 +2,6 @@
 //! unpin removes them.
 
 use crate::connector::Embedded;
-use cluster_component::component::IpfsConnector;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::sleep;
 use std::sync::Arc;
@@ -24,6 +23,9 @@ const GROWN_PART: u64 = 100;
 /// after the other do not keep the node busy with collections.
 const REST_FACTOR: u32 = 20;
 
+/// How often the node looks for unpinned content whose grace is over.
+const GRACE_LOOK_EVERY: Duration = Duration::from_secs(60);
+
 /// The state after the last collection.
 struct Left {
     bytes: u64,
@@ -40,9 +42,17 @@ struct Left {
 impl Embedded {
     /// Runs for as long as it is polled.
     pub(crate) async fn keep_room(self: Arc<Self>) {
-        let (mut left, mut wait) = (None, LOOK_EVERY);
+        let (mut left, mut wait, mut look_at) = (None, LOOK_EVERY, Duration::ZERO);
         loop {
             sleep(&*self.node.clock, wait).await;
+            if self.node.clock.now().mono >= look_at {
+                look_at = self.node.clock.now().mono + GRACE_LOOK_EVERY;
+                match self.node.blocking(|node| node.end_grace(node.config.unpin_grace.get())).await {
+                    Ok(true) => self.count_unpin(),
+                    Ok(false) => {}
+                    Err(error) => tracing::warn!(%error, "cannot end the grace of unpinned content; retrying"),
+                }
+            }
             let collected = self.collect_if_full(left.as_ref()).await;
             // If a block cannot be read, each collection fails, after it has read many others.
             wait = if collected.is_err() { LOOK_AGAIN_MAX.min(wait * 2) } else { LOOK_EVERY };
@@ -66,12 +76,12 @@ impl Embedded {
         let changed = |left: &Left| left.unpins != unpins || held > left.bytes + most / GROWN_PART;
         let rested = |left: &Left| now() >= left.at + left.took * REST_FACTOR;
         let is_new = left.is_none_or(|left| refused(left) || changed(left) && rested(left));
-        if !is_high || !is_new {
+        if !is_high || !is_new || self.node.blocking(|node| node.waits_for_lost_pins()).await? {
             return Ok(None);
         }
         tracing::info!(bytes = held, of = most, "the embedded IPFS node is nearly full: collecting garbage");
         let begun = now();
-        self.repo_gc().await?;
+        self.collect().await?;
         let bytes = self.node.store.bytes();
         let pause = match left {
             Some(left) if bytes >= held => LOOK_AGAIN_MAX.min(left.pause * 2),

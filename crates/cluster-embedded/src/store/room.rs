@@ -123,7 +123,7 @@ impl Room {
         if then > most {
             return Err(BlockError::Full(format!(
                 "the embedded IPFS node is full ({most} bytes): unpin and run `ipfs-cluster-ctl ipfs gc`, or raise \
-                 ipfs_connector.embedded.storage_max"
+                 ipfs_connector.embedded.storage_max (automatic collection spares what was unpinned within unpin_grace)"
             )));
         }
         let Some(left) = free.saturating_sub(reserved).checked_sub(coming) else {

@@ -535,3 +535,46 @@ async fn collections_and_pins_do_not_block_each_other() {
     work.await.expect("pinned");
     assert_eq!(read(&node, root).await, bytes(12, 10_000));
 }
+
+#[tokio::test]
+async fn automatic_collection_waits_a_day_after_an_unpin_or_the_loss_of_the_pins() {
+    for loses_pins in [false, true] {
+        let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
+        let made = node_with(config.clone(), None, None);
+        let (root, blocks) = file(&bytes(30, 880_000));
+        put(&made.node, &blocks).await;
+        made.node.pin(&recursive(root), None).await.expect("pinned");
+        made.node.unpin(&root).await.expect("unpinned");
+        let store = if loses_pins { cluster_datastore::MemoryStore::new() } else { made.store.crash() };
+        let made = reopen_with(config, made.folder, Arc::new(store));
+        let tasks = TaskScope::new(Arc::new(TokioSpawn));
+        Component::start(Arc::clone(&made.node), &tasks).await.expect("started");
+
+        let mut hours = 0;
+        while made.node.repo_stat().await.expect("a size").repo_size > 0 {
+            made.clock.advance(Duration::from_secs(3_600));
+            cluster_testkit::until_idle().await;
+            hours += 1;
+            assert!(hours < 10_000, "never collected");
+        }
+
+        assert!(hours >= 24, "after {hours} hours");
+        tasks.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_replaced_version_stays_until_the_new_one_is_pinned() {
+    let ((old, before), (new, after)) = (file(&bytes(31, 5_000)), file(&bytes(32, 5_000)));
+    let mut pin = recursive(new);
+    pin.options.pin_update = Some(old);
+    let one = Pinset(move |after: Option<&Cid>| Ok(after.is_none().then(|| pin.clone()).into_iter().collect()));
+    let made = node_with(EmbeddedConfig::default(), None, Some(Wanted { pinset: Arc::new(one), me: PeerId::random() }));
+    put(&made.node, &before).await;
+    assert_eq!(made.node.repo_gc().await, Ok(Vec::new()));
+
+    put(&made.node, &after).await;
+    made.node.pin(&recursive(new), None).await.expect("pinned");
+
+    assert_eq!(made.node.repo_gc().await.expect("collected").len(), before.len());
+}
