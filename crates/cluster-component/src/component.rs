@@ -20,6 +20,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_types::event::{Event, FeedRequest};
 use cluster_types::health::BelowMinimum;
+use cluster_types::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::{
@@ -267,6 +268,31 @@ pub trait PinTracker: Component {
             Holding { cid, status: short.status, error: short.error, progress: short.progress }
         };
         futures::stream::iter(cids.into_iter().map(ask)).buffered(HOLDS_AT_ONCE).collect().await
+    }
+
+    /// As [`holds`](Self::holds), but a copy counts only when its bytes were read and hashed for this question. Checks that take
+    /// longer than a second continue in the background: ask again. By default no bytes are read.
+    async fn confirm(&self, request: ConfirmRequest) -> Confirmation {
+        Confirmation { copies: self.holds(request.cids).await, ..Confirmation::default() }
+    }
+
+    /// Checks this peer's copies of these pins now, or all its copies if there are no CIDs, and waits for the repair of damaged
+    /// ones. `None` if this tracker cannot do that, which is the default.
+    fn verify(&self, _cids: Vec<Cid>) -> Option<PageStream<CopyCheck, TrackerError>> {
+        None
+    }
+
+    /// When this peer last found its copy of a pin whole. By default it is not known.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    async fn last_check(&self, _cid: &Cid) -> Result<LastCheck, TrackerError> {
+        Ok(LastCheck::default())
+    }
+
+    /// The state of the scrub. By default there is none.
+    fn scrub(&self) -> ScrubProgress {
+        ScrubProgress::default()
     }
 
     /// Handles all changes of the pinset so far, also those whose notification has not arrived. This can read the whole pinset.
@@ -675,6 +701,11 @@ pub trait Cluster: Component {
 
     /// Retries all failed pins, at all peers. The stream has those that were queued.
     fn recover_all(self: Arc<Self>) -> PageStream<GlobalPinInfo, ClusterError>;
+
+    /// Checks the copies of one pin, or of all pins, at all peers that should have them.
+    fn verify(self: Arc<Self>, _cid: Option<Cid>) -> PageStream<CopyCheck, ClusterError> {
+        futures::stream::iter([Err(ClusterError::Invalid("this peer cannot verify copies".into()))]).boxed()
+    }
 
     /// Collects garbage at all peers.
     ///

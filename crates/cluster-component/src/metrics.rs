@@ -85,6 +85,14 @@ metrics! {
     pub webhooks_skipped: IntCounter = "webhook_events_skipped";
     /// Current number of items pinned on IPFS
     pub ipfs_pins: IntGauge = "pins_ipfs_pins";
+    /// Bytes of copies that were read and hashed
+    pub checked_bytes: IntCounter = "copies_checked_bytes";
+    /// Copies that were found damaged
+    pub damaged_copies: IntCounter = "copies_damaged";
+    /// Damaged copies that were repaired
+    pub repaired_copies: IntCounter = "copies_repaired";
+    /// When the last full pass of the scrub ended, in seconds since 1970; 0 before the first one
+    pub last_scrub: IntGauge = "scrub_last_pass_timestamp_seconds";
     /// Changes and events queued for the pinset writer
     pub writer_queue: IntGauge = "crdt_queue_length";
     /// Duration of datastore writes

@@ -3,12 +3,15 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::PageStream;
-use cluster_component::component::{BlockLease, Blocks, Component, IpfsConnector, ProgressSink};
+use cluster_component::component::{
+    BlockLease, Blocks, Component, Damage, IpfsConnector, Pace, ProgressSink, Verified,
+};
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::tasks::TaskScope;
 use cluster_types::{Cid, IpfsId, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
 use futures::StreamExt;
+use futures::stream::BoxStream;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -122,5 +125,13 @@ impl IpfsConnector for Metered {
 
     fn lease(&self) -> BlockLease {
         self.inner.lease()
+    }
+
+    async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
+        self.inner.verify(pin, pace).await
+    }
+
+    fn damage(&self) -> BoxStream<'static, Damage> {
+        self.inner.damage()
     }
 }

@@ -1,9 +1,10 @@
-//! Asks other peers what they hold. A peer drops its own copy of a pin only when enough others have confirmed that they
-//! have one.
+//! Asks other peers what they hold. A peer drops its own copy of a pin only when enough others have read and hashed
+//! theirs.
 
 use cluster_component::ports::{Clock, in_time};
-use cluster_component::rpc::{PinTracker as TrackerRpc, Rpc, RpcErrorKind, Target};
+use cluster_component::rpc::{Components, PinTracker as TrackerRpc, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_core::pinset::leaving::Report;
+use cluster_types::integrity::ConfirmRequest;
 use cluster_types::{Cid, Holding, PeerId, PinProgress, TrackerStatus};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
@@ -16,15 +17,50 @@ pub type AskPeer = Arc<dyn Fn(PeerId, Vec<Cid>) -> BoxFuture<'static, Vec<Report
 /// The timeout for an answer.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 
+/// The timeout for the ID of this peer's daemon.
+const DAEMON_MAX: Duration = Duration::from_secs(5);
+
 /// The bytes of the CIDs in one request. Requests that any peer can send are limited to 4 KiB.
 const QUESTION_BYTES_MAX: usize = 3_500;
 
-/// The bytes that a CID needs in a request in addition to its own.
+/// The bytes that a CID needs in a request in addition to its text.
 const CID_HEAD_BYTES: usize = 3;
 
-/// Asks the other peers by RPC.
+/// Asks the other peers to confirm their copies: [`Report::Holds`] means that the peer has read and hashed its copy for this question,
+/// and that its daemon is neither this peer's nor that of another holder that counts. Peers of the reference and of earlier versions
+/// cannot check, and are taken at their word. A repeated question causes no further reading until the pin changes.
 #[must_use]
 pub fn ask_by_rpc(rpc: Rpc, clock: Arc<dyn Clock>) -> AskPeer {
+    ask_on_occasion(rpc, clock, 0)
+}
+
+/// As [`ask_by_rpc`], but checks that were made for another occasion do not count.
+#[must_use]
+pub(crate) fn ask_on_occasion(rpc: Rpc, clock: Arc<dyn Clock>, occasion: u64) -> AskPeer {
+    Arc::new(move |peer, cids| {
+        let (rpc, clock) = (rpc.clone(), Arc::clone(&clock));
+        async move {
+            let (mut reports, mut daemon) = (Vec::with_capacity(cids.len()), None);
+            for cids in questions(cids.clone()) {
+                let (answers, named) =
+                    confirm(&rpc, &*clock, peer, ConfirmRequest { by: rpc.me(), occasion, cids }).await;
+                reports.extend(answers);
+                daemon = named.or(daemon);
+            }
+            match rpc.local() {
+                Ok(_) if reports.is_empty() => {}
+                Ok(local) => count_daemons_once(&local, &*clock, (rpc.me(), peer), daemon, &cids, &mut reports).await,
+                Err(_) => reports.fill(Report::Silent),
+            }
+            reports
+        }
+        .boxed()
+    })
+}
+
+/// Asks the other peers only for the status of their copies. No bytes are read, so no copy can be given up for these reports.
+#[must_use]
+pub fn ask_status_by_rpc(rpc: Rpc, clock: Arc<dyn Clock>) -> AskPeer {
     Arc::new(move |peer, cids| {
         let (rpc, clock) = (rpc.clone(), Arc::clone(&clock));
         async move {
@@ -38,11 +74,64 @@ pub fn ask_by_rpc(rpc: Rpc, clock: Arc<dyn Clock>) -> AskPeer {
     })
 }
 
+/// Returns the reports of a peer, and the ID of its daemon if it has named it.
+async fn confirm(rpc: &Rpc, clock: &dyn Clock, peer: PeerId, request: ConfirmRequest) -> (Vec<Report>, Option<PeerId>) {
+    let cids = request.cids.clone();
+    match in_time(clock, ANSWER_MAX, rpc.call::<TrackerRpc::Confirm>(Target::Peer(peer), request)).await {
+        Some(Ok(answer)) if answer.copies.iter().map(|copy| &copy.cid).eq(&cids) => {
+            let report =
+                |copy: Holding| if answer.checking.contains(&copy.cid) { Report::Checking } else { report(copy) };
+            (answer.copies.into_iter().map(report).collect(), answer.daemon)
+        }
+        Some(Err(error)) if is_unknown_call(&error) => (ask(rpc, clock, peer, cids).await, None),
+        Some(Ok(_) | Err(_)) | None => (vec![Report::Silent; cids.len()], None),
+    }
+}
+
+/// Whether the peer does not have the call. After any other error, such as that of a busy peer, its word must not count.
+fn is_unknown_call(error: &RpcError) -> bool {
+    matches!(error.kind, RpcErrorKind::NoSuchMethod | RpcErrorKind::Unauthorized)
+}
+
+/// Changes the reports of a peer whose daemon is also that of this peer, or of another holder.
+async fn count_daemons_once(
+    local: &Components,
+    clock: &dyn Clock,
+    (me, peer): (PeerId, PeerId),
+    named: Option<PeerId>,
+    cids: &[Cid],
+    reports: &mut [Report],
+) {
+    let daemon_of = |peer: &PeerId| local.monitor.latest_ping(peer).ipfs_id;
+    let Some(daemon) = named.or_else(|| daemon_of(&peer)) else { return };
+    if peer != me {
+        let own = in_time(clock, DAEMON_MAX, local.connector.id()).await.and_then(|id| id.ok()?.id);
+        if own.or_else(|| daemon_of(&me)) == Some(daemon) {
+            for report in reports {
+                *report = Report::SharesDaemon { is_pinned: *report == Report::Holds };
+            }
+            return;
+        }
+    }
+    // Of the holders with one daemon, the one with the lowest ID counts.
+    let is_twin = |other: &PeerId| *other < peer && *other != me && daemon_of(other) == Some(daemon);
+    if !local.monitor.senders("ping").iter().any(is_twin) {
+        return;
+    }
+    let state = local.consensus.state();
+    for (cid, report) in cids.iter().zip(reports).filter(|(_, report)| **report == Report::Holds) {
+        let pin = state.get(cid).ok().flatten().filter(|pin| pin.options.replication_factor_min > 1);
+        if let Some(twin) = pin.and_then(|pin| pin.allocations.into_iter().find(is_twin)) {
+            *report = lacks(format!("it uses the same IPFS daemon as {twin}, so they have one copy"), None);
+        }
+    }
+}
+
 /// Divides CIDs into groups that fit into a request.
 fn questions(cids: Vec<Cid>) -> Vec<Vec<Cid>> {
     let (mut groups, mut bytes) = (Vec::<Vec<Cid>>::new(), usize::MAX);
     for cid in cids {
-        let size = cid.encoded_len() + CID_HEAD_BYTES;
+        let size = cid.to_string().len() + CID_HEAD_BYTES;
         if bytes.saturating_add(size) > QUESTION_BYTES_MAX {
             groups.push(Vec::new());
             bytes = 0;
@@ -93,6 +182,7 @@ async fn ask_for_status(rpc: &Rpc, clock: &dyn Clock, peer: PeerId, cid: Cid) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cluster_types::msgpack::Pack;
 
     #[test]
     fn a_request_stays_below_the_limit_for_open_calls() {
@@ -107,8 +197,8 @@ mod tests {
         let groups = questions(cids.clone());
 
         assert_eq!(groups.concat(), cids);
-        assert!(groups.len() < 20, "{}", groups.len());
-        let bytes = |group: &Vec<Cid>| group.iter().map(|cid| cid.to_bytes().len() + CID_HEAD_BYTES).sum::<usize>();
-        assert!(groups.iter().all(|group| bytes(group) <= QUESTION_BYTES_MAX && !group.is_empty()));
+        assert!(groups.len() < 25, "{}", groups.len());
+        let request = |cids: &Vec<Cid>| ConfirmRequest { by: PeerId::random(), occasion: u64::MAX, cids: cids.clone() };
+        assert!(groups.iter().all(|group| request(group).to_msgpack().len() < 4_000 && !group.is_empty()));
     }
 }

@@ -2,7 +2,9 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_component::component::{BlockLease, Blocks, Component, IpfsConnector, ProgressSink};
+use cluster_component::component::{
+    BlockLease, Blocks, Component, Damage, IpfsConnector, Pace, ProgressSink, Verified,
+};
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::TaskScope;
@@ -10,6 +12,8 @@ use cluster_component::{PAGE_MAX, PageStream};
 use cluster_types::{
     Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, PinProgress, RepoGcKey, RepoStat,
 };
+use futures::channel::mpsc::{UnboundedSender, unbounded};
+use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +34,10 @@ pub struct World {
     pub pins: BTreeMap<Cid, IpfsPinStatus>,
     /// Its blocks.
     pub blocks: BTreeMap<Cid, Bytes>,
+    /// The CIDs whose content is damaged, although `blocks` has their rows. It is no source for other daemons.
+    pub damaged: BTreeSet<Cid>,
+    /// The damaged CIDs of which the connector knows. The next pin fetches them again.
+    pub noticed: BTreeSet<Cid>,
     /// The CIDs that paths resolve to.
     pub paths: BTreeMap<String, Cid>,
     /// The size of its repository, and the limit.
@@ -45,6 +53,17 @@ pub struct World {
     /// The calls that it got, in order, such as `pin <cid>`.
     pub calls: Vec<String>,
 }
+
+impl World {
+    /// Whether it has the content of a CID, undamaged.
+    #[must_use]
+    pub fn has_whole(&self, cid: &Cid) -> bool {
+        self.blocks.contains_key(cid) && !self.damaged.contains(cid)
+    }
+}
+
+/// The bytes that a check reads of each copy.
+pub const COPY_BYTES: u64 = 1 << 20;
 
 /// Whether another reachable daemon has all the content of a CID.
 pub type Source = Arc<dyn Fn(&Cid) -> bool + Send + Sync>;
@@ -66,6 +85,10 @@ pub struct FakeConnector {
     halted: watch::Sender<bool>,
     /// Where content comes from; `None`: every CID can be pinned.
     source: Mutex<Option<Source>>,
+    /// CIDs whose checks wait until they are let go.
+    held_checks: watch::Sender<BTreeSet<Cid>>,
+    /// The reader of the damage.
+    reader: Mutex<Option<UnboundedSender<Damage>>>,
 }
 
 impl fmt::Debug for FakeConnector {
@@ -81,6 +104,8 @@ impl Default for FakeConnector {
             addresses: Vec::new(),
             pins: BTreeMap::new(),
             blocks: BTreeMap::new(),
+            damaged: BTreeSet::new(),
+            noticed: BTreeSet::new(),
             paths: BTreeMap::new(),
             repo: RepoStat { repo_size: 1_000, storage_max: 10_000 },
             unpinnable: BTreeMap::new(),
@@ -97,6 +122,8 @@ impl Default for FakeConnector {
             pace: Mutex::default(),
             halted: watch::Sender::default(),
             source: Mutex::default(),
+            held_checks: watch::Sender::default(),
+            reader: Mutex::default(),
         }
     }
 }
@@ -135,6 +162,53 @@ impl FakeConnector {
         });
     }
 
+    /// Makes the checks of this CID wait from now on, or lets them end.
+    pub fn hold_checks(&self, cid: Cid, is_held: bool) {
+        self.held_checks.send_modify(|held| {
+            if is_held {
+                held.insert(cid)
+            } else {
+                held.remove(&cid)
+            };
+        });
+    }
+
+    /// Damages the content of a CID, if the daemon has it. Only a check finds that out.
+    pub fn corrupt(&self, cid: Cid) {
+        let mut world = self.world();
+        if world.pins.contains_key(&cid) || world.blocks.contains_key(&cid) {
+            world.damaged.insert(cid);
+        }
+    }
+
+    /// Reads the content of a CID as a client does, and returns whether it is undamaged. The connector notices damage.
+    pub fn read(&self, cid: Cid) -> bool {
+        let is_damaged = self.world().damaged.contains(&cid);
+        if is_damaged {
+            self.world().noticed.insert(cid);
+            self.report(Damage::Pin(cid));
+        }
+        !is_damaged
+    }
+
+    /// Removes all pins and blocks. The daemon keeps its ID, and the connector notices nothing.
+    pub fn wipe(&self) {
+        let mut world = self.world();
+        (world.pins, world.blocks, world.damaged, world.noticed) = Default::default();
+    }
+
+    /// Replaces the daemon by an empty one with another ID. The connector notices that.
+    pub fn replace(&self) {
+        self.wipe();
+        self.world().id = PeerId::random();
+        self.report(Damage::Unknown);
+    }
+
+    fn report(&self, damage: Damage) {
+        // Without a reader, the peer is not running: it compares its pins with the daemon when it starts.
+        let _unread = self.reader.lock().as_ref().map(|reader| reader.unbounded_send(damage));
+    }
+
     /// Sets how long pinning takes from now on.
     pub fn set_pace(&self, clock: Arc<dyn Clock>, span: Duration) {
         *self.pace.lock() = Some((clock, span));
@@ -159,11 +233,14 @@ impl FakeConnector {
     async fn fetch(&self, cid: &Cid) -> Result<(), ConnectorError> {
         let Some(source) = self.source() else { return Ok(()) };
         for _ in 0..LOOKS_MAX {
-            if self.called(format!("fetch {cid}"))?.blocks.contains_key(cid) {
+            if self.called(format!("fetch {cid}"))?.blocks.contains_key(cid) && !self.world().noticed.contains(cid) {
                 return Ok(());
             }
             if source(cid) {
-                self.called(format!("fetched {cid}"))?.blocks.insert(*cid, Bytes::new());
+                let mut world = self.called(format!("fetched {cid}"))?;
+                world.blocks.insert(*cid, Bytes::new());
+                world.damaged.remove(cid);
+                world.noticed.remove(cid);
                 return Ok(());
             }
             let clock = self.pace.lock().clone().map(|(clock, _)| clock);
@@ -235,7 +312,9 @@ impl IpfsConnector for FakeConnector {
 
     async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
         drop(self.called(format!("pin {}", pin.cid))?);
-        if let Some(progress) = progress {
+        let has_content = self.world().has_whole(&pin.cid);
+        if let Some(progress) = progress.filter(|_| has_content || self.source().is_none_or(|source| source(&pin.cid)))
+        {
             progress(PinProgress { blocks: 1, bytes: 1 });
         }
         let mut held = self.held.subscribe();
@@ -248,6 +327,9 @@ impl IpfsConnector for FakeConnector {
             return Err(ConnectorError::Refused(error.clone()));
         }
         let status = if pin.max_depth == 0 { IpfsPinStatus::Direct } else { IpfsPinStatus::Recursive };
+        if self.source().is_none() && world.noticed.remove(&pin.cid) {
+            world.damaged.remove(&pin.cid);
+        }
         world.pins.insert(pin.cid, status);
         Ok(())
     }
@@ -261,12 +343,17 @@ impl IpfsConnector for FakeConnector {
         if self.source().is_some() {
             world.blocks.remove(cid);
         }
+        world.damaged.remove(cid);
+        world.noticed.remove(cid);
         Ok(())
     }
 
     async fn pin_ls_cid(&self, pin: &Pin) -> Result<IpfsPinStatus, ConnectorError> {
         let world = self.called(format!("pin_ls {}", pin.cid))?;
-        Ok(world.pins.get(&pin.cid).copied().unwrap_or(IpfsPinStatus::Unpinned))
+        Ok(match world.pins.get(&pin.cid) {
+            Some(_) if world.noticed.contains(&pin.cid) => IpfsPinStatus::Unknown,
+            held => held.copied().unwrap_or(IpfsPinStatus::Unpinned),
+        })
     }
 
     fn pin_ls(self: Arc<Self>, kinds: &[IpfsPinStatus]) -> PageStream<IpfsPin, ConnectorError> {
@@ -322,6 +409,7 @@ impl IpfsConnector for FakeConnector {
                 return Err(ConnectorError::Full("no room is left".into()));
             }
             world.blocks.insert(block.cid, block.data);
+            world.damaged.remove(&block.cid);
         }
         Ok(())
     }
@@ -334,6 +422,31 @@ impl IpfsConnector for FakeConnector {
     fn lease(&self) -> BlockLease {
         self.leases.fetch_add(1, Ordering::SeqCst);
         Box::new(Lease(Arc::clone(&self.leases)))
+    }
+
+    async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
+        drop(self.called(format!("verify {}", pin.cid))?);
+        let mut held = self.held_checks.subscribe();
+        // The sender lives as long as `self`, which is borrowed.
+        drop(held.wait_for(|held| !held.contains(&pin.cid)).await);
+        if let Some(pace) = pace {
+            pace(COPY_BYTES).await;
+        }
+        let has_rows = self.source().is_some();
+        let mut world = self.called(format!("verified {}", pin.cid))?;
+        let is_there = if has_rows { world.blocks.contains_key(&pin.cid) } else { world.pins.contains_key(&pin.cid) };
+        if is_there && !world.damaged.contains(&pin.cid) {
+            return Ok(Some(Verified { blocks: 1, bytes: COPY_BYTES, damaged: 0 }));
+        }
+        world.noticed.insert(pin.cid);
+        Ok(Some(Verified { damaged: 1, ..Verified::default() }))
+    }
+
+    fn damage(&self) -> BoxStream<'static, Damage> {
+        let (tx, rx) = unbounded();
+        *self.reader.lock() = Some(tx);
+        let noticed: Vec<Damage> = self.world().noticed.iter().copied().map(Damage::Pin).collect();
+        stream::iter(noticed).chain(rx).boxed()
     }
 }
 

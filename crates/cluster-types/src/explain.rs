@@ -1,6 +1,7 @@
 //! Explains why a CID is not pinned everywhere it should be, and what to do about it. It uses only the pin and
 //! the status that each peer has reported, and sends no requests.
 
+use crate::integrity::DAMAGED;
 use crate::{Cid, GlobalPinInfo, PeerId, Pin, PinInfoShort, PinProgress, PinType, Timestamp, TrackerStatus};
 use serde::{Deserialize, Serialize};
 
@@ -121,6 +122,10 @@ fn advice(short: &PinInfoShort) -> &'static str {
         _ if cannot_pin && says(FULL) => {
             "The disk of the IPFS daemon is full: free up space (`ipfs-cluster-ctl ipfs gc`), or pin elsewhere."
         }
+        _ if cannot_pin && says(&[DAMAGED]) => {
+            "The peer repairs its copy from other copies, and retries until it is whole. If no other peer has the damaged \
+             blocks, add the content again with `ipfs-cluster-ctl add`."
+        }
         _ if cannot_pin && says(&["not connected to the ipfs network"]) => {
             "No member has the content. Upload it with `ipfs-cluster-ctl add`, or connect the peer to the public IPFS \
              network with `ipfs-cluster-service up --public`. The pin is retried automatically."
@@ -210,6 +215,7 @@ mod tests {
             (pin, no_room.into(), "free up space"),
             (pin, format!("{refused} write /data/ipfs/blocks/x: no space left on device"), "free up space"),
             (pin, late.into(), "No provider"),
+            (pin, format!("{DAMAGED}, and the repair failed: {late}"), "repairs its copy"),
             (
                 pin,
                 late.replace("no peer that was asked has it", "this peer is not connected to the IPFS network"),

@@ -20,6 +20,7 @@ use crate::ports::Block;
 use cluster_types::event::{Event, FeedRequest};
 use cluster_types::explain::explain;
 use cluster_types::health::BelowMinimum;
+use cluster_types::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck as LastCheckOf, ScrubProgress};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::{
@@ -135,6 +136,13 @@ async fn statuses(tracker: &dyn component::PinTracker, cids: Vec<CidOf>) -> Resu
     Ok(stream::iter(cids).map(|cid| async move { tracker.status(&cid).await }).buffered(AT_ONCE).collect().await)
 }
 
+fn verify(tracker: &dyn component::PinTracker, cids: Vec<CidOf>) -> PageStream<CopyCheck, RpcError> {
+    match tracker.verify(cids) {
+        Some(checks) => checks.map(|page| page.map_err(RpcError::from)).boxed(),
+        None => stream::iter([Err(ClusterError::Invalid("its tracker cannot verify copies".into()).into())]).boxed(),
+    }
+}
+
 /// With raft, a peer may have moved to another cluster whose members still know it, and trusts them.
 async fn check_member(consensus: &dyn component::Consensus, peer: &PeerId) -> Result<(), ClusterError> {
     if consensus.leadership() == Leadership::EveryPeer || consensus.peers().await?.contains(peer) {
@@ -230,6 +238,8 @@ rpc_table! {
         Closed stream RecoverAll (()) -> GlobalPinInfo = |c, ()| Arc::clone(&c.cluster).recover_all();
         /// Retries all failed pins, at this peer.
         Trusted stream RecoverAllLocal (()) -> PinInfo = |c, ()| Arc::clone(&c.tracker).recover_all();
+        /// Checks the copies of one pin, or of all pins, at all peers.
+        Closed stream Verify (Option<CidOf>) -> CopyCheck = |c, cid| Arc::clone(&c.cluster).verify(cid);
         /// Collects garbage at all peers.
         Closed unary RepoGC (()) -> GlobalRepoGc = |c, ()| c.cluster.repo_gc();
         /// Collects garbage at this peer.
@@ -258,6 +268,14 @@ rpc_table! {
         // Open, because a peer drops its own copy only when others confirm that they have one, whomever they trust.
         /// Whether this peer has pinned CIDs that are allocated to it.
         Open unary Holds (Vec<CidOf>) -> Vec<Holding> = |c, cids| async move { value(c.tracker.holds(cids).await).await };
+        /// The same, after the copies were read and hashed.
+        Open unary Confirm (ConfirmRequest) -> Confirmation = |c, request| async move { value(c.tracker.confirm(request).await).await };
+        /// Checks this peer's copies of these pins; without CIDs, all of them.
+        Trusted stream Verify (Vec<CidOf>) -> CopyCheck = |c, cids| verify(&*c.tracker, cids);
+        /// When this peer last found its copy of a pin whole.
+        Trusted unary LastCheck (CidOf) -> LastCheckOf = |c, cid| c.tracker.last_check(&cid);
+        /// The state of this peer's scrub.
+        Trusted unary Scrub (()) -> ScrubProgress = |c, ()| value(c.tracker.scrub());
         /// Retries one failed pin.
         Trusted unary Recover (CidOf) -> PinInfo = |c, cid| c.tracker.recover(&cid);
         /// Retries all failed pins.

@@ -57,6 +57,7 @@ fn method_policies_match_the_reference() {
         "Cluster.DrainProgress",
         "Cluster.PinsetReport",
         "PinTracker.Holds",
+        "PinTracker.Confirm",
     ];
     let trusted = [
         "Cluster.PeerRemove",
@@ -77,6 +78,9 @@ fn method_policies_match_the_reference() {
         "Consensus.RmPeer",
         "Consensus.Message",
         "Cluster.Drain",
+        "PinTracker.Verify",
+        "PinTracker.LastCheck",
+        "PinTracker.Scrub",
     ];
     for method in METHODS {
         let expected = match method.name {

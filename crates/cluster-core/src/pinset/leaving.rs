@@ -11,8 +11,15 @@ pub const KEPT: &str = "kept for now";
 /// The answer of an allocated peer when it is asked about a pin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
-    /// Its daemon has pinned the CID.
+    /// Its daemon has pinned the CID. If it was asked to confirm that, it has read and hashed the copy, provided that it can.
     Holds,
+    /// Its daemon has pinned the CID, and the check of the copy has not ended.
+    Checking,
+    /// It uses the daemon of the peer that asks, so it has no copy of its own.
+    SharesDaemon {
+        /// Whether it has pinned the CID there.
+        is_pinned: bool,
+    },
     /// Its daemon has not pinned the CID, or not yet.
     Lacks {
         /// Why, or empty.
@@ -50,7 +57,8 @@ impl fmt::Display for StillNeeded {
                 Report::Lacks { error, .. } if !error.is_empty() => write!(f, "; {peer} could not pin it: {error}")?,
                 Report::Silent => write!(f, "; {peer} does not answer")?,
                 Report::Refuses => write!(f, "; {peer} refuses to report its pins: configure it to trust this peer")?,
-                Report::Holds | Report::Lacks { .. } => {}
+                Report::SharesDaemon { .. } => write!(f, "; {peer} uses the same IPFS daemon as this peer")?,
+                Report::Holds | Report::Checking | Report::Lacks { .. } => {}
             }
         }
         Ok(())
@@ -68,6 +76,31 @@ pub fn may_leave(pin: &Pin, reports: impl IntoIterator<Item = (PeerId, Report)>)
     let (holding, others): (Vec<_>, Vec<_>) = reports.into_iter().partition(|(_, report)| *report == Report::Holds);
     let holders = holding.len();
     if holders < needed { Err(StillNeeded { holders, needed, others }) } else { Ok(()) }
+}
+
+/// How a peer gives up a pin that is allocated to others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Release {
+    /// It unpins the CID at its daemon.
+    Unpin,
+    /// It leaves the CID pinned, because another member holds it in the same daemon.
+    HandOver,
+}
+
+/// As [`may_leave`], for the peer that has the copy. It never unpins what another member must hold in the same daemon.
+///
+/// # Errors
+/// When the copy is still needed.
+pub fn release(pin: &Pin, mut reports: Vec<(PeerId, Report)>) -> Result<Release, StillNeeded> {
+    if reports.iter().any(|(_, report)| *report == Report::SharesDaemon { is_pinned: true }) {
+        return Ok(Release::HandOver);
+    }
+    if reports.iter().any(|(_, report)| matches!(report, Report::SharesDaemon { .. })) {
+        // The other copies do not matter: only that member can take this one over.
+        reports.retain(|(_, report)| matches!(report, Report::SharesDaemon { .. }));
+        return Err(StillNeeded { holders: 0, needed: 1, others: reports });
+    }
+    may_leave(pin, reports).map(|()| Release::Unpin)
 }
 
 #[cfg(test)]
@@ -100,6 +133,19 @@ mod tests {
         assert_eq!(asked(0, [lacks("")]), Some((0, 1)));
         assert_eq!(asked(1, [Refuses, Silent]), Some((0, 1)), "a refusal is no confirmation");
         assert_eq!(asked(3, [Holds]), Some((1, 3)), "also if the pin has too few allocations");
+    }
+
+    #[test]
+    fn a_copy_in_a_shared_daemon_is_handed_over_and_never_unpinned() {
+        let decided = |reports: [Report; 2]| {
+            let pin = pin(1, 2);
+            release(&pin, pin.allocations.iter().copied().zip(reports).collect()).ok()
+        };
+        let shares = |is_pinned| Report::SharesDaemon { is_pinned };
+        assert_eq!(decided([Report::Holds, shares(true)]), Some(Release::HandOver));
+        assert_eq!(decided([Report::Holds, shares(false)]), None);
+        assert_eq!(decided([Report::Holds, Report::Silent]), Some(Release::Unpin));
+        assert_eq!(decided([Report::Checking, Report::Silent]), None);
     }
 
     #[test]

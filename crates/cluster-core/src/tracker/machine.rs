@@ -4,8 +4,15 @@
 //! A pin that has work to do has a row in the attention index (the queue) until that work is done, so that work which a
 //! crash interrupted is started again. What is in flight at the moment is known only here.
 
+mod damage;
+mod searches;
+
+pub use self::searches::Idle;
+
+use self::searches::{Lane, Skipping};
 use super::row::{Class, Row, attention_key, place_of_attention, read_attention_key, replace, sort_key_of_attention};
 use super::time::Rising;
+use cluster_types::integrity::DAMAGED;
 use cluster_types::store::{Batch, Change, DatastoreRead, StoreError, Table};
 use cluster_types::{Cid, PinProgress, Timestamp, TrackerStatus};
 use std::collections::{BTreeMap, VecDeque};
@@ -84,6 +91,12 @@ pub enum Event {
     Done(OpId, Result<Option<PinProgress>, Failure>),
     /// A user asks to retry this pin now.
     Recover(Cid),
+    /// As `Recover`, for all failed pins at regular times: a pin stays `pin_error` until the retry makes progress.
+    Retry(Cid),
+    /// The copy of a pin that this peer should hold is not whole. The text describes the damage.
+    Damaged(Cid, String),
+    /// The copy was read and found whole.
+    Checked(Cid),
     /// The daemon was asked whether it has pinned this CID as it should.
     Observed(Cid, bool),
     /// The daemon has pinned this CID as it should, and there is no row for it yet.
@@ -116,6 +129,11 @@ struct Flight {
     is_outdated: bool,
     /// Whether the daemon has answered. Its result is recorded soon, and no longer keeps other work from starting.
     is_answered: bool,
+    /// The queue that it came from.
+    class: Class,
+    lane: Lane,
+    /// Whether the daemon has been waiting for blocks for a while.
+    is_searching: bool,
 }
 
 /// The state machine.
@@ -137,6 +155,7 @@ pub struct Tracker {
     durable_to: u64,
     /// Whether the daemon may have pinned CIDs that have no row, because the index was lost.
     lacks_rows: bool,
+    skipping: Skipping,
 }
 
 #[derive(Debug)]
@@ -181,6 +200,7 @@ impl Tracker {
             is_resumed: false,
             durable_to: 0,
             lacks_rows: false,
+            skipping: Skipping::default(),
         }
     }
 
@@ -270,6 +290,9 @@ impl Tracker {
             Event::Compare(cid, aim) => step.track(cid, aim, false)?,
             Event::Done(op, result) => step.done(op, result)?,
             Event::Recover(cid) => step.recover(cid)?,
+            Event::Retry(cid) => step.retry(cid)?,
+            Event::Damaged(cid, damage) => step.damaged(cid, &damage)?,
+            Event::Checked(cid) => step.checked(cid)?,
             Event::Observed(cid, held) => step.observed(cid, held)?,
             Event::Held(cid) => step.held(cid)?,
             Event::Kept(cid, reason) => step.kept(cid, reason)?,
@@ -306,25 +329,39 @@ impl Tracker {
         }
         let time = self.time.at(now);
         for class in Class::ALL {
-            let (kind, room) = match class {
-                Class::Unpin => (Kind::Unpin, self.config.concurrent_unpins),
-                Class::Priority | Class::Normal | Class::Kept => (Kind::Pin, self.config.concurrent_pins),
-            };
-            while self.count(kind) < room {
-                let Some((due, cid)) = self.next_of(class, time, store)? else { break };
-                if kind == Kind::Pin && due > self.durable_to {
-                    // One sync for all waiting rows, not one for each.
-                    self.durable_to = self.last_due.max(due);
-                    effects.push(Effect::Sync);
-                }
-                let op = OpId(self.next_op);
-                self.next_op += 1;
-                self.flights.insert(op, Flight { cid, kind, since: now, is_outdated: false, is_answered: false });
-                self.by_cid.insert(cid, op);
-                effects.push(Effect::Start(op, kind, cid));
+            let lane = Lane::of(class);
+            while self.has_room(lane) {
+                let Some(next) = self.next_of(class, time, store)? else { break };
+                self.start(now, (class, lane), next, effects);
             }
         }
-        Ok(())
+        self.begin_out_of_turn(now, store, effects)
+    }
+
+    fn start(
+        &mut self,
+        now: Timestamp,
+        (class, lane): (Class, Lane),
+        (due, cid): (u64, Cid),
+        effects: &mut Vec<Effect>,
+    ) {
+        let kind = if lane == Lane::Unpins { Kind::Unpin } else { Kind::Pin };
+        if kind == Kind::Pin && due > self.durable_to {
+            // One sync for all waiting rows, not one for each.
+            self.durable_to = self.last_due.max(due);
+            effects.push(Effect::Sync);
+        }
+        let op = OpId(self.next_op);
+        self.next_op += 1;
+        let flight =
+            Flight { cid, kind, since: now, is_outdated: false, is_answered: false, class, lane, is_searching: false };
+        self.flights.insert(op, flight);
+        self.by_cid.insert(cid, op);
+        effects.push(Effect::Start(op, kind, cid));
+    }
+
+    fn flight_mut(&mut self, cid: &Cid) -> Option<&mut Flight> {
+        self.flights.get_mut(self.by_cid.get(cid)?)
     }
 
     /// Rows that are due later than the longest wait were written while the clock was ahead of the present one. Due
@@ -363,12 +400,7 @@ impl Tracker {
         }
     }
 
-    /// How many pieces of work the daemon is doing.
-    fn count(&self, kind: Kind) -> usize {
-        self.flights.values().filter(|flight| flight.kind == kind && !flight.is_answered).count()
-    }
-
-    /// The next pin of a class that is due and not in flight.
+    /// The next pin of a class that is due and not in flight. `None` also if a short attempt has taken the free slot.
     fn next_of(&mut self, class: Class, now: u64, store: &dyn DatastoreRead) -> Result<Option<(u64, Cid)>, StoreError> {
         loop {
             let Some(window) = self.windows.get_mut(&class) else { return Ok(None) };
@@ -381,8 +413,14 @@ impl Tracker {
                 continue;
             };
             window.ahead.pop_front();
-            if !self.by_cid.contains_key(&cid) {
-                return Ok(Some((due, cid)));
+            match self.flight_mut(&cid) {
+                None => return Ok(Some((due, cid))),
+                // Its turn has come, so the attempt must not be cut short any more: the queue does not return to it.
+                Some(flight) if flight.lane == Lane::OutOfTurn && class != Class::Unpin => {
+                    flight.lane = Lane::of(class);
+                    return Ok(None);
+                }
+                Some(_) => {}
             }
         }
     }
@@ -438,7 +476,7 @@ impl Step<'_> {
         let after = match (aim, &before) {
             _ if !changed && stands && flying.is_none_or(|kind| kind == wanted) => return Ok(()),
             (Aim::Pinned(_), Some(_)) if flying == Some(Kind::Pin) => {
-                if let Some(flight) = self.tracker.by_cid.get(&cid).and_then(|op| self.tracker.flights.get_mut(op)) {
+                if let Some(flight) = self.tracker.flight_mut(&cid) {
                     flight.is_outdated = true;
                 }
                 if before.as_ref().is_some_and(|row| is_pin(row.status)) {
@@ -447,9 +485,14 @@ impl Step<'_> {
                 self.queued(TrackerStatus::PIN_QUEUED, Class::Normal, 0, &before)
             }
             (Aim::Remote, _) if may_be_only_here => self.queued(settled(aim), Class::Kept, 0, &before),
+            (Aim::Pinned(_), Some(row)) if row.is_damaged() => Some(self.due_now(cid, row)),
             (Aim::Pinned(made), _) => {
                 let attempts = before.as_ref().filter(|row| is_pin(row.status)).map_or(0, |row| row.attempts);
-                let class = self.class(made, attempts);
+                let is_moved_here =
+                    |row: &Row| row.status == TrackerStatus::REMOTE || matches!(row.waiting, Some((Class::Repair, _)));
+                let class =
+                    if before.as_ref().is_some_and(is_moved_here) { Class::Repair } else { self.class(made, attempts) };
+                self.tracker.skipping.note_queued(cid);
                 self.queued(TrackerStatus::PIN_QUEUED, class, attempts, &before)
             }
             (Aim::Remote | Aim::Sharded, _) if held => self.queued(settled(aim), Class::Unpin, 0, &before),
@@ -471,8 +514,8 @@ impl Step<'_> {
     fn queued(&mut self, status: TrackerStatus, class: Class, attempts: u32, before: &Option<Row>) -> Option<Row> {
         let place = before.as_ref().filter(|row| row.status == status).and_then(|row| row.waiting);
         let waiting = place.filter(|(old, _)| *old == class).or_else(|| Some((class, self.due())));
-        let size = before.as_ref().and_then(|row| row.size);
-        Some(Row { status, since: self.now, attempts, waiting, size, error: String::new() })
+        let (size, checked) = before.as_ref().map_or((None, None), |row| (row.size, row.checked));
+        Some(Row { status, since: self.now, attempts, waiting, size, checked, error: String::new() })
     }
 
     fn done(&mut self, op: OpId, result: Result<Option<PinProgress>, Failure>) -> Result<(), StoreError> {
@@ -486,13 +529,18 @@ impl Step<'_> {
                 let kept = self.queued(before.status, Class::Unpin, 0, &Some(before.clone()));
                 kept.map(|row| Row { size: told.or(before.size).filter(|size| size.bytes > 0), ..row })
             }
+            // The daemon can still have a damaged copy, whose good blocks the others may need. The unpin finds that out.
             (Kind::Pin, Err(Failure { lacks_content: true, .. })) if settled_elsewhere(before.status) => {
-                Some(at_rest(before.status, self.now))
+                self.queued(before.status, Class::Unpin, 0, &Some(before.clone()))
             }
+            // The damage was found after this attempt began.
+            (Kind::Pin, Ok(_)) if before.is_damaged() && flight.is_outdated => Some(self.due_now(flight.cid, &before)),
             (Kind::Pin, Ok(told)) => {
                 // A Kubo before 0.40 reports only blocks, which do not give the size.
                 let size = told.or(before.size).filter(|size| size.bytes > 0);
-                let pinned = Row { size, ..at_rest(TrackerStatus::PINNED, self.now) };
+                // A repair ends with a check.
+                let checked = if before.is_damaged() { Some(self.now.trunc_secs()) } else { before.checked };
+                let pinned = Row { size, checked, ..at_rest(TrackerStatus::PINNED, self.now) };
                 // The daemon has pinned the CID as it was wanted before, so it is asked again.
                 let class = before.waiting.map_or(Class::Normal, |(class, _)| class);
                 Some(match flight.is_outdated {
@@ -522,7 +570,10 @@ impl Step<'_> {
         };
         let due = self.due() + backoff(attempts, self.jitter);
         let class = match before.waiting {
-            Some((Class::Priority, _)) if attempts > self.tracker.config.priority_max_retries => Class::Normal,
+            _ if before.is_damaged() => Class::Repair,
+            Some((Class::Priority | Class::Repair, _)) if attempts > self.tracker.config.priority_max_retries => {
+                Class::Normal
+            }
             Some((class, _)) => class,
             None => Class::Normal,
         };
@@ -532,13 +583,18 @@ impl Step<'_> {
             attempts,
             waiting: Some((class, due)),
             size: before.size,
-            error: failure.message,
+            checked: before.checked,
+            error: match before.is_damaged() {
+                true => format!("{DAMAGED}, and the repair failed: {}", failure.message),
+                false => failure.message,
+            },
         }
     }
 
     fn recover(&mut self, cid: Cid) -> Result<(), StoreError> {
         let Some(before) = read(self.store, &cid)? else { return Ok(()) };
         let status = match before.status {
+            _ if before.is_damaged() => return self.retry(cid),
             TrackerStatus::PIN_ERROR | TrackerStatus::UNEXPECTEDLY_UNPINNED => TrackerStatus::PIN_QUEUED,
             TrackerStatus::UNPIN_ERROR => TrackerStatus::UNPIN_QUEUED,
             // It is allocated to others, and is still to be unpinned here.
@@ -549,6 +605,27 @@ impl Step<'_> {
         let after =
             Row { status, since: self.now, waiting: Some((class, self.due())), error: String::new(), ..before.clone() };
         replace(&mut self.batch, &cid, Some(&before), Some(&after));
+        if status == TrackerStatus::PIN_QUEUED {
+            self.tracker.skipping.note_queued(cid);
+        }
+        Ok(())
+    }
+
+    fn retry(&mut self, cid: Cid) -> Result<(), StoreError> {
+        let Some(before) = read(self.store, &cid)? else { return Ok(()) };
+        if before.status != TrackerStatus::PIN_ERROR {
+            return self.recover(cid);
+        }
+        let (_, latest) = self.tracker.queue(self.now);
+        if before.is_damaged() && !self.is_in_flight(&cid) {
+            self.tracker.skipping.note_queued(cid);
+        }
+        // A pin that is due already keeps its place.
+        if before.waiting.is_none_or(|(_, due)| due > latest) {
+            let class = before.waiting.map_or(Class::Normal, |(class, _)| class);
+            let after = Row { waiting: Some((class, self.due())), ..before.clone() };
+            replace(&mut self.batch, &cid, Some(&before), Some(&after));
+        }
         Ok(())
     }
 
@@ -561,13 +638,14 @@ impl Step<'_> {
             return Ok(());
         }
         let after = match held {
-            true => Row { size: before.size, ..at_rest(TrackerStatus::PINNED, self.now) },
+            true => Row { size: before.size, checked: before.checked, ..at_rest(TrackerStatus::PINNED, self.now) },
             false => Row {
                 status: TrackerStatus::UNEXPECTEDLY_UNPINNED,
                 since: self.now,
                 attempts: 0,
-                waiting: Some((Class::Normal, self.due())),
+                waiting: Some((Class::Repair, self.due())),
                 size: before.size,
+                checked: None,
                 error: "the item should be pinned but it is not".into(),
             },
         };
@@ -638,7 +716,7 @@ pub fn is_news(row: &Row, held: bool) -> bool {
 }
 
 fn at_rest(status: TrackerStatus, now: Timestamp) -> Row {
-    Row { status, since: now, attempts: 0, waiting: None, size: None, error: String::new() }
+    Row { status, since: now, attempts: 0, waiting: None, size: None, checked: None, error: String::new() }
 }
 
 fn settled(aim: Aim) -> TrackerStatus {

@@ -7,10 +7,12 @@
 //!            0                                          → this table is complete. The value is 1 if no pin lacks its row
 //!
 //! row:  status, 2 bytes │ class │ since, s, 8 bytes │ since, ns, 4 bytes │ attempts, 4 bytes │ due, µs, 8 bytes │
-//!       size, if it is known │ error text to the end      (numbers big-endian; class 0: no work to do)
+//!       size and last check, if they are known │ error text to the end      (numbers big-endian; class 0: no work to do)
 //! size: 0xFF, which begins no text │ varint blocks │ varint bytes
+//! last check: 0xFE, which begins no text │ varint seconds since 1970
 //! ```
 
+use cluster_types::integrity::DAMAGED;
 use cluster_types::store::{Batch, Table};
 use cluster_types::{Cid, PinProgress, Timestamp, TrackerStatus};
 use unsigned_varint::{decode, encode};
@@ -23,7 +25,10 @@ const FIXED: usize = 2 + 1 + 8 + 4 + 4 + 8;
 /// Marks that a size follows. No UTF-8 text begins with this byte.
 const SIZE: u8 = 0xff;
 
-/// The queue in which a pin waits. The first queue is served first.
+/// Marks that the time of the last check follows. No UTF-8 text begins with this byte either.
+const CHECKED: u8 = 0xfe;
+
+/// The queue in which a pin waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
     /// To be unpinned.
@@ -35,11 +40,13 @@ pub enum Class {
     /// To be pinned although other peers should hold it: it was to be pinned here when it was given to them, and its content
     /// may be nowhere else.
     Kept = 4,
+    /// To be pinned: a copy that is damaged or lost here, or that was allocated to this peer in addition to or instead of another.
+    Repair = 5,
 }
 
 impl Class {
     /// All queues, in the order in which they are served.
-    pub const ALL: [Class; 4] = [Class::Unpin, Class::Priority, Class::Normal, Class::Kept];
+    pub const ALL: [Class; 5] = [Class::Unpin, Class::Priority, Class::Repair, Class::Normal, Class::Kept];
 
     pub(super) fn from_byte(byte: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|class| *class as u8 == byte)
@@ -61,6 +68,8 @@ pub struct Row {
     /// The size of the content, if the daemon reported the bytes when it pinned it. It is kept when the CID is pinned
     /// again, because a daemon that already has the content reports nothing.
     pub size: Option<PinProgress>,
+    /// When the copy was last read and found whole, to the second.
+    pub checked: Option<Timestamp>,
     /// The error, or empty.
     pub error: String,
 }
@@ -70,6 +79,12 @@ impl Row {
     #[must_use]
     pub fn has_failed(&self) -> bool {
         self.status.intersects(TrackerStatus::ERROR | TrackerStatus::UNEXPECTEDLY_UNPINNED)
+    }
+
+    /// Whether the copy is known to be damaged. It stays so until a check finds it whole.
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        self.status == TrackerStatus::PIN_ERROR && self.error.starts_with(DAMAGED)
     }
 
     /// The row as bytes.
@@ -88,6 +103,10 @@ impl Row {
             out.extend_from_slice(encode::u64(size.blocks, &mut encode::u64_buffer()));
             out.extend_from_slice(encode::u64(size.bytes, &mut encode::u64_buffer()));
         }
+        if let Some(checked) = self.checked {
+            out.push(CHECKED);
+            out.extend_from_slice(encode::u64(checked.unix_secs().cast_unsigned(), &mut encode::u64_buffer()));
+        }
         out.extend_from_slice(&self.error.as_bytes()[..self.error.floor_char_boundary(ERROR_BYTES_MAX)]);
         out
     }
@@ -101,13 +120,15 @@ impl Row {
         let (nanos, rest) = rest.split_first_chunk::<4>()?;
         let (attempts, rest) = rest.split_first_chunk::<4>()?;
         let (due, rest) = rest.split_first_chunk::<8>()?;
-        let (size, error) = read_size(rest)?;
+        let (size, rest) = read_size(rest)?;
+        let (checked, error) = read_checked(rest)?;
         Some(Self {
             status: TrackerStatus(u16::from_be_bytes(*status)),
             since: Timestamp::from_unix(i64::from_be_bytes(*secs), u32::from_be_bytes(*nanos)),
             attempts: u32::from_be_bytes(*attempts),
             waiting: Class::from_byte(*class).map(|class| (class, u64::from_be_bytes(*due))),
             size,
+            checked,
             error: String::from_utf8_lossy(error).into_owned(),
         })
     }
@@ -125,6 +146,13 @@ fn read_size(bytes: &[u8]) -> Option<(Option<PinProgress>, &[u8])> {
     let (blocks, rest) = decode::u64(rest).ok()?;
     let (bytes, rest) = decode::u64(rest).ok()?;
     Some((Some(PinProgress { blocks, bytes }), rest))
+}
+
+/// The same for the time of the last check.
+fn read_checked(bytes: &[u8]) -> Option<(Option<Timestamp>, &[u8])> {
+    let Some((&CHECKED, rest)) = bytes.split_first() else { return Some((None, bytes)) };
+    let (secs, rest) = decode::u64(rest).ok()?;
+    Some((Some(Timestamp::from_unix(secs.cast_signed(), 0)), rest))
 }
 
 /// The key of a pin in the attention index.
@@ -191,6 +219,7 @@ mod tests {
             attempts: 3,
             waiting: Some((Class::Normal, 99)),
             size: None,
+            checked: None,
             error: "no".into(),
         };
         assert_eq!(Row::decode(&row.encode()), Some(row.clone()));

@@ -26,7 +26,7 @@ fn node() -> impl Strategy<Value = Node> {
 }
 
 fn row() -> impl Strategy<Value = Row> {
-    let waiting = proptest::option::of((0..3_usize, any::<u64>()));
+    let waiting = proptest::option::of((0..Class::ALL.len(), any::<u64>()));
     let since = (any::<i64>(), 0..1_000_000_000_u32);
     let told = (proptest::option::of((any::<u64>(), any::<u64>())), ".{0,40}");
     (0..0x2000_u16, since, any::<u32>(), waiting, told).prop_map(|(status, since, attempts, waiting, (size, error))| {
@@ -36,6 +36,7 @@ fn row() -> impl Strategy<Value = Row> {
             attempts,
             waiting: waiting.map(|(class, due)| (Class::ALL[class], due)),
             size: size.map(|(blocks, bytes)| PinProgress { blocks, bytes }),
+            checked: (attempts % 2 == 0).then(|| Timestamp::from_unix(since.0, 0)),
             error,
         }
     })

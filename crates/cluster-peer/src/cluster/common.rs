@@ -1,13 +1,14 @@
 //! Checks, for a draining peer, that the other members also hold its pins that every member should hold.
 
 use super::MainCluster;
-use crate::holders::ask_by_rpc;
+use crate::holders::{AskPeer, ask_on_occasion};
 use cluster_component::PageStream;
 use cluster_component::component::{PinsetChange, StateRead};
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_core::pinset::leaving::Report;
 use cluster_types::drain::count_waiting;
-use cluster_types::{Cid, PeerId, Pin, Placement, TrackerStatus, Waiting};
+use cluster_types::integrity::DAMAGED;
+use cluster_types::{Cid, Holding, PeerId, Pin, Placement, TrackerStatus, Waiting};
 use futures::future::join_all;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
@@ -27,6 +28,7 @@ pub(super) struct CommonPins {
     /// The pins that were not read yet. `None` after the last one.
     pages: Option<PageStream<Pin, StateError>>,
     unconfirmed: BTreeSet<Cid>,
+    ask: AskPeer,
 }
 
 /// What is left.
@@ -47,7 +49,10 @@ impl CommonPins {
     pub(super) fn new(cluster: &MainCluster) -> Self {
         let state = Arc::clone(&cluster.state);
         let (changes, pages) = (cluster.parts.consensus.changes(), Some(everywhere(&state)));
-        Self { state, changes, pages, unconfirmed: BTreeSet::new() }
+        // These pins do not change when a peer drains, so the checks for an earlier drain must be excluded by its time.
+        let occasion = cluster.parts.clock.now().wall.unix_nanos().cast_unsigned();
+        let ask = ask_on_occasion(cluster.parts.rpc.clone(), Arc::clone(&cluster.parts.clock), occasion);
+        Self { state, changes, pages, unconfirmed: BTreeSet::new(), ask }
     }
 
     /// Asks the others about the next pins, and again about those that were not confirmed.
@@ -103,7 +108,9 @@ impl CommonPins {
         // Content that this peer is still pinning may exist nowhere else: a client may have stored the blocks only
         // here.
         let is_held = TrackerStatus::PINNED | TrackerStatus::PINNING | TrackerStatus::PIN_QUEUED;
-        let held: Vec<Cid> = own.iter().filter(|own| own.status.intersects(is_held)).map(|own| own.cid).collect();
+        // The others can need the good blocks of a damaged copy.
+        let is_held = |own: &&Holding| own.status.intersects(is_held) || own.error.starts_with(DAMAGED);
+        let held: Vec<Cid> = own.iter().filter(is_held).map(|own| own.cid).collect();
         self.unconfirmed.clear();
         // An error of its own daemon says nothing.
         for silent in own.iter().filter(|own| own.status == TrackerStatus::CLUSTER_ERROR) {
@@ -124,13 +131,16 @@ impl CommonPins {
             self.unconfirmed.extend(held);
             return Ok(waiting);
         }
-        let ask = ask_by_rpc(cluster.parts.rpc.clone(), Arc::clone(&cluster.parts.clock));
-        let reports = join_all(others.iter().map(|peer| ask(*peer, held.clone()))).await;
+        let reports = join_all(others.iter().map(|peer| (self.ask)(*peer, held.clone()))).await;
         for (at, cid) in held.into_iter().enumerate() {
             let missing = others.iter().zip(&reports).find_map(|(peer, reports)| {
                 let name = cluster.name_of(peer);
                 match reports.get(at).unwrap_or(&Report::Silent) {
-                    Report::Holds => None,
+                    Report::Holds | Report::SharesDaemon { is_pinned: true } => None,
+                    Report::Checking => Some(format!("{name} ({peer}) is checking its copies of them")),
+                    Report::SharesDaemon { .. } => {
+                        Some(format!("{name} ({peer}) uses the same IPFS daemon, and has not pinned them yet"))
+                    }
                     Report::Lacks { error, .. } if error.is_empty() => {
                         Some(format!("{name} ({peer}) is fetching them"))
                     }

@@ -46,6 +46,9 @@ pub struct ClusterConfig {
     pub follow_interval: GoDuration,
     /// How often failed pins are retried, and the IPFS daemon is checked for lost pins. Default `12m`.
     pub pin_recover_interval: GoDuration,
+    /// How often this peer reads and hashes all content that it holds, and repairs what is damaged. `0s`: never. Default `720h`.
+    #[serde(skip_serializing_if = "is_default_scrub")]
+    pub scrub_interval: GoDuration,
     /// The minimum number of peers that must hold a pin, unless the pin sets its own. -1: every peer. Default -1.
     #[serde(deserialize_with = "factor")]
     pub replication_factor_min: i32,
@@ -155,6 +158,12 @@ fn is_default_following(interval: &GoDuration) -> bool {
     *interval == FOLLOW_INTERVAL
 }
 
+const SCRUB_INTERVAL: GoDuration = GoDuration::from_secs(30 * 24 * 3600);
+
+fn is_default_scrub(interval: &GoDuration) -> bool {
+    *interval == SCRUB_INTERVAL
+}
+
 fn is_default_timeout(timeout: &GoDuration) -> bool {
     *timeout == LEAVE_TIMEOUT
 }
@@ -210,6 +219,7 @@ impl Default for ClusterConfig {
             state_sync_interval: GoDuration::from_secs(300),
             follow_interval: FOLLOW_INTERVAL,
             pin_recover_interval: GoDuration::from_secs(12 * 60),
+            scrub_interval: SCRUB_INTERVAL,
             replication_factor_min: -1,
             replication_factor_max: -1,
             monitor_ping_interval: GoDuration::from_secs(15),
@@ -274,6 +284,7 @@ impl ComponentConfig for ClusterConfig {
     const HIDDEN: &'static [(&'static str, &'static str)] = &[
         ("leave_timeout", "\"1m0s\""),
         ("follow_interval", "\"1m0s\""),
+        ("scrub_interval", "\"720h0m0s\""),
         ("disable_search_indexes", "false"),
         ("feed_events", "250000"),
         ("follower_mode", "false"),
@@ -304,6 +315,7 @@ impl ComponentConfig for ClusterConfig {
             (self.leave_timeout.0 < 0, "leave_timeout", "is negative"),
             (self.repinning_delay.0 < 0, "repinning_delay", "is negative"),
             (self.follow_interval.0 <= 0, "follow_interval", "must be greater than 0"),
+            (self.scrub_interval.0 < 0, "scrub_interval", "is negative"),
             (self.feed_events == 0, "feed_events", "must be at least 1"),
         ];
         if let Some((_, key, what)) = wrong.into_iter().find(|(wrong, ..)| *wrong) {

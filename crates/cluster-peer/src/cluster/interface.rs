@@ -10,6 +10,7 @@ use cluster_component::rpc::PinTracker as TrackerRpc;
 use cluster_component::tasks::TaskScope;
 use cluster_types::event::{Event, FeedRequest};
 use cluster_types::health::BelowMinimum;
+use cluster_types::integrity::CopyCheck;
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::{
@@ -160,6 +161,10 @@ impl Cluster for MainCluster {
 
     fn recover_all(self: Arc<Self>) -> PageStream<GlobalPinInfo, ClusterError> {
         self.list_recovered()
+    }
+
+    fn verify(self: Arc<Self>, cid: Option<Cid>) -> PageStream<CopyCheck, ClusterError> {
+        self.verify_copies(cid)
     }
 
     async fn repo_gc(&self) -> Result<GlobalRepoGc, ClusterError> {

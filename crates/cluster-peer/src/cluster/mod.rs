@@ -5,7 +5,7 @@
 //! (who they are), `membership` (adding and removing peers, joining, leaving), `presence` and `alerts`
 //! (peers that come and go), `drain` with `common` (this peer moves its content to others),
 //! `replacing` (removing peers that cannot do that), `duplicate` (another peer with the same identity), `health`,
-//! `search`, `feed` (events), `expiry`, `gc`, `graph`, and `upkeep` (periodic work). Where copies go is decided outside,
+//! `search`, `feed` (events), `expiry`, `gc`, `verify`, `graph`, and `upkeep` (periodic work). Where copies go is decided outside,
 //! by the planner (`placement`).
 
 mod alerts;
@@ -31,6 +31,7 @@ mod search;
 mod source;
 mod status;
 mod upkeep;
+mod verify;
 
 pub use config::ClusterConfig;
 

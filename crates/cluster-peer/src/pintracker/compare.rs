@@ -9,6 +9,7 @@ use cluster_component::errors::{ConnectorError, StateError, TrackerError};
 use cluster_component::tasks::blocking;
 use cluster_core::tracker::machine::{Aim, Event, is_news, stands_as};
 use cluster_core::tracker::row::Row;
+use cluster_types::integrity::DAMAGED;
 use cluster_types::{Cid, IpfsPin, IpfsPinStatus, Pin, PinInfo, Timestamp, TrackerStatus};
 use futures::StreamExt;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -118,12 +119,19 @@ impl TrackerShell {
             let news = held.zip(mine).and_then(|(held, pin)| held.news(&pin, &row, self.now()));
             events.extend(news.map(|is_held| Event::Observed(cid, is_held)));
             if news == Some(false) || news.is_none() && row.has_failed() {
-                events.push(Event::Recover(cid));
+                events.push(Event::Retry(cid));
                 again.push(cid);
             }
         }
         self.apply(events)?;
-        self.listed(again, TrackerStatus::UNDEFINED)
+        let mut infos = self.listed(again, TrackerStatus::UNDEFINED)?;
+        // The answer lists what was queued. In all other lists, these pins stay errors until the retry makes progress.
+        for short in infos.iter_mut().map(|info| &mut info.status) {
+            if short.status == TrackerStatus::PIN_ERROR && !short.error.starts_with(DAMAGED) {
+                (short.status, short.error, short.retry_at) = (TrackerStatus::PIN_QUEUED, String::new(), None);
+            }
+        }
+        Ok(infos)
     }
 
     /// Builds the index again. CIDs that the daemon has pinned already get a row that says so, and the daemon is not

@@ -1,15 +1,16 @@
-//! Unpinning CIDs that now belong to other peers: only once those peers have confirmed that they hold them.
+//! Unpinning CIDs that now belong to other peers: only once those peers have checked their copies.
 //!
 //! The queue hands such a pin to [`TrackerShell::may_let_go`], which only looks up whether it is confirmed. One task
 //! asks the other peers, about many pins at a time: between distant peers, one request per pin would take days for a
 //! large pinset.
 
 use super::shell::TrackerShell;
+use crate::holders::AskPeer;
 use crate::rest::rest_after;
 use cluster_component::errors::TrackerError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::blocking;
-use cluster_core::pinset::leaving::{KEPT, Report, StillNeeded, may_leave};
+use cluster_core::pinset::leaving::{KEPT, Release, Report, StillNeeded, may_leave, release};
 use cluster_core::tracker::machine::{Aim, Event, read};
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
 use cluster_types::drain::count_waiting;
@@ -60,8 +61,8 @@ const REST: u32 = 4;
 /// What the other peers have said about pins that belong to them.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
-    /// CIDs that can be unpinned: the peers that were asked, and when.
-    confirmed: Mutex<BTreeMap<Cid, (Vec<PeerId>, Timestamp)>>,
+    /// CIDs that can be given up.
+    confirmed: Mutex<BTreeMap<Cid, Confirmed>>,
     /// The peers that did not answer, and when.
     silent: Mutex<BTreeMap<PeerId, Timestamp>>,
     /// How many bytes of the pins that stay here others have fetched.
@@ -72,8 +73,16 @@ pub(super) struct Confirmations {
     needed: Notify,
 }
 
+#[derive(Debug)]
+struct Confirmed {
+    /// The peers that were asked, and when.
+    peers: Vec<PeerId>,
+    at: Timestamp,
+    release: Release,
+}
+
 impl Confirmations {
-    fn confirmed(&self) -> MutexGuard<'_, BTreeMap<Cid, (Vec<PeerId>, Timestamp)>> {
+    fn confirmed(&self) -> MutexGuard<'_, BTreeMap<Cid, Confirmed>> {
         self.confirmed.lock()
     }
 
@@ -112,22 +121,22 @@ struct Round {
 }
 
 impl TrackerShell {
-    /// Whether the peers to which a pin is allocated have confirmed that they hold it. If they have not been asked,
+    /// How a pin can be given up, if the peers to which it is allocated have confirmed their copies. If they have not been asked,
     /// they will be soon, and the CID is retried after that.
-    pub(super) fn may_let_go(&self, pin: &Pin) -> bool {
+    pub(super) fn may_let_go(&self, pin: &Pin) -> Option<Release> {
         let (now, confirmed) = (self.now(), self.confirmations.confirmed().remove(&pin.cid));
         let is_valid = |at: Timestamp| at <= now && now < at.saturating_add(CONFIRMED_FOR);
-        let is_confirmed = confirmed.is_some_and(|(peers, at)| peers == pin.allocations && is_valid(at));
-        if !is_confirmed {
+        let confirmed = confirmed.filter(|confirmed| confirmed.peers == pin.allocations && is_valid(confirmed.at));
+        if confirmed.is_none() {
             self.confirmations.is_needed.store(true, Ordering::Relaxed);
         }
-        is_confirmed
+        confirmed.map(|confirmed| confirmed.release)
     }
 
     /// Asks at once whether enough other peers hold a pin that belongs to them.
     pub(super) async fn is_held_by_others(&self, pin: &Pin) -> bool {
         let reports = self.ask_all(std::slice::from_ref(pin)).await;
-        reports.into_iter().all(|reports| may_leave(pin, reports).is_ok())
+        reports.into_iter().all(|reports| release(pin, reports).is_ok())
     }
 
     /// Why a pin stays here, as far as it is known.
@@ -180,11 +189,13 @@ impl TrackerShell {
             let now = self.now();
             let mut events = Vec::with_capacity(pins.len());
             for (pin, reports) in pins.into_iter().zip(reports) {
-                match may_leave(&pin, reports) {
-                    Ok(()) => {
+                match release(&pin, reports) {
+                    Ok(release) => {
                         round.confirmed += 1;
                         self.confirmations.fetched().remove(&pin.cid);
-                        self.confirmations.confirmed().insert(pin.cid, (pin.allocations, now));
+                        self.confirmations
+                            .confirmed()
+                            .insert(pin.cid, Confirmed { peers: pin.allocations, at: now, release });
                         events.push(Event::Recover(pin.cid));
                     }
                     Err(still_needed) => {
@@ -199,7 +210,7 @@ impl TrackerShell {
             while self.confirmations.confirmed().len() >= CONFIRMED_MAX {
                 sleep(&*self.parts.clock, UNPINNED_CHECK).await;
                 let now = self.now();
-                self.confirmations.confirmed().retain(|_, (_, at)| now < at.saturating_add(CONFIRMED_FOR));
+                self.confirmations.confirmed().retain(|_, it| now < it.at.saturating_add(CONFIRMED_FOR));
             }
         }
     }
@@ -247,8 +258,19 @@ impl TrackerShell {
         }
     }
 
-    /// Returns what the allocated peers report about each pin.
+    /// Returns what the allocated peers report about each pin. They check their copies only when enough of them have one: a pin can
+    /// wait for days for the last of them.
     async fn ask_all(&self, pins: &[Pin]) -> Vec<Vec<(PeerId, Report)>> {
+        let mut reports = self.ask_holders(&self.parts.statuses, &pins.iter().collect::<Vec<_>>()).await;
+        let (held, unchecked): (Vec<&Pin>, Vec<_>) =
+            pins.iter().zip(&mut reports).filter(|(pin, reports)| may_leave(pin, reports.to_vec()).is_ok()).unzip();
+        for (unchecked, checked) in unchecked.into_iter().zip(self.ask_holders(&self.parts.others, &held).await) {
+            *unchecked = checked;
+        }
+        reports
+    }
+
+    async fn ask_holders(&self, ask_peer: &AskPeer, pins: &[&Pin]) -> Vec<Vec<(PeerId, Report)>> {
         let mut items: BTreeMap<PeerId, Vec<Cid>> = BTreeMap::new();
         for pin in pins {
             let peers: BTreeSet<PeerId> = pin.allocations.iter().copied().collect();
@@ -258,7 +280,7 @@ impl TrackerShell {
             if self.confirmations.is_silent(&peer, self.now()) {
                 return (peer, BTreeMap::new());
             }
-            let reports = (self.parts.others)(peer, cids.clone()).await;
+            let reports = ask_peer(peer, cids.clone()).await;
             let is_silent = !reports.is_empty() && reports.iter().all(|report| *report == Report::Silent);
             self.confirmations.note(peer, is_silent, self.now());
             (peer, cids.into_iter().zip(reports).collect::<BTreeMap<Cid, Report>>())

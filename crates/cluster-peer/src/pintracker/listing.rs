@@ -1,6 +1,7 @@
 //! The status of pins. It is read from the index, and combined with the work in flight and with what the daemon
 //! answers.
 
+use super::damage::NOTICED;
 use super::scans::{BothScans, Gone};
 use super::shell::TrackerShell;
 use cluster_component::errors::{StateError, TrackerError};
@@ -8,7 +9,8 @@ use cluster_component::tasks::blocking;
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_core::tracker::machine::{Aim, Event, Kind, Tracker, read};
 use cluster_core::tracker::row::{Class, Row};
-use cluster_types::{Cid, Pin, PinInfo, PinInfoShort, Timestamp, TrackerStatus};
+use cluster_types::integrity::DAMAGED;
+use cluster_types::{Cid, IpfsPinStatus, Pin, PinInfo, PinInfoShort, Timestamp, TrackerStatus};
 use futures::StreamExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -45,11 +47,17 @@ impl TrackerShell {
 
     /// The status of a pin according to its row and the work in flight.
     fn short_of_row(&self, cid: &Cid, row: &Row, machine: &Tracker, base: &PinInfoShort) -> PinInfoShort {
-        let flight = machine.in_flight(cid);
+        let has_advanced = || self.progress.idle(cid).is_some_and(|idle| idle.has_advanced);
+        // A short attempt out of turn shows only if it receives blocks.
+        let flight = machine.in_flight(cid).filter(|_| !machine.is_out_of_turn(cid) || has_advanced());
         // As in the reference, and as in the status of a single pin: an attempt counts from its beginning.
         let has_begun = matches!(flight, Some((Kind::Pin, _)));
         let attempts = row.attempts.saturating_add(u32::from(has_begun));
         let (status, since) = match flight {
+            // A failed pin stays an error until a retry makes progress, and a damaged copy until it is whole.
+            Some((Kind::Pin, _)) if row.is_damaged() || row.status == TrackerStatus::PIN_ERROR && !has_advanced() => {
+                (row.status, row.since)
+            }
             Some((Kind::Pin, since)) if row.status != TrackerStatus::REMOTE => (TrackerStatus::PINNING, since),
             Some((Kind::Unpin, since)) if row.status != TrackerStatus::REMOTE => (TrackerStatus::UNPINNING, since),
             _ => (row.status, row.since),
@@ -59,7 +67,7 @@ impl TrackerShell {
             timestamp: since,
             error: row.error.clone(),
             attempt_count: attempts,
-            priority_pin: matches!(row.waiting, Some((Class::Priority, _))),
+            priority_pin: matches!(row.waiting, Some((Class::Priority | Class::Repair, _))),
             progress: match status {
                 TrackerStatus::PINNING => self.progress.of(cid),
                 TrackerStatus::PINNED => row.size,
@@ -132,7 +140,7 @@ impl TrackerShell {
     }
 
     /// The pin of this CID. A damaged one counts as missing, so that it does not end a list.
-    fn pin_if_readable(&self, cid: &Cid) -> Result<Option<Pin>, StateError> {
+    pub(super) fn pin_if_readable(&self, cid: &Cid) -> Result<Option<Pin>, StateError> {
         match self.state.get(cid) {
             Err(StateError::Damaged { .. }) => Ok(None),
             pin => pin,
@@ -166,6 +174,10 @@ impl TrackerShell {
             Err(error) => {
                 self.answering.forget();
                 self.short(TrackerStatus::CLUSTER_ERROR, self.now(), error.to_string())
+            }
+            Ok(IpfsPinStatus::Unknown) => {
+                self.note_damage(&[pin.cid], NOTICED);
+                self.short(TrackerStatus::PIN_ERROR, self.now(), format!("{DAMAGED}: {NOTICED}"))
             }
             Ok(held) => {
                 if held.satisfies(pin.max_depth) {

@@ -12,11 +12,13 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Creates the tracker. It does nothing until it is started. `parts.store` is not used.
+/// Creates the tracker. It does nothing until it is started. Only the position of the scrub and the damaged
+/// copies are in `parts.store`.
 #[must_use]
 pub fn maptracker(config: &MapTrackerConfig, parts: Parts) -> TrackerComponent {
     let store: Arc<dyn Datastore> = Arc::new(StatusMap::default());
-    TrackerComponent::new(config.0.rules(), Memory::Lost, Parts { store, ..parts })
+    let durable = Arc::clone(&parts.store);
+    TrackerComponent::new(config.0.rules(), Memory::Lost, Parts { store, ..parts }, durable)
 }
 
 type Rows = BTreeMap<Bytes, Bytes>;

@@ -4,13 +4,16 @@
 //! state machine and the work), `rows` (the index), `compare` (with the pinset and the daemon), `at_hand` (a cache of
 //! the next pins), `recent` (how both caches forget), `listing`, `scans` and `answering` (the status of CIDs),
 //! `progress` (of pins in flight), `leaving` (unpinning what others have now), `share` (for peers with little disk
-//! space).
+//! space), `damage` (checking and repairing a copy), and the three reasons for a check: `confirming` (another peer is about to give
+//! up a copy), `scrub` and `verifying` (a user asks).
 
 mod ahead;
 mod answering;
 mod at_hand;
 mod compare;
 pub mod config;
+mod confirming;
+mod damage;
 mod failed;
 mod flow;
 mod following;
@@ -22,11 +25,13 @@ mod queued;
 mod recent;
 mod rows;
 mod scans;
+mod scrub;
 mod share;
 pub mod shell;
 pub mod stateless;
+mod verifying;
 
-pub use crate::holders::{AskPeer, ask_by_rpc};
+pub use crate::holders::{AskPeer, ask_by_rpc, ask_status_by_rpc};
 pub use config::{MapTrackerConfig, StatelessConfig};
 pub use maptracker::maptracker;
 pub use shell::{Parts, TrackerComponent};

@@ -128,7 +128,7 @@ impl Part {
 fn queues_of(filter: TrackerStatus) -> Range<u8> {
     let unpins = TrackerStatus::UNPIN_QUEUED | TrackerStatus::UNPINNING | TrackerStatus::UNPIN_ERROR;
     let first = if filter.intersects(unpins) { Class::Unpin } else { Class::Priority };
-    let last = if filter.0 & !unpins.0 == 0 { Class::Unpin } else { Class::Normal };
+    let last = if filter.0 & !unpins.0 == 0 { Class::Unpin } else { Class::Repair };
     first as u8..last as u8 + 1
 }
 

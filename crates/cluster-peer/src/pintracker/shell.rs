@@ -8,24 +8,29 @@
 
 use super::answering::Answering;
 use super::at_hand::AtHand;
+use super::confirming::{CHECKS_AT_ONCE, Checks};
 use super::flow::Flow;
 use super::following::Waiters;
 use super::leaving::Confirmations;
 use super::progress::Progresses;
 use super::rows::Rows;
+use super::scrub::Scrub;
 use super::share::OwnShare;
+use super::verifying::VERIFIED_AT_ONCE;
 use crate::holders::AskPeer;
 use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::{Component, Consensus, IpfsConnector, PinTracker, StateRead};
 use cluster_component::errors::{ConnectorError, StartError, StateError, TrackerError};
+use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, Entropy, sleep};
 use cluster_component::tasks::{SharedBlocking, TaskScope, blocking, lock_blocking};
 use cluster_component::trace::{self, Begun, SpanKind, TraceId, Tracer, Value};
-use cluster_core::pinset::leaving::KEPT;
+use cluster_core::pinset::leaving::{KEPT, Release};
 use cluster_core::pinset::share::Reach;
 use cluster_core::tracker::machine::{Aim, Config, Effect, Event, Failure, Kind, OpId, Tracker, read};
 use cluster_core::tracker::row::{Class, attention_key};
+use cluster_types::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
 use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{
     Cid, IpfsId, IpfsPinStatus, PeerId, Pin, PinInfo, PinProgress, PinType, Surplus, Timestamp, TrackerStatus,
@@ -37,8 +42,8 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 /// How often the machine is asked whether work is due, besides at every change.
@@ -71,9 +76,15 @@ pub struct Parts {
     pub consensus: Arc<dyn Consensus>,
     /// The IPFS daemon.
     pub connector: Arc<dyn IpfsConnector>,
-    /// Asks other peers whether they have pinned a CID. This is needed before a CID that now belongs to them is
+    /// Asks other peers to check their copies of a CID. This is needed before a CID that now belongs to them is
     /// unpinned here.
     pub others: AskPeer,
+    /// Asks other peers only whether they have pinned a CID. They are asked to check it when enough of them have.
+    pub statuses: AskPeer,
+    /// How often all copies of this peer are checked. Zero: never.
+    pub scrub_interval: Duration,
+    /// Counts checks and damage.
+    pub metrics: Arc<Metrics>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Random numbers, which make the waits between attempts differ.
@@ -98,7 +109,15 @@ pub(super) enum Memory {
 pub(super) struct TrackerShell {
     pub(super) parts: Parts,
     pub(super) state: Arc<dyn StateRead>,
+    /// The peer's datastore, also if the index is in memory.
+    pub(super) durable: Arc<dyn Datastore>,
     pub(super) at_hand: AtHand,
+    pub(super) checks: Checks,
+    pub(super) scrub: Scrub,
+    /// The turns of the checks that users ask for.
+    pub(super) verifying: Semaphore,
+    /// Notified when the daemon may have lost any pin.
+    pub(super) doubts_daemon: Notify,
     reads: SharedBlocking,
     driven: parking_lot::Mutex<Driven>,
     /// The two tasks that lock `driven` most of the time wait for this first, which needs no thread.
@@ -141,13 +160,19 @@ impl fmt::Debug for TrackerShell {
 }
 
 impl TrackerShell {
-    fn new(rules: Config, memory: Memory, parts: Parts) -> Self {
+    fn new(rules: Config, memory: Memory, parts: Parts, durable: Arc<dyn Datastore>) -> Self {
         let state = parts.consensus.state();
         let rows = Rows::new(Arc::clone(&parts.store));
         let (ends, ended) = unbounded_channel();
         let share = parts.limited.map(|reach| OwnShare::new(parts.me, reach));
         Self {
+            progress: Arc::new(Progresses::new(Arc::clone(&parts.clock))),
             parts,
+            durable,
+            checks: Checks::default(),
+            scrub: Scrub::default(),
+            verifying: Semaphore::new(VERIFIED_AT_ONCE),
+            doubts_daemon: Notify::new(),
             at_hand: AtHand::new(Arc::clone(&state)),
             state,
             reads: SharedBlocking::default(),
@@ -156,7 +181,6 @@ impl TrackerShell {
             memory,
             confirmations: Confirmations::default(),
             share,
-            progress: Arc::default(),
             answering: Answering::default(),
             compared: AtomicBool::new(false),
             large_list: Arc::new(Semaphore::new(1)),
@@ -327,6 +351,9 @@ impl TrackerShell {
         // It counts as a failure, because the daemon was not asked to pin it.
         let pin = self.at_hand.take(cid).map_err(failure)?;
         let pin = pin.ok_or_else(|| failure(UNPINNED_MEANWHILE))?;
+        let may_be_repair = self.driven().machine.may_be_repair(cid);
+        let is_repair =
+            may_be_repair && read(&self.driven().rows, cid).map_err(failure)?.is_some_and(|row| row.is_damaged());
         // If other peers hold it by now, nothing need be pinned for them. What the daemon may have is unpinned next.
         if self.aim(&pin) == Aim::Remote && self.is_held_by_others(&pin).await {
             return Ok(None);
@@ -338,13 +365,16 @@ impl TrackerShell {
         let asking = asking.zip(below).map(|(asking, below)| asking.below(below));
         let (followed, sink) = Progresses::follow(&self.progress, *cid);
         let pinned = self.parts.connector.pin(&pin, Some(sink)).await;
-        let reached = self.progress.of(cid);
-        drop(followed);
+        let reached = pinned.is_ok().then(|| followed.complete()).flatten();
         self.share.iter().for_each(|share| share.note(&pin, &pinned));
         trace::end(asking, &pinned);
         trace::end(span, &pinned);
         let lacks_content = |error: &ConnectorError| !matches!(error, ConnectorError::Unavailable(_));
-        pinned.map(|()| reached).map_err(|error| Failure { lacks_content: lacks_content(&error), ..failure(error) })
+        pinned.map_err(|error| Failure { lacks_content: lacks_content(&error), ..failure(error) })?;
+        if is_repair {
+            self.finish_repair(&pin).await.map_err(failure)?;
+        }
+        Ok(reached)
     }
 
     async fn unpin(self: &Arc<Self>, cid: &Cid) -> Result<(), Failure> {
@@ -357,8 +387,10 @@ impl TrackerShell {
             // If the daemon does not have the content, the others need not be asked. After the index was lost, this is
             // true for most of their pins.
             let is_held = !matches!(self.parts.connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Unpinned));
-            if is_held && !self.may_let_go(&pin) {
-                return Err(failure(self.reason_to_keep(cid)));
+            match if is_held { self.may_let_go(&pin) } else { Some(Release::Unpin) } {
+                Some(Release::Unpin) => {}
+                Some(Release::HandOver) => return Ok(()),
+                None => return Err(failure(self.reason_to_keep(cid))),
             }
         }
         let span = self.begin_span(|| TraceId::of_unpin(cid), "tracker/Unpin", cid);
@@ -404,6 +436,9 @@ impl TrackerShell {
         loop {
             sleep(&*self.parts.clock, TICK).await;
             self.driven().has_failed = false;
+            let mut cancelled = Vec::new();
+            self.driven().machine.note_searches(|cid| self.progress.idle(cid), &mut cancelled);
+            self.log_store_error(self.carry_out_all(cancelled));
             self.log_store_error(self.step([])); // It rarely needs the datastore.
             if self.driven().machine.is_at_rest() {
                 self.at_hand.forget_all(); // This frees its memory.
@@ -429,6 +464,13 @@ impl TrackerShell {
 
     async fn keep_comparing(self: Arc<Self>) {
         let lacks_rows = self.memory == Memory::Lost || self.starts_over();
+        if let Err(error) = blocking(|| self.resume_repairs()) {
+            tracing::error!(%error, "cannot read which copies are damaged: the next check finds them again");
+        }
+        // It adds rows, so it begins only now that it is known whether the index was empty.
+        self.tasks()
+            .iter()
+            .for_each(|tasks| tasks.spawn_until_stopped("tracker-damage", Arc::clone(&self).follow_damage()));
         let mut is_compared = lacks_rows && self.take_over_what_is_held().await;
         loop {
             self.compare_until_done().await;
@@ -463,6 +505,13 @@ impl TrackerShell {
         tasks.spawn_until_stopped("tracker-changes", Arc::clone(&self).follow_changes());
         tasks.spawn_until_stopped("tracker-tick", Arc::clone(&self).tick());
         tasks.spawn_until_stopped("tracker-confirm", Arc::clone(&self).keep_confirming());
+        tasks.spawn_until_stopped("tracker-doubt", Arc::clone(&self).compare_on_doubt());
+        for _ in 0..CHECKS_AT_ONCE {
+            tasks.spawn_until_stopped("tracker-check", Arc::clone(&self).keep_checking());
+        }
+        if !self.parts.scrub_interval.is_zero() {
+            tasks.spawn_until_stopped("tracker-scrub", Arc::clone(&self).keep_scrubbing());
+        }
         tasks.spawn_until_stopped("tracker-compare", self.keep_comparing());
     }
 
@@ -481,8 +530,8 @@ pub struct TrackerComponent(Arc<TrackerShell>);
 
 impl TrackerComponent {
     /// Creates the tracker. It does nothing until it is started.
-    pub(super) fn new(rules: Config, memory: Memory, parts: Parts) -> Self {
-        Self(Arc::new(TrackerShell::new(rules, memory, parts)))
+    pub(super) fn new(rules: Config, memory: Memory, parts: Parts, durable: Arc<dyn Datastore>) -> Self {
+        Self(Arc::new(TrackerShell::new(rules, memory, parts, durable)))
     }
 }
 
@@ -535,6 +584,24 @@ impl PinTracker for TrackerComponent {
         Arc::clone(&self.0).recover_everything()
     }
 
+    async fn confirm(&self, request: ConfirmRequest) -> Confirmation {
+        let copies = self.holds(request.cids.clone()).await;
+        self.0.confirm(request, copies).await
+    }
+
+    fn verify(&self, cids: Vec<Cid>) -> Option<PageStream<CopyCheck, TrackerError>> {
+        Some(Arc::clone(&self.0).verify(cids))
+    }
+
+    async fn last_check(&self, cid: &Cid) -> Result<LastCheck, TrackerError> {
+        let row = self.0.read_about(*cid, |this, cid| Ok(read(&*this.parts.store, cid)?)).await?;
+        Ok(LastCheck { at: row.and_then(|row| row.checked) })
+    }
+
+    fn scrub(&self) -> ScrubProgress {
+        self.0.scrub_progress()
+    }
+
     async fn catch_up(&self) {
         self.0.compare_until_done().await;
     }
@@ -556,7 +623,7 @@ impl PinTracker for TrackerComponent {
         }
         let (in_flight, latest) = self.0.driven().machine.queue(self.0.now());
         let mut count = 0;
-        for class in [Class::Priority, Class::Normal] {
+        for class in [Class::Priority, Class::Repair, Class::Normal] {
             let (from, to) = (attention_key(class, 0, &[]), attention_key(class, latest + 1, &[]));
             let range = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
             let counted = self.0.parts.store.scan(Table::Attention, range.0, range.1, &mut |_, _| {

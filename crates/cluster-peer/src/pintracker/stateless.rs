@@ -3,9 +3,11 @@
 
 use super::config::StatelessConfig;
 use super::shell::{Memory, Parts, TrackerComponent};
+use std::sync::Arc;
 
 /// Creates the tracker. It does nothing until it is started. Its index is in `parts.store`.
 #[must_use]
 pub fn stateless(config: &StatelessConfig, parts: Parts) -> TrackerComponent {
-    TrackerComponent::new(config.rules(), Memory::Kept, parts)
+    let durable = Arc::clone(&parts.store);
+    TrackerComponent::new(config.rules(), Memory::Kept, parts, durable)
 }

@@ -1,6 +1,8 @@
 //! Runs the contract suite on both trackers, and tests what each of them remembers after a restart.
 
 mod faults;
+mod integrity;
+mod searches;
 
 use bytes::Bytes;
 use cluster_component::component::{Component, Consensus, IpfsConnector, PinTracker, PinsetChange, State};
@@ -66,6 +68,9 @@ impl World {
             consensus: Arc::clone(&self.consensus) as Arc<dyn Consensus>,
             connector: Arc::clone(&self.daemon) as Arc<dyn IpfsConnector>,
             others: Arc::clone(&self.others),
+            statuses: Arc::clone(&self.others),
+            scrub_interval: Duration::ZERO,
+            metrics: Arc::default(),
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             entropy: Box::new(NoChance),
             tracer: Tracer::default(),

@@ -3,6 +3,7 @@
 use super::read::{Known, Malformed, Reader};
 use super::write::{Fields, Writer};
 use super::{Pack, Unpack};
+use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
 use crate::metric::nanos;
 use crate::{
     Block, Cid, DrainProgress, DrainRequest, Holding, Metric, Multiaddr, PeerId, PeerInfo, PeerIpfs, Pin, PinInfo,
@@ -146,6 +147,11 @@ macro_rules! as_json {
 }
 
 as_json! {
+    ConfirmRequest, "confirmation request";
+    Confirmation, "confirmation";
+    CopyCheck, "check of a copy";
+    LastCheck, "time of a check";
+    ScrubProgress, "scrub progress";
     DrainRequest, "drain request";
     DrainProgress, "drain progress";
     Holding, "pin status";

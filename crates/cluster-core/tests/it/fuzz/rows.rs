@@ -22,7 +22,15 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
     };
     let pin = Pin { allocations: vec![peer], timestamp: since, ..Pin::new(cid, options) };
     let (waiting, size) = (Some((Class::Normal, 7)), Some(PinProgress { blocks: 3, bytes: 700_000 }));
-    let row = Row { status: TrackerStatus::PIN_ERROR, since, attempts: 2, waiting, size, error: "refused".into() };
+    let row = Row {
+        status: TrackerStatus::PIN_ERROR,
+        since,
+        attempts: 2,
+        waiting,
+        size,
+        checked: Some(since),
+        error: "refused".into(),
+    };
     let element = keys::Row { priority: 1, adders: vec![keys::first_number(1)], value: pin.to_proto() };
     let key = format!("\n8{}", keys::key_of_cid(&cid)).into_bytes();
     vec![

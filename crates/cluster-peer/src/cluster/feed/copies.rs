@@ -5,7 +5,7 @@
 
 use super::RETRIED_AFTER;
 use crate::cluster::MainCluster;
-use crate::holders::ask_by_rpc;
+use crate::holders::ask_status_by_rpc;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::blocking;
@@ -295,7 +295,7 @@ impl Checks {
     async fn ask(&self, pins: &[Pin]) -> Result<Reports, ClusterError> {
         let (parts, mut peers) = (&self.cluster.parts, self.cluster.members_present().await?);
         peers.retain(|peer| !self.cluster.config.follower_mode || *peer == parts.rpc.me());
-        let ask = &ask_by_rpc(parts.rpc.clone(), Arc::clone(&parts.clock));
+        let ask = &ask_status_by_rpc(parts.rpc.clone(), Arc::clone(&parts.clock));
         let answers = join_all(peers.into_iter().map(|peer| async move {
             let cids: Vec<Cid> = pins.iter().filter(|pin| !pin.is_remote_to(&peer)).map(|pin| pin.cid).collect();
             (peer, ask(peer, cids.clone()).await, cids)

@@ -270,6 +270,12 @@ impl Peer {
                 true => Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
                 false => ask_by_rpc(rpc.clone(), Arc::clone(&clock)),
             },
+            statuses: match self.setup.heedless {
+                true => Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
+                false => pintracker::ask_status_by_rpc(rpc.clone(), Arc::clone(&clock)),
+            },
+            scrub_interval: self.cluster_config().scrub_interval.get(),
+            metrics: Arc::default(),
             clock: Arc::clone(&clock),
             entropy: Box::new(Chance::new(ground.chance.next())),
             tracer: Tracer::default(),
@@ -471,7 +477,7 @@ impl Peer {
         let listed = self.store.scan_prefix(Table::Attention, &[], &mut |key, _| {
             if let Some((class, _, cid)) = read_attention_key(key) {
                 index.push(cid);
-                pins_in_index += u64::from(matches!(class, Class::Priority | Class::Normal));
+                pins_in_index += u64::from(matches!(class, Class::Priority | Class::Repair | Class::Normal));
             }
             ControlFlow::Continue(())
         });

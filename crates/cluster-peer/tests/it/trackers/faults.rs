@@ -94,7 +94,15 @@ async fn queue_every(world: &World, nth: u64, count: u64) -> Vec<Cid> {
     for number in 0..count {
         let waiting = number.is_multiple_of(nth).then_some((Class::Normal, number));
         let status = if waiting.is_some() { TrackerStatus::PIN_QUEUED } else { TrackerStatus::PINNED };
-        let row = Row { status, since: Timestamp::ZERO, attempts: 0, waiting, size: None, error: String::new() };
+        let row = Row {
+            status,
+            since: Timestamp::ZERO,
+            attempts: 0,
+            waiting,
+            size: None,
+            checked: None,
+            error: String::new(),
+        };
         replace(&mut batch, &cid(number), None, Some(&row));
         queued.extend(waiting.map(|_| cid(number)));
         world.consensus.change(PinsetChange::Pinned(Arc::new(pin(number, "")))).expect("pinned");

@@ -1,0 +1,152 @@
+//! Checks a copy, and handles damage, whatever has noticed it: the pin becomes `pin_error`, and is repaired until a check finds it
+//! whole.
+//!
+//! Each damaged copy also has a row in the table `Peer`, because the index can be in memory only, and a connector need not
+//! remember damage.
+
+use super::shell::TrackerShell;
+use cluster_component::PAGE_MAX;
+use cluster_component::component::{Damage, Pace, Verified};
+use cluster_component::errors::{ConnectorError, TrackerError};
+use cluster_component::ports::sleep;
+use cluster_component::tasks::blocking;
+use cluster_core::tracker::machine::{Aim, Event, read};
+use cluster_types::store::{Batch, DatastoreReadExt, Table};
+use cluster_types::{Cid, Pin};
+use futures::StreamExt;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The prefix of the rows in the table `Peer`. The sort key of the CID follows.
+const MARK: &[u8] = b"damaged/";
+
+/// The damage, if only the connector knows more.
+pub(super) const NOTICED: &str = "blocks are missing or do not match their CIDs";
+
+/// The least time between two comparisons with the daemon that the connector asks for, and between retries of them.
+const COMPARE_REST: Duration = Duration::from_secs(5);
+
+/// Describes what a check has found.
+pub(super) fn describe(verified: &Verified) -> String {
+    match verified.damaged {
+        1 => "1 block is missing or does not match its CID".to_owned(),
+        blocks => format!("{blocks} {NOTICED}"),
+    }
+}
+
+fn mark(cid: &Cid) -> Vec<u8> {
+    [MARK, &cid.sort_key()].concat()
+}
+
+impl TrackerShell {
+    /// Reads and hashes the copy of a pin, and records the result. `None` if the connector cannot do that.
+    pub(super) async fn check(
+        self: &Arc<Self>,
+        pin: &Pin,
+        pace: Option<Pace>,
+    ) -> Result<Option<Verified>, ConnectorError> {
+        let verified = self.read_copy(pin, pace).await?;
+        match &verified {
+            Some(verified) if verified.is_whole() => self.log_store_error(self.apply([Event::Checked(pin.cid)])),
+            Some(verified) => self.note_damage(&[pin.cid], &describe(verified)),
+            None => {}
+        }
+        Ok(verified)
+    }
+
+    async fn read_copy(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
+        let verified = self.parts.connector.verify(pin, pace).await?;
+        self.parts.metrics.checked_bytes.inc_by(verified.map_or(0, |verified| verified.bytes));
+        Ok(verified)
+    }
+
+    /// Checks a copy after the daemon has pinned it again. The error says why it does not count as repaired.
+    pub(super) async fn finish_repair(&self, pin: &Pin) -> Result<(), String> {
+        let verified = self.read_copy(pin, None).await.map_err(|error| format!("cannot check it: {error}"))?;
+        if let Some(verified) = verified.filter(|verified| !verified.is_whole()) {
+            return Err(describe(&verified));
+        }
+        let mut batch = Batch::new();
+        batch.delete(Table::Peer, mark(&pin.cid));
+        self.durable.write(batch).map_err(|error| error.to_string())?;
+        self.parts.metrics.repaired_copies.inc();
+        tracing::info!(cid = %pin.cid, "repaired a damaged copy");
+        Ok(())
+    }
+
+    /// Records that these copies are damaged, as far as this peer should hold them.
+    pub(super) fn note_damage(self: &Arc<Self>, cids: &[Cid], damage: &str) {
+        cids.iter().for_each(|cid| self.checks.forget(cid));
+        if let Err(error) = blocking(|| self.record_damage(cids, damage)) {
+            tracing::error!(%error, "cannot record that copies are damaged: the next check finds them again");
+        }
+    }
+
+    fn record_damage(self: &Arc<Self>, cids: &[Cid], damage: &str) -> Result<(), TrackerError> {
+        let (mut marks, mut events) = (Batch::new(), Vec::new());
+        for cid in cids {
+            if !self.should_hold(cid)? {
+                continue;
+            }
+            if !read(&*self.parts.store, cid)?.is_some_and(|row| row.is_damaged()) {
+                tracing::warn!(%cid, damage, "a copy is damaged: repairing it from other copies");
+                self.parts.metrics.damaged_copies.inc();
+                marks.put(Table::Peer, mark(cid), Vec::new());
+            }
+            events.push(Event::Damaged(*cid, damage.to_owned()));
+        }
+        let marked =
+            if marks.is_empty() { Ok(()) } else { self.durable.write(marks).and_then(|()| self.durable.sync()) };
+        Ok(self.step(events).and(marked)?)
+    }
+
+    fn should_hold(&self, cid: &Cid) -> Result<bool, TrackerError> {
+        Ok(self.pin_if_readable(cid)?.is_some_and(|pin| matches!(self.aim(&pin), Aim::Pinned(_))))
+    }
+
+    /// Queues the repairs that an earlier run has not finished, and removes the marks of pins that this peer no longer holds.
+    pub(super) fn resume_repairs(self: &Arc<Self>) -> Result<(), TrackerError> {
+        let mut after = MARK.to_vec();
+        loop {
+            let rows = self.durable.page(Table::Peer, Bound::Excluded(&after), PAGE_MAX)?;
+            let (mut events, mut stale) = (Vec::new(), Batch::new());
+            for key in rows.iter().map(|(key, _)| key).take_while(|key| key.starts_with(MARK)) {
+                match Cid::from_sort_key(&key[MARK.len()..]) {
+                    Ok(cid) if self.should_hold(&cid)? => events.push(Event::Damaged(cid, NOTICED.to_owned())),
+                    _ => stale.delete(Table::Peer, key.clone()),
+                }
+                after = key.to_vec();
+            }
+            if events.is_empty() && stale.is_empty() {
+                return Ok(());
+            }
+            self.step(events)?;
+            self.durable.write(stale)?;
+        }
+    }
+
+    /// Receives the damage that the connector notices by itself.
+    pub(super) async fn follow_damage(self: Arc<Self>) {
+        let mut reports = self.parts.connector.damage().ready_chunks(PAGE_MAX);
+        while let Some(reports) = reports.next().await {
+            let cid = |report: &Damage| if let Damage::Pin(cid) = report { Some(*cid) } else { None };
+            self.note_damage(&reports.iter().filter_map(cid).collect::<Vec<_>>(), NOTICED);
+            if reports.contains(&Damage::Unknown) {
+                self.checks.forget_all();
+                self.doubts_daemon.notify_one();
+            }
+        }
+    }
+
+    /// Compares the index with the daemon whenever the connector says that any pin can be lost.
+    pub(super) async fn compare_on_doubt(self: Arc<Self>) {
+        loop {
+            self.doubts_daemon.notified().await;
+            if !self.compare_with_daemon().await {
+                self.doubts_daemon.notify_one();
+            }
+            sleep(&*self.parts.clock, COMPARE_REST).await;
+        }
+    }
+}

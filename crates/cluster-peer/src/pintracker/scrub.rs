@@ -1,0 +1,231 @@
+//! The scrub: reads and hashes all copies of this peer once per interval, slowly, in the listing order. Its position is stored, so a
+//! pass continues after a restart, with the pin that it was reading.
+
+use super::shell::TrackerShell;
+use cluster_component::PAGE_MAX;
+use cluster_component::component::Pace;
+use cluster_component::errors::TrackerError;
+use cluster_component::ports::{Clock, sleep};
+use cluster_component::tasks::blocking;
+use cluster_core::tracker::machine::{Aim, read};
+use cluster_core::tracker::scrub::{COPY_BYTES, Schedule};
+use cluster_types::store::{Batch, Table};
+use cluster_types::{Cid, Pin, ScrubProgress, Timestamp, TrackerStatus};
+use futures::FutureExt;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// The row of the table `Peer`.
+const KEY: &[u8] = b"scrub";
+
+/// How often the position is stored.
+const SAVE_EVERY: Duration = Duration::from_secs(5);
+
+/// The wall clock is read again after this time, because it can be set.
+const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// The wait after an error of the daemon or of the datastore.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+/// A copy counts as damaged after this many checks have failed although the daemon answers.
+const ATTEMPTS_MAX: u32 = 3;
+
+/// Shorter pauses are added to the next one.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+
+/// A pass that was slower than its rate makes up for at most this time.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+
+/// The state of the scrub.
+#[derive(Debug, Default)]
+pub(super) struct Scrub {
+    /// `None` until it was read.
+    stored: Mutex<Option<Stored>>,
+    /// Whether the connector has said that it cannot read its blocks.
+    is_unsupported: AtomicBool,
+}
+
+/// What survives a restart, as JSON.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Stored {
+    /// When this peer first ran with a scrub.
+    since: Timestamp,
+    /// The last full pass, and when it ended.
+    last: Option<(Pass, Timestamp)>,
+    current: Option<Pass>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Pass {
+    began_at: Timestamp,
+    /// The last pin that is done.
+    after: Option<Cid>,
+    pins: u64,
+    bytes: u64,
+}
+
+impl Stored {
+    fn schedule(&self, interval: Duration) -> Schedule {
+        Schedule { interval, since: self.since, last_pass: self.last.map(|(pass, ended)| (pass.began_at, ended)) }
+    }
+}
+
+/// Returns a pace of this many bytes per second.
+fn paced(clock: Arc<dyn Clock>, bytes_per_second: u64) -> Pace {
+    let due = Mutex::new(clock.now().mono);
+    Arc::new(move |bytes| {
+        let (now, mut due) = (clock.now().mono, due.lock());
+        let span = Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64);
+        *due = (*due).max(now.saturating_sub(CATCH_UP_MAX)) + span;
+        let (pause, clock) = (due.saturating_sub(now), Arc::clone(&clock));
+        async move { if pause >= PAUSE_MIN { sleep(&*clock, pause).await } else { tokio::task::consume_budget().await } }
+            .boxed()
+    })
+}
+
+impl TrackerShell {
+    pub(super) fn scrub_progress(&self) -> ScrubProgress {
+        let mut progress = ScrubProgress::default();
+        progress.is_enabled =
+            !self.parts.scrub_interval.is_zero() && !self.scrub.is_unsupported.load(Ordering::Relaxed);
+        let Some(stored) = *self.scrub.stored.lock() else { return progress };
+        progress.last_pass_at = stored.last.map(|(_, ended)| ended);
+        progress.running_since = stored.current.map(|pass| pass.began_at);
+        let pass = stored.current.or(stored.last.map(|(pass, _)| pass));
+        (progress.pins, progress.bytes) = pass.map_or((0, 0), |pass| (pass.pins, pass.bytes));
+        progress.is_overdue = progress.is_enabled && stored.schedule(self.parts.scrub_interval).is_overdue(self.now());
+        progress
+    }
+
+    /// Runs a pass whenever one is due.
+    pub(super) async fn keep_scrubbing(self: Arc<Self>) {
+        while !self.scrub.is_unsupported.load(Ordering::Relaxed) {
+            let wait = self.scrub_if_due().await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "the scrub cannot read the datastore: will retry");
+                RETRY_AFTER
+            });
+            sleep(&*self.parts.clock, wait.min(WAIT_MAX)).await;
+        }
+    }
+
+    /// Returns how long to wait before the next call.
+    async fn scrub_if_due(self: &Arc<Self>) -> Result<Duration, TrackerError> {
+        let stored = self.load_scrub()?;
+        let wait = stored.schedule(self.parts.scrub_interval).wait(self.now());
+        if stored.current.is_none() && !wait.is_zero() {
+            return Ok(wait);
+        }
+        // Until then, the index does not say which pins this peer holds.
+        if !self.compared.load(Ordering::Acquire) {
+            return Ok(Duration::from_secs(1));
+        }
+        self.scrub_pass(stored).await?;
+        Ok(PAUSE_MIN)
+    }
+
+    fn load_scrub(&self) -> Result<Stored, TrackerError> {
+        if let Some(stored) = *self.scrub.stored.lock() {
+            return Ok(stored);
+        }
+        // With an invalid row, the scrub starts over.
+        let row = self.durable.get(Table::Peer, KEY)?.and_then(|row| serde_json::from_slice(&row).ok());
+        let stored = row.unwrap_or(Stored { since: self.now(), last: None, current: None });
+        self.save_scrub(stored);
+        Ok(stored)
+    }
+
+    /// Stores the state. If that fails, the scrub continues, and repeats some work after a restart.
+    fn save_scrub(&self, stored: Stored) {
+        *self.scrub.stored.lock() = Some(stored);
+        self.parts.metrics.last_scrub.set(stored.last.map_or(0, |(_, ended)| ended.unix_secs()));
+        let mut batch = Batch::new();
+        batch.put(Table::Peer, KEY, serde_json::to_vec(&stored).unwrap_or_default());
+        if let Err(error) = self.durable.write(batch) {
+            tracing::warn!(%error, "cannot store the position of the scrub");
+        }
+    }
+
+    async fn scrub_pass(self: &Arc<Self>, stored: Stored) -> Result<(), TrackerError> {
+        let mut pass = stored.current.unwrap_or(Pass { began_at: self.now(), after: None, pins: 0, bytes: 0 });
+        self.save_scrub(Stored { current: Some(pass), ..stored });
+        let (pace, mut saved_at) = (self.pace_of_pass(&stored).await?, self.parts.clock.now().mono);
+        loop {
+            let pins = blocking(|| self.state.page(pass.after.as_ref(), PAGE_MAX))?;
+            if pins.is_empty() {
+                break;
+            }
+            for pin in pins {
+                if let Some(bytes) = self.scrub_pin(&pin, &pace).await? {
+                    (pass.pins, pass.bytes) = (pass.pins + 1, pass.bytes + bytes);
+                }
+                if self.scrub.is_unsupported.load(Ordering::Relaxed) {
+                    self.save_scrub(Stored { current: None, ..stored });
+                    return Ok(());
+                }
+                pass.after = Some(pin.cid);
+                *self.scrub.stored.lock() = Some(Stored { current: Some(pass), ..stored });
+                if self.parts.clock.now().mono >= saved_at + SAVE_EVERY {
+                    self.save_scrub(Stored { current: Some(pass), ..stored });
+                    saved_at = self.parts.clock.now().mono;
+                }
+            }
+            pace(COPY_BYTES).await;
+        }
+        tracing::info!(pins = pass.pins, bytes = pass.bytes, "the scrub has checked all copies of this peer");
+        self.save_scrub(Stored { last: Some((pass, self.now())), current: None, ..stored });
+        Ok(())
+    }
+
+    async fn pace_of_pass(&self, stored: &Stored) -> Result<Pace, TrackerError> {
+        let size = self.parts.connector.repo_stat().await.map_or(0, |stat| stat.repo_size);
+        // Blocks that several pins share are read for each of them.
+        let bytes = stored.last.map_or(0, |(pass, _)| pass.bytes).max(size);
+        let rate = stored.schedule(self.parts.scrub_interval).bytes_per_second(bytes, self.state.len()?);
+        Ok(paced(Arc::clone(&self.parts.clock), rate))
+    }
+
+    /// Checks a pin if this peer has a copy of it, and returns the bytes that were read. It waits while the daemon is down.
+    async fn scrub_pin(self: &Arc<Self>, listed: &Pin, pace: &Pace) -> Result<Option<u64>, TrackerError> {
+        if !matches!(self.aim(listed), Aim::Pinned(_)) {
+            return Ok(None);
+        }
+        pace(COPY_BYTES).await;
+        let mut attempts = 0;
+        // A page can take days, so the pin is read again.
+        while let Some(pin) = self.pin_with_copy(&listed.cid).await? {
+            let error = match self.check(&pin, Some(Arc::clone(pace))).await {
+                Ok(verified) => {
+                    self.scrub.is_unsupported.store(verified.is_none(), Ordering::Relaxed);
+                    return Ok(verified.map(|verified| verified.bytes));
+                }
+                Err(error) => error,
+            };
+            attempts += u32::from(self.parts.connector.id().await.is_ok());
+            if attempts == ATTEMPTS_MAX {
+                self.note_damage(&[pin.cid], &format!("it cannot be read: {error}"));
+                break;
+            }
+            sleep(&*self.parts.clock, RETRY_AFTER).await;
+        }
+        Ok(None)
+    }
+
+    /// Returns a pin if this peer should hold it and has pinned it. A damaged copy is left to its repair, which ends with a check.
+    pub(super) async fn pin_with_copy(self: &Arc<Self>, cid: &Cid) -> Result<Option<Pin>, TrackerError> {
+        let both = self.read_about(*cid, |this, cid| Ok((this.pin_if_readable(cid)?, read(&*this.parts.store, cid)?)));
+        let (pin, row) = both.await?;
+        let Some(pin) = pin.filter(|pin| matches!(self.aim(pin), Aim::Pinned(_))) else { return Ok(None) };
+        let has_copy = match row.map(|row| row.status) {
+            Some(TrackerStatus::PINNED) => true,
+            // A pin is also queued after each of its changes.
+            Some(TrackerStatus::PIN_QUEUED) | None => {
+                self.parts.connector.pin_ls_cid(&pin).await.is_ok_and(|held| held.satisfies(pin.max_depth))
+            }
+            Some(_) => false,
+        };
+        Ok(has_copy.then_some(pin))
+    }
+}

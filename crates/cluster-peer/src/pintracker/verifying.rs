@@ -1,0 +1,194 @@
+//! The checks that a user asks for: at once, without pauses, and until damaged copies are repaired or a repair has failed.
+
+use super::damage::describe;
+use super::shell::TrackerShell;
+use cluster_component::component::Pace;
+use cluster_component::errors::TrackerError;
+use cluster_component::ports::sleep;
+use cluster_component::tasks::blocking;
+use cluster_component::{PAGE_MAX, PageStream};
+use cluster_core::tracker::machine::{Aim, Event, read};
+use cluster_core::tracker::row::Row;
+use cluster_types::integrity::{CheckResult, CopyCheck, DAMAGED};
+use cluster_types::store::StoreError;
+use cluster_types::{Cid, TrackerStatus};
+use futures::channel::mpsc::{Sender, channel};
+use futures::{FutureExt, SinkExt, StreamExt, TryStreamExt, stream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Copies that are read at a time, for all requests together.
+pub(super) const VERIFIED_AT_ONCE: usize = 4;
+
+/// The time between two reports of progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+
+/// How often the rows of the repairs are read.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// The repairs that a request waits for. Further damaged copies are repaired too, but are reported as damaged.
+const REPAIRS_MAX: usize = 1_000;
+
+type Reports = Sender<Result<CopyCheck, TrackerError>>;
+
+/// Why a request ends early.
+enum Stop {
+    /// Nobody reads the reports any more.
+    Unread,
+    Failed(TrackerError),
+}
+
+impl<E: Into<TrackerError>> From<E> for Stop {
+    fn from(error: E) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+async fn send(reports: &mut Reports, report: CopyCheck) -> Result<(), Stop> {
+    reports.send(Ok(report)).await.map_err(|_| Stop::Unread)
+}
+
+impl TrackerShell {
+    /// Checks the copies of these pins, or all copies if there are no CIDs. The checks end when the stream is dropped.
+    pub(super) fn verify(self: Arc<Self>, cids: Vec<Cid>) -> PageStream<CopyCheck, TrackerError> {
+        let (mut tx, rx) = channel(PAGE_MAX);
+        let Some(tasks) = self.tasks() else { return stream::iter([Err(stopped())]).boxed() };
+        let (is_done, done) = futures::channel::oneshot::channel();
+        tasks.spawn_until_stopped("tracker-verify", async move {
+            let bytes = Arc::new(AtomicU64::new(0));
+            // Order: the result first. The reports of progress end only if nobody reads them.
+            let ended = tokio::select! {
+                biased;
+                ended = self.verify_and_repair(cids, &bytes, tx.clone()) => ended,
+                ended = self.report_progress(&bytes, tx.clone()) => ended,
+            };
+            if let Err(Stop::Failed(error)) = ended {
+                let _unread = tx.send(Err(error)).await;
+            }
+            let _unread = is_done.send(());
+        });
+        // A peer that stops must not seem to have checked everything.
+        let cut_off = stream::once(done).filter_map(|done| std::future::ready(done.err().map(|_| Err(stopped()))));
+        rx.chain(cut_off).try_ready_chunks(PAGE_MAX).flat_map(pages_of).boxed()
+    }
+
+    fn report(&self, cid: Option<Cid>, result: CheckResult, bytes: u64, error: String) -> CopyCheck {
+        let mut report = CopyCheck::new(self.parts.me, cid, result);
+        (report.bytes, report.error) = (bytes, error);
+        report
+    }
+
+    async fn report_progress(&self, bytes: &AtomicU64, mut reports: Reports) -> Result<(), Stop> {
+        loop {
+            sleep(&*self.parts.clock, PROGRESS_EVERY).await;
+            let report = self.report(None, CheckResult::Progress, bytes.load(Ordering::Relaxed), String::new());
+            send(&mut reports, report).await?;
+        }
+    }
+
+    async fn verify_and_repair(
+        self: &Arc<Self>,
+        cids: Vec<Cid>,
+        bytes: &Arc<AtomicU64>,
+        mut reports: Reports,
+    ) -> Result<(), Stop> {
+        let bytes = Arc::clone(bytes);
+        let count: Pace = Arc::new(move |read| {
+            bytes.fetch_add(read, Ordering::Relaxed);
+            std::future::ready(()).boxed()
+        });
+        let check = |cid| Arc::clone(self).verify_one(cid, Arc::clone(&count));
+        let mut checks = Arc::clone(self).own_pins(cids).map_ok(check).try_buffer_unordered(VERIFIED_AT_ONCE);
+        let mut repairs = Vec::new();
+        while let Some(check) = checks.try_next().await? {
+            let Some((mut report, attempts)) = check else { continue };
+            if report.result == CheckResult::Repairing {
+                match repairs.len() < REPAIRS_MAX {
+                    true => repairs.extend(report.cid.map(|cid| (cid, attempts))),
+                    false => report.result = CheckResult::Damaged,
+                }
+            }
+            send(&mut reports, report).await?;
+        }
+        self.await_repairs(repairs, &mut reports).await
+    }
+
+    /// These CIDs, or if there are none, those of all pins that this peer should hold.
+    fn own_pins(self: Arc<Self>, cids: Vec<Cid>) -> stream::BoxStream<'static, Result<Cid, TrackerError>> {
+        if !cids.is_empty() {
+            return stream::iter(cids).map(Ok).boxed();
+        }
+        let pages = Arc::clone(&self.state).list().map_ok(move |page| {
+            let own = page.iter().filter(|pin| matches!(self.aim(pin), Aim::Pinned(_)));
+            stream::iter(own.map(|pin| Ok(pin.cid)).collect::<Vec<_>>())
+        });
+        pages.map_err(TrackerError::from).try_flatten().boxed()
+    }
+
+    /// Returns the report on one copy, and the number of its failed attempts. `None` if this peer should have no copy.
+    async fn verify_one(self: Arc<Self>, cid: Cid, count: Pace) -> Result<Option<(CopyCheck, u32)>, TrackerError> {
+        let report = |result, bytes, error| Some((self.report(Some(cid), result, bytes, error), 0));
+        if let Some(pin) = self.pin_with_copy(&cid).await? {
+            let _turn = self.verifying.acquire().await;
+            return Ok(match self.check(&pin, Some(count)).await {
+                Ok(Some(found)) if found.is_whole() => report(CheckResult::Whole, found.bytes, String::new()),
+                Ok(Some(found)) => {
+                    report(CheckResult::Repairing, found.bytes, format!("{DAMAGED}: {}", describe(&found)))
+                }
+                Ok(None) => report(CheckResult::Failed, 0, "the peer's IPFS connector cannot read blocks".into()),
+                Err(error) => report(CheckResult::Failed, 0, error.to_string()),
+            });
+        }
+        let both = self.read_about(cid, |this, cid| Ok((this.pin_if_readable(cid)?, read(&*this.parts.store, cid)?)));
+        let (pin, row) = both.await?;
+        Ok(match row {
+            _ if !pin.is_some_and(|pin| matches!(self.aim(&pin), Aim::Pinned(_))) => None,
+            Some(row) if row.is_damaged() => {
+                self.apply([Event::Recover(cid)])?;
+                Some((self.report(Some(cid), CheckResult::Repairing, 0, row.error), row.attempts))
+            }
+            Some(row) if row.has_failed() => report(CheckResult::Missing, 0, row.error),
+            _ => report(CheckResult::Pending, 0, String::new()),
+        })
+    }
+
+    /// Reports each repair when it has succeeded, or when one more attempt has failed.
+    async fn await_repairs(&self, mut repairs: Vec<(Cid, u32)>, reports: &mut Reports) -> Result<(), Stop> {
+        while !repairs.is_empty() {
+            sleep(&*self.parts.clock, LOOK_EVERY).await;
+            let rows: Vec<Option<Row>> =
+                blocking(|| repairs.iter().map(|(cid, _)| read(&*self.parts.store, cid)).collect::<Result<_, _>>())?;
+            for ((cid, attempts), row) in std::mem::take(&mut repairs).into_iter().zip(rows) {
+                let (result, error) = match row {
+                    Some(row) if row.is_damaged() && row.attempts <= attempts => {
+                        repairs.push((cid, attempts));
+                        continue;
+                    }
+                    Some(row) if row.is_damaged() => (CheckResult::Damaged, row.error),
+                    Some(row) if row.status == TrackerStatus::PINNED && row.checked.is_some() => {
+                        (CheckResult::Repaired, String::new())
+                    }
+                    _ => (CheckResult::Failed, "the repair was not confirmed: verify the pin again".to_owned()),
+                };
+                send(reports, self.report(Some(cid), result, 0, error)).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn stopped() -> TrackerError {
+    StoreError::Closed("the peer is starting or stopping".into()).into()
+}
+
+/// The reports before an error, and then the error.
+fn pages_of(
+    chunk: Result<Vec<CopyCheck>, stream::TryReadyChunksError<CopyCheck, TrackerError>>,
+) -> stream::Iter<std::vec::IntoIter<Result<Vec<CopyCheck>, TrackerError>>> {
+    stream::iter(match chunk {
+        Ok(page) => vec![Ok(page)],
+        Err(stream::TryReadyChunksError(page, error)) if page.is_empty() => vec![Err(error)],
+        Err(stream::TryReadyChunksError(page, error)) => vec![Ok(page), Err(error)],
+    })
+}

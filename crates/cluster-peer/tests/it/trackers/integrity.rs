@@ -1,0 +1,275 @@
+//! Tests the checks of copies, and the repair of damaged ones.
+
+use super::*;
+use cluster_testkit::ipfs::COPY_BYTES;
+use cluster_types::integrity::{CheckResult, ConfirmRequest, DAMAGED};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+const BOTH: [fn(Parts) -> TrackerComponent; 2] = [on_disk, in_memory];
+
+/// Lets this many seconds pass.
+pub(super) async fn pass(world: &World, seconds: u64) {
+    for _ in 0..seconds * 4 {
+        world.clock.advance(Duration::from_millis(250));
+        until_idle().await;
+    }
+}
+
+/// A world whose daemon has fetched these pins, and whether another daemon has them from now on.
+async fn holding(count: u64) -> (World, Arc<AtomicBool>) {
+    let (world, is_elsewhere) = (World::new(), Arc::new(AtomicBool::new(true)));
+    let source = Arc::clone(&is_elsewhere);
+    world.daemon.set_source(Arc::new(move |_| source.load(Ordering::SeqCst)));
+    for number in 0..count {
+        world.consensus.log_pin(pin(number, "p")).await.expect("pinned");
+        world.daemon.pin(&pin(number, "p"), None).await.expect("pinned");
+    }
+    (world, is_elsewhere)
+}
+
+fn reads(world: &World) -> usize {
+    world.daemon.world().calls.iter().filter(|call| call.starts_with("verified ")).count()
+}
+
+/// Asks about pin 0 as another peer does, and returns its status and whether it is being checked.
+async fn confirm(world: &World, tracker: &Arc<dyn PinTracker>, occasion: u64) -> (TrackerStatus, bool) {
+    let asking = tracker.confirm(ConfirmRequest { by: world.me, occasion, cids: vec![cid(0)] });
+    let (answer, ()) = tokio::join!(asking, pass(world, 2));
+    assert_eq!(answer.daemon, Some(world.daemon.world().id));
+    (answer.copies[0].status, answer.checking == [cid(0)])
+}
+
+#[tokio::test]
+async fn a_copy_is_read_once_for_each_question_and_again_after_its_pin_has_changed() {
+    let (world, _) = holding(1).await;
+    let (tracker, _tasks) = world.start(on_disk).await;
+    pass(&world, 1).await;
+
+    for (occasion, expected) in [(1, 1), (1, 1), (2, 2)] {
+        assert_eq!(confirm(&world, &tracker, occasion).await, (TrackerStatus::PINNED, false));
+        assert_eq!(reads(&world), expected);
+    }
+    world.consensus.log_pin(pin(0, "changed")).await.expect("pinned");
+    pass(&world, 1).await;
+    assert_eq!(confirm(&world, &tracker, 2).await, (TrackerStatus::PINNED, false));
+    assert_eq!(reads(&world), 3);
+}
+
+#[tokio::test]
+async fn a_long_check_continues_in_the_background_and_confirms_nothing_until_it_ends() {
+    let (world, _) = holding(1).await;
+    let (tracker, _tasks) = world.start(on_disk).await;
+    pass(&world, 1).await;
+    world.daemon.hold_checks(cid(0), true);
+
+    for _ in 0..2 {
+        assert_eq!(confirm(&world, &tracker, 1).await, (TrackerStatus::PINNING, true));
+    }
+    world.daemon.hold_checks(cid(0), false);
+    until_idle().await;
+
+    assert_eq!(confirm(&world, &tracker, 1).await, (TrackerStatus::PINNED, false));
+    assert_eq!(reads(&world), 1);
+}
+
+#[tokio::test]
+async fn a_damaged_copy_is_confirmed_only_after_its_repair() {
+    for make in BOTH {
+        let (world, is_elsewhere) = holding(1).await;
+        let (tracker, _tasks) = world.start(make).await;
+        pass(&world, 1).await;
+        is_elsewhere.store(false, Ordering::SeqCst);
+        world.daemon.corrupt(cid(0));
+
+        assert_ne!(confirm(&world, &tracker, 1).await.0, TrackerStatus::PINNED);
+        assert_eq!(confirm(&world, &tracker, 1).await, (TrackerStatus::PIN_ERROR, false));
+
+        is_elsewhere.store(true, Ordering::SeqCst);
+        pass(&world, 20).await;
+        assert!(world.daemon.world().has_whole(&cid(0)));
+        assert_eq!(confirm(&world, &tracker, 1).await, (TrackerStatus::PINNED, false));
+    }
+}
+
+/// Also if the connector forgets the damage, as that of a Kubo can.
+#[tokio::test]
+async fn a_damaged_copy_stays_an_error_through_restarts_changes_and_recoveries() {
+    for make in BOTH {
+        let (world, is_elsewhere) = holding(1).await;
+        let (_, tasks) = world.start(make).await;
+        pass(&world, 1).await;
+        is_elsewhere.store(false, Ordering::SeqCst);
+        world.daemon.corrupt(cid(0));
+        assert!(!world.daemon.read(cid(0)));
+        pass(&world, 1).await;
+        tasks.stop().await;
+        world.daemon.world().noticed.clear();
+
+        let (tracker, _tasks) = world.start(make).await;
+        pass(&world, 3).await;
+        world.consensus.log_pin(pin(0, "changed")).await.expect("pinned");
+        pass(&world, 1).await;
+        let short = tracker.recover(&cid(0)).await.expect("recovered").status;
+
+        assert!(short.status == TrackerStatus::PIN_ERROR && short.error.starts_with(DAMAGED), "{short:?}");
+        for filter in [TrackerStatus::UNDEFINED, TrackerStatus::ERROR] {
+            assert_eq!(listed(&tracker, filter).await, [(cid(0), TrackerStatus::PIN_ERROR)]);
+        }
+        assert!(!world.daemon.world().calls.iter().any(|call| call.starts_with("unpin")));
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_copy_that_was_moved_stays_until_the_others_confirm_theirs() {
+    let (mut world, is_elsewhere) = holding(1).await;
+    world.others = Arc::new(|_, cids| std::future::ready(vec![Report::Silent; cids.len()]).boxed());
+    let (tracker, _tasks) = world.start(on_disk).await;
+    pass(&world, 1).await;
+    is_elsewhere.store(false, Ordering::SeqCst);
+    world.daemon.corrupt(cid(0));
+    world.daemon.read(cid(0));
+    pass(&world, 1).await;
+
+    world.consensus.log_pin(elsewhere(0)).await.expect("moved");
+    pass(&world, 10).await;
+
+    assert!(world.daemon.holds(&cid(0)).is_some());
+    assert_eq!(tracker.surplus().await.map(|surplus| surplus.pins), Ok(1));
+}
+
+#[tokio::test]
+async fn a_replaced_daemon_gets_its_pins_again() {
+    for make in BOTH {
+        let (world, _) = holding(3).await;
+        let (_tracker, _tasks) = world.start(make).await;
+        pass(&world, 1).await;
+
+        world.daemon.replace();
+        pass(&world, 2).await;
+
+        assert_eq!(world.daemon.world().pins.len(), 3);
+    }
+}
+
+#[tokio::test]
+async fn a_copy_is_given_up_for_a_checked_copy_and_never_unpinned_from_a_shared_daemon() {
+    let shares = |is_pinned| Report::SharesDaemon { is_pinned };
+    // The report, whether the daemon still has the pin, and the pins that wait.
+    let cases =
+        [(Report::Holds, false, 0), (Report::Checking, true, 1), (shares(true), true, 0), (shares(false), true, 1)];
+    for (report, is_held, waiting) in cases {
+        let (world, _) = holding(1).await;
+        let others: AskPeer = Arc::new(move |_, cids| std::future::ready(vec![report.clone(); cids.len()]).boxed());
+        let (tracker, tasks) =
+            (Arc::new(on_disk(Parts { others, ..world.parts() })), TaskScope::new(Arc::new(TokioSpawn)));
+        Arc::clone(&tracker).start(&tasks).await.expect("started");
+        pass(&world, 1).await;
+
+        world.consensus.log_pin(elsewhere(0)).await.expect("moved");
+        pass(&world, 5).await;
+
+        let surplus = tracker.surplus().await.expect("counted").pins;
+        assert_eq!((world.daemon.holds(&cid(0)).is_some(), surplus), (is_held, waiting));
+    }
+}
+
+#[tokio::test]
+async fn no_peer_reads_its_copy_while_too_few_have_one() {
+    let (mut world, _) = holding(1).await;
+    world.others = Arc::new(|_, cids| {
+        std::future::ready(vec![Report::Lacks { error: String::new(), fetched: 0 }; cids.len()]).boxed()
+    });
+    let asked = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&asked);
+    let others: AskPeer = Arc::new(move |_, cids| {
+        count.fetch_add(1, Ordering::SeqCst);
+        std::future::ready(vec![Report::Holds; cids.len()]).boxed()
+    });
+    let (tracker, tasks) = (Arc::new(on_disk(Parts { others, ..world.parts() })), TaskScope::new(Arc::new(TokioSpawn)));
+    Arc::clone(&tracker).start(&tasks).await.expect("started");
+    pass(&world, 1).await;
+
+    world.consensus.log_pin(elsewhere(0)).await.expect("moved");
+    pass(&world, 5).await;
+
+    assert_eq!((asked.load(Ordering::SeqCst), world.daemon.holds(&cid(0)).is_some()), (0, true));
+}
+
+const SCRUBBING: [fn(Parts) -> TrackerComponent; 2] = [
+    |parts| on_disk(Parts { scrub_interval: Duration::from_secs(60), ..parts }),
+    |parts| in_memory(Parts { scrub_interval: Duration::from_secs(60), ..parts }),
+];
+
+#[tokio::test]
+async fn the_scrub_finds_damage_that_nobody_reads_and_continues_after_a_restart() {
+    for make in SCRUBBING {
+        let (world, _) = holding(60).await;
+        let last = in_listing_order(0..60)[59];
+        world.daemon.corrupt(last);
+        let (tracker, tasks) = world.start(make).await;
+        pass(&world, 68).await;
+        let before = reads(&world);
+        assert!((20..45).contains(&before), "it reads about 4 MiB per second, but read {before} in 8 s");
+        assert_eq!(tracker.scrub().last_pass_at, None);
+        tasks.stop().await;
+
+        let (tracker, _tasks) = world.start(make).await;
+        pass(&world, 15).await;
+
+        assert!(world.daemon.world().has_whole(&last));
+        assert!(reads(&world) < 61 + before * 2 / 3, "it started over: {}", reads(&world));
+        let progress = tracker.scrub();
+        assert_eq!((progress.pins, progress.bytes, progress.last_pass_at.is_some()), (60, 59 * COPY_BYTES, true));
+        assert!(tracker.last_check(&last).await.expect("read").at.is_some());
+    }
+}
+
+#[tokio::test]
+async fn a_scrub_is_overdue_while_the_daemon_is_down_and_finds_no_damage_then() {
+    let (world, _) = holding(2).await;
+    let (tracker, _tasks) = world.start(SCRUBBING[0]).await;
+    pass(&world, 1).await;
+    world.daemon.set_down(true);
+
+    pass(&world, 125).await;
+    assert!(tracker.scrub().is_overdue);
+    assert_eq!(listed(&tracker, TrackerStatus::ERROR).await, []);
+
+    world.daemon.set_down(false);
+    pass(&world, 10).await;
+    assert!(!tracker.scrub().is_overdue);
+}
+
+#[tokio::test]
+async fn verify_reports_each_copy_and_the_end_of_its_repair() {
+    for (is_repairable, end) in [(true, CheckResult::Repaired), (false, CheckResult::Damaged)] {
+        let (world, is_elsewhere) = holding(2).await;
+        world.consensus.log_pin(elsewhere(2)).await.expect("pinned");
+        let (tracker, _tasks) = world.start(on_disk).await;
+        pass(&world, 1).await;
+        is_elsewhere.store(is_repairable, Ordering::SeqCst);
+        world.daemon.corrupt(cid(1));
+
+        let (pages, ()) =
+            tokio::join!(tracker.verify(Vec::new()).expect("supported").collect::<Vec<_>>(), pass(&world, 5));
+
+        let reports: Vec<_> = pages.into_iter().flat_map(|page| page.expect("a page")).collect();
+        let of =
+            |number| reports.iter().filter(|it| it.cid == Some(cid(number))).map(|it| it.result).collect::<Vec<_>>();
+        assert_eq!([0, 1, 2].map(of), [vec![CheckResult::Whole], vec![CheckResult::Repairing, end], vec![]]);
+    }
+}
+
+#[tokio::test]
+async fn a_verify_that_is_cut_off_by_a_stop_ends_with_an_error() {
+    let (world, _) = holding(1).await;
+    let (tracker, tasks) = world.start(on_disk).await;
+    pass(&world, 1).await;
+    world.daemon.hold_checks(cid(0), true);
+    let reports = tracker.verify(Vec::new()).expect("supported");
+    until_idle().await;
+
+    tasks.stop().await;
+
+    assert!(matches!(reports.collect::<Vec<_>>().await[..], [Err(_)]));
+}

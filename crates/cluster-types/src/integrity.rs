@@ -1,0 +1,124 @@
+//! Checks of copies: a peer reads the blocks of a pin and hashes them. It does so before another peer gives up a copy, in its
+//! regular scrub, and when a user asks for it.
+
+use crate::{Cid, Explanation, Holding, PeerId, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The beginning of the error of a copy that is damaged. Its status is `pin_error` until it is whole again.
+pub const DAMAGED: &str = "the copy is damaged";
+
+/// Asks a peer to check its copies, because another copy is about to be given up.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfirmRequest {
+    /// The peer that asks.
+    pub by: PeerId,
+    /// Requests of one peer with the same number repeat one question: they share a check as long as the pin does not change.
+    pub occasion: u64,
+    /// The pins.
+    pub cids: Vec<Cid>,
+}
+
+/// The answer to a [`ConfirmRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Confirmation {
+    /// The ID of the IPFS daemon that has the copies, if it is known.
+    pub daemon: Option<PeerId>,
+    /// The copies, in the order of the request. `pinned` means that the copy was checked for this question.
+    pub copies: Vec<Holding>,
+    /// The copies that are still being checked. Their status is `pinning`.
+    pub checking: Vec<Cid>,
+}
+
+/// The state of a peer's scrub, which checks all its copies once per interval.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ScrubProgress {
+    /// Whether the peer scrubs: it is configured to, and its connector can read blocks.
+    pub is_enabled: bool,
+    /// When the last full pass ended. `None` before the first one.
+    pub last_pass_at: Option<Timestamp>,
+    /// When the current pass began. `None` between two passes.
+    pub running_since: Option<Timestamp>,
+    /// The copies that the current pass has checked; between two passes, those of the last one.
+    pub pins: u64,
+    /// The bytes of those copies.
+    pub bytes: u64,
+    /// Whether no pass has ended for one and a half intervals.
+    pub is_overdue: bool,
+}
+
+/// What a check has found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum CheckResult {
+    /// No result: the report only has the bytes that the peer has read so far.
+    Progress,
+    /// Every block is there and matches its CID.
+    Whole,
+    /// The copy is damaged, and is being repaired. `repaired` or `damaged` follows.
+    Repairing,
+    /// The copy was damaged, and is whole now.
+    Repaired,
+    /// The copy is still damaged. The peer retries the repair.
+    Damaged,
+    /// The peer is still fetching the content.
+    Pending,
+    /// The peer should have a copy, but could not pin it.
+    Missing,
+    /// The check could not be made. Results that this version does not know are read as this one.
+    #[serde(other)]
+    Failed,
+}
+
+/// A report of a check that a user has asked for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CopyCheck {
+    /// The peer that has the copy.
+    pub peer: PeerId,
+    /// The peer's name.
+    #[serde(default)]
+    pub peername: String,
+    /// The pin. `None` if the report is about the peer as a whole.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cid: Option<Cid>,
+    /// What was found.
+    pub result: CheckResult,
+    /// The bytes that were read: of this copy, or with `progress`, of all copies at this peer so far.
+    #[serde(default)]
+    pub bytes: u64,
+    /// The error, or empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub error: String,
+}
+
+impl CopyCheck {
+    /// A report without a name, bytes or an error.
+    #[must_use]
+    pub fn new(peer: PeerId, cid: Option<Cid>, result: CheckResult) -> Self {
+        Self { peer, peername: String::new(), cid, result, bytes: 0, error: String::new() }
+    }
+}
+
+/// When a peer last found its copy of a pin whole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LastCheck {
+    /// `None` if it has not checked the copy yet.
+    pub at: Option<Timestamp>,
+}
+
+/// An explanation with the times of the last checks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckedExplanation {
+    /// The explanation. In JSON, its fields are next to `checked_at`.
+    #[serde(flatten)]
+    pub explanation: Explanation,
+    /// When each peer last found its copy whole. Peers that have not checked theirs are left out.
+    #[serde(default)]
+    pub checked_at: BTreeMap<PeerId, Timestamp>,
+}
