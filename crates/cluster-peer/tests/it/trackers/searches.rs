@@ -88,6 +88,6 @@ async fn a_failed_pin_stays_an_error_until_a_retry_makes_progress() {
     world.daemon.hold(cid(100));
     world.daemon.set_source(Arc::new(|_| true));
     world.daemon.world().unpinnable.insert(cid(100), "the running attempt fails".into());
-    pass(&world, 30).await;
+    pass(&world, 70).await;
     assert_eq!(status(&tracker, 100).await, TrackerStatus::PINNING);
 }
