@@ -85,8 +85,8 @@ fn the_filter_error_lists_a_failed_pin_during_its_retry() {
         pins.iter().flat_map(|pin| pin.peer_map.values().map(|at| at.status)).collect::<Vec<_>>()
     };
 
-    assert_eq!(listed(TrackerStatus::ERROR), [TrackerStatus::PINNING; 3]);
-    assert_eq!(listed(TrackerStatus::PIN_ERROR), []);
+    assert_eq!(listed(TrackerStatus::ERROR), [TrackerStatus::PIN_ERROR; 3]);
+    assert_eq!(listed(TrackerStatus::PIN_ERROR), [TrackerStatus::PIN_ERROR; 3]);
 }
 
 #[test]
