@@ -94,3 +94,30 @@ async fn apply(rpc: Rpc, pin: Result<Pin, String>, unpins: bool, result: LineRes
     };
     LineResult { error: changed.err().map(|error| error.message).unwrap_or_default(), ..result }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_types::PeerId;
+
+    #[test]
+    fn an_exported_pin_prefers_its_former_peers_unless_the_request_names_others() {
+        let [old, new] = [(); 2].map(|()| PeerId::random());
+        let preferred = |allocations: &str, request: &[(String, String)]| {
+            let line = format!(
+                r#"{{"cid":"QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN","allocations":["{allocations}"]}}"#
+            );
+            let line = pin_list::read(line.as_bytes(), true).expect("a list").next().expect("a line");
+            pin_of(line, &request.to_vec(), Timestamp::ZERO)
+                .expect("a pin")
+                .options
+                .user_allocations
+                .unwrap_or_default()
+        };
+        let naming = |peers: String| [("user-allocations".to_owned(), peers)];
+
+        assert_eq!(preferred(&old.to_string(), &naming(String::new())), [old]);
+        assert_eq!(preferred(&old.to_string(), &naming(new.to_string())), [new]);
+        assert_eq!(preferred("eu-west", &[]), []);
+    }
+}
