@@ -400,6 +400,24 @@ pub trait IpfsConnector: Component {
     /// When some of them may be missing.
     async fn block_put(&self, blocks: Blocks) -> Result<(), ConnectorError>;
 
+    /// Checks that the blocks of a pin that an add has just stored are all here and readable. Damaged ones are removed, so
+    /// that the next add can store them. The default is for connectors whose [`lease`](Self::lease) ensures that.
+    ///
+    /// # Errors
+    /// When one is missing or damaged, or the daemon cannot be asked.
+    async fn check_stored(&self, _pin: &Pin) -> Result<(), ConnectorError> {
+        Ok(())
+    }
+
+    /// Protects what an add has just stored from garbage collection, until the tracker pins it. The pin is in the
+    /// pinset, and allocated to this peer. The default does nothing, for connectors whose collection knows the pinset.
+    ///
+    /// # Errors
+    /// When blocks may be lost.
+    async fn pin_stored(&self, _pin: &Pin) -> Result<(), ConnectorError> {
+        Ok(())
+    }
+
     /// A block that the daemon has, or can get from others.
     ///
     /// # Errors

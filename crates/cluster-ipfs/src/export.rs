@@ -163,6 +163,7 @@ mod tests {
         assert_eq!(source.pins(IpfsPinStatus::Direct).await.expect("listed").next().await, Ok(None));
 
         assert!(source.answers().await);
+        kubo.world().lost.insert(cid.into());
         let refused = source.block(&first.cid).await.expect_err("it has no blocks");
         assert!(matches!(&refused, ConnectorError::Refused(text) if text.contains("block was not found")), "{refused}");
     }

@@ -119,6 +119,14 @@ impl IpfsConnector for Metered {
         put
     }
 
+    async fn check_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
+        self.inner.check_stored(pin).await
+    }
+
+    async fn pin_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
+        self.inner.pin_stored(pin).await
+    }
+
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
         self.inner.block_get(cid).await
     }

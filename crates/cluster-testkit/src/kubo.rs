@@ -33,6 +33,9 @@ const ID: &str = "12D3KooWRndVhVZPCiQwHBBBdg769GyrPUW13zxwqQyf9r3ANaba";
 /// The default address that it reports.
 const ADDRESS: &str = "/ip4/10.9.9.9/tcp/4001";
 
+/// The error for a block that it does not have.
+const NOT_FOUND: &str = "block was not found locally (offline): ipld: could not find it";
+
 /// What the daemon has, and how it misbehaves.
 #[derive(Debug, Default)]
 pub struct World {
@@ -54,6 +57,12 @@ pub struct World {
     /// CIDs of blocks that the daemon lacked below the roots that it pinned recursively. A real one would have fetched
     /// them.
     pub fetched: BTreeSet<String>,
+    /// Blocks that it has lost. A request for one with the network gets it back, unless it is [`missing`](Self::missing).
+    pub lost: BTreeSet<String>,
+    /// CIDs that it has reported as stored in [`scripted`](Self::scripted) responses.
+    pub reported: BTreeSet<String>,
+    /// Whether `repo/verify` ignores `drop`, as in old versions.
+    pub keeps_corrupt: bool,
     /// Pinning never answers.
     pub hang_pins: bool,
     /// Pinning sends these rows, and then nothing more.
@@ -197,6 +206,10 @@ async fn answer(request: Request<Incoming>, world: &Mutex<World>) -> Response<Bo
         }
         let target = request.uri().path_and_query().map_or("", |target| target.as_str());
         if let Some(scripted) = world.scripted.remove(&format!("{} {target}", request.method())) {
+            if scripted.status == 200 && ["add", "block/put", "dag/put", "dag/import"].contains(&path.as_str()) {
+                let body = String::from_utf8_lossy(&scripted.body);
+                world.reported.extend(body.split('"').filter(|text| text.parse::<Cid>().is_ok()).map(str::to_owned));
+            }
             return written(scripted);
         }
     }
@@ -220,10 +233,12 @@ async fn answer(request: Request<Incoming>, world: &Mutex<World>) -> Response<Bo
         }
         "repo/gc" => gc(&mut lock(world)),
         "block/put" => block_put(request, world).await,
-        "block/get" => match lock(world).blocks.get(&get("arg")) {
-            Some(block) => plain(block.clone()),
-            None => error("block was not found locally (offline): ipld: could not find it"),
+        "block/get" => block_get(&get("arg"), get("offline") == "true", world).await,
+        "block/stat" if get("offline") == "true" => match lock(world).blocks.get(&get("arg")) {
+            Some(block) => plain(format!("{{\"Key\":\"{}\",\"Size\":{}}}\n", get("arg"), block.len())),
+            None => error(NOT_FOUND),
         },
+        "repo/verify" => repo_verify(&mut lock(world)),
         "version" => {
             let mut response = plain("{\"Version\":\"0.44.0\"}");
             let exposed = HeaderValue::from_static("X-Stream-Output, X-Chunked-Output, X-Content-Length");
@@ -423,6 +438,42 @@ fn gc(world: &mut World) -> Response<Body> {
     plain(blocks.keys().map(|cid| format!("{{\"Key\":{{\"/\":\"{cid}\"}}}}\n")).collect::<String>())
 }
 
+/// This daemon pins CIDs whose bytes it never gets, and it cannot invent them. It refuses to show those, as a Kubo whose
+/// `API.Authorizations` forbids the command, so that only its list of pins can say whether it has them.
+async fn block_get(cid: &str, is_offline: bool, world: &Mutex<World>) -> Response<Body> {
+    if !is_offline && lock(world).missing.contains(cid) {
+        std::future::pending::<()>().await;
+    }
+    let mut world = lock(world);
+    if world.lost.contains(cid) {
+        if is_offline {
+            return error(NOT_FOUND);
+        }
+        world.lost.remove(cid);
+        world.fetched.insert(cid.to_owned());
+        return plain(world.blocks.get(cid).cloned().unwrap_or_default());
+    }
+    let is_held = world.numbered > 0
+        || [&world.recursive, &world.direct, &world.fetched, &world.reported].iter().any(|set| set.contains(cid));
+    match world.blocks.get(cid) {
+        Some(block) => plain(block.clone()),
+        None if is_offline && is_held => response(StatusCode::FORBIDDEN, "the bytes of the block are not known"),
+        None => error(NOT_FOUND),
+    }
+}
+
+/// Removes the blocks that do not match their CIDs.
+fn repo_verify(world: &mut World) -> Response<Body> {
+    let is_corrupt = |cid: &str, data: &Bytes| cid.parse::<Cid>().is_ok_and(|cid| !dag::hash::verify(&cid, data));
+    let outcome = if world.keeps_corrupt { "" } else { ", removed" };
+    let corrupt = world.blocks.iter().filter(|(cid, data)| is_corrupt(cid, data));
+    let rows: String = corrupt.map(|(cid, _)| format!("{{\"Msg\":\"block {cid} was corrupt{outcome}\"}}\n")).collect();
+    if !world.keeps_corrupt {
+        world.blocks.retain(|cid, data| !is_corrupt(cid, data));
+    }
+    plain(rows)
+}
+
 async fn block_put(request: Request<Incoming>, world: &Mutex<World>) -> Response<Body> {
     let content_type = request.headers().get("content-type").and_then(|v| v.to_str().ok()).unwrap_or("").to_owned();
     let boundary = content_type.split("boundary=").nth(1).unwrap_or("").to_owned();
@@ -433,7 +484,10 @@ async fn block_put(request: Request<Incoming>, world: &Mutex<World>) -> Response
             return error("a part is not named by its CID");
         }
         rows.push_str(&format!("{{\"Key\":\"{name}\",\"Size\":{}}}\n", data.len()));
-        lock(world).blocks.insert(name, data);
+        let mut world = lock(world);
+        world.lost.remove(&name);
+        // As in Kubo, which does not overwrite a block.
+        world.blocks.entry(name).or_insert(data);
     }
     plain(rows)
 }

@@ -306,6 +306,10 @@ rpc_table! {
             let _receiving = c.cluster.receiving();
             c.connector.block_put(blocks.map(|block| block.map_err(ClusterError::from)).boxed()).await
         };
+        /// Fails unless the blocks that an add has stored are all that a pin needs. The reference does not have it.
+        Trusted unary CheckStored (PinOf) -> () = |c, pin| c.connector.check_stored(&pin);
+        /// Protects the blocks that an add has stored from garbage collection. The reference does not have it.
+        Trusted unary PinStored (PinOf) -> () = |c, pin| c.connector.pin_stored(&pin);
         /// One block.
         Closed unary BlockGet (CidOf) -> bytes::Bytes = |c, cid| c.connector.block_get(&cid);
     }

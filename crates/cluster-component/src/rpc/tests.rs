@@ -76,6 +76,8 @@ fn method_policies_match_the_reference() {
         "Consensus.LogPin",
         "Consensus.LogUnpin",
         "Consensus.RmPeer",
+        "IPFSConnector.CheckStored",
+        "IPFSConnector.PinStored",
         "Consensus.Message",
         "Cluster.Drain",
         "PinTracker.Verify",

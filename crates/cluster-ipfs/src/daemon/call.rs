@@ -43,6 +43,7 @@ pub(crate) struct Daemon {
     client: Client<Dialer, RequestBody>,
     clock: Arc<dyn Clock>,
     failures: Arc<AtomicU32>,
+    connections: Arc<AtomicU32>,
     metrics: Arc<Metrics>,
     credentials: Option<HeaderValue>,
 }
@@ -55,11 +56,34 @@ struct ErrorBody {
 
 impl Daemon {
     pub(crate) fn new(address: NodeAddress, clock: Arc<dyn Clock>) -> Self {
-        let address = Arc::new(address);
-        let dialer = Dialer { address: Arc::clone(&address), clock: Arc::clone(&clock) };
+        Self::at(Arc::new(address), clock)
+    }
+
+    /// The same daemon, with connections of its own. Its requests are not counted in the metrics.
+    pub(crate) fn separate(&self) -> Self {
+        Self::at(Arc::clone(&self.address), Arc::clone(&self.clock)).authorized(self.credentials.clone())
+    }
+
+    /// The number of connections that were begun so far.
+    pub(crate) fn connections(&self) -> u32 {
+        self.connections.load(Ordering::Relaxed)
+    }
+
+    fn at(address: Arc<NodeAddress>, clock: Arc<dyn Clock>) -> Self {
+        let connections = Arc::<AtomicU32>::default();
+        let dialer =
+            Dialer { address: Arc::clone(&address), clock: Arc::clone(&clock), count: Arc::clone(&connections) };
         let client =
             Client::builder(TokioExecutor::new()).pool_max_idle_per_host(IDLE_MAX).set_host(false).build(dialer);
-        Self { address, client, clock, failures: Arc::default(), metrics: Arc::default(), credentials: None }
+        Self {
+            address,
+            client,
+            clock,
+            failures: Arc::default(),
+            connections,
+            metrics: Arc::default(),
+            credentials: None,
+        }
     }
 
     /// Sends this value of the header `Authorization` with each request.
@@ -192,6 +216,7 @@ async fn refusal(path: &str, response: Response<Followed>) -> ConnectorError {
 struct Dialer {
     address: Arc<NodeAddress>,
     clock: Arc<dyn Clock>,
+    count: Arc<AtomicU32>,
 }
 
 impl Service<Uri> for Dialer {
@@ -205,6 +230,7 @@ impl Service<Uri> for Dialer {
 
     fn call(&mut self, _: Uri) -> Self::Future {
         let this = self.clone();
+        this.count.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
             let socket = dial(&this.address.target, &*this.clock).await.map_err(io::Error::other)?;
             Ok(TokioIo::new(socket))

@@ -2,6 +2,7 @@
 //! same kind of CID. Of many blocks, only the first ones go this way, and the others are [imported](super::import).
 
 use super::IpfsHttp;
+use super::sample::Sample;
 use crate::daemon::RequestBody;
 use bytes::Bytes;
 use cluster_component::component::Blocks;
@@ -11,7 +12,7 @@ use cluster_types::Cid;
 use dag::links;
 use futures::future::select_all;
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt, Stream, StreamExt, stream};
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use serde::de::IgnoredAny;
@@ -30,13 +31,16 @@ const FORMS_MAX: usize = 4;
 /// The number of blocks after which the daemon is asked whether it imports the rest. Fewer are not worth that request.
 const BEFORE_IMPORT: usize = 16;
 
+/// The number of blocks that are looked up in the daemon at a time, before they are sent.
+const LOOKUPS_AT_ONCE: usize = 4;
+
 /// The multicodec of the identity hash: the "hash" is the data itself.
-const IDENTITY: u64 = 0x00;
+pub(super) const IDENTITY: u64 = 0x00;
 
 pub(super) const BOUNDARY: &str = "------------------------cluster7d1b9f0c4e2a";
 
 /// Blocks to be stored.
-pub(super) type Source<'a> = &'a mut (dyn Stream<Item = Result<Block, ClusterError>> + Send + Unpin);
+pub(super) type Source<'a> = &'a mut (dyn Stream<Item = Result<Block, ConnectorError>> + Send + Unpin);
 
 /// What the daemon must know to give a block the same CID.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -103,15 +107,24 @@ impl IpfsHttp {
         let is_stored = |block: &Result<Block, _>| {
             futures::future::ready(!matches!(block, Ok(block) if block.cid.hash().code() == IDENTITY))
         };
-        let mut blocks = stream::iter([first]).chain(blocks).filter(is_stored).fuse();
-        self.put_runs(&mut blocks.by_ref().take(BEFORE_IMPORT)).await?;
-        let Some(next) = blocks.next().await.transpose().map_err(cut)? else { return Ok(()) };
+        let mut sample = Sample::default();
+        let blocks = stream::iter([first]).chain(blocks).filter(is_stored).map_err(cut);
+        // Kubo skips a block that it has, even if that is damaged, or only its cache still lists it.
+        let storable = |block: Block| async move { self.unless_corrupt(block.cid).await.map(|_| block) };
+        let blocks = blocks.inspect_ok(|block| sample.note(block.cid)).map_ok(storable).try_buffered(LOOKUPS_AT_ONCE);
+        self.put_all(&mut blocks.boxed().fuse()).await?;
+        self.check_sample(sample).await
+    }
+
+    async fn put_all(&self, mut blocks: Source<'_>) -> Result<(), ConnectorError> {
+        self.put_runs(&mut (&mut blocks).take(BEFORE_IMPORT)).await?;
+        let Some(next) = blocks.next().await.transpose()? else { return Ok(()) };
         let mut rest = stream::iter([Ok(next)]).chain(blocks);
         if self.can_import().await? { self.import(&mut rest).await } else { self.put_runs(&mut rest).await }
     }
 
     async fn put_runs(&self, blocks: Source<'_>) -> Result<(), ConnectorError> {
-        let mut next = blocks.next().await.transpose().map_err(cut)?;
+        let mut next = blocks.next().await.transpose()?;
         while let Some(first) = next {
             next = self.put_run(first, blocks).await?;
         }
@@ -135,7 +148,7 @@ impl IpfsHttp {
                     self.unless_halted(while_reading(&mut answers, room(&forms))).await??;
                 }
             }
-            next = while_reading(&mut answers, blocks.next()).await?.transpose().map_err(cut)?;
+            next = while_reading(&mut answers, blocks.next()).await?.transpose()?;
             other = next.take_if(|block| Kind::of(&block.cid) != kind);
         }
         drop(forms); // This ends each form.
@@ -209,7 +222,7 @@ pub(super) async fn while_reading<T>(
 }
 
 /// The error if the blocks ended with an error.
-pub(super) fn cut(error: ClusterError) -> ConnectorError {
+fn cut(error: ClusterError) -> ConnectorError {
     ConnectorError::Invalid(error.to_string())
 }
 

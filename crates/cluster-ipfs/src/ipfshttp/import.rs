@@ -5,7 +5,7 @@
 //! them.
 
 use super::IpfsHttp;
-use super::blocks::{AHEAD, BOUNDARY, Source, cut, end, head, while_reading};
+use super::blocks::{AHEAD, BOUNDARY, Source, end, head, while_reading};
 use crate::daemon::RequestBody;
 use bytes::Bytes;
 use cluster_component::errors::ConnectorError;
@@ -58,7 +58,7 @@ impl IpfsHttp {
     /// Succeeds only if the daemon has confirmed as many blocks as there were.
     pub(super) async fn import(&self, blocks: Source<'_>) -> Result<(), ConnectorError> {
         let mut answers = FuturesUnordered::new();
-        let mut next = blocks.next().await.transpose().map_err(cut)?;
+        let mut next = blocks.next().await.transpose()?;
         while next.is_some() {
             if answers.len() >= FILES_MAX {
                 self.unless_halted(answers.next()).await?.transpose()?;
@@ -72,7 +72,7 @@ impl IpfsHttp {
                     self.last_answers(answers).await?;
                     return Err(incomplete());
                 }
-                next = while_reading(&mut answers, blocks.next()).await?.transpose().map_err(cut)?;
+                next = while_reading(&mut answers, blocks.next()).await?.transpose()?;
             }
         }
         self.last_answers(answers).await

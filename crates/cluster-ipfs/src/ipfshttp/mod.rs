@@ -1,13 +1,19 @@
 //! The connector `ipfshttp`, for a Kubo daemon that runs next to the peer.
 //!
 //! This file has the component and the small requests. `pins` has everything about pins, except for what is special about
-//! those of `shards`. `blocks` stores blocks, and `import` many of them.
+//! those of `shards`. `blocks` stores blocks, and `import` many of them. `verify` checks copies, `repair` repairs them,
+//! and `watch` notices restarts of the daemon.
 
 mod blocks;
 mod import;
 mod pins;
+mod repair;
+mod sample;
 mod shards;
 mod swarm;
+mod turns;
+mod verify;
+mod watch;
 
 use crate::config::IpfsHttpConfig;
 use crate::daemon::{Daemon, NodeAddress};
@@ -15,7 +21,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::burst::Burst;
-use cluster_component::component::{Blocks, Component, IpfsConnector, ProgressSink};
+use cluster_component::component::{Blocks, Component, Damage, IpfsConnector, Pace, ProgressSink, Verified};
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, in_time, sleep};
@@ -25,13 +31,15 @@ use cluster_types::{
     Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, Networks, PeerId, Pin, RepoGcKey, RepoStat, peer_id,
 };
 use futures::StreamExt;
+use futures::stream::BoxStream;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::Mutex;
+use tokio::sync::watch::Sender;
 
 /// The characters that are not escaped in a query. As Go's `url.QueryEscape`.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -64,7 +72,13 @@ pub struct IpfsHttp {
     rpc: Rpc,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
-    ready: watch::Sender<bool>,
+    ready: Sender<bool>,
+    /// How often the daemon was restarted.
+    restarts: Sender<u64>,
+    damaged: repair::Damaged,
+    /// Held while the daemon scans its repository. `true`: it is too old to remove corrupt blocks.
+    scanning: Mutex<bool>,
+    turns: turns::Turns,
     triggers: AtomicU64,
     /// The networks in which the daemon may connect to the origins of a pin.
     origins: Networks,
@@ -127,7 +141,6 @@ impl IpfsHttp {
         let failed = |reason| StartError { component: "ipfshttp", reason };
         let address = NodeAddress::parse(&config.node_multiaddress).map_err(failed)?;
         let origins = Networks::parse(&config.origin_networks).map_err(|error| failed(error.to_string()))?;
-        let (ready, _) = watch::channel(false);
         let credentials = config.credentials().map_err(|error| failed(error.message))?;
         let daemon = Daemon::new(address, Arc::clone(&parts.clock)).counted(Arc::clone(&parts.metrics));
         let daemon = daemon.authorized(credentials);
@@ -137,7 +150,11 @@ impl IpfsHttp {
             rpc: parts.rpc,
             clock: parts.clock,
             metrics: parts.metrics,
-            ready,
+            ready: Sender::new(false),
+            restarts: Sender::new(0),
+            damaged: repair::Damaged::default(),
+            scanning: Mutex::default(),
+            turns: turns::Turns::default(),
             triggers: AtomicU64::new(0),
             origins,
             pinned: Burst::default(),
@@ -153,20 +170,22 @@ impl IpfsHttp {
             .map_err(|e| ConnectorError::Unavailable(format!("invalid response from the IPFS daemon to {what}: {e}")))
     }
 
-    async fn wait_for_daemon(self: Arc<Self>) {
+    /// Returns the ID of the daemon, once it has answered.
+    async fn wait_for_daemon(&self) -> String {
         let mut failures = 0_u32;
-        while let Err(error) = self.id().await {
+        loop {
+            let error = match self.id().await {
+                Ok(IpfsId { id, .. }) => {
+                    self.ready.send_replace(true);
+                    return id.map(|id| id.to_string()).unwrap_or_default();
+                }
+                Err(error) => error,
+            };
             failures += 1;
             if failures.is_multiple_of(10) {
                 tracing::warn!(%error, tries = failures, "the IPFS daemon is not responding");
             }
             sleep(&*self.clock, READY_INTERVAL).await;
-        }
-        self.ready.send_replace(true);
-        let delay = self.config.connect_swarms_delay.get();
-        if !delay.is_zero() {
-            sleep(&*self.clock, delay).await;
-            self.connect_to_members().await;
         }
     }
 
@@ -198,7 +217,7 @@ impl IpfsHttp {
 #[async_trait]
 impl Component for IpfsHttp {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
-        tasks.spawn_until_stopped("ipfshttp-ready", self.wait_for_daemon());
+        tasks.spawn_until_stopped("ipfshttp-watch", self.run());
         Ok(())
     }
 
@@ -235,6 +254,9 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn pin_ls_cid(&self, pin: &Pin) -> Result<IpfsPinStatus, ConnectorError> {
+        if self.damaged.contains(&pin.cid) {
+            return Ok(IpfsPinStatus::Unknown);
+        }
         self.held_how(&pin.cid, pin.max_depth).await
     }
 
@@ -300,6 +322,31 @@ impl IpfsConnector for IpfsHttp {
         let stored = self.put_blocks(blocks).await;
         self.count_trigger();
         stored
+    }
+
+    async fn check_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
+        let verified = verify::walk(pin, None, |cid| self.unless_corrupt(cid)).await?;
+        if verified.is_none_or(|verified| verified.is_whole()) {
+            return Ok(());
+        }
+        let cause = "it had a damaged one, or has collected garbage";
+        Err(ConnectorError::NotFound(format!(
+            "the IPFS daemon lacks a block of {}: {cause} (upload it again)",
+            pin.cid
+        )))
+    }
+
+    /// Kubo collects garbage without asking the cluster. A pin holds that off, and succeeds only if every block is there.
+    async fn pin_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
+        self.pin_cid(pin, None).await
+    }
+
+    async fn verify(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
+        self.verify_pin(pin, pace).await
+    }
+
+    fn damage(&self) -> BoxStream<'static, Damage> {
+        self.restarts()
     }
 
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {

@@ -5,7 +5,7 @@ use super::{IpfsHttp, escape};
 use crate::daemon::Lines;
 use cluster_component::component::{PinProgress, ProgressSink};
 use cluster_component::errors::ConnectorError;
-use cluster_component::ports::{in_time, sleep};
+use cluster_component::ports::in_time;
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_types::cid::CidError;
 use cluster_types::{Cid, IpfsPin, IpfsPinStatus, Multiaddr, Pin};
@@ -67,7 +67,7 @@ impl IpfsHttp {
 
     /// Asks the daemon for one type of pin. Kubo has an index of each type. Without a type, or for indirect pins, it
     /// walks over all pinned DAGs.
-    async fn held_as(&self, cid: impl fmt::Display, kind: &str) -> Result<IpfsPinStatus, ConnectorError> {
+    pub(super) async fn held_as(&self, cid: impl fmt::Display, kind: &str) -> Result<IpfsPinStatus, ConnectorError> {
         let call = format!("pin/ls?stream=true&arg={cid}&type={kind}");
         let row = async { self.next_row(&mut self.daemon.lines(&call, self.timeout()).await?).await };
         match row.await {
@@ -98,6 +98,10 @@ impl IpfsHttp {
     /// A direct pin is safe if the CID must be pinned recursively: Kubo replaces it at the end of the walk. So it must not
     /// be removed before.
     pub(super) async fn pin_cid(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
+        let _turn = self.turns.take(pin.cid).await;
+        if self.damaged.contains(&pin.cid) {
+            self.with_origins(pin, self.repair(pin)).await?;
+        }
         let held = match pin.max_depth {
             // If the CID is pinned recursively, Kubo refuses, which is handled below. So one question is enough.
             0 => self.held_as(pin.cid, "direct").await?,
@@ -107,30 +111,13 @@ impl IpfsHttp {
             return Ok(());
         }
         self.count_trigger();
-        let origins = pin.options.origins.iter().flatten().take(ORIGINS_MAX);
-        let origins: Vec<_> = origins.filter(|origin| self.may_lead_to(origin)).cloned().collect();
         let work = async {
             match pin.options.pin_update {
-                Some(from) if self.updatable(&from, pin).await => match self.update(&from, &pin.cid).await {
-                    // Clients remove the old pin right after an update, so the daemon can have unpinned it meanwhile.
-                    Err(ConnectorError::Refused(_)) if !self.updatable(&from, pin).await => {
-                        self.add(pin, progress).await
-                    }
-                    updated => updated,
-                },
+                Some(from) if self.updatable(&from, pin).await => self.update(&from, pin, progress).await,
                 _ => self.add(pin, progress).await,
             }
         };
-        // The daemon is asked to connect to the origins while it pins the CID, and no longer than that.
-        let connect = async {
-            self.connect(&origins).await;
-            std::future::pending::<()>().await;
-        };
-        let done = tokio::select! {
-            biased;
-            done = work => done,
-            () = connect => unreachable!("it waits for ever"),
-        };
+        let done = self.with_origins(pin, work).await;
         self.count_trigger();
         match done {
             // Kubo refuses to pin directly what it has pinned recursively, which includes the direct pin.
@@ -147,6 +134,21 @@ impl IpfsHttp {
         }
     }
 
+    /// Asks the daemon to connect to the origins of a pin during some work, and no longer than that.
+    async fn with_origins<T>(&self, pin: &Pin, work: impl Future<Output = T>) -> T {
+        let origins = pin.options.origins.iter().flatten().take(ORIGINS_MAX);
+        let origins: Vec<_> = origins.filter(|origin| self.may_lead_to(origin)).cloned().collect();
+        let connect = async {
+            self.connect(&origins).await;
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            biased;
+            done = work => done,
+            () = connect => unreachable!("it waits for ever"),
+        }
+    }
+
     /// Whether the daemon may be asked to connect to this origin, which a client has chosen. The daemon resolves domain
     /// names itself, and they could lead it to any address. So names are allowed only if every network is allowed.
     fn may_lead_to(&self, origin: &Multiaddr) -> bool {
@@ -159,30 +161,23 @@ impl IpfsHttp {
 
     /// Whether the daemon has pinned the CID that this pin replaces, so that its pin can be updated.
     async fn updatable(&self, from: &Cid, pin: &Pin) -> bool {
-        // An update pins the whole DAG.
-        pin.max_depth < 0 && matches!(self.held_how(from, pin.max_depth).await, Ok(IpfsPinStatus::Recursive))
+        // An update pins the whole DAG, and does not look at the blocks that the old pin has too.
+        pin.max_depth < 0
+            && !self.damaged.contains(from)
+            && matches!(self.held_how(from, pin.max_depth).await, Ok(IpfsPinStatus::Recursive))
     }
 
-    /// Asks the daemon to update a pin. This may take as long as a new pin, but the daemon reports no progress. So
-    /// there is no timeout as long as the daemon answers other requests.
-    async fn update(&self, from: &Cid, to: &Cid) -> Result<(), ConnectorError> {
-        let call = format!("pin/update?arg={from}&arg={to}&unpin=false");
-        tokio::select! {
-            biased;
-            updated = self.daemon.call(&call, Duration::ZERO) => updated.map(drop),
-            silence = self.silence() => Err(silence),
-        }
-    }
-
-    /// Waits until the daemon does not answer any more, and returns the error.
-    async fn silence(&self) -> ConnectorError {
-        let span = self.config.pin_timeout.get();
-        loop {
-            sleep(&*self.clock, span).await;
-            match self.daemon.call("id", span).await {
-                Ok(_) | Err(ConnectorError::Refused(_)) => {}
-                Err(error) => return error,
-            }
+    /// Asks the daemon to update a pin. It reports no progress for that, and blocks garbage collection meanwhile. So after
+    /// `pin_timeout`, this goes on as an ordinary pin, which finds the blocks that were fetched so far.
+    async fn update(&self, from: &Cid, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
+        let call = format!("pin/update?arg={from}&arg={}&unpin=false", pin.cid);
+        match in_time(&*self.clock, self.config.pin_timeout.get(), self.daemon.call(&call, Duration::ZERO)).await {
+            // Clients remove the old pin right after an update, so the daemon can have unpinned it meanwhile.
+            Some(Err(ConnectorError::Refused(_))) if !self.updatable(from, pin).await => self.add(pin, progress).await,
+            Some(updated) => updated.map(drop),
+            // The update can have ended just now, and a second pin could lose the first.
+            None if self.held_how(&pin.cid, pin.max_depth).await?.satisfies(pin.max_depth) => Ok(()),
+            None => self.add(pin, progress).await,
         }
     }
 
@@ -255,6 +250,7 @@ impl IpfsHttp {
         // The node of a shard is read first, since garbage collection can remove it as soon as it is not pinned.
         let cover = if may_be_shard(cid) { self.cover_here(cid).await } else { Ok(None) };
         let was_pinned = self.remove_pin(&cid.to_string()).await?;
+        self.damaged.remove(cid);
         match cover {
             Ok(Some(cover)) => self.remove_pin(&cover.root).await.map(drop),
             // It was pinned itself, so it needed no cover.
@@ -277,7 +273,7 @@ impl IpfsHttp {
         }
     }
 
-    /// Lists the pins of these kinds, one kind after the other.
+    /// Lists the pins of these kinds, one kind after the other. Damaged copies are left out.
     pub(super) fn list_pins(self: Arc<Self>, kinds: Vec<IpfsPinStatus>) -> PageStream<IpfsPin, ConnectorError> {
         let words: VecDeque<&'static str> = kinds.into_iter().filter_map(word).collect();
         if words.is_empty() {
@@ -327,6 +323,7 @@ impl Reading {
                 Some(row) => {
                     let status = IpfsPinStatus::from_daemon(&row.kind);
                     match cid_of_pin(&row.cid) {
+                        Ok(cid) if self.connector.damaged.contains(&cid) => {}
                         Ok(cid) => page.push(IpfsPin { cid, status }),
                         Err(error) => tracing::debug!(cid = row.cid, %error, "a pin of the IPFS daemon is ignored"),
                     }

@@ -17,23 +17,38 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-/// A connector, and a daemon that hangs after it has read the beginning of a request. The receiver gets a message at
+/// A connector, and a daemon that hangs after it has read the beginning of an upload. The receiver gets a message at
 /// that moment.
 async fn halted() -> (IpfsHttp, Arc<ManualClock>, oneshot::Receiver<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let node_multiaddress = format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().expect("an address").port());
     let (reads, read) = oneshot::channel();
     drop(tokio::spawn(async move {
-        let (mut socket, _) = listener.accept().await.expect("a connection");
-        let _some = socket.read(&mut [0; 4_096]).await.expect("a request");
-        reads.send(()).expect("somebody waits");
-        // The connection stays open.
-        std::future::pending::<()>().await;
+        loop {
+            let (mut socket, _) = listener.accept().await.expect("a connection");
+            if beginning_of_upload(&mut socket).await.is_some() {
+                reads.send(()).expect("somebody waits");
+                // The connection stays open.
+                return std::future::pending::<()>().await;
+            }
+        }
     }));
     let clock = Arc::new(ManualClock::default());
     let parts = Parts { rpc: Rpc::new(PeerId::random()), clock: Arc::clone(&clock) as _, metrics: Arc::default() };
     let config = IpfsHttpConfig { node_multiaddress, ..IpfsHttpConfig::default() };
     (IpfsHttp::new(config, parts).expect("an address"), clock, read)
+}
+
+/// Reads the beginning of a request. If it only asks for a block, it gets an error that ends the question, and this returns `None`.
+async fn beginning_of_upload(socket: &mut tokio::net::TcpStream) -> Option<Vec<u8>> {
+    let mut request = Vec::with_capacity(4_096);
+    socket.read_buf(&mut request).await.ok().filter(|read| *read > 0)?;
+    if !request.starts_with(b"POST /api/v0/block/get?") && !request.starts_with(b"POST /api/v0/block/stat?") {
+        return Some(request);
+    }
+    let _client_is_gone =
+        socket.write_all(b"HTTP/1.1 403 Forbidden\r\nConnection: close\r\nContent-Length: 0\r\n\r\n").await;
+    None
 }
 
 fn block(bytes: usize) -> Result<Block, cluster_component::errors::ClusterError> {
@@ -107,7 +122,7 @@ async fn importing(most: usize) -> (String, Arc<Mutex<Vec<usize>>>) {
     let address = format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().expect("an address").port());
     let noted = Arc::clone(&imports);
     let serve = move |mut socket: tokio::net::TcpStream, noted: Arc<Mutex<Vec<usize>>>| async move {
-        let mut request = Vec::new();
+        let Some(mut request) = beginning_of_upload(&mut socket).await else { return };
         while !request.ends_with(b"\r\n0\r\n\r\n") {
             assert_ne!(socket.read_buf(&mut request).await.expect("a request"), 0);
         }

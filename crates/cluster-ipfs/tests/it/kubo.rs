@@ -27,10 +27,21 @@ fn stored(kubo: &RealKubo) -> BTreeSet<Vec<u8>> {
 
 /// Deletes the file of a block, as a damaged disk would.
 fn lose(kubo: &RealKubo, cid: &str) {
+    std::fs::remove_file(file_of(kubo, cid)).expect("the file of a block");
+}
+
+/// Changes one byte in the file of a block.
+fn flip(kubo: &RealKubo, cid: &str) {
+    let path = file_of(kubo, cid);
+    let mut bytes = std::fs::read(&path).expect("the file of a block");
+    bytes[10] ^= 1;
+    std::fs::write(path, bytes).expect("written");
+}
+
+fn file_of(kubo: &RealKubo, cid: &str) -> std::path::PathBuf {
     let key = kubo.ask(&["cid", "format", "-f", "%M", "-b", "base32upper", cid]);
     let name = key.trim_start_matches('B');
-    let path = kubo.folder().join("blocks").join(&name[name.len() - 3..name.len() - 1]).join(format!("{name}.data"));
-    std::fs::remove_file(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    kubo.folder().join("blocks").join(&name[name.len() - 3..name.len() - 1]).join(format!("{name}.data"))
 }
 
 /// If the Kubo were asked to pin the CID, it would remove the pin, and then look for the lost block without end.
@@ -85,5 +96,50 @@ async fn imported_blocks_are_found_under_their_own_cids() {
 
     for block in blocks {
         assert!(connector.block_get(&block.cid).await == Ok(block.data), "{}", block.cid);
+    }
+}
+
+#[tokio::test]
+async fn two_copies_that_are_damaged_in_different_blocks_both_heal() {
+    let (Some(one), Some(two)) = (RealKubo::start("none"), RealKubo::start("none")) else { return };
+    let content: Vec<u8> = (0..1_000_000_u32).map(|at| (at % 251) as u8).collect();
+    let root = [&one, &two].map(|kubo| kubo.add(&["--pin-name", "mine"], &content))[0];
+    let (item, pin) = (root.to_string(), Pin::new(root, PinOptions::default()));
+    let leaves: Vec<String> = one.ask(&["refs", &item]).lines().map(str::to_owned).collect();
+    flip(&one, &item);
+    lose(&one, &leaves[0]);
+    flip(&two, &leaves[1]);
+    lose(&two, &leaves[2]);
+    one.run(&["swarm", "connect", &two.address().to_string()]);
+
+    for (kubo, damaged) in [(&two, 2), (&one, 1)] {
+        let connector = connector_to(kubo);
+        assert_eq!(connector.verify(&pin, None).await.expect("asked").map(|found| found.damaged), Some(damaged));
+        assert_eq!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Unknown));
+
+        assert_eq!(tokio::time::timeout(Duration::from_secs(120), connector.pin(&pin, None)).await, Ok(Ok(())));
+
+        assert_eq!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Recursive));
+        assert!(kubo.command(&["--offline", "cat", &item]).output().expect("runs").stdout == content);
+        assert!(
+            kubo.ask(&["pin", "ls", "--names", "-t", "recursive"]).contains("recursive mine"),
+            "it was never unpinned"
+        );
+    }
+}
+
+#[tokio::test]
+async fn storing_blocks_again_replaces_damaged_and_lost_ones() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (connector, blocks) = (connector_to(&kubo), crate::blocks::numbered(20, 100));
+    store(&*connector, &blocks).await;
+    flip(&kubo, &blocks[1].cid.to_string());
+    lose(&kubo, &blocks[2].cid.to_string());
+    flip(&kubo, &blocks[19].cid.to_string());
+
+    store(&*connector, &blocks).await;
+
+    for block in blocks {
+        assert_eq!(std::fs::read(file_of(&kubo, &block.cid.to_string())).expect("a file"), block.data);
     }
 }

@@ -175,7 +175,7 @@ async fn an_update_becomes_a_new_pin_if_the_old_cid_is_unpinned_meanwhile() {
     assert_eq!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Recursive));
 }
 
-/// An update has no timeout of its own, but it must not stay in flight forever and block other pins.
+/// An update reports no progress, but it must not stay in flight forever and block other pins.
 #[tokio::test]
 async fn an_update_ends_when_the_daemon_does_not_answer_any_more() {
     const HELD: &str = "bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy";
@@ -203,7 +203,7 @@ async fn an_update_ends_when_the_daemon_does_not_answer_any_more() {
     };
     let ended = tokio::time::timeout(Duration::from_secs(60), ended).await.expect("it has an end");
 
-    assert!(matches!(ended, Err(ConnectorError::Unavailable(_))), "{ended:?}");
+    assert!(matches!(ended, Err(ConnectorError::Stalled(_) | ConnectorError::Unavailable(_))), "{ended:?}");
 }
 
 /// As in the reference: requests are counted by status, with the bytes of both bodies. Refused requests are included.
@@ -224,7 +224,8 @@ async fn requests_to_the_daemon_are_counted_with_their_bytes() {
     let sent = |status| metrics.daemon_sent.with_label_values(&["POST", status]).get_sample_sum() as usize;
     let received = |status| metrics.daemon_received.with_label_values(&["POST", status]).get_sample_sum() as usize;
     assert!(refused.contains("no room"), "{refused}");
-    assert_eq!((calls("500"), sent("500"), calls("200")), (2, 0, begun + 1));
+    // Refused: `pin/ls`, `pin/add`, and the lookup of the block. Answered: `block/put` and `block/stat`.
+    assert_eq!((calls("500"), sent("500"), calls("200")), (3, 0, begun + 2));
     assert!(received("500") >= 2 * "no room".len());
     assert!(sent("200") > "twelve bytes".len() && received("200") > 0);
 }

@@ -216,6 +216,9 @@ fn is_within(part: &Value, whole: &Value) -> bool {
 async fn serve(exchange: &Exchange, recording: &Recording) -> (SocketAddr, Arc<Mutex<Vec<Asked>>>) {
     let named = |id: &str| recording.played.iter().find(|exchange| exchange.id == id).expect(id).response.clone();
     let (exchange, pinned, not_pinned) = (exchange.clone(), named(PINNED), named(NOT_PINNED));
+    let is_no_block =
+        |other: &&Exchange| other.call() == "block/get" && other.request.has("offline", "true") && other.is_refused();
+    let no_block = recording.played.iter().find(is_no_block).expect("a missing block").response.clone();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     let requests = Arc::<Mutex<Vec<Asked>>>::default();
@@ -224,6 +227,10 @@ async fn serve(exchange: &Exchange, recording: &Recording) -> (SocketAddr, Arc<M
         if asked.path == exchange.request.path {
             noted.lock().push(asked);
             return exchange.response.response();
+        }
+        // Before it stores a block, the connector asks whether the daemon has a damaged one.
+        if asked.path.ends_with("/block/get") {
+            return no_block.response();
         }
         // Before it pins, the connector asks whether the CID is pinned already; before an update, whether the old CID
         // is.

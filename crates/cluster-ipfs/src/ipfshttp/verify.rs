@@ -1,0 +1,155 @@
+//! Checks copies. Kubo returns the bytes on its disk without hashing them, so each block is read and hashed here.
+
+use super::IpfsHttp;
+use super::blocks::IDENTITY;
+use super::shards::is_shard;
+use bytes::Bytes;
+use cluster_component::component::{Pace, Verified};
+use cluster_component::errors::ConnectorError;
+use cluster_component::tasks::blocking;
+use cluster_types::{Cid, IpfsPinStatus, Pin};
+use dag::hash::{HashFunction, Naming};
+use dag::links::Walk;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use std::time::Duration;
+
+/// The number of blocks that a walk reads at a time. They are all that it has in memory.
+const READS_AT_ONCE: usize = 8;
+
+/// Blocks of this size are hashed without holding up the other tasks of the thread.
+const LARGE_BYTES: usize = 512 << 10;
+
+/// Errors of Kubo that say nothing about the block.
+const TRANSIENT: [&str; 4] = ["context canceled", "deadline exceeded", "closed", "too many open files"];
+
+/// What the daemon has of a block.
+#[derive(Debug)]
+pub(super) enum Stored {
+    /// Bytes that match the CID.
+    Good(Bytes),
+    /// Bytes whose hash function is not known here.
+    Unchecked(Bytes),
+    /// Nothing.
+    Missing,
+    /// Other bytes, or a file that it cannot read.
+    Corrupt,
+    /// Not known: the daemon does not let this peer read blocks.
+    Hidden,
+}
+
+impl Stored {
+    pub(super) fn of(cid: &Cid, data: Bytes) -> Self {
+        let matches = || dag::hash::verify(cid, &data);
+        match if data.len() >= LARGE_BYTES { blocking(matches) } else { matches() } {
+            true => Self::Good(data),
+            false if can_hash(cid) => Self::Corrupt,
+            false => Self::Unchecked(data),
+        }
+    }
+}
+
+impl IpfsHttp {
+    /// Checks a copy, and remembers whether it needs a repair. `None`: not all of it can be checked.
+    pub(super) async fn verify_pin(&self, pin: &Pin, pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
+        let mut verified = walk(pin, pace, |cid| self.stored(cid)).await?;
+        if let Some(verified) = verified.as_mut().filter(|verified| verified.is_whole()) {
+            verified.damaged = u64::from(self.cover_is_damaged(pin).await?);
+        }
+        match verified {
+            Some(found) if found.is_whole() => self.damaged.remove(&pin.cid),
+            // Content that is neither stored nor pinned needs no repair: an ordinary pin fetches it faster.
+            Some(found) if found.blocks == 0 && self.is_absent(pin).await? => {}
+            Some(_) => self.damaged.insert(&pin.cid),
+            None => {}
+        }
+        Ok(verified)
+    }
+
+    /// Reads a block without the network.
+    pub(super) async fn stored(&self, cid: Cid) -> Result<Stored, ConnectorError> {
+        if cid.hash().code() == IDENTITY {
+            return Ok(Stored::Good(Bytes::copy_from_slice(cid.hash().digest())));
+        }
+        let call = format!("block/get?arg={cid}&offline=true");
+        match self.unless_halted(self.daemon.call(&call, Duration::ZERO)).await? {
+            Ok(data) => Ok(Stored::of(&cid, data)),
+            Err(ConnectorError::Refused(text)) if is_not_found(&text) => Ok(Stored::Missing),
+            Err(ConnectorError::Refused(text)) if text.contains("Code 403: ") => Ok(Stored::Hidden),
+            Err(ConnectorError::Refused(text)) if is_unreadable(&text) => Ok(Stored::Corrupt),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn is_absent(&self, pin: &Pin) -> Result<bool, ConnectorError> {
+        Ok(matches!(self.stored(pin.cid).await?, Stored::Missing)
+            && self.held_how(&pin.cid, pin.max_depth).await? == IpfsPinStatus::Unpinned)
+    }
+
+    /// Whether the list that protects the blocks of a shard from garbage collection is damaged.
+    async fn cover_is_damaged(&self, pin: &Pin) -> Result<bool, ConnectorError> {
+        let cover = if is_shard(&pin.cid, pin.max_depth) { self.cover_here(&pin.cid).await? } else { None };
+        let Some(cover) = cover else { return Ok(false) };
+        Ok(matches!(self.stored(Cid(cover.list.cid)).await?, Stored::Missing | Stored::Corrupt)
+            && self.held_as(cover.root, "recursive").await? == IpfsPinStatus::Recursive)
+    }
+}
+
+/// Reads the blocks of a pin with `read`. `None`: no damage was found, but some blocks or links could not be checked.
+pub(super) async fn walk<F: Future<Output = Result<Stored, ConnectorError>>>(
+    pin: &Pin,
+    pace: Option<Pace>,
+    read: impl Fn(Cid) -> F,
+) -> Result<Option<Verified>, ConnectorError> {
+    let mut walk = Walk::to_depth(*pin.cid, u32::try_from(pin.max_depth).ok());
+    let (mut reads, mut verified, mut is_checked) = (FuturesUnordered::new(), Verified::default(), true);
+    loop {
+        while reads.len() < READS_AT_ONCE
+            && let Some(cid) = walk.next()
+        {
+            let stored = read(Cid(cid));
+            reads.push(async move { (cid, stored.await) });
+        }
+        let Some((cid, stored)) = reads.next().await else { break };
+        let data = match stored? {
+            Stored::Good(data) => {
+                verified.blocks += 1;
+                verified.bytes += data.len() as u64;
+                data
+            }
+            Stored::Unchecked(data) => {
+                is_checked = false;
+                data
+            }
+            Stored::Missing | Stored::Corrupt => {
+                verified.damaged += 1;
+                continue;
+            }
+            Stored::Hidden => {
+                is_checked = false;
+                continue;
+            }
+        };
+        is_checked &= walk.supply(&cid, &data).is_ok();
+        if let Some(pace) = &pace {
+            pace(data.len() as u64).await;
+        }
+    }
+    Ok((is_checked || !verified.is_whole()).then_some(verified))
+}
+
+/// Whether this is Kubo's error for a block that it does not have.
+pub(super) fn is_not_found(error: &str) -> bool {
+    ["block was not found locally", "ipld: could not find", "block not found"].iter().any(|text| error.contains(text))
+}
+
+/// Whether Kubo itself, and no proxy before it, has failed to read a block.
+fn is_unreadable(error: &str) -> bool {
+    error.contains("Code: 500. ") && !TRANSIENT.iter().any(|text| error.contains(text))
+}
+
+/// Whether the hash in this CID can be computed here. Kubo also accepts SHA-1 and shortened hashes.
+fn can_hash(cid: &Cid) -> bool {
+    let size = |hash| Naming { inline: None, version_1: true, hash }.cid(dag::RAW, &[]).hash().size();
+    HashFunction::of(cid).is_some_and(|hash| size(hash) == cid.hash().size())
+}

@@ -1,0 +1,159 @@
+//! Tests checks and repairs of copies, adds that meet damage, and restarts of the daemon.
+
+use crate::blocks::numbered;
+use crate::connector;
+use crate::shards::{listed, shard, store};
+use bytes::Bytes;
+use cluster_component::component::{Component, Damage, IpfsConnector, Pace, Verified};
+use cluster_component::errors::ConnectorError;
+use cluster_component::ports::Block;
+use cluster_component::rpc::Rpc;
+use cluster_component::tasks::TaskScope;
+use cluster_ipfs::{IpfsHttp, IpfsHttpConfig, Parts};
+use cluster_testkit::kubo::FakeKubo;
+use cluster_testkit::{ManualClock, TokioSpawn, eventually};
+use cluster_types::{Cid, IpfsPinStatus, PeerId, Pin, PinOptions};
+use dag::hash::Naming;
+use futures::{FutureExt, StreamExt, stream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Stores and pins a root with two leaves. Returns the pin, and the three blocks.
+async fn pinned(connector: &IpfsHttp) -> (Pin, Vec<Block>) {
+    let leaf = |data: &'static [u8]| {
+        Block::verified(Cid(Naming { version_1: true, ..Naming::default() }.cid(dag::RAW, data)), data.into())
+    };
+    let leaves = [leaf(b"one"), leaf(b"two")];
+    let root = dag::shard::node(&leaves.each_ref().map(|leaf| *leaf.cid));
+    let blocks = [vec![Block::verified(Cid(root.cid), root.data)], leaves.to_vec()].concat();
+    store(connector, &blocks).await;
+    let pin = Pin::new(blocks[0].cid, PinOptions::default());
+    connector.pin(&pin, None).await.expect("pinned");
+    (pin, blocks)
+}
+
+fn corrupt(kubo: &FakeKubo, block: &Block) {
+    kubo.world().blocks.insert(block.cid.to_string(), Bytes::from_static(b"rot"));
+}
+
+async fn damaged(connector: &IpfsHttp, pin: &Pin) -> Option<u64> {
+    connector.verify(pin, None).await.expect("asked").map(|found| found.damaged)
+}
+
+#[tokio::test]
+async fn a_check_reads_every_block_to_the_depth_of_the_pin_at_its_pace() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let (pin, blocks) = pinned(&connector).await;
+    let paced = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&paced);
+    let pace: Pace =
+        Arc::new(move |bytes| std::future::ready(counted.fetch_add(bytes, Ordering::Relaxed)).map(drop).boxed());
+    let bytes = blocks.iter().map(|block| block.data.len() as u64).sum();
+
+    assert_eq!(connector.verify(&pin, Some(pace)).await, Ok(Some(Verified { blocks: 3, bytes, damaged: 0 })));
+    assert_eq!(paced.load(Ordering::Relaxed), bytes);
+
+    corrupt(&kubo, &blocks[1]);
+    kubo.world().lost.insert(blocks[2].cid.to_string());
+    assert_eq!(damaged(&connector, &Pin { max_depth: 0, ..pin.clone() }).await, Some(0));
+    assert_eq!(damaged(&connector, &pin).await, Some(2));
+}
+
+#[tokio::test]
+async fn a_damaged_copy_does_not_count_as_pinned_until_it_is_repaired() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let (pin, blocks) = pinned(&connector).await;
+    kubo.world().lost.insert(blocks[1].cid.to_string());
+
+    assert_eq!(damaged(&connector, &pin).await, Some(1));
+    assert_eq!((connector.pin_ls_cid(&pin).await, listed(&connector).await), (Ok(IpfsPinStatus::Unknown), vec![]));
+
+    connector.pin(&pin, None).await.expect("repaired");
+    assert_eq!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Recursive));
+    assert_eq!(damaged(&connector, &pin).await, Some(0));
+}
+
+#[tokio::test]
+async fn a_repair_restores_the_list_that_protects_a_shard() {
+    let (kubo, shard) = (FakeKubo::start(), shard());
+    let (connector, _tasks) = connector(&kubo).await;
+    store(&*connector, &shard.blocks).await;
+    connector.pin(&shard.pin, None).await.expect("pinned");
+    assert_eq!(damaged(&connector, &shard.pin).await, Some(0));
+
+    kubo.world().blocks.retain(|cid, _| shard.blocks.iter().any(|block| block.cid.to_string() == *cid));
+    assert_eq!(damaged(&connector, &shard.pin).await, Some(1));
+
+    connector.pin(&shard.pin, None).await.expect("repaired");
+    assert_eq!(damaged(&connector, &shard.pin).await, Some(0));
+}
+
+#[tokio::test]
+async fn a_copy_that_cannot_be_read_is_neither_whole_nor_damaged() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let pin = Pin::new(numbered(1, 10)[0].cid, PinOptions::default());
+    assert_eq!(damaged(&connector, &pin).await, Some(1), "it is not pinned yet");
+    assert_eq!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Unpinned));
+
+    connector.pin(&pin, None).await.expect("pinned");
+
+    assert_eq!(damaged(&connector, &pin).await, None);
+}
+
+#[tokio::test]
+async fn an_add_replaces_a_damaged_block_or_names_the_kubo_that_can() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let (pin, blocks) = pinned(&connector).await;
+    corrupt(&kubo, &blocks[1]);
+    store(&*connector, &blocks).await;
+    assert_eq!(damaged(&connector, &pin).await, Some(0));
+
+    corrupt(&kubo, &blocks[1]);
+    kubo.world().keeps_corrupt = true;
+    let refused = connector.block_put(stream::iter(blocks).map(Ok).boxed()).await.expect_err("too old");
+    assert!(refused.to_string().contains("upgrade to Kubo 0.40"), "{refused}");
+}
+
+#[tokio::test]
+async fn an_add_fails_if_a_collection_removes_its_first_blocks() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let collecting = kubo.clone();
+    let collected = async move {
+        eventually("blocks are stored", || !collecting.world().blocks.is_empty()).await;
+        collecting.world().blocks.clear();
+        stream::empty()
+    };
+    let blocks = stream::iter(numbered(30, 20)).map(Ok).chain(collected.flatten_stream());
+
+    let failed = connector.block_put(blocks.boxed()).await.expect_err("blocks are lost");
+
+    assert!(matches!(&failed, ConnectorError::Refused(text) if text.contains("garbage collection")), "{failed}");
+}
+
+#[tokio::test]
+async fn a_replaced_daemon_is_reported_as_damage() {
+    let (kubo, clock) = (FakeKubo::start(), Arc::new(ManualClock::default()));
+    let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
+    let parts = Parts { rpc: Rpc::new(PeerId::random()), clock: Arc::clone(&clock) as _, metrics: Arc::default() };
+    let (connector, tasks) =
+        (Arc::new(IpfsHttp::new(config, parts).expect("an address")), TaskScope::new(Arc::new(TokioSpawn)));
+    Arc::clone(&connector).start(&tasks).await.expect("started");
+    connector.ready().await.expect("it answers");
+    assert_eq!(connector.damage().next().now_or_never(), None);
+
+    let new = PeerId::random();
+    kubo.world().id = Some(new.to_string());
+
+    let is_reported = || {
+        clock.advance(Duration::from_secs(1));
+        connector.damage().next().now_or_never() == Some(Some(Damage::Unknown))
+    };
+    eventually("the new daemon is reported", is_reported).await;
+    assert_eq!(connector.id().await.expect("it answers").id, Some(new));
+}
