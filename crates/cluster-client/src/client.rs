@@ -3,6 +3,7 @@
 use crate::error::ClientError;
 use crate::host::Host;
 use crate::transport::{RequestBody, Transport};
+use crate::upload::DIGEST_HEADER;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -131,13 +132,15 @@ pub(crate) struct Ask {
     /// Path and query, already escaped.
     pub(crate) target: String,
     pub(crate) content_type: Option<String>,
+    /// Whether the body ends with its digest.
+    pub(crate) has_digest: bool,
     /// The body, if it is in memory. An upload passes its body as [`MakeBody`] instead.
     pub(crate) body: Bytes,
 }
 
 impl Ask {
     pub(crate) fn new(method: Method, target: impl Into<String>) -> Self {
-        Self { method, target: target.into(), content_type: None, body: Bytes::new() }
+        Self { method, target: target.into(), content_type: None, has_digest: false, body: Bytes::new() }
     }
 
     pub(crate) fn get(target: impl Into<String>) -> Self {
@@ -214,6 +217,9 @@ impl Client {
         if let Some(content_type) = &ask.content_type {
             request = request.header(http::header::CONTENT_TYPE, content_type);
         }
+        if ask.has_digest {
+            request = request.header(DIGEST_HEADER.0, DIGEST_HEADER.1);
+        }
         request.body(body).map_err(|e| ClientError::Local(format!("cannot build the request: {e}")))
     }
 
@@ -279,6 +285,10 @@ pub(crate) async fn until<T>(deadline: Option<Instant>, work: impl Future<Output
 pub(crate) fn api_error(status: StatusCode, body: &[u8]) -> ClientError {
     match serde_json::from_slice::<ErrorBody>(body) {
         Ok(error) => ClientError::Api { code: error.code, message: error.message },
+        Err(_) if status == StatusCode::PAYLOAD_TOO_LARGE => {
+            let message = "a reverse proxy refused the request as too large (with nginx, set client_max_body_size)";
+            ClientError::Api { code: status.as_u16(), message: message.into() }
+        }
         Err(_) if body.trim_ascii_start().starts_with(b"<") => {
             let message = format!(
                 "the server answered with a web page ({status}): this address is not the REST API of a running peer"

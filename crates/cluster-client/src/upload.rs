@@ -18,6 +18,9 @@ use std::sync::{Arc, OnceLock};
 use tokio::io::AsyncReadExt;
 use url::Url;
 
+/// The header that announces the digest at the end of the body.
+pub(crate) const DIGEST_HEADER: (&str, &str) = ("x-upload-digest", "blake3");
+
 /// How many bytes are read from standard input at a time.
 const READ_BYTES: usize = 256 << 10;
 
@@ -107,6 +110,7 @@ impl Upload {
     }
 
     /// The body, which is read from the disk while it is sent. If a file cannot be read, the body is cut off there.
+    /// After the form comes its digest, which the peer compares before it pins. Peers that do not know it ignore it.
     ///
     /// # Errors
     /// When a part of standard input was already sent with an earlier body.
@@ -125,7 +129,14 @@ impl Upload {
                 let _first_error_counts = unreadable.set(error.to_string());
             }
         });
-        let frames = read.chain(futures::stream::iter([Ok(end)])).map(|chunk| chunk.map(Frame::data));
+        let mut hasher = blake3::Hasher::new();
+        let frames = read.map(Some).chain(futures::stream::iter([None])).map(move |chunk| {
+            // The digest goes with the end of the form: a peer that ignores it must not close the connection on unread bytes.
+            let Some(chunk) = chunk else {
+                return Ok(Frame::data([&end, hasher.update(&end).finalize().to_hex().as_bytes()].concat().into()));
+            };
+            chunk.inspect(|chunk| _ = hasher.update(chunk)).map(Frame::data)
+        });
         Ok(StreamBody::new(frames).boxed_unsync())
     }
 
@@ -385,7 +396,9 @@ mod tests {
 
         let body = upload.body().expect("body").collect().await.expect("read").to_bytes();
 
-        let text = String::from_utf8(body.to_vec()).expect("text");
+        let (form, digest) = body.split_at(body.len() - 64);
+        assert_eq!(digest, blake3::hash(form).to_hex().as_bytes());
+        let text = String::from_utf8(form.to_vec()).expect("text");
         assert_eq!(boundary.len(), 60);
         assert!(
             text.starts_with(&format!("--{boundary}\r\nContent-Disposition: form-data; name=\"file\"; filename=\"d\""))

@@ -20,13 +20,14 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, Sleep};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The body of a request. It ends in an error if the client sends nothing for too long while the server waits for it,
 /// or if the whole body takes too long.
 pub(crate) struct RequestBody {
     /// Shared with the connection, which discards the bytes that the handler leaves unread.
-    body: Arc<Mutex<Incoming>>,
+    body: Arc<Arriving>,
     /// The timeouts for each piece (`stall`) and for the whole body (`read`). Zero means no timeout.
     stall: Duration,
     read: Duration,
@@ -36,6 +37,25 @@ pub(crate) struct RequestBody {
     /// The number of bytes so far, and the metrics in which they are counted.
     came: u64,
     counted: Option<Arc<Metrics>>,
+}
+
+/// The bytes of a request's body that are still to come.
+pub(super) struct Arriving {
+    /// `None` after the connection has taken them from the handler.
+    incoming: Mutex<Option<Incoming>>,
+    /// Is cancelled when the handler has read all of them, or has stopped reading.
+    pub(super) is_read: CancellationToken,
+}
+
+impl Arriving {
+    pub(super) fn new(incoming: Incoming) -> Self {
+        Self { incoming: Mutex::new(Some(incoming)), is_read: CancellationToken::new() }
+    }
+
+    /// Takes the rest. If the handler reads on, it gets an error.
+    pub(super) fn take(&self) -> Option<Incoming> {
+        self.incoming.lock().take()
+    }
 }
 
 /// Why a request's body ended early.
@@ -50,11 +70,19 @@ pub(crate) enum BodyError {
     /// The client did not send the whole body within this time.
     #[error("the client did not send all of the body within {} s: send it faster, or raise read_timeout", .0.as_secs_f64())]
     Late(Duration),
+    /// The body does not match the digest that the client has sent.
+    #[error(
+        "the upload does not match its digest, so nothing was pinned: something between the client and the peer has changed it (check the reverse proxy)"
+    )]
+    Altered,
+    /// The response has ended first.
+    #[error("the response has ended before the request")]
+    Answered,
 }
 
 impl RequestBody {
     /// The timeout for the whole body begins now.
-    pub(super) fn new(body: Arc<Mutex<Incoming>>, limits: &Limits) -> Self {
+    pub(super) fn new(body: Arc<Arriving>, limits: &Limits) -> Self {
         let (stall, read) = (limits.stall, limits.read);
         Self { body, stall, read, begun: Instant::now(), late: None, came: 0, counted: None }
     }
@@ -64,8 +92,8 @@ impl RequestBody {
         (!self.read.is_zero()).then(|| self.begun + self.read)
     }
 
-    fn incoming(&self) -> MutexGuard<'_, Incoming> {
-        self.body.lock()
+    fn incoming(&self) -> MutexGuard<'_, Option<Incoming>> {
+        self.body.incoming.lock()
     }
 
     /// Counts the size of the body, when the body is dropped.
@@ -76,6 +104,7 @@ impl RequestBody {
 
 impl Drop for RequestBody {
     fn drop(&mut self) {
+        self.body.is_read.cancel();
         if let Some(metrics) = &self.counted {
             metrics.request_bytes.observe(self.came as f64);
         }
@@ -87,9 +116,13 @@ impl Body for RequestBody {
     type Error = BodyError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let polled = Pin::new(&mut *self.incoming()).poll_frame(cx);
+        let polled = self.incoming().as_mut().map(|incoming| Pin::new(incoming).poll_frame(cx));
+        let Some(polled) = polled else { return Poll::Ready(Some(Err(BodyError::Answered))) };
         if let Poll::Ready(frame) = polled {
             self.late = None;
+            if !matches!(frame, Some(Ok(_))) || self.is_end_stream() {
+                self.body.is_read.cancel();
+            }
             if let Some(Ok(frame)) = &frame {
                 self.came += frame.data_ref().map_or(0, |data| data.len() as u64);
             }
@@ -105,11 +138,11 @@ impl Body for RequestBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.incoming().is_end_stream()
+        self.incoming().as_ref().is_some_and(Incoming::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.incoming().size_hint()
+        self.incoming().as_ref().map(Incoming::size_hint).unwrap_or_default()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Connections: accepts a limited number of them, serves them with hyper, and closes them when they stall.
 
-use super::body::{Guarded, RequestBody, ResponseBody, skip_over};
+use super::body::{Arriving, Guarded, RequestBody, ResponseBody, skip_over};
+use super::holding::{hold, may_be_proxied, too_long};
 use super::listener::{BoundListener, Connection};
 use super::target::Target;
 use super::tls::{Replayed, Tls};
@@ -10,11 +11,10 @@ use cluster_component::ports::Duplex;
 use cluster_component::tasks::TaskScope;
 use http::header::{CONNECTION, EXPECT, TE};
 use http::{HeaderValue, Method, Request, Response, Version};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::rt::{Read, ReadBuf, Write};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -254,13 +254,21 @@ async fn exchange<I: Cut, H: Handler>(
                 is_old.store(true, Ordering::Relaxed);
                 parts.headers.remove(TE); // Trailers need chunks.
             }
-            let body = Arc::new(Mutex::new(body));
+            let is_held = !body.is_end_stream() && may_be_proxied(&parts.headers);
+            let body = Arc::new(Arriving::new(body));
             let request = Request::from_parts(parts, RequestBody::new(Arc::clone(&body), &limits));
             let mut response = handler.handle(from, request).await;
             tunnels.store(connects && response.status().is_success(), Ordering::Relaxed);
-            // If the handler has dropped the body, nobody reads the rest.
-            if let Some(left) = Arc::into_inner(body)
-                && !skip_over(left.into_inner(), asks_first).await
+            if is_held {
+                let (head, answer) = response.into_parts();
+                response =
+                    hold(answer, &body.is_read).await.map_or_else(too_long, |held| Response::from_parts(head, held));
+            }
+            // If the handler has dropped the body, nobody reads the rest. What a proxy sends after the response has begun
+            // can have gaps, so nobody must read that either.
+            let is_left = Arc::strong_count(&body) == 1 || (is_held && !body.is_read.is_cancelled());
+            if let Some(left) = is_left.then(|| body.take()).flatten()
+                && !skip_over(left, asks_first).await
             {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }

@@ -21,7 +21,7 @@ const REFUSED: [u8; 4] = *b"\"<>`";
 const READS_TRAILERS: [&[u8]; 3] = [b"user-agent: go-http-client/", b"user-agent: go-ipfs-cmds/", b"user-agent: kubo/"];
 
 /// The headers that reverse proxies add. Many of them drop trailers, so that a failed response would look complete.
-const FORWARDED: [&[u8]; 4] = [b"x-forwarded-", b"x-real-ip:", b"forwarded:", b"via:"];
+pub(super) const FORWARDED: [&[u8]; 4] = [b"x-forwarded-", b"x-real-ip:", b"forwarded:", b"via:"];
 
 /// How many bytes of a header line are compared with them.
 const LINE_START: usize = 32;

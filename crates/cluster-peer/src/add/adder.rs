@@ -11,6 +11,7 @@
 use super::destinations::Destinations;
 use super::entries::{Entries, Sink, gone};
 use super::sharded::Shards;
+use super::stored::{Blocks, pin_at_one};
 use async_trait::async_trait;
 use cluster_component::component::{AddTurn, Adder, DirectorySharding, IpfsConnector, Part};
 use cluster_component::errors::ClusterError;
@@ -100,10 +101,11 @@ impl BlockAdder {
             stored.clone()?;
         }
         let roots = roots?;
-        stored?;
+        let stored = stored?;
         if !params.no_pin {
+            let blocks = if params.format == AddFormat::Car { Blocks::PerhapsSome } else { Blocks::All };
             for root in roots {
-                self.pin(&params, root, &allocations).await?;
+                pin_at_one(&self.rpc, &self.pin(&params, root, &allocations).await?, &stored, blocks).await?;
             }
         }
         Ok(())
@@ -140,12 +142,12 @@ impl BlockAdder {
         Ok(self.rpc.call::<ClusterRpc::BlockAllocate>(Target::Local, pin).await?)
     }
 
-    async fn pin(&self, params: &AddParams, root: Cid, allocations: &[PeerId]) -> Result<(), ClusterError> {
+    async fn pin(&self, params: &AddParams, root: Cid, allocations: &[PeerId]) -> Result<Pin, ClusterError> {
         let mut pin = Pin::new(root, params.pin.clone());
         pin.options.mode = cluster_types::PinMode::Recursive;
         pin.max_depth = -1;
         pin.allocations = allocations.to_vec();
-        Ok(self.rpc.call::<ClusterRpc::Pin>(Target::Local, pin).await.map(drop)?)
+        Ok(self.rpc.call::<ClusterRpc::Pin>(Target::Local, pin).await?)
     }
 }
 

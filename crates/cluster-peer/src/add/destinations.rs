@@ -15,6 +15,9 @@ use tokio::sync::mpsc;
 /// The number of blocks that can wait for each peer. With the largest blocks, this is 32 MiB at most.
 const BLOCKS_AHEAD: usize = 16;
 
+/// The peers that have stored all blocks. There is at least one.
+pub(super) type Outcome = Result<Vec<PeerId>, ClusterError>;
+
 /// The sending ends of the streams. Dropping this ends all streams in the regular way.
 pub(super) struct Destinations {
     open: Vec<(PeerId, mpsc::Sender<Result<Block, RpcError>>)>,
@@ -23,7 +26,7 @@ pub(super) struct Destinations {
 impl Destinations {
     /// Opens a stream to each peer. The returned future sends the blocks, so it must be polled while blocks are added;
     /// its result is the outcome of all streams.
-    pub(super) fn open(rpc: &Rpc, peers: &[PeerId]) -> (Self, impl Future<Output = Result<(), ClusterError>> + use<>) {
+    pub(super) fn open(rpc: &Rpc, peers: &[PeerId]) -> (Self, impl Future<Output = Outcome> + use<>) {
         let (mut open, mut uploads) = (Vec::new(), Vec::new());
         for peer in peers.iter().copied() {
             let (sender, receiver) = mpsc::channel(BLOCKS_AHEAD);
@@ -74,13 +77,13 @@ impl Destinations {
 }
 
 /// The result of all streams. As in the reference: an add fails only if no peer has all blocks.
-fn outcome(ended: Vec<(PeerId, Result<(), RpcError>)>) -> Result<(), ClusterError> {
+fn outcome(ended: Vec<(PeerId, Result<(), RpcError>)>) -> Outcome {
     let failed: Vec<_> = ended.iter().filter_map(|(peer, end)| Some((peer, end.as_ref().err()?))).collect();
     if failed.len() < ended.len() {
         for (peer, error) in failed {
             tracing::warn!(%peer, %error, "cannot send added blocks to an allocated peer: it will fetch them");
         }
-        return Ok(());
+        return Ok(ended.iter().filter(|(_, end)| end.is_ok()).map(|(peer, _)| *peer).collect());
     }
     let kind = if let [(_, error)] = failed[..] { error.kind } else { RpcErrorKind::Failed };
     let reasons: Vec<_> = failed.iter().map(|(peer, error)| format!("{peer}: {error}")).collect();

@@ -7,5 +7,6 @@ mod destinations;
 mod entries;
 mod scratch;
 mod sharded;
+mod stored;
 
 pub use adder::BlockAdder;

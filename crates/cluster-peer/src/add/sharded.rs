@@ -10,7 +10,8 @@
 //!        ↑────reference────────────┘         shard-pin k ─reference→ shard-pin k-1
 //! ```
 
-use super::destinations::Destinations;
+use super::destinations::{Destinations, Outcome};
+use super::stored::{Blocks, pin_at_one};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{Cluster as ClusterRpc, Consensus as ConsensusRpc, Rpc, RpcErrorKind, Target};
@@ -50,7 +51,7 @@ struct Shard {
     allocations: Vec<PeerId>,
     blocks: Destinations,
     /// The task that sends the blocks. It is cancelled if the shard is dropped.
-    stored: JoinSet<Result<(), ClusterError>>,
+    stored: JoinSet<Outcome>,
     links: Vec<Cid>,
     size: u64,
 }
@@ -91,7 +92,7 @@ impl Shard {
 
 /// Waits for the outcome of the streams to a shard's peers. It can be asked for only once: after that, this returns an
 /// error.
-async fn ended(stored: &mut JoinSet<Result<(), ClusterError>>) -> Result<(), ClusterError> {
+async fn ended(stored: &mut JoinSet<Outcome>) -> Outcome {
     match stored.join_next().await {
         Some(ended) => ended.map_err(|_| ClusterError::Shutdown)?,
         None => Err(ClusterError::Shutdown),
@@ -116,11 +117,16 @@ impl Shards {
         }
         let (cid, before) = (pin.cid, pinned(&self.rpc, pin.cid).await?);
         let is_ours = before.is_none() || before.as_ref() == self.pinned.get(&cid);
-        self.rpc.call::<ClusterRpc::Pin>(Target::Local, pin).await?;
+        let stored = match pin.kind {
+            PinType::Shard => pin.allocations.clone(),
+            PinType::ClusterDag => vec![self.rpc.me()],
+            _ => Vec::new(),
+        };
+        let made = self.rpc.call::<ClusterRpc::Pin>(Target::Local, pin).await?;
         if is_ours && let Some(pin) = pinned(&self.rpc, cid).await? {
             self.pinned.insert(cid, pin);
         }
-        Ok(())
+        pin_at_one(&self.rpc, &made, &stored, Blocks::All).await
     }
 
     /// Keeps all pins, because the root is pinned now.

@@ -44,6 +44,7 @@ mod raft_trouble;
 mod reference;
 mod repairs;
 mod restarts;
+mod reverse_proxies;
 mod same_identity;
 mod sharded;
 mod state;

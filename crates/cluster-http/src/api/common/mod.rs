@@ -6,6 +6,7 @@ pub(in crate::api) mod answer;
 mod auth;
 pub mod config;
 mod cors;
+mod digest;
 mod form;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

@@ -1,5 +1,6 @@
 //! The body of an add: a multipart form whose parts are files, directories and symbolic links.
 
+use super::digest;
 use super::form::{Form, FormError};
 use super::path::without_dots;
 use crate::server::{BodyError, RequestBody};
@@ -36,14 +37,12 @@ const ARGUMENTS_MAX: usize = 16 << 20;
 pub(in crate::api) type Body = BoxStream<'static, Result<Bytes, BodyError>>;
 
 /// Returns the bytes of a body. A client that sends `Expect: 100-continue` gets its `100 Continue` before the response
-/// begins: if it received the response first, it would still wait for a second.
+/// begins: if it received the response first, it would still wait for a second. If the client sends a digest, the bytes
+/// are checked against it.
 pub(in crate::api) async fn begun(body: RequestBody, headers: &HeaderMap) -> Body {
     let mut bytes = body.into_data_stream();
-    if !headers.contains_key(EXPECT) {
-        return bytes.boxed();
-    }
-    let first = bytes.next().await;
-    futures::stream::iter(first).chain(bytes).boxed()
+    let first = if headers.contains_key(EXPECT) { bytes.next().await } else { None };
+    digest::checked(futures::stream::iter(first).chain(bytes).boxed(), headers)
 }
 
 /// Why a body is not a multipart form. This is known before the body is read.

@@ -67,9 +67,9 @@ fn pinned(lines: Lines, rpc: Rpc, roots: Roots, options: PinOptions) -> Lines {
         }
         for root in roots.cids {
             let cid: Cid = root.parse().map_err(|error| format!("cannot pin {root}: {error} (lower inline-limit)"))?;
-            rpc.call::<Cluster::Pin>(Target::Local, Pin::new(cid, options.clone()))
-                .await
-                .map_err(|error| error.message)?;
+            put::check_stored(&rpc, cid, PinMode::Recursive).await?;
+            let pin = rpc.call::<Cluster::Pin>(Target::Local, Pin::new(cid, options.clone())).await;
+            put::pin_stored(&rpc, pin.map_err(|error| error.message)?).await?;
         }
         Ok(None)
     });

@@ -6,7 +6,7 @@ use super::service::{Answer, ProxyRequest, error_line};
 use crate::api::common::query;
 use crate::server::{RequestBody, ahead_of_client, chunked};
 use bytes::{Bytes, BytesMut};
-use cluster_component::rpc::{Cluster, Rpc, Target};
+use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, Target};
 use cluster_types::{Cid, Pin, PinMode, PinOptions};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -81,11 +81,29 @@ pub(super) async fn pin_here(rpc: &Rpc, cid: Cid) -> Result<(), String> {
     rpc.call::<Cluster::Pin>(Target::Local, Pin::new(cid, options)).await.map(drop).map_err(|error| error.message)
 }
 
+/// Fails unless the daemon can read what it has just stored: it keeps a damaged block in place of a new one, and can
+/// collect garbage at any time.
+pub(super) async fn check_stored(rpc: &Rpc, cid: Cid, mode: PinMode) -> Result<(), String> {
+    let pin = Pin { max_depth: if mode == PinMode::Direct { 0 } else { -1 }, ..Pin::new(cid, PinOptions::default()) };
+    rpc.call::<IPFSConnector::CheckStored>(Target::Local, pin).await.map_err(|error| error.message)
+}
+
+/// Has the daemon pin a new pin of the cluster at once, unless that is allocated to other peers only.
+pub(super) async fn pin_stored(rpc: &Rpc, pin: Pin) -> Result<(), String> {
+    if !pin.allocations.is_empty() && !pin.allocations.contains(&rpc.me()) {
+        return Ok(());
+    }
+    rpc.call::<IPFSConnector::PinStored>(Target::Local, pin).await.map_err(|error| error.message)
+}
+
 /// Pins the root in a line of the daemon's response to `dag import`. Other lines are passed on.
 async fn imported(rpc: Rpc, line: Bytes) -> Result<Bytes, String> {
     let read = serde_json::from_slice::<Imported>(&line);
     match read.map_err(|error| format!("invalid response from the IPFS daemon: {error}"))?.root {
-        Some(root) if root.error.is_empty() => Ok(pin_imported(&rpc, root.cid.cid, Ok(())).await),
+        Some(root) if root.error.is_empty() => {
+            let complete = check_stored(&rpc, root.cid.cid, PinMode::Recursive).await;
+            Ok(pin_imported(&rpc, root.cid.cid, complete).await)
+        }
         _ => Ok(line),
     }
 }
@@ -212,8 +230,15 @@ fn pinned(objects: Objects, rpc: Rpc, what: Put) -> Objects {
 }
 
 async fn pin(rpc: &Rpc, object: &[u8], what: Put) -> Result<(), String> {
-    let pin = Pin::new(what.made(object)?, PinOptions::default());
-    rpc.call::<Cluster::Pin>(Target::Local, pin).await.map(drop).map_err(|error| error.message)
+    let cid = what.made(object)?;
+    check_stored(rpc, cid, PinMode::Direct).await?;
+    let pin = rpc.call::<Cluster::Pin>(Target::Local, Pin::new(cid, PinOptions::default())).await;
+    let pin = pin.map_err(|error| error.message)?;
+    // The daemon has pinned a block itself. A node can link to content that the trackers must fetch first.
+    if what == Put::Dag && check_stored(rpc, cid, PinMode::Recursive).await.is_ok() {
+        pin_stored(rpc, pin).await?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@ use super::answer::{self, Answer, JSON};
 use super::query::bad_request;
 use super::service::{ApiRequest, RestApi};
 use crate::api::common::multipart;
-use crate::server::{Ending, RequestBody, WAITING_BYTES_MAX, ahead_of_client, buffered, chunked};
+use crate::server::{Ending, RequestBody, WAITING_BYTES_MAX, ahead_of_client, buffered, chunked, may_be_proxied};
 use bytes::Bytes;
 use cluster_component::errors::ClusterError;
-use cluster_types::pin_query;
+use cluster_types::{Added, pin_query};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, RETRY_AFTER, TRAILER};
@@ -16,6 +16,9 @@ use std::sync::Arc;
 
 /// The maximum number of lines that are sent together.
 const LINES_AT_ONCE: usize = 128;
+
+/// The most lines that wait for the outcome of an add, in about 20 MB. After more, an error only cuts the response off.
+const LINES_BEFORE_STATUS: usize = 65_536;
 
 pub(super) async fn add(api: &RestApi, request: ApiRequest, body: RequestBody) -> Answer {
     let boundary = match multipart::boundary(&request.headers) {
@@ -35,6 +38,8 @@ pub(super) async fn add(api: &RestApi, request: ApiRequest, body: RequestBody) -
     let added = Arc::clone(&api.adder).add(turn, params, multipart::parts(body, boundary));
     let failure = |failed: ClusterError| answer::failure(&failed.into());
     let mut response = if streamed {
+        let added =
+            if !request.takes_trailers && may_be_proxied(&request.headers) { error_first(added).await } else { added };
         let ending = Ending { takes_trailers: request.takes_trailers, empty_trailer: false, last_line: None };
         as_lines(added, ending, |added| answer::line(&added), failure).await
     } else {
@@ -46,6 +51,22 @@ pub(super) async fn add(api: &RestApi, request: ApiRequest, body: RequestBody) -
     // As in the reference: if the body was not read to its end, the connection cannot be used again.
     headers.insert(CONNECTION, HeaderValue::from_static("close"));
     response
+}
+
+/// Waits for the end of an add. If it fails, only its error is returned, so that this gets a status: behind a proxy that
+/// drops trailers, the client would otherwise not learn the reason. The lines would wait for the end of the upload anyway.
+async fn error_first(
+    mut added: BoxStream<'static, Result<Added, ClusterError>>,
+) -> BoxStream<'static, Result<Added, ClusterError>> {
+    let mut lines = Vec::new();
+    while lines.len() < LINES_BEFORE_STATUS {
+        match added.next().await {
+            Some(Ok(line)) => lines.push(Ok(line)),
+            Some(Err(error)) => return futures::stream::iter([Err(error)]).boxed(),
+            None => return futures::stream::iter(lines).boxed(),
+        }
+    }
+    futures::stream::iter(lines).chain(added).boxed()
 }
 
 /// Adds `Retry-After` to the response for a client that was refused because the adder is busy.
@@ -136,7 +157,6 @@ mod tests {
     use cluster_component::trace::Tracer;
     use cluster_testkit::tasks::TokioSpawn;
     use cluster_testkit::{ManualClock, eventually};
-    use cluster_types::Added;
     use cluster_types::{AddParams, PeerId};
     use http_body_util::BodyExt;
     use multiaddr::Protocol;
