@@ -34,6 +34,11 @@ impl MainCluster {
 
     pub(super) async fn gc_here(&self) -> Result<RepoGc, ClusterError> {
         let _errors_only_leave_garbage = in_time(&*self.parts.clock, UNPINNED_WITHIN, self.wait_for_unpins()).await;
+        if self.parts.consensus.is_catching_up() {
+            return Err(ClusterError::NotReady(
+                "nothing was collected, because the pinset is still being received: retry when the peer is ready",
+            ));
+        }
         let keys = self.parts.connector.repo_gc().await?;
         let (peer, peername) = (self.parts.rpc.me(), self.config.peername.clone());
         Ok(RepoGc { peer, peername, keys, error: String::new() })

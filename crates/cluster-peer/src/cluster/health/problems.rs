@@ -6,7 +6,7 @@ use crate::cluster::{MainCluster, REMOVED};
 use cluster_component::component::Cluster as _;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
-use cluster_component::rpc::{IPFSConnector, Target};
+use cluster_component::rpc::{IPFSConnector, PinTracker, Target};
 use cluster_core::allocate::facts::{Facts, Reach};
 use cluster_core::allocate::plan::is_crowded;
 use cluster_types::Condition::{self, Critical, Degraded};
@@ -93,7 +93,16 @@ impl MainCluster {
     /// What the peers that are up say about their own stores.
     pub(super) async fn warnings(&self, facts: &Facts) -> Problems {
         let asked = facts.up().filter(|peer| self.matters(peer).unwrap_or(true));
-        join_all(asked.map(|peer| self.fullness(*peer))).await.into_iter().flatten().collect()
+        let ask =
+            |peer: PeerId| async move { <[_; 2]>::from(futures::join!(self.fullness(peer), self.late_scrub(peer))) };
+        join_all(asked.copied().map(ask)).await.into_iter().flatten().flatten().collect()
+    }
+
+    async fn late_scrub(&self, peer: PeerId) -> Option<(Condition, String)> {
+        let asking = self.parts.rpc.call::<PinTracker::Scrub>(Target::Peer(peer), ());
+        let scrub = in_time(&*self.parts.clock, REPORT_TIMEOUT, asking).await?.ok()?;
+        let advice = "see its log, or raise cluster.scrub_interval if its disk is too slow";
+        scrub.is_overdue.then(|| (Degraded, format!("the scrub of {} is overdue: {advice}", self.title(&peer))))
     }
 
     async fn fullness(&self, peer: PeerId) -> Option<(Condition, String)> {
