@@ -298,7 +298,9 @@ mod tests {
     fn the_daemon_is_a_kubo_unless_the_file_names_the_embedded_node() {
         let file = document(r#"{"ipfs_connector": {"embedded": {"storage_max": "5GB"}}}"#);
         let chosen = ConnectorChoice::read(&file, &none()).expect("a connector");
-        let wanted = EmbeddedConfig { storage_max: "5GB".into(), ..EmbeddedConfig::default() };
+        // Only newly written files have a grace period.
+        let unpin_grace = cluster_types::GoDuration(0);
+        let wanted = EmbeddedConfig { storage_max: "5GB".into(), unpin_grace, ..EmbeddedConfig::default() };
         assert_eq!(chosen, ConnectorChoice::Embedded(wanted));
 
         let mut written = Document::new();

@@ -6,7 +6,6 @@
 use super::body::{Aborted, ResponseBody, WAITING_BYTES_MAX};
 use super::target::FORWARDED;
 use bytes::BytesMut;
-
 use futures::StreamExt;
 use http::header::{EXPECT, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName};
@@ -21,15 +20,20 @@ pub(crate) const UPLOAD_DIGEST_HEADER: &str = "x-upload-digest";
 ///
 /// By default nginx adds no header. But it then stores the body, and sends it with a length and without `Expect`. Direct
 /// clients that show progress either send chunks or, like curl, ask first.
-pub(crate) fn may_be_proxied(headers: &HeaderMap) -> bool {
+pub(super) fn may_be_proxied(headers: &HeaderMap) -> bool {
+    let is_streamed = headers.contains_key(TRANSFER_ENCODING) || headers.contains_key(EXPECT);
+    is_proxied(headers) || !is_streamed
+}
+
+/// Whether a request shows that it has come through a reverse proxy.
+pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
     let is_forwarding = |name: &HeaderName| {
         let line = [name.as_str().as_bytes(), b":"].concat();
         FORWARDED.iter().any(|start| line.starts_with(start))
     };
     // Our client always sends `TE`, and nginx always removes it.
     let has_lost_te = headers.contains_key(UPLOAD_DIGEST_HEADER) && !super::takes_trailers(headers);
-    let is_streamed = headers.contains_key(TRANSFER_ENCODING) || headers.contains_key(EXPECT);
-    headers.keys().any(is_forwarding) || has_lost_te || !is_streamed
+    headers.keys().any(is_forwarding) || has_lost_te
 }
 
 /// Reads a response into memory until the request `is_read`, or the response has ended. Returns the same response, or
@@ -84,7 +88,7 @@ mod tests {
     #[test]
     fn only_requests_that_no_proxy_sends_count_as_direct() {
         let of = |headers: &[(&'static str, &'static str)]| {
-            let pair = |(name, value): &(_, _)| (HeaderName::from_static(name), HeaderValue::from_static(value));
+            let pair = |&(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value));
             may_be_proxied(&headers.iter().map(pair).collect())
         };
         let (chunked, length) = (("transfer-encoding", "chunked"), ("content-length", "9"));

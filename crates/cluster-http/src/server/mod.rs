@@ -19,7 +19,7 @@ pub(crate) use body::{
 };
 pub use connection::Limits;
 pub(crate) use connection::{Handler, STALL, serve, serve_tls};
-pub(crate) use holding::{UPLOAD_DIGEST_HEADER, may_be_proxied};
+pub(crate) use holding::{UPLOAD_DIGEST_HEADER, is_proxied};
 pub(crate) use journal::Journal;
 pub(crate) use listener::check_address;
 pub use listener::{BoundListener, ListenError, Listeners};

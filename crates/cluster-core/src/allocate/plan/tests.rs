@@ -1,3 +1,5 @@
+//! Tests the plans for single pins, and the rules that every plan must keep.
+
 use super::*;
 use crate::allocate::facts::Member;
 use proptest::prelude::*;

@@ -4,7 +4,7 @@ use super::answer::{self, Answer, JSON};
 use super::query::bad_request;
 use super::service::{ApiRequest, RestApi};
 use crate::api::common::multipart;
-use crate::server::{Ending, RequestBody, WAITING_BYTES_MAX, ahead_of_client, buffered, chunked, may_be_proxied};
+use crate::server::{Ending, RequestBody, WAITING_BYTES_MAX, ahead_of_client, buffered, chunked, is_proxied};
 use bytes::Bytes;
 use cluster_component::errors::ClusterError;
 use cluster_types::{Added, pin_query};
@@ -39,7 +39,7 @@ pub(super) async fn add(api: &RestApi, request: ApiRequest, body: RequestBody) -
     let failure = |failed: ClusterError| answer::failure(&failed.into());
     let mut response = if streamed {
         let added =
-            if !request.takes_trailers && may_be_proxied(&request.headers) { error_first(added).await } else { added };
+            if !request.takes_trailers && is_proxied(&request.headers) { error_first(added).await } else { added };
         let ending = Ending { takes_trailers: request.takes_trailers, empty_trailer: false, last_line: None };
         as_lines(added, ending, |added| answer::line(&added), failure).await
     } else {
