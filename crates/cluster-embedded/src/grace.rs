@@ -22,12 +22,12 @@ const REMOVED_AT_ONCE: usize = 1_000;
 
 impl Node {
     fn stamp(&self) -> Vec<u8> {
-        (self.clock.now().wall.unix_nanos() as i64).to_be_bytes().to_vec()
+        self.clock.now().wall.unix_nanos().to_be_bytes().to_vec()
     }
 
     fn is_older(&self, stamp: &[u8], span: Duration) -> bool {
         let then = stamp.try_into().map_or(0, i64::from_be_bytes);
-        u64::try_from((self.clock.now().wall.unix_nanos() as i64).saturating_sub(then))
+        u64::try_from(self.clock.now().wall.unix_nanos().saturating_sub(then))
             .is_ok_and(|age| Duration::from_nanos(age) >= span)
     }
 

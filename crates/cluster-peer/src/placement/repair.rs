@@ -75,6 +75,9 @@ struct Done {
 impl Planner {
     /// Runs for as long as it is polled.
     pub(crate) async fn keep_repairing(self: Arc<Self>) {
+        if self.config.follower_mode {
+            return;
+        }
         let mut repairs = Repairs {
             planner: &self,
             seen: Seen::default(),
@@ -85,7 +88,7 @@ impl Planner {
             round: 0,
             majority: None,
         };
-        while !self.config.follower_mode {
+        loop {
             sleep(&*self.clock, LOOKED_EVERY).await;
             if let Err(error) = repairs.look().await {
                 tracing::warn!(%error, "cannot reallocate pins, retrying");

@@ -155,7 +155,7 @@ fn proc_an_upload_that_loses_bytes_on_its_way_pins_nothing() {
 
     let added = site.add(mock(site.ports[0], losing), &[]);
 
-    assert!(added.code != 0 && added.stderr.contains("does not match its digest"), "{added:?}");
+    assert!(added.code != 0 && added.stdout.contains("does not match its digest"), "{added:?}");
     assert_eq!(site.peer.ctl(&["pin", "ls"]).stdout, "");
 }
 

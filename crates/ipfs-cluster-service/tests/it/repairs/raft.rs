@@ -18,9 +18,9 @@ fn damage_the_log(cluster: &Cluster, at: usize) {
     assert!(error.contains("of the raft log: its checksum is wrong"), "{error}");
 }
 
-/// The last two steps for a lost majority.
+/// Steps 3 and 4 for a lost majority.
 fn begin_again(cluster: &mut Cluster, first: usize, others: &[usize]) {
-    let repair = Procedure::of("raft.md", "A majority is lost for good", 4);
+    let repair = Procedure::of("raft.md", "A majority is lost for good", 5);
     cluster.run(first, &repair.step(3, "ipfs-cluster-service state import --alone pins.json"));
     cluster.start(first, repair.step(3, "ipfs-cluster-service daemon"));
     for &at in others {
@@ -80,7 +80,7 @@ fn proc_a_pin_that_only_two_damaged_members_have_is_kept() {
 #[test]
 fn proc_the_last_member_continues_with_a_new_one() {
     let mut cluster = Cluster::filled("raft", 2, 2);
-    let repair = Procedure::of("raft.md", "A majority is lost for good", 4);
+    let repair = Procedure::of("raft.md", "A majority is lost for good", 5);
     cluster.kill(0);
 
     cluster.stop_all();
@@ -90,5 +90,9 @@ fn proc_the_last_member_continues_with_a_new_one() {
     cluster.start(new, repair.step(4, "ipfs-cluster-service daemon --bootstrap ADDRESS"));
 
     lists(cluster.peer(new), cluster.files.len());
+    can_choose(cluster.peer(1), 2);
+    cluster.run(1, &repair.step(5, "ipfs-cluster-ctl peers rm ID").with("ID", &cluster.places[0].id));
+
+    cluster.files.iter_mut().for_each(|file| file.holders = vec![1, new]);
     cluster.read_everything();
 }
