@@ -3,10 +3,13 @@
 
 use crate::crdt_cluster::{all_see, lists, talkative, until};
 use crate::machines::Machines;
+use crate::peer::DEADLINE;
 use crate::pins::{cid, named};
 use crate::place::Place;
 use serde_json::json;
+use std::process::Command;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 #[test]
 fn proc_peers_in_one_local_network_find_each_other() {
@@ -50,14 +53,35 @@ async fn proc_peers_behind_routers_and_firewalls_connect_directly() {
     for peer in &peers {
         until(peer, &["peers", "ls"], |answer| answer.matches("Sees 3 other peers").count() == 4);
     }
-    for peer in &peers {
-        peer.hear("now connected without a relay");
-        peer.hear("now connected without a relay");
+    // The logs do not show this: only the side whose own dial got through reports a hole punch.
+    for (name, others) in
+        [("home", ["5.5.5.3", "5.5.5.4"]), ("shared", ["5.5.5.2", "5.5.5.4"]), ("closed", ["5.5.5.2", "5.5.5.3"])]
+    {
+        others.into_iter().for_each(|ip| wait_for_connection(&machines, name, ip));
     }
     relay.kill();
 
     peers[0].client().pin(&cid(1), &named("directly")).await.expect("pinned");
     for peer in &peers {
         lists(peer, 1);
+    }
+}
+
+/// Waits until a machine has a TCP connection with this address that has lasted for a second. One whose handshake fails ends sooner.
+fn wait_for_connection(machines: &Machines, name: &str, ip: &str) {
+    let mut list = Command::new("ss");
+    list.args(["--no-header", "--tcp", "--numeric", "state", "established", "dst", ip]);
+    let (begun, mut before) = (Instant::now(), Vec::new());
+    loop {
+        let output = machines.on(name, &list).output().expect("ss runs");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let ends = |line: &str| line.split_whitespace().skip(2).collect::<Vec<_>>().join(" ");
+        let now: Vec<String> = String::from_utf8_lossy(&output.stdout).lines().map(ends).collect();
+        if now.iter().any(|connection| before.contains(connection)) {
+            return;
+        }
+        assert!(begun.elapsed() < DEADLINE, "{name} has no direct connection with {ip}");
+        before = now;
+        std::thread::sleep(Duration::from_secs(1));
     }
 }
