@@ -6,6 +6,7 @@ use crate::stream::{Values, values_of};
 use crate::upload::Upload;
 use cluster_types::bulk::LineResult;
 use cluster_types::event::{Event, FeedRequest};
+use cluster_types::integrity::{CheckedExplanation, CopyCheck};
 use cluster_types::rebalance::Rebalance;
 use cluster_types::{
     AddParams, Added, Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainProgress, Explanation,
@@ -295,6 +296,22 @@ impl Client {
     /// See [`ClientError`].
     pub async fn explain(&self, cid: &Cid) -> Result<Explanation, ClientError> {
         self.object(Ask::get(format!("/pins/{cid}/explain"))).await
+    }
+
+    /// As [`explain`](Self::explain), with the time at which each peer last checked its copy.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn explain_with_checks(&self, cid: &Cid) -> Result<CheckedExplanation, ClientError> {
+        self.object(Ask::get(format!("/pins/{cid}/explain"))).await
+    }
+
+    /// Has the peers read, hash and repair their copies of a pin, or of all pins. Dropping the list ends the checks.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn verify(&self, cid: Option<&Cid>) -> Result<Values<CopyCheck>, ClientError> {
+        self.list(Ask::post(cid.map_or("/health/verify".into(), |cid| format!("/pins/{cid}/verify")))).await
     }
 
     /// Returns the size of the peer's pinset, and how far the compaction of its history is.

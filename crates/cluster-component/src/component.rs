@@ -376,7 +376,7 @@ pub trait IpfsConnector: Component {
     /// When the daemon cannot be asked.
     async fn repo_stat(&self) -> Result<RepoStat, ConnectorError>;
 
-    /// Collects garbage, and returns what was removed.
+    /// Collects garbage, and returns what was removed. It keeps what [`Cluster::spared`] lists.
     ///
     /// # Errors
     /// When nothing could be collected at all. Blocks that could not be removed are rows of the answer.
@@ -723,6 +723,28 @@ pub trait Cluster: Component {
     /// Checks the copies of one pin, or of all pins, at all peers that should have them.
     fn verify(self: Arc<Self>, _cid: Option<Cid>) -> PageStream<CopyCheck, ClusterError> {
         futures::stream::iter([Err(ClusterError::Invalid("this peer cannot verify copies".into()))]).boxed()
+    }
+
+    /// The roots whose stored blocks a garbage collection must keep, even if the daemon has not pinned them: pins that lack a
+    /// copy at any peer, and the versions that they replace. It fails while the pinset is incomplete.
+    fn spared(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
+        futures::stream::empty().boxed()
+    }
+
+    /// Whether the pinset is complete again at a peer that lost its datastore at this time.
+    ///
+    /// # Errors
+    /// When the pinset cannot be read.
+    async fn has_pinset_from(&self, _time: Timestamp) -> Result<bool, ClusterError> {
+        Ok(false)
+    }
+
+    /// Logs a pin whose caller is about to unpin `old`. The blocks of `old` are spared until the new pin is complete.
+    ///
+    /// # Errors
+    /// As [`pin_object`](Self::pin_object).
+    async fn pin_successor(&self, _old: Cid, pin: Pin) -> Result<Pin, ClusterError> {
+        self.pin_object(pin).await
     }
 
     /// Collects garbage at all peers.

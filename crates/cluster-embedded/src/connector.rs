@@ -9,7 +9,7 @@ use crate::names::{Keystore, Names};
 use crate::node::{Node, Own};
 use crate::pins::{Pins, depth_of};
 use crate::sources::Sources;
-use crate::store::{BlockError, Blockstore, Collected, Limits, Root, Size, has_segments};
+use crate::store::{BlockError, Blockstore, Collected, Limits, Root, Size};
 use crate::swarm::Host;
 use crate::writing::Writing;
 use async_trait::async_trait;
@@ -22,11 +22,12 @@ use cluster_component::content::{Content, rooted};
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{BlockExchange, Clock, LocalBlocks};
+use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{Spawn, TaskScope};
 use cluster_types::store::{Datastore, StoreError};
 use cluster_types::{Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
 use futures::stream::BoxStream;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use std::fmt;
 use std::path::PathBuf;
@@ -72,20 +73,20 @@ impl Parts {
     }
 }
 
-/// The pinset, and the ID of this peer in its allocations.
+/// The pinset, and the peer that the node belongs to.
 #[allow(missing_debug_implementations)] // As above.
 pub struct Wanted {
     /// The pinset.
     pub pinset: Arc<dyn StateRead>,
-    /// The ID of this peer.
-    pub me: PeerId,
+    /// Knows the ID of the peer, and what else a garbage collection must keep.
+    pub rpc: Rpc,
 }
 
 /// The connector: the node as a component of the peer.
 pub struct Embedded {
     pub(crate) node: Arc<Node>,
     id: PeerId,
-    folder: PathBuf,
+    pub(crate) folder: PathBuf,
     delivered: Delivered,
     /// The number of pins that were removed since the start.
     unpins: AtomicU64,
@@ -106,8 +107,6 @@ impl Embedded {
     pub fn open(config: EmbeddedConfig, parts: Parts) -> Result<Self, StartError> {
         let failed = |reason: String| StartError { component: "embedded", reason };
         let segments = parts.folder.join("segments");
-        let has_lost_pins =
-            has_segments(&segments) && marker::is_new(&*parts.store).map_err(|e| failed(e.to_string()))?;
         marker::check_or_make(&parts.folder, &*parts.store).map_err(|e| failed(e.to_string()))?;
         let key = identity::load_or_make(&parts.folder.join("key")).map_err(|e| failed(e.to_string()))?;
         let store = Blockstore::open(&segments, Arc::clone(&parts.store), limits(&config));
@@ -122,12 +121,6 @@ impl Embedded {
         let outside = swarm.enabled.then(host);
         let (sources, names) = (Sources::new(parts.exchange, outside), Arc::new(Names::new(config.name_servers())));
         let node = Node { config, store, pins, sources, clock, spawn: parts.spawn, names, own, gives_up: false };
-        if has_lost_pins {
-            tracing::warn!(
-                "the embedded IPFS node has blocks but lost its pins: no automatic garbage collection for 24 hours"
-            );
-            node.note_pins_lost().map_err(|e| failed(e.to_string()))?;
-        }
         Ok(Self {
             node: Arc::new(node),
             id,
@@ -161,13 +154,34 @@ impl Embedded {
 }
 
 impl Embedded {
+    /// The roots that the cluster needs, and that are stored here without a pin.
+    async fn spared(&self) -> Result<Vec<Cid>, ConnectorError> {
+        let mut roots = Vec::new();
+        let Some(mut pages) = self.node.own.wanted.as_ref().and_then(|wanted| wanted.rpc.spared()) else {
+            return Ok(roots);
+        };
+        while let Some(page) = pages.try_next().await? {
+            let unpinned = self.node.blocking(move |node| {
+                let mut found = Vec::new();
+                for cid in page {
+                    let is_kept = node.pins.get(&cid)?.is_some_and(|held| held.depth.is_none());
+                    found.extend((!is_kept && node.store.size(&cid)?.is_some()).then_some(cid));
+                }
+                Ok::<_, BlockError>(found)
+            });
+            roots.extend(unpinned.await?);
+        }
+        Ok(roots)
+    }
+
     /// Collects garbage, except for what is in its grace.
     pub(crate) async fn collect(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
+        let spared = self.spared().await?;
         let collected = self.node.blocking(move |node| {
             let collected = node.store.collect(|root| {
                 node.roots(root)?;
                 // After the pins, since a root gets its grace before it loses its pin.
-                node.in_grace()?.into_iter().try_for_each(|cid| root(Root::Spared(*cid, None)))
+                node.in_grace()?.iter().chain(&spared).try_for_each(|cid| root(Root::Spared(**cid, None)))
             });
             if let Ok(Collected { damaged: roots, .. }) | Err(BlockError::Incomplete(roots, _)) = &collected
                 && node.note_damaged(roots.iter().copied().map(Cid))?
@@ -330,6 +344,7 @@ impl IpfsConnector for Embedded {
     }
 
     async fn repo_gc(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
+        self.check_pinset_is_back().await?;
         self.node.blocking(|node| node.end_grace(Duration::ZERO)).await?;
         self.collect().await
     }
@@ -404,7 +419,7 @@ impl Wanted {
             after = page.last().map(|pin| pin.cid);
             for pin in page {
                 // A pin without allocations belongs to every peer.
-                if pin.allocations.is_empty() || pin.allocations.contains(&self.me) {
+                if pin.allocations.is_empty() || pin.allocations.contains(&self.rpc.me()) {
                     root(match depth_of(pin.max_depth) {
                         Some(0) => Root::Single(*pin.cid),
                         depth => Root::Wanted(*pin.cid, depth),

@@ -1,5 +1,5 @@
-//! What automatic garbage collection spares for a while, so that a mistake can be undone: content that was unpinned, and
-//! everything in a store whose pins were lost. A collection on request frees both.
+//! Automatic garbage collection spares unpinned content for a while, so that a mistake can be undone. A collection on
+//! request frees it.
 
 use crate::node::Node;
 use crate::store::BlockError;
@@ -10,12 +10,6 @@ use std::time::Duration;
 
 /// The key of a row in [`Table::BlockMeta`] is this, and an unpinned root. The row has the time of the unpin.
 const UNPINNED: &[u8] = b"unpinned/";
-
-/// The key of a row in [`Table::BlockMeta`] with the time when the node found blocks but no datastore.
-const PINS_LOST: &[u8] = b"pins-lost";
-
-/// How long the pinset has to come back after that.
-const PINS_LOST_GRACE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The most rows that are removed with one write.
 const REMOVED_AT_ONCE: usize = 1_000;
@@ -73,14 +67,5 @@ impl Node {
             has_ended = true;
             self.own.datastore.write(batch)?;
         }
-    }
-
-    pub(crate) fn note_pins_lost(&self) -> Result<(), BlockError> {
-        self.own.set_row(PINS_LOST.to_vec(), self.stamp())
-    }
-
-    pub(crate) fn waits_for_lost_pins(&self) -> Result<bool, BlockError> {
-        let row = self.own.datastore.get(Table::BlockMeta, PINS_LOST)?;
-        Ok(row.is_some_and(|stamp| !self.is_older(&stamp, PINS_LOST_GRACE)))
     }
 }

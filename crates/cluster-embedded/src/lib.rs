@@ -22,6 +22,7 @@ mod files;
 mod grace;
 pub mod identity;
 mod listing;
+mod lost;
 mod marker;
 mod names;
 mod node;

@@ -54,6 +54,9 @@ pub(crate) fn check_or_make(folder: &Path, store: &dyn Datastore) -> Result<(), 
         (None, _) => return Err(MarkerError::Missing(name(&segments.join("*.seg")))),
     }
     std::fs::create_dir_all(&segments).map_err(|e| MarkerError::Io(name(&segments), e))?;
+    if has_segments(&segments) && is_new(store)? {
+        crate::lost::note(folder).map_err(|e| MarkerError::Io(name(folder), e))?;
+    }
     // Reads must work on a full disk, so the node starts in any case.
     if let Some(Err(error)) = row.is_none().then(|| make(folder, file, store)) {
         tracing::warn!(%error, "cannot mark the folder of the embedded IPFS node; the next start retries");
@@ -62,7 +65,7 @@ pub(crate) fn check_or_make(folder: &Path, store: &dyn Datastore) -> Result<(), 
 }
 
 /// Whether this datastore has never been used with a folder.
-pub(crate) fn is_new(store: &dyn Datastore) -> Result<bool, StoreError> {
+fn is_new(store: &dyn Datastore) -> Result<bool, StoreError> {
     let is_empty = |table| store.page(table, Bound::Unbounded, 1).map(|rows| rows.is_empty());
     Ok(is_empty(Table::BlockMeta)? && is_empty(Table::BlockPins)?)
 }

@@ -42,7 +42,7 @@ struct Left {
 impl Embedded {
     /// Runs for as long as it is polled.
     pub(crate) async fn keep_room(self: Arc<Self>) {
-        let (mut left, mut wait, mut look_at) = (None, LOOK_EVERY, Duration::ZERO);
+        let (mut left, mut wait, mut look_at, mut has_pinset) = (None, LOOK_EVERY, Duration::ZERO, false);
         loop {
             sleep(&*self.node.clock, wait).await;
             if self.node.clock.now().mono >= look_at {
@@ -52,6 +52,10 @@ impl Embedded {
                     Ok(false) => {}
                     Err(error) => tracing::warn!(%error, "cannot end the grace of unpinned content; retrying"),
                 }
+            }
+            has_pinset = has_pinset || self.check_pinset_is_back().await.is_ok();
+            if !has_pinset {
+                continue;
             }
             let collected = self.collect_if_full(left.as_ref()).await;
             // If a block cannot be read, each collection fails, after it has read many others.
@@ -76,7 +80,7 @@ impl Embedded {
         let changed = |left: &Left| left.unpins != unpins || held > left.bytes + most / GROWN_PART;
         let rested = |left: &Left| now() >= left.at + left.took * REST_FACTOR;
         let is_new = left.is_none_or(|left| refused(left) || changed(left) && rested(left));
-        if !is_high || !is_new || self.node.blocking(|node| node.waits_for_lost_pins()).await? {
+        if !is_high || !is_new {
             return Ok(None);
         }
         tracing::info!(bytes = held, of = most, "the embedded IPFS node is nearly full: collecting garbage");

@@ -287,7 +287,7 @@ fn connector(
         exchange: Some(Arc::clone(&base.exchange) as Arc<dyn BlockExchange>),
         // A limited peer can abandon a pin that is only partly fetched, and garbage collection must then remove its
         // blocks. Nobody adds content at such a peer.
-        wanted: limited(configuration).is_none().then(|| Wanted { pinset: consensus.state(), me: base.me }),
+        wanted: limited(configuration).is_none().then(|| Wanted { pinset: consensus.state(), rpc: base.rpc.clone() }),
         metrics: Arc::clone(&base.metrics),
     };
     configuration.connector.build(base.rpc.clone(), Arc::clone(&base.metrics), embedded)

@@ -46,6 +46,8 @@ pub struct World {
     pub numbered: u64,
     /// Direct pins.
     pub direct: BTreeSet<String>,
+    /// Whether the mutable file system has an entry. As with any pin, a garbage collection then removes nothing.
+    pub has_files: bool,
     /// Blocks, by the CID under which they were stored.
     pub blocks: BTreeMap<String, Bytes>,
     /// Pinning fails with this message, in an ordinary error response.
@@ -232,6 +234,10 @@ async fn answer(request: Request<Incoming>, world: &Mutex<World>) -> Response<Bo
             plain(format!("{{\"RepoSize\":{size},\"StorageMax\":10000000000}}"))
         }
         "repo/gc" => gc(&mut lock(world)),
+        "files/cp" | "files/rm" => {
+            lock(world).has_files = path == "files/cp";
+            plain("")
+        }
         "block/put" => block_put(request, world).await,
         "block/get" => block_get(&get("arg"), get("offline") == "true", world).await,
         "block/stat" if get("offline") == "true" => match lock(world).blocks.get(&get("arg")) {
@@ -431,7 +437,7 @@ fn pin_rm(cid: &str, world: &mut World) -> Response<Body> {
 
 /// Removes all blocks, but only if nothing is pinned: this daemon does not know which blocks belong to a pinned DAG.
 fn gc(world: &mut World) -> Response<Body> {
-    if !world.recursive.is_empty() || !world.direct.is_empty() {
+    if !world.recursive.is_empty() || !world.direct.is_empty() || world.has_files {
         return plain("");
     }
     let blocks = std::mem::take(&mut world.blocks);

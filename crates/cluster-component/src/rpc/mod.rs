@@ -7,6 +7,7 @@
 mod bytes;
 mod client;
 mod codec;
+mod collecting;
 mod error;
 mod method;
 mod remote;

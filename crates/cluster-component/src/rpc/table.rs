@@ -196,6 +196,8 @@ rpc_table! {
         Closed unary BandwidthByProtocol (()) -> Traffic = |c, ()| value(c.cluster.bandwidth());
         /// Pins a CID, with all fields of the pin given.
         Closed unary Pin (PinOf) -> PinOf = |c, pin| c.cluster.pin_object(pin);
+        /// Pins the successor of a pin that is about to be removed.
+        Closed unary PinSuccessor ((CidOf, PinOf)) -> PinOf = |c, (old, pin)| c.cluster.pin_successor(old, pin);
         /// Resolves a path, and pins the CID that it resolves to.
         Closed unary PinPath ((String, PinOptions)) -> PinOf = |c, (path, options)| c.cluster.pin_path(&path, options);
         /// Removes a pin.

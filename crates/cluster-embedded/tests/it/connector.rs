@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use cluster_component::component::{Component, IpfsConnector, StateRead};
 use cluster_component::errors::{ConnectorError, NetError, StateError};
 use cluster_component::ports::{Block, BlockExchange};
+use cluster_component::rpc::Rpc;
 use cluster_component::tasks::TaskScope;
 use cluster_embedded::EmbeddedConfig;
 use cluster_embedded::connector::Wanted;
@@ -323,7 +324,7 @@ async fn content_allocated_to_this_peer_is_not_collected_before_it_is_pinned() {
         async move {
             pin.allocations = allocations;
             let one = Pinset(move |after: Option<&Cid>| Ok(after.is_none().then(|| pin.clone()).into_iter().collect()));
-            let wanted = Wanted { pinset: Arc::new(one), me };
+            let wanted = Wanted { pinset: Arc::new(one), rpc: Rpc::new(me) };
             let made = node_with(EmbeddedConfig::default(), None, Some(wanted));
             put(&made.node, &blocks).await;
             made.node.repo_gc().await.expect("collected").len()
@@ -432,7 +433,7 @@ async fn a_failing_collection_is_retried_with_backoff() {
         tell.send(()).expect("counted");
         Err(StateError::Damaged { cid: String::new(), reason: "it was cut".into() })
     });
-    let wanted = Wanted { pinset: Arc::new(broken), me: PeerId::random() };
+    let wanted = Wanted { pinset: Arc::new(broken), rpc: Rpc::new(PeerId::random()) };
     let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
     let Made { node, clock, folder: _folder, .. } = node_with(config, None, Some(wanted));
     put(&node, &file(&bytes(23, 900_000)).1).await;
@@ -569,7 +570,11 @@ async fn a_replaced_version_stays_until_the_new_one_is_pinned() {
     let mut pin = recursive(new);
     pin.options.pin_update = Some(old);
     let one = Pinset(move |after: Option<&Cid>| Ok(after.is_none().then(|| pin.clone()).into_iter().collect()));
-    let made = node_with(EmbeddedConfig::default(), None, Some(Wanted { pinset: Arc::new(one), me: PeerId::random() }));
+    let made = node_with(
+        EmbeddedConfig::default(),
+        None,
+        Some(Wanted { pinset: Arc::new(one), rpc: Rpc::new(PeerId::random()) }),
+    );
     put(&made.node, &before).await;
     assert_eq!(made.node.repo_gc().await, Ok(Vec::new()));
 

@@ -2,7 +2,7 @@
 //!
 //! This file has the component and the small requests. `pins` has everything about pins, except for what is special about
 //! those of `shards`. `blocks` stores blocks, and `import` many of them. `verify` checks copies, `repair` repairs them,
-//! and `watch` notices restarts of the daemon.
+//! `sparing` protects content during a garbage collection, and `watch` notices restarts of the daemon.
 
 mod blocks;
 mod import;
@@ -10,6 +10,7 @@ mod pins;
 mod repair;
 mod sample;
 mod shards;
+mod sparing;
 mod swarm;
 mod turns;
 mod verify;
@@ -38,8 +39,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::Mutex;
 use tokio::sync::watch::Sender;
+use tokio::sync::{Mutex, RwLock};
 
 /// The characters that are not escaped in a query. As Go's `url.QueryEscape`.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -78,6 +79,9 @@ pub struct IpfsHttp {
     damaged: repair::Damaged,
     /// Held while the daemon scans its repository. `true`: it is too old to remove corrupt blocks.
     scanning: Mutex<bool>,
+    /// Held exclusively during a garbage collection, and shared by unpins: what is unpinned after the spared roots were listed
+    /// may have become one of them.
+    collecting: RwLock<()>,
     turns: turns::Turns,
     triggers: AtomicU64,
     /// The networks in which the daemon may connect to the origins of a pin.
@@ -154,6 +158,7 @@ impl IpfsHttp {
             restarts: Sender::new(0),
             damaged: repair::Damaged::default(),
             scanning: Mutex::default(),
+            collecting: RwLock::default(),
             turns: turns::Turns::default(),
             triggers: AtomicU64::new(0),
             origins,
@@ -250,6 +255,7 @@ impl IpfsConnector for IpfsHttp {
     }
 
     async fn unpin(&self, cid: &Cid) -> Result<(), ConnectorError> {
+        let _no_collection = self.collecting.read().await;
         self.unpin_cid(cid).await
     }
 
@@ -296,6 +302,14 @@ impl IpfsConnector for IpfsHttp {
                     Err(error) => return Err(error),
                 }
             }
+        };
+        let collect = async {
+            let _no_unpins = self.collecting.write().await;
+            let Some(spared) = self.rpc.spared() else { return collect.await };
+            self.spare(spared).await?;
+            let collected = collect.await;
+            self.stop_sparing().await;
+            collected
         };
         let late = || Err(ConnectorError::Unavailable("repo/gc: context deadline exceeded".into()));
         let collected = in_time(&*self.clock, self.config.repogc_timeout.get(), collect).await.unwrap_or_else(late);

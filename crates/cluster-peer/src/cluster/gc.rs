@@ -1,11 +1,15 @@
-//! Garbage collection over all peers.
+//! Garbage collection over all peers, and what it must keep in addition to the pins of the daemon.
 
 use super::MainCluster;
+use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
-use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
-use cluster_types::{GlobalRepoGc, RepoGc, TrackerStatus};
-use futures::TryStreamExt;
+use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcErrorKind, Target};
+use cluster_component::tasks::blocking;
+use cluster_types::health::PinsetState;
+use cluster_types::{Cid, GlobalRepoGc, PeerId, Pin, Placement, RepoGc, Timestamp, TrackerStatus};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +17,18 @@ use std::time::Duration;
 /// How long a collection waits for unpins. One takes milliseconds; a long queue is left to the next collection.
 const UNPINNED_WITHIN: Duration = Duration::from_secs(2);
 const LOOKED_FOR_EVERY: Duration = Duration::from_millis(10);
+
+/// How long a collection waits for each page of another peer's statuses.
+const LISTED_WITHIN: Duration = Duration::from_secs(10);
+
+/// The statuses of a peer that should have a copy, and may have none.
+const LACKING: TrackerStatus = TrackerStatus(
+    TrackerStatus::PIN_QUEUED.0
+        | TrackerStatus::PINNING.0
+        | TrackerStatus::PIN_ERROR.0
+        | TrackerStatus::UNEXPECTEDLY_UNPINNED.0
+        | TrackerStatus::CLUSTER_ERROR.0,
+);
 
 impl MainCluster {
     pub(super) async fn gc_everywhere(&self) -> Result<GlobalRepoGc, ClusterError> {
@@ -34,14 +50,72 @@ impl MainCluster {
 
     pub(super) async fn gc_here(&self) -> Result<RepoGc, ClusterError> {
         let _errors_only_leave_garbage = in_time(&*self.parts.clock, UNPINNED_WITHIN, self.wait_for_unpins()).await;
-        if self.parts.consensus.is_catching_up() {
-            return Err(ClusterError::NotReady(
-                "nothing was collected, because the pinset is still being received: retry when the peer is ready",
-            ));
-        }
+        self.refuse_if_catching_up()?;
         let keys = self.parts.connector.repo_gc().await?;
         let (peer, peername) = (self.parts.rpc.me(), self.config.peername.clone());
         Ok(RepoGc { peer, peername, keys, error: String::new() })
+    }
+
+    fn refuse_if_catching_up(&self) -> Result<(), ClusterError> {
+        if self.parts.consensus.is_catching_up() {
+            return Err(ClusterError::NotReady(
+                "the pinset is still being received: collect garbage when the peer is ready",
+            ));
+        }
+        Ok(())
+    }
+
+    /// The pins that have too few peers or one that is down, and those that a peer reports as lacking. A CID can come twice.
+    pub(super) fn list_spared(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
+        let lists = async move {
+            self.refuse_if_catching_up()?;
+            let facts = self.roster.facts_of_present().await?;
+            let peers: BTreeSet<PeerId> = facts.up().copied().chain([self.parts.rpc.me()]).collect();
+            let is_short = move |at: &Placement| facts.is_short(at) || facts.holders(at).len() < at.peers.len();
+            let short = self.planner.placed(Arc::new(is_short)).err_into();
+            let lacking = stream::iter(peers).flat_map(move |peer| Arc::clone(&self).lacking_at(peer));
+            Ok::<_, ClusterError>(short.chain(lacking))
+        };
+        let with_replaced =
+            |pins: Vec<Pin>| pins.iter().flat_map(|pin| [Some(pin.cid), pin.options.pin_update]).flatten().collect();
+        stream::once(lists).try_flatten().map_ok(with_replaced).boxed()
+    }
+
+    /// The pins of which a peer has no copy yet. If another peer does not list them in time, all its pins count.
+    fn lacking_at(self: Arc<Self>, peer: PeerId) -> PageStream<Pin, ClusterError> {
+        let statuses = self.parts.rpc.stream::<TrackerRpc::StatusAll>(Target::Peer(peer), LACKING);
+        let pages = stream::unfold(Some((self, statuses)), move |list| async move {
+            let (this, mut statuses) = list?;
+            let is_own = peer == this.parts.rpc.me();
+            let page = match in_time(&*this.parts.clock, (!is_own).then_some(LISTED_WITHIN), statuses.next()).await {
+                Some(None) => return None,
+                Some(Some(Ok(page))) => page,
+                Some(Some(Err(error))) if is_own => return Some((stream::iter([Err(error.into())]).boxed(), None)),
+                _ => return Some((this.planner.pins_of(peer).err_into().boxed(), None)),
+            };
+            let pins: Result<Vec<Pin>, _> =
+                blocking(|| page.iter().filter_map(|info| this.state.get(&info.cid).transpose()).collect());
+            Some((stream::iter([pins]).err_into::<ClusterError>().boxed(), Some((this, statuses))))
+        });
+        pages.flatten().boxed()
+    }
+
+    /// Whether the pinset is the one from before a loss, and complete. A pin from before that time shows the former: a peer can
+    /// also have begun a new pinset. If there are other members, one of them must have the same pinset.
+    pub(super) async fn is_pinset_back(&self, lost_at: Timestamp) -> Result<bool, ClusterError> {
+        let pages = Arc::clone(&self.state).list();
+        if self.report_pinset()?.is_behind
+            || !pages.try_any(|page| ready(page.iter().any(|pin| pin.timestamp < lost_at))).await?
+        {
+            return Ok(false);
+        }
+        let (me, quorum) = (self.parts.rpc.me(), self.roster.quorum().await?);
+        for peer in quorum.present.iter().filter(|peer| **peer != me) {
+            if self.compare_pinset(*peer).await == PinsetState::Same {
+                return Ok(true);
+            }
+        }
+        Ok(quorum.members == 1 && quorum.present.contains(&me))
     }
 
     /// Returns when the daemon has unpinned what has left the pinset. An unpin is acknowledged before that.

@@ -167,6 +167,18 @@ impl Cluster for MainCluster {
         self.verify_copies(cid)
     }
 
+    fn spared(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
+        self.list_spared()
+    }
+
+    async fn has_pinset_from(&self, time: cluster_types::Timestamp) -> Result<bool, ClusterError> {
+        self.is_pinset_back(time).await
+    }
+
+    async fn pin_successor(&self, old: Cid, pin: Pin) -> Result<Pin, ClusterError> {
+        self.log_successor(old, pin).await
+    }
+
     async fn repo_gc(&self) -> Result<GlobalRepoGc, ClusterError> {
         self.gc_everywhere().await
     }

@@ -2,10 +2,11 @@
 //! result in the consensus.
 
 use super::MainCluster;
+use cluster_component::component::Cluster;
 use cluster_component::errors::ClusterError;
 use cluster_component::trace::{self, SpanKind, TraceId, Value};
 use cluster_core::pinset::{self, Refusal};
-use cluster_types::{Cid, PeerId, Pin, PinType, Timestamp};
+use cluster_types::{Cid, PeerId, Pin, PinType, Timestamp, TrackerStatus};
 use futures::StreamExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,16 +22,39 @@ impl MainCluster {
 
     /// Logs a pin. Returns it as it was logged: with the defaults filled in, and with the peers that were chosen.
     pub(super) async fn log_pin(&self, pin: Pin) -> Result<Pin, ClusterError> {
+        let now = self.parts.clock.now().wall;
+        let pin = self.prepared(pin, now).await?;
+        self.commit(&pin, now).await?;
+        tracing::debug!(cid = %pin.cid, allocations = pin.allocations.len(), "pinned");
+        Ok(pin)
+    }
+
+    /// As [`log_pin`](Self::log_pin), for a pin that replaces `old`. Its `pin_update` names the version that collections spare.
+    pub(super) async fn log_successor(&self, old: Cid, pin: Pin) -> Result<Pin, ClusterError> {
+        let now = self.parts.clock.now().wall;
+        let mut pin = self.prepared(pin, now).await?;
+        if pin.cid != old {
+            pin.options.pin_update = Some(self.stored_version(old).await?);
+        }
+        self.commit(&pin, now).await?;
+        Ok(pin)
+    }
+
+    /// This CID, or if no peer has all of its content yet, the version that it was to replace.
+    async fn stored_version(&self, cid: Cid) -> Result<Cid, ClusterError> {
+        let Some(earlier) = self.stored_pin(cid).await?.and_then(|pin| pin.options.pin_update) else { return Ok(cid) };
+        let may_hold = TrackerStatus::PINNED | TrackerStatus::CLUSTER_ERROR;
+        let statuses = Cluster::status(self, &cid).await?.peer_map;
+        Ok(if statuses.values().any(|at| at.status.intersects(may_hold)) { cid } else { earlier })
+    }
+
+    /// Checks a pin, fills in its defaults, and chooses its peers.
+    async fn prepared(&self, pin: Pin, now: Timestamp) -> Result<Pin, ClusterError> {
         self.refuse_if_follower()?;
         self.check_identity()?;
-        let now = self.parts.clock.now().wall;
         if let Some(from) = pin.options.pin_update {
             match self.pinned(&from).await {
-                Ok(existing) => {
-                    let updated = pinset::update(&existing, pin.cid, &pin.options, now).map_err(invalid)?;
-                    self.commit(&updated, now).await?;
-                    return Ok(updated);
-                }
+                Ok(existing) => return pinset::update(&existing, pin.cid, &pin.options, now).map_err(invalid),
                 // As in the reference: a CID that is not pinned can be updated to itself. This pins it.
                 Err(ClusterError::NotPinned) if from == pin.cid => {}
                 Err(error) => return Err(error),
@@ -42,8 +66,6 @@ impl MainCluster {
         if pin.kind != PinType::Meta && pin.allocations.is_empty() && !pin.is_everywhere() {
             pin.allocations = self.allocate(&pin, existing).await?;
         }
-        self.commit(&pin, now).await?;
-        tracing::debug!(cid = %pin.cid, allocations = pin.allocations.len(), "pinned");
         Ok(pin)
     }
 

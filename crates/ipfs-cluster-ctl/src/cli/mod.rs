@@ -129,6 +129,15 @@ pub(crate) enum Command {
         #[arg(value_name = "CID")]
         cid: String,
     },
+    /// Read and hash the copies of a pin, and repair damaged ones. Exit code 3: a copy is damaged or missing, or was not checked
+    Verify {
+        /// CID of the pin
+        #[arg(value_name = "CID", required_unless_present = "all")]
+        cid: Option<String>,
+        /// Verify all pins, and list only the copies that are not whole
+        #[arg(long, conflicts_with = "cid")]
+        all: bool,
+    },
     /// Retry failed pins
     Recover(Recover),
     /// Retrieve cluster version

@@ -9,6 +9,7 @@ mod pin;
 mod search;
 mod status;
 mod token;
+mod verify;
 mod wait;
 mod watch;
 
@@ -79,11 +80,14 @@ async fn command(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Pin(args) => pin::run(context, args).await?,
         Command::Status(args) => status::status(context, args).await?,
         Command::Recover(args) => status::recover(context, args).await?,
+        Command::Verify { cid, all: _ } => verify::run(context, cid).await?,
         Command::Watch(args) => watch::run(context, args).await?,
         Command::Token(args) => token::run(context, args).await?,
         Command::Health { command: None } => health::cluster(context).await?,
         Command::Health { command: Some(command) } => health::run(context, command).await?,
-        Command::Explain { cid } => client.explain(&cid.parse().doing("parsing CID")?).await?.show(*encoding),
+        Command::Explain { cid } => {
+            client.explain_with_checks(&cid.parse().doing("parsing CID")?).await?.show(*encoding)
+        }
         Command::State { command: None } => health::state(client).await?.show(*encoding),
         Command::State { command: Some(State::Digest) } => client.state_digest().await?.show(*encoding),
         Command::Completions { .. } | Command::Commands | Command::H { .. } | Command::Man { .. } => {} // Done by `run`: they need no peer.

@@ -3,6 +3,7 @@
 use super::{human, table};
 use cluster_cli::terminal::harmless;
 use cluster_types::health::{PinsetState, Presence};
+use cluster_types::integrity::{CheckResult, CheckedExplanation, CopyCheck};
 use cluster_types::rebalance::Rebalance;
 use cluster_types::{
     Added, Alert, BandwidthByProtocol, ClusterHealth, DrainProgress, DrainState, Explanation, GlobalPinInfo,
@@ -168,16 +169,35 @@ impl Text for Version {
     }
 }
 
-impl Text for Explanation {
+impl Text for CopyCheck {
     fn text(&self) -> String {
-        let mut out = String::new();
-        match self.name.as_str() {
-            "" => line!(out, "{}", self.cid),
-            name => line!(out, "{} | {name}", self.cid),
+        let result = match self.result {
+            CheckResult::Progress => "checking",
+            CheckResult::Whole => "whole",
+            CheckResult::Repairing => "repairing",
+            CheckResult::Repaired => "repaired",
+            CheckResult::Damaged => "damaged",
+            CheckResult::Pending => "still being fetched",
+            CheckResult::Missing => "missing",
+            _ => "not checked",
+        };
+        let cid = self.cid.map_or("all pins".into(), |cid| cid.to_string());
+        let peer = if self.peername.is_empty() { self.peer.to_string() } else { self.peername.clone() };
+        let error = if self.error.is_empty() { String::new() } else { format!(" ({})", self.error) };
+        harmless(&format!("{cid} at {peer}: {result}{error}")) + "\n"
+    }
+}
+
+impl Text for CheckedExplanation {
+    fn text(&self) -> String {
+        let (mut out, Explanation { cid, name, summary, peers, .. }) = (String::new(), &self.explanation);
+        match name.as_str() {
+            "" => line!(out, "{cid}"),
+            name => line!(out, "{cid} | {name}"),
         }
-        line!(out, "{}", self.summary);
-        for peer in &self.peers {
-            let all_names = self.peers.iter().map(|other| other.peername.as_str());
+        line!(out, "{summary}");
+        for peer in peers {
+            let all_names = peers.iter().map(|other| other.peername.as_str());
             let name = human::peer(&peer.peer.to_string(), &peer.peername, all_names);
             let allocation = if peer.should_hold { "allocated" } else { "not allocated" };
             let progress = peer.progress.map(progress).unwrap_or_default();
@@ -187,6 +207,9 @@ impl Text for Explanation {
                 status_word(peer.status),
                 date(peer.since, "-")
             );
+            if let Some(moment) = self.checked_at.get(&peer.peer) {
+                line!(out, "        Last checked at {}", date(*moment, "-"));
+            }
             if !peer.error.is_empty() {
                 line!(out, "        {} (attempts: {})", peer.error, peer.attempts);
             }
@@ -480,6 +503,7 @@ mod tests {
         let explained = cluster_types::explain::explain(CID.parse().expect("cid"), None, &info);
 
         assert!(info.text().contains(" : PINNED | "), "{}", info.text());
+        let explained = CheckedExplanation { explanation: explained, checked_at: Default::default() };
         assert!(explained.text().contains(": PINNED (3 blocks, 600000 bytes) since"), "{}", explained.text());
     }
 }

@@ -1,6 +1,10 @@
 //! The Pinning Service API of a running peer.
 
+use crate::crdt_cluster::until;
 use crate::peer::{Peer, init};
+use crate::place::Place;
+use crate::{embedded, tree};
+use cluster_testkit::RealKubo;
 use cluster_testkit::kubo::FakeKubo;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -90,4 +94,54 @@ fn proc_every_pin_is_on_one_page_and_a_replacement_has_an_id_of_its_own() {
     assert_eq!(ask(port, "DELETE", &target, &Value::Null).0, 202);
     let (status, gone) = ask(port, "DELETE", &target, &Value::Null);
     assert_eq!((status, text(&gone, "/error/reason")), (404, "NOT_FOUND"), "{gone}");
+}
+
+/// Adds a file, replaces its pin twice with content that nobody has, and collects garbage. Returns the file.
+fn replace_twice_and_collect(peer: &Peer, folder: &Path) -> (String, Vec<u8>) {
+    let (path, content) = (folder.join("file"), tree::bytes(1, 600_000));
+    std::fs::write(&path, &content).expect("written");
+    let first = embedded::add(peer, &["--wait", path.to_str().expect("a path")]);
+    for (old, new) in
+        [(first.clone(), json!({ "cid": cid(1), "meta": { "k": "v" } })), (cid(1), json!({ "cid": cid(2) }))]
+    {
+        let (status, made) = ask(port(folder), "POST", &format!("/pins/{old}"), &new);
+        assert_eq!(status, 202, "{made}");
+        until(peer, &["status", &old], |status| status.contains(": UNPINNED"));
+    }
+    let run = peer.ctl(&["ipfs", "gc", "--local"]);
+    assert_eq!(run.code, 0, "{run:?}");
+    (first, content)
+}
+
+#[test]
+fn proc_the_embedded_node_keeps_a_replaced_version_until_a_later_one_is_complete() {
+    let home = tempfile::tempdir().expect("home");
+    embedded::init(home.path());
+    crate::peer::use_own_ports(home.path());
+    let peer = Peer::start(home.path());
+
+    let (first, content) = replace_twice_and_collect(&peer, home.path());
+
+    assert!(embedded::get(&peer, &format!("/ipfs/{first}")) == content);
+}
+
+#[test]
+fn proc_a_real_kubo_keeps_a_replaced_version_until_a_later_one_is_complete() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let place = Place::new(&[], "127.0.0.1");
+    place.configure(&[], |file| {
+        file["ipfs_connector"]["ipfshttp"]["node_multiaddress"] = json!(kubo.api());
+        // Kubo collects only between two attempts to pin.
+        file["ipfs_connector"]["ipfshttp"]["pin_timeout"] = json!("2s");
+    });
+    let peer = place.start();
+
+    let (first, content) = replace_twice_and_collect(&peer, place.path());
+
+    let read = || kubo.command(&["cat", "--offline", &first]).output().expect("it runs");
+    assert!(read().stdout == content);
+    assert_eq!(kubo.ask(&["files", "ls", "/"]).trim(), "");
+    assert_eq!(peer.ctl(&["pin", "rm", "--wait", &cid(2)]).code, 0);
+    assert_eq!(peer.ctl(&["ipfs", "gc", "--local"]).code, 0);
+    assert!(!read().status.success(), "the old version is garbage now");
 }

@@ -84,7 +84,7 @@ pub(super) async fn replace(rpc: &Rpc, id: &str, body: RequestBody) -> Answer {
 }
 
 async fn put_in_place(rpc: &Rpc, old: &Pin, wanted: &Wanted) -> Result<Pin, RpcError> {
-    let pin = rpc.call::<Cluster::Pin>(Target::Local, successor(old, wanted)).await?;
+    let pin = rpc.call::<Cluster::PinSuccessor>(Target::Local, (old.cid, successor(old, wanted))).await?;
     if wanted.cid != old.cid {
         // The new pin is safe now. If this fails, both pins exist, and the client gets an error.
         match rpc.call::<Cluster::Unpin>(Target::Local, old.cid).await {

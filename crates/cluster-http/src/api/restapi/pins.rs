@@ -7,9 +7,11 @@ use super::query::{self, bad_request};
 use super::search;
 use super::service::{ApiRequest, RestApi};
 use cluster_component::PageStream;
-use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
+use cluster_component::rpc::{Cluster, PinTracker, Rpc, RpcError, Target};
+use cluster_types::integrity::{CheckedExplanation, CopyCheck};
 use cluster_types::{Cid, GlobalPinInfo, IpfsPath, Pin, PinInfo, PinOptions, TrackerStatus, pin_query};
 use futures::StreamExt;
+use futures::future::join_all;
 
 /// For how many CIDs in `cids=` the status is requested at a time.
 const STATUS_AT_ONCE: usize = 32;
@@ -122,9 +124,37 @@ pub(super) async fn status(api: &RestApi, hash: &str, request: &ApiRequest) -> A
 
 pub(super) async fn explain(api: &RestApi, hash: &str) -> Answer {
     match query::cid(hash) {
-        Ok(cid) => answer::object(api.rpc.call::<Cluster::Explain>(Target::Local, cid).await),
+        Ok(cid) => answer::object(explain_with_checks(&api.rpc, cid).await),
         Err(refusal) => refusal,
     }
+}
+
+/// Holders that do not report their last check, such as peers of the reference, are left out of `checked_at`.
+async fn explain_with_checks(rpc: &Rpc, cid: Cid) -> Result<CheckedExplanation, RpcError> {
+    let explanation = rpc.call::<Cluster::Explain>(Target::Local, cid).await?;
+    let ask =
+        |peer| async move { Some((peer, rpc.call::<PinTracker::LastCheck>(Target::Peer(peer), cid).await.ok()?.at?)) };
+    let holders = explanation.peers.iter().filter(|at| at.status == TrackerStatus::PINNED);
+    let checked_at = join_all(holders.map(|at| ask(at.peer))).await.into_iter().flatten().collect();
+    Ok(CheckedExplanation { explanation, checked_at })
+}
+
+/// Checks the copies of one pin, or of all pins.
+pub(super) async fn verify(api: &RestApi, hash: Option<&str>, request: &ApiRequest) -> Answer {
+    let cid = match hash.map(query::cid).transpose() {
+        Ok(cid) => cid,
+        Err(refusal) => return refusal,
+    };
+    if let Some(cid) = cid
+        && let missing @ Err(_) = api.rpc.call::<Cluster::PinGet>(Target::Local, cid).await
+    {
+        return answer::object(missing);
+    }
+    let write = |report: &CopyCheck, out: &mut Vec<u8>| {
+        out.extend(cluster_types::json::to_go_json(report));
+        out.push(b'\n');
+    };
+    answer::stream(api.rpc.stream::<Cluster::Verify>(Target::Local, cid), request.takes_trailers, write).await
 }
 
 pub(super) async fn recover(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {

@@ -57,6 +57,8 @@ table::routes! {
     Session: GET [Is("session")] READ,
     ApiPage: GET [Is("api")] READ,
     WebUi: GET [Is("webui")] ANYONE,
+    Verify: POST [Is("pins"), Any, Is("verify")] PIN,
+    VerifyAll: POST [Is("health"), Is("verify")] ADMIN,
     DashboardFile: GET [Is("dashboard"), Any] ANYONE,
 }
 

@@ -147,6 +147,8 @@ impl RestApi {
             Route::StatusAll => pins::status_all(self, &request).await,
             Route::Status => pins::status(self, argument, &request).await,
             Route::Recover => pins::recover(self, argument, &request).await,
+            Route::Verify => pins::verify(self, Some(argument), &request).await,
+            Route::VerifyAll => pins::verify(self, None, &request).await,
             Route::RecoverAll => pins::recover_all(self, &request).await,
             Route::Pin => pins::pin(self, argument, &request).await,
             Route::PinPath => pins::pin_path(self, argument, &request).await,

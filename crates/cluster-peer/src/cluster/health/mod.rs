@@ -94,7 +94,7 @@ impl MainCluster {
         Ok(peers.into_iter().map(health).collect())
     }
 
-    async fn compare_pinset(&self, peer: PeerId) -> PinsetState {
+    pub(super) async fn compare_pinset(&self, peer: PeerId) -> PinsetState {
         if peer == self.parts.rpc.me() {
             return PinsetState::Same;
         }
@@ -119,7 +119,7 @@ impl MainCluster {
         PinsetState::Differs
     }
 
-    fn report_pinset(&self) -> Result<PinsetReport, ClusterError> {
+    pub(super) fn report_pinset(&self) -> Result<PinsetReport, ClusterError> {
         let consensus = &self.parts.consensus;
         let is_behind = consensus.is_catching_up() || !consensus.behind().is_zero();
         Ok(PinsetReport { digest: self.state.digest()?, is_behind })

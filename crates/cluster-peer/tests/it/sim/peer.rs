@@ -244,7 +244,7 @@ impl Peer {
         let node = self.node.as_mut().map(|node| {
             let (store, spawn) = (Arc::clone(&self.store), ground.scheduler.spawner(group));
             let alone = cluster_embedded::Parts::alone(node.folder(), store, Arc::clone(&clock), spawn);
-            let wanted = Some(Wanted { pinset: consensus.state(), me: self.id });
+            let wanted = Some(Wanted { pinset: consensus.state(), rpc: rpc.clone() });
             node.open(cluster_embedded::Parts { exchange: Some(Arc::clone(&port) as _), wanted, ..alone })
         });
         let connector: Arc<dyn IpfsConnector> = match &node {

@@ -2,10 +2,12 @@
 //! themselves and have no room for each other's content. Each test ends by reading all content.
 
 mod backups;
+mod collecting;
 mod datastore;
 mod machines;
 mod manual;
 mod raft;
+mod verifying;
 
 use self::manual::Step;
 use crate::crdt_cluster::{ALONE, can_choose, until};

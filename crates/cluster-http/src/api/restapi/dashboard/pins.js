@@ -123,15 +123,16 @@ function details(cid) {
   refresh();
 }
 
-function explained({ cid, name, summary, peers }, pin) {
+function explained({ cid, name, summary, peers, checked_at: checked }, pin) {
   const { replication_factor_min: min, replication_factor_max: max } = pin;
   const copies = min < 0 ? "on every peer" : [...new Set([min, max])].join(" to ");
   const facts = pin ? [["Copies", copies], ["Created", time(pin.timestamp)], ["Expires", time(pin.expire_at)], ...Object.entries(pin.metadata ?? {})] : [];
-  const row = (at) => [peerName(at), badge(at.status), h("span.text", sentence(at.advice ?? ""), at.error && h("small", at.error))];
+  const lastCheck = (at) => (checked[at.peer] ? time(checked[at.peer]) : at.status === "pinned" ? "not yet" : "–");
+  const row = (at) => [peerName(at), badge(at.status), lastCheck(at), h("span.text", sentence(at.advice ?? ""), at.error && h("small", at.error))];
   return [
     h("h2", name || "Pin without a name"), h("code", cid), h("p", sentence(summary)),
     h("dl", facts.map(([label, value]) => [h("dt", label), h("dd", value)])),
-    table(["Peer", "Status", ""], peers.toSorted(byName).map(row)),
+    table(["Peer", "Status", "Last check", ""], peers.toSorted(byName).map(row)),
   ];
 }
 

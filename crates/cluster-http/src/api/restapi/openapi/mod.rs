@@ -102,6 +102,8 @@ fn row(route: Route) -> Row {
         Route::Allocation => ("Get a pin", &[], One("Pin")),
         Route::StatusAll => ("List the status of all pins", &["local", "filter", "cids"], Lines("GlobalPinInfo")),
         Route::Recover => ("Retry a failed pin", &["local"], One("GlobalPinInfo")),
+        Route::Verify => ("Read and hash the copies of a pin, and repair them", &[], Lines("CopyCheck")),
+        Route::VerifyAll => ("Read and hash the copies of all pins, and repair them", &[], Lines("CopyCheck")),
         Route::RecoverAll => ("Retry all failed pins", &["local"], Lines("GlobalPinInfo")),
         Route::Status => ("Get the status of a pin", &["local"], One("GlobalPinInfo")),
         Route::Pin => ("Pin a CID", OPTIONS, One("Pin")),

@@ -55,11 +55,15 @@ pub(super) fn schemas() -> Value {
         "Token": object(json!({"token": text()})),
         "Explanation": object(json!({
             "cid": text(), "name": text(), "in_pinset": {"type": "boolean"}, "wanted_min": {"type": "integer"},
-            "holders": {"type": "integer"}, "summary": text(),
+            "holders": {"type": "integer"}, "summary": text(), "checked_at": map(json!({"type": "string", "format": "date-time"})),
             "peers": {"type": "array", "items": object(json!({
                 "peer": text(), "peername": text(), "should_hold": {"type": "boolean"}, "status": text(),
                 "since": {"type": "string", "format": "date-time"}, "error": text(), "attempts": {"type": "integer"}, "advice": text(),
             }))},
+        })),
+        "CopyCheck": object(json!({
+            "peer": text(), "peername": text(), "cid": text(), "bytes": {"type": "integer"}, "error": text(),
+            "result": {"enum": ["progress", "whole", "repairing", "repaired", "damaged", "pending", "missing", "failed"]},
         })),
         "ClusterHealth": object(json!({
             "status": {"enum": ["ok", "degraded", "critical"]}, "problems": {"type": "array", "items": text()},

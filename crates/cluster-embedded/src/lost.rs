@@ -1,0 +1,60 @@
+//! Remembers that the node has lost its pins together with its datastore. Its blocks then look like garbage, so none is
+//! collected until the pinset is back. The note is a file with the time of the loss, which the operator can delete.
+
+use crate::connector::Embedded;
+use crate::identity::write_secret;
+use cluster_component::errors::ConnectorError;
+use cluster_types::Timestamp;
+use std::io;
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// The name of the file in the node's folder. It contains whole seconds since 1970: the pinset rounds its times down to those, so
+/// a later pin would look older than an exact time.
+const PINS_LOST: &str = "pins-lost";
+
+/// Records the loss durably. An earlier time stays: pins from between two losses do not show that the pinset is back.
+pub(crate) fn note(folder: &Path) -> io::Result<()> {
+    let path = folder.join(PINS_LOST);
+    if !path.try_exists()? {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        write_secret(&path, format!("{}\n", now.as_secs()).as_bytes())?;
+    }
+    tracing::warn!("the embedded IPFS node has blocks but no pins: it collects no garbage until the pinset is back");
+    std::fs::File::open(folder)?.sync_all()
+}
+
+/// The time of the loss, if it is noted. No pin is older than an invalid time, so then only the operator ends the wait.
+fn read(path: &Path) -> io::Result<Option<Timestamp>> {
+    match std::fs::read(path) {
+        Ok(text) => {
+            let seconds: i64 = String::from_utf8_lossy(&text).trim().parse().unwrap_or(0);
+            Ok(Some(Timestamp::from_unix_nanos(seconds.checked_mul(1_000_000_000).unwrap_or(0))))
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+impl Embedded {
+    /// Fails while the node waits for the pinset after a loss. Removes the note once the pinset is back.
+    pub(crate) async fn check_pinset_is_back(&self) -> Result<(), ConnectorError> {
+        let Some(wanted) = &self.node.own.wanted else { return Ok(()) };
+        let path = self.folder.join(PINS_LOST);
+        let on_file = |work: fn(&Path) -> io::Result<Option<Timestamp>>| {
+            let path = path.clone();
+            let failed = |path: &Path, error| ConnectorError::Unavailable(format!("{}: {error}", path.display()));
+            self.node.blocking(move |_| work(&path).map_err(|error| failed(&path, error)))
+        };
+        let Some(lost_at) = on_file(read).await? else { return Ok(()) };
+        if !wanted.rpc.has_pinset_from(lost_at).await? {
+            return Err(ConnectorError::Forbidden(format!(
+                "nothing was collected, because this peer has lost its datastore, and its pinset is not back yet: start the \
+                 other members, or restore the pinset. If the pinset is complete, delete {}",
+                path.display()
+            )));
+        }
+        tracing::info!("the pinset is back: the embedded IPFS node can collect garbage again");
+        on_file(|path| std::fs::remove_file(path).map(|()| None)).await.map(drop)
+    }
+}

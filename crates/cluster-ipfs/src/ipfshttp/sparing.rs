@@ -1,0 +1,69 @@
+//! Protects content that the cluster needs, but that the daemon has not pinned, during a garbage collection. Kubo keeps every
+//! stored block that can be reached from its mutable file system, also of incomplete DAGs, and fetches none for that. It copies
+//! only UnixFS roots there, so the content is linked from a directory.
+
+use super::IpfsHttp;
+use cluster_component::PageStream;
+use cluster_component::errors::ConnectorError;
+use cluster_component::ports::Block;
+use cluster_types::Cid;
+use dag::hash::Naming;
+use dag::pb::{Kind, Link, Node, UnixFs};
+use futures::{StreamExt, TryStreamExt, stream};
+
+/// The path of the directory in the mutable file system.
+const PATH: &str = "/.ipfs-cluster-spared";
+
+/// The links of one directory, about 250 KiB. The next directory links to it.
+const LINKS_MAX: usize = 4_096;
+
+/// How many roots are looked up at a time.
+const LOOKUPS_AT_ONCE: usize = 8;
+
+impl IpfsHttp {
+    /// Protects these roots, until [`stop_sparing`](Self::stop_sparing) is called.
+    pub(super) async fn spare(&self, mut roots: PageStream<Cid, ConnectorError>) -> Result<(), ConnectorError> {
+        // A peer that was killed during a collection has left its directory.
+        self.stop_sparing().await;
+        let mut links = Vec::new();
+        while let Some(page) = roots.try_next().await? {
+            let stored = stream::iter(page).map(|cid| self.if_stored(cid)).buffered(LOOKUPS_AT_ONCE);
+            for cid in stored.try_collect::<Vec<_>>().await?.into_iter().flatten() {
+                if links.len() == LINKS_MAX {
+                    links = vec![self.store_directory(&links).await?];
+                }
+                links.push(cid);
+            }
+        }
+        if links.is_empty() {
+            return Ok(());
+        }
+        let directory = self.store_directory(&links).await?;
+        self.daemon.call(&format!("files/cp?arg=/ipfs/{directory}&arg={PATH}"), self.timeout()).await.map(drop)
+    }
+
+    /// An error only leaves garbage, and the next collection retries.
+    pub(super) async fn stop_sparing(&self) {
+        if let Err(error) = self.daemon.call(&format!("files/rm?arg={PATH}&force=true"), self.timeout()).await {
+            tracing::debug!(%error, "cannot remove {PATH} from the mutable file system of the IPFS daemon");
+        }
+    }
+
+    /// Other roots protect nothing, and one whose hash function Kubo refuses would fail the collection.
+    async fn if_stored(&self, cid: Cid) -> Result<Option<Cid>, ConnectorError> {
+        match self.daemon.call(&format!("block/stat?arg={cid}&offline=true"), self.timeout()).await {
+            Ok(_) => Ok(Some(cid)),
+            Err(ConnectorError::Refused(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn store_directory(&self, entries: &[Cid]) -> Result<Cid, ConnectorError> {
+        let link = |(number, cid): (usize, &Cid)| Link { cid: **cid, name: format!("{number:04}"), tsize: 0 };
+        let links = entries.iter().enumerate().map(link).collect();
+        let data = Node { links, data: UnixFs::new(Kind::Directory).encode() }.encode();
+        let cid = Cid(Naming::default().cid(dag::DAG_PB, &data));
+        self.put_blocks(stream::iter([Ok(Block::claimed(cid, data))]).boxed()).await?;
+        Ok(cid)
+    }
+}
