@@ -24,10 +24,15 @@ const TIME_LIMIT: &str =
 /// Formats the workspace for guided fuzzing, which `--all` does not include.
 const FMT_FUZZ: &[&str] = &["fmt", "--manifest-path", "fuzz/Cargo.toml"];
 
-/// Simulates this many clusters, beginning with a seed, and the content of as many others, with each consensus.
+/// Simulates this many clusters, beginning with a seed, and the content of as many others, without and with damage, with each consensus.
 pub(crate) fn sim(count: &str, first: &str) -> Result<()> {
-    let variables = [("CLUSTER_SIM_CLUSTERS", count), ("CLUSTER_SIM_CONTENTS", count), ("CLUSTER_SIM_FIRST", first)];
-    let worlds = ["sim_clusters", "sim_content_with"];
+    let variables = [
+        ("CLUSTER_SIM_CLUSTERS", count),
+        ("CLUSTER_SIM_CONTENTS", count),
+        ("CLUSTER_SIM_DAMAGES", count),
+        ("CLUSTER_SIM_FIRST", first),
+    ];
+    let worlds = ["sim_clusters", "sim_content_with", "sim_damage_with"];
     let args = [
         &["test", "--profile", "sim", "--locked", "-p", "cluster-peer", "--test", "it", "--", "--nocapture"],
         &worlds[..],
@@ -68,7 +73,10 @@ pub(crate) fn ci() -> Result<()> {
             (package::VARIABLE, &packages.display().to_string()),
             ("CLUSTER_TEST_SKIPPED", &skipped),
         ];
-        cargo(&["test", TIME_LIMIT, "--workspace", "--locked", "--", "--skip", RECORDINGS], &variables)?;
+        cargo(
+            &["test", TIME_LIMIT, "--workspace", "--locked", "--no-fail-fast", "--", "--skip", RECORDINGS],
+            &variables,
+        )?;
         cargo(&["test", TIME_LIMIT, "--workspace", "--locked", "--test", "it", RECORDINGS], &variables)
     })?;
     step(&mut times, "documentation", || {

@@ -3,6 +3,8 @@
 //! disks fail or are damaged. In some worlds the peers have embedded nodes, which lose content to garbage collection and
 //! to torn writes. No step can leave a CID with fewer complete copies than its minimum, if it had that many before.
 
+mod damage;
+
 use super::cluster::Cluster;
 use super::peer::{Peer, Setup, random_disk_fault, setup};
 use super::{Kind, check_seeds, embedded, raft};
@@ -48,7 +50,7 @@ impl Shelves {
                 .filter(|(id, (_, up))| **id != peer && *up)
                 .map(|(_, (d, _))| Arc::clone(d))
                 .collect();
-            others.iter().any(|daemon| daemon.world().blocks.contains_key(cid))
+            others.iter().any(|daemon| daemon.world().has_whole(cid))
         }));
         self.lock().insert(peer, (Arc::clone(daemon), true));
     }
@@ -91,21 +93,19 @@ struct World {
 impl World {
     /// `heedless`: a planted fault, see [`Setup`].
     fn new(seed: u64, kind: Kind, heedless: bool) -> Self {
+        Self::with(seed, kind, |setup| setup.heedless = heedless)
+    }
+
+    fn with(seed: u64, kind: Kind, change: impl FnOnce(&mut Setup)) -> Self {
         let chance = Chance::new(seed.wrapping_mul(0x9e37_79b9).wrapping_add(7));
         let (min, max) = [(1, 1), (1, 2), (2, 2), (2, 3), (-1, -1)][chance.place(5)];
         let count = 4 + chance.place(2);
         let raft = (kind == Kind::Raft).then(|| raft::random_config(count, &chance));
         let rebroadcast_interval = cluster_crdt::CrdtConfig::default().rebroadcast_interval;
         let (repins, embeds) = (chance.below(2) == 0, seed % EMBEDDED_EVERY == 1);
-        let setup = Setup {
-            raft,
-            rebroadcast_interval,
-            compacts: seed.is_multiple_of(3),
-            repins,
-            embeds,
-            heedless,
-            ..setup(min, max)
-        };
+        let mut setup =
+            Setup { raft, rebroadcast_interval, compacts: seed.is_multiple_of(3), repins, embeds, ..setup(min, max) };
+        change(&mut setup);
         let cluster = Cluster::from_seed(seed, vec![setup.clone(); count]);
         let shelves = Shelves::default();
         cluster.peers.iter().for_each(|peer| shelves.add(peer.id, &peer.daemon));
@@ -377,8 +377,7 @@ impl World {
         self.heal()
     }
 
-    /// Ends all faults. Then the peers that were asked to leave must leave, and every pin must have its copies.
-    fn heal(&mut self) -> Result<(), String> {
+    fn end_faults(&mut self) {
         self.note("healing begins".into());
         self.cluster.net.set_faults(Faults::NONE);
         for number in 0..self.cluster.peers.len() {
@@ -391,6 +390,11 @@ impl World {
         for number in self.running().into_iter().filter(|number| !self.leaving.contains(number)).collect::<Vec<_>>() {
             let _not_draining = self.cluster.ask(number, |c| async move { c.drain(Some(DrainOrder::Cancel)).await });
         }
+    }
+
+    /// Ends all faults. Then the peers that were asked to leave must leave, and every pin must have its copies.
+    fn heal(&mut self) -> Result<(), String> {
+        self.end_faults();
         let until = self.cluster.scheduler.now() + HEALING_MAX;
         loop {
             self.run_checked(Duration::from_secs(20))?;

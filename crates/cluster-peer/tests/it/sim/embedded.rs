@@ -63,12 +63,19 @@ impl SimNode {
         Some(blocks.iter().all(|block| stored.get(&block.cid).as_ref() == Some(&block.data)))
     }
 
+    /// The files of the segments, the oldest first.
+    pub(super) fn segments(&self) -> Vec<PathBuf> {
+        let entries = fs::read_dir(self.folder.path().join("segments")).expect("a folder");
+        let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
+        paths.sort();
+        paths
+    }
+
     /// A power failure: the end of the last segment that was not synced is cut anywhere, and one of its bits is flipped. A
     /// block is synced before it gets a row in the index, so `synced_end` follows from the rows.
     pub(super) fn tear(&mut self, synced_end: (u32, usize), chance: &Chance) {
         self.running = None;
-        let segments = fs::read_dir(self.folder.path().join("segments")).expect("a folder");
-        let Some(last) = segments.map(|entry| entry.expect("an entry").path()).max() else { return };
+        let Some(last) = self.segments().pop() else { return };
         let synced = if last.ends_with(format!("{:08x}.seg", synced_end.0)) { synced_end.1 } else { MAGIC_BYTES };
         let mut bytes = fs::read(&last).expect("read");
         if bytes.len() > synced {

@@ -62,6 +62,9 @@ pub(super) struct Setup {
     pub(super) follows: bool,
     /// A planted fault: the peer unpins CIDs that belong to others now, without asking whether they have them.
     pub(super) heedless: bool,
+    /// A planted fault: the peer takes the status at other peers for a check of their copies.
+    pub(super) trusts_books: bool,
+    pub(super) scrub_interval: GoDuration,
     pub(super) trusted: Vec<String>,
     /// `Some(true)`: pins are allocated only to trusted peers; `Some(false)`: only to others.
     pub(super) pins_at_trusted: Option<bool>,
@@ -85,6 +88,8 @@ pub(super) fn setup(factor_min: i32, factor_max: i32) -> Setup {
         leaves: false,
         follows: false,
         heedless: false,
+        trusts_books: false,
+        scrub_interval: ClusterConfig::default().scrub_interval,
         trusted: vec!["*".into()],
         pins_at_trusted: None,
         region: "default",
@@ -268,6 +273,7 @@ impl Peer {
             connector: Arc::clone(&connector),
             others: match self.setup.heedless {
                 true => Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
+                false if self.setup.trusts_books => pintracker::ask_status_by_rpc(rpc.clone(), Arc::clone(&clock)),
                 false => ask_by_rpc(rpc.clone(), Arc::clone(&clock)),
             },
             statuses: match self.setup.heedless {
@@ -338,6 +344,7 @@ impl Peer {
             pin_only_on_untrusted_peers: self.setup.pins_at_trusted == Some(false),
             state_sync_interval: GoDuration::from_secs(60),
             pin_recover_interval: GoDuration::from_secs(120),
+            scrub_interval: self.setup.scrub_interval,
             monitor_ping_interval: self.setup.ping_interval,
             ..ClusterConfig::default()
         }

@@ -1,0 +1,197 @@
+//! Adds damage to the worlds of content: bits of blocks flip, segments are cut and deleted, daemons are wiped or full. The oracle
+//! reads the stored bytes, not the books of the peers. The cluster must never destroy the last good copy of a block. After a
+//! scrub, `ok` must mean that all content is readable at its minimum of copies, and that state must be reached.
+
+use super::super::{Kind, check_seeds};
+use super::{HEALING_MAX, Item, World};
+use cluster_component::component::Cluster as _;
+use cluster_types::health::Condition;
+use cluster_types::{Cid, GoDuration};
+use std::collections::BTreeSet;
+use std::fs;
+use std::time::Duration;
+
+const SCRUB_INTERVAL_SECS: u32 = 240;
+
+/// A destroyed block never comes back, so the oracle can look rarely.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+impl World {
+    /// `trusts_books`: a planted fault, see [`Setup`](super::Setup).
+    fn for_damage(seed: u64, kind: Kind, trusts_books: bool) -> Self {
+        Self::with(seed, kind, |setup| {
+            setup.scrub_interval = GoDuration::from_secs(SCRUB_INTERVAL_SECS.into());
+            (setup.embeds, setup.trusts_books) = (seed % 2 == 1, trusts_books);
+        })
+    }
+
+    /// The blocks of an item. A fake daemon stores it as one.
+    fn blocks_of(&self, item: &Item) -> Vec<Cid> {
+        if self.setup.embeds { item.blocks.iter().map(|block| block.cid).collect() } else { vec![item.cid] }
+    }
+
+    /// The undamaged blocks on the disk of a peer. The peer does not notice this read.
+    fn good_blocks(&self, number: usize) -> BTreeSet<Cid> {
+        let peer = &self.cluster.peers[number];
+        let Some(node) = &peer.node else {
+            return self.items.iter().map(|item| item.cid).filter(|cid| peer.daemon.world().has_whole(cid)).collect();
+        };
+        let segments: Vec<Vec<u8>> = node.segments().iter().map(|path| fs::read(path).expect("read")).collect();
+        let blocks = self.items.iter().flat_map(|item| &item.blocks);
+        let is_stored = |data: &[u8]| segments.iter().any(|bytes| position(bytes, data).is_some());
+        blocks.filter(|block| is_stored(&block.data)).map(|block| block.cid).collect()
+    }
+
+    /// The good blocks that other peers must keep, by their own pinset. Any other copy can be given up for a check that was made
+    /// before the damage.
+    fn kept_elsewhere(&self, number: usize) -> BTreeSet<Cid> {
+        let mut kept = BTreeSet::new();
+        for other in self.running().into_iter().filter(|other| *other != number && !self.leaving.contains(other)) {
+            let (peer, good) = (&self.cluster.peers[other], self.good_blocks(other));
+            for item in &self.items {
+                let pin = peer.consensus().state().get(&item.cid).ok().flatten();
+                if pin.is_some_and(|pin| pin.is_everywhere() || pin.allocations.contains(&peer.id)) {
+                    // Below a damaged root, a peer cannot know which blocks belong to the pin.
+                    let blocks = self.blocks_of(item).into_iter().filter(|_| good.contains(&item.cid));
+                    kept.extend(blocks.filter(|block| good.contains(block)));
+                }
+            }
+        }
+        kept
+    }
+
+    fn harm(&mut self) {
+        let number = self.chance.place(self.cluster.peers.len());
+        let (good, kept) = (self.good_blocks(number), self.kept_elsewhere(number));
+        let spare: Vec<Cid> = good.intersection(&kept).copied().collect();
+        let Some(&cid) = spare.get(self.chance.place(spare.len().max(1))) else { return };
+        let (peer, choice) = (&self.cluster.peers[number], self.chance.below(6));
+        let can_lose_all = good.is_subset(&kept);
+        let what = match (&peer.node, choice) {
+            (None, 0) if can_lose_all => {
+                peer.daemon.wipe();
+                "its daemon is wiped"
+            }
+            (None, 1) => {
+                peer.daemon.world().blocks.remove(&cid);
+                "a block is deleted"
+            }
+            (None, 2) => {
+                let lacking = self.items.iter().map(|item| item.cid).filter(|cid| !good.contains(cid));
+                peer.daemon.world().unpinnable.extend(lacking.map(|cid| (cid, "no space left".to_owned())));
+                "its daemon is full"
+            }
+            (None, _) => {
+                peer.daemon.corrupt(cid);
+                "a bit flips"
+            }
+            (Some(node), 0) if can_lose_all => {
+                node.segments().iter().take(1).for_each(|path| fs::remove_file(path).expect("removed"));
+                "a segment is deleted"
+            }
+            (Some(node), 1) if can_lose_all => {
+                let file =
+                    fs::File::options().write(true).open(node.segments().pop().expect("a segment")).expect("open");
+                file.set_len(self.chance.below(file.metadata().expect("a size").len().max(1))).expect("cut");
+                "a segment is cut"
+            }
+            (Some(node), _) => {
+                let block = self.items.iter().flat_map(|item| &item.blocks).find(|block| block.cid == cid);
+                let data = &block.expect("a block of an item").data;
+                for path in node.segments() {
+                    let mut bytes = fs::read(&path).expect("read");
+                    let Some(at) = position(&bytes, data) else { continue };
+                    bytes[at + data.len() / 2] ^= 1 << self.chance.below(8);
+                    fs::write(path, bytes).expect("written");
+                }
+                "a bit flips"
+            }
+        };
+        self.note(format!("at {number}, {what} ({cid})"));
+    }
+
+    /// Runs for a while, and checks that each block of the content that once had its copies is still somewhere.
+    fn run_watched(&mut self, span: Duration) -> Result<(), String> {
+        let until = self.cluster.scheduler.now() + span;
+        while self.cluster.scheduler.now() < until {
+            self.cluster.scheduler.run_for(LOOK_EVERY.min(until - self.cluster.scheduler.now()));
+            self.handle_exits()?;
+            let members = (0..self.cluster.peers.len()).filter(|number| !self.left.contains(number));
+            let disks: Vec<_> = members.map(|number| self.good_blocks(number)).collect();
+            for at in 0..self.items.len() {
+                let (blocks, item) = (self.blocks_of(&self.items[at]), &mut self.items[at]);
+                let whole = disks.iter().filter(|disk| blocks.iter().all(|block| disk.contains(block))).count();
+                item.is_complete |= whole >= item.needed;
+                let lost = blocks.iter().find(|block| !disks.iter().any(|disk| disk.contains(block)));
+                if let Some(block) = lost.filter(|_| item.is_complete) {
+                    return Err(self.with_history(&format!("the last good copy of {block}, of content {at}, is gone")));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The first item that fewer peers can read than its minimum.
+    fn unreadable(&self) -> Option<String> {
+        let reads = |number: &usize, item: &Item| match &self.cluster.peers[*number].node {
+            Some(node) => node.has(&item.blocks) == Some(true),
+            None => self.cluster.peers[*number].daemon.world().has_whole(&item.cid),
+        };
+        let copies = |item: &Item| self.running().iter().filter(|number| reads(number, item)).count();
+        let at = self.items.iter().position(|item| copies(item) < item.needed)?;
+        Some(format!("content {at} is readable at {} peers", copies(&self.items[at])))
+    }
+
+    fn live_with_damage(&mut self) -> Result<(), String> {
+        (0..4).for_each(|_| self.add());
+        let pause_max_ms = [2_000, 6_000, 12_000, 25_000][self.chance.place(4)];
+        for _ in 0..12 + self.chance.below(12) {
+            self.run_watched(Duration::from_millis(500 + self.chance.below(pause_max_ms)))?;
+            self.harm();
+            self.befall();
+            self.collect_garbage();
+        }
+        self.end_faults();
+        self.cluster.peers.iter().for_each(|peer| peer.daemon.world().unpinnable.clear());
+        // A whole pass has begun and ended in this time.
+        self.run_watched(Duration::from_secs(SCRUB_INTERVAL_SECS.into()) * 2)?;
+        let until = self.cluster.scheduler.now() + HEALING_MAX;
+        loop {
+            let is_ok = |number: &usize| {
+                let health = self.cluster.ask(*number, |cluster| cluster.health());
+                health.is_ok_and(|health| health.status == Condition::Ok)
+            };
+            // Health comes first: a read makes a peer notice damage.
+            let says_ok = self.running().into_iter().find(is_ok);
+            match (self.unreadable(), says_ok) {
+                (None, _) => return Ok(()),
+                (Some(what), Some(number)) => return Err(self.with_history(&format!("{number} says ok, but {what}"))),
+                (Some(what), None) if self.cluster.scheduler.now() >= until => return Err(self.with_history(&what)),
+                (Some(_), None) => self.run_watched(Duration::from_secs(20))?,
+            }
+            self.collect_garbage();
+        }
+    }
+}
+
+fn position(bytes: &[u8], data: &[u8]) -> Option<usize> {
+    bytes.windows(data.len()).position(|window| window == data)
+}
+
+#[test]
+fn sim_damage_with_crdt_is_repaired_and_costs_no_block() {
+    check_seeds("CLUSTER_SIM_DAMAGES", |seed| World::for_damage(seed, Kind::Crdt, false).live_with_damage());
+}
+
+#[test]
+fn sim_damage_with_raft_is_repaired_and_costs_no_block() {
+    check_seeds("CLUSTER_SIM_DAMAGES", |seed| World::for_damage(seed, Kind::Raft, false).live_with_damage());
+}
+
+#[test]
+fn sim_a_copy_that_is_given_up_for_an_unchecked_one_is_detected() {
+    let noticed = |seed| {
+        World::for_damage(seed, Kind::Crdt, true).live_with_damage().is_err_and(|why| why.contains("last good copy"))
+    };
+    assert!((0..200).step_by(2).any(noticed));
+}
