@@ -12,6 +12,7 @@ mod cluster;
 mod drain;
 mod raft;
 mod scale;
+mod scrub;
 mod search;
 
 use crate::ci::{cargo, target_folder};
@@ -56,8 +57,9 @@ struct Options {
 }
 
 /// The parts that can be measured separately: one peer, two peers with crdt, three peers with raft, adds, searches, the
-/// cost of what is derived from pins, the removal of a peer, and a large pinset that keeps changing, with crdt and with raft.
-const PARTS: [&str; 9] = ["peer", "crdt", "raft", "adds", "search", "hook", "drain", "scale", "snapshots"];
+/// cost of what is derived from pins, the removal of a peer, a large pinset that keeps changing, with crdt and with raft, and
+/// checks of copies.
+const PARTS: [&str; 10] = ["peer", "crdt", "raft", "adds", "search", "hook", "drain", "scale", "snapshots", "scrub"];
 
 impl Options {
     fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
@@ -108,7 +110,7 @@ impl Figure {
 /// Measures everything, and prints a table.
 pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     let options = Options::parse(args)?;
-    let (tools, service) = build(options.service.clone())?;
+    let (tools, service) = build(&options)?;
     let mut contestants = vec![Contestant { name: "ours", service }];
     if let Some(folder) = &options.reference {
         let service = folder.join("ipfs-cluster-service");
@@ -146,15 +148,21 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     if options.wants("adds") {
         columns[0].extend(adds::measure(&contestants[0], &tools, options.kubo.as_deref())?);
     }
+    if options.wants("scrub") {
+        columns[0].extend(scrub::measure(&contestants[0])?);
+    }
     print(&contestants, &columns);
     Ok(())
 }
 
 /// Builds the tools, and the optimized program unless another one is measured. Returns the tools and that program.
-fn build(service: Option<PathBuf>) -> Result<(Tools, PathBuf)> {
-    cargo(&["build", "--release", "--locked", "-p", "cluster-testkit", "--examples"], &[])?;
+fn build(options: &Options) -> Result<(Tools, PathBuf)> {
+    // That part needs no tools.
+    if options.only.as_deref() != Some("scrub") {
+        cargo(&["build", "--release", "--locked", "-p", "cluster-testkit", "--examples"], &[])?;
+    }
     let examples = target_folder().join("release/examples");
-    let service = match service {
+    let service = match options.service.clone() {
         Some(service) => service,
         None => cargo(&["dist"], &[]).map(|()| target_folder().join("dist/ipfs-cluster-service"))?,
     };
@@ -297,8 +305,8 @@ impl Peer {
             command.env("CLUSTER_IPFSHTTP_NODEMULTIADDRESS", &self.daemon);
         }
         command
-            .envs(self.variables.iter().copied())
             .env("CLUSTER_EMBEDDED_GATEWAYMULTIADDRESS", "")
+            .envs(self.variables.iter().copied())
             .env("CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS", multiaddr(&self.api));
         command
     }
