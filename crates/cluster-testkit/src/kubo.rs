@@ -46,7 +46,7 @@ pub struct World {
     pub numbered: u64,
     /// Direct pins.
     pub direct: BTreeSet<String>,
-    /// Whether the mutable file system has an entry. As with any pin, a garbage collection then removes nothing.
+    /// Whether a peer has put its directory into the mutable file system. As with any pin, a garbage collection then removes nothing.
     pub has_files: bool,
     /// Blocks, by the CID under which they were stored.
     pub blocks: BTreeMap<String, Bytes>,
@@ -234,7 +234,7 @@ async fn answer(request: Request<Incoming>, world: &Mutex<World>) -> Response<Bo
             plain(format!("{{\"RepoSize\":{size},\"StorageMax\":10000000000}}"))
         }
         "repo/gc" => gc(&mut lock(world)),
-        "files/cp" | "files/rm" => {
+        "files/cp" | "files/rm" if request.uri().query().is_some_and(|query| query.contains("arg=/.ipfs-cluster")) => {
             lock(world).has_files = path == "files/cp";
             plain("")
         }

@@ -538,30 +538,59 @@ async fn collections_and_pins_do_not_block_each_other() {
 }
 
 #[tokio::test]
-async fn automatic_collection_waits_a_day_after_an_unpin_or_the_loss_of_the_pins() {
-    for loses_pins in [false, true] {
-        let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
-        let made = node_with(config.clone(), None, None);
-        let (root, blocks) = file(&bytes(30, 880_000));
-        put(&made.node, &blocks).await;
-        made.node.pin(&recursive(root), None).await.expect("pinned");
-        made.node.unpin(&root).await.expect("unpinned");
-        let store = if loses_pins { cluster_datastore::MemoryStore::new() } else { made.store.crash() };
-        let made = reopen_with(config, made.folder, Arc::new(store));
-        let tasks = TaskScope::new(Arc::new(TokioSpawn));
-        Component::start(Arc::clone(&made.node), &tasks).await.expect("started");
+async fn automatic_collection_waits_a_day_after_an_unpin() {
+    let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
+    let made = node_with(config.clone(), None, None);
+    let (root, blocks) = file(&bytes(30, 880_000));
+    put(&made.node, &blocks).await;
+    made.node.pin(&recursive(root), None).await.expect("pinned");
+    made.node.unpin(&root).await.expect("unpinned");
+    let store = made.store.crash();
+    let made = reopen_with(config, made.folder, Arc::new(store));
+    let tasks = TaskScope::new(Arc::new(TokioSpawn));
+    Component::start(Arc::clone(&made.node), &tasks).await.expect("started");
 
-        let mut hours = 0;
-        while made.node.repo_stat().await.expect("a size").repo_size > 0 {
-            made.clock.advance(Duration::from_secs(3_600));
-            cluster_testkit::until_idle().await;
-            hours += 1;
-            assert!(hours < 10_000, "never collected");
+    let hours = hours_until_empty(&made.node, &made.clock, 10_000).await.expect("collected");
+
+    assert!(hours >= 24, "after {hours} hours");
+    tasks.stop().await;
+}
+
+#[tokio::test]
+async fn nothing_is_collected_after_the_loss_of_the_pins_until_the_operator_allows_it() {
+    let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
+    let made = node_with(config.clone(), None, None);
+    put(&made.node, &file(&bytes(30, 880_000)).1).await;
+    let (folder, clock) = (made.folder.path().to_owned(), Arc::clone(&made.clock));
+    drop(made.node);
+    let (store, spawn) = (Arc::new(cluster_datastore::MemoryStore::new()), Arc::new(TokioSpawn));
+    let parts = cluster_embedded::Parts::alone(folder.clone(), store, Arc::clone(&clock) as _, spawn);
+    let pinset = Arc::new(Pinset(|_: Option<&Cid>| Ok(Vec::new())));
+    let wanted = Some(Wanted { pinset, rpc: Rpc::new(PeerId::random()) });
+    let node = cluster_embedded::Embedded::open(config, cluster_embedded::Parts { wanted, ..parts });
+    let (node, tasks) = (Arc::new(node.expect("opened")), TaskScope::new(Arc::new(TokioSpawn)));
+    Component::start(Arc::clone(&node), &tasks).await.expect("started");
+
+    assert_eq!(hours_until_empty(&node, &clock, 100).await, None);
+    assert!(node.repo_gc().await.expect_err("refused").to_string().contains("pins-lost"));
+    std::fs::remove_file(folder.join("pins-lost")).expect("removed");
+    assert!(hours_until_empty(&node, &clock, 10_000).await.is_some());
+    tasks.stop().await;
+}
+
+async fn hours_until_empty(
+    node: &cluster_embedded::Embedded,
+    clock: &cluster_testkit::ManualClock,
+    most: u32,
+) -> Option<u32> {
+    for hours in 0..most {
+        if node.repo_stat().await.expect("a size").repo_size == 0 {
+            return Some(hours);
         }
-
-        assert!(hours >= 24, "after {hours} hours");
-        tasks.stop().await;
+        clock.advance(Duration::from_secs(3_600));
+        cluster_testkit::until_idle().await;
     }
+    None
 }
 
 #[tokio::test]

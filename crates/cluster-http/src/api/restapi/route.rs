@@ -13,6 +13,8 @@ table::routes! {
     Changes: GET [Is("changes")] READ,
     PinList: POST [Is("pins")] PIN,
     UnpinList: DELETE [Is("pins")] PIN,
+    Verify: POST [Is("pins"), Any, Is("verify")] PIN,
+    VerifyAll: POST [Is("health"), Is("verify")] ADMIN,
     TokenCreate: POST [Is("tokens")] READ,
     Tokens: GET [Is("tokens")] READ,
     TokenRevoke: DELETE [Is("tokens"), Any] READ,
@@ -57,8 +59,6 @@ table::routes! {
     Session: GET [Is("session")] READ,
     ApiPage: GET [Is("api")] READ,
     WebUi: GET [Is("webui")] ANYONE,
-    Verify: POST [Is("pins"), Any, Is("verify")] PIN,
-    VerifyAll: POST [Is("health"), Is("verify")] ADMIN,
     DashboardFile: GET [Is("dashboard"), Any] ANYONE,
 }
 
