@@ -48,6 +48,9 @@ const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.'
 /// How often the daemon is asked, until it has answered for the first time.
 const READY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The request for a garbage collection.
+const COLLECT: &str = "repo/gc?stream-errors=true";
+
 /// The number of rows that are kept from the answer to a garbage collection.
 const GC_ROWS_MAX: usize = 10_000_000;
 
@@ -288,7 +291,7 @@ impl IpfsConnector for IpfsHttp {
 
     async fn repo_gc(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
         let collect = async {
-            let mut lines = self.daemon.lines("repo/gc?stream-errors=true", Duration::ZERO).await?;
+            let mut lines = self.daemon.lines(COLLECT, Duration::ZERO).await?;
             let mut rows = Vec::<RepoGcKey>::new();
             loop {
                 match lines.next::<GcAnswer>().await {

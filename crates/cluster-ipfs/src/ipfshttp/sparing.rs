@@ -2,7 +2,7 @@
 //! stored block that can be reached from its mutable file system, also of incomplete DAGs, and fetches none for that. It copies
 //! only UnixFS roots there, so the content is linked from a directory.
 
-use super::IpfsHttp;
+use super::{COLLECT, IpfsHttp};
 use cluster_component::PageStream;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Block;
@@ -51,9 +51,12 @@ impl IpfsHttp {
 
     /// Other roots protect nothing, and one whose hash function Kubo refuses would fail the collection.
     async fn if_stored(&self, cid: Cid) -> Result<Option<Cid>, ConnectorError> {
-        match self.daemon.call(&format!("block/stat?arg={cid}&offline=true"), self.timeout()).await {
+        let call = format!("block/stat?arg={cid}&offline=true");
+        match self.daemon.call(&call, self.timeout()).await {
             Ok(_) => Ok(Some(cid)),
             Err(ConnectorError::Refused(_)) => Ok(None),
+            // As in the reference, the error for a daemon that is down names the collection.
+            Err(ConnectorError::Unavailable(text)) => Err(ConnectorError::Unavailable(text.replace(&call, COLLECT))),
             Err(error) => Err(error),
         }
     }

@@ -84,11 +84,7 @@ pub(super) async fn gc(proxy: &Proxy, request: &ProxyRequest) -> Answer {
     let within = request.flag("stream-errors", false);
     let is_silent = !within && request.is_on("silent");
     let (mut lines, mut errors) = (Vec::new(), String::new());
-    let rows = collected.peer_map.into_values().flat_map(|peer| {
-        let error = format!("{}: {}", peer.peer, peer.error);
-        peer.keys.into_iter().chain((!peer.error.is_empty()).then_some(RepoGcKey { key: None, error }))
-    });
-    for key in rows {
+    for key in collected.peer_map.into_values().flat_map(|peer| peer.keys) {
         let RepoGcKey { key, error } = key;
         if !error.is_empty() && !within {
             errors.push_str(&format!("{error}; "));
