@@ -36,6 +36,14 @@ fn read(path: &Path) -> io::Result<Option<Timestamp>> {
     }
 }
 
+/// Another collection, or the operator, can have removed the note meanwhile.
+fn remove(path: &Path) -> io::Result<Option<Timestamp>> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(None),
+    }
+}
+
 impl Embedded {
     /// Fails while the node waits for the pinset after a loss. Removes the note once the pinset is back.
     pub(crate) async fn check_pinset_is_back(&self) -> Result<(), ConnectorError> {
@@ -55,6 +63,6 @@ impl Embedded {
             )));
         }
         tracing::info!("the pinset is back: the embedded IPFS node can collect garbage again");
-        on_file(|path| std::fs::remove_file(path).map(|()| None)).await.map(drop)
+        on_file(remove).await.map(drop)
     }
 }

@@ -8,6 +8,7 @@ use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, Rp
 use cluster_component::tasks::blocking;
 use cluster_types::health::PinsetState;
 use cluster_types::{Cid, GlobalRepoGc, PeerId, Pin, Placement, RepoGc, Timestamp, TrackerStatus};
+use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::future::ready;
@@ -109,13 +110,11 @@ impl MainCluster {
         {
             return Ok(false);
         }
-        let (me, quorum) = (self.parts.rpc.me(), self.roster.quorum().await?);
-        for peer in quorum.present.iter().filter(|peer| **peer != me) {
-            if self.compare_pinset(*peer).await == PinsetState::Same {
-                return Ok(true);
-            }
-        }
-        Ok(quorum.members == 1 && quorum.present.contains(&me))
+        // All are asked: the pings of a member arrive only some time after a join.
+        let mut others = self.roster.voters().await?;
+        let is_voter = others.remove(&self.parts.rpc.me());
+        let states: FuturesUnordered<_> = others.iter().map(|peer| self.compare_pinset(*peer)).collect();
+        Ok((is_voter && others.is_empty()) || states.any(|state| ready(state == PinsetState::Same)).await)
     }
 
     /// Returns when the daemon has unpinned what has left the pinset. An unpin is acknowledged before that.

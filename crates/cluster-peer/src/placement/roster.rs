@@ -194,7 +194,7 @@ impl Roster {
     }
 
     /// The members that can change the pinset, present or not.
-    async fn voters(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+    pub(crate) async fn voters(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
         let mut members = self.consensus.peers().await?;
         if self.consensus.leadership() == Leadership::EveryPeer {
             members.extend(self.rows.lock().known.keys().filter(|peer| !self.is_out(peer, &BTreeSet::new())));
