@@ -702,6 +702,19 @@ pub trait Cluster: Component {
     /// When the pinset cannot be read.
     async fn status(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError>;
 
+    /// The status of one pin at all peers, the reasons, and what to do.
+    ///
+    /// # Errors
+    /// As [`status`](Self::status).
+    async fn explain(&self, cid: Cid) -> Result<cluster_types::Explanation, ClusterError> {
+        let status = self.status(&cid).await?;
+        let pin = match self.pin_get(&cid).await {
+            Err(ClusterError::NotPinned) => None,
+            pin => Some(pin?),
+        };
+        Ok(cluster_types::explain::explain(cid, pin.as_ref(), &status))
+    }
+
     /// The status of all pins at all peers.
     fn status_all(self: Arc<Self>, filter: TrackerStatus) -> PageStream<GlobalPinInfo, ClusterError>;
 

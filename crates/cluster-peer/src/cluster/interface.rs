@@ -14,8 +14,8 @@ use cluster_types::integrity::CopyCheck;
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::{
-    Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress, GlobalPinInfo,
-    GlobalRepoGc, IpfsId, Multiaddr, PeerId, PeerInfo, Pin, PinInfo, PinOptions, RepoGc, TrackerStatus,
+    Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress, Explanation,
+    GlobalPinInfo, GlobalRepoGc, IpfsId, Multiaddr, PeerId, PeerInfo, Pin, PinInfo, PinOptions, RepoGc, TrackerStatus,
 };
 use futures::StreamExt;
 use std::sync::Arc;
@@ -145,6 +145,10 @@ impl Cluster for MainCluster {
 
     async fn status(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError> {
         self.ask_about::<TrackerRpc::Status>(cid).await
+    }
+
+    async fn explain(&self, cid: Cid) -> Result<Explanation, ClusterError> {
+        self.explain_pin(cid).await
     }
 
     fn status_all(self: Arc<Self>, filter: TrackerStatus) -> PageStream<GlobalPinInfo, ClusterError> {

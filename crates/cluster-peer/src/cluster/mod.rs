@@ -5,7 +5,7 @@
 //! (who they are), `membership` (adding and removing peers, joining, leaving), `presence` and `alerts`
 //! (peers that come and go), `drain` with `common` (this peer moves its content to others),
 //! `replacing` (removing peers that cannot do that), `duplicate` (another peer with the same identity), `health`,
-//! `search`, `feed` (events), `expiry`, `gc`, `verify`, `graph`, and `upkeep` (periodic work). Where copies go is decided outside,
+//! `search`, `feed` (events), `expiry`, `explain`, `gc`, `verify`, `graph`, and `upkeep` (periodic work). Where copies go is decided outside,
 //! by the planner (`placement`).
 
 mod alerts;
@@ -15,6 +15,7 @@ pub mod config;
 mod drain;
 mod duplicate;
 mod expiry;
+mod explain;
 mod feed;
 mod follow;
 mod gc;

@@ -176,6 +176,12 @@ impl MainCluster {
         Ok(())
     }
 
+    /// The pins of the shards that a cluster DAG lists.
+    pub(super) async fn shard_pins(&self, top: &Cid) -> Result<Vec<Pin>, ClusterError> {
+        let shards = self.shards_in(top).await?;
+        Ok(shards.iter().filter_map(|cid| self.state.get(cid).transpose()).collect::<Result<_, _>>()?)
+    }
+
     /// Returns the shards that a cluster DAG lists.
     pub(super) async fn shards_in(&self, top: &Cid) -> Result<Vec<Cid>, ClusterError> {
         let node = dag::Block { cid: **top, data: self.parts.connector.block_get(top).await? };

@@ -28,8 +28,7 @@ impl MainCluster {
         let pin = self.state.get(cid)?.ok_or(ClusterError::NotPinned)?;
         let pins: Vec<Pin> = match (pin.kind, pin.reference) {
             (PinType::Meta, Some(top)) => {
-                let cids = self.shards_in(&top).await?.into_iter().chain([top]);
-                cids.filter_map(|cid| self.state.get(&cid).transpose()).collect::<Result<_, _>>()?
+                self.shard_pins(&top).await?.into_iter().chain(self.state.get(&top)?).collect()
             }
             _ => vec![pin],
         };

@@ -1,7 +1,7 @@
 //! The path of content: it is added, stored at the daemon block by block, and pinned. Also, what happens if the daemon
 //! fails.
 
-use crate::peer::{DEADLINE, Peer};
+use crate::peer::{DEADLINE, Peer, look_again};
 use crate::tree;
 use bytes::Bytes;
 use cluster_client::upload::{Take, entries_of};
@@ -48,7 +48,7 @@ fn explained_error(peer: &Peer, cid: &Cid) -> String {
         if run.stdout.contains("Next retry at ") {
             return run.stdout;
         }
-        assert!(begun.elapsed() < DEADLINE, "the output does not show when {cid} is retried: {run:?}");
+        look_again(begun, format_args!("the output does not show when {cid} is retried: {run:?}"));
     }
 }
 

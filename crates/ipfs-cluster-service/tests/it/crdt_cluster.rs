@@ -2,7 +2,7 @@
 //! one is cut off for a while.
 
 use crate::links::linked;
-use crate::peer::{DEADLINE, Peer};
+use crate::peer::{Peer, look_again};
 use crate::pins::{cid, named};
 use crate::place::Place;
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ pub(crate) fn until(peer: &Peer, args: &[&str], right: impl Fn(&str) -> bool) ->
         if right(&answer.stdout) {
             return answer.stdout;
         }
-        assert!(begun.elapsed() < DEADLINE, "{args:?}: {answer:?}");
+        look_again(begun, format_args!("{args:?}: {answer:?}"));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Three raft peers, each a process: they found a cluster, another joins, and writing continues while each of them dies
 //! once.
 
-use crate::peer::{DEADLINE, Peer, service};
+use crate::peer::{Peer, look_again, service};
 use crate::pins::{cid, named};
 use crate::place::Place;
 use crate::state::state;
@@ -60,7 +60,7 @@ pub(crate) fn has_all(peer: &Peer, count: usize) {
         if found == count {
             return;
         }
-        assert!(begun.elapsed() < DEADLINE, "{found} of {count} pins are there");
+        look_again(begun, format_args!("{found} of {count} pins are there"));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Problems of raft peers: peers that cannot be members, disks that return wrong data, and a lost majority. Each error
 //! explains what to do, and that advice works. Nothing that was acknowledged is lost.
 
-use crate::peer::{DEADLINE, Peer, service};
+use crate::peer::{DEADLINE, Peer, look_again, service};
 use crate::pins::{cid, named};
 use crate::place::{Place, read};
 use crate::raft_cluster::{ELECTION, has_all, of, pin_until, start_all, three};
@@ -179,8 +179,7 @@ async fn proc_a_raft_member_that_founded_another_cluster_stays_there_until_moved
     pin_until(&peers[0], 5, ELECTION).await;
     let (begun, refuses) = (Instant::now(), "treats this peer as a member of its cluster");
     while peers[2].last_said(|line| line.contains(refuses)).is_none() {
-        assert!(begun.elapsed() < DEADLINE, "it does not say that it refuses the others");
-        std::thread::yield_now();
+        look_again(begun, format_args!("it does not say that it refuses the others"));
     }
 
     let removed = peers[0].ctl(&["peers", "rm", &places[2].id]);

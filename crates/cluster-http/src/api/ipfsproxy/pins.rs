@@ -156,9 +156,13 @@ async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: Strin
     let from = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, from).await?;
     let to = if proxy.is_like_kubo { checked_update(&proxy.rpc, from, to).await? } else { to };
     let options = PinOptions { pin_update: Some(from), ..PinOptions::default() };
-    let pinned = proxy.rpc.call::<Cluster::PinPath>(Target::Local, (to, options)).await?;
+    if !request.flag("unpin", true) {
+        return Ok(vec![from, proxy.rpc.call::<Cluster::PinPath>(Target::Local, (to, options)).await?.cid]);
+    }
+    let to = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, to).await?;
+    let pinned = proxy.rpc.call::<Cluster::PinSuccessor>(Target::Local, (from, Pin::new(to, options))).await?;
     // If a pin is updated to itself, it must not be removed.
-    if request.flag("unpin", true) && pinned.cid != from {
+    if pinned.cid != from {
         proxy.rpc.call::<Cluster::Unpin>(Target::Local, from).await?;
     }
     Ok(vec![from, pinned.cid])

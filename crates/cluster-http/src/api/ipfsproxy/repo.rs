@@ -2,6 +2,7 @@
 
 use super::put::DagLink;
 use super::service::{Answer, Backend, Proxy, ProxyRequest};
+use super::wording::Wording;
 use bytes::Bytes;
 use cluster_component::rpc::{Cluster, Consensus, IPFSConnector, Target};
 use cluster_types::RepoGcKey;
@@ -84,7 +85,13 @@ pub(super) async fn gc(proxy: &Proxy, request: &ProxyRequest) -> Answer {
     let within = request.flag("stream-errors", false);
     let is_silent = !within && request.is_on("silent");
     let (mut lines, mut errors) = (Vec::new(), String::new());
-    for key in collected.peer_map.into_values().flat_map(|peer| peer.keys) {
+    // The reference does not report a peer that has failed as a whole.
+    let reports_peers = matches!(request.wording, Wording::Kubo);
+    let rows = collected.peer_map.into_values().flat_map(|peer| {
+        let failure = RepoGcKey { key: None, error: format!("{}: {}", peer.peer, peer.error) };
+        peer.keys.into_iter().chain((reports_peers && !peer.error.is_empty()).then_some(failure))
+    });
+    for key in rows {
         let RepoGcKey { key, error } = key;
         if !error.is_empty() && !within {
             errors.push_str(&format!("{error}; "));

@@ -150,10 +150,7 @@ pub(super) async fn verify(api: &RestApi, hash: Option<&str>, request: &ApiReque
     {
         return answer::object(missing);
     }
-    let write = |report: &CopyCheck, out: &mut Vec<u8>| {
-        out.extend(cluster_types::json::to_go_json(report));
-        out.push(b'\n');
-    };
+    let write = |report: &CopyCheck, out: &mut Vec<u8>| out.extend(answer::line(report));
     answer::stream(api.rpc.stream::<Cluster::Verify>(Target::Local, cid), request.takes_trailers, write).await
 }
 

@@ -27,7 +27,7 @@ impl Procedure {
             if line.starts_with(&format!("{}. ", steps.len() + 1)) {
                 steps.push(line.to_owned());
             } else if let Some(step) = steps.last_mut().filter(|_| line.starts_with("   ")) {
-                step.push_str(line);
+                step.extend(["\n", line]);
             }
         }
         assert_eq!(steps.len(), count, "{page}, {heading}");
@@ -40,6 +40,20 @@ impl Procedure {
         let text = &self.0[number - 1];
         assert!(text.contains(&format!("`{command}`")), "`{command}` is not in: {text}");
         Step { command: command.to_owned(), answer: "y" }
+    }
+
+    /// The block of code in the step with this number.
+    #[track_caller]
+    pub(super) fn block(&self, number: usize) -> &str {
+        let block = self.0[number - 1].split("```").nth(1).and_then(|block| block.split_once('\n'));
+        block.expect("the step has a block of code").1.trim()
+    }
+
+    /// The shell script of the step with this number, with each of these texts replaced.
+    #[track_caller]
+    pub(super) fn script(&self, number: usize, replaced: &[(&str, &str)]) -> Step {
+        let script = replaced.iter().fold(self.block(number).to_owned(), |script, (from, to)| script.replace(from, to));
+        Step { command: script, answer: "y" }
     }
 }
 

@@ -7,13 +7,14 @@ mod datastore;
 mod machines;
 mod manual;
 mod raft;
+mod switching;
 mod verifying;
 
 use self::manual::Step;
 use crate::crdt_cluster::{ALONE, can_choose, until};
 use crate::embedded::{add, get};
 use crate::peer::{CtlRun, Peer};
-use crate::place::{Place, read};
+use crate::place::{Place, port_of, read};
 use crate::state::state;
 use crate::tree;
 use serde_json::{Value, json};
@@ -101,6 +102,12 @@ impl Cluster {
 
     fn folder(&self, at: usize) -> &Path {
         self.places[at].path()
+    }
+
+    /// The host and port of a peer's proxy.
+    fn proxy(&self, at: usize) -> String {
+        let address = read(self.folder(at).join("service.json"))["api"]["ipfsproxy"]["listen_multiaddress"].to_string();
+        format!("127.0.0.1:{}", port_of(&address))
     }
 
     #[track_caller]

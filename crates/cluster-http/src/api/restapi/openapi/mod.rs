@@ -260,6 +260,11 @@ fn operation(route: Route, path: &str) -> Value {
     });
     match route {
         Route::Add => {
+            operation["description"] = json!(
+                "To have the upload checked end to end, send the header `X-Upload-Digest: blake3`, and end the body, after the \
+                 last boundary of the form, with the BLAKE3 hash of all bytes before, as 64 lowercase hexadecimal digits. If it \
+                 does not match, nothing is pinned."
+            );
             let form = json!({"type": "object", "properties": {"file": {"type": "string", "format": "binary"}}});
             operation["requestBody"] = json!({"required": true, "content": content("multipart/form-data", form)});
         }
