@@ -5,8 +5,9 @@ use cluster_component::component::Cluster;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_core::allocate::facts::needed;
+use cluster_core::pinset::leaving::is_kept;
 use cluster_types::explain::explain;
-use cluster_types::{Cid, Explanation, Pin, PinType, Placement};
+use cluster_types::{Cid, Explanation, GlobalPinInfo, Pin, PinInfoShort, PinType, Placement, TrackerStatus};
 use std::time::Duration;
 
 /// How long the daemon can search for the list of the shards.
@@ -14,7 +15,8 @@ const LISTED_WITHIN: Duration = Duration::from_secs(10);
 
 impl MainCluster {
     pub(super) async fn explain_pin(&self, cid: Cid) -> Result<Explanation, ClusterError> {
-        let (status, pin) = (Cluster::status(self, &cid).await?, self.state.get(&cid)?);
+        let (mut status, pin) = (Cluster::status(self, &cid).await?, self.state.get(&cid)?);
+        self.add_kept_copies(cid, &mut status).await?;
         let mut explanation = explain(cid, pin.as_ref(), &status);
         if let Some(Pin { kind: PinType::Meta, reference: Some(top), .. }) = pin {
             let shards = match in_time(&*self.parts.clock, LISTED_WITHIN, self.shard_pins(&top)).await {
@@ -24,6 +26,20 @@ impl MainCluster {
             explanation.summary = format!("{shards} {}", explanation.summary);
         }
         Ok(explanation)
+    }
+
+    /// A status asks only the allocated peers. While one of them lacks the content, former holders matter too.
+    async fn add_kept_copies(&self, cid: Cid, status: &mut GlobalPinInfo) -> Result<(), ClusterError> {
+        let is_settled = |at: &PinInfoShort| at.status.intersects(TrackerStatus::PINNED | TrackerStatus::REMOTE);
+        if status.peer_map.values().all(is_settled) {
+            return Ok(());
+        }
+        let mut others = self.roster.present().await?;
+        others.retain(|peer| status.peer_map.get(peer).is_some_and(|at| at.status == TrackerStatus::REMOTE));
+        let survey = self.planner.survey(&mut others, &[cid]).await;
+        let kept = survey.of(&cid).filter(|(_, at)| is_kept(at.status, &at.error));
+        status.peer_map.extend(kept.map(|(peer, at)| (*peer, at.clone())));
+        Ok(())
     }
 
     async fn summarize_shards(&self, shards: &[Pin]) -> Result<String, ClusterError> {

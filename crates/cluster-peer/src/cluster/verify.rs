@@ -48,10 +48,10 @@ impl MainCluster {
     }
 
     fn verify_at(&self, peer: PeerId, cids: Vec<Cid>) -> PageStream<CopyCheck, ClusterError> {
-        let name = self.name_of(&peer);
+        let (name, only) = (self.roster.name_of(&peer), cids.first().copied().filter(|_| cids.len() == 1));
         let pages = self.parts.rpc.stream::<TrackerRpc::Verify>(Target::Peer(peer), cids).map(move |page| {
             let mut reports = page.unwrap_or_else(|error| {
-                let mut failed = CopyCheck::new(peer, None, CheckResult::Failed);
+                let mut failed = CopyCheck::new(peer, only, CheckResult::Failed);
                 failed.error = format!("cannot check the copies of this peer: {error}");
                 vec![failed]
             });

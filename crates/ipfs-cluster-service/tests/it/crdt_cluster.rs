@@ -8,7 +8,7 @@ use crate::place::Place;
 use serde_json::{Value, json};
 use std::time::Instant;
 
-/// Held by each test with several crdt peers. They depend on timing, and would slow each other down.
+/// Held by tests of several peers that depend on timing. They would slow each other down.
 pub(crate) static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// Fast announcements, but patience with slow peers on a busy machine: a peer whose metric has expired cannot get pins.

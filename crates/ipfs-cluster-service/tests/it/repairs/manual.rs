@@ -11,8 +11,6 @@ pub(super) struct Procedure(Vec<String>);
 #[derive(Debug)]
 pub(super) struct Step {
     command: String,
-    /// For a question that it may ask.
-    answer: &'static str,
 }
 
 impl Procedure {
@@ -39,7 +37,7 @@ impl Procedure {
     pub(super) fn step(&self, number: usize, command: &str) -> Step {
         let text = &self.0[number - 1];
         assert!(text.contains(&format!("`{command}`")), "`{command}` is not in: {text}");
-        Step { command: command.to_owned(), answer: "y" }
+        Step { command: command.to_owned() }
     }
 
     /// The block of code in the step with this number.
@@ -53,7 +51,7 @@ impl Procedure {
     #[track_caller]
     pub(super) fn script(&self, number: usize, replaced: &[(&str, &str)]) -> Step {
         let script = replaced.iter().fold(self.block(number).to_owned(), |script, (from, to)| script.replace(from, to));
-        Step { command: script, answer: "y" }
+        Step { command: script }
     }
 }
 
@@ -62,18 +60,14 @@ impl Step {
     pub(super) fn with(self, placeholder: &str, value: &str) -> Self {
         let words: Vec<_> =
             self.command.split(' ').map(|word| if word == placeholder { value } else { word }).collect();
-        Self { command: words.join(" "), ..self }
-    }
-
-    pub(super) fn answering(self, answer: &'static str) -> Self {
-        Self { answer, ..self }
+        Self { command: words.join(" ") }
     }
 
     /// `api`: the address of the peer in this folder, if it runs.
     pub(super) fn run(&self, folder: &Path, api: Option<&str>) -> CtlRun {
         let ctl = format!("'{}' --host {}", sibling_program("ipfs-cluster-ctl").display(), api.unwrap_or("none"));
         let command = self.command.replace("ipfs-cluster-ctl", &ctl);
-        CtlRun::of(&mut shell(folder, &format!("echo {} | {{ {command}; }}", self.answer)))
+        CtlRun::of(&mut shell(folder, &format!("echo y | {{ {command}; }}")))
     }
 
     pub(super) fn start(&self, folder: &Path) -> Peer {

@@ -11,7 +11,7 @@ mod switching;
 mod verifying;
 
 use self::manual::Step;
-use crate::crdt_cluster::{ALONE, can_choose, until};
+use crate::crdt_cluster::{can_choose, until};
 use crate::embedded::{add, get};
 use crate::peer::{CtlRun, Peer};
 use crate::place::{Place, port_of, read};
@@ -34,7 +34,6 @@ struct Cluster {
     files: Vec<File>,
     /// For backups, and for folders that are moved away.
     shelf: tempfile::TempDir,
-    _alone: tokio::sync::MutexGuard<'static, ()>,
 }
 
 struct File {
@@ -55,8 +54,8 @@ impl Cluster {
     }
 
     fn empty(consensus: &'static str, peers: usize) -> Self {
-        let (shelf, _alone) = (tempfile::tempdir().expect("a folder"), ALONE.blocking_lock());
-        let mut cluster = Self { consensus, peers: Vec::new(), places: Vec::new(), files: Vec::new(), shelf, _alone };
+        let shelf = tempfile::tempdir().expect("a folder");
+        let mut cluster = Self { consensus, peers: Vec::new(), places: Vec::new(), files: Vec::new(), shelf };
         for _ in 0..peers {
             let at = cluster.add_machine();
             let join = if at == 0 { vec![] } else { vec!["--bootstrap", &cluster.places[0].address] };

@@ -56,3 +56,28 @@ fn proc_explain_counts_the_shards_that_have_no_copy() {
         text.contains("Shards without a copy at any present peer: 2 of 2.")
     });
 }
+
+#[test]
+fn proc_a_damaged_only_copy_does_not_count_while_its_peer_drains() {
+    for is_known in [true, false] {
+        let mut cluster = Cluster::empty("crdt", 2);
+        cluster.add(vec![1]);
+        cluster.wait_until_pinned();
+        let cid = cluster.files[0].cid.clone();
+        damage(&cluster, 1);
+        if is_known {
+            let _ends_with_the_repair = cluster.peer(1).ctl(&["--timeout", "2", "verify", &cid]);
+            until(cluster.peer(1), &["status", &cid], |status| status.contains("the copy is damaged"));
+        }
+
+        cluster.ctl(0, &["peers", "drain", "peer1"]);
+
+        until(cluster.peer(0), &["explain", &cid], |text| text.contains("although it is damaged"));
+        until(cluster.peer(0), &["health"], |health| health.contains("1 pin has no copy at any present peer"));
+        let file = cluster.shelf.path().join("file");
+        add(cluster.peer(0), &["--replication", "1", file.to_str().expect("a path")]);
+        cluster.ctl(0, &["peers", "drain", "peer1", "--wait"]);
+        cluster.kill(1);
+        assert!(get(cluster.peer(0), &format!("/ipfs/{cid}")) == cluster.files[0].content);
+    }
+}
