@@ -295,7 +295,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn explain(&self, cid: &Cid) -> Result<Explanation, ClientError> {
-        Ok(self.explain_with_checks(cid).await?.explanation)
+        self.object(Ask::get(format!("/pins/{cid}/explain"))).await
     }
 
     /// As [`explain`](Self::explain), with the time at which each peer last checked its copy.

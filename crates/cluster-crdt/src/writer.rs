@@ -178,7 +178,7 @@ impl Writer {
             missing_log: Rarely::default(),
             refused_log: Rarely::default(),
         };
-        writer.start_stamping();
+        writer.sign();
         Ok(writer)
     }
 
@@ -451,7 +451,7 @@ impl Writer {
         self.note_unsynced(); // Forces a sync, which reopens a closed store.
         self.sync()?;
         self.replica = Replica::load(&*self.store).map_err(store_error)?;
-        self.start_stamping();
+        self.sign();
         self.reload_agreement()?;
         self.retry_at = None;
         self.dirty = false; // The repair was interrupted: the mark stays for the next start.

@@ -6,7 +6,6 @@ mod damage;
 mod files;
 mod kubo;
 mod liar;
-mod names;
 mod store;
 mod support;
 mod swarm;

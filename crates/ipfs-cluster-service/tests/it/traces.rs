@@ -1,7 +1,7 @@
 //! The traces that peers send to a collector: the spans of all peers about one pin are in one trace.
 
 use crate::crdt_cluster::{ALONE, all_see, talkative, until};
-use crate::peer::{Peer, look_again};
+use crate::peer::{DEADLINE, Peer};
 use crate::pins::cid;
 use crate::place::Place;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -59,7 +59,8 @@ impl Collector {
                 return spans;
             }
             let names: Vec<_> = spans.iter().map(|(service, span)| format!("{service}: {}", span.name)).collect();
-            look_again(begun, format_args!("{names:#?}"));
+            assert!(begun.elapsed() < DEADLINE, "{names:#?}");
+            std::thread::yield_now();
         }
     }
 }
