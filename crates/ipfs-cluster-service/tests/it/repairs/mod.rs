@@ -89,6 +89,11 @@ impl Cluster {
         let args = ["--name", "file", "--replication", &copies, "--allocations", &ids, path.to_str().expect("a path")];
         let cid = add(self.peer(holders[0]), &args);
         self.files.push(File { cid, content, holders });
+        if self.files.len() == 1 {
+            // A pinset counts as restored only with a pin from before the loss, and the times of pins are whole seconds.
+            let now = std::time::UNIX_EPOCH.elapsed().expect("a time after 1970");
+            std::thread::sleep(std::time::Duration::from_secs(now.as_secs() + 1) - now);
+        }
     }
 
     fn peer(&self, at: usize) -> &Peer {
