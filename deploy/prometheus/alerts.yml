@@ -25,6 +25,14 @@ groups:
         annotations:
           summary: "{{ $value }} pins have fewer copies than their minimum"
           description: "ipfs-cluster-ctl health says why. Start the missing peers, or add one with free space, and check that cluster.disable_repinning is false."
+      - alert: ClusterCopyDamaged
+        # A copy is repaired within seconds if any peer has the damaged blocks.
+        expr: ipfscluster_copies_unrepaired > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} damaged copies on {{ $labels.instance }} cannot be repaired"
+          description: "No present peer may have the damaged blocks. Start the missing peers, or add the content again. ipfs-cluster-ctl verify --all lists the pins."
       - alert: ClusterWebhookEventsLost
         expr: increase(ipfscluster_webhook_events_skipped[1h]) > 0
         labels: {severity: warning}

@@ -45,7 +45,7 @@ const ADD_MIB: &str = "256";
 
 /// The command-line options.
 struct Options {
-    /// Use this build of our program instead of that of `cargo dist`.
+    /// Use this build of our program instead of the release build.
     service: Option<PathBuf>,
     reference: Option<PathBuf>,
     kubo: Option<PathBuf>,
@@ -164,7 +164,10 @@ fn build(options: &Options) -> Result<(Tools, PathBuf)> {
     let examples = target_folder().join("release/examples");
     let service = match options.service.clone() {
         Some(service) => service,
-        None => cargo(&["dist"], &[]).map(|()| target_folder().join("dist/ipfs-cluster-service"))?,
+        None => {
+            cargo(&["build", "--release", "--locked"], &[])?;
+            target_folder().join("release/ipfs-cluster-service")
+        }
     };
     Ok((Tools { load: examples.join("load"), fake_kubo: examples.join("fake_kubo") }, service))
 }

@@ -1,25 +1,24 @@
-//! The checks of `cargo xtask ci`, in order. The first that fails ends the run.
+//! `cargo xtask check` and `cargo xtask ci`, and the other commands that only call cargo. The first step that fails ends a run.
 
 use crate::clients::{self, Clients};
+use crate::tally::Tally;
 use crate::{package, tidy};
 use anyhow::{Context, Result, bail};
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Seeds for the simulations. This is enough to find typical faults within seconds.
-const SIM_SEEDS: &str = "1000";
+/// Seeds for each simulation of replicas and of whole clusters, in `ci`. Planted faults are found within far fewer.
+const SEEDS: &str = "200";
 
-/// Whole clusters to simulate with each consensus. This takes about two minutes on two cores.
-const SIM_CLUSTERS: &str = "1000";
+/// The names of the tests that start our programs contain this.
+const PROCESSES: &str = "proc_";
+
+/// How many of those run at a time. They wait most of the time.
+const PROCESSES_AT_ONCE: &str = "--test-threads=3";
 
 /// The tests that play recordings of the reference. These contain timeouts and lifetimes, so no other test runs next to them.
 const RECORDINGS: &str = "proc_golden";
-
-/// Ends a test program that hangs. Its output then names the tests that have run for more than a minute.
-const TIME_LIMIT: &str =
-    r#"--config=target.'cfg(target_os = "linux")'.runner=["timeout", "--foreground", "--verbose", "40m"]"#;
 
 /// Formats the workspace for guided fuzzing, which `--all` does not include.
 const FMT_FUZZ: &[&str] = &["fmt", "--manifest-path", "fuzz/Cargo.toml"];
@@ -33,65 +32,60 @@ pub(crate) fn sim(count: &str, first: &str) -> Result<()> {
         ("CLUSTER_SIM_FIRST", first),
     ];
     let worlds = ["sim_clusters", "sim_content_with", "sim_damage_with"];
-    let args = [
-        &["test", "--profile", "sim", "--locked", "-p", "cluster-peer", "--test", "it", "--", "--nocapture"],
-        &worlds[..],
-    ]
-    .concat();
+    let args =
+        [&["test", "--release", "--locked", "-p", "cluster-peer", "--test", "it", "--", "--nocapture"], &worlds[..]]
+            .concat();
     cargo(&args, &variables)
+}
+
+/// Runs the quick checks: format, lints, and the tests without processes.
+pub(crate) fn check() -> Result<()> {
+    let (mut steps, mut tally) = (Steps::default(), Tally::new()?);
+    lint(&mut steps)?;
+    steps.run("build", build)?;
+    steps.run("test", || tally.run(&["--tests", "--", "--skip", PROCESSES], &[]))?;
+    steps.print();
+    tally.print()
 }
 
 /// Runs every check.
 pub(crate) fn ci() -> Result<()> {
-    let begun = Instant::now();
-    let mut times = Vec::new();
-    step(&mut times, "format", || {
+    let (mut steps, mut tally) = (Steps::default(), Tally::new()?);
+    lint(&mut steps)?;
+    steps.run("build", build)?;
+    let seeds = [("CLUSTER_SIM_SEEDS", SEEDS), ("CLUSTER_SIM_CLUSTERS", SEEDS)];
+    steps.run("test", || tally.run(&["--", "--skip", PROCESSES], &seeds))?;
+    steps.run("documentation", || {
+        cargo(&["doc", "--workspace", "--no-deps", "--locked"], &[("RUSTDOCFLAGS", "-D warnings")])
+    })?;
+    let packages = std::path::absolute(target_folder().join("debug/package"))?;
+    steps.run("package", || package::write_packages(&target_folder().join("debug"), &packages))?;
+    let clients: Clients = steps.run("clients", clients::install)?;
+    let (folder, packages) = (clients.folder.display().to_string(), packages.display().to_string());
+    let variables = [(clients::VARIABLE, folder.as_str()), (package::VARIABLE, &packages)];
+    steps.run("recordings", || tally.run(&["--tests", "--", RECORDINGS], &variables))?;
+    steps.run("processes", || {
+        tally.run(&["--tests", "--", PROCESSES, "--skip", RECORDINGS, PROCESSES_AT_ONCE], &variables)
+    })?;
+    steps.print();
+    clients.print_skipped();
+    tally.print()
+}
+
+fn lint(steps: &mut Steps) -> Result<()> {
+    steps.run("format", || {
         cargo(&["fmt", "--all", "--check"], &[])?;
         cargo(&[FMT_FUZZ, &["--check"]].concat(), &[])
     })?;
-    step(&mut times, "clippy", || {
+    steps.run("clippy", || {
         cargo(&["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"], &[])
     })?;
-    step(&mut times, "tidy", tidy::run)?;
-    // Programs are built first, because tests run them.
-    step(&mut times, "build", || cargo(&["build", "--workspace", "--locked", "--bins"], &[]))?;
-    let packages = std::path::absolute(target_folder().join("debug/package"))?;
-    step(&mut times, "package", || package::write_packages(&target_folder().join("debug"), &packages))?;
-    let mut clients = Clients::default();
-    step(&mut times, "clients", || {
-        clients = clients::install()?;
-        Ok(())
-    })?;
-    let skipped = clients.folder.with_file_name("skipped-tests.txt");
-    std::fs::write(&skipped, "")?;
-    step(&mut times, "test", || {
-        let (folder, skipped) = (clients.folder.display().to_string(), skipped.display().to_string());
-        let variables = [
-            ("CLUSTER_SIM_SEEDS", SIM_SEEDS),
-            ("CLUSTER_SIM_CLUSTERS", SIM_CLUSTERS),
-            (clients::VARIABLE, &folder),
-            (package::VARIABLE, &packages.display().to_string()),
-            ("CLUSTER_TEST_SKIPPED", &skipped),
-        ];
-        cargo(
-            &["test", TIME_LIMIT, "--workspace", "--locked", "--no-fail-fast", "--", "--skip", RECORDINGS],
-            &variables,
-        )?;
-        cargo(&["test", TIME_LIMIT, "--workspace", "--locked", "--test", "it", RECORDINGS], &variables)
-    })?;
-    step(&mut times, "documentation", || {
-        cargo(&["doc", "--workspace", "--no-deps", "--locked"], &[("RUSTDOCFLAGS", "-D warnings")])
-    })?;
-    println!("\nall checks passed in {} s", begun.elapsed().as_secs());
-    for (name, time) in times {
-        println!("  {name:<14} {:>5} s", time.as_secs());
-    }
-    clients.print_skipped();
-    let skipped = std::fs::read_to_string(skipped)?;
-    let skipped: BTreeSet<&str> = skipped.lines().collect();
-    println!("\n{} of the tests that are counted as passed above were skipped", skipped.len());
-    skipped.iter().for_each(|test| println!("  {test}"));
-    Ok(())
+    steps.run("tidy", tidy::run)
+}
+
+/// Builds the programs together with the tests. By themselves, they would have other features, and much would be compiled twice.
+fn build() -> Result<()> {
+    cargo(&["build", "--workspace", "--all-targets", "--locked"], &[])
 }
 
 /// Writes the pages that are generated from the code. Tests fail if these are out of date.
@@ -123,16 +117,23 @@ pub(crate) fn fix() -> Result<()> {
     cargo(&["clippy", "--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"], &[])
 }
 
-fn step(
-    times: &mut Vec<(&'static str, Duration)>,
-    name: &'static str,
-    check: impl FnOnce() -> Result<()>,
-) -> Result<()> {
-    println!("\n== {name}");
-    let begun = Instant::now();
-    check().with_context(|| format!("the step `{name}` failed"))?;
-    times.push((name, begun.elapsed()));
-    Ok(())
+/// The steps that have passed, with their durations.
+#[derive(Default)]
+struct Steps(Vec<(&'static str, Duration)>);
+
+impl Steps {
+    fn run<T>(&mut self, name: &'static str, step: impl FnOnce() -> Result<T>) -> Result<T> {
+        println!("\n== {name}");
+        let begun = Instant::now();
+        let result = step().with_context(|| format!("the step `{name}` failed"))?;
+        self.0.push((name, begun.elapsed()));
+        Ok(result)
+    }
+
+    fn print(&self) {
+        println!("\nall checks passed in {} s", self.0.iter().map(|(_, time)| *time).sum::<Duration>().as_secs());
+        self.0.iter().for_each(|(name, time)| println!("  {name:<14} {:>5} s", time.as_secs()));
+    }
 }
 
 /// The folder into which cargo builds.
@@ -140,9 +141,14 @@ pub(crate) fn target_folder() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| PathBuf::from("target"), PathBuf::from)
 }
 
+pub(crate) fn cargo_command(args: &[&str], variables: &[(&str, &str)]) -> Command {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.args(args).envs(variables.iter().copied());
+    command
+}
+
 pub(crate) fn cargo(args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let status = Command::new(cargo).args(args).envs(variables.iter().copied()).status().context("cannot run cargo")?;
+    let status = cargo_command(args, variables).status().context("cannot run cargo")?;
     if !status.success() {
         bail!("cargo {} ended with {status}", args.join(" "));
     }

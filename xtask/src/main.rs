@@ -1,4 +1,4 @@
-//! The tasks of this repository: `cargo xtask ci | fix | tidy | sim | fuzz | faults | clients | docs | man | package | bench`.
+//! The tasks of this repository: `cargo xtask check | ci | fix | tidy | sim | fuzz | faults | clients | docs | man | package | bench`.
 
 mod bench;
 mod ci;
@@ -6,6 +6,7 @@ mod clients;
 mod faults;
 mod fuzz;
 mod package;
+mod tally;
 mod tidy;
 
 use anyhow::{Context, Result, bail};
@@ -13,6 +14,7 @@ use anyhow::{Context, Result, bail};
 fn main() -> Result<()> {
     let verb = std::env::args().nth(1);
     match verb.as_deref() {
+        Some("check") => ci::check(),
         Some("ci") => ci::ci(),
         Some("fix") => ci::fix(),
         Some("tidy") => tidy::run(),
@@ -29,7 +31,8 @@ fn main() -> Result<()> {
         Some("package") => package::package(std::env::args().skip(2)),
         Some("bench") => bench::bench(std::env::args().skip(2)),
         _ => bail!(
-            "usage: cargo xtask VERB\n  ci       Run all checks that a change must pass; changes no files\n  \
+            "usage: cargo xtask VERB\n  check    Run the quick checks: format, lints, and the tests without processes\n  \
+             ci       Run all checks that a change must pass; changes no files\n  \
              fix      Format the code and apply clippy's fixes\n  tidy     Check only the repository rules\n  \
              sim      Simulate more clusters: COUNT [FIRST SEED]\n  \
              fuzz     Fuzz all readers of untrusted data: COUNT [FIRST]\n           \

@@ -295,7 +295,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn explain(&self, cid: &Cid) -> Result<Explanation, ClientError> {
-        self.object(Ask::get(format!("/pins/{cid}/explain"))).await
+        Ok(self.explain_with_checks(cid).await?.explanation)
     }
 
     /// As [`explain`](Self::explain), with the time at which each peer last checked its copy.

@@ -89,6 +89,8 @@ metrics! {
     pub checked_bytes: IntCounter = "copies_checked_bytes";
     /// Copies that were found damaged
     pub damaged_copies: IntCounter = "copies_damaged";
+    /// Damaged copies that are not repaired yet
+    pub unrepaired_copies: IntGauge = "copies_unrepaired";
     /// Damaged copies that were repaired
     pub repaired_copies: IntCounter = "copies_repaired";
     /// When the last full pass of the scrub ended, in seconds since 1970; 0 before the first one

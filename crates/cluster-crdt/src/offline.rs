@@ -102,7 +102,7 @@ pub fn catch_up(store: &dyn Datastore) -> Result<(), ReplicaError> {
     if changes.is_empty() {
         return Ok(());
     }
-    replica.sign(format!("{changes:?}").as_bytes());
+    replica.start_stamping(format!("{changes:?}").as_bytes());
     let mut effects = Vec::new();
     replica.step(Event::Local(changes), store, &mut effects)?;
     for effect in effects {

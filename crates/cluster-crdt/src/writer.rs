@@ -178,7 +178,7 @@ impl Writer {
             missing_log: Rarely::default(),
             refused_log: Rarely::default(),
         };
-        writer.sign();
+        writer.start_stamping();
         Ok(writer)
     }
 
@@ -451,7 +451,7 @@ impl Writer {
         self.note_unsynced(); // Forces a sync, which reopens a closed store.
         self.sync()?;
         self.replica = Replica::load(&*self.store).map_err(store_error)?;
-        self.sign();
+        self.start_stamping();
         self.reload_agreement()?;
         self.retry_at = None;
         self.dirty = false; // The repair was interrupted: the mark stays for the next start.

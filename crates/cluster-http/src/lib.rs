@@ -1,7 +1,11 @@
-//! HTTP servers: the REST API, the Pinning Service API, the IPFS proxy, the gateway to content, and `/metrics`.
+//! What all HTTP APIs of a peer share. It has no routes: those are in `cluster-api`, `cluster-proxy` and `cluster-gateway`.
 //!
-//! [`server`] is the part that all servers share: listeners, limits, bodies, the access log. [`api`] holds the APIs.
-//! They use the components of the peer only through an `Rpc` and the `Adder`, or the `Content` of the embedded node.
+//! [`server`] has the listeners, limits, bodies and the access log. [`upload`] reads the form of an add and writes its response,
+//! and [`archive`] packs a directory for a download. [`path`], [`query`] and [`timeouts`] are read in the same way by all APIs.
 
-pub mod api;
+pub mod archive;
+pub mod path;
+pub mod query;
 pub mod server;
+pub mod timeouts;
+pub mod upload;

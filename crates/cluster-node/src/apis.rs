@@ -5,17 +5,17 @@ use crate::choice::ConnectorChoice;
 use crate::config::Configuration;
 use crate::folder::Folder;
 use crate::wiring::{Base, answer_streams, failed, with_peer_id};
+use cluster_api::common::{self, ApiConfig, Kind};
+use cluster_api::metrics::{MetricsApi, Sources};
+use cluster_api::{pinsvcapi, restapi};
 use cluster_component::component::{Adder, Api, Component};
 use cluster_component::content::Content;
 use cluster_component::errors::StartError;
-use cluster_http::api::common::{self, ApiConfig, Kind};
-use cluster_http::api::gateway::{Gateway, GatewayOptions};
-use cluster_http::api::ipfsproxy::{self, IpfsProxy};
-use cluster_http::api::metrics::{MetricsApi, Sources};
-use cluster_http::api::{pinsvcapi, restapi};
+use cluster_gateway::{Gateway, GatewayOptions};
 use cluster_http::server::{STREAMS_PROTOCOL, Streams};
 use cluster_net::{ApiHost, ApiHostOptions};
 use cluster_otlp::Traces;
+use cluster_proxy::{self as ipfsproxy, IpfsProxy};
 use cluster_types::Multiaddr;
 use std::sync::Arc;
 
@@ -69,7 +69,8 @@ impl Apis {
         }
         if let Some(config) = &configuration.ipfsproxy {
             let (rpc, clock, metrics, tracer) = (rpc(), clock(), metrics(), tracer());
-            let parts = ipfsproxy::Parts { rpc, adder, clock, content, metrics, tracer };
+            let connector_has_credentials = matches!(&configuration.connector, ConnectorChoice::IpfsHttp(daemon) if !daemon.node_authorization.is_empty());
+            let parts = ipfsproxy::Parts { rpc, adder, clock, content, connector_has_credentials, metrics, tracer };
             apis.list.push(Arc::new(IpfsProxy::bind(config, folder, parts).await?));
         }
         if let Some(config) = &configuration.pinsvcapi {

@@ -11,15 +11,14 @@ use crate::datastore::{FjallConfig, OTHER_STORES};
 use crate::folder::Folder;
 use crate::informers::Informers;
 use crate::source;
+use cluster_api::metrics::MetricsConfig;
+use cluster_api::pinsvcapi::PinSvcApiConfig;
+use cluster_api::restapi::RestApiConfig;
 use cluster_component::config::{
     ComponentConfig, ConfigError, Document, Effective, Environment, Origin, Section, nearest, section_path, variable,
 };
 use cluster_crdt::CrdtConfig;
 use cluster_embedded::EmbeddedConfig;
-use cluster_http::api::ipfsproxy::IpfsProxyConfig;
-use cluster_http::api::metrics::MetricsConfig;
-use cluster_http::api::pinsvcapi::PinSvcApiConfig;
-use cluster_http::api::restapi::RestApiConfig;
 use cluster_ipfs::IpfsHttpConfig;
 use cluster_otlp::TracingConfig;
 use cluster_peer::allocator::balanced::BalancedConfig;
@@ -29,6 +28,7 @@ use cluster_peer::monitor::pubsubmon::PubsubmonConfig;
 use cluster_peer::pintracker::{MapTrackerConfig, StatelessConfig};
 use cluster_peer::state::dsstate::DsStateConfig;
 use cluster_peer::state::mapstate::MapStateConfig;
+use cluster_proxy::IpfsProxyConfig;
 use cluster_types::MetricName;
 use cluster_webhooks::WebhooksConfig;
 use std::fmt;

@@ -7,7 +7,7 @@
 //!   configuration from a URL), [`edit`] (changes single keys), [`mounts`] (missing disks), [`inspect`] (`config check` and `config show`).
 //! * The running peer: [`node`] (start, join, stop), `wiring` (creates and connects the components), `apis` (the HTTP
 //!   APIs), [`ports`] (clock, tasks and random numbers of a real process), [`run`] (runs until a signal arrives),
-//!   [`notify`] (messages to the service manager), [`limits`] (of the operating system), `resident` (its memory), [`logging`].
+//!   [`notify`] (messages to the service manager), [`limits`] (of the operating system), [`logging`].
 //! * A peer that is not running: [`state`] (export and import of its pinset), [`repository`] (the blocks and pins of an
 //!   embedded IPFS node), [`probe`] (asks a daemon or other peers something).
 
@@ -34,15 +34,13 @@ pub mod notify;
 pub mod ports;
 pub mod probe;
 pub mod repository;
-#[cfg(target_os = "linux")]
-mod resident;
 pub mod run;
 pub mod source;
 pub mod state;
 mod unblocking;
 mod wiring;
 
-pub use cluster_http::api::restapi::openapi::text as openapi;
+pub use cluster_api::restapi::openapi::text as openapi;
 pub use cluster_peer::cluster::VERSION;
 #[cfg(any(test, fuzzing))]
 pub use import::reader::fuzzing as fuzzing_imports;

@@ -235,9 +235,8 @@ impl Node {
         let is_out = *self.wired.cluster.removal().borrow();
         if self.uses_raft && is_out {
             match self.clean().await {
-                Ok(()) if was_removed => {}
                 Ok(()) => {
-                    if let Err(error) = note_left(&*self.store) {
+                    if let Err(error) = note_left(&*self.store, was_removed) {
                         tracing::error!(%error, "cannot record that this peer left: next time, run daemon --bootstrap");
                     }
                 }

@@ -11,10 +11,6 @@ use std::convert::Infallible;
 use std::future::Future;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// How long the components go on starting after the peer is ready.
-#[cfg(target_os = "linux")]
-const START_ENDS_AFTER: std::time::Duration = std::time::Duration::from_secs(1);
-
 /// Why a peer did not end normally.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Trouble {
@@ -79,11 +75,6 @@ pub async fn until_it_ends(node: Node, signals: &mut Signals) -> Result<(), Trou
         let becoming_ready = async {
             node.ready().await;
             manager.tell("READY=1");
-            #[cfg(target_os = "linux")]
-            {
-                tokio::time::sleep(START_ENDS_AFTER).await;
-                crate::resident::release_code();
-            }
             std::future::pending::<Infallible>().await
         };
         // Order: signals come first, because the operator sent them; then a peer that ends by itself.

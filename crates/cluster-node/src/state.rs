@@ -323,11 +323,31 @@ impl Offline {
 /// the rest of the table.
 const LEFT: &[u8] = b"left";
 
-/// Notes that this raft peer has left its cluster because it stops.
-pub(crate) fn note_left(store: &dyn Datastore) -> Result<(), StoreError> {
+/// This row, in the same table, records that this peer has left or was removed, until it is told to join a cluster.
+const OUTSIDE: &[u8] = b"outside";
+
+/// Notes that this raft peer is not a member any more.
+pub(crate) fn note_left(store: &dyn Datastore, was_removed: bool) -> Result<(), StoreError> {
     let mut batch = Batch::new();
-    batch.put(Table::RaftMeta, LEFT, Vec::new());
+    batch.put(Table::RaftMeta, OUTSIDE, Vec::new());
+    if !was_removed {
+        batch.put(Table::RaftMeta, LEFT, Vec::new());
+    }
     store.write(batch).and_then(|()| store.sync())
+}
+
+/// Whether a raft peer can start. A former member that joins nobody would found an empty cluster, and acknowledge pins that no
+/// other peer gets.
+pub(crate) fn admit_raft_start(store: &dyn Datastore, joins: bool) -> Result<bool, StoreError> {
+    if store.get(Table::RaftMeta, OUTSIDE)?.is_none() {
+        return Ok(true);
+    }
+    if joins {
+        let mut batch = Batch::new();
+        batch.delete(Table::RaftMeta, OUTSIDE);
+        store.write(batch).and_then(|()| store.sync())?;
+    }
+    Ok(joins)
 }
 
 /// This row, in the table `CrdtMeta` or `RaftMeta`, says whose pinset the index of the tracker belongs to.

@@ -10,8 +10,10 @@ use crate::identity::Identity;
 use crate::metered::Metered;
 use crate::network;
 use crate::ports::{SystemClock, SystemEntropy, TokioSpawn};
+use crate::state::admit_raft_start;
 use crate::state::keep_only_statuses_of;
 use crate::unblocking::UnblockingStore;
+use cluster_api::restapi;
 use cluster_component::component::{Cluster, Component, Consensus, IpfsConnector, PeerMonitor, PinTracker, StateRead};
 use cluster_component::errors::StartError;
 use cluster_component::metrics::Metrics;
@@ -23,7 +25,6 @@ use cluster_core::pinset::share::Reach;
 use cluster_crdt::config::Trust;
 use cluster_crdt::{CrdtConsensus, ReplicaBlocks};
 use cluster_embedded::connector::Wanted;
-use cluster_http::api::restapi;
 use cluster_http::server::{STREAMS_PROTOCOL, Streams};
 use cluster_net::{Exchange, Host, Protocols, Serve};
 use cluster_otlp::{Origin, Traces};
@@ -235,7 +236,8 @@ fn webhooks(configuration: &Configuration, base: &Base) -> Webhooks {
 fn monitor(configuration: &Configuration, base: &Base) -> PubsubMonitor {
     let pubsub = Arc::clone(&base.host) as Arc<dyn PubSub>;
     let parts = pubsubmon::Parts { me: base.me, clock: Arc::clone(&base.clock), pubsub };
-    PubsubMonitor::new(configuration.monitor.clone(), parts)
+    let monitor = PubsubMonitor::new(configuration.monitor.clone(), parts);
+    if configuration.raft.is_some() { monitor } else { monitor.without_raft_peers() }
 }
 
 fn consensus(
@@ -245,6 +247,11 @@ fn consensus(
     monitor: Arc<dyn PeerMonitor>,
 ) -> Result<Arc<dyn Consensus>, StartError> {
     if let Some(config) = &configuration.raft {
+        if !admit_raft_start(&*base.store, !configuration.bootstrap.is_empty()).map_err(|e| failed("raft", e))? {
+            let text = "this peer has left its cluster, or was removed: start it with `up --join ADDRESS`, or run `state cleanup` \
+                        first to found a new cluster";
+            return Err(failed("raft", text));
+        }
         let state = configuration.state.build(&base.store).map_err(|e| failed("raft", e))?;
         let parts = cluster_raft::Parts {
             me: base.me,

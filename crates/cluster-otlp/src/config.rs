@@ -19,11 +19,9 @@ pub struct TracingConfig {
     #[serde(default)]
     pub jaeger_agent_endpoint: String,
     /// The fraction of traces that is sampled, from 0 to 1. Peers with the same value sample the same traces. Default
-    /// 0.3; if the key is missing, 0.
-    #[serde(default)]
+    /// 0.3.
     pub sampling_prob: f64,
     /// The prefix of the service name in traces; the peer's name is appended. Default `cluster-daemon`.
-    #[serde(default)]
     pub service_name: String,
     /// The address of the OpenTelemetry collector: a URL without the path `/v1/traces`.
     #[serde(skip_serializing_if = "is_default_endpoint")]
@@ -86,6 +84,13 @@ impl ComponentConfig for TracingConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_section_that_only_enables_tracing_keeps_traces() {
+        let config: TracingConfig = serde_json::from_str(r#"{"enable_tracing": true}"#).expect("a section");
+
+        assert_eq!((config.sampling_prob, config.service_name.as_str()), (0.3, "cluster-daemon"));
+    }
 
     #[test]
     fn the_endpoint_of_the_reference_is_optional_if_otlp_endpoint_is_set() {

@@ -6,14 +6,21 @@
 //! Reading order: [`cluster`] (carries out what users ask for), [`pintracker`] (makes the daemon pin and unpin),
 //! [`state`] (the pinset), [`monitor`] (the metrics of all peers), [`allocator`] (chooses peers for a pin),
 //! [`informer`] (measures this peer), [`add`] (stores uploaded content).
+//!
+//! The main component starts four workers, each with only the handles that it needs: `placement` (moves copies), `health` (reports
+//! what is wrong), `follow` (pins that follow a name) and `feed` (events). They reach the main component by RPC, as the APIs do.
 
 pub mod add;
 pub mod allocator;
+mod backoff;
 pub mod cluster;
+mod feed;
+mod follow;
+mod health;
 mod holders;
 pub mod informer;
 pub mod monitor;
+mod pinlog;
 pub mod pintracker;
 mod placement;
-mod rest;
 pub mod state;

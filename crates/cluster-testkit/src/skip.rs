@@ -1,4 +1,4 @@
-//! Reports tests that cannot run on this machine. Rust's test harness counts them as passed.
+//! Reports tests that cannot run on this machine. Rust's test harness counts them as passed; `cargo xtask` does not.
 
 use std::fmt::Display;
 use std::io::Write;

@@ -1,7 +1,7 @@
 //! Explains why a CID is not pinned everywhere it should be, and what to do about it. It uses only the pin and
 //! the status that each peer has reported, and sends no requests.
 
-use crate::integrity::DAMAGED;
+use crate::integrity::{DAMAGED, KEPT_DAMAGED};
 use crate::{Cid, GlobalPinInfo, PeerId, Pin, PinInfoShort, PinProgress, PinType, Timestamp, TrackerStatus};
 use serde::{Deserialize, Serialize};
 
@@ -76,7 +76,8 @@ pub fn explain(cid: Cid, pin: Option<&Pin>, status: &GlobalPinInfo) -> Explanati
     let holders = peers.iter().filter(|peer| peer.status == TrackerStatus::PINNED).count() as u64;
     let wanted = peers.iter().filter(|peer| peer.should_hold).count() as u64;
     let min = pin.map_or(0, |pin| pin.options.replication_factor_min);
-    let needed = u64::try_from(min).unwrap_or(wanted);
+    // As in the health report: for a pin that every peer should hold, one copy is the minimum.
+    let needed = u64::try_from(min).unwrap_or(1);
     let summary = match pin {
         None if peers.iter().all(|peer| peer.status == TrackerStatus::UNPINNED) => {
             "This CID is not in the pinset, and no peer has pending work for it.".to_owned()
@@ -159,6 +160,10 @@ fn advice(short: &PinInfoShort) -> &'static str {
         TrackerStatus::PINNING => {
             "The peer is searching for the content; no blocks have arrived yet. If none arrive, the attempt fails with a reason \
              after `pin_timeout`."
+        }
+        TrackerStatus::REMOTE if short.error.starts_with(KEPT_DAMAGED) => {
+            "Other peers can fetch the good blocks from here. If no peer has the damaged ones, add the content again with \
+             `ipfs-cluster-ctl add`."
         }
         TrackerStatus::REMOTE if !short.error.is_empty() => {
             "The content is kept here until enough of the allocated peers have pinned it."

@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 /// The beginning of the error of a copy that is damaged. Its status is `pin_error` until it is whole again.
 pub const DAMAGED: &str = "the copy is damaged";
 
+/// How the status message begins of a damaged copy that a peer keeps for its good blocks, although the pin is allocated to others.
+pub const KEPT_DAMAGED: &str = "kept for now, although it is damaged";
+
 /// Asks a peer to check its copies, because another copy is about to be given up.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmRequest {

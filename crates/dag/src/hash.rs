@@ -6,27 +6,18 @@ use multihash_codetable::{Code, MultihashDigest};
 use ring::digest::{Digest, SHA256};
 
 #[cfg(target_arch = "x86_64")]
-use crate::{lanes, pairs};
+use crate::lanes;
 
 /// Other processors have their own instructions for SHA2-256.
 #[cfg(not(target_arch = "x86_64"))]
 mod lanes {
     pub(super) const LANES: usize = 8;
 
-    pub(super) fn pay() -> bool {
+    pub(super) fn is_faster() -> bool {
         false
     }
 
     pub(super) fn sha2_256(_messages: &[&[u8]; LANES]) -> Option<[[u8; 32]; LANES]> {
-        None
-    }
-}
-
-#[cfg(not(target_arch = "x86_64"))]
-mod pairs {
-    pub(super) use super::lanes::pay;
-
-    pub(super) fn sha2_256(_messages: &[&[u8]; 2]) -> Option<[[u8; 32]; 2]> {
         None
     }
 }
@@ -134,6 +125,7 @@ fn sha2_256(data: &[u8]) -> Digest {
 /// As [`sha2_256`], for many inputs. Neighbours of the same length are hashed together where that is faster. Hashing
 /// eight together takes as long as two or three alone, so fewer than four are hashed one by one.
 fn each_sha2_256(all: &[impl AsRef<[u8]>]) -> Vec<[u8; 32]> {
+    let alone = |data: &[u8]| <[u8; 32]>::try_from(sha2_256(data).as_ref()).expect("32 bytes");
     let mut digests = Vec::with_capacity(all.len());
     for same in all.chunk_by(|one, next| one.as_ref().len() == next.as_ref().len()) {
         for few in same.chunks(lanes::LANES) {
@@ -141,20 +133,11 @@ fn each_sha2_256(all: &[impl AsRef<[u8]>]) -> Vec<[u8; 32]> {
             let filled = || std::array::from_fn(|lane| few[lane.min(last)].as_ref());
             match (few.len() > 3).then(|| lanes::sha2_256(&filled())).flatten() {
                 Some(eight) => digests.extend_from_slice(&eight[..few.len()]),
-                None => few.chunks(2).for_each(|two| one_or_two_sha2_256(two, &mut digests)),
+                None => digests.extend(few.iter().map(|data| alone(data.as_ref()))),
             }
         }
     }
     digests
-}
-
-/// Appends the digests of one input, or of two of the same length.
-fn one_or_two_sha2_256(all: &[impl AsRef<[u8]>], digests: &mut Vec<[u8; 32]>) {
-    let alone = |data: &[u8]| <[u8; 32]>::try_from(sha2_256(data).as_ref()).expect("32 bytes");
-    match all.as_array().and_then(|[one, other]| pairs::sha2_256(&[one.as_ref(), other.as_ref()])) {
-        Some(two) => digests.extend(two),
-        None => digests.extend(all.iter().map(|data| alone(data.as_ref()))),
-    }
 }
 
 fn double_sha2_256(data: &[u8]) -> Multihash<64> {
@@ -171,7 +154,7 @@ pub const INLINE_MAX: usize = 64;
 /// How many blocks of the same length [`Naming::cids`] should get at a time to be fastest on this machine.
 #[must_use]
 pub fn together() -> usize {
-    if lanes::pay() { lanes::LANES } else { 1 + usize::from(pairs::pay()) }
+    if lanes::is_faster() { lanes::LANES } else { 1 }
 }
 
 /// How the CID of a block is made.

@@ -11,10 +11,10 @@ use std::arch::x86_64::{
 pub(crate) const LANES: usize = 8;
 
 /// The block size of SHA2-256 in bytes.
-pub(crate) const BLOCK: usize = 64;
+const BLOCK: usize = 64;
 
 /// FIPS 180-4, section 4.2.2.
-pub(crate) const ROUNDS: [u32; 64] = [
+const ROUNDS: [u32; 64] = [
     0x428a_2f98,
     0x7137_4491,
     0xb5c0_fbcf,
@@ -82,17 +82,17 @@ pub(crate) const ROUNDS: [u32; 64] = [
 ];
 
 /// FIPS 180-4, section 5.3.3.
-pub(crate) const START: [u32; 8] =
+const START: [u32; 8] =
     [0x6a09_e667, 0xbb67_ae85, 0x3c6e_f372, 0xa54f_f53a, 0x510e_527f, 0x9b05_688c, 0x1f83_d9ab, 0x5be0_cd19];
 
 /// Whether this processor hashes several messages faster together than one after the other.
-pub(crate) fn pay() -> bool {
+pub(crate) fn is_faster() -> bool {
     std::is_x86_feature_detected!("avx2") && !std::is_x86_feature_detected!("sha")
 }
 
-/// Returns the digests of messages that all have the same length, or `None` if [`pay`] is false.
+/// Returns the digests of messages that all have the same length, or `None` if [`is_faster`] is false.
 pub(crate) fn sha2_256(messages: &[&[u8]; LANES]) -> Option<[[u8; 32]; LANES]> {
-    if !pay() {
+    if !is_faster() {
         return None;
     }
     // SAFETY: the processor has AVX2. Adds of large files are limited by the speed of this function (456 instead of 142
@@ -102,7 +102,7 @@ pub(crate) fn sha2_256(messages: &[&[u8]; LANES]) -> Option<[[u8; 32]; LANES]> {
 }
 
 /// Returns what follows the whole blocks of each message, with its padding, and the length of that: one or two blocks.
-pub(crate) fn padded_ends<const N: usize>(messages: &[&[u8]; N]) -> ([[u8; 2 * BLOCK]; N], usize) {
+fn padded_ends<const N: usize>(messages: &[&[u8]; N]) -> ([[u8; 2 * BLOCK]; N], usize) {
     let length = messages[0].len();
     assert!(messages.iter().all(|message| message.len() == length), "messages have the same length");
     // The padding is a one bit, zeros, and the length in bits. It ends the last block, or needs one more block if there
@@ -218,7 +218,7 @@ fn values(lanes: __m256i) -> [i32; LANES] {
 mod tests {
     use super::*;
 
-    /// This runs wherever the processor has AVX2, even if [`pay`] is false there.
+    /// This runs wherever the processor has AVX2, even if [`is_faster`] is false there.
     #[test]
     fn each_lane_has_its_own_digest() {
         if !std::is_x86_feature_detected!("avx2") {

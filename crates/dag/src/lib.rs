@@ -1,7 +1,7 @@
 //! Makes blocks from files and directories, with the same CIDs as Kubo, and reads them back.
 //!
 //! The crate does no I/O, has no async code and knows nothing of clusters. Reading order: [`pb`] (encoding of nodes),
-//! [`hash`] (CIDs of blocks; `lanes` and `pairs` hash several blocks at a time), [mod@file] (builds a file from the bytes that
+//! [`hash`] (CIDs of blocks; `lanes` hashes several blocks at a time), [mod@file] (builds a file from the bytes that
 //! are pushed; `chunk` cuts it, `leaf` writes its leaves, and the tree above them is built there or by `trickle`),
 //! [`tree`] (directories; `entries` stores their entries in little memory, and `outside` stores them outside of
 //! memory), [`read`] (paths, listings, ranges), [`links`] (walks over a DAG; `inlined` reads long CIDs), [`car`], [`shard`], [`cover`] (what a
@@ -33,8 +33,6 @@ mod leaf;
 pub mod links;
 pub mod options;
 mod outside;
-#[cfg(target_arch = "x86_64")]
-mod pairs;
 pub mod pb;
 pub mod read;
 pub mod shard;

@@ -160,6 +160,10 @@ pub(crate) struct Init {
     #[arg(short, long)]
     pub(crate) force: bool,
 
+    /// Keep an existing configuration without asking, and create only a missing identity
+    #[arg(long, conflicts_with = "force")]
+    pub(crate) keep_config: bool,
+
     /// Listen on free ports instead of the default ones
     #[arg(long)]
     pub(crate) randomports: bool,

@@ -1,7 +1,7 @@
 //! Fuzzes the reader of lists of CIDs.
 #![no_main]
 
-use cluster_http::api::restapi::pin_list;
+use cluster_api::restapi::pin_list;
 
 const SAMPLES: [&str; 3] = [
     "# x\nbafkqaaa\n",

@@ -1,6 +1,6 @@
 //! Fuzzes the reader of forms.
 #![no_main]
 
-use cluster_http::api::common::fuzzing as reader;
+use cluster_http::upload::fuzzing as reader;
 
 libfuzzer_sys::fuzz_target!(init: guided_fuzzing::begin_with(&reader::samples()), |bytes: &[u8]| reader::check(bytes));

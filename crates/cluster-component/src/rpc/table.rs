@@ -18,7 +18,6 @@ use crate::component::{self, Leadership};
 use crate::errors::{ClusterError, OTHER_CLUSTER};
 use crate::ports::Block;
 use cluster_types::event::{Event, FeedRequest};
-use cluster_types::explain::explain;
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck as LastCheckOf, ScrubProgress};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
@@ -221,11 +220,7 @@ rpc_table! {
         /// The status of one pin at all peers.
         Closed unary Status (CidOf) -> GlobalPinInfo = |c, cid| c.cluster.status(&cid);
         /// The status of one pin at all peers, the reasons, and what to do.
-        Closed unary Explain (CidOf) -> Explanation = |c, cid| async move {
-            let status = c.cluster.status(&cid).await?;
-            let pin = c.consensus.state().get(&cid)?;
-            Ok::<_, ClusterError>(explain(cid, pin.as_ref(), &status))
-        };
+        Closed unary Explain (CidOf) -> Explanation = |c, cid| c.cluster.explain(cid);
         /// The status of one pin at this peer.
         Closed unary StatusLocal (CidOf) -> PinInfo = |c, cid| async move { value(c.tracker.status(&cid).await).await };
         /// The status of all pins at all peers.

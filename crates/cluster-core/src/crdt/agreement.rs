@@ -10,9 +10,10 @@
 use super::keys::{KEY_NEXT, PREFIX_ROSTER};
 use super::replica::{Decision, Lead, Progress};
 use super::stamp::{Cut, Generation};
-use cluster_types::protobuf::{Malformed, Reader, Value, Writer};
+use cluster_types::protobuf::Malformed;
 use cluster_types::store::{Batch, DatastoreRead, DatastoreReadExt, StoreError, Table};
 use cluster_types::{CompactionWait, PeerId, Time, Timestamp, WaitReason};
+use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -362,12 +363,9 @@ impl Report {
     /// The message.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Writer::default();
-        out.number(1, self.valid.as_millis().try_into().unwrap_or(u64::MAX));
-        self.cut.iter().for_each(|cut| out.required_number(2, *cut));
-        self.coordinator.iter().for_each(|peer| out.bytes(3, &peer.to_bytes()));
-        out.number(4, self.waits.into());
-        out.0
+        let valid_ms = self.valid.as_millis().try_into().unwrap_or(u64::MAX);
+        let coordinator = self.coordinator.map(|peer| peer.to_bytes());
+        ReportProto { valid_ms, cut: self.cut, coordinator, waits: self.waits }.encode_to_vec()
     }
 
     /// Reads a message.
@@ -375,17 +373,9 @@ impl Report {
     /// # Errors
     /// When it is not a report.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let (mut report, mut fields) = (Self::default(), Reader(bytes));
-        while let Some(field) = fields.field()? {
-            match field {
-                (1, Value::Number(millis)) => report.valid = Duration::from_millis(millis),
-                (2, Value::Number(cut)) => report.cut = Some(cut),
-                (3, Value::Bytes(peer)) => report.coordinator = Some(PeerId::from_bytes(peer).map_err(|_| Malformed)?),
-                (4, Value::Number(flag)) => report.waits = flag != 0,
-                _ => {}
-            }
-        }
-        Ok(report)
+        let ReportProto { valid_ms, cut, coordinator, waits } = ReportProto::decode(bytes).map_err(|_| Malformed)?;
+        let coordinator = coordinator.map(|peer| PeerId::from_bytes(&peer)).transpose().map_err(|_| Malformed)?;
+        Ok(Self { valid: Duration::from_millis(valid_ms), cut, coordinator, waits })
     }
 }
 
@@ -395,6 +385,19 @@ fn age(time: Timestamp, now: Time) -> Duration {
 
 fn row(time: Timestamp, kind: Kind) -> Vec<u8> {
     [&time.unix_secs().to_be_bytes()[..], &[kind as u8]].concat()
+}
+
+/// A report on the wire.
+#[derive(Message)]
+struct ReportProto {
+    #[prost(uint64, tag = "1")]
+    valid_ms: u64,
+    #[prost(uint64, optional, tag = "2")]
+    cut: Option<u64>,
+    #[prost(bytes, optional, tag = "3")]
+    coordinator: Option<Vec<u8>>,
+    #[prost(bool, tag = "4")]
+    waits: bool,
 }
 
 #[cfg(test)]

@@ -131,6 +131,7 @@ impl Seen {
         *self == Self::default()
     }
 
+    /// Written by hand, because readers need the fields 3 and 4 of the ranges in turns. `prost` would group them.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         for (id, author) in &self.authors {

@@ -6,7 +6,8 @@
 //! ```
 
 use super::seen::Seen;
-use cluster_types::protobuf::{Malformed, Reader, Value, Writer};
+use cluster_types::protobuf::Malformed;
+use prost::Message;
 
 /// The history is divided into generations. The first is 0, and each compaction opens the next one.
 pub type Generation = u32;
@@ -52,41 +53,55 @@ pub enum Purpose {
 
 impl Stamp {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut out = Writer::default();
-        out.number(1, self.generation.into());
-        out.number(2, self.author);
-        out.number(3, self.sequence);
+        let Self { generation, author, sequence, .. } = *self;
+        let mut proto = StampProto { generation: generation.into(), author, sequence, ..StampProto::default() };
         match &self.purpose {
             Purpose::Change => {}
-            Purpose::Copy(cut) => out.required_number(4, *cut),
-            Purpose::Open => out.number(9, 1),
-            Purpose::Late => out.number(5, 1),
-            Purpose::Cleanup => out.number(6, 1),
-            Purpose::Seal(seen) => out.bytes(7, &seen.encode()),
-            Purpose::Merged(seen) => out.bytes(8, &seen.encode()),
+            Purpose::Copy(cut) => proto.copy = Some(*cut),
+            Purpose::Late => proto.late = true,
+            Purpose::Cleanup => proto.cleanup = true,
+            Purpose::Seal(seen) => proto.seal = Some(seen.encode()),
+            Purpose::Merged(seen) => proto.merged = Some(seen.encode()),
+            Purpose::Open => proto.open = true,
         }
-        out.0
+        proto.encode_to_vec()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let (mut stamp, mut fields) = (Self::default(), Reader(bytes));
-        while let Some(field) = fields.field()? {
-            match field {
-                (1, Value::Number(number)) => {
-                    stamp.generation =
-                        number.try_into().ok().filter(|read| *read <= GENERATION_MAX).ok_or(Malformed)?;
-                }
-                (2, Value::Number(author)) => stamp.author = author,
-                (3, Value::Number(sequence)) => stamp.sequence = sequence,
-                (4, Value::Number(cut)) => stamp.purpose = Purpose::Copy(cut),
-                (5, _) => stamp.purpose = Purpose::Late,
-                (6, _) => stamp.purpose = Purpose::Cleanup,
-                (7, Value::Bytes(seen)) => stamp.purpose = Purpose::Seal(Seen::decode(seen)?),
-                (8, Value::Bytes(seen)) => stamp.purpose = Purpose::Merged(Seen::decode(seen)?),
-                (9, _) => stamp.purpose = Purpose::Open,
-                _ => {}
-            }
-        }
-        Ok(stamp)
+        let proto = StampProto::decode(bytes).map_err(|_| Malformed)?;
+        let purpose = match &proto {
+            StampProto { open: true, .. } => Purpose::Open,
+            StampProto { merged: Some(seen), .. } => Purpose::Merged(Seen::decode(seen)?),
+            StampProto { seal: Some(seen), .. } => Purpose::Seal(Seen::decode(seen)?),
+            StampProto { cleanup: true, .. } => Purpose::Cleanup,
+            StampProto { late: true, .. } => Purpose::Late,
+            StampProto { copy: Some(cut), .. } => Purpose::Copy(*cut),
+            _ => Purpose::Change,
+        };
+        let generation = proto.generation.try_into().ok().filter(|read| *read <= GENERATION_MAX).ok_or(Malformed)?;
+        Ok(Self { generation, author: proto.author, sequence: proto.sequence, purpose })
     }
+}
+
+/// A stamp on the wire. At most one of the fields from `copy` on is set.
+#[derive(Message)]
+struct StampProto {
+    #[prost(uint64, tag = "1")]
+    generation: u64,
+    #[prost(uint64, tag = "2")]
+    author: u64,
+    #[prost(uint64, tag = "3")]
+    sequence: u64,
+    #[prost(uint64, optional, tag = "4")]
+    copy: Option<u64>,
+    #[prost(bool, tag = "5")]
+    late: bool,
+    #[prost(bool, tag = "6")]
+    cleanup: bool,
+    #[prost(bytes, optional, tag = "7")]
+    seal: Option<Vec<u8>>,
+    #[prost(bytes, optional, tag = "8")]
+    merged: Option<Vec<u8>>,
+    #[prost(bool, tag = "9")]
+    open: bool,
 }

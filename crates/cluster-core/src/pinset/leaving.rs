@@ -2,11 +2,17 @@
 //! is draining, its pins have been allocated to others. These may still be fetching the content, and from this very
 //! peer if nobody else has it.
 
-use cluster_types::{PeerId, Pin};
+use cluster_types::{PeerId, Pin, TrackerStatus};
 use std::fmt;
 
 /// The beginning of the status message of a copy that a peer keeps although the pin is allocated to others.
 pub const KEPT: &str = "kept for now";
+
+/// Whether a status is that of such a copy.
+#[must_use]
+pub fn is_kept(status: TrackerStatus, message: &str) -> bool {
+    status == TrackerStatus::REMOTE && message.starts_with(KEPT)
+}
 
 /// The answer of an allocated peer when it is asked about a pin.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -81,6 +81,12 @@ impl Row {
         self.status.intersects(TrackerStatus::ERROR | TrackerStatus::UNEXPECTEDLY_UNPINNED)
     }
 
+    /// Whether the pin is allocated to others, and the daemon can still have it.
+    #[must_use]
+    pub fn is_surplus(&self) -> bool {
+        self.status == TrackerStatus::REMOTE && self.waiting.is_some()
+    }
+
     /// Whether the copy is known to be damaged. It stays so until a check finds it whole.
     #[must_use]
     pub fn is_damaged(&self) -> bool {
@@ -132,12 +138,6 @@ impl Row {
             error: String::from_utf8_lossy(error).into_owned(),
         })
     }
-}
-
-/// Whether the pin of an encoded row has work to do.
-#[must_use]
-pub fn waits(row: &[u8]) -> bool {
-    row.get(2).is_some_and(|class| *class != 0)
 }
 
 /// Returns the size, if there is one, and the rest of the bytes. `None` if the row is damaged.

@@ -81,11 +81,11 @@ impl Compacting {
 
 impl Writer {
     /// Call this whenever the replica was loaded. A sequence number may have been lost with a write, so it gets a new author.
-    pub(super) fn sign(&mut self) {
+    pub(super) fn start_stamping(&mut self) {
         let Compacting { me, loads, .. } = &mut self.compacting;
         *loads += 1;
         let now = self.clock.now().wall.unix_nanos();
-        self.replica.sign(&[&me.to_bytes()[..], &now.to_be_bytes(), &loads.to_be_bytes()].concat());
+        self.replica.start_stamping(&[&me.to_bytes()[..], &now.to_be_bytes(), &loads.to_be_bytes()].concat());
     }
 
     /// Changes of the roster may have been lost with a failure of the store.

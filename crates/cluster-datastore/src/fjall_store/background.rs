@@ -3,9 +3,10 @@
 
 use super::buffer::Buffer;
 use super::folder::sync_folder;
+use super::internals::files;
 use super::inventory::Inventory;
+use super::journal;
 use super::tables::Tables;
-use super::{files, journal};
 use cluster_types::store::StoreError;
 use fjall::{Keyspace, SeqNo};
 use parking_lot::{Condvar, Mutex};

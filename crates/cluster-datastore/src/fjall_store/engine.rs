@@ -5,13 +5,14 @@ use super::batches::{Flushed, INVENTORIED, MARK, NewItem, Reader};
 use super::buffer::{Buffer, Rows, row_of};
 use super::damage::Damage;
 use super::folder::sync_folder;
+use super::internals::{continue_after, last_flushed, next_batch, number_of};
 use super::inventory::{Inventory, table_folder};
 use super::journal::{self, Active};
 use super::options::{self, FjallOptions};
 use super::tables::Tables;
 use super::writeback::Writeback;
 use cluster_types::store::{Batch, Change, Table};
-use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
+use fjall::{Database, Keyspace, KeyspaceCreateOptions, SeqNo};
 use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::io;
@@ -74,17 +75,14 @@ impl Engine {
 
     /// Returns the last batch that is in the files of each table.
     pub(super) fn flushed(&self) -> Flushed {
-        self.tables
-            .existing()
-            .filter_map(|table| Some((table.id(), table.tree.get_highest_persisted_seqno()?)))
-            .collect()
+        self.tables.existing().filter_map(|table| Some((number_of(table), last_flushed(table)?))).collect()
     }
 
     /// Makes the rows of the journals that were left visible. Like fjall, this ignores those of a table that was removed.
     pub(super) fn replay(&self, reader: Reader<'_>) {
         let (number, mut logs) = (reader.last.unwrap_or(0), reader.into_unflushed());
-        self.db.supervisor.seqno.fetch_max(number + 1);
-        let logs = self.tables.keyspaces.iter().map(|table| logs.remove(&table.get()?.id()));
+        continue_after(&self.db, number);
+        let logs = self.tables.keyspaces.iter().map(|table| logs.remove(&number_of(table.get()?)));
         let buffer = Arc::new(Buffer(logs.map(|log| Rows::from(log.unwrap_or_default())).collect()));
         self.background.begin(Checkpoint { buffer, number, next_journal: self.journal.lock().number, is_replay: true });
     }
@@ -96,7 +94,7 @@ impl Engine {
             self.tables.keyspaces[table as usize].get_or_init(|| keyspace);
         }
         let marks = self.db.keyspace(MARKS_TABLE, KeyspaceCreateOptions::default)?;
-        self.marks.get_or_init(|| marks.id());
+        self.marks.get_or_init(|| number_of(&marks));
         // If it is new, the last place is free for it.
         if let Some(place) = self.tables.keyspaces.last() {
             place.get_or_init(|| marks);
@@ -123,7 +121,7 @@ impl Engine {
     /// power cut).
     pub(super) fn write(&self, batch: &Batch) -> io::Result<()> {
         let counted = batch.changes.iter().zip(last_of_each_row(batch)).filter(|(_, counts)| *counts);
-        let items = counted.map(|(change, _)| (self.table(change.table()).id(), row_of(change)));
+        let items = counted.map(|(change, _)| (number_of(self.table(change.table())), row_of(change)));
         self.append(items)?;
         self.tables.buffers()[0].write(batch);
         Ok(())
@@ -140,7 +138,7 @@ impl Engine {
         self.guarded(|| {
             let mut journal = self.journal.lock();
             let sign = self.marks.get().filter(|_| journal.bytes == 0).map(|table| (*table, (INVENTORIED, None)));
-            journal.append(self.db.supervisor.seqno.next(), items.into_iter().chain(sign))
+            journal.append(next_batch(&self.db), items.into_iter().chain(sign))
         })
     }
 
@@ -162,7 +160,7 @@ impl Engine {
     pub(super) fn seal(&self) -> io::Result<()> {
         let mut journal = self.journal.lock();
         *journal = self.guarded(|| journal.next())?;
-        let (buffer, number) = (Arc::clone(&self.tables.buffers()[0]), self.db.supervisor.seqno.next());
+        let (buffer, number) = (Arc::clone(&self.tables.buffers()[0]), next_batch(&self.db));
         self.background.begin(Checkpoint { buffer, number, next_journal: journal.number, is_replay: false });
         Ok(())
     }

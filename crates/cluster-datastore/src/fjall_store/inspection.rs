@@ -8,7 +8,6 @@ use super::inventory::{self, Inventory, LIST_OF_TABLES, table_folder, tables_fol
 use super::journal;
 use super::listing::{CURRENT, FOLDERS, Fault, Listing};
 use cluster_types::store::StoreError;
-use lsm_tree::SequenceNumberCounter;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
@@ -162,6 +161,6 @@ fn empty(store: &Path, id: u64) -> lsm_tree::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
         _ => {}
     }
-    lsm_tree::Config::new(&folder, SequenceNumberCounter::default(), SequenceNumberCounter::default()).open()?;
+    super::internals::create_table(&folder)?;
     Ok(sync_folder(&tables_folder(store))?)
 }

@@ -11,9 +11,9 @@
 //! An earlier version leaves the file as it is. That does no harm, because all these numbers only rise.
 
 use super::folder::replace_file;
+use super::internals::{number_of, version_of};
 use super::listing::{Fault, Listing};
 use super::tables::Tables;
-use fjall::AbstractTree;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -39,8 +39,7 @@ impl Inventory {
             Fault::Unreadable(_, error) => error,
             fault => io::Error::other(format!("{} is missing or damaged", fault.file().display())),
         })?;
-        let others =
-            tables.existing().map(|table| (table.id(), (table.name().to_string(), table.tree.current_version().id())));
+        let others = tables.existing().map(|table| (number_of(table), (table.name().to_string(), version_of(table))));
         Ok(Self { first_journal, tables: others.chain([(LIST_OF_TABLES, ("tables".into(), own.number))]).collect() })
     }
 

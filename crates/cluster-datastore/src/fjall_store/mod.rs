@@ -9,16 +9,14 @@ mod buffer;
 mod damage;
 mod engine;
 mod error;
-mod files;
 mod folder;
 mod inspection;
+mod internals;
 mod inventory;
 mod journal;
 mod listing;
-mod lookup;
 mod options;
-mod reviving;
-mod runs;
+mod recovery;
 mod tables;
 mod unsynced;
 mod writeback;
@@ -32,6 +30,7 @@ use self::buffer::{Bounds, Order};
 use self::damage::Damage;
 use self::engine::{Engine, MARKS_TABLE};
 use self::error::{check_key, from_engine};
+use self::internals::files;
 use self::tables::Reads;
 use self::unsynced::Unsynced;
 use bytes::Bytes;
@@ -240,7 +239,7 @@ impl FjallStore {
     /// Returns the engine. If the device has failed, the engine is opened again first.
     fn working_engine(&self, writing: &mut Writing) -> Result<Arc<Engine>, StoreError> {
         if !writing.is_closed {
-            self.revive(writing)?;
+            self.reopen(writing)?;
         }
         self.engine()
     }

@@ -32,11 +32,9 @@ impl Default for FjallOptions {
 impl FjallOptions {
     /// The engine's options for a store in this folder.
     pub(super) fn builder(&self, path: &std::path::Path) -> fjall::DatabaseBuilder<fjall::Database> {
-        fjall::Database::builder(path)
+        super::internals::without_threads(fjall::Database::builder(path))
             .cache_size(self.cache_bytes)
             .max_cached_files(Some(self.open_files_max.max(10)))
-            // Without threads and writes, the engine leaves the journals and the files alone (`worker_pool.rs`).
-            .worker_threads_unchecked(0)
     }
 }
 

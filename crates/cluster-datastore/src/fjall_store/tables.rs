@@ -2,19 +2,15 @@
 
 use super::buffer::{Bounds, Buffer, Cursor, Order};
 use super::damage::Damage;
-use super::lookup::Lookup;
-use super::runs::{self, Entry};
+use super::internals;
+use super::internals::lookup::Lookup;
+use super::internals::runs::{self, Entry};
 use bytes::Bytes;
 use cluster_types::store::{StoreError, Table, VisitRow};
-use fjall::{AbstractTree, Keyspace, SeqNo};
-use lsm_tree::{Guard, InternalValue, Memtable, UserValue, ValueType};
+use fjall::Keyspace;
 use parking_lot::RwLock;
 use std::cmp::Ordering;
 use std::sync::{Arc, OnceLock};
-
-/// Reads ask the engine for its latest files, and keep these until they end (lsm-tree, `SuperVersion`). So the engine need keep no
-/// earlier version of a row.
-pub(super) const LATEST: SeqNo = SeqNo::MAX;
 
 /// What a scan needs.
 #[derive(Clone, Copy)]
@@ -107,26 +103,12 @@ impl Tables {
                 }
                 continue;
             }
-            let mut files = keyspace.tree.range::<&[u8], _>(bounds, LATEST, stops(&cursors));
+            let files = internals::scan(keyspace, bounds, order, reads, &cursors);
             if are_current() {
-                let rows = std::iter::from_fn(|| order.take(&mut files, 0)).map(|row| match reads {
-                    Reads::Rows => row.into_inner(),
-                    Reads::Keys => row.key().map(|key| (key, UserValue::empty())),
-                });
-                return merge(cursors, rows.map(|row| row.map(|(key, value)| (key, Some(value)))), order, visit);
+                return merge(cursors, files, order, visit);
             }
         }
     }
-}
-
-/// To find its next row, the engine steps over any number of deleted ones, although the scan may end among buffered rows before
-/// them. So it gets some of the buffered keys as rows, at which it stops. The buffers hide these.
-fn stops(cursors: &[Cursor<'_>]) -> Option<(Arc<Memtable>, SeqNo)> {
-    let stops = (!cursors.is_empty()).then(|| Memtable::new(0))?;
-    for cursor in cursors {
-        cursor.sample(|key| _ = stops.insert(InternalValue::from_components(key, [], LATEST - 1, ValueType::Value)));
-    }
-    Some((Arc::new(stops), LATEST))
 }
 
 /// Visits the rows of the cursors, of which the first is the newest, and the rows of the files that they do not hide.

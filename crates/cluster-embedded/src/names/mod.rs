@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::net::SocketAddr;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::mpsc::Receiver;
 
@@ -36,6 +36,9 @@ const FRESH_MAX: Duration = Duration::from_secs(60);
 
 /// How long a failed DNS lookup is not repeated. The gateway looks up the host name of every request.
 const FAILED_FOR: Duration = Duration::from_secs(30);
+
+/// For this time after DNS has not answered for a domain, it is looked up in the background.
+const UNANSWERED_FOR: Duration = Duration::from_secs(600);
 
 /// The timeout of a DNS lookup.
 const DNS_MAX: Duration = Duration::from_secs(5);
@@ -53,6 +56,8 @@ pub(crate) struct Names {
     /// Created at the first lookup.
     dns: OnceLock<Result<Dns, NameError>>,
     domains: Cache<String, Result<NameTarget, ConnectorError>>,
+    /// The domains for which DNS did not answer the last time.
+    unanswered: Cache<String, ()>,
     /// The best record of each name that was searched for.
     found: Cache<PeerId, Record>,
     /// The records from clients. They are apart from the cache, so that lookups of strangers cannot displace them.
@@ -87,16 +92,47 @@ impl<K: Eq + Hash + Clone, V: Clone> Cache<K, V> {
 
 impl Names {
     pub(crate) fn new(servers: Vec<SocketAddr>) -> Self {
-        let (domains, found) = (Cache(Mutex::default()), Cache(Mutex::default()));
-        Self { servers, dns: OnceLock::new(), domains, found, stored: Mutex::default(), publishing: Mutex::default() }
+        let (domains, unanswered, found) = (Cache(Mutex::default()), Cache(Mutex::default()), Cache(Mutex::default()));
+        Self {
+            servers,
+            dns: OnceLock::new(),
+            domains,
+            unanswered,
+            found,
+            stored: Mutex::default(),
+            publishing: Mutex::default(),
+        }
     }
 
     /// Makes the next lookup of a name ask again.
     pub(crate) fn expire(&self, name: &str) {
         match peer_id::parse(name) {
             Ok(name) => self.found.expire(&name),
-            Err(_) => self.domains.expire(&name.trim_end_matches('.').to_ascii_lowercase()),
+            Err(_) => {
+                let domain = name.trim_end_matches('.').to_ascii_lowercase();
+                self.domains.expire(&domain);
+                self.unanswered.expire(&domain);
+            }
         }
+    }
+
+    /// Asks DNS about a domain, and caches the result.
+    async fn refresh(&self, domain: String, clock: &dyn Clock) -> Result<NameTarget, ConnectorError> {
+        let late = || Err(ConnectorError::Unavailable(format!("no DNS server answered for _dnslink.{domain}")));
+        let answer = in_time(clock, DNS_MAX, self.dnslink(&domain)).await.unwrap_or_else(late);
+        let now = clock.now().mono;
+        self.unanswered.expire(&domain);
+        let (result, fresh) = match answer {
+            Ok(target) => (Ok(target.clone()), target.ttl.min(FRESH_MAX)),
+            // A website stays reachable while DNS is not.
+            Err(error @ ConnectorError::Unavailable(_)) => {
+                self.unanswered.put(domain.clone(), (), now + UNANSWERED_FOR);
+                (self.domains.get(&domain, now).and_then(|(known, _)| known.ok()).ok_or(error), FAILED_FOR)
+            }
+            Err(error) => (Err(error), FAILED_FOR),
+        };
+        self.domains.put(domain, result.clone(), now + fresh);
+        result
     }
 
     async fn dnslink(&self, domain: &str) -> Result<NameTarget, ConnectorError> {
@@ -160,20 +196,19 @@ impl Node {
     }
 
     async fn lookup_domain(&self, domain: String) -> Result<NameTarget, ConnectorError> {
-        let known = match self.names.domains.get(&domain, self.clock.now().mono) {
-            Some((known, true)) => return known,
-            known => known.and_then(|(known, _)| known.ok()),
-        };
-        let late = || Err(ConnectorError::Unavailable(format!("no DNS server answered for _dnslink.{domain}")));
-        let (result, fresh) =
-            match in_time(&*self.clock, DNS_MAX, self.names.dnslink(&domain)).await.unwrap_or_else(late) {
-                Ok(target) => (Ok(target.clone()), target.ttl.min(FRESH_MAX)),
-                // A website stays reachable while DNS is not.
-                Err(error @ ConnectorError::Unavailable(_)) => (known.ok_or(error), FAILED_FOR),
-                Err(error) => (Err(error), FAILED_FOR),
-            };
-        self.names.domains.put(domain, result.clone(), self.clock.now().mono + fresh);
-        result
+        let now = self.clock.now().mono;
+        let is_silent = self.names.unanswered.get(&domain, now).is_some_and(|((), is_recent)| is_recent);
+        match self.names.domains.get(&domain, now) {
+            Some((known, true)) => known,
+            // Another lookup would probably time out too, so no request waits for it.
+            Some((known, false)) if is_silent => {
+                self.names.domains.put(domain.clone(), known.clone(), now + FAILED_FOR);
+                let (names, clock) = (Arc::clone(&self.names), Arc::clone(&self.clock));
+                self.spawn.spawn("dnslink", Box::pin(async move { drop(names.refresh(domain, &*clock).await) }));
+                known
+            }
+            _ => self.names.refresh(domain, &*self.clock).await,
+        }
     }
 
     async fn lookup_key(&self, name: PeerId, typed: &str, search: NameSearch) -> Result<NameTarget, ConnectorError> {

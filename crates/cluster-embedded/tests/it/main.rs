@@ -6,6 +6,7 @@ mod damage;
 mod files;
 mod kubo;
 mod liar;
+mod names;
 mod store;
 mod support;
 mod swarm;

@@ -72,7 +72,7 @@ impl AccessLog {
     ///
     /// # Errors
     /// When the file cannot be opened.
-    pub(crate) fn named(name: LogName, folder: &Path, file: &str) -> Result<Self, AccessLogError> {
+    pub fn named(name: LogName, folder: &Path, file: &str) -> Result<Self, AccessLogError> {
         if file.is_empty() { Ok(Self::to_log(name)) } else { Self::to_file(name, &folder.join(file)) }
     }
 

@@ -5,7 +5,7 @@ use super::connection::Limits;
 use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::metrics::Metrics;
-use cluster_component::rpc::{RpcError, RpcErrorKind};
+use cluster_component::rpc::RpcError;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -25,7 +25,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// The body of a request. It ends in an error if the client sends nothing for too long while the server waits for it,
 /// or if the whole body takes too long.
-pub(crate) struct RequestBody {
+#[allow(missing_debug_implementations)] // The body that it shares has no `Debug`.
+pub struct RequestBody {
     /// Shared with the connection, which discards the bytes that the handler leaves unread.
     body: Arc<Arriving>,
     /// The timeouts for each piece (`stall`) and for the whole body (`read`). Zero means no timeout.
@@ -60,7 +61,7 @@ impl Arriving {
 
 /// Why a request's body ended early.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BodyError {
+pub enum BodyError {
     /// The connection broke, or the body is malformed.
     #[error(transparent)]
     Broken(#[from] hyper::Error),
@@ -181,7 +182,7 @@ pub type ResponseBody = UnsyncBoxBody<Bytes, Aborted>;
 pub struct Aborted(pub String);
 
 /// The trailer with the error of a stream that failed after its first line.
-pub(crate) const STREAM_ERROR: HeaderName = HeaderName::from_static("x-stream-error");
+pub const STREAM_ERROR: HeaderName = HeaderName::from_static("x-stream-error");
 
 /// A body that is in memory as a whole.
 pub fn buffered(bytes: impl Into<Bytes>) -> ResponseBody {
@@ -196,21 +197,18 @@ pub fn empty() -> ResponseBody {
 
 /// How a stream of lines ends.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Ending {
+pub struct Ending {
     /// Whether the client sent `TE: trailers`. Other clients never see a trailer.
-    pub(crate) takes_trailers: bool,
+    pub takes_trailers: bool,
     /// Whether a successful stream ends in an empty trailer, as lists do, or without one, as adds do.
-    pub(crate) empty_trailer: bool,
+    pub empty_trailer: bool,
     /// For clients that do not accept trailers: writes an error as the last line, before the body is cut. `None`: the
     /// body is only cut.
-    pub(crate) last_line: Option<fn(&str) -> Vec<u8>>,
+    pub last_line: Option<fn(&str) -> Vec<u8>>,
 }
 
 /// The usual size of a line, in bytes.
-pub(crate) const LINE_BYTES: usize = 512;
-
-/// The maximum number of pages that are read before they are written.
-const PAGES_AHEAD: u32 = 4;
+pub const LINE_BYTES: usize = 512;
 
 /// A body of lines. Each page becomes one chunk, beginning with `first`.
 pub fn lines<T: Send + 'static>(
@@ -219,8 +217,7 @@ pub fn lines<T: Send + 'static>(
     takes_trailers: bool,
     write: fn(&T, &mut Vec<u8>),
 ) -> ResponseBody {
-    let failed = |text| Err(RpcError::new(RpcErrorKind::Failed, text));
-    let pages = futures::stream::iter([Ok(first)]).chain(read_ahead(pages, PAGES_AHEAD, |_| 1, failed));
+    let pages = futures::stream::iter([Ok(first)]).chain(pages);
     // The lines of a list have similar lengths. A chunk that is allocated with enough room need not be moved while it
     // grows.
     let mut longest = LINE_BYTES;
@@ -235,32 +232,22 @@ pub fn lines<T: Send + 'static>(
 }
 
 /// The maximum response bytes buffered for a client that is not reading: about a million lines of an add.
-pub(crate) const WAITING_BYTES_MAX: u32 = 256 << 20;
+pub const WAITING_BYTES_MAX: u32 = 256 << 20;
 
 /// Reads chunks in a task of its own, whether or not the client reads them, up to [`WAITING_BYTES_MAX`]. For answers
 /// that are made while the request's body is read: many clients read nothing before they have sent the whole body.
-pub(crate) fn ahead_of_client(
+///
+/// The task ends with the stream. If it panics, an error follows, so that the stream does not look complete.
+pub fn ahead_of_client(
     chunks: impl Stream<Item = Result<Bytes, String>> + Send + 'static,
 ) -> BoxStream<'static, Result<Bytes, String>> {
-    let size = |chunk: &Result<Bytes, String>| chunk.as_ref().map_or(0, Bytes::len);
-    read_ahead(chunks, WAITING_BYTES_MAX, size, Err)
-}
-
-/// Reads items in a task of its own while earlier ones are written and sent, so that a long list uses two processors. The
-/// items that wait have a total `size` of at most `most`, or there is only one. The task ends with the stream. If it
-/// panics, `failed` makes the last item, so that the stream does not look complete.
-fn read_ahead<T: Send + 'static>(
-    items: impl Stream<Item = T> + Send + 'static,
-    most: u32,
-    size: fn(&T) -> usize,
-    failed: fn(String) -> T,
-) -> BoxStream<'static, T> {
+    let most = WAITING_BYTES_MAX;
     // The semaphore limits the channel.
     let ((sender, receiver), room) = (mpsc::unbounded_channel(), Arc::new(Semaphore::new(most as usize)));
     let reading = AbortOnDropHandle::new(tokio::spawn(async move {
-        let mut items = std::pin::pin!(items);
+        let mut items = std::pin::pin!(chunks);
         while let Some(item) = items.next().await {
-            let size = u32::try_from(size(&item)).unwrap_or(most).min(most);
+            let size = u32::try_from(item.as_ref().map_or(0, Bytes::len)).unwrap_or(most).min(most);
             let Ok(taken) = Arc::clone(&room).acquire_many_owned(size).await else { return };
             if sender.send((item, taken)).is_err() {
                 return; // The client is gone.
@@ -270,7 +257,7 @@ fn read_ahead<T: Send + 'static>(
     let items = futures::stream::unfold((receiver, Some(reading)), move |(mut receiver, mut reading)| async move {
         let item = match receiver.recv().await {
             Some((item, _taken)) => item,
-            None => failed(reading.take()?.await.err()?.to_string()),
+            None => Err(reading.take()?.await.err()?.to_string()),
         };
         Some((item, (receiver, reading)))
     });
@@ -278,10 +265,7 @@ fn read_ahead<T: Send + 'static>(
 }
 
 /// A body of chunks that may end in an error.
-pub(crate) fn chunked(
-    chunks: impl Stream<Item = Result<Bytes, String>> + Send + 'static,
-    ending: Ending,
-) -> ResponseBody {
+pub fn chunked(chunks: impl Stream<Item = Result<Bytes, String>> + Send + 'static, ending: Ending) -> ResponseBody {
     enum State<S> {
         Open(S),
         Failed(String),
@@ -345,7 +329,7 @@ impl<G: Unpin> Body for Guarded<G> {
 }
 
 /// Whether the client accepts trailers.
-pub(crate) fn takes_trailers(headers: &HeaderMap) -> bool {
+pub fn takes_trailers(headers: &HeaderMap) -> bool {
     let values = headers.get_all(http::header::TE).iter().filter_map(|v| v.to_str().ok());
     values.flat_map(|v| v.split(',')).any(|v| v.trim().eq_ignore_ascii_case("trailers"))
 }
@@ -381,10 +365,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_whose_reader_panics_does_not_look_complete() {
-        let pages = pages(None).chain(futures::stream::poll_fn(|_| panic!("a fault of this program"))).boxed();
-        let cut = lines(vec![1], pages, false, digit).collect().await;
-        assert!(cut.expect_err("cut").0.contains("panicked"));
+    async fn chunks_whose_reader_panics_do_not_look_complete() {
+        let mut chunks = ahead_of_client(futures::stream::poll_fn(|_| panic!("a fault of this program")));
+        assert!(chunks.next().await.expect("an item").expect_err("cut").contains("panicked"));
     }
 
     #[test]

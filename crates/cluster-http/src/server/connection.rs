@@ -50,7 +50,7 @@ pub struct Limits {
 
 impl Limits {
     /// The defaults, with the configured header size limit; 0: the default limit.
-    pub(crate) fn with_header_bytes(max_header_bytes: i64) -> Self {
+    pub fn with_header_bytes(max_header_bytes: i64) -> Self {
         let default = Self::default();
         let set = usize::try_from(max_header_bytes).ok().filter(|bytes| *bytes > 0);
         Self { header_bytes: set.unwrap_or(default.header_bytes), ..default }
@@ -80,7 +80,7 @@ const HEADER_SLACK: usize = 4096;
 const BUFFER_BYTES: usize = 128 << 10;
 
 /// The default of [`Limits::stall`].
-pub(crate) const STALL: Duration = Duration::from_secs(300);
+pub const STALL: Duration = Duration::from_secs(300);
 
 /// The pause after the system refused to accept a connection. The usual reason is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -92,7 +92,7 @@ const LINGER: Duration = Duration::from_secs(10);
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Answers requests. `from` is the client: an IP address, `@` for a unix socket, or the ID of a peer over libp2p.
-pub(crate) trait Handler: Send + Sync + 'static {
+pub trait Handler: Send + Sync + 'static {
     /// Whether a client still gets its response after half-closing the connection, as `nc -N` does after the request. A
     /// disconnect is then noticed only on the next write, so use this only for requests that finish quickly even if the
     /// client is gone.
@@ -111,12 +111,12 @@ pub(crate) trait Handler: Send + Sync + 'static {
 }
 
 /// Starts to accept connections, in `tasks`. This ends when `tasks` is stopped.
-pub(crate) fn serve<H: Handler>(listener: BoundListener, limits: Limits, handler: Arc<H>, tasks: &TaskScope) {
+pub fn serve<H: Handler>(listener: BoundListener, limits: Limits, handler: Arc<H>, tasks: &TaskScope) {
     serve_tls(listener, None, limits, handler, tasks);
 }
 
 /// As [`serve`], over TLS if there is a certificate.
-pub(crate) fn serve_tls<H: Handler>(
+pub fn serve_tls<H: Handler>(
     listener: BoundListener,
     tls: Option<Arc<Tls>>,
     limits: Limits,

@@ -26,7 +26,7 @@ pub(super) fn may_be_proxied(headers: &HeaderMap) -> bool {
 }
 
 /// Whether a request shows that it has come through a reverse proxy.
-pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
+pub fn is_proxied(headers: &HeaderMap) -> bool {
     let is_forwarding = |name: &HeaderName| {
         let line = [name.as_str().as_bytes(), b":"].concat();
         FORWARDED.iter().any(|start| line.starts_with(start))

@@ -101,7 +101,7 @@ enum Endpoint {
 ///
 /// # Errors
 /// When it is not supported.
-pub(crate) fn check_address(address: &Multiaddr) -> Result<(), ListenError> {
+pub fn check_address(address: &Multiaddr) -> Result<(), ListenError> {
     endpoint(address).map(drop).ok_or_else(|| ListenError::Unsupported(address.clone()))
 }
 

@@ -60,7 +60,7 @@ impl Streams {
 
     /// Starts to serve streams, in tasks of this scope. When the scope ends, it waits for responses that are still
     /// being sent.
-    pub(crate) fn open<H: Handler>(&self, limits: Limits, handler: &Arc<H>, tasks: &TaskScope) {
+    pub fn open<H: Handler>(&self, limits: Limits, handler: &Arc<H>, tasks: &TaskScope) {
         let (handler, tasks) = (Arc::clone(handler), tasks.clone());
         let serve: Serve = Box::new(move |peer, stream| {
             let (handler, stopping) = (Arc::clone(&handler), tasks.stopping());

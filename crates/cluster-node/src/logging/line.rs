@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn lines_use_the_component_names_of_the_reference() {
-        let names = ["cluster_peer::cluster::alerts", "cluster_http::api::pinsvcapi", "restapilog", "cluster_peerless"];
+        let names = ["cluster_peer::cluster::alerts", "cluster_api::pinsvcapi", "restapilog", "cluster_peerless"];
 
         assert_eq!(names.map(component), ["cluster", "pinsvcapi", "restapilog", "cluster_peerless"]);
         assert_eq!(component("cluster_peer::pintracker::shell"), "pintracker");

@@ -31,13 +31,13 @@ const TARGETS: &[(&str, &[&str])] = &[
     ("diskinfo", &["cluster_peer::informer"]),
     ("adder", &["cluster_peer::add"]),
     ("apitypes", &["cluster_types"]),
-    ("restapi", &["restapi", "cluster_http"]),
+    ("restapi", &["restapi", "cluster_api", "cluster_http"]),
     ("restapilog", &["restapilog"]),
-    ("ipfsproxy", &["ipfsproxy", "cluster_http::api::ipfsproxy"]),
+    ("ipfsproxy", &["ipfsproxy", "cluster_proxy"]),
     ("ipfsproxylog", &["ipfsproxylog"]),
-    ("pinsvcapi", &["pinsvcapi", "cluster_http::api::pinsvcapi"]),
+    ("pinsvcapi", &["pinsvcapi", "cluster_api::pinsvcapi"]),
     ("pinsvcapilog", &["pinsvcapilog"]),
-    ("gateway", &["cluster_http::api::gateway"]),
+    ("gateway", &["cluster_gateway"]),
     ("gatewaylog", &["gatewaylog"]),
 ];
 
@@ -214,7 +214,7 @@ mod tests {
     fn components_of_the_reference_map_to_log_targets() {
         let filter = directives("warning,restapi:debug,crdt:ERROR").expect("read");
         assert!(filter.starts_with("warn,"), "{filter}");
-        assert!(filter.ends_with(",restapi=debug,cluster_http=debug,cluster_crdt=error"), "{filter}");
+        assert!(filter.ends_with(",restapi=debug,cluster_api=debug,cluster_http=debug,cluster_crdt=error"), "{filter}");
         assert!(directives("all:error").expect("read").starts_with("error,"));
     }
 
@@ -227,7 +227,7 @@ mod tests {
                 [
                     tracing::enabled!(target: "cluster_http::server", tracing::Level::INFO),
                     tracing::enabled!(target: "restapilog", tracing::Level::INFO),
-                    tracing::enabled!(target: "cluster_http::api::ipfsproxy::pins", tracing::Level::INFO),
+                    tracing::enabled!(target: "cluster_proxy::pins", tracing::Level::INFO),
                     tracing::enabled!(target: "ipfsproxylog", tracing::Level::INFO),
                 ]
             })

@@ -8,7 +8,7 @@ use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
 use cluster_datastore::MemoryStore;
 use cluster_embedded::{Embedded, EmbeddedConfig, Parts};
-use cluster_http::api::gateway::{Gateway, GatewayOptions};
+use cluster_gateway::{Gateway, GatewayOptions};
 use cluster_testkit::chance::xorshift;
 use cluster_testkit::{ManualClock, TokioSpawn};
 use cluster_types::{Cid, Multiaddr};

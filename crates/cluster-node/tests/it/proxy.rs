@@ -284,17 +284,23 @@ async fn a_proxy_with_credentials_pins_only_with_the_consent_of_the_daemon() {
     assert_eq!(post(&proxy, "pin/ls", "").await, json!({ "Keys": {} }));
     node.stop().await;
 
-    let (home, unreachable) = (tempfile::tempdir().expect("a folder"), "/unix/nonexistent/api.sock".to_owned());
-    let daemon = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
-    let config = IpfsProxyConfig {
-        node_multiaddress: unreachable,
-        node_authorization: "Bearer peer".into(),
-        ..Default::default()
-    };
-    let node = start_with(&home, ConnectorChoice::IpfsHttp(daemon), config).await;
-    let refused = exchange(&node.api_addresses()[0], &command, "", "").await;
-    assert!(refused.contains(" 502 "), "{refused}");
-    node.stop().await;
+    for (of_connector, of_proxy) in [("", "Bearer peer"), ("Bearer peer", "")] {
+        let (home, unreachable) = (tempfile::tempdir().expect("a folder"), "/unix/nonexistent/api.sock".to_owned());
+        let daemon = IpfsHttpConfig {
+            node_multiaddress: kubo.multiaddr(),
+            node_authorization: of_connector.into(),
+            ..Default::default()
+        };
+        let config = IpfsProxyConfig {
+            node_multiaddress: unreachable,
+            node_authorization: of_proxy.into(),
+            ..Default::default()
+        };
+        let node = start_with(&home, ConnectorChoice::IpfsHttp(daemon), config).await;
+        let refused = exchange(&node.api_addresses()[0], &command, "", "").await;
+        assert!(refused.contains(" 502 "), "{refused}");
+        node.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

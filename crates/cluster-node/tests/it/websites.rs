@@ -3,7 +3,7 @@
 use crate::gateway::{Answer, Content, Served, V1, parse, serve_with};
 use cluster_component::ports::Block;
 use cluster_embedded::EmbeddedConfig;
-use cluster_http::api::gateway::GatewayOptions;
+use cluster_gateway::GatewayOptions;
 use cluster_types::Cid;
 use dag::pb::{Attributes, Kind, Link, Node, UnixFs};
 use dag::tree::Directory;

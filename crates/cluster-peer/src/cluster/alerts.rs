@@ -15,7 +15,7 @@ impl MainCluster {
             }
             let (metric, peer) = (&alert.metric.name, alert.metric.peer);
             tracing::warn!(
-                name = self.name_of(&peer),
+                name = self.roster.name_of(&peer),
                 "a peer has stopped reporting: metric alert for {metric}: Peer: {peer}."
             );
             let mut kept = self.alerts.lock();

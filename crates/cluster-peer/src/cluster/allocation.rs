@@ -42,7 +42,7 @@ impl MainCluster {
         let mut others = self.roster.missing().await?;
         others.extend(self.parts.network.connected());
         others.extend(choice.facts.members.keys().chain(dialed));
-        let gone = self.draining();
+        let gone = self.roster.draining();
         let is_heard = |peer: &PeerId| choice.facts.of(peer).reach == Reach::Up && choice.lacking(peer).is_empty();
         Ok(others.iter().any(|peer| !gone.contains(peer) && !is_heard(peer)))
     }

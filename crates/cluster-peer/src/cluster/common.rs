@@ -121,8 +121,8 @@ impl CommonPins {
             );
             self.unconfirmed.insert(silent.cid);
         }
-        let draining = cluster.draining();
-        let mut others: Vec<PeerId> = cluster.members_present().await?.into_iter().collect();
+        let draining = cluster.roster.draining();
+        let mut others: Vec<PeerId> = cluster.roster.present().await?.into_iter().collect();
         others.retain(|peer| !draining.contains(peer));
         if others.is_empty() {
             for cid in &held {
@@ -134,7 +134,7 @@ impl CommonPins {
         let reports = join_all(others.iter().map(|peer| (self.ask)(*peer, held.clone()))).await;
         for (at, cid) in held.into_iter().enumerate() {
             let missing = others.iter().zip(&reports).find_map(|(peer, reports)| {
-                let name = cluster.name_of(peer);
+                let name = cluster.roster.name_of(peer);
                 match reports.get(at).unwrap_or(&Report::Silent) {
                     Report::Holds | Report::SharesDaemon { is_pinned: true } => None,
                     Report::Checking => Some(format!("{name} ({peer}) is checking its copies of them")),

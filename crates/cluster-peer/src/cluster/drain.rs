@@ -8,8 +8,8 @@
 use super::MainCluster;
 use super::common::CommonPins;
 use super::membership::SAID_AFTER;
+use crate::backoff::backoff_after;
 use crate::placement::TOO_FEW;
-use crate::rest::rest_after;
 use cluster_component::errors::{ClusterError, OTHER_CLUSTER};
 use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
@@ -19,7 +19,6 @@ use cluster_types::store::{Batch, StoreError, Table};
 use cluster_types::{DrainOrder, DrainProgress, DrainRequest, DrainState, PeerId, Placement, Timestamp, Waiting};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -153,11 +152,6 @@ impl MainCluster {
         self.own_drain.is_on()
     }
 
-    /// The members that are draining.
-    pub(super) fn draining(&self) -> BTreeSet<PeerId> {
-        self.roster.draining()
-    }
-
     /// Continues a drain that was interrupted by a restart.
     pub(super) fn resume_drain(&self) -> Result<(), StoreError> {
         let stored = self.parts.store.get(Table::Peer, KEY)?;
@@ -184,7 +178,7 @@ impl MainCluster {
     /// Changes whether this peer is draining, and returns its progress.
     pub(super) async fn drain_here(&self, order: Option<DrainOrder>) -> Result<DrainProgress, ClusterError> {
         if let Some(order) = order {
-            self.refuse_if_follower()?;
+            self.pin_log.refuse_if_follower()?;
             let is_last = self.parts.consensus.peers().await?.into_iter().eq([self.parts.rpc.me()]);
             let ordering = self.own_drain.ordering.lock().await;
             let before = *self.own_drain.drain.borrow();
@@ -254,7 +248,7 @@ impl MainCluster {
         if let Some(progress) = self.replacing(&peer).filter(|_| order.is_none()) {
             return Ok(progress);
         }
-        if order.is_none() && self.has_left(&peer).await.map_err(DrainRefused::Failed)? {
+        if order.is_none() && self.roster.has_left(&peer).await.map_err(DrainRefused::Failed)? {
             return self.progress_of_gone(peer).await.map_err(DrainRefused::Failed);
         }
         let asked = async {
@@ -272,13 +266,13 @@ impl MainCluster {
         }
         answer.or_else(|error| match error.kind {
             RpcErrorKind::NoSuchMethod if order.is_none() => {
-                let (peer, peername) = (Some(peer), self.name_of(&peer));
+                let (peer, peername) = (Some(peer), self.roster.name_of(&peer));
                 Ok(DrainProgress { peer, peername, answers: true, ..DrainProgress::default() })
             }
             RpcErrorKind::NoSuchMethod => Err(DrainRefused::Cannot),
             RpcErrorKind::Unauthorized => Err(DrainRefused::Failed(ClusterError::Invalid(format!(
                 "{} ({peer}) does not trust this peer. Ask a peer that it trusts, or that peer itself",
-                self.name_of(&peer)
+                self.roster.name_of(&peer)
             )))),
             _ if error.message.contains(OTHER_CLUSTER) => Err(DrainRefused::IsElsewhere),
             _ => Err(DrainRefused::Failed(error.into())),
@@ -287,8 +281,8 @@ impl MainCluster {
 
     /// What is known about a peer that has left, or does not answer.
     async fn progress_of_gone(&self, peer: PeerId) -> Result<DrainProgress, ClusterError> {
-        let has_left = self.has_left(&peer).await?;
-        let mut others = self.members_present().await?;
+        let has_left = self.roster.has_left(&peer).await?;
+        let mut others = self.roster.present().await?;
         others.remove(&peer);
         let is_only_copy = |placement: &Placement| {
             placement.peers.contains(&peer) && !placement.peers.iter().any(|p| others.contains(p))
@@ -301,7 +295,7 @@ impl MainCluster {
             .map(|(_, pins)| pins)
             .sum();
         let state = if has_left { DrainState::Drained } else { DrainState::None };
-        let (peername, removes) = (self.name_of(&peer), has_left);
+        let (peername, removes) = (self.roster.name_of(&peer), has_left);
         let has_pinged = self.parts.monitor.latest_for("ping", &peer).is_some();
         let unknown = !has_left && !has_pinged && self.parts.network.addresses_of(&peer).is_empty();
         let peer = Some(peer);
@@ -362,7 +356,7 @@ impl MainCluster {
                 }
             }
             let took = self.parts.clock.now().mono.saturating_sub(now);
-            sleep(&*self.parts.clock, MEASURED_EVERY.max(rest_after(took, REST))).await;
+            sleep(&*self.parts.clock, MEASURED_EVERY.max(backoff_after(took, REST))).await;
         }
     }
 
@@ -455,7 +449,7 @@ impl MainCluster {
         let limit = self.config.leave_timeout.get();
         if limit.is_zero()
             || self.config.follower_mode
-            || !matches!(self.members_present().await, Ok(members) if members.len() > 1)
+            || !matches!(self.roster.present().await, Ok(members) if members.len() > 1)
         {
             return;
         }

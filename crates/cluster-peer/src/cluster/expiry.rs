@@ -40,7 +40,7 @@ impl MainCluster {
     fn note(&self, expiries: &mut Expiries, pin: &Pin) {
         let is_whole = matches!(pin.kind, PinType::Data | PinType::Meta);
         expiries.note(pin.cid, if is_whole { pin.options.expire_at } else { Timestamp::ZERO });
-        self.note_followed(pin);
+        self.followed.note(pin);
     }
 
     /// Waits for the next pin that expires, and removes it. New expiry times come from the changes of the pinset; at

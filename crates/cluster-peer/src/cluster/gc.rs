@@ -41,7 +41,8 @@ impl MainCluster {
                 Ok(gc) => drop(global.peer_map.insert(peer, gc)),
                 Err(error) if error.kind == RpcErrorKind::Unauthorized => {}
                 Err(error) => {
-                    let gc = RepoGc { peer, peername: self.name_of(&peer), keys: Vec::new(), error: error.message };
+                    let gc =
+                        RepoGc { peer, peername: self.roster.name_of(&peer), keys: Vec::new(), error: error.message };
                     global.peer_map.insert(peer, gc);
                 }
             }
@@ -105,7 +106,7 @@ impl MainCluster {
     /// also have begun a new pinset. If there are other members, one of them must have the same pinset.
     pub(super) async fn is_pinset_back(&self, lost_at: Timestamp) -> Result<bool, ClusterError> {
         let pages = Arc::clone(&self.state).list();
-        if self.report_pinset()?.is_behind
+        if self.health.report_pinset()?.is_behind
             || !pages.try_any(|page| ready(page.iter().any(|pin| pin.timestamp < lost_at))).await?
         {
             return Ok(false);
@@ -113,7 +114,7 @@ impl MainCluster {
         // All are asked: the pings of a member arrive only some time after a join.
         let mut others = self.roster.voters().await?;
         let is_voter = others.remove(&self.parts.rpc.me());
-        let states: FuturesUnordered<_> = others.iter().map(|peer| self.compare_pinset(*peer)).collect();
+        let states: FuturesUnordered<_> = others.iter().map(|peer| self.health.compare_pinset(*peer)).collect();
         Ok((is_voter && others.is_empty()) || states.any(|state| ready(state == PinsetState::Same)).await)
     }
 

@@ -14,8 +14,8 @@ use cluster_types::integrity::CopyCheck;
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::{
-    Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress, GlobalPinInfo,
-    GlobalRepoGc, IpfsId, Multiaddr, PeerId, PeerInfo, Pin, PinInfo, PinOptions, RepoGc, TrackerStatus,
+    Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress, Explanation,
+    GlobalPinInfo, GlobalRepoGc, IpfsId, Multiaddr, PeerId, PeerInfo, Pin, PinInfo, PinOptions, RepoGc, TrackerStatus,
 };
 use futures::StreamExt;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl Component for MainCluster {
             tasks.spawn_until_stopped("cluster-inform", Arc::clone(&self).keep_informing(Arc::clone(informer)));
         }
         tasks.spawn_until_stopped("cluster-expire", Arc::clone(&self).keep_expiring());
-        tasks.spawn_until_stopped("cluster-follow", Arc::clone(&self).keep_following());
+        tasks.spawn_until_stopped("cluster-follow", Arc::clone(&self.followed).keep_following());
         tasks.spawn_until_stopped("cluster-recover", Arc::clone(&self).keep_recovering());
         tasks.spawn_until_stopped("cluster-repair", Arc::clone(&self.planner).keep_repairing());
         tasks.spawn_until_stopped("cluster-watch", Arc::clone(&self).watch_members());
@@ -49,7 +49,7 @@ impl Component for MainCluster {
         tasks.spawn_until_stopped("cluster-joined", Arc::clone(&self).settle_in());
         tasks.spawn_until_stopped("cluster-membership", Arc::clone(&self).watch_membership());
         tasks.spawn_until_stopped("cluster-index", Arc::clone(&self).build_indexes());
-        self.start_feed(tasks);
+        self.feed.start(tasks);
         tasks.spawn_until_stopped("cluster-alerts", self.collect_alerts());
         Ok(())
     }
@@ -70,7 +70,7 @@ impl Cluster for MainCluster {
     }
 
     fn check_ready(&self) -> Result<(), ClusterError> {
-        self.check_identity()?;
+        self.pin_log.check_identity()?;
         self.parts.store.check_intact()?;
         if self.parts.consensus.leadership() == Leadership::Electing {
             return Err(ClusterError::NotReady(
@@ -104,7 +104,7 @@ impl Cluster for MainCluster {
     }
 
     async fn pin_path(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
-        self.resolve_and_pin(path, options).await
+        self.followed.resolve_and_pin(path, options).await
     }
 
     async fn unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {
@@ -112,7 +112,7 @@ impl Cluster for MainCluster {
     }
 
     async fn unpin_path(&self, path: &str) -> Result<Pin, ClusterError> {
-        self.resolve_and_unpin(path).await
+        self.followed.resolve_and_unpin(path).await
     }
 
     async fn pin_get(&self, cid: &Cid) -> Result<Pin, ClusterError> {
@@ -136,7 +136,7 @@ impl Cluster for MainCluster {
     }
 
     fn changes(self: Arc<Self>, request: FeedRequest) -> PageStream<Event, ClusterError> {
-        self.read_feed(request)
+        Arc::clone(&self.feed).read(request)
     }
 
     async fn block_allocate(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {
@@ -145,6 +145,10 @@ impl Cluster for MainCluster {
 
     async fn status(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError> {
         self.ask_about::<TrackerRpc::Status>(cid).await
+    }
+
+    async fn explain(&self, cid: Cid) -> Result<Explanation, ClusterError> {
+        self.explain_pin(cid).await
     }
 
     fn status_all(self: Arc<Self>, filter: TrackerStatus) -> PageStream<GlobalPinInfo, ClusterError> {
@@ -200,17 +204,18 @@ impl Cluster for MainCluster {
     }
 
     async fn health(self: Arc<Self>) -> Result<ClusterHealth, ClusterError> {
-        self.report_health().await
+        self.wait_for_metrics().await?;
+        self.health.report().await
     }
 
     async fn rebalance(self: Arc<Self>, order: RebalanceOrder) -> Result<Rebalance, ClusterError> {
-        self.refuse_if_follower()?;
+        self.pin_log.refuse_if_follower()?;
         let (pinned, tasks) = (Arc::clone(&self).list_status(TrackerStatus::PINNED), self.tasks.get());
         Arc::clone(&self.planner).rebalance(order, pinned, tasks.ok_or(ClusterError::Shutdown)?).await
     }
 
     async fn copies(&self) -> Result<BelowMinimum, ClusterError> {
-        self.count_copies().await
+        self.health.count_copies().await
     }
 
     fn receiving(&self) -> BlockLease {

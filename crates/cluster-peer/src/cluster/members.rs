@@ -8,7 +8,6 @@ use cluster_component::rpc::{Cluster as ClusterRpc, PROTOCOL, RpcErrorKind, Targ
 use cluster_types::{IpfsId, Multiaddr, PeerId, PeerInfo, PeerIpfs};
 use futures::StreamExt;
 use multiaddr::Protocol;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,11 +43,6 @@ impl MainCluster {
             ipfs,
             peername: self.config.peername.clone(),
         }
-    }
-
-    /// The members that are present, this peer always included.
-    pub(super) async fn members_present(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
-        self.roster.present().await
     }
 
     /// Asks the daemon for its ID and addresses.
@@ -111,14 +105,6 @@ impl MainCluster {
     pub(super) fn daemon_of(&self, peer: &PeerId) -> IpfsId {
         let ping = self.parts.monitor.latest_ping(peer);
         IpfsId { id: ping.ipfs_id, addresses: ping.ipfs_addresses }
-    }
-
-    /// The name of a peer; empty if it is not known.
-    pub(super) fn name_of(&self, peer: &PeerId) -> String {
-        if *peer == self.parts.rpc.me() {
-            return self.config.peername.clone();
-        }
-        self.roster.name_of(peer)
     }
 }
 

@@ -126,7 +126,7 @@ impl MainCluster {
     /// Removes a peer from the cluster. If it answers, it is asked to drain and then to leave. Otherwise its pins are
     /// moved to others, and it is removed at once.
     pub(super) async fn remove_member(&self, peer: PeerId) -> Result<(), ClusterError> {
-        self.refuse_if_follower()?;
+        self.pin_log.refuse_if_follower()?;
         let _one_at_a_time = self.membership.lock().await;
         let mut members = self.parts.consensus.peers().await?;
         if !members.contains(&peer) {
@@ -140,7 +140,7 @@ impl MainCluster {
         }
         let is_gone = !members.contains(&peer) && !self.planner.answers(&peer).await;
         // With crdt, this peer may not have received a ping of the other one yet.
-        let is_member = members.contains(&peer) || !is_gone && !self.has_left(&peer).await?;
+        let is_member = members.contains(&peer) || !is_gone && !self.roster.has_left(&peer).await?;
         if is_member && self.drain_and_remove(peer).await? {
             return Ok(());
         }

@@ -4,22 +4,18 @@
 //! (which peers get a pin), `status` with `source` and `merge` (one list from the answers of all members), `members`
 //! (who they are), `membership` (adding and removing peers, joining, leaving), `presence` and `alerts`
 //! (peers that come and go), `drain` with `common` (this peer moves its content to others),
-//! `replacing` (removing peers that cannot do that), `duplicate` (another peer with the same identity), `health`,
-//! `search`, `feed` (events), `expiry`, `gc`, `verify`, `graph`, and `upkeep` (periodic work). Where copies go is decided outside,
-//! by the planner (`placement`).
+//! `replacing` (removing peers that cannot do that), `search`, `expiry`, `explain`, `gc`, `verify`, `graph`, and `upkeep`
+//! (periodic work).
 
 mod alerts;
 mod allocation;
 mod common;
 pub mod config;
 mod drain;
-mod duplicate;
 mod expiry;
-mod feed;
-mod follow;
+mod explain;
 mod gc;
 mod graph;
-mod health;
 mod interface;
 mod members;
 mod membership;
@@ -35,16 +31,20 @@ mod verify;
 
 pub use config::ClusterConfig;
 
+use crate::feed::Feed;
+use crate::follow::FollowedNames;
+use crate::health::Health;
+use crate::pinlog::PinLog;
 use crate::placement::{Planner, Roster};
 use cluster_component::component::{Consensus, Informer, IpfsConnector, PeerMonitor, PinAllocator, StateRead};
-use cluster_component::ports::{Clock, Network};
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::{Clock, Entropy, Network};
 use cluster_component::rpc::{Rpc, RpcError, RpcErrorKind};
 use cluster_component::tasks::{SharedBlocking, TaskScope};
 use cluster_component::trace::Tracer;
 use cluster_types::store::Datastore;
 use cluster_types::{Alert, PeerId};
 use drain::OwnDrain;
-use health::Repairs;
 use parking_lot::Mutex;
 use replacing::Replaced;
 use std::collections::{BTreeMap, VecDeque};
@@ -107,6 +107,10 @@ pub struct MainCluster {
     failed: watch::Sender<Option<String>>,
     roster: Arc<Roster>,
     planner: Arc<Planner>,
+    pin_log: PinLog,
+    health: Health,
+    followed: Arc<FollowedNames>,
+    feed: Arc<Feed>,
     /// Held while a member is added or removed, since only one such change can happen at a time.
     membership: tokio::sync::Mutex<()>,
     /// Held while the shards of a sharded pin are unpinned.
@@ -114,7 +118,6 @@ pub struct MainCluster {
     /// Notified when this peer has joined a cluster.
     joined: Notify,
     own_drain: Arc<OwnDrain>,
-    feed: feed::Feed,
     /// How far the build of the search indexes is.
     pins_indexed: Mutex<u64>,
     reads: SharedBlocking,
@@ -124,10 +127,6 @@ pub struct MainCluster {
     replaces: Notify,
     /// The members whose removal after a drain was requested at this peer, and when.
     removals: Mutex<BTreeMap<PeerId, Duration>>,
-    repairs: Mutex<Repairs>,
-    followed: Mutex<follow::Names>,
-    /// Held while the versions of a followed name are changed.
-    following: tokio::sync::Mutex<()>,
     /// The scope of this component's tasks, for work that somebody orders.
     tasks: OnceLock<TaskScope>,
     /// Until when metrics of other peers can be on their way, by the steady clock.
@@ -152,7 +151,12 @@ impl MainCluster {
         let drain = Arc::clone(&own_drain);
         let roster = Arc::new(Roster::new(&config, &parts, Box::new(move || drain.is_on())));
         let planner = Arc::new(Planner::new(&config, &parts, Arc::clone(&roster)));
+        let followed = Arc::new(FollowedNames::new(&config, &parts, Arc::clone(&roster)));
         Self {
+            pin_log: PinLog::new(&config, &parts),
+            health: Health::new(&config, &parts, Arc::clone(&roster), Arc::clone(&planner), Arc::clone(&followed)),
+            feed: Arc::new(Feed::new(&config, &parts, Arc::clone(&roster))),
+            followed,
             config,
             parts,
             state,
@@ -168,18 +172,23 @@ impl MainCluster {
             unpinning_shards: tokio::sync::Mutex::default(),
             joined: Notify::new(),
             own_drain,
-            feed: feed::Feed::default(),
             reads: SharedBlocking::default(),
             pins_indexed: Mutex::default(),
             replaced_peers: Mutex::default(),
             replaces: Notify::new(),
             removals: Mutex::default(),
-            repairs: Mutex::default(),
-            followed: Mutex::default(),
-            following: tokio::sync::Mutex::default(),
             tasks: OnceLock::new(),
             unheard_until: Mutex::default(),
         }
+    }
+
+    /// Switches on the rows that are derived from pins: the search indexes and the change feed. Call it before the
+    /// consensus starts.
+    ///
+    /// # Errors
+    /// When the datastore fails. The peer works without a feed then.
+    pub fn open_feed(&self, entropy: &dyn Entropy) -> Result<(), ClusterError> {
+        self.feed.open(entropy, !self.config.disable_search_indexes)
     }
 
     /// Becomes true when this peer was removed from its cluster (it should stop then), or when it has left the cluster

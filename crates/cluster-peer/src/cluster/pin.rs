@@ -16,15 +16,11 @@ fn invalid(refusal: Refusal) -> ClusterError {
 }
 
 impl MainCluster {
-    pub(super) fn refuse_if_follower(&self) -> Result<(), ClusterError> {
-        if self.config.follower_mode { Err(ClusterError::Follower) } else { Ok(()) }
-    }
-
     /// Logs a pin. Returns it as it was logged: with the defaults filled in, and with the peers that were chosen.
     pub(super) async fn log_pin(&self, pin: Pin) -> Result<Pin, ClusterError> {
         let now = self.parts.clock.now().wall;
         let pin = self.prepared(pin, now).await?;
-        self.commit(&pin, now).await?;
+        self.pin_log.commit(&pin, now).await?;
         tracing::debug!(cid = %pin.cid, allocations = pin.allocations.len(), "pinned");
         Ok(pin)
     }
@@ -36,7 +32,7 @@ impl MainCluster {
         if pin.cid != old {
             pin.options.pin_update = Some(self.stored_version(old).await?);
         }
-        self.commit(&pin, now).await?;
+        self.pin_log.commit(&pin, now).await?;
         Ok(pin)
     }
 
@@ -50,8 +46,8 @@ impl MainCluster {
 
     /// Checks a pin, fills in its defaults, and chooses its peers.
     async fn prepared(&self, pin: Pin, now: Timestamp) -> Result<Pin, ClusterError> {
-        self.refuse_if_follower()?;
-        self.check_identity()?;
+        self.pin_log.refuse_if_follower()?;
+        self.pin_log.check_identity()?;
         if let Some(from) = pin.options.pin_update {
             match self.pinned(&from).await {
                 Ok(existing) => return pinset::update(&existing, pin.cid, &pin.options, now).map_err(invalid),
@@ -67,24 +63,6 @@ impl MainCluster {
             pin.allocations = self.allocate(&pin, existing).await?;
         }
         Ok(pin)
-    }
-
-    /// Logs a pin in the consensus, and reports spans about it. The trace ID follows from the pin's timestamp, so the
-    /// span of the whole operation, which began earlier, is created only here.
-    pub(super) async fn commit(&self, pin: &Pin, begun: Timestamp) -> Result<(), ClusterError> {
-        let trace = || TraceId::of_pin(pin);
-        let root = self.parts.tracer.root(trace, "cluster/Pin").map(|span| {
-            let allocations = Value::Number(i64::try_from(pin.allocations.len()).unwrap_or(i64::MAX));
-            span.since(begun).with("cid", Value::Text(pin.cid.to_string())).with("allocations", allocations)
-        });
-        let span = self.parts.tracer.begin(trace, "consensus/LogPin", SpanKind::Internal);
-        let logged = self.parts.consensus.log_pin(pin.clone()).await;
-        trace::end(span, &logged);
-        trace::end(root, &logged);
-        logged?;
-        // A sharded add looks up the pins that it has made, and unpins them if it fails: they must be visible when this
-        // returns.
-        if pin.kind == PinType::Data { Ok(()) } else { Ok(self.parts.consensus.wait_for_sync().await?) }
     }
 
     /// Reads a pin, together with those of other requests.
@@ -106,12 +84,12 @@ impl MainCluster {
     /// Returns the peers that should store the blocks of an add. For a pin that every peer holds, these are all members
     /// that are present.
     pub(super) async fn allocate_blocks(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {
-        self.refuse_if_follower()?;
-        self.check_identity()?;
+        self.pin_log.refuse_if_follower()?;
+        self.pin_log.check_identity()?;
         let now = self.parts.clock.now().wall;
         let mut pin = pinset::prepare(pin, None, self.config.default_factors(), now).map_err(invalid)?;
         if pin.is_everywhere() {
-            let (members, draining) = (self.members_present().await?, self.draining());
+            let (members, draining) = (self.roster.present().await?, self.roster.draining());
             let staying: Vec<PeerId> = members.difference(&draining).copied().collect();
             return Ok(if staying.is_empty() { members.into_iter().collect() } else { staying });
         }
@@ -122,8 +100,8 @@ impl MainCluster {
     }
 
     pub(super) async fn log_unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {
-        self.refuse_if_follower()?;
-        self.check_identity()?;
+        self.pin_log.refuse_if_follower()?;
+        self.pin_log.check_identity()?;
         let pin = self.pinned(cid).await?;
         pinset::check_unpin(&pin).map_err(invalid)?;
         let trace = || TraceId::of_unpin(cid);
@@ -174,6 +152,12 @@ impl MainCluster {
             }
         }
         Ok(())
+    }
+
+    /// The pins of the shards that a cluster DAG lists.
+    pub(super) async fn shard_pins(&self, top: &Cid) -> Result<Vec<Pin>, ClusterError> {
+        let shards = self.shards_in(top).await?;
+        Ok(shards.iter().filter_map(|cid| self.state.get(cid).transpose()).collect::<Result<_, _>>()?)
     }
 
     /// Returns the shards that a cluster DAG lists.

@@ -28,11 +28,6 @@ impl MainCluster {
         }
     }
 
-    /// Whether a peer was removed, or has left.
-    pub(super) async fn has_left(&self, peer: &PeerId) -> Result<bool, ClusterError> {
-        self.roster.has_left(peer).await
-    }
-
     /// After a peer that was asked to leave has left: removes it here, too, since some members may trust only this
     /// peer, and moves the pins that it was given in its last moments.
     async fn finish_removals(&self) -> Result<(), ClusterError> {
@@ -40,9 +35,9 @@ impl MainCluster {
         if removals.is_empty() {
             return Ok(());
         }
-        let (members, draining) = (self.parts.consensus.peers().await?, self.draining());
+        let (members, draining) = (self.parts.consensus.peers().await?, self.roster.draining());
         for (peer, since) in removals {
-            if !self.has_left(&peer).await? {
+            if !self.roster.has_left(&peer).await? {
                 let is_late = self.parts.clock.now().mono >= since + DRAINING_AFTER && members.contains(&peer);
                 if is_late && !draining.contains(&peer) && self.parts.monitor.latest("ping").contains_key(&peer) {
                     tracing::info!(%peer, "the removal of a peer was cancelled");

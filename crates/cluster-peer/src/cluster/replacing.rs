@@ -3,8 +3,8 @@
 //! content. This peer does that work; if it stops meanwhile, the command can be repeated.
 
 use super::MainCluster;
+use crate::backoff::backoff_after;
 use crate::holders::{AskPeer, ask_by_rpc};
-use crate::rest::rest_after;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
@@ -35,7 +35,7 @@ impl MainCluster {
     pub(super) fn begin_to_replace(&self, peer: PeerId) {
         let progress = DrainProgress {
             peer: Some(peer),
-            peername: self.name_of(&peer),
+            peername: self.roster.name_of(&peer),
             answers: true,
             state: DrainState::Draining,
             removes: true,
@@ -68,7 +68,7 @@ impl MainCluster {
                     }
                 }
                 let took = self.parts.clock.now().mono.saturating_sub(begun);
-                sleep(&*self.parts.clock, ASKED_EVERY.max(rest_after(took, REST))).await;
+                sleep(&*self.parts.clock, ASKED_EVERY.max(backoff_after(took, REST))).await;
             }
         }
     }
@@ -127,12 +127,12 @@ impl MainCluster {
     /// Counts the pins for every member that the others are still fetching, perhaps from this peer.
     async fn count_common(&self, peer: PeerId, waiting: &mut Vec<Waiting>) -> Result<(), ClusterError> {
         let on_its_way = TrackerStatus::PIN_QUEUED | TrackerStatus::PINNING;
-        for other in self.members_present().await?.into_iter().filter(|other| *other != peer) {
+        for other in self.roster.present().await?.into_iter().filter(|other| *other != peer) {
             let mut pages = self.parts.rpc.stream::<TrackerRpc::StatusAll>(Target::Peer(other), on_its_way);
             while let Some(Ok(page)) = pages.next().await {
                 for info in page {
                     if self.state.get(&info.cid)?.is_some_and(|pin| pin.is_everywhere()) {
-                        count_waiting(waiting, &format!("{} is fetching them", self.name_of(&other)), info.cid);
+                        count_waiting(waiting, &format!("{} is fetching them", self.roster.name_of(&other)), info.cid);
                     }
                 }
             }

@@ -18,7 +18,7 @@ const REPORTED_EVERY: Duration = Duration::from_secs(10);
 
 impl MainCluster {
     pub(super) fn index_progress(&self) -> Result<IndexProgress, StateError> {
-        let Some(store) = self.state.store().filter(|_| self.is_feed_open()) else { return Ok(IndexProgress::Off) };
+        let Some(store) = self.state.store().filter(|_| self.feed.is_open()) else { return Ok(IndexProgress::Off) };
         if self.config.disable_search_indexes {
             return Ok(IndexProgress::Off);
         }
@@ -73,7 +73,7 @@ impl MainCluster {
 
     /// Indexes the pins that were written without the hook, or removes indexes that were switched off.
     pub(super) async fn build_indexes(self: Arc<Self>) {
-        let Some(store) = self.state.store().filter(|_| self.is_feed_open()) else { return };
+        let Some(store) = self.state.store().filter(|_| self.feed.is_open()) else { return };
         while let Err(error) = self.continue_build(&store).await {
             tracing::warn!(%error, "cannot build the search indexes, retrying");
             sleep(&*self.parts.clock, REPORTED_EVERY).await;

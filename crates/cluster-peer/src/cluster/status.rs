@@ -106,7 +106,7 @@ impl MainCluster {
             created: pin.timestamp,
             metadata: pin.options.metadata.clone(),
             status: PinInfoShort {
-                peername: self.name_of(&peer).into(),
+                peername: self.roster.name_of(&peer).into(),
                 ipfs_peer_id: daemon.id,
                 ipfs_peer_addresses: daemon.addresses.into(),
                 status,

@@ -82,7 +82,8 @@ impl MainCluster {
     async fn publish_ping(&self, value: &PingValue) {
         let drain = PingNotes { draining: self.is_draining(), left: self.own_drain.has_left.load(Ordering::Relaxed) };
         let ipfs_down = self.daemon_is_down.load(Ordering::Relaxed);
-        let notes = Notes { drain, follower: self.config.follower_mode, ipfs_down };
+        let notes =
+            Notes { drain, follower: self.config.follower_mode, ipfs_down, raft: self.parts.consensus.key() == "raft" };
         let ping = self.ping_of(self.parts.rpc.me(), notes.with(value));
         if let Err(error) = self.parts.monitor.publish(ping).await {
             tracing::warn!(%error, "the ping could not be published");

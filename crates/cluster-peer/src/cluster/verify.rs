@@ -28,8 +28,7 @@ impl MainCluster {
         let pin = self.state.get(cid)?.ok_or(ClusterError::NotPinned)?;
         let pins: Vec<Pin> = match (pin.kind, pin.reference) {
             (PinType::Meta, Some(top)) => {
-                let cids = self.shards_in(&top).await?.into_iter().chain([top]);
-                cids.filter_map(|cid| self.state.get(&cid).transpose()).collect::<Result<_, _>>()?
+                self.shard_pins(&top).await?.into_iter().chain(self.state.get(&top)?).collect()
             }
             _ => vec![pin],
         };
@@ -49,10 +48,10 @@ impl MainCluster {
     }
 
     fn verify_at(&self, peer: PeerId, cids: Vec<Cid>) -> PageStream<CopyCheck, ClusterError> {
-        let name = self.name_of(&peer);
+        let (name, only) = (self.roster.name_of(&peer), cids.first().copied().filter(|_| cids.len() == 1));
         let pages = self.parts.rpc.stream::<TrackerRpc::Verify>(Target::Peer(peer), cids).map(move |page| {
             let mut reports = page.unwrap_or_else(|error| {
-                let mut failed = CopyCheck::new(peer, None, CheckResult::Failed);
+                let mut failed = CopyCheck::new(peer, only, CheckResult::Failed);
                 failed.error = format!("cannot check the copies of this peer: {error}");
                 vec![failed]
             });

@@ -4,6 +4,7 @@
 //! metric of its own, `clock_skew`, which is computed here and never published.
 
 use super::wire;
+use crate::placement::Notes;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::component::{Component, PeerMonitor};
@@ -82,6 +83,7 @@ pub struct PubsubMonitor {
     pubsub: Arc<dyn PubSub>,
     metrics: Mutex<Metrics>,
     alerts: broadcast::Sender<Alert>,
+    ignores_raft_peers: bool,
 }
 
 impl fmt::Debug for PubsubMonitor {
@@ -96,7 +98,13 @@ impl PubsubMonitor {
     pub fn new(config: PubsubmonConfig, parts: Parts) -> Self {
         let (alerts, _) = broadcast::channel(ALERTS_BEHIND_MAX);
         let Parts { me, clock, pubsub } = parts;
-        Self { config, me, clock, pubsub, metrics: Mutex::default(), alerts }
+        Self { config, me, clock, pubsub, metrics: Mutex::default(), alerts, ignores_raft_peers: false }
+    }
+
+    /// Ignores the pings of raft peers. A crdt peer would take one with the same secret for a member, and allocate pins to it.
+    #[must_use]
+    pub fn without_raft_peers(self) -> Self {
+        Self { ignores_raft_peers: true, ..self }
     }
 
     fn metrics(&self) -> MutexGuard<'_, Metrics> {
@@ -127,6 +135,9 @@ impl PubsubMonitor {
     async fn listen(self: Arc<Self>, mut messages: BoxStream<'static, Message>) {
         while let Some(message) = messages.next().await {
             match wire::decode(&message.data) {
+                Ok(metric) if self.ignores_raft_peers && metric.name == "ping" && Notes::of(&metric.value).raft => {
+                    tracing::debug!(peer = %message.from, "ignored the ping of a raft peer");
+                }
                 Ok(metric) if metric.peer == message.from => self.take(metric, ClockOf::Sender),
                 Ok(metric) => {
                     let (from, about) = (message.from, metric.peer);

@@ -4,6 +4,7 @@
 
 use super::shell::TrackerShell;
 use cluster_component::ports::in_time;
+use cluster_core::pinset::leaving::is_kept;
 use cluster_types::integrity::{ConfirmRequest, Confirmation};
 use cluster_types::{Cid, Holding, PeerId, TrackerStatus};
 use futures::FutureExt;
@@ -150,7 +151,9 @@ impl TrackerShell {
     /// Answers a request, given the statuses of its pins.
     pub(super) async fn confirm(self: &Arc<Self>, request: ConfirmRequest, copies: Vec<Holding>) -> Confirmation {
         let (asker, clock) = ((request.by, request.occasion), &*self.parts.clock);
-        let pinned = copies.iter().filter(|copy| copy.status == TrackerStatus::PINNED).map(|copy| copy.cid);
+        // A copy that is only kept confirms nothing, but the peer that asks may be fetching from it.
+        let is_stored = |copy: &&Holding| copy.status == TrackerStatus::PINNED || is_kept(copy.status, &copy.error);
+        let pinned = copies.iter().filter(is_stored).map(|copy| copy.cid);
         let begun: Vec<Cid> = pinned.filter(|cid| self.checks.request(*cid, asker, clock.now().mono)).collect();
         let mut ended = self.checks.ended.subscribe();
         let is_pending = |cid: &Cid| matches!(self.checks.get(cid, &asker), Some(Check::Pending));

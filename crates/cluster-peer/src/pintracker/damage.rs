@@ -9,11 +9,13 @@ use cluster_component::PAGE_MAX;
 use cluster_component::component::{Damage, Pace, Verified};
 use cluster_component::errors::{ConnectorError, TrackerError};
 use cluster_component::ports::sleep;
-use cluster_component::tasks::blocking;
+use cluster_component::tasks::{blocking, lock_blocking};
 use cluster_core::tracker::machine::{Aim, Event, read};
-use cluster_types::store::{Batch, DatastoreReadExt, Table};
+use cluster_types::store::{Batch, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, Pin};
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt, stream};
+use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +28,12 @@ pub(super) const NOTICED: &str = "blocks are missing or do not match their CIDs"
 
 /// The least time between two comparisons with the daemon that the connector asks for, and between retries of them.
 const COMPARE_REST: Duration = Duration::from_secs(5);
+
+/// A copy that other members should have is stalled after this time without a block.
+const STALLED_AFTER: Duration = Duration::from_secs(10);
+
+/// How many members are then asked at a time.
+const ASKED_AT_ONCE: usize = 16;
 
 /// Describes what a check has found.
 pub(super) fn describe(verified: &Verified) -> String {
@@ -67,15 +75,43 @@ impl TrackerShell {
         if let Some(verified) = verified.filter(|verified| !verified.is_whole()) {
             return Err(describe(&verified));
         }
-        let mut batch = Batch::new();
-        batch.delete(Table::Peer, mark(&pin.cid));
-        self.durable.write(batch).map_err(|error| error.to_string())?;
+        self.unmark(&pin.cid).map_err(|error| error.to_string())?;
         self.parts.metrics.repaired_copies.inc();
         tracing::info!(cid = %pin.cid, "repaired a damaged copy");
         Ok(())
     }
 
-    /// Records that these copies are damaged, as far as this peer should hold them.
+    /// Whether a copy has a mark. The datastore is read only if any copy has one.
+    pub(super) fn is_marked(&self, cid: &Cid) -> Result<bool, StoreError> {
+        Ok(self.parts.metrics.unrepaired_copies.get() > 0 && self.durable.get(Table::Peer, &mark(cid))?.is_some())
+    }
+
+    /// Call this when a copy is whole again, or was given up.
+    pub(super) fn unmark(&self, cid: &Cid) -> Result<(), StoreError> {
+        let _one_at_a_time = lock_blocking(&self.marking);
+        if self.is_marked(cid)? {
+            let mut batch = Batch::new();
+            batch.delete(Table::Peer, mark(cid));
+            self.durable.write(batch)?;
+            self.parts.metrics.unrepaired_copies.dec();
+        }
+        Ok(())
+    }
+
+    /// Has the other members check their copies, once the fetch of a pin has stalled. A Kubo sends corrupt blocks without noticing,
+    /// so the fetch would otherwise fail until a scrub finds them. This never returns.
+    pub(super) async fn doubt_sources(&self, cid: Cid) -> Infallible {
+        while self.progress.idle(&cid).is_none_or(|idle| idle.span < STALLED_AFTER) {
+            sleep(&*self.parts.clock, STALLED_AFTER / 2).await;
+        }
+        let mut others = self.parts.consensus.peers().await.unwrap_or_default();
+        others.remove(&self.parts.me);
+        let ask = |peer| (self.parts.others)(peer, vec![cid]).map(drop);
+        stream::iter(others).for_each_concurrent(ASKED_AT_ONCE, ask).await;
+        std::future::pending().await
+    }
+
+    /// Records that these copies are damaged, as far as this peer should hold them, or keeps them for others.
     pub(super) fn note_damage(self: &Arc<Self>, cids: &[Cid], damage: &str) {
         cids.iter().for_each(|cid| self.checks.forget(cid));
         if let Err(error) = blocking(|| self.record_damage(cids, damage)) {
@@ -85,27 +121,36 @@ impl TrackerShell {
 
     fn record_damage(self: &Arc<Self>, cids: &[Cid], damage: &str) -> Result<(), TrackerError> {
         let (mut marks, mut events) = (Batch::new(), Vec::new());
-        for cid in cids {
-            if !self.should_hold(cid)? {
+        let one_at_a_time = lock_blocking(&self.marking);
+        for cid in cids.iter().collect::<BTreeSet<_>>() {
+            if !self.should_hold(cid)? && !self.keeps(cid)? {
                 continue;
             }
-            if !read(&*self.parts.store, cid)?.is_some_and(|row| row.is_damaged()) {
+            if !self.is_marked(cid)? {
                 tracing::warn!(%cid, damage, "a copy is damaged: repairing it from other copies");
-                self.parts.metrics.damaged_copies.inc();
                 marks.put(Table::Peer, mark(cid), Vec::new());
             }
             events.push(Event::Damaged(*cid, damage.to_owned()));
         }
-        let marked =
-            if marks.is_empty() { Ok(()) } else { self.durable.write(marks).and_then(|()| self.durable.sync()) };
-        Ok(self.step(events).and(marked)?)
+        let count = marks.changes.len();
+        self.parts.metrics.damaged_copies.inc_by(count as u64);
+        let marked = if count == 0 { Ok(()) } else { self.durable.write(marks) };
+        let marked = marked.map(|()| self.parts.metrics.unrepaired_copies.add(count as i64));
+        drop(one_at_a_time);
+        let synced = marked.and_then(|()| if count == 0 { Ok(()) } else { self.durable.sync() });
+        Ok(self.step(events).and(synced)?)
+    }
+
+    /// Whether the daemon can still have a pin that is allocated to others.
+    fn keeps(&self, cid: &Cid) -> Result<bool, StoreError> {
+        Ok(read(&*self.parts.store, cid)?.is_some_and(|row| row.is_surplus()))
     }
 
     fn should_hold(&self, cid: &Cid) -> Result<bool, TrackerError> {
         Ok(self.pin_if_readable(cid)?.is_some_and(|pin| matches!(self.aim(&pin), Aim::Pinned(_))))
     }
 
-    /// Queues the repairs that an earlier run has not finished, and removes the marks of pins that this peer no longer holds.
+    /// Queues the repairs that an earlier run has not finished, and removes the marks of pins that this peer does not hold any more.
     pub(super) fn resume_repairs(self: &Arc<Self>) -> Result<(), TrackerError> {
         let mut after = MARK.to_vec();
         loop {
@@ -113,7 +158,9 @@ impl TrackerShell {
             let (mut events, mut stale) = (Vec::new(), Batch::new());
             for key in rows.iter().map(|(key, _)| key).take_while(|key| key.starts_with(MARK)) {
                 match Cid::from_sort_key(&key[MARK.len()..]) {
-                    Ok(cid) if self.should_hold(&cid)? => events.push(Event::Damaged(cid, NOTICED.to_owned())),
+                    Ok(cid) if self.should_hold(&cid)? || self.keeps(&cid)? => {
+                        events.push(Event::Damaged(cid, NOTICED.to_owned()))
+                    }
                     _ => stale.delete(Table::Peer, key.clone()),
                 }
                 after = key.to_vec();
@@ -121,6 +168,7 @@ impl TrackerShell {
             if events.is_empty() && stale.is_empty() {
                 return Ok(());
             }
+            self.parts.metrics.unrepaired_copies.add(events.len() as i64);
             self.step(events)?;
             self.durable.write(stale)?;
         }

@@ -10,19 +10,12 @@ pub(super) const CHANGES_AT_ONCE: usize = 256;
 const STEADY_STEPS: u32 = 32;
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// This many changes in a pause are a flood: about 4,000 per second, which no Kubo pins.
-const FLOOD_CHANGES: usize = 48;
-
-/// If a task waits this long for its turn, the processors are busy.
-const BUSY_WAIT: Duration = Duration::from_micros(200);
-
 /// The latest changes of the pinset.
 #[derive(Default)]
 pub(super) struct Flow {
     steps: u32,
     /// A step that begins after this time begins a new flow.
     ends_at: Duration,
-    flood_ends_at: Duration,
 }
 
 impl Flow {
@@ -37,16 +30,7 @@ impl Flow {
         self.steps = if goes_on { STEADY_STEPS.min(self.steps + 1) } else { 1 };
         let is_steady = self.steps == STEADY_STEPS;
         self.ends_at = ended + if is_steady { 3 * PAUSE } else { PAUSE };
-        if is_steady && changes >= FLOOD_CHANGES {
-            self.flood_ends_at = self.ends_at;
-        }
         (is_steady && changes < CHANGES_AT_ONCE).then_some(PAUSE)
-    }
-
-    /// Returns how long the daemon's next work should wait, after the tracker has waited for its turn in this time. If a flood keeps
-    /// the processors busy, the queue grows anyway, so the clients that wait for an answer go first.
-    pub(super) fn pause_before_work(&self, (begun, ended): (Duration, Duration)) -> Option<Duration> {
-        (ended < self.flood_ends_at && ended >= begun + BUSY_WAIT).then_some(PAUSE)
     }
 }
 
@@ -56,38 +40,24 @@ mod tests {
 
     const STEADY: &[(usize, u64)] = &[(1, 1); STEADY_STEPS as usize];
 
-    /// Makes steps with these numbers of changes, each so many milliseconds after the one before. Returns the flow, the time, and the
+    /// Makes steps with these numbers of changes, each so many milliseconds after the one before. Returns the
     /// steps that a pause follows.
-    fn after(steps: &[(usize, u64)]) -> (Flow, Duration, Vec<usize>) {
+    fn after(steps: &[(usize, u64)]) -> Vec<usize> {
         let (mut flow, mut now) = (Flow::default(), Duration::ZERO);
         let pauses = |at: &usize| {
             now += Duration::from_millis(steps[*at].1);
             flow.pause_after_changes(steps[*at].0, (now, now)).is_some()
         };
-        let paused = (0..steps.len()).filter(pauses).collect();
-        (flow, now, paused)
+        (0..steps.len()).filter(pauses).collect()
     }
 
     #[test]
     fn changes_are_collected_only_while_that_saves_steps() {
-        let paused = |steps: &[_]| after(&[STEADY, steps].concat()).2;
+        let paused = |steps: &[_]| after(&[STEADY, steps].concat());
 
-        assert!(after(&[(5, 11); 100]).2.is_empty());
+        assert!(after(&[(5, 11); 100]).is_empty());
         assert_eq!(paused(&[(9, 11), (CHANGES_AT_ONCE, 11), (9, 0)]), [31, 32, 34]);
         assert_eq!(paused(&[(1, 11), (1, 1)]), [31], "a client that waits for each pin");
         assert_eq!(paused(&[(9, 50), (9, 1)]), [31], "a new flow");
-    }
-
-    #[test]
-    fn work_waits_only_during_a_flood_that_keeps_the_processors_busy() {
-        let pause = |changes, later, waited| {
-            let (flow, now, _) = after(&[STEADY, &[(changes, 11)]].concat());
-            flow.pause_before_work((now + later, now + later + waited))
-        };
-
-        assert_eq!(pause(FLOOD_CHANGES, PAUSE, BUSY_WAIT), Some(PAUSE));
-        assert_eq!(pause(FLOOD_CHANGES - 1, PAUSE, BUSY_WAIT), None);
-        assert_eq!(pause(FLOOD_CHANGES, 3 * PAUSE, BUSY_WAIT), None);
-        assert_eq!(pause(FLOOD_CHANGES, PAUSE, BUSY_WAIT / 2), None);
     }
 }

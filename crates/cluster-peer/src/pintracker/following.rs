@@ -1,7 +1,7 @@
 //! The two tasks that feed the state machine: one with the changes of the pinset, and one with the results of work. Both handle many
 //! at a time, since each step writes to the datastore.
 
-use super::flow::CHANGES_AT_ONCE;
+use super::flow::{CHANGES_AT_ONCE, Flow};
 use super::shell::{MISSED_MAX, TrackerShell};
 use cluster_component::component::PinsetChange;
 use cluster_component::ports::{in_time, sleep};
@@ -61,7 +61,7 @@ impl TrackerShell {
     /// Receives the changes of the pinset.
     pub(super) async fn follow_changes(self: Arc<Self>) {
         let mut changes = self.parts.consensus.changes().ready_chunks(CHANGES_AT_ONCE);
-        let (mut missed, now) = (None, || self.parts.clock.now().mono);
+        let (mut flow, mut missed, now) = (Flow::default(), None, || self.parts.clock.now().mono);
         loop {
             let next = match missed {
                 None => Some(self.waiters.serve_until_next(&mut changes).await),
@@ -85,18 +85,18 @@ impl TrackerShell {
                     self.checks.forget(&pin.cid);
                     let (cid, aim) = (pin.cid, self.aim(&pin));
                     match aim {
-                        Aim::Pinned(_) => self.at_hand.note(pin),
-                        _ => self.at_hand.forget(&cid),
+                        Aim::Pinned(_) => self.pin_cache.note(pin),
+                        _ => self.pin_cache.forget(&cid),
                     }
                     Some(Event::Track(cid, aim))
                 }
                 PinsetChange::Unpinned(cid) => {
-                    self.at_hand.forget(&cid);
+                    self.pin_cache.forget(&cid);
                     self.checks.forget(&cid);
                     Some(Event::Track(cid, Aim::Gone))
                 }
                 PinsetChange::Resync => {
-                    self.at_hand.forget_all();
+                    self.pin_cache.forget_all();
                     self.checks.forget_all();
                     self.note_missed_changes();
                     missed.get_or_insert_with(now);
@@ -110,8 +110,7 @@ impl TrackerShell {
                 missed.get_or_insert_with(now);
             }
             self.log_store_error(applied);
-            let pause = self.flow.lock().pause_after_changes(count, (begun, now()));
-            match pause {
+            match flow.pause_after_changes(count, (begun, now())) {
                 Some(pause) => sleep(&*self.parts.clock, pause).await,
                 None => tokio::task::yield_now().await,
             }
@@ -127,7 +126,7 @@ impl TrackerShell {
                 Some(None) => return,
                 first => results.extend(first.flatten()),
             }
-            self.let_others_go_first().await;
+            tokio::task::yield_now().await;
             let _turn = self.turn.lock().await;
             results.extend(std::iter::from_fn(|| ended.try_recv().ok()).take(CHANGES_AT_ONCE));
             let (is_busy, now) = (self.begin_after(&results[known..]), clock.now().mono);
@@ -138,18 +137,9 @@ impl TrackerShell {
             blocking(|| {
                 self.log_store_error(self.step(results.drain(..)));
                 let next: Vec<Cid> = self.driven().machine.next_pins().take(2 * RESULTS_AT_ONCE).collect();
-                self.at_hand.read_ahead(&next);
+                self.pin_cache.read_ahead(&next);
             });
             self.confirmations.ask_if_needed();
-        }
-    }
-
-    async fn let_others_go_first(&self) {
-        let (clock, begun) = (&*self.parts.clock, self.parts.clock.now().mono);
-        tokio::task::yield_now().await;
-        let pause = self.flow.lock().pause_before_work((begun, clock.now().mono));
-        if let Some(pause) = pause {
-            sleep(clock, pause).await;
         }
     }
 

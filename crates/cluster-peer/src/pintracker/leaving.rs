@@ -5,8 +5,8 @@
 //! large pinset.
 
 use super::shell::TrackerShell;
+use crate::backoff::backoff_after;
 use crate::holders::AskPeer;
-use crate::rest::rest_after;
 use cluster_component::errors::TrackerError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::blocking;
@@ -14,6 +14,7 @@ use cluster_core::pinset::leaving::{KEPT, Release, Report, StillNeeded, may_leav
 use cluster_core::tracker::machine::{Aim, Event, read};
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
 use cluster_types::drain::count_waiting;
+use cluster_types::integrity::KEPT_DAMAGED;
 use cluster_types::store::{DatastoreReadExt, Table};
 use cluster_types::{Cid, PeerId, Pin, Surplus, Timestamp, TrackerStatus};
 use futures::StreamExt;
@@ -145,6 +146,14 @@ impl TrackerShell {
         known.unwrap_or_else(|| format!("{KEPT}: waiting for the peers that must hold it first to confirm a copy"))
     }
 
+    /// The message of a row. That of a kept copy says if it is damaged, so that nobody counts it.
+    pub(super) fn message_of(&self, cid: &Cid, row: &Row) -> String {
+        if row.is_surplus() && self.is_marked(cid).unwrap_or(false) {
+            return format!("{KEPT_DAMAGED}{}", row.error.strip_prefix(KEPT).unwrap_or_default());
+        }
+        row.error.clone()
+    }
+
     /// Asks the other peers about the CIDs that they must hold before this peer can unpin them, as long as there are
     /// any.
     pub(super) async fn keep_confirming(self: Arc<Self>) {
@@ -165,7 +174,7 @@ impl TrackerShell {
                 wait = if round.confirmed > 0 { ROUND_MIN } else { (wait * 5 / 4).min(ROUND_MAX) };
                 // Pins that come in the meantime are asked about at once, but a long round is not repeated all the
                 // time.
-                let rest = rest_after(took, REST).mul_f64(round.kept as f64 / (round.kept + round.confirmed) as f64);
+                let rest = backoff_after(took, REST).mul_f64(round.kept as f64 / (round.kept + round.confirmed) as f64);
                 sleep(&*self.parts.clock, rest).await;
                 let _either = in_time(&*self.parts.clock, wait, self.confirmations.needed.notified()).await;
             }
@@ -310,8 +319,8 @@ impl TrackerShell {
                         surplus.pins += 1;
                         let has = fetched.get(&cid).copied().unwrap_or_default();
                         surplus.bytes += row.size.map_or(0, |size| size.bytes.saturating_sub(has));
-                        let reason =
-                            if row.error.is_empty() { "other peers are about to fetch them" } else { &row.error };
+                        let message = self.message_of(&cid, &row);
+                        let reason = if message.is_empty() { "other peers are about to fetch them" } else { &message };
                         count_waiting(&mut surplus.waiting, reason, cid);
                     }
                     Ok(_) => {}

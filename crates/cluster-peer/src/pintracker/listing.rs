@@ -65,7 +65,7 @@ impl TrackerShell {
         PinInfoShort {
             status,
             timestamp: since,
-            error: row.error.clone(),
+            error: self.message_of(cid, row),
             attempt_count: attempts,
             priority_pin: matches!(row.waiting, Some((Class::Priority | Class::Repair, _))),
             progress: match status {
@@ -248,7 +248,7 @@ impl TrackerShell {
 
     /// Reads the pinset and the index side by side.
     pub(super) fn both_scans(&self) -> BothScans {
-        BothScans::new(Arc::clone(&self.state).list(), Arc::clone(&self.parts.store), self.tasks().as_ref())
+        BothScans::new(Arc::clone(&self.state).list(), Arc::clone(&self.parts.store))
     }
 
     /// A stream of what `page` returns for each page of both scans, until it returns an error.

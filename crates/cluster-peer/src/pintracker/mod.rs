@@ -1,15 +1,13 @@
 //! Trackers: make the daemon pin and unpin what the pinset says.
 //!
 //! `stateless` and `maptracker` differ only in where they keep their index. They share the rest: [`shell`] (runs the
-//! state machine and the work), `rows` (the index), `compare` (with the pinset and the daemon), `at_hand` (a cache of
-//! the next pins), `recent` (how both caches forget), `listing`, `scans` and `answering` (the status of CIDs),
+//! state machine and the work), `rows` (the index), `compare` (with the pinset and the daemon), `pin_cache` (a cache of
+//! the next pins), `recent` (how caches forget), `listing`, `scans` and `answering` (the status of CIDs),
 //! `progress` (of pins in flight), `leaving` (unpinning what others have now), `share` (for peers with little disk
 //! space), `damage` (checking and repairing a copy), and the three reasons for a check: `confirming` (another peer is about to give
 //! up a copy), `scrub` and `verifying` (a user asks).
 
-mod ahead;
 mod answering;
-mod at_hand;
 mod compare;
 pub mod config;
 mod confirming;
@@ -20,6 +18,7 @@ mod following;
 mod leaving;
 mod listing;
 pub mod maptracker;
+mod pin_cache;
 mod progress;
 mod queued;
 mod recent;

@@ -37,10 +37,6 @@ impl<K: Eq + Hash, V> Recent<K, V> {
         let (young, old) = (self.young.remove(key), self.old.remove(key));
         young.or(old)
     }
-
-    pub(super) fn clear(&mut self) {
-        (self.young, self.old) = Default::default();
-    }
 }
 
 #[cfg(test)]
@@ -61,7 +57,5 @@ mod tests {
         (15..100).for_each(|key| recent.insert(key, "other"));
         assert!(recent.young.len() + recent.old.len() <= 20);
         assert!((90..100).all(|key| recent.get(&key).is_some()) && recent.get(&20).is_none());
-        recent.clear();
-        assert_eq!(recent.get(&99), None);
     }
 }

@@ -1,28 +1,21 @@
-//! The index as the state machine sees it.
-//!
-//! The row of a pin is read again when its work ends, so the rows of pins that wait are answered from memory. Each step
-//! of the machine also sees the rows that earlier steps have recorded but that are not written yet.
+//! The index as the state machine sees it: each step also sees the rows that earlier steps have recorded but that are not written
+//! yet.
 
-use super::recent::Recent;
 use bytes::Bytes;
-use cluster_core::tracker::row::waits;
 use cluster_types::store::{
     Batch, Change, Datastore, DatastoreRead, DatastoreReadExt, Row, StoreError, Table, VisitRow,
 };
+use std::collections::HashMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The size of one generation of the cache, in rows of a few hundred bytes each. There are two generations.
-const GENERATION_MAX: usize = 8_192;
-
-/// A datastore with a cache for the table `Status`. Nobody else can write to that table.
+/// A datastore with the changes that are about to be written.
 pub(super) struct Rows {
     store: Arc<dyn Datastore>,
     /// Changes that were recorded but are not in the store yet.
     unwritten: Batch,
-    /// The last recorded state of each row; `None` if it was deleted. Rows of pins without work are dropped as soon as
-    /// they are written.
-    recent: Recent<Bytes, Option<Bytes>>,
+    /// The statuses among them; `None` if a row was deleted.
+    statuses: HashMap<Bytes, Option<Bytes>>,
     /// How many pins came into the queue since the start and are still in it. There may be more, from before.
     queued: usize,
     /// Whether there are no more than those.
@@ -31,7 +24,7 @@ pub(super) struct Rows {
 
 impl Rows {
     pub(super) fn new(store: Arc<dyn Datastore>) -> Self {
-        Self { store, unwritten: Batch::new(), recent: Recent::new(GENERATION_MAX), queued: 0, is_counted: false }
+        Self { store, unwritten: Batch::new(), statuses: HashMap::new(), queued: 0, is_counted: false }
     }
 
     /// Records the changes of one step. `get` sees changed statuses at once. Scans, and other readers of the store, see
@@ -40,9 +33,9 @@ impl Rows {
         for change in &batch.changes {
             match change {
                 Change::Put { table: Table::Status, key, value } => {
-                    self.recent.insert(key.clone(), Some(value.clone()));
+                    self.statuses.insert(key.clone(), Some(value.clone()));
                 }
-                Change::Delete { table: Table::Status, key } => self.recent.insert(key.clone(), None),
+                Change::Delete { table: Table::Status, key } => drop(self.statuses.insert(key.clone(), None)),
                 Change::Put { table: Table::Attention, .. } => self.queued += 1,
                 Change::Delete { table: Table::Attention, .. } => self.queued = self.queued.saturating_sub(1),
                 _ => {}
@@ -66,19 +59,10 @@ impl Rows {
         if batch.is_empty() {
             return Ok(());
         }
-        let keys = batch.changes.iter().filter_map(|change| match change {
-            Change::Put { table: Table::Status, key, value } if !waits(value) => Some(key.clone()),
-            Change::Delete { table: Table::Status, key } => Some(key.clone()),
-            _ => None,
-        });
-        let at_rest: Vec<Bytes> = keys.collect();
+        self.statuses.clear();
         let written = self.store.write(batch);
         if written.is_err() {
-            self.recent.clear();
             (self.queued, self.is_counted) = (0, false);
-        }
-        for key in at_rest {
-            self.recent.remove(&key);
         }
         written
     }
@@ -86,7 +70,7 @@ impl Rows {
 
 impl DatastoreRead for Rows {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        match self.recent.get(key).filter(|_| table == Table::Status) {
+        match self.statuses.get(key).filter(|_| table == Table::Status) {
             Some(row) => Ok(row.clone()),
             None => self.store.get(table, key),
         }
@@ -120,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn recorded_rows_are_visible_before_the_write_and_after_eviction() {
+    fn recorded_rows_are_visible_before_and_after_the_write() {
         let store = Arc::new(MemoryStore::new());
         let mut rows = Rows::new(Arc::clone(&store) as Arc<dyn Datastore>);
 
@@ -130,12 +114,8 @@ mod tests {
         rows.record(batch(0, Some(b"second")));
         rows.record(batch(1, Some(b"gone")));
         rows.record(batch(1, None));
-        for key in 2..3 * GENERATION_MAX as u64 {
-            rows.record(batch(key, Some(b"later")));
-        }
         rows.write().expect("written");
 
-        assert_eq!(rows.recent.get(&0_u64.to_be_bytes()[..]), None);
         assert_eq!(read(&rows, 0).as_deref(), Some(&b"second"[..]));
         assert_eq!(read(&rows, 1), None);
         rows.record(batch(0, None));

@@ -1,14 +1,13 @@
 //! Reads the pinset and the index side by side. Both are in the listing order, so this needs only constant memory,
 //! whatever their size.
 
-use super::ahead::{Pages, read_ahead};
 use cluster_component::errors::{StateError, TrackerError};
-use cluster_component::tasks::TaskScope;
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_core::tracker::row::Row;
 use cluster_types::store::{Datastore, StoreError, Table};
 use cluster_types::{Cid, Pin};
 use futures::StreamExt;
+use futures::stream::BoxStream;
 use std::cmp::Ordering;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -40,7 +39,7 @@ pub(super) struct BothScans {
     /// The pins that were read but not yet returned.
     pins: std::vec::IntoIter<Pin>,
     /// The same for the index.
-    index: Option<Pages<Rows, StoreError>>,
+    index: Option<BoxStream<'static, Result<Rows, StoreError>>>,
     rows: Rows,
     /// Here the key of the next pin is written, to compare it with that of the next row.
     key: Vec<u8>,
@@ -56,7 +55,7 @@ struct Rows {
     ahead: std::vec::IntoIter<[usize; 3]>,
 }
 
-fn index(store: Arc<dyn Datastore>) -> Pages<Rows, StoreError> {
+fn index(store: Arc<dyn Datastore>) -> BoxStream<'static, Result<Rows, StoreError>> {
     let mut from = Some(Bound::Unbounded);
     let pages = std::iter::from_fn(move || {
         let rows = Rows::read(&*store, from.take()?.as_ref().map(Vec::as_slice));
@@ -96,13 +95,8 @@ impl Rows {
 }
 
 impl BothScans {
-    /// With `tasks`, both are read ahead.
-    pub(super) fn new(
-        pinset: PageStream<Pin, StateError>,
-        store: Arc<dyn Datastore>,
-        tasks: Option<&TaskScope>,
-    ) -> Self {
-        let (pinset, index) = (Some(read_ahead(tasks, pinset)), Some(read_ahead(tasks, index(store))));
+    pub(super) fn new(pinset: PageStream<Pin, StateError>, store: Arc<dyn Datastore>) -> Self {
+        let (pinset, index) = (Some(pinset), Some(index(store)));
         Self { pinset, pins: Vec::new().into_iter(), index, rows: Rows::default(), key: Vec::new() }
     }
 

@@ -7,11 +7,10 @@
 //! recovered. Both go page by page, so that other work goes first.
 
 use super::answering::Answering;
-use super::at_hand::AtHand;
 use super::confirming::{CHECKS_AT_ONCE, Checks};
-use super::flow::Flow;
 use super::following::Waiters;
 use super::leaving::Confirmations;
+use super::pin_cache::PinCache;
 use super::progress::Progresses;
 use super::rows::Rows;
 use super::scrub::Scrub;
@@ -111,8 +110,10 @@ pub(super) struct TrackerShell {
     pub(super) state: Arc<dyn StateRead>,
     /// The peer's datastore, also if the index is in memory.
     pub(super) durable: Arc<dyn Datastore>,
-    pub(super) at_hand: AtHand,
+    pub(super) pin_cache: PinCache,
     pub(super) checks: Checks,
+    /// Held while marks of damage are written, so that their count is exact.
+    pub(super) marking: Mutex<()>,
     pub(super) scrub: Scrub,
     /// The turns of the checks that users ask for.
     pub(super) verifying: Semaphore,
@@ -139,7 +140,6 @@ pub(super) struct TrackerShell {
     /// than there is work in flight.
     ends: UnboundedSender<Event>,
     ended: Mutex<Option<UnboundedReceiver<Event>>>,
-    pub(super) flow: Mutex<Flow>,
     pub(super) waiters: Waiters,
     tasks: Mutex<Option<TaskScope>>,
 }
@@ -170,10 +170,11 @@ impl TrackerShell {
             parts,
             durable,
             checks: Checks::default(),
+            marking: Mutex::default(),
             scrub: Scrub::default(),
             verifying: Semaphore::new(VERIFIED_AT_ONCE),
             doubts_daemon: Notify::new(),
-            at_hand: AtHand::new(Arc::clone(&state)),
+            pin_cache: PinCache::new(Arc::clone(&state)),
             state,
             reads: SharedBlocking::default(),
             driven: parking_lot::Mutex::new(Driven { machine: Tracker::new(rules), rows, has_failed: false }),
@@ -186,7 +187,6 @@ impl TrackerShell {
             large_list: Arc::new(Semaphore::new(1)),
             aborts: Mutex::default(),
             ends,
-            flow: Mutex::default(),
             waiters: Waiters::default(),
             ended: Mutex::new(Some(ended)),
             tasks: Mutex::default(),
@@ -342,18 +342,21 @@ impl TrackerShell {
     async fn work(self: &Arc<Self>, kind: Kind, cid: &Cid) -> Result<Option<PinProgress>, Failure> {
         match kind {
             Kind::Pin => self.pin(cid).await,
-            Kind::Unpin => self.unpin(cid).await.map(|()| None),
+            Kind::Unpin => {
+                self.unpin(cid).await?;
+                self.unmark(cid).map(|()| None).map_err(failure)
+            }
         }
     }
 
     async fn pin(&self, cid: &Cid) -> Result<Option<PinProgress>, Failure> {
         // If the pin is missing, the CID was unpinned in the meantime, and the machine will soon receive that change.
         // It counts as a failure, because the daemon was not asked to pin it.
-        let pin = self.at_hand.take(cid).map_err(failure)?;
+        let pin = self.pin_cache.take(cid).map_err(failure)?;
         let pin = pin.ok_or_else(|| failure(UNPINNED_MEANWHILE))?;
         let may_be_repair = self.driven().machine.may_be_repair(cid);
-        let is_repair =
-            may_be_repair && read(&self.driven().rows, cid).map_err(failure)?.is_some_and(|row| row.is_damaged());
+        let is_damaged = || Ok::<_, StoreError>(read(&self.driven().rows, cid)?.is_some_and(|row| row.is_damaged()));
+        let is_repair = may_be_repair && (is_damaged().map_err(failure)? || self.is_marked(cid).map_err(failure)?);
         // If other peers hold it by now, nothing need be pinned for them. What the daemon may have is unpinned next.
         if self.aim(&pin) == Aim::Remote && self.is_held_by_others(&pin).await {
             return Ok(None);
@@ -364,7 +367,12 @@ impl TrackerShell {
         let asking = self.parts.tracer.begin(trace, "ipfs/Pin", SpanKind::Client);
         let asking = asking.zip(below).map(|(asking, below)| asking.below(below));
         let (followed, sink) = Progresses::follow(&self.progress, *cid);
-        let pinned = self.parts.connector.pin(&pin, Some(sink)).await;
+        // Order: a pin that has ended needs no sources.
+        let pinned = tokio::select! {
+            biased;
+            pinned = self.parts.connector.pin(&pin, Some(sink)) => pinned,
+            never = self.doubt_sources(*cid), if may_be_repair => match never {},
+        };
         let reached = pinned.is_ok().then(|| followed.complete()).flatten();
         self.share.iter().for_each(|share| share.note(&pin, &pinned));
         trace::end(asking, &pinned);
@@ -441,7 +449,7 @@ impl TrackerShell {
             self.log_store_error(self.carry_out_all(cancelled));
             self.log_store_error(self.step([])); // It rarely needs the datastore.
             if self.driven().machine.is_at_rest() {
-                self.at_hand.forget_all(); // This frees its memory.
+                self.pin_cache.forget_all(); // This frees its memory.
             }
         }
     }
@@ -550,12 +558,12 @@ impl Component for TrackerComponent {
 #[async_trait]
 impl PinTracker for TrackerComponent {
     async fn track(&self, pin: Pin) -> Result<(), TrackerError> {
-        self.0.at_hand.forget(&pin.cid);
+        self.0.pin_cache.forget(&pin.cid);
         Ok(self.0.apply([Event::Track(pin.cid, self.0.aim(&pin))])?)
     }
 
     async fn untrack(&self, cid: &Cid) -> Result<(), TrackerError> {
-        self.0.at_hand.forget(cid);
+        self.0.pin_cache.forget(cid);
         Ok(self.0.apply([Event::Track(*cid, Aim::Gone)])?)
     }
 

@@ -15,6 +15,9 @@ pub(crate) struct Notes {
     /// Whether its IPFS daemon does not answer.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) ipfs_down: bool,
+    /// Whether the peer uses raft. With crdt, every other peer that sends pings is a member.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) raft: bool,
 }
 
 #[derive(Serialize, Deserialize, Default)]
@@ -26,6 +29,11 @@ struct Both {
 }
 
 impl Notes {
+    /// Reads the value of a ping.
+    pub(crate) fn of(text: &str) -> Self {
+        serde_json::from_str(text).unwrap_or_default()
+    }
+
     /// The value of a ping: both parts as one JSON object.
     pub(crate) fn with(self, value: &PingValue) -> String {
         serde_json::to_string(&Both { value: value.clone(), notes: self }).unwrap_or_default()
@@ -56,7 +64,8 @@ mod tests {
     #[test]
     fn earlier_versions_read_a_ping_with_all_notes() {
         let value = PingValue { peer_name: "one".into(), ipfs_id: Some(PeerId::random()), ..PingValue::default() };
-        let notes = Notes { drain: PingNotes { draining: true, left: false }, follower: true, ipfs_down: true };
+        let notes =
+            Notes { drain: PingNotes { draining: true, left: false }, follower: true, ipfs_down: true, raft: true };
 
         let heard = Heard::of(notes.with(&value));
 

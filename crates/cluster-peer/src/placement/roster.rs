@@ -29,6 +29,7 @@ pub(crate) type IsDraining = Box<dyn Fn() -> bool + Send + Sync>;
 /// The members, as this peer knows them.
 pub(crate) struct Roster {
     me: PeerId,
+    my_name: String,
     consensus: Arc<dyn Consensus>,
     state: Arc<dyn StateRead>,
     monitor: Arc<dyn PeerMonitor>,
@@ -99,6 +100,7 @@ impl Roster {
     pub(crate) fn new(config: &ClusterConfig, parts: &Parts, is_draining: IsDraining) -> Self {
         Self {
             me: parts.rpc.me(),
+            my_name: config.peername.clone(),
             consensus: Arc::clone(&parts.consensus),
             state: parts.consensus.state(),
             monitor: Arc::clone(&parts.monitor),
@@ -232,6 +234,9 @@ impl Roster {
 
     /// The name of a peer, from its latest ping or its row. Empty if it is not known.
     pub(crate) fn name_of(&self, peer: &PeerId) -> String {
+        if *peer == self.me {
+            return self.my_name.clone();
+        }
         let name = self.monitor.latest_ping(peer).peer_name;
         let stored = || self.rows.lock().known.get(peer).map(|row| row.name.clone()).unwrap_or_default();
         if name.is_empty() { stored() } else { name }

@@ -4,7 +4,8 @@
 use super::Planner;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcError, RpcErrorKind, Target};
-use cluster_core::pinset::leaving::KEPT;
+use cluster_core::pinset::leaving::is_kept;
+use cluster_types::integrity::KEPT_DAMAGED;
 use cluster_types::{Cid, PeerId, PinInfo, PinInfoShort, TrackerStatus};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +31,13 @@ impl Survey {
 
     /// The peers that have all of a pin, also those that keep it only until others have it.
     pub(crate) fn holders(&self, cid: &Cid) -> impl Iterator<Item = &PeerId> {
-        let is_kept = |at: &PinInfoShort| at.status == TrackerStatus::REMOTE && at.error.starts_with(KEPT);
-        self.of(cid).filter(move |(_, at)| at.status == TrackerStatus::PINNED || is_kept(at)).map(|(peer, _)| peer)
+        let keeps = |at: &PinInfoShort| is_kept(at.status, &at.error) && !at.error.starts_with(KEPT_DAMAGED);
+        self.of(cid).filter(move |(_, at)| at.status == TrackerStatus::PINNED || keeps(at)).map(|(peer, _)| peer)
+    }
+
+    /// Whether a former holder has only a damaged copy.
+    pub(crate) fn is_kept_damaged(&self, cid: &Cid) -> bool {
+        self.of(cid).any(|(_, at)| at.error.starts_with(KEPT_DAMAGED))
     }
 
     /// The size of a pin; 0 if no peer knows it.

@@ -244,20 +244,33 @@ impl RaftConsensus {
         if wait_for_leader(&running.engine, within).await?.is_none() {
             return Err(ConsensusError::NoLeader(self.no_leader(running).await));
         }
-        let me = self.me();
-        let mut metrics = running.engine.metrics();
-        let voter = metrics.wait_for(|now| now.membership_config.voter_ids().any(|voter| voter == me));
-        if running.while_it_moves(within, voter).await.is_none() {
-            let text = "error waiting to become a Voter: this peer was not added, and the members sent nothing";
-            return Err(ConsensusError::NoLeader(format!("{text} for {within:?}")));
-        }
+        self.until_voter(running).await?;
         // The leader that is known may date from before the start. By now it may be gone, with no new one elected.
         match self.catch_up(running).await {
             Err(ConsensusError::NoLeader(said)) => {
                 Err(ConsensusError::NoLeader(format!("{}. {said}", self.no_leader(running).await)))
             }
-            synced => synced,
+            Err(error) => Err(error),
+            // A peer that is added again after it has lost its data has first replayed its earlier membership.
+            Ok(()) => self.until_voter(running).await,
         }
+    }
+
+    /// Waits until this peer has applied a membership in which it votes. While a change is not complete, the earlier
+    /// members still need their own majority.
+    async fn until_voter(&self, running: &Running) -> Result<(), ConsensusError> {
+        let (me, within) = (self.me(), self.config.wait_for_leader_timeout.get());
+        let mut metrics = running.engine.metrics();
+        let voter = metrics.wait_for(|now| {
+            let config = &now.membership_config;
+            now.last_applied >= *config.log_id()
+                && matches!(config.membership().get_joint_config().as_slice(), [voters] if voters.contains(&me))
+        });
+        if running.while_it_moves(within, voter).await.is_none() {
+            let text = "error waiting to become a Voter: this peer was not added, and the members sent nothing";
+            return Err(ConsensusError::NoLeader(format!("{text} for {within:?}")));
+        }
+        Ok(())
     }
 
     /// Waits until this peer has applied everything that was acknowledged before.

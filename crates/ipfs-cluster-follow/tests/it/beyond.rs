@@ -30,7 +30,7 @@ fn start(world: &World) -> Running {
 }
 
 #[test]
-fn a_stale_socket_does_not_prevent_a_restart() {
+fn proc_a_stale_socket_does_not_prevent_a_restart() {
     let world = initialized();
     let mut killed = start(&world);
     killed.child.kill().expect("it runs");
@@ -44,7 +44,7 @@ fn a_stale_socket_does_not_prevent_a_restart() {
 }
 
 #[test]
-fn a_dnslink_name_is_fetched_from_a_gateway_that_has_no_scheme() {
+fn proc_a_dnslink_name_is_fetched_from_a_gateway_that_has_no_scheme() {
     let world = World::new();
     let host = serve(|_| BTreeMap::from([("/ipns/my.example.org".to_owned(), template())]));
     let output = world.run(&["dl", "init", "--gateway", &host, "my.example.org"]);
@@ -55,7 +55,7 @@ fn a_dnslink_name_is_fetched_from_a_gateway_that_has_no_scheme() {
 }
 
 #[test]
-fn a_follower_of_raft_is_refused_and_so_is_a_write() {
+fn proc_a_follower_of_raft_is_refused_and_so_is_a_write() {
     let world = World::new();
     let raft = template().replace("\"crdt\": {", "\"raft\": {\"init_peerset\": []}, \"nothing\": {");
     let host = serve(|_| BTreeMap::from([("/raft.json".to_owned(), raft.clone())]));
@@ -79,7 +79,7 @@ fn a_follower_of_raft_is_refused_and_so_is_a_write() {
 }
 
 #[test]
-fn several_clusters_are_followed_side_by_side() {
+fn proc_several_clusters_are_followed_side_by_side() {
     let world = initialized();
     let host = serve(|_| BTreeMap::from([("/cfg.json".to_owned(), template())]));
     assert!(world.run(&["other", "init", &format!("http://{host}/cfg.json")]).status.success());
@@ -98,7 +98,7 @@ fn several_clusters_are_followed_side_by_side() {
 
 /// The reference reads two stores that are no longer the default, and leaves an empty one behind.
 #[test]
-fn pins_on_disk_are_listed_while_the_follower_is_stopped() {
+fn proc_pins_on_disk_are_listed_while_the_follower_is_stopped() {
     use cluster_component::config::Environment;
     use cluster_node::config::Configuration;
     use cluster_node::folder::Folder;
@@ -124,7 +124,7 @@ fn pins_on_disk_are_listed_while_the_follower_is_stopped() {
 
 /// After a partial list, the pins in the datastore must not be shown too, as if the follower were not running.
 #[test]
-fn a_truncated_list_is_an_error() {
+fn proc_a_truncated_list_is_an_error() {
     let world = initialized();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("bound").port();
@@ -150,7 +150,7 @@ fn a_truncated_list_is_an_error() {
 }
 
 #[test]
-fn a_follower_needs_no_daemon_and_stays_within_its_storage_limit() {
+fn proc_a_follower_needs_no_daemon_and_stays_within_its_storage_limit() {
     let world = initialized();
     let folder = world.path("f");
     let folder = folder.to_str().expect("text");

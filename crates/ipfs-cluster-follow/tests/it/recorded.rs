@@ -231,7 +231,7 @@ fn compare<T: PartialEq + std::fmt::Debug>(wrong: &mut Vec<String>, what: &str, 
 }
 
 #[test]
-fn the_recorded_cases_match_or_are_listed_as_different() {
+fn proc_the_recorded_cases_match_or_are_listed_as_different() {
     let recorded: Value = serde_json::from_str(RECORDED).expect("JSON");
     let cases = recorded["cases"].as_array().expect("cases");
     let mut replay = Replay::new(&recorded["served"]);

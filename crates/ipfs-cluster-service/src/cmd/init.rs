@@ -32,7 +32,7 @@ pub(crate) fn run(folder: &Folder, args: &Init, force: bool) -> Result<(), Failu
     let exists = folder.service_json().exists() || folder.identity_json().exists();
     let _lock = exists.then(|| folder.lock()).transpose().doing("obtaining execution lock")?;
     let question = "The configuration file will be overwritten. Continue? [y/n]: ";
-    if folder.service_json().exists() && !args.force && !force && !prompt::confirm(question) {
+    if folder.service_json().exists() && (args.keep_config || !args.force && !force && !prompt::confirm(question)) {
         return complete(folder);
     }
     let kind = if args.embedded { Configuration::new_embedded() } else { Configuration::new() };

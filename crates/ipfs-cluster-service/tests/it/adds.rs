@@ -2,7 +2,7 @@
 //! removed.
 
 use crate::embedded::{disk_bytes, get, init, init_where};
-use crate::peer::{DEADLINE, Peer, READY, run_by, service};
+use crate::peer::{DEADLINE, Peer, READY, look_again, run_by, service};
 use crate::tree;
 use cluster_testkit::kubo::{FakeKubo, Scripted};
 use std::io::{Read, Write};
@@ -66,7 +66,7 @@ fn nothing_is_left(peer: &Peer, home: &Path) {
         if pins.is_empty() && disk_bytes(home) <= EMPTY_MAX {
             return;
         }
-        assert!(begun.elapsed() < DEADLINE, "{} bytes stay: {pins} {gc:?}", disk_bytes(home));
+        look_again(begun, format_args!("{} bytes stay: {pins} {gc:?}", disk_bytes(home)));
     }
 }
 
@@ -87,7 +87,7 @@ fn proc_a_truncated_upload_pins_nothing_and_frees_its_space() {
         let stream = begin(&peer, query, cut, whole.len());
         let begun = Instant::now();
         while disk_bytes(home.path()) <= EMPTY_MAX {
-            assert!(begun.elapsed() < DEADLINE, "{query}: nothing of it is stored");
+            look_again(begun, format_args!("{query}: nothing of it is stored"));
         }
         stream.shutdown(Shutdown::Both).expect("closed");
         nothing_is_left(&peer, home.path());

@@ -1,7 +1,7 @@
 //! The path of content: it is added, stored at the daemon block by block, and pinned. Also, what happens if the daemon
 //! fails.
 
-use crate::peer::{DEADLINE, Peer};
+use crate::peer::{DEADLINE, Peer, look_again};
 use crate::tree;
 use bytes::Bytes;
 use cluster_client::upload::{Take, entries_of};
@@ -48,7 +48,7 @@ fn explained_error(peer: &Peer, cid: &Cid) -> String {
         if run.stdout.contains("Next retry at ") {
             return run.stdout;
         }
-        assert!(begun.elapsed() < DEADLINE, "the output does not show when {cid} is retried: {run:?}");
+        look_again(begun, format_args!("the output does not show when {cid} is retried: {run:?}"));
     }
 }
 
@@ -75,7 +75,7 @@ fn walk(blocks: &BTreeMap<String, Bytes>, root: &str, path: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tree_and_a_large_file_arrive_at_the_daemon_and_survive_a_kill() {
+async fn proc_a_tree_and_a_large_file_arrive_at_the_daemon_and_survive_a_kill() {
     let (home, source) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("source"));
     let files = tree::write(source.path());
     let large = tree::bytes(9, 64 << 20);
@@ -106,7 +106,7 @@ async fn a_tree_and_a_large_file_arrive_at_the_daemon_and_survive_a_kill() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_daemon_error_is_shown_verbatim_and_the_pin_is_retried() {
+async fn proc_a_daemon_error_is_shown_verbatim_and_the_pin_is_retried() {
     let home = tempfile::tempdir().expect("home");
     let kubo = FakeKubo::start();
     let peer = Peer::with(home.path(), &kubo);
@@ -140,7 +140,7 @@ async fn a_daemon_error_is_shown_verbatim_and_the_pin_is_retried() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_invalid_daemon_response_or_a_lost_pin_is_detected() {
+async fn proc_an_invalid_daemon_response_or_a_lost_pin_is_detected() {
     let home = tempfile::tempdir().expect("home");
     let kubo = FakeKubo::start();
     let peer = Peer::with(home.path(), &kubo);
@@ -161,7 +161,7 @@ async fn an_invalid_daemon_response_or_a_lost_pin_is_detected() {
 }
 
 #[test]
-fn a_client_that_expects_100_continue_gets_it_before_the_response() {
+fn proc_a_client_that_expects_100_continue_gets_it_before_the_response() {
     let home = tempfile::tempdir().expect("home");
     let peer = Peer::with(home.path(), &FakeKubo::start());
     let port = peer.api.rsplit('/').next().expect("a port");
@@ -203,7 +203,7 @@ fn post_form(peer: &Peer, target: &str, form: &str) -> String {
 
 /// A connection that is just closed explains nothing: `curl` would only say "empty reply".
 #[test]
-fn an_add_error_before_the_first_line_sets_the_http_status() {
+fn proc_an_add_error_before_the_first_line_sets_the_http_status() {
     const FORM: &str = "--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"f\"\r\n\r\nhello\r\n--b--\r\n";
     let home = tempfile::tempdir().expect("home");
     let peer = Peer::with(home.path(), &FakeKubo::start());
@@ -234,7 +234,7 @@ fn an_add_error_before_the_first_line_sets_the_http_status() {
 /// The blocks of a CAR file are stored unchanged, and its roots are pinned. If a block does not match its CID, nothing
 /// is pinned.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_valid_car_file_is_pinned_and_a_corrupt_one_is_not() {
+async fn proc_a_valid_car_file_is_pinned_and_a_corrupt_one_is_not() {
     let (home, kubo) = (tempfile::tempdir().expect("home"), FakeKubo::start());
     let peer = Peer::with(home.path(), &kubo);
     let (client, file) = (peer.client(), home.path().join("two.car"));

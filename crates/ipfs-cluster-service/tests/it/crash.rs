@@ -60,7 +60,7 @@ async fn hammer(client: Client, first: u64, known: Arc<Mutex<Acknowledged>>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_acknowledged_pin_or_unpin_is_lost_by_a_kill() {
+async fn proc_no_acknowledged_pin_or_unpin_is_lost_by_a_kill() {
     let rounds = std::env::var("CLUSTER_CRASH_ROUNDS").ok().and_then(|n| n.parse().ok()).unwrap_or(ROUNDS);
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());

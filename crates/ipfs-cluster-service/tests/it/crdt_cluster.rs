@@ -2,13 +2,13 @@
 //! one is cut off for a while.
 
 use crate::links::linked;
-use crate::peer::{DEADLINE, Peer};
+use crate::peer::{Peer, look_again};
 use crate::pins::{cid, named};
 use crate::place::Place;
 use serde_json::{Value, json};
 use std::time::Instant;
 
-/// Held by each test with several crdt peers. They depend on timing, and would slow each other down.
+/// Held by tests of several peers that depend on timing. They would slow each other down.
 pub(crate) static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// Fast announcements, but patience with slow peers on a busy machine: a peer whose metric has expired cannot get pins.
@@ -49,7 +49,7 @@ pub(crate) fn until(peer: &Peer, args: &[&str], right: impl Fn(&str) -> bool) ->
         if right(&answer.stdout) {
             return answer.stdout;
         }
-        assert!(begun.elapsed() < DEADLINE, "{args:?}: {answer:?}");
+        look_again(begun, format_args!("{args:?}: {answer:?}"));
     }
 }
 

@@ -6,7 +6,7 @@ use crate::tree;
 use cluster_testkit::kubo::FakeKubo;
 
 #[test]
-fn the_common_commands_work_end_to_end() {
+fn proc_the_common_commands_work_end_to_end() {
     let (home, source) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("source"));
     tree::write(source.path());
     let kubo = FakeKubo::start();
@@ -60,7 +60,7 @@ fn the_common_commands_work_end_to_end() {
 }
 
 #[test]
-fn an_unreachable_peer_is_a_transport_error_in_json() {
+fn proc_an_unreachable_peer_is_a_transport_error_in_json() {
     let run =
         crate::peer::CtlRun::of(crate::peer::ctl().args(["--enc", "json", "--host", "/ip4/127.0.0.1/tcp/1", "id"]));
     let message = "Get \"http://127.0.0.1:1/id\": dial tcp 127.0.0.1:1: connect: connection refused";
@@ -70,7 +70,7 @@ fn an_unreachable_peer_is_a_transport_error_in_json() {
 
 /// A command such as `… | head` must not end with a panic and a stack trace.
 #[test]
-fn the_programs_exit_quietly_on_a_broken_pipe() {
+fn proc_the_programs_exit_quietly_on_a_broken_pipe() {
     for mut program in [crate::peer::ctl(), crate::peer::service()] {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
@@ -82,7 +82,7 @@ fn the_programs_exit_quietly_on_a_broken_pipe() {
 }
 
 #[test]
-fn completions_and_manual_pages_are_generated_from_the_definitions() {
+fn proc_completions_and_manual_pages_are_generated_from_the_definitions() {
     let folder = tempfile::tempdir().expect("a folder");
     for (mut completions, mut manual, name, page) in [
         (crate::peer::ctl(), crate::peer::ctl(), "ipfs-cluster-ctl", "ipfs-cluster-ctl-pin-add.1"),
@@ -99,7 +99,7 @@ fn completions_and_manual_pages_are_generated_from_the_definitions() {
 }
 
 #[test]
-fn a_url_is_fetched_by_the_tool_and_added_under_the_last_part_of_its_path() {
+fn proc_a_url_is_fetched_by_the_tool_and_added_under_the_last_part_of_its_path() {
     let home = tempfile::tempdir().expect("home");
     let peer = Peer::with(home.path(), &FakeKubo::start());
     let url = serve("hello world".into());
@@ -123,7 +123,7 @@ fn a_url_is_fetched_by_the_tool_and_added_under_the_last_part_of_its_path() {
 }
 
 #[test]
-fn requests_and_responses_are_logged_on_demand() {
+fn proc_requests_and_responses_are_logged_on_demand() {
     let home = tempfile::tempdir().expect("home");
     let peer = Peer::with(home.path(), &FakeKubo::start());
 

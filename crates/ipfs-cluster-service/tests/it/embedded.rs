@@ -1,7 +1,7 @@
 //! A peer with an embedded IPFS node: content is added with the command-line tool and read through the gateway. It
 //! survives a kill, and its space is freed after an unpin.
 
-use crate::peer::{DEADLINE, Peer, READY, ctl, free_port, service};
+use crate::peer::{DEADLINE, Peer, READY, ctl, free_port, look_again, service};
 use crate::tree;
 use http_body_util::{BodyExt, Empty};
 use std::net::TcpStream;
@@ -59,7 +59,7 @@ pub(crate) fn until(peer: &Peer, cid: &str, word: &str) {
         if run.stdout.contains(word) {
             return;
         }
-        assert!(begun.elapsed() < DEADLINE, "{cid} does not become {word}: {run:?}");
+        look_again(begun, format_args!("{cid} does not become {word}: {run:?}"));
     }
 }
 

@@ -17,7 +17,7 @@ fn refused(folder: &Path, variables: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn a_folder_without_a_configuration_is_named() {
+fn proc_a_folder_without_a_configuration_is_named() {
     let home = tempfile::tempdir().expect("home");
     let text = refused(home.path(), &[]);
     assert!(text.contains("error loading configurations: ") && text.contains("service.json"), "{text}");
@@ -25,7 +25,7 @@ fn a_folder_without_a_configuration_is_named() {
 }
 
 #[test]
-fn a_configuration_with_invalid_json_is_rejected_with_the_position() {
+fn proc_a_configuration_with_invalid_json_is_rejected_with_the_position() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
     std::fs::write(home.path().join("service.json"), "{\n\"cluster\": }").expect("written");
@@ -34,7 +34,7 @@ fn a_configuration_with_invalid_json_is_rejected_with_the_position() {
 }
 
 #[test]
-fn a_mismatched_identity_is_rejected() {
+fn proc_a_mismatched_identity_is_rejected() {
     let (home, other) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("other"));
     init(home.path(), &FakeKubo::start());
     init(other.path(), &FakeKubo::start());
@@ -49,7 +49,7 @@ fn a_mismatched_identity_is_rejected() {
 
 /// Another program can provide the configuration alone. The error must then name the missing identity.
 #[test]
-fn a_missing_identity_can_be_created_without_a_new_configuration() {
+fn proc_a_missing_identity_can_be_created_without_a_new_configuration() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
     let (identity, configuration) = (home.path().join("identity.json"), home.path().join("service.json"));
@@ -67,7 +67,7 @@ fn a_missing_identity_can_be_created_without_a_new_configuration() {
 }
 
 #[test]
-fn a_misspelled_key_is_named_in_the_log() {
+fn proc_a_misspelled_key_is_named_in_the_log() {
     let home = tempfile::tempdir().expect("home");
     let kubo = FakeKubo::start();
     init(home.path(), &kubo);
@@ -82,7 +82,7 @@ fn a_misspelled_key_is_named_in_the_log() {
 }
 
 #[test]
-fn an_identity_in_variables_needs_no_file() {
+fn proc_an_identity_in_variables_needs_no_file() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
     let path = home.path().join("identity.json");
@@ -100,7 +100,7 @@ fn an_identity_in_variables_needs_no_file() {
 
 /// If the configuration were written, a container would not run `init` again, and would never start.
 #[test]
-fn an_invalid_identity_leaves_no_files_behind() {
+fn proc_an_invalid_identity_leaves_no_files_behind() {
     let home = tempfile::tempdir().expect("home");
     let mut command = service();
     command.arg("--config").arg(home.path()).arg("init").env("CLUSTER_ID", "nobody");
@@ -110,7 +110,7 @@ fn an_invalid_identity_leaves_no_files_behind() {
 }
 
 #[test]
-fn a_port_in_use_is_named() {
+fn proc_a_port_in_use_is_named() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -122,7 +122,7 @@ fn a_port_in_use_is_named() {
 }
 
 #[test]
-fn a_second_peer_cannot_use_the_same_folder() {
+fn proc_a_second_peer_cannot_use_the_same_folder() {
     let home = tempfile::tempdir().expect("home");
     let mut peer = Peer::with(home.path(), &FakeKubo::start());
     let text = refused(home.path(), &[]);

@@ -3,7 +3,7 @@
 
 use crate::content::add;
 use crate::embedded::disk_bytes;
-use crate::peer::{DEADLINE, Peer, ctl, sibling_program};
+use crate::peer::{Peer, ctl, look_again, sibling_program};
 use crate::pins::{cid, named};
 use crate::place::{Place, read};
 use crate::raft_cluster::{has_all, start_all, three};
@@ -76,7 +76,7 @@ fn until<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
     loop {
         match look() {
             Ok(found) => return found,
-            Err(seen) => assert!(begun.elapsed() < DEADLINE, "{what}: {seen}"),
+            Err(seen) => look_again(begun, format_args!("{what}: {seen}")),
         }
     }
 }

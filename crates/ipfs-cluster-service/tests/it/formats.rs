@@ -1,5 +1,5 @@
 //! Folders that earlier versions have written must open without loss. `data/formats` has one for each version of the
-//! layouts and each consensus: a peer with an embedded node, two files, and a pin whose content was never found. The CRDT peer was killed.
+//! layouts and each consensus: a peer with an embedded node, two files, and a pin whose content was never found. Most CRDT peers were killed.
 //! `pins.json` in each is the list that the earlier version returned.
 
 use crate::compaction::{churn, eager, history_is, is_compact};
@@ -49,6 +49,12 @@ fn is_whole(home: &tempfile::TempDir) {
 #[test]
 fn proc_a_crdt_folder_of_version_1_opens_without_loss() {
     opens_whole("1-crdt.tar.gz");
+}
+
+/// It was stopped after a check of its copies and an unpin, so it has the additions to version 1.
+#[test]
+fn proc_a_crdt_folder_of_version_1_with_additions_opens_without_loss() {
+    opens_whole("1-crdt-checked.tar.gz");
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn files_max() -> usize {
 }
 
 #[test]
-fn ten_thousand_idle_connections_use_little_memory_and_block_nobody() {
+fn proc_ten_thousand_idle_connections_use_little_memory_and_block_nobody() {
     cluster_node::limits::raise_open_files();
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
@@ -87,7 +87,7 @@ fn ten_thousand_idle_connections_use_little_memory_and_block_nobody() {
 }
 
 #[test]
-fn oversized_or_invalid_requests_are_rejected_and_use_no_memory() {
+fn proc_oversized_or_invalid_requests_are_rejected_and_use_no_memory() {
     let home = tempfile::tempdir().expect("home");
     let peer = Peer::with(home.path(), &FakeKubo::start());
     let before = peer.memory_peak();
@@ -120,7 +120,7 @@ fn oversized_or_invalid_requests_are_rejected_and_use_no_memory() {
 }
 
 #[test]
-fn clients_with_unfinished_requests_block_nobody() {
+fn proc_clients_with_unfinished_requests_block_nobody() {
     let home = tempfile::tempdir().expect("home");
     let peer = Peer::with(home.path(), &FakeKubo::start());
     let begun: [&[u8]; 3] = [

@@ -1,7 +1,7 @@
 //! The metrics of a running peer.
 
 use crate::crdt_cluster::{ALONE, all_see, lists, talkative};
-use crate::peer::{DEADLINE, Peer, READY, free_port, init, service};
+use crate::peer::{Peer, READY, free_port, init, look_again, service};
 use crate::pins::cid;
 use crate::place::Place;
 use cluster_testkit::kubo::FakeKubo;
@@ -140,7 +140,7 @@ fn until(port: u16, figure: &str) -> String {
         if value(&page, figure) > 0.0 {
             return page;
         }
-        assert!(begun.elapsed() < DEADLINE, "{figure} is zero:\n{page}");
+        look_again(begun, format_args!("{figure} is zero:\n{page}"));
     }
 }
 

@@ -77,7 +77,7 @@ fn needs_the_secret(program: &dyn Fn() -> Command, place: &Place) {
 }
 
 #[test]
-fn an_api_has_a_libp2p_host_of_its_own() {
+fn proc_an_api_has_a_libp2p_host_of_its_own() {
     let (place, door, pinning) = (Place::new(&[], "127.0.0.1"), Door::new(), Door::new());
     place.configure(&[], |file| {
         door.set(&mut file["api"]["restapi"]);
@@ -104,7 +104,7 @@ fn an_api_has_a_libp2p_host_of_its_own() {
 }
 
 #[test]
-fn with_crdt_the_clusters_own_host_does_not_serve_the_api() {
+fn proc_with_crdt_the_clusters_own_host_does_not_serve_the_api() {
     let place = Place::new(&[], "127.0.0.1");
     place.configure(&[], |_| {});
     let _peer = Peer::start(place.path());
@@ -112,7 +112,7 @@ fn with_crdt_the_clusters_own_host_does_not_serve_the_api() {
 }
 
 #[test]
-fn credentials_are_required_over_libp2p_too() {
+fn proc_credentials_are_required_over_libp2p_too() {
     let (place, door) = (Place::new(&[], "127.0.0.1"), Door::new());
     place.configure(&[], |file| {
         door.set(&mut file["api"]["restapi"]);
@@ -129,7 +129,7 @@ fn credentials_are_required_over_libp2p_too() {
 }
 
 #[test]
-fn with_raft_the_clusters_own_host_serves_the_api_to_callers_with_the_secret() {
+fn proc_with_raft_the_clusters_own_host_serves_the_api_to_callers_with_the_secret() {
     let place = Place::new(&["--consensus", "raft"], "127.0.0.1");
     place.configure(&[], |_| {});
     let _peer = Peer::start(place.path());

@@ -16,6 +16,14 @@ use std::time::{Duration, Instant};
 /// Longer than any start or stop should take, even on a busy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
+/// Ends a round of a loop that waits for a condition: fails with this message after the deadline, and otherwise pauses. Without
+/// the pause, a waiting test would take a core from the peers.
+#[track_caller]
+pub(crate) fn look_again(begun: Instant, message: std::fmt::Arguments<'_>) {
+    assert!(begun.elapsed() < DEADLINE, "{message}");
+    std::thread::sleep(Duration::from_millis(50));
+}
+
 /// A peer logs this when it is ready.
 pub(crate) const READY: &str = "IPFS Cluster is READY";
 
@@ -264,8 +272,7 @@ impl Peer {
             if let Some(status) = self.child.try_wait().expect("it can be waited for") {
                 return status;
             }
-            assert!(begun.elapsed() < DEADLINE, "the peer does not stop");
-            std::thread::yield_now();
+            look_again(begun, format_args!("the peer does not stop"));
         }
     }
 

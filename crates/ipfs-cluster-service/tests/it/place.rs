@@ -29,7 +29,7 @@ pub(crate) fn read(path: PathBuf) -> Value {
 }
 
 /// The first TCP port in a multiaddr.
-fn port_of(address: &str) -> u16 {
+pub(crate) fn port_of(address: &str) -> u16 {
     let after = address.split("/tcp/").nth(1).expect("a TCP address");
     after.split(|c: char| !c.is_ascii_digit()).next().expect("a part").parse().expect("a port")
 }

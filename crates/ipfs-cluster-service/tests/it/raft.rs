@@ -21,7 +21,7 @@ fn run(folder: &Path, args: &[&str]) -> std::process::Output {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_raft_peer_keeps_what_it_acknowledged_with_either_state() {
+async fn proc_a_raft_peer_keeps_what_it_acknowledged_with_either_state() {
     for map in [false, true] {
         let home = tempfile::tempdir().expect("home");
         init_with(home.path(), &FakeKubo::start(), &["--consensus", "raft"]);
@@ -45,7 +45,7 @@ async fn a_raft_peer_keeps_what_it_acknowledged_with_either_state() {
 }
 
 #[test]
-fn a_pinset_goes_from_crdt_to_raft_and_back() {
+fn proc_a_pinset_goes_from_crdt_to_raft_and_back() {
     let (crdt, raft) = (tempfile::tempdir().expect("home"), tempfile::tempdir().expect("home"));
     let kubo = FakeKubo::start();
     init(crdt.path(), &kubo);
@@ -65,7 +65,7 @@ fn a_pinset_goes_from_crdt_to_raft_and_back() {
 }
 
 #[test]
-fn the_raft_pinset_is_backed_up_when_it_is_removed() {
+fn proc_the_raft_pinset_is_backed_up_when_it_is_removed() {
     let home = tempfile::tempdir().expect("home");
     init_with(home.path(), &FakeKubo::start(), &["--consensus", "raft"]);
     assert!(import(home.path(), EXPORT).status.success());
@@ -80,7 +80,7 @@ fn the_raft_pinset_is_backed_up_when_it_is_removed() {
 
 /// The reference would hang here forever.
 #[test]
-fn a_raft_peer_without_a_majority_reports_the_missing_members_and_exits() {
+fn proc_a_raft_peer_without_a_majority_reports_the_missing_members_and_exits() {
     let home = tempfile::tempdir().expect("home");
     init_with(home.path(), &FakeKubo::start(), &["--consensus", "raft"]);
     let path = home.path().join("service.json");
@@ -101,7 +101,7 @@ fn a_raft_peer_without_a_majority_reports_the_missing_members_and_exits() {
 }
 
 #[test]
-fn incompatible_components_and_an_unknown_consensus_are_explained() {
+fn proc_incompatible_components_and_an_unknown_consensus_are_explained() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
     configure(home.path(), "state", serde_json::json!({ "mapstate": {} }));

@@ -3,7 +3,7 @@
 //! come from a single copy of the pinset. So nothing acknowledged is lost, and nothing happens twice.
 
 use crate::links::linked;
-use crate::peer::{DEADLINE, Peer};
+use crate::peer::{DEADLINE, Peer, look_again};
 use crate::pins::{cid, named, value_of};
 use crate::place::Place;
 use crate::raft_cluster::start_all;
@@ -120,8 +120,7 @@ fn leader(places: &[Place], peers: &[Peer]) -> usize {
         if let Some(leader) = places.iter().position(leads) {
             return leader;
         }
-        assert!(begun.elapsed() < DEADLINE, "they do not agree on a leader: {said:?}");
-        std::thread::yield_now();
+        look_again(begun, format_args!("they do not agree on a leader: {said:?}"));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Three raft peers, each a process: they found a cluster, another joins, and writing continues while each of them dies
 //! once.
 
-use crate::peer::{DEADLINE, Peer, service};
+use crate::peer::{Peer, look_again, service};
 use crate::pins::{cid, named};
 use crate::place::Place;
 use crate::state::state;
@@ -60,7 +60,7 @@ pub(crate) fn has_all(peer: &Peer, count: usize) {
         if found == count {
             return;
         }
-        assert!(begun.elapsed() < DEADLINE, "{found} of {count} pins are there");
+        look_again(begun, format_args!("{found} of {count} pins are there"));
     }
 }
 
@@ -171,6 +171,7 @@ async fn proc_raft_peers_restarted_with_bootstrap_keep_their_pinset() {
     assert_eq!(again[1].ctl(&["peers", "rm", &places[0].id]).code, 0);
     again[0].rest_of_log(); // It ends, because it was removed.
     again[1..].iter_mut().for_each(|peer| assert!(peer.stop().success()));
+    assert!(crate::state::state(places[0].path(), &["cleanup", "--force"]).status.success());
     let again = start_all_again();
     has_all(&again[0], 0);
     again[1..].iter().for_each(|peer| has_all(peer, 2));
@@ -236,7 +237,7 @@ fn first_and_last_entry(folder: &std::path::Path) -> (u64, u64) {
 }
 
 #[test]
-fn an_invalid_bootstrap_address_is_rejected_by_name() {
+fn proc_an_invalid_bootstrap_address_is_rejected_by_name() {
     let place = founder();
     let mut command: Command = service();
     command.arg("--config").arg(place.path()).args(["daemon", "--bootstrap", "/ip4/127.0.0.1/tcp/9096"]);

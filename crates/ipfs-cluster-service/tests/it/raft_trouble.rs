@@ -1,7 +1,8 @@
 //! Problems of raft peers: peers that cannot be members, disks that return wrong data, and a lost majority. Each error
 //! explains what to do, and that advice works. Nothing that was acknowledged is lost.
 
-use crate::peer::{DEADLINE, Peer, service};
+use crate::crdt_cluster::until;
+use crate::peer::{DEADLINE, Peer, look_again, service};
 use crate::pins::{cid, named};
 use crate::place::{Place, read};
 use crate::raft_cluster::{ELECTION, has_all, of, pin_until, start_all, three};
@@ -179,8 +180,7 @@ async fn proc_a_raft_member_that_founded_another_cluster_stays_there_until_moved
     pin_until(&peers[0], 5, ELECTION).await;
     let (begun, refuses) = (Instant::now(), "treats this peer as a member of its cluster");
     while peers[2].last_said(|line| line.contains(refuses)).is_none() {
-        assert!(begun.elapsed() < DEADLINE, "it does not say that it refuses the others");
-        std::thread::yield_now();
+        look_again(begun, format_args!("it does not say that it refuses the others"));
     }
 
     let removed = peers[0].ctl(&["peers", "rm", &places[2].id]);
@@ -294,4 +294,51 @@ async fn proc_the_last_of_three_raft_peers_restarts_alone_with_all_pins() {
     joined.client().pin(&cid(13), &named("together")).await.expect("pinned");
     has_all(&survivor, 14);
     assert!(joined.stop().success() && survivor.stop().success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn proc_a_removed_raft_peer_founds_no_cluster_unless_it_is_cleaned() {
+    let places = three("raft");
+    let mut peers = start_all(&places);
+    peers[0].client().pin(&cid(1), &named("kept")).await.expect("pinned");
+    let remove = |peers: &mut [Peer], at: usize| {
+        let removed = peers[0].ctl(&["peers", "rm", &places[at].id]);
+        assert_eq!(removed.code, 0, "{removed:?}");
+        let begun = Instant::now();
+        while peers[at].ended().is_none() {
+            look_again(begun, format_args!("the removed peer does not stop"));
+        }
+        edit(&places[at], |file| file["consensus"]["raft"]["init_peerset"] = json!([]));
+    };
+
+    remove(&mut peers, 2);
+    let said = ends(places[2].path(), &["daemon"]);
+    assert!(said.contains("--join ADDRESS") && said.contains("state cleanup"), "{said}");
+    peers[2] = Peer::start_with(places[2].path(), &["--bootstrap", &places[0].address]);
+    assert!(peers[2].stop().success());
+    peers[2] = peers[2].again();
+    has_all(&peers[2], 1);
+
+    remove(&mut peers, 1);
+    assert!(state(places[1].path(), &["cleanup", "--force"]).status.success());
+    has_all(&peers[1].again(), 0);
+}
+
+#[test]
+fn proc_a_crdt_peer_does_not_take_a_raft_peer_with_its_secret_for_a_member() {
+    let (raft, crdt) = (alone("raft"), alone("crdt"));
+    crdt.configure(std::slice::from_ref(&raft.address), |_| ());
+    edit(&raft, |file| file["cluster"]["monitor_ping_interval"] = json!("1s"));
+    edit(&raft, |file| file["informer"]["disk"]["metric_ttl"] = json!("4s"));
+    let (_raft, crdt) = (Peer::start(raft.path()), Peer::start(crdt.path()));
+
+    // Its metrics arrive by the same way as its pings, and less often.
+    until(&crdt, &["health", "metrics", "freespace"], |metrics| metrics.contains(&raft.id));
+    let first = crdt.ctl(&["--enc", "json", "health", "metrics", "freespace"]).stdout;
+    let of_raft =
+        |all: &str| serde_json::from_str::<Vec<Value>>(all).ok()?.into_iter().find(|metric| metric["peer"] == raft.id);
+    until(&crdt, &["--enc", "json", "health", "metrics", "freespace"], |next| of_raft(next) != of_raft(&first));
+
+    let members = crdt.ctl(&["peers", "ls"]).stdout;
+    assert!(members.contains("Sees 0 other peers") && !members.contains(&raft.id), "{members}");
 }

@@ -2,7 +2,7 @@
 
 use crate::crdt_cluster::{ALONE, talkative};
 use crate::managed::status_of;
-use crate::peer::{DEADLINE, Peer};
+use crate::peer::{Peer, look_again};
 use crate::pins::{cid, named};
 use crate::place::Place;
 use crate::raft_cluster::has_all;
@@ -13,7 +13,7 @@ async fn refuses_changes(peer: &Peer) {
     let (begun, client) = (Instant::now(), peer.client());
     loop {
         match client.pin(&cid(0), &named("p")).await {
-            Ok(_) => assert!(begun.elapsed() < DEADLINE, "it goes on to make changes"),
+            Ok(_) => look_again(begun, format_args!("it goes on to make changes")),
             Err(error) => return assert!(error.to_string().contains("has the same identity"), "{error}"),
         }
     }

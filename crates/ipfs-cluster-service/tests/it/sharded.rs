@@ -2,7 +2,7 @@
 //! unpinned as a whole.
 
 use crate::crdt_cluster::{ALONE, all_see, can_choose, lists, places, talkative, until};
-use crate::peer::Peer;
+use crate::peer::{Peer, look_again};
 use crate::place::Place;
 use crate::tree;
 use cluster_client::upload::{Take, entries_of};
@@ -116,8 +116,7 @@ async fn proc_a_sharded_add_is_held_in_parts_and_unpinned_as_a_whole() {
     for place in &places {
         let begun = std::time::Instant::now();
         while !place.kubo.world().recursive.is_empty() || !place.kubo.world().direct.is_empty() {
-            assert!(begun.elapsed() < crate::peer::DEADLINE, "the daemon keeps pins");
-            tokio::task::yield_now().await;
+            look_again(begun, format_args!("the daemon keeps pins"));
         }
     }
     for peer in &mut peers {

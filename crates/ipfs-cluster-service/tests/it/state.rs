@@ -26,7 +26,7 @@ pub(crate) fn import(folder: &Path, text: &str) -> Output {
 }
 
 #[test]
-fn an_export_of_the_reference_round_trips() {
+fn proc_an_export_of_the_reference_round_trips() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
 
@@ -37,7 +37,7 @@ fn an_export_of_the_reference_round_trips() {
 }
 
 #[test]
-fn an_invalid_import_changes_nothing() {
+fn proc_an_invalid_import_changes_nothing() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
     assert!(import(home.path(), EXPORT).status.success());
@@ -52,7 +52,7 @@ fn an_invalid_import_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_peer_s_pins_are_in_the_export() {
+async fn proc_a_running_peer_s_pins_are_in_the_export() {
     let home = tempfile::tempdir().expect("home");
     let mut peer = Peer::with(home.path(), &FakeKubo::start());
     let cid = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN".parse().expect("a CID");
@@ -67,7 +67,7 @@ async fn a_running_peer_s_pins_are_in_the_export() {
 }
 
 #[test]
-fn the_global_force_flag_applies_to_subcommands() {
+fn proc_the_global_force_flag_applies_to_subcommands() {
     let home = tempfile::tempdir().expect("home");
     init(home.path(), &FakeKubo::start());
     assert!(import(home.path(), EXPORT).status.success());
@@ -82,7 +82,7 @@ fn the_global_force_flag_applies_to_subcommands() {
 }
 
 #[test]
-fn the_secret_can_be_read_from_a_separate_file() {
+fn proc_the_secret_can_be_read_from_a_separate_file() {
     let home = tempfile::tempdir().expect("home");
     let secret = "ab".repeat(32);
     let file = home.path().join("secret");

@@ -1,7 +1,7 @@
 //! Three peers in one process. Content that is added at one of them is pinned by two, and survives when one of these
 //! stops. A peer that is removed from the cluster stops.
 
-use crate::peer::{DEADLINE, ctl, service};
+use crate::peer::{DEADLINE, ctl, look_again, service};
 use crate::tree;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -70,7 +70,7 @@ impl Together {
             if right(&answer) {
                 return answer;
             }
-            assert!(begun.elapsed() < DEADLINE, "peer {peer}, {args:?}: {answer}");
+            look_again(begun, format_args!("peer {peer}, {args:?}: {answer}"));
         }
     }
 }

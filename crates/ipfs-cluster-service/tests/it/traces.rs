@@ -1,7 +1,7 @@
 //! The traces that peers send to a collector: the spans of all peers about one pin are in one trace.
 
 use crate::crdt_cluster::{ALONE, all_see, talkative, until};
-use crate::peer::{DEADLINE, Peer};
+use crate::peer::{Peer, look_again};
 use crate::pins::cid;
 use crate::place::Place;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -59,8 +59,7 @@ impl Collector {
                 return spans;
             }
             let names: Vec<_> = spans.iter().map(|(service, span)| format!("{service}: {}", span.name)).collect();
-            assert!(begun.elapsed() < DEADLINE, "{names:#?}");
-            std::thread::yield_now();
+            look_again(begun, format_args!("{names:#?}"));
         }
     }
 }

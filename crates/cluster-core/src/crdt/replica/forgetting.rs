@@ -21,8 +21,9 @@ use crate::crdt::seen::Seen;
 use crate::crdt::set::{read_block, read_node};
 use crate::crdt::stamp::{Generation, Purpose, Stamp};
 use cluster_types::Cid;
-use cluster_types::protobuf::{Malformed, Reader, Value, Writer};
+use cluster_types::protobuf::Malformed;
 use cluster_types::store::{StoreError, Table};
+use prost::Message;
 use std::collections::BTreeSet;
 
 /// A walk through the nodes below a seal, to find those that are missing.
@@ -509,40 +510,56 @@ impl Forgetting {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut out = Writer::default();
-        out.number(1, self.stage as u64);
-        out.number(2, self.next);
-        out.bytes(3, &self.key);
-        out.number(4, self.real_copies.into());
-        out.number(5, self.has_nodes.into());
-        out.number(6, self.has_kept.into());
-        out.bytes(7, &self.repeated.encode());
-        out.number(8, (self.has_unseen && self.repeated.is_empty()).into());
-        out.0
+        let proto = ForgettingProto {
+            stage: self.stage as u64,
+            next: self.next,
+            key: self.key.clone(),
+            real_copies: self.real_copies.into(),
+            has_nodes: self.has_nodes,
+            has_kept: self.has_kept,
+            repeated: self.repeated.encode(),
+            has_only_unseen: self.has_unseen && self.repeated.is_empty(),
+        };
+        proto.encode_to_vec()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let (mut at, mut fields) = (Self::default(), Reader(bytes));
-        while let Some(field) = fields.field()? {
-            match field {
-                (1, Value::Number(stage)) => {
-                    at.stage = STAGES.into_iter().find(|known| *known as u64 == stage).ok_or(Malformed)?
-                }
-                (2, Value::Number(next)) => at.next = next,
-                (3, Value::Bytes(key)) => at.key = key.to_vec(),
-                (4, Value::Number(generation)) => at.real_copies = generation.try_into().map_err(|_| Malformed)?,
-                (5, Value::Number(flag)) => at.has_nodes = flag != 0,
-                (6, Value::Number(flag)) => at.has_kept = flag != 0,
-                (7, Value::Bytes(repeated)) => at.repeated = Seen::decode(repeated)?,
-                (8, Value::Number(1..)) => (at.has_unseen, at.repeated) = (true, Seen::default()),
-                _ => {}
-            }
-        }
-        at.has_unseen |= !at.repeated.is_empty();
-        Ok(at)
+        let proto = ForgettingProto::decode(bytes).map_err(|_| Malformed)?;
+        let repeated = if proto.has_only_unseen { Seen::default() } else { Seen::decode(&proto.repeated)? };
+        Ok(Self {
+            stage: STAGES.into_iter().find(|known| *known as u64 == proto.stage).ok_or(Malformed)?,
+            next: proto.next,
+            key: proto.key,
+            real_copies: proto.real_copies.try_into().map_err(|_| Malformed)?,
+            has_nodes: proto.has_nodes,
+            has_kept: proto.has_kept,
+            has_unseen: proto.has_only_unseen || !repeated.is_empty(),
+            repeated,
+        })
     }
 }
 
 fn mark_key(number: NodeNumber) -> Vec<u8> {
     [PREFIX_MARK, &number.to_be_bytes()].concat()
+}
+
+/// The stored form of [`Forgetting`].
+#[derive(Message)]
+struct ForgettingProto {
+    #[prost(uint64, tag = "1")]
+    stage: u64,
+    #[prost(uint64, tag = "2")]
+    next: u64,
+    #[prost(bytes, tag = "3")]
+    key: Vec<u8>,
+    #[prost(uint64, tag = "4")]
+    real_copies: u64,
+    #[prost(bool, tag = "5")]
+    has_nodes: bool,
+    #[prost(bool, tag = "6")]
+    has_kept: bool,
+    #[prost(bytes, tag = "7")]
+    repeated: Vec<u8>,
+    #[prost(bool, tag = "8")]
+    has_only_unseen: bool,
 }

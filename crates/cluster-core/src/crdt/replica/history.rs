@@ -15,9 +15,10 @@ use crate::crdt::keys::{NodeNumber, Role, generation_of, has_role, node_number};
 use crate::crdt::seen::{Seen, fingerprint};
 use crate::crdt::set::{Floor, read_node};
 use crate::crdt::stamp::{Cut, GENERATION_MAX, Generation, Purpose, Stamp};
-use cluster_types::protobuf::{Malformed, Reader, Value, Writer};
+use cluster_types::protobuf::Malformed;
 use cluster_types::store::{Batch, DatastoreRead, StoreError, Table};
 use cluster_types::{Cid, CompactionStage};
+use prost::Message;
 use std::collections::BTreeMap;
 
 /// How many of its latest cuts a peer remembers. Copies of an earlier one are checked only when they are sealed.
@@ -140,7 +141,7 @@ pub(super) fn entries(delta: &Delta) -> u64 {
 
 impl Replica {
     /// Stamps local nodes from now on. No two replicas, and no two runs of one, may get the same seed.
-    pub fn sign(&mut self, seed: &[u8]) {
+    pub fn start_stamping(&mut self, seed: &[u8]) {
         let heads = self.heads.keys().flat_map(Cid::to_bytes);
         let all: Vec<u8> = heads.chain(self.next_number.to_be_bytes()).chain(seed.iter().copied()).collect();
         self.history.author = Some((fingerprint(&all), 0));
@@ -455,32 +456,28 @@ impl Step<'_> {
 
 impl Durable {
     fn encode(&self) -> Vec<u8> {
-        let mut out = Writer::default();
-        out.number(1, self.generation.into());
-        out.number(2, self.floor.into());
-        self.cuts.iter().for_each(|cut| out.required_number(3, *cut));
-        self.forgetting.iter().for_each(|forgetting| out.bytes(4, &forgetting.encode()));
-        self.revising.iter().for_each(|next| out.required_number(5, *next));
-        out.0
+        let proto = DurableProto {
+            generation: self.generation.into(),
+            floor: self.floor.into(),
+            cuts: self.cuts.clone(),
+            forgetting: self.forgetting.as_ref().map(Forgetting::encode),
+            revising: self.revising,
+        };
+        proto.encode_to_vec()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let (mut durable, mut fields) = (Self::default(), Reader(bytes));
-        while let Some(field) = fields.field()? {
-            match field {
-                (1, Value::Number(number)) => durable.generation = number.try_into().map_err(|_| Malformed)?,
-                (2, Value::Number(number)) => durable.floor = number.try_into().map_err(|_| Malformed)?,
-                (3, Value::Number(cut)) => durable.cuts.push(cut),
-                (4, Value::Bytes(bytes)) => durable.forgetting = Some(Forgetting::decode(bytes)?),
-                (5, Value::Number(next)) => durable.revising = Some(next),
-                _ => {}
-            }
+        let proto = DurableProto::decode(bytes).map_err(|_| Malformed)?;
+        if proto.floor > proto.generation || proto.generation > GENERATION_MAX.into() {
+            return Err(Malformed);
         }
-        if durable.floor <= durable.generation && durable.generation <= GENERATION_MAX {
-            Ok(durable)
-        } else {
-            Err(Malformed)
-        }
+        Ok(Self {
+            generation: proto.generation.try_into().map_err(|_| Malformed)?,
+            floor: proto.floor.try_into().map_err(|_| Malformed)?,
+            cuts: proto.cuts,
+            forgetting: proto.forgetting.as_deref().map(Forgetting::decode).transpose()?,
+            revising: proto.revising,
+        })
     }
 }
 
@@ -488,4 +485,19 @@ impl Durable {
 fn read<T>(store: &dyn DatastoreRead, key: &[u8], decode: fn(&[u8]) -> Result<T, Malformed>) -> Result<T, StoreError> {
     let damaged = |_| StoreError::Corrupt(format!("the row {} of the CRDT", String::from_utf8_lossy(key)));
     decode(&store.get(Table::CrdtMeta, key)?.unwrap_or_default()).map_err(damaged)
+}
+
+/// The stored form of [`Durable`].
+#[derive(Message)]
+struct DurableProto {
+    #[prost(uint64, tag = "1")]
+    generation: u64,
+    #[prost(uint64, tag = "2")]
+    floor: u64,
+    #[prost(uint64, repeated, packed = "false", tag = "3")]
+    cuts: Vec<u64>,
+    #[prost(bytes, optional, tag = "4")]
+    forgetting: Option<Vec<u8>>,
+    #[prost(uint64, optional, tag = "5")]
+    revising: Option<u64>,
 }

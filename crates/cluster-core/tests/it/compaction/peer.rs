@@ -14,7 +14,7 @@ pub(super) struct Peer(pub(super) MemoryStore, pub(super) Replica);
 impl Peer {
     pub(super) fn new(seed: u8) -> Self {
         let mut replica = Replica::default();
-        replica.sign(&[seed]);
+        replica.start_stamping(&[seed]);
         Self(MemoryStore::new(), replica)
     }
 
@@ -27,7 +27,7 @@ impl Peer {
 
     pub(super) fn upgrade(&mut self, seed: u8) {
         self.1 = Replica::load(&self.0).expect("loaded");
-        self.1.sign(&[seed]);
+        self.1.start_stamping(&[seed]);
     }
 
     pub(super) fn step(&mut self, event: Event) {

@@ -267,7 +267,7 @@ impl<'a> World<'a> {
         peer.replica.set_page_rows(2 + self.chance.place(20));
         if is_upgraded {
             let seed = if self.fault == Fault::RepeatsAuthors { 0 } else { self.chance.next() };
-            peer.replica.sign(&seed.to_be_bytes());
+            peer.replica.start_stamping(&seed.to_be_bytes());
         } else {
             peer.replica.ignore_stamps();
         }

@@ -75,7 +75,7 @@ pub(crate) fn check(bytes: &[u8]) {
         step(&mut replica, &store, Event::Blocks(vec![(cid, block.to_vec().into())]));
     }
     // The block may be a seal.
-    replica.sign(b"fuzzing");
+    replica.start_stamping(b"fuzzing");
     while replica.is_compacting() {
         step(&mut replica, &store, Event::Compact);
     }

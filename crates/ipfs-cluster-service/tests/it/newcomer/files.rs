@@ -4,7 +4,7 @@ use crate::peer::{CtlRun, service};
 use crate::place::SECRET;
 
 #[test]
-fn a_peer_reads_its_files_in_every_encoding() {
+fn proc_a_peer_reads_its_files_in_every_encoding() {
     let home = tempfile::tempdir().unwrap();
     let run = |args: &[&str]| {
         let run = CtlRun::of(service().current_dir(home.path()).args(["-c", "."]).args(args));

@@ -102,7 +102,7 @@ fn proc_a_lone_peer_names_the_missing_network_and_public_enables_it() {
 }
 
 #[test]
-fn an_empty_secret_needs_a_flag_and_is_reported() {
+fn proc_an_empty_secret_needs_a_flag_and_is_reported() {
     let home = tempfile::tempdir().unwrap();
     let run = |args: &[&str]| CtlRun::of(service().env("CLUSTER_SECRET", "").arg("-c").arg(home.path()).args(args));
     for command in ["init", "up"] {
@@ -117,7 +117,7 @@ fn an_empty_secret_needs_a_flag_and_is_reported() {
 }
 
 #[test]
-fn the_service_without_a_command_prints_its_help_and_fails() {
+fn proc_the_service_without_a_command_prints_its_help_and_fails() {
     let run = CtlRun::of(&mut service());
     assert!(run.code == 1 && run.stdout.contains("Usage:"), "{run:?}");
     let version = format!("ipfs-cluster-service version 1.1.6\nrelease {}\n", env!("CARGO_PKG_VERSION"));

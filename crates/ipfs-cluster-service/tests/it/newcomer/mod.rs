@@ -6,7 +6,7 @@ mod operating;
 mod package;
 
 use crate::machines::Machines;
-use crate::peer::{CtlRun, DEADLINE, ctl, service};
+use crate::peer::{CtlRun, ctl, look_again, service};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -114,7 +114,7 @@ fn eventually<T>(mut check: impl FnMut() -> Result<T, String>) -> T {
     loop {
         match check() {
             Ok(value) => return value,
-            Err(last) => assert!(begun.elapsed() < DEADLINE, "{last}"),
+            Err(last) => look_again(begun, format_args!("{last}")),
         }
         std::thread::sleep(Duration::from_millis(50));
     }

@@ -27,11 +27,6 @@ fn restore_folder(cluster: &mut Cluster, at: usize, backup: &Path) {
         cluster.run(at, &restore.step(3, "ipfs-cluster-service state cleanup"));
     }
     cluster.start(at, restore.step(4, "ipfs-cluster-service up --join ADDRESS"));
-    if cluster.consensus == "raft" {
-        // A peer is ready before its membership is committed. A later change that is acknowledged commits it.
-        cluster.ctl(0, &["pin", "add", "--no-status", "bafkqaaa"]);
-        cluster.ctl(0, &["pin", "rm", "--no-status", "bafkqaaa"]);
-    }
 }
 
 #[test]

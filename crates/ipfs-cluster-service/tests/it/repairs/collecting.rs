@@ -4,6 +4,7 @@ use super::Cluster;
 use crate::crdt_cluster::until;
 use crate::embedded::get;
 use crate::peer::Peer;
+use std::process::Command;
 
 #[test]
 fn proc_nothing_is_collected_after_a_lost_datastore_until_the_pinset_is_back() {
@@ -14,6 +15,8 @@ fn proc_nothing_is_collected_after_a_lost_datastore_until_the_pinset_is_back() {
 
     let run = cluster.peer(1).ctl(&["ipfs", "gc", "--local"]);
     assert!(run.code != 0 && run.stdout.contains("pins-lost"), "{run:?}");
+    let answer = at_proxy(&cluster, 1, "repo/gc?stream-errors=true");
+    assert!(answer.contains("pins-lost"), "{answer}");
     // A new pin begins another pinset, which says nothing about the old content.
     cluster.ctl(1, &["pin", "add", "--no-status", "bafkqaaa"]);
     assert_ne!(cluster.peer(1).ctl(&["ipfs", "gc", "--local"]).code, 0);
@@ -43,4 +46,31 @@ fn proc_blocks_of_a_pin_that_lacks_copies_are_kept_at_any_peer() {
 
     assert_eq!(collected(&cluster), 0);
     assert!(get(cluster.peer(1), &path) == content);
+}
+
+/// Sends a command to the proxy of a peer, and returns what has arrived after three seconds.
+fn at_proxy(cluster: &Cluster, at: usize, command: &str) -> String {
+    let url = format!("http://{}/api/v0/{command}", cluster.proxy(at));
+    let answer = Command::new("curl").args(["-s", "-m", "3", "-X", "POST", &url]).output().expect("curl runs");
+    String::from_utf8_lossy(&answer.stdout).into_owned()
+}
+
+#[test]
+fn proc_updates_in_a_row_keep_the_last_version_that_arrived() {
+    const MISSING: [&str; 2] = [
+        "bafkreicl5s2k7rf3wbyg5og7etrsxcjesjmwd32iukwa4suvzv62cduxuu",
+        "bafkreifjjcie6lypi6ny7amxnfftagclbuxndqonfipmb64f2km2devei4",
+    ];
+    let mut cluster = Cluster::empty("crdt", 1);
+    cluster.add(vec![0]);
+    cluster.wait_until_pinned();
+    let file = &cluster.files[0];
+    for (from, to) in [(file.cid.as_str(), MISSING[0]), (MISSING[0], MISSING[1])] {
+        at_proxy(&cluster, 0, &format!("pin/update?arg={from}&arg={to}"));
+        until(cluster.peer(0), &["pin", "ls"], |pins| pins.contains(to) && pins.lines().count() == 1);
+    }
+
+    cluster.ctl(0, &["ipfs", "gc"]);
+
+    assert!(get(cluster.peer(0), &format!("/ipfs/{}", file.cid)) == file.content);
 }

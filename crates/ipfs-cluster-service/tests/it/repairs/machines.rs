@@ -48,7 +48,7 @@ fn proc_a_copied_machine_becomes_a_peer_of_its_own() {
         ["identity.json", "fjall", "embedded"].iter().for_each(|part| copy(&original.join(part), cluster.folder(new)));
 
         cluster.run(new, &repair.step(2, "rm -f identity.json embedded/key"));
-        cluster.run(new, &repair.step(3, "ipfs-cluster-service init").answering("n"));
+        cluster.run(new, &repair.step(3, "ipfs-cluster-service init --keep-config"));
         if consensus == "raft" {
             cluster.run(new, &repair.step(4, "ipfs-cluster-service state cleanup"));
         }

@@ -11,8 +11,6 @@ pub(super) struct Procedure(Vec<String>);
 #[derive(Debug)]
 pub(super) struct Step {
     command: String,
-    /// For a question that it may ask.
-    answer: &'static str,
 }
 
 impl Procedure {
@@ -27,7 +25,7 @@ impl Procedure {
             if line.starts_with(&format!("{}. ", steps.len() + 1)) {
                 steps.push(line.to_owned());
             } else if let Some(step) = steps.last_mut().filter(|_| line.starts_with("   ")) {
-                step.push_str(line);
+                step.extend(["\n", line]);
             }
         }
         assert_eq!(steps.len(), count, "{page}, {heading}");
@@ -39,7 +37,21 @@ impl Procedure {
     pub(super) fn step(&self, number: usize, command: &str) -> Step {
         let text = &self.0[number - 1];
         assert!(text.contains(&format!("`{command}`")), "`{command}` is not in: {text}");
-        Step { command: command.to_owned(), answer: "y" }
+        Step { command: command.to_owned() }
+    }
+
+    /// The block of code in the step with this number.
+    #[track_caller]
+    pub(super) fn block(&self, number: usize) -> &str {
+        let block = self.0[number - 1].split("```").nth(1).and_then(|block| block.split_once('\n'));
+        block.expect("the step has a block of code").1.trim()
+    }
+
+    /// The shell script of the step with this number, with each of these texts replaced.
+    #[track_caller]
+    pub(super) fn script(&self, number: usize, replaced: &[(&str, &str)]) -> Step {
+        let script = replaced.iter().fold(self.block(number).to_owned(), |script, (from, to)| script.replace(from, to));
+        Step { command: script }
     }
 }
 
@@ -48,18 +60,14 @@ impl Step {
     pub(super) fn with(self, placeholder: &str, value: &str) -> Self {
         let words: Vec<_> =
             self.command.split(' ').map(|word| if word == placeholder { value } else { word }).collect();
-        Self { command: words.join(" "), ..self }
-    }
-
-    pub(super) fn answering(self, answer: &'static str) -> Self {
-        Self { answer, ..self }
+        Self { command: words.join(" ") }
     }
 
     /// `api`: the address of the peer in this folder, if it runs.
     pub(super) fn run(&self, folder: &Path, api: Option<&str>) -> CtlRun {
         let ctl = format!("'{}' --host {}", sibling_program("ipfs-cluster-ctl").display(), api.unwrap_or("none"));
         let command = self.command.replace("ipfs-cluster-ctl", &ctl);
-        CtlRun::of(&mut shell(folder, &format!("echo {} | {{ {command}; }}", self.answer)))
+        CtlRun::of(&mut shell(folder, &format!("echo y | {{ {command}; }}")))
     }
 
     pub(super) fn start(&self, folder: &Path) -> Peer {

@@ -7,13 +7,14 @@ mod datastore;
 mod machines;
 mod manual;
 mod raft;
+mod switching;
 mod verifying;
 
 use self::manual::Step;
-use crate::crdt_cluster::{ALONE, can_choose, until};
+use crate::crdt_cluster::{can_choose, until};
 use crate::embedded::{add, get};
 use crate::peer::{CtlRun, Peer};
-use crate::place::{Place, read};
+use crate::place::{Place, port_of, read};
 use crate::state::state;
 use crate::tree;
 use serde_json::{Value, json};
@@ -33,7 +34,6 @@ struct Cluster {
     files: Vec<File>,
     /// For backups, and for folders that are moved away.
     shelf: tempfile::TempDir,
-    _alone: tokio::sync::MutexGuard<'static, ()>,
 }
 
 struct File {
@@ -54,8 +54,8 @@ impl Cluster {
     }
 
     fn empty(consensus: &'static str, peers: usize) -> Self {
-        let (shelf, _alone) = (tempfile::tempdir().expect("a folder"), ALONE.blocking_lock());
-        let mut cluster = Self { consensus, peers: Vec::new(), places: Vec::new(), files: Vec::new(), shelf, _alone };
+        let shelf = tempfile::tempdir().expect("a folder");
+        let mut cluster = Self { consensus, peers: Vec::new(), places: Vec::new(), files: Vec::new(), shelf };
         for _ in 0..peers {
             let at = cluster.add_machine();
             let join = if at == 0 { vec![] } else { vec!["--bootstrap", &cluster.places[0].address] };
@@ -106,6 +106,12 @@ impl Cluster {
 
     fn folder(&self, at: usize) -> &Path {
         self.places[at].path()
+    }
+
+    /// The host and port of a peer's proxy.
+    fn proxy(&self, at: usize) -> String {
+        let address = read(self.folder(at).join("service.json"))["api"]["ipfsproxy"]["listen_multiaddress"].to_string();
+        format!("127.0.0.1:{}", port_of(&address))
     }
 
     #[track_caller]

@@ -1,6 +1,8 @@
 //! docs/integrity.md: `verify` finds a damaged copy, and repairs it or says that it cannot.
 
 use super::Cluster;
+use crate::crdt_cluster::until;
+use crate::embedded::{add, get};
 use std::fs;
 
 /// Flips a bit in the middle of a peer's only segment.
@@ -34,5 +36,48 @@ fn proc_verify_repairs_a_copy_and_reports_those_that_it_cannot_check() {
     cluster.kill(0);
     let run = cluster.peer(1).ctl(&["verify", &cid]);
     assert!(run.code == 3 && run.stdout.contains("at peer0: not checked"), "{run:?}");
-    assert!(crate::embedded::get(cluster.peer(1), &format!("/ipfs/{cid}")) == cluster.files[0].content);
+    assert!(get(cluster.peer(1), &format!("/ipfs/{cid}")) == cluster.files[0].content);
+}
+
+#[test]
+fn proc_explain_counts_the_shards_that_have_no_copy() {
+    let mut cluster = Cluster::empty("crdt", 2);
+    let file = cluster.shelf.path().join("file");
+    fs::write(&file, crate::tree::bytes(5, 1_000_000)).expect("written");
+    let (holder, file) = (cluster.places[0].id.clone(), file.to_str().expect("a path"));
+    let root =
+        add(cluster.peer(1), &["--shard", "--shard-size=600000", "--replication=1", "--allocations", &holder, file]);
+    until(cluster.peer(1), &["explain", &root], |text| text.contains("All 2 shards have their minimum of copies."));
+    until(cluster.peer(1), &["status", "--filter", "queued,pinning,error"], str::is_empty);
+
+    cluster.kill(0);
+
+    until(cluster.peer(1), &["explain", &root], |text| {
+        text.contains("Shards without a copy at any present peer: 2 of 2.")
+    });
+}
+
+#[test]
+fn proc_a_damaged_only_copy_does_not_count_while_its_peer_drains() {
+    for is_known in [true, false] {
+        let mut cluster = Cluster::empty("crdt", 2);
+        cluster.add(vec![1]);
+        cluster.wait_until_pinned();
+        let cid = cluster.files[0].cid.clone();
+        damage(&cluster, 1);
+        if is_known {
+            let _ends_with_the_repair = cluster.peer(1).ctl(&["--timeout", "2", "verify", &cid]);
+            until(cluster.peer(1), &["status", &cid], |status| status.contains("the copy is damaged"));
+        }
+
+        cluster.ctl(0, &["peers", "drain", "peer1"]);
+
+        until(cluster.peer(0), &["explain", &cid], |text| text.contains("although it is damaged"));
+        until(cluster.peer(0), &["health"], |health| health.contains("1 pin has no copy at any present peer"));
+        let file = cluster.shelf.path().join("file");
+        add(cluster.peer(0), &["--replication", "1", file.to_str().expect("a path")]);
+        cluster.ctl(0, &["peers", "drain", "peer1", "--wait"]);
+        cluster.kill(1);
+        assert!(get(cluster.peer(0), &format!("/ipfs/{cid}")) == cluster.files[0].content);
+    }
 }

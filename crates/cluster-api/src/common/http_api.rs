@@ -1,0 +1,361 @@
+//! The component [`HttpApi`]: it listens, and passes each request through the access log, authentication and CORS to
+//! the [`Routes`] of one API.
+
+use super::answer::Answer;
+use super::auth::{Credentials, User};
+use super::config::{ApiConfig, Kind};
+use super::cors::Cors;
+use super::token_store::TokenStore;
+use async_trait::async_trait;
+use cluster_component::component::{Api, Component};
+use cluster_component::errors::StartError;
+use cluster_component::metrics::Metrics;
+use cluster_component::ports::Clock;
+use cluster_component::rpc::Rpc;
+use cluster_component::tasks::TaskScope;
+use cluster_component::trace::Tracer;
+use cluster_http::path::without_dots;
+use cluster_http::query;
+use cluster_http::server::{self, AccessLog, Handler, Limits, Listeners, Recorder, RequestBody, Streams, Tls};
+use cluster_types::access::Role;
+use cluster_types::{Multiaddr, Timestamp};
+use http::header::{CONNECTION, CONTENT_TYPE, HOST, LOCATION};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
+use percent_encoding::percent_decode_str;
+use std::fmt;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use tokio_util::sync::CancellationToken;
+
+/// The routes of one API, and how that API words its errors. Each API implements this once.
+#[async_trait]
+pub(crate) trait Routes: Send + Sync + 'static {
+    /// The name of the request's route, for metrics and traces, and the role that it needs. `None`: there is no such route.
+    fn route(&self, method: &Method, path: &str) -> Option<(&'static str, Option<Role>)>;
+
+    /// An error response in the format of this API.
+    fn refusal(&self, status: StatusCode, text: &str) -> Answer;
+
+    /// Answers a request that has passed authentication. `path` is decoded.
+    async fn answer(&self, access: &Access, path: &str, request: ApiRequest, body: RequestBody) -> Answer;
+
+    /// Logs that requests are answered at this address from now on.
+    fn log_listening(&self, how: &str, address: &dyn fmt::Display);
+}
+
+/// A request without its path and its body.
+#[derive(Debug)]
+pub(crate) struct ApiRequest {
+    pub(crate) method: Method,
+    /// Decoded pairs of the query, in order.
+    pub(crate) query: query::Pairs,
+    /// Whether the client accepts trailers.
+    pub(crate) takes_trailers: bool,
+    pub(crate) headers: HeaderMap,
+    /// The user who sent it; `None` if the API needs no credentials.
+    pub(crate) user: Option<User>,
+}
+
+/// The parts of a peer that an API needs.
+#[allow(missing_debug_implementations)] // Some of its fields have no `Debug`.
+pub struct Parts {
+    /// Calls the components of the peer.
+    pub rpc: Rpc,
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+    /// Counts the requests.
+    pub metrics: Arc<Metrics>,
+    /// Reports each request as a span.
+    pub tracer: Tracer,
+    /// Streams from libp2p that are served like connections; `None`: TCP and unix sockets only. They need no TLS: libp2p
+    /// has encrypted them already.
+    pub streams: Option<Streams>,
+}
+
+/// An HTTP API: the REST API or the Pinning Service API, depending on its routes.
+pub struct HttpApi {
+    listeners: Listeners,
+    streams: Option<Streams>,
+    limits: Limits,
+    tls: Option<Arc<Tls>>,
+    handler: Arc<ApiHandler>,
+}
+
+/// The API's access control, and the headers that every response carries.
+pub(crate) struct Access {
+    clock: Arc<dyn Clock>,
+    pub(super) credentials: Option<Arc<Credentials>>,
+    stopping: OnceLock<CancellationToken>,
+    cors: Cors,
+    headers: HeaderMap,
+}
+
+/// Answers requests: checks access first, then hands them to the routes.
+struct ApiHandler {
+    access: Access,
+    routes: Box<dyn Routes>,
+    recorder: Recorder,
+}
+
+impl fmt::Debug for HttpApi {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HttpApi").field("addresses", &self.listeners.addresses()).finish_non_exhaustive()
+    }
+}
+
+impl HttpApi {
+    /// Binds the listeners. Requests are answered after the start; until then, connections wait.
+    ///
+    /// Relative paths in the configuration start from `folder`.
+    ///
+    /// # Errors
+    /// When it cannot listen on an address, when a header in the configuration is invalid, or when the access log
+    /// cannot be written.
+    pub(crate) async fn bind<K: Kind>(
+        config: &ApiConfig<K>,
+        folder: &Path,
+        routes: impl Routes,
+        parts: Parts,
+    ) -> Result<Self, StartError> {
+        let failed = |reason: String| StartError { component: K::KEY, reason };
+        let tls = config.tls(folder).map_err(|e| failed(e.message))?.map(Arc::new);
+        let addresses = config.listen_addresses().map_err(|e| failed(e.message))?;
+        let listeners = Listeners::bind(&addresses).await.map_err(|e| failed(e.to_string()))?;
+        let log = AccessLog::named(K::LOG, folder, &config.http_log_file).map_err(|e| failed(e.to_string()))?;
+        let users = config.accounts().map_err(|e| failed(e.message))?;
+        let tokens = (!users.is_empty()).then(|| TokenStore::open(folder.join(format!("{}-tokens.json", K::KEY))));
+        let Parts { clock, metrics, tracer, streams, .. } = parts;
+        let access = Access {
+            clock,
+            credentials: tokens
+                .transpose()
+                .map_err(failed)?
+                .map(|tokens| Arc::new(Credentials::new(users, tokens, config.token_lifetime.get()))),
+            stopping: OnceLock::new(),
+            cors: Cors::new(config),
+            headers: config.extra_headers().map_err(|e| failed(e.message))?,
+        };
+        Ok(Self {
+            listeners,
+            limits: config.timeouts().limits(config.max_header_bytes),
+            streams,
+            tls,
+            handler: Arc::new(ApiHandler {
+                access,
+                routes: Box::new(routes),
+                recorder: Recorder::new(log, metrics, tracer),
+            }),
+        })
+    }
+}
+
+#[async_trait]
+impl Component for HttpApi {
+    async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
+        self.handler.access.stopping.get_or_init(|| tasks.stopping());
+        let how = if self.handler.access.credentials.is_some() { "HTTP - authenticated" } else { "HTTP" };
+        for listener in self.listeners.take() {
+            self.handler.routes.log_listening(how, listener.address());
+            server::serve_tls(listener, self.tls.clone(), self.limits, Arc::clone(&self.handler), tasks);
+        }
+        if let Some(streams) = &self.streams {
+            let addresses = streams.addresses().iter().map(|address| format!("        {address}\n"));
+            let listing = format!("ENABLED. Listening on:\n{}", addresses.collect::<String>());
+            self.handler.routes.log_listening("libp2p-http", &listing.trim_end());
+            streams.open(self.limits, &self.handler, tasks);
+        }
+        Ok(())
+    }
+
+    async fn shutdown(&self) {
+        drop(self.listeners.take());
+    }
+}
+
+impl Api for HttpApi {
+    fn listen_addrs(&self) -> Vec<Multiaddr> {
+        self.listeners.addresses().to_vec()
+    }
+}
+
+impl Handler for ApiHandler {
+    const ANSWERS_HALF_CLOSED: bool = true;
+
+    async fn handle(self: Arc<Self>, from: Arc<str>, request: Request<RequestBody>) -> Answer {
+        let path = percent_decode_str(request.uri().path()).decode_utf8_lossy().into_owned();
+        let (route, role) = self.routes.route(request.method(), &path).unwrap_or(("none", Some(Role::Read)));
+        self.recorder.follow(from, route, request, |request| self.admit(&path, role, request)).await
+    }
+}
+
+impl ApiHandler {
+    /// Authentication and CORS come before routing, so that an unauthorized client learns nothing about the routes.
+    async fn admit(&self, path: &str, role: Option<Role>, request: Request<RequestBody>) -> Answer {
+        if let Some(refusal) = without_host(&request) {
+            return refusal;
+        }
+        let user = match self.authorize(request.headers(), role.filter(|_| request.method() != Method::OPTIONS)).await {
+            Ok(user) => user,
+            Err(refusal) => return self.with_headers(refusal),
+        };
+        if let Some(preflight) = self.access.cors.preflight(request.method(), request.headers()) {
+            return preflight;
+        }
+        let lets_in = self.access.cors.lets_in(request.method(), request.headers());
+        let (method, origin) = (request.method().clone(), request.headers().get(http::header::ORIGIN).cloned());
+        let mut response = if lets_in {
+            self.route(path, request, user).await
+        } else {
+            let text = "cross-origin write is not allowed: see cors_allowed_origins and cors_allowed_methods";
+            self.with_headers(self.routes.refusal(StatusCode::FORBIDDEN, text))
+        };
+        self.access.cors.decorate(&method, origin.as_ref(), response.headers_mut());
+        response
+    }
+
+    /// The user of a request that needs a role, if the API has users.
+    async fn authorize(&self, headers: &HeaderMap, role: Option<Role>) -> Result<Option<User>, Answer> {
+        let Some((credentials, role)) = self.access.credentials.as_ref().zip(role) else { return Ok(None) };
+        let user = credentials.check(headers, self.access.now()).await.map_err(|refused| {
+            let mut response = self.routes.refusal(StatusCode::UNAUTHORIZED, refused.message);
+            // A page with a login form of its own asks for this, because a challenge opens the browser's dialog.
+            if !headers.contains_key("x-login-form") {
+                refused.add_challenges(response.headers_mut());
+            }
+            response
+        })?;
+        if user.role < role {
+            let text =
+                format!("forbidden: this request needs the role {role}, and this login has the role {}", user.role);
+            return Err(self.routes.refusal(StatusCode::FORBIDDEN, &text));
+        }
+        Ok(Some(user))
+    }
+
+    async fn route(&self, path: &str, request: Request<RequestBody>, user: Option<User>) -> Answer {
+        if let Some(elsewhere) = redirect(request.method(), request.uri(), path) {
+            return elsewhere;
+        }
+        let (parts, body) = request.into_parts();
+        let request = ApiRequest {
+            method: parts.method,
+            query: query::parse(parts.uri.query().unwrap_or("")),
+            takes_trailers: server::takes_trailers(&parts.headers),
+            headers: parts.headers,
+            user,
+        };
+        self.with_headers(self.routes.answer(&self.access, path, request, body).await)
+    }
+
+    /// Adds the configured headers to the responses of handlers. The response to a wrong method (405) does not come
+    /// from a handler.
+    fn with_headers(&self, mut response: Answer) -> Answer {
+        if response.status() != StatusCode::METHOD_NOT_ALLOWED {
+            for (name, value) in &self.access.headers {
+                response.headers_mut().append(name, value.clone());
+            }
+        }
+        response
+    }
+}
+
+impl Access {
+    /// The current time. Tokens expire by this clock.
+    pub(crate) fn now(&self) -> Timestamp {
+        self.clock.now().wall
+    }
+
+    /// For answers without an end: the signal that the API stops, and a check whether the user's token is still valid.
+    pub(crate) fn limits_of(&self, user: Option<User>) -> (CancellationToken, impl Fn() -> bool + use<>) {
+        let (login, clock) = (self.credentials.clone().zip(user), Arc::clone(&self.clock));
+        let is_valid =
+            move || login.as_ref().is_none_or(|(credentials, user)| credentials.is_still_valid(user, clock.now().wall));
+        (self.stopping.get().cloned().unwrap_or_default(), is_valid)
+    }
+}
+
+/// Redirects a path to its clean form, if it ends in a slash, or contains `//`, `.` or `..`.
+fn redirect(method: &Method, uri: &Uri, path: &str) -> Option<Answer> {
+    let raw = uri.path();
+    let query = uri.query().map(|q| format!("?{q}")).unwrap_or_default();
+    let (status, clean) = if path.ends_with('/') && path != "/" {
+        (StatusCode::TEMPORARY_REDIRECT, cleaned(without_last_slash(raw)))
+    } else {
+        let clean = cleaned(raw);
+        if clean == raw {
+            return None;
+        }
+        (StatusCode::MOVED_PERMANENTLY, clean)
+    };
+    // Browsers treat a backslash as a slash, and two slashes at the beginning as the start of another host's name.
+    let to = format!("{}{query}", clean.replace('\\', "%5C"));
+    // As in the reference: the response to a `GET` also has a page with a link.
+    let page = status == StatusCode::TEMPORARY_REDIRECT && *method == Method::GET;
+    let html = format!("<a href=\"{}\">Temporary Redirect</a>.\n\n", escaped(&to));
+    let mut response: Answer = Response::new(if page { server::buffered(html) } else { server::empty() });
+    *response.status_mut() = status;
+    if page {
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
+    }
+    response.headers_mut().insert(LOCATION, HeaderValue::try_from(to).ok()?);
+    Some(response)
+}
+
+/// The path without the slash at its end. That slash may be percent-encoded.
+fn without_last_slash(raw: &str) -> &str {
+    ["/", "%2F", "%2f"].iter().find_map(|slash| raw.strip_suffix(slash)).unwrap_or(raw)
+}
+
+/// Escapes a text for HTML.
+fn escaped(text: &str) -> String {
+    let pairs = [('&', "&amp;"), ('<', "&lt;"), ('>', "&gt;"), ('"', "&#34;"), ('\'', "&#39;")];
+    pairs.into_iter().fold(text.to_owned(), |text, (plain, entity)| text.replace(plain, entity))
+}
+
+/// HTTP/1.1 does not allow requests without a `Host` header. This is how Go's server answers them.
+fn without_host(request: &Request<RequestBody>) -> Option<Answer> {
+    let missing = request.version() == Version::HTTP_11 && !request.headers().contains_key(HOST);
+    missing.then(|| {
+        let mut response = Response::new(server::buffered("400 Bad Request: missing required Host header"));
+        *response.status_mut() = StatusCode::BAD_REQUEST;
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+        headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        response
+    })
+}
+
+/// The path without empty, `.` and `..` segments.
+fn cleaned(path: &str) -> String {
+    format!("/{}", without_dots(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirect_stays_on_this_server_and_does_not_loop() {
+        let to = |raw: &'static str| {
+            let uri = Uri::from_static(raw);
+            let path = percent_decode_str(uri.path()).decode_utf8_lossy().into_owned();
+            let answer = redirect(&Method::GET, &uri, &path)?;
+            Some((answer.status().as_u16(), answer.headers()[LOCATION].to_str().expect("text").to_owned()))
+        };
+        let told = |status: u16, text: &str| Some((status, text.to_owned()));
+        assert_eq!(to("/id/?x=1"), told(307, "/id?x=1"));
+        assert_eq!(to("/id%2F"), told(307, "/id"));
+        assert_eq!(to("//other.example/"), told(307, "/other.example"));
+        assert_eq!(to("//other.example"), told(301, "/other.example"));
+        assert_eq!(to("/\\other.example/"), told(307, "/%5Cother.example"));
+        assert_eq!((to("/"), to("/id")), (None, None));
+    }
+
+    #[test]
+    fn paths_are_cleaned_as_the_reference_cleans_them() {
+        assert_eq!(cleaned("/pins/ipfs/x//sub"), "/pins/ipfs/x/sub");
+        assert_eq!(cleaned("/a/./b/../c"), "/a/c");
+        assert_eq!(cleaned("/"), "/");
+        assert_eq!(cleaned("/id"), "/id");
+    }
+}

@@ -1,0 +1,17 @@
+//! The part that the REST API and the Pinning Service API share (the reference also calls it `api/common`): their
+//! configuration, authentication, CORS, and [`HttpApi`], which serves the routes of
+//! both. The routes themselves are not here.
+
+pub(crate) mod answer;
+mod auth;
+pub mod config;
+mod cors;
+pub(crate) mod http_api;
+mod password;
+pub(crate) mod table;
+mod token;
+pub(crate) mod token_routes;
+mod token_store;
+
+pub use config::{ApiConfig, Kind, OwnHost};
+pub use http_api::{HttpApi, Parts};

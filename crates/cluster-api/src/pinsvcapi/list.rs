@@ -1,0 +1,197 @@
+//! Lists pins, with the search indexes. Only the pins of the requested page are kept in memory.
+//!
+//! The newest pins come first. To get the next page, a client sends the oldest time of this page as `before=`. It may
+//! have cut that time to milliseconds, as a `Date` of JavaScript does. So a page does not end between pins of the same
+//! millisecond, if this can be avoided.
+
+use super::answer::{self, Answer};
+use super::model::{PinStatus, Status, without_strangers};
+use super::query::Query;
+use cluster_component::PageStream;
+use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
+use cluster_http::query::Pairs;
+use cluster_types::search::{PinOrder, seconds};
+use cluster_types::{Cid, GlobalPinInfo, Pin, Timestamp, TrackerStatus};
+use futures::{StreamExt, TryStreamExt};
+use http::StatusCode;
+use serde::Serialize;
+use std::collections::{BTreeMap, VecDeque};
+
+/// How many pins are requested at a time.
+const AT_ONCE: usize = 32;
+
+/// Up to this many pins, their statuses are requested one by one, instead of listing those of all pins.
+const PICKED_MAX: u64 = 200;
+
+#[derive(Serialize)]
+struct PinResults {
+    count: u64,
+    results: Vec<PinStatus>,
+}
+
+pub(super) async fn list(rpc: &Rpc, pairs: &Pairs) -> Answer {
+    let query = match Query::read(pairs) {
+        Ok(query) => query,
+        Err(wrong) => return answer::bad_request(wrong),
+    };
+    match results(rpc, &query).await {
+        Ok(results) => answer::object(StatusCode::OK, &results),
+        Err(failed) => answer::failure(&failed),
+    }
+}
+
+async fn results(rpc: &Rpc, query: &Query) -> Result<PinResults, RpcError> {
+    let page = if !query.cids.is_empty() {
+        pick(rpc, query, query.cids.iter().copied().collect()).await?
+    } else if query.statuses.is_empty() {
+        newest(rpc, query).await?
+    } else if rpc.call::<Cluster::Count>(Target::Local, query.search()).await? <= PICKED_MAX {
+        let pins: Vec<Pin> = rpc.stream::<Cluster::Search>(Target::Local, query.search()).try_concat().await?;
+        pick(rpc, query, pins.iter().map(|pin| pin.cid).collect()).await?
+    } else {
+        scan(rpc, query).await?
+    };
+    let count = page.count;
+    let asked = futures::stream::iter(page.end()).map(|(pin, info)| async move {
+        let info = match info {
+            Some(info) => info,
+            None => rpc.call::<Cluster::Status>(Target::Local, pin.cid).await?,
+        };
+        Ok(PinStatus::new(&pin, Some(&info)))
+    });
+    let results: Vec<Result<PinStatus, RpcError>> = asked.buffered(AT_ONCE).collect().await;
+    Ok(PinResults { count, results: results.into_iter().collect::<Result<_, _>>()? })
+}
+
+/// Returns the pins of these CIDs. CIDs that are not pinned are left out.
+async fn pick<'a>(rpc: &Rpc, query: &'a Query, cids: Vec<Cid>) -> Result<Page<'a>, RpcError> {
+    let found = futures::stream::iter(cids).map(|cid| async move {
+        match rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
+            Ok(pin) if query.time_of(&pin).is_none() => Ok(None),
+            Ok(pin) => Ok(Some((pin, rpc.call::<Cluster::Status>(Target::Local, cid).await?))),
+            Err(error) if answer::is_not_found(&error) => Ok(None),
+            Err(error) => Err(error),
+        }
+    });
+    let found: Vec<Result<Option<(Pin, GlobalPinInfo)>, RpcError>> = found.buffered(AT_ONCE).collect().await;
+    let mut page = Page::new(query);
+    for item in found {
+        if let Some((pin, info)) = item? {
+            page.offer(pin, Some(info));
+        }
+    }
+    Ok(page)
+}
+
+/// Reads the newest pins until the page is full, and counts the others. The indexes only know whole seconds, so the last
+/// second of the page and the second of `after` are read completely.
+async fn newest<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
+    let (mut page, mut search) = (Page::new(query), query.search());
+    search.order = PinOrder::Newest;
+    let (mut found, first, mut last) =
+        (rpc.stream::<Cluster::Search>(Target::Local, search.clone()), search.created.start, 0);
+    'page: loop {
+        let Some(pins) = found.try_next().await? else { return Ok(page) };
+        for pin in pins {
+            if page.newest.len() > query.limit && seconds(pin.timestamp) < last {
+                break 'page;
+            }
+            last = seconds(pin.timestamp);
+            page.offer(pin, None);
+        }
+    }
+    search.created = first + 1..last;
+    page.count += rpc.call::<Cluster::Count>(Target::Local, search.clone()).await?;
+    search.created = first..first + 1;
+    let mut oldest = rpc.stream::<Cluster::Search>(Target::Local, search);
+    while let Some(pins) = oldest.try_next().await? {
+        pins.into_iter().for_each(|pin| page.offer(pin, None));
+    }
+    Ok(page)
+}
+
+/// Reads the matching pins next to the statuses of all pins: both streams are in the listing order.
+async fn scan<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
+    let (mut page, mut found) = (Page::new(query), rpc.stream::<Cluster::Search>(Target::Local, query.search()));
+    let mut states = States::new(rpc.stream::<Cluster::StatusAll>(Target::Local, TrackerStatus::UNDEFINED));
+    while let Some(pins) = found.try_next().await? {
+        for pin in pins {
+            let info = without_strangers(states.of(&pin.cid).await?.unwrap_or_default(), &pin);
+            page.offer(pin, Some(info));
+        }
+    }
+    Ok(page)
+}
+
+/// A stream of statuses, which is read up to the requested pin. Pins must be requested in the listing order.
+struct States {
+    pages: PageStream<GlobalPinInfo, RpcError>,
+    ahead: VecDeque<GlobalPinInfo>,
+}
+
+impl States {
+    fn new(pages: PageStream<GlobalPinInfo, RpcError>) -> Self {
+        Self { pages, ahead: VecDeque::new() }
+    }
+
+    async fn of(&mut self, cid: &Cid) -> Result<Option<GlobalPinInfo>, RpcError> {
+        let key = cid.sort_key();
+        loop {
+            while let Some(front) = self.ahead.front() {
+                match front.cid.map(|at| at.sort_key()) {
+                    Some(at) if at > key => return Ok(None),
+                    Some(at) if at == key => return Ok(self.ahead.pop_front()),
+                    _ => drop(self.ahead.pop_front()),
+                }
+            }
+            match self.pages.next().await {
+                Some(page) => self.ahead.extend(page?),
+                None => return Ok(None),
+            }
+        }
+    }
+}
+
+/// The newest pins that match the query, and the number of all pins that match it.
+struct Page<'a> {
+    query: &'a Query,
+    count: u64,
+    /// There is one pin more than the page can have, to know what follows the page.
+    newest: BTreeMap<(Timestamp, Cid), (Pin, Option<GlobalPinInfo>)>,
+}
+
+impl<'a> Page<'a> {
+    fn new(query: &'a Query) -> Self {
+        Self { query, count: 0, newest: BTreeMap::new() }
+    }
+
+    /// Adds a pin if it matches the query. `info` is its status, if that was read already.
+    fn offer(&mut self, pin: Pin, info: Option<GlobalPinInfo>) {
+        let Some(created) = self.query.time_of(&pin) else { return };
+        let statuses = &self.query.statuses;
+        if !statuses.is_empty() && !statuses.contains(&Status::of(info.as_ref())) {
+            return;
+        }
+        self.count += 1;
+        self.newest.insert((created, pin.cid), (pin, info));
+        if self.newest.len() > self.query.limit + 1 {
+            self.newest.pop_first();
+        }
+    }
+
+    /// The pins of the page, newest first.
+    fn end(self) -> Vec<(Pin, Option<GlobalPinInfo>)> {
+        let times: Vec<Timestamp> = self.newest.keys().rev().map(|(created, _)| *created).collect();
+        let length = length(&times, self.query.limit);
+        self.newest.into_values().rev().take(length).collect()
+    }
+}
+
+/// Returns how many of these times, of which the newest is the first, belong to the page.
+pub(super) fn length(times: &[Timestamp], limit: usize) -> usize {
+    let Some(next) = times.get(limit) else { return times.len() };
+    let millis = |time: &Timestamp| (time.unix_secs(), time.subsec_nanos() / 1_000_000);
+    let before_group = |same: &dyn Fn(&Timestamp) -> bool| times[..limit].iter().take_while(|time| !same(time)).count();
+    let cuts = [before_group(&|time| millis(time) == millis(next)), before_group(&|time| time == next)];
+    cuts.into_iter().find(|length| *length > 0).unwrap_or(limit)
+}

@@ -1,0 +1,68 @@
+//! `GET /changes`: the change feed, as JSON lines or server-sent events.
+
+use super::answer::{self, Answer, JSON};
+use super::query::{self, bad_request, first};
+use super::service::{ApiRequest, RestApi};
+use crate::common::http_api::Access;
+use cluster_component::rpc::{Cluster, RpcErrorKind, Target};
+use cluster_http::server::lines;
+use cluster_types::event::{Event, EventKind, FeedRequest};
+use futures::{StreamExt, TryStreamExt};
+use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, TRAILER};
+use http::{HeaderValue, Response, StatusCode};
+use std::future::ready;
+
+const EVENT_STREAM: &str = "text/event-stream";
+
+pub(super) async fn follow(api: &RestApi, access: &Access, request: ApiRequest) -> Answer {
+    let mut pages = match read(&request) {
+        Ok(wanted) => api.rpc.stream::<Cluster::Changes>(Target::Local, wanted),
+        Err(refusal) => return refusal,
+    };
+    let heartbeat = match pages.try_next().await {
+        Ok(page) => page.unwrap_or_default(),
+        Err(error) if error.kind == RpcErrorKind::NotFound => return answer::error(StatusCode::GONE, error.message),
+        Err(error) => return answer::failure(&error),
+    };
+    let (stopping, is_allowed) = access.limits_of(request.user);
+    let pages = pages.take_until(stopping.cancelled_owned()).take_while(move |_| ready(is_allowed())).boxed();
+    let is_sse = request
+        .headers
+        .get(ACCEPT)
+        .is_some_and(|accept| accept.to_str().is_ok_and(|accept| accept.contains(EVENT_STREAM)));
+    let mut response =
+        Response::new(lines(heartbeat, pages, request.takes_trailers, if is_sse { write_sse } else { write_line }));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, if is_sse { HeaderValue::from_static(EVENT_STREAM) } else { JSON });
+    headers.insert(TRAILER, HeaderValue::from_static("X-Stream-Error"));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // nginx buffers answers without this.
+    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    response
+}
+
+fn read(request: &ApiRequest) -> Result<FeedRequest, Answer> {
+    let given = |name| Some(first(&request.query, name)).filter(|text| !text.is_empty());
+    // An `EventSource` reconnects to its first URL, so the header is newer than the parameter.
+    let cursor = request.headers.get("last-event-id").and_then(|id| id.to_str().ok()).or_else(|| given("cursor"));
+    let kinds: Result<Vec<_>, _> =
+        given("events").iter().flat_map(|names| names.split(',')).map(EventKind::select).collect();
+    Ok(FeedRequest {
+        cursor: cursor.map(str::parse).transpose().map_err(bad_request)?,
+        last: given("last")
+            .map_or(Ok(0), str::parse)
+            .map_err(|_| bad_request("invalid last value: it must be a number of events"))?,
+        kinds: kinds.map_err(bad_request)?.concat(),
+        cid: given("cid").map(query::cid).transpose()?,
+    })
+}
+
+fn write_line(event: &Event, out: &mut Vec<u8>) {
+    out.extend(answer::line(event));
+}
+
+fn write_sse(event: &Event, out: &mut Vec<u8>) {
+    out.extend(format!("id: {}\ndata: ", event.cursor).as_bytes());
+    write_line(event, out);
+    out.push(b'\n');
+}

@@ -1,0 +1,67 @@
+//! The dashboard: static files in this folder, which use only the public API, with the visitor's own login.
+
+use super::answer::{self, Answer};
+use super::config::RestApiConfig;
+use super::service::{ApiRequest, RestApi};
+use cluster_http::server::buffered;
+use cluster_types::Multiaddr;
+use cluster_types::access::Role;
+use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
+use http::{HeaderValue, Response, StatusCode};
+use multiaddr::Protocol;
+
+/// Only these files can run, they can reach only this API, and the browser refuses to parse any string as HTML.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; connect-src 'self'; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
+
+const FILES: &[(&str, &str)] = &[
+    ("index.html", include_str!("index.html")),
+    ("style.css", include_str!("style.css")),
+    ("icon.svg", include_str!("icon.svg")),
+    ("main.js", include_str!("main.js")),
+    ("api.js", include_str!("api.js")),
+    ("dom.js", include_str!("dom.js")),
+    ("overview.js", include_str!("overview.js")),
+    ("peers.js", include_str!("peers.js")),
+    ("pins.js", include_str!("pins.js")),
+    ("add.js", include_str!("add.js")),
+    ("activity.js", include_str!("activity.js")),
+];
+
+pub(super) fn file(name: &str) -> Answer {
+    let Some((_, text)) = FILES.iter().find(|(known, _)| *known == name) else {
+        return answer::error(StatusCode::NOT_FOUND, "not found");
+    };
+    let media_type = match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/javascript; charset=utf-8",
+    };
+    let mut response = Response::new(buffered(*text));
+    let headers = [
+        (CONTENT_TYPE, media_type),
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (REFERRER_POLICY, "same-origin"),
+        (CACHE_CONTROL, "no-cache"),
+    ];
+    response.headers_mut().extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    response
+}
+
+/// Who the caller is, and where content can be opened.
+pub(super) fn session(api: &RestApi, request: &ApiRequest) -> Answer {
+    let (user, role) = request.user.as_ref().map_or((None, Role::Admin), |user| (Some(&user.name), user.role));
+    answer::object(Ok(serde_json::json!({ "user": user, "role": role, "gateway_url": api.gateway_url })))
+}
+
+/// The configured gateway, or that of the embedded node, or Kubo's default.
+pub(super) fn gateway_url(config: &RestApiConfig, embedded: Option<&Multiaddr>) -> String {
+    match embedded.into_iter().flatten().collect::<Vec<_>>()[..] {
+        _ if !config.gateway_url.is_empty() => config.gateway_url.trim_end_matches('/').to_owned(),
+        [Protocol::Ip4(ip), Protocol::Tcp(port), ..] => format!("http://{ip}:{port}"),
+        [Protocol::Ip6(ip), Protocol::Tcp(port), ..] => format!("http://[{ip}]:{port}"),
+        _ => "http://127.0.0.1:8080".to_owned(),
+    }
+}

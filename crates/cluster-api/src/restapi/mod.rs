@@ -1,0 +1,23 @@
+//! The REST API of the reference: its clients get the routes, parameters, answers and errors that they know.
+//!
+//! Reading order: [`config`], `route` (the table of routes), `service` (calls the function of a route), then one file
+//! for each group of routes, `query` (parameters), `answer` (the form of responses), and [`openapi`] (the description
+//! of the API). The server that calls the routes is [`super::common::HttpApi`].
+
+mod add;
+mod answer;
+mod bulk;
+mod changes;
+pub mod config;
+mod dashboard;
+pub mod openapi;
+mod peers;
+pub mod pin_list;
+mod pins;
+mod query;
+mod route;
+mod search;
+mod service;
+
+pub use config::RestApiConfig;
+pub use service::bind;

@@ -1,0 +1,219 @@
+//! Routes about pins: the pinset, the status of pins, and changes to them.
+//!
+//! A request with a wrong parameter is refused before anything is done. (The reference answers 400, but continues.)
+
+use super::answer::{self, Answer};
+use super::query::{self, bad_request};
+use super::search;
+use super::service::{ApiRequest, RestApi};
+use cluster_component::PageStream;
+use cluster_component::rpc::{Cluster, PinTracker, Rpc, RpcError, Target};
+use cluster_types::integrity::{CheckedExplanation, CopyCheck};
+use cluster_types::{Cid, GlobalPinInfo, IpfsPath, Pin, PinInfo, PinOptions, TrackerStatus, pin_query};
+use futures::StreamExt;
+use futures::future::join_all;
+
+/// For how many CIDs in `cids=` the status is requested at a time.
+const STATUS_AT_ONCE: usize = 32;
+
+/// The maximum number of CIDs in `cids=`.
+const STATUS_CIDS_MAX: usize = 100_000;
+
+pub(super) async fn allocations(api: &RestApi, request: &ApiRequest) -> Answer {
+    let Ok(filter) = cluster_types::pin::PinTypeFilter::parse(query::first(&request.query, "filter")) else {
+        return bad_request("invalid filter value");
+    };
+    if search::is_asked(&request.query) {
+        return search::pins(api, request, filter).await;
+    }
+    let pins = api.rpc.stream::<Cluster::Pins>(Target::Local, ());
+    let pins = if filter.is_all() { pins } else { only(pins, move |pin: &Pin| filter.matches(pin.kind)) };
+    answer::stream(pins, request.takes_trailers, write_pin).await
+}
+
+/// Keeps only the items that pass, and leaves out pages that become empty.
+fn only<T: Send + 'static>(
+    pages: PageStream<T, RpcError>,
+    pass: impl Fn(&T) -> bool + Send + Sync + Clone + 'static,
+) -> PageStream<T, RpcError> {
+    let filtered = pages.map(move |page| page.map(|items| items.into_iter().filter(|i| pass(i)).collect::<Vec<_>>()));
+    filtered.filter(|page| std::future::ready(!matches!(page, Ok(items) if items.is_empty()))).boxed()
+}
+
+pub(super) async fn allocation(api: &RestApi, hash: &str) -> Answer {
+    match query::cid(hash) {
+        Ok(cid) => answer::written(api.rpc.call::<Cluster::PinGet>(Target::Local, cid).await, write_pin),
+        Err(refusal) => refusal,
+    }
+}
+
+pub(super) async fn status_all(api: &RestApi, request: &ApiRequest) -> Answer {
+    let (local, cids) = (query::is_local(&request.query), query::first(&request.query, "cids"));
+    if !cids.is_empty() {
+        return status_of(api, request, cids, local).await;
+    }
+    let text = query::first(&request.query, "filter");
+    let filter = TrackerStatus::parse_filter(text);
+    if filter == TrackerStatus::UNDEFINED && !text.is_empty() {
+        return bad_request("invalid filter value");
+    }
+    if search::is_asked(&request.query) {
+        return search::statuses(api, request, filter).await;
+    }
+    if local {
+        let items = api.rpc.stream::<Cluster::StatusAllLocal>(Target::Local, filter);
+        return answer::stream(items, request.takes_trailers, write_local).await;
+    }
+    let items = api.rpc.stream::<Cluster::StatusAll>(Target::Local, filter);
+    answer::stream(items, request.takes_trailers, write_global).await
+}
+
+/// The status of each CID in a list. All CIDs are parsed before the first status is requested.
+async fn status_of(api: &RestApi, request: &ApiRequest, cids: &str, local: bool) -> Answer {
+    if cids.split(',').count() > STATUS_CIDS_MAX {
+        return bad_request(format!("more than {STATUS_CIDS_MAX} CIDs in one request: split the request"));
+    }
+    let cids: Vec<Cid> = match cids.split(',').map(query::cid).collect() {
+        Ok(cids) => cids,
+        Err(refusal) => return refusal,
+    };
+    let rpc = api.rpc.clone();
+    let items = futures::stream::iter(cids)
+        .map(move |cid| {
+            let rpc = rpc.clone();
+            async move { status_one(&rpc, cid, local).await.map(|item| vec![item]) }
+        })
+        .buffer_unordered(STATUS_AT_ONCE);
+    answer::stream(items.boxed(), request.takes_trailers, write_global).await
+}
+
+pub(super) async fn status_one(rpc: &Rpc, cid: Cid, local: bool) -> Result<GlobalPinInfo, RpcError> {
+    if local {
+        return rpc.call::<Cluster::StatusLocal>(Target::Local, cid).await.map(global);
+    }
+    rpc.call::<Cluster::Status>(Target::Local, cid).await
+}
+
+pub(super) fn global(info: PinInfo) -> GlobalPinInfo {
+    let mut global = GlobalPinInfo::default();
+    global.add(info);
+    global
+}
+
+pub(super) fn write_pin(pin: &Pin, out: &mut Vec<u8>) {
+    pin.write_json(out);
+    out.push(b'\n');
+}
+
+pub(super) fn write_global(item: &GlobalPinInfo, out: &mut Vec<u8>) {
+    item.write_json(out);
+    out.push(b'\n');
+}
+
+fn write_local(item: &PinInfo, out: &mut Vec<u8>) {
+    item.write_global_json(out);
+    out.push(b'\n');
+}
+
+pub(super) async fn status(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {
+    match query::cid(hash) {
+        Ok(cid) => answer::object(status_one(&api.rpc, cid, query::is_local(&request.query)).await),
+        Err(refusal) => refusal,
+    }
+}
+
+pub(super) async fn explain(api: &RestApi, hash: &str) -> Answer {
+    match query::cid(hash) {
+        Ok(cid) => answer::object(explain_with_checks(&api.rpc, cid).await),
+        Err(refusal) => refusal,
+    }
+}
+
+/// Holders that do not report their last check, such as peers of the reference, are left out of `checked_at`.
+async fn explain_with_checks(rpc: &Rpc, cid: Cid) -> Result<CheckedExplanation, RpcError> {
+    let explanation = rpc.call::<Cluster::Explain>(Target::Local, cid).await?;
+    let ask =
+        |peer| async move { Some((peer, rpc.call::<PinTracker::LastCheck>(Target::Peer(peer), cid).await.ok()?.at?)) };
+    let holders = explanation.peers.iter().filter(|at| at.status == TrackerStatus::PINNED);
+    let checked_at = join_all(holders.map(|at| ask(at.peer))).await.into_iter().flatten().collect();
+    Ok(CheckedExplanation { explanation, checked_at })
+}
+
+/// Checks the copies of one pin, or of all pins.
+pub(super) async fn verify(api: &RestApi, hash: Option<&str>, request: &ApiRequest) -> Answer {
+    let cid = match hash.map(query::cid).transpose() {
+        Ok(cid) => cid,
+        Err(refusal) => return refusal,
+    };
+    if let Some(cid) = cid
+        && let missing @ Err(_) = api.rpc.call::<Cluster::PinGet>(Target::Local, cid).await
+    {
+        return answer::object(missing);
+    }
+    let write = |report: &CopyCheck, out: &mut Vec<u8>| out.extend(answer::line(report));
+    answer::stream(api.rpc.stream::<Cluster::Verify>(Target::Local, cid), request.takes_trailers, write).await
+}
+
+pub(super) async fn recover(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {
+    let cid = match query::cid(hash) {
+        Ok(cid) => cid,
+        Err(refusal) => return refusal,
+    };
+    if query::is_local(&request.query) {
+        let info = api.rpc.call::<Cluster::RecoverLocal>(Target::Local, cid).await;
+        return answer::object(info.map(global));
+    }
+    answer::object(api.rpc.call::<Cluster::Recover>(Target::Local, cid).await)
+}
+
+pub(super) async fn recover_all(api: &RestApi, request: &ApiRequest) -> Answer {
+    if query::is_local(&request.query) {
+        let items = api.rpc.stream::<Cluster::RecoverAllLocal>(Target::Local, ());
+        return answer::stream(items, request.takes_trailers, write_local).await;
+    }
+    let items = api.rpc.stream::<Cluster::RecoverAll>(Target::Local, ());
+    answer::stream(items, request.takes_trailers, write_global).await
+}
+
+fn options(api: &RestApi, request: &ApiRequest) -> Result<PinOptions, Answer> {
+    let now = api.clock.now().wall;
+    pin_query::options_from_query(&request.query, now).map_err(|e| bad_request(e.to_string()))
+}
+
+pub(super) async fn pin(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {
+    let order = query::cid(hash).and_then(|cid| Ok(Pin::new(cid, options(api, request)?)));
+    match order {
+        Ok(pin) => answer::written(api.rpc.call::<Cluster::Pin>(Target::Local, pin).await, write_pin),
+        Err(refusal) => refusal,
+    }
+}
+
+pub(super) async fn pin_path(api: &RestApi, path: &str, request: &ApiRequest) -> Answer {
+    let order = check_path(path).and_then(|()| options(api, request));
+    match order {
+        Ok(options) => answer::written(
+            api.rpc.call::<Cluster::PinPath>(Target::Local, (path.to_owned(), options)).await,
+            write_pin,
+        ),
+        Err(refusal) => refusal,
+    }
+}
+
+pub(super) async fn unpin(api: &RestApi, hash: &str) -> Answer {
+    match query::cid(hash) {
+        Ok(cid) => answer::written(api.rpc.call::<Cluster::Unpin>(Target::Local, cid).await, write_pin),
+        Err(refusal) => refusal,
+    }
+}
+
+pub(super) async fn unpin_path(api: &RestApi, path: &str) -> Answer {
+    match check_path(path) {
+        Ok(()) => answer::written(api.rpc.call::<Cluster::UnpinPath>(Target::Local, path.to_owned()).await, write_pin),
+        Err(refusal) => refusal,
+    }
+}
+
+/// Checks the syntax of a path before it is resolved.
+fn check_path(path: &str) -> Result<(), Answer> {
+    path.parse::<IpfsPath>().map(drop).map_err(|e| bad_request(format!("error parsing path: {e}")))
+}

@@ -1,0 +1,143 @@
+//! The table of routes. It finds the route of a request by the rules of the reference.
+
+pub(super) use crate::common::table::Found;
+use crate::common::table::{
+    self,
+    Part::{self, Any, Is, Namespace, Rest},
+};
+use http::Method;
+
+// The names are those of the reference's handlers. The order is the one in which the reference tries its routes: it decides
+// between 404 and 405.
+table::routes! {
+    Changes: GET [Is("changes")] READ,
+    PinList: POST [Is("pins")] PIN,
+    UnpinList: DELETE [Is("pins")] PIN,
+    Verify: POST [Is("pins"), Any, Is("verify")] PIN,
+    VerifyAll: POST [Is("health"), Is("verify")] ADMIN,
+    TokenCreate: POST [Is("tokens")] READ,
+    Tokens: GET [Is("tokens")] READ,
+    TokenRevoke: DELETE [Is("tokens"), Any] READ,
+    Id: GET [Is("id")] READ,
+    Version: GET [Is("version")] READ,
+    Peers: GET [Is("peers")] READ,
+    PeerAdd: POST [Is("peers")] ADMIN,
+    PeerRemove: DELETE [Is("peers"), Any] ADMIN,
+    Rebalance: POST [Is("peers"), Is("rebalance")] ADMIN,
+    RebalanceProgress: GET [Is("peers"), Is("rebalance")] READ,
+    Drain: POST [Is("peers"), Any, Is("drain")] ADMIN,
+    DrainCancel: DELETE [Is("peers"), Any, Is("drain")] ADMIN,
+    DrainProgress: GET [Is("peers"), Any, Is("drain")] READ,
+    Add: POST [Is("add")] PIN,
+    Allocations: GET [Is("allocations")] READ,
+    Allocation: GET [Is("allocations"), Any] READ,
+    StatusAll: GET [Is("pins")] READ,
+    Recover: POST [Is("pins"), Any, Is("recover")] PIN,
+    RecoverAll: POST [Is("pins"), Is("recover")] PIN,
+    Status: GET [Is("pins"), Any] READ,
+    Pin: POST [Is("pins"), Any] PIN,
+    PinPath: POST [Is("pins"), Namespace, Rest] PIN,
+    Unpin: DELETE [Is("pins"), Any] PIN,
+    UnpinPath: DELETE [Is("pins"), Namespace, Rest] PIN,
+    RepoGc: POST [Is("ipfs"), Is("gc")] ADMIN,
+    Graph: GET [Is("health"), Is("graph")] READ,
+    Alerts: GET [Is("health"), Is("alerts")] READ,
+    Bandwidth: GET [Is("health"), Is("bandwidth")] READ,
+    Metrics: GET [Is("monitor"), Is("metrics"), Any] READ,
+    MetricNames: GET [Is("monitor"), Is("metrics")] READ,
+    Token: POST [Is("token")] READ,
+    Health: GET [Is("health")] ANYONE,
+    Ready: GET [Is("health"), Is("ready")] ANYONE,
+    Page: GET [Is("")] ANYONE,
+    OpenApi: GET [Is("openapi.json")] READ,
+    State: GET [Is("state")] READ,
+    StateDigest: GET [Is("state"), Is("digest")] READ,
+    Explain: GET [Is("pins"), Any, Is("explain")] READ,
+    ClusterHealth: GET [Is("health"), Is("cluster")] READ,
+    Latency: GET [Is("health"), Is("latency")] READ,
+    Indexes: GET [Is("state"), Is("indexes")] READ,
+    Session: GET [Is("session")] READ,
+    ApiPage: GET [Is("api")] READ,
+    WebUi: GET [Is("webui")] ANYONE,
+    DashboardFile: GET [Is("dashboard"), Any] ANYONE,
+}
+
+/// All routes: method, path with its variable parts in braces, name.
+pub(super) fn all() -> impl Iterator<Item = (&'static Method, String, Route)> {
+    let path = |parts: &[Part]| -> String {
+        let text = |part: &Part| match part {
+            Is(word) => format!("/{word}"),
+            Any if matches!(parts[0], Is("peers")) => "/{peer}".into(),
+            Any if matches!(parts[0], Is("monitor" | "dashboard")) => "/{name}".into(),
+            Any if matches!(parts[0], Is("tokens")) => "/{id}".into(),
+            Any => "/{cid}".into(),
+            Namespace => "/{namespace}".into(),
+            Rest => "/{path}".into(),
+        };
+        parts.iter().map(text).collect()
+    };
+    ROUTES.iter().map(move |(method, parts, route)| (method, path(parts), *route))
+}
+
+/// Finds the route of a decoded path.
+pub(super) fn find<'a>(method: &Method, path: &'a str) -> Found<'a, Route> {
+    table::find(ROUTES, method, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn routes_are_found_with_their_argument() {
+        assert_eq!(find(&Method::GET, "/id"), Found::Route(Route::Id, ""));
+        assert_eq!(find(&Method::POST, "/pins/Qm1"), Found::Route(Route::Pin, "Qm1"));
+        assert_eq!(find(&Method::POST, "/pins/recover"), Found::Route(Route::RecoverAll, ""));
+        assert_eq!(find(&Method::GET, "/pins/recover"), Found::Route(Route::Status, "recover"));
+        assert_eq!(find(&Method::POST, "/pins/Qm1/recover"), Found::Route(Route::Recover, "Qm1"));
+        assert_eq!(find(&Method::POST, "/pins/ipfs/recover"), Found::Route(Route::Recover, "ipfs"));
+        assert_eq!(find(&Method::POST, "/pins/ipfs/Qm1/a/b"), Found::Route(Route::PinPath, "/ipfs/Qm1/a/b"));
+        assert_eq!(find(&Method::DELETE, "/pins/ipns/x"), Found::Route(Route::UnpinPath, "/ipns/x"));
+        assert_eq!(find(&Method::POST, "/pins/ipfs"), Found::Route(Route::Pin, "ipfs"));
+        assert_eq!(find(&Method::GET, "/monitor/metrics/tag:group"), Found::Route(Route::Metrics, "tag:group"));
+    }
+
+    /// These are responses that the reference gave.
+    #[test]
+    fn other_methods_answer_404_or_405_as_the_reference_does() {
+        let expected = [
+            (Method::POST, "/id", Found::Nothing),
+            (Method::PUT, "/id", Found::MethodNotAllowed),
+            (Method::HEAD, "/pins", Found::MethodNotAllowed),
+            (Method::GET, "/add", Found::Nothing),
+            (Method::DELETE, "/ipfs/gc", Found::MethodNotAllowed),
+            (Method::GET, "/ipfs/gc", Found::Nothing),
+            (Method::POST, "/health/alerts", Found::Nothing),
+            (Method::DELETE, "/health/alerts", Found::MethodNotAllowed),
+            (Method::DELETE, "/peers", Found::Nothing),
+            (Method::PUT, "/peers", Found::MethodNotAllowed),
+            (Method::GET, "/peers/x", Found::Nothing),
+            (Method::POST, "/peers/x", Found::Nothing),
+            (Method::PUT, "/peers/x", Found::MethodNotAllowed),
+            (Method::POST, "/health/graph", Found::Nothing),
+            (Method::DELETE, "/health/graph", Found::MethodNotAllowed),
+            (Method::POST, "/health", Found::MethodNotAllowed),
+            (Method::DELETE, "/health", Found::MethodNotAllowed),
+            (Method::GET, "/nowhere", Found::Nothing),
+            (Method::PUT, "/nowhere", Found::Nothing),
+            (Method::GET, "/pins/ipfs/Qm1", Found::Nothing),
+        ];
+        for (method, path, found) in expected {
+            assert_eq!(find(&method, path), found, "{method} {path}");
+        }
+    }
+
+    #[test]
+    fn a_reader_can_change_nothing_but_its_own_tokens() {
+        let for_readers = all().filter(|(method, _, route)| !method.is_safe() && route.role() <= table::READ);
+        assert_eq!(
+            for_readers.map(|(.., route)| route).collect::<Vec<_>>(),
+            [Route::TokenCreate, Route::TokenRevoke, Route::Token]
+        );
+    }
+}

@@ -1,0 +1,160 @@
+//! Implements [`Routes`] for the REST API: calls the function that answers a route.
+
+use super::answer::{self, Answer};
+use super::config::RestApiConfig;
+use super::route::{self, Found, Route};
+use super::{add, bulk, changes, dashboard, openapi, peers, pins};
+pub(super) use crate::common::http_api::ApiRequest;
+use crate::common::http_api::{Access, HttpApi, Parts, Routes};
+use crate::common::token_routes;
+use async_trait::async_trait;
+use cluster_component::burst::Burst;
+use cluster_component::component::Adder;
+use cluster_component::errors::StartError;
+use cluster_component::ports::Clock;
+use cluster_component::rpc::Rpc;
+use cluster_http::server::RequestBody;
+use cluster_types::access::Role;
+use cluster_types::{DrainOrder, Multiaddr};
+use http::header::WARNING;
+use http::{HeaderValue, Method, StatusCode};
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// The parts of a peer that the REST API uses.
+pub(super) struct RestApi {
+    pub(super) rpc: Rpc,
+    pub(super) adder: Arc<dyn Adder>,
+    pub(super) clock: Arc<dyn Clock>,
+    /// The URL of the gateway, for links.
+    pub(super) gateway_url: String,
+    /// Limits the lists of CIDs that are in memory.
+    pub(super) lists: Arc<Semaphore>,
+    /// Limits the log lines about unknown parameters.
+    warned: Burst,
+}
+
+/// Binds the listeners of the REST API. Relative paths in the configuration start from `folder`. `gateway` is the
+/// address of the embedded node's gateway.
+///
+/// # Errors
+/// When it cannot listen on an address, when a header in the configuration is invalid, or when the access log cannot be
+/// written.
+pub async fn bind(
+    config: &RestApiConfig,
+    folder: &Path,
+    adder: Arc<dyn Adder>,
+    gateway: Option<&Multiaddr>,
+    parts: Parts,
+) -> Result<HttpApi, StartError> {
+    let clock = Arc::clone(&parts.clock);
+    let (gateway_url, lists) = (dashboard::gateway_url(config, gateway), Arc::new(Semaphore::new(bulk::LISTS_MAX)));
+    let routes = RestApi { rpc: parts.rpc.clone(), adder, clock, gateway_url, lists, warned: Burst::default() };
+    HttpApi::bind(config, folder, routes, parts).await
+}
+
+#[async_trait]
+impl Routes for RestApi {
+    fn route(&self, method: &Method, path: &str) -> Option<(&'static str, Option<Role>)> {
+        let Found::Route(route, _) = route::find(method, path) else { return None };
+        Some((route.name(), route.role()))
+    }
+
+    fn refusal(&self, status: StatusCode, text: &str) -> Answer {
+        answer::error(status, text)
+    }
+
+    async fn answer(&self, access: &Access, path: &str, request: ApiRequest, body: RequestBody) -> Answer {
+        match route::find(&request.method, path) {
+            Found::Nothing => answer::error(StatusCode::NOT_FOUND, "not found"),
+            Found::MethodNotAllowed => answer::bare(StatusCode::METHOD_NOT_ALLOWED),
+            Found::Route(route, argument) => {
+                let warnings = openapi::warnings(route, &request.query);
+                let answer = self.dispatch(access, route, argument, request, body).await;
+                self.with_warnings(answer, route, &warnings)
+            }
+        }
+    }
+
+    fn log_listening(&self, how: &str, address: &dyn fmt::Display) {
+        tracing::info!(target: "restapi", "RESTAPI ({how}): {address}");
+    }
+}
+
+impl RestApi {
+    /// Adds the warnings to the headers of the response, and logs them.
+    fn with_warnings(&self, mut answer: Answer, route: Route, warnings: &[String]) -> Answer {
+        for warning in warnings {
+            let write = |line: fmt::Arguments<'_>| tracing::warn!(target: "restapi", "{line}");
+            self.warned.log(self.clock.now(), write, format_args!("{}: {warning}", route.name()));
+            // 299 is the code for any lasting warning (RFC 7234, section 5.5.7).
+            if let Ok(value) = HeaderValue::try_from(format!("299 - \"{warning}\"")) {
+                answer.headers_mut().append(WARNING, value);
+            }
+        }
+        answer
+    }
+
+    async fn dispatch(
+        &self,
+        access: &Access,
+        route: Route,
+        argument: &str,
+        request: ApiRequest,
+        body: RequestBody,
+    ) -> Answer {
+        let refuse = |(status, text): (_, String)| answer::error(status, text);
+        match route {
+            Route::Id => peers::id(self).await,
+            Route::Version => peers::version(self).await,
+            Route::Peers => peers::list(self, &request).await,
+            Route::PeerAdd => peers::add(self, body).await,
+            Route::PeerRemove => peers::remove(self, argument).await,
+            Route::Drain => peers::drain(self, argument, Some(DrainOrder::Drain)).await,
+            Route::DrainCancel => peers::drain(self, argument, Some(DrainOrder::Cancel)).await,
+            Route::DrainProgress => peers::drain(self, argument, None).await,
+            Route::Graph => peers::graph(self, &request).await,
+            Route::Bandwidth => peers::bandwidth(self).await,
+            Route::Alerts => peers::alerts(self).await,
+            Route::Metrics => peers::metrics(self, argument).await,
+            Route::MetricNames => peers::metric_names(self).await,
+            Route::Health => answer::no_content(),
+            Route::ClusterHealth => peers::cluster_health(self).await,
+            Route::Rebalance => peers::rebalance(self, &request).await,
+            Route::RebalanceProgress => peers::rebalance_progress(self).await,
+            Route::Ready => peers::ready(self).await,
+            Route::Page | Route::WebUi => dashboard::file("index.html"),
+            Route::DashboardFile => dashboard::file(argument),
+            Route::Session => dashboard::session(self, &request),
+            Route::Latency => peers::latency(self).await,
+            Route::Indexes => peers::indexes(self).await,
+            Route::Changes => changes::follow(self, access, request).await,
+            Route::PinList | Route::UnpinList => bulk::change(self, request, body).await,
+            Route::ApiPage => answer::page(openapi::PAGE),
+            Route::OpenApi => answer::object(Ok(openapi::document())),
+            Route::Explain => pins::explain(self, argument).await,
+            Route::State => peers::state(self).await,
+            Route::StateDigest => peers::state_digest(self).await,
+            Route::Token => token_routes::sign(access, &request).unwrap_or_else(refuse),
+            Route::TokenCreate => token_routes::create(access, &request).unwrap_or_else(refuse),
+            Route::Tokens => token_routes::list(access, &request).unwrap_or_else(refuse),
+            Route::TokenRevoke => token_routes::revoke(access, &request, argument).unwrap_or_else(refuse),
+            Route::RepoGc => peers::repo_gc(self, &request).await,
+            Route::Allocations => pins::allocations(self, &request).await,
+            Route::Allocation => pins::allocation(self, argument).await,
+            Route::StatusAll => pins::status_all(self, &request).await,
+            Route::Status => pins::status(self, argument, &request).await,
+            Route::Recover => pins::recover(self, argument, &request).await,
+            Route::Verify => pins::verify(self, Some(argument), &request).await,
+            Route::VerifyAll => pins::verify(self, None, &request).await,
+            Route::RecoverAll => pins::recover_all(self, &request).await,
+            Route::Pin => pins::pin(self, argument, &request).await,
+            Route::PinPath => pins::pin_path(self, argument, &request).await,
+            Route::Unpin => pins::unpin(self, argument).await,
+            Route::UnpinPath => pins::unpin_path(self, argument).await,
+            Route::Add => add::add(self, request, body).await,
+        }
+    }
+}

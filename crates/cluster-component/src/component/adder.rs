@@ -1,0 +1,93 @@
+//! The adder: it turns uploads into blocks and pins.
+
+use crate::errors::ClusterError;
+use async_trait::async_trait;
+use bytes::Bytes;
+use cluster_types::{AddParams, Added, Timestamp};
+use futures::stream::BoxStream;
+use std::sync::Arc;
+
+/// One entry that is being added: a file, a directory or a link. The entries of a directory follow one another.
+pub struct Part {
+    /// Its path, `/`-separated, without a leading slash.
+    pub path: String,
+    /// What it is, with its content.
+    pub kind: PartKind,
+    /// Unix mode, when the client sent one.
+    pub mode: Option<u32>,
+    /// Modification time, when the client sent one.
+    pub mtime: Option<Timestamp>,
+}
+
+/// What an entry is.
+pub enum PartKind {
+    /// A file and its bytes. It is complete only if the stream ends without an error.
+    File(BoxStream<'static, Result<Bytes, ClusterError>>),
+    /// A directory; its entries are separate parts.
+    Directory,
+    /// A symbolic link to this target.
+    Symlink(String),
+}
+
+impl std::fmt::Debug for Part {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Part").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+impl std::fmt::Debug for PartKind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            PartKind::File(_) => "File",
+            PartKind::Directory => "Directory",
+            PartKind::Symlink(_) => "Symlink",
+        })
+    }
+}
+
+/// A slot for one of the concurrent adds. Dropping it frees the slot.
+pub type AddTurn = Box<dyn Send + Sync>;
+
+/// When an add splits a directory into several blocks (a HAMT).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct DirectorySharding {
+    /// The size above which it does. `None`: 256 KiB. More than 2 MiB counts as 2 MiB, the size of the largest block.
+    pub above_bytes: Option<usize>,
+    /// Whether the size is that of the directory's block, and not only that of its names and CIDs.
+    pub counts_whole_block: bool,
+}
+
+/// Adds content: makes a DAG of it, stores the blocks at the peers that it is allocated to, and pins it.
+#[async_trait]
+pub trait Adder: Send + Sync + 'static {
+    /// Waits until one more add can begin. Call it before reading any of the content.
+    ///
+    /// # Errors
+    /// When no slot became free in time: retry later.
+    async fn turn(&self) -> Result<AddTurn, ClusterError>;
+
+    /// The stream has an item for each entry that is done, and ends when everything is pinned. A file must be read to
+    /// its end before the next part is taken. If the stream is dropped, the add is cancelled, and nothing is pinned.
+    fn add(
+        self: Arc<Self>,
+        turn: AddTurn,
+        params: AddParams,
+        parts: BoxStream<'static, Result<Part, ClusterError>>,
+    ) -> BoxStream<'static, Result<Added, ClusterError>>;
+
+    /// Returns the same items as [`add`](Self::add), but stores and pins nothing.
+    fn hash(
+        self: Arc<Self>,
+        _turn: AddTurn,
+        _params: AddParams,
+        _parts: BoxStream<'static, Result<Part, ClusterError>>,
+    ) -> BoxStream<'static, Result<Added, ClusterError>> {
+        let unsupported = ClusterError::Invalid("only-hash is not supported when adding to cluster".into());
+        Box::pin(futures::stream::iter([Err(unsupported)]))
+    }
+
+    /// The same adder with another rule for large directories. `None` if it has only one.
+    fn with_sharding(&self, _sharding: DirectorySharding) -> Option<Arc<dyn Adder>> {
+        None
+    }
+}

@@ -1,0 +1,145 @@
+//! The connector: the IPFS daemon, or the IPFS node in this process.
+
+use super::{Component, Damage, Pace, Verified};
+use crate::PageStream;
+use crate::errors::{ClusterError, ConnectorError};
+use crate::ports::Block;
+use async_trait::async_trait;
+use bytes::Bytes;
+use cluster_types::{Cid, IpfsId, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use std::sync::Arc;
+
+pub use cluster_types::PinProgress;
+
+/// Receives the progress of a pin: blocks and bytes, as far as the daemon reports them.
+pub type ProgressSink = Arc<dyn Fn(PinProgress) + Send + Sync>;
+
+/// Until it is dropped, garbage collection spares the blocks that were stored meanwhile.
+pub type BlockLease = Box<dyn Send + Sync>;
+
+/// Blocks to be stored. They count as complete only if the stream ends without an error.
+pub type Blocks = BoxStream<'static, Result<Block, ClusterError>>;
+
+/// The connection to an IPFS daemon, or the IPFS node in this process.
+#[async_trait]
+pub trait IpfsConnector: Component {
+    /// Returns once the daemon has answered for the first time.
+    ///
+    /// # Errors
+    /// When the connector is being stopped.
+    async fn ready(&self) -> Result<(), ConnectorError>;
+
+    /// The peer ID and the addresses of the daemon.
+    ///
+    /// # Errors
+    /// When the daemon cannot be asked.
+    async fn id(&self) -> Result<IpfsId, ConnectorError>;
+
+    /// Asks the daemon to pin a CID, fetching the blocks that are missing. Returns at once if it is pinned already as
+    /// it should be. *Cancel safety:* if it is dropped, the daemon stops; what it has fetched is garbage.
+    ///
+    /// # Errors
+    /// When the CID is not pinned afterwards.
+    async fn pin(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError>;
+
+    /// Asks the daemon to unpin a CID. If it is not pinned, that is not an error.
+    ///
+    /// # Errors
+    /// When the CID may still be pinned.
+    async fn unpin(&self, cid: &Cid) -> Result<(), ConnectorError>;
+
+    /// Whether, and how, the daemon has pinned what this pin asks for.
+    ///
+    /// # Errors
+    /// When the daemon cannot be asked.
+    async fn pin_ls_cid(&self, pin: &Pin) -> Result<IpfsPinStatus, ConnectorError>;
+
+    /// Everything that the daemon has pinned in these ways (direct, recursive, indirect).
+    fn pin_ls(self: Arc<Self>, kinds: &[IpfsPinStatus]) -> PageStream<IpfsPin, ConnectorError>;
+
+    /// The CID that a path such as `/ipfs/<cid>/a/b` or `/ipns/<name>` resolves to.
+    ///
+    /// # Errors
+    /// When the path does not exist or cannot be resolved.
+    async fn resolve(&self, path: &str) -> Result<Cid, ConnectorError>;
+
+    /// The size of the daemon's repository, and its limit.
+    ///
+    /// # Errors
+    /// When the daemon cannot be asked.
+    async fn repo_stat(&self) -> Result<RepoStat, ConnectorError>;
+
+    /// Collects garbage, and returns what was removed. It keeps what [`Cluster::spared`](super::Cluster::spared) lists.
+    ///
+    /// # Errors
+    /// When nothing could be collected at all. Blocks that could not be removed are rows of the answer.
+    async fn repo_gc(&self) -> Result<Vec<RepoGcKey>, ConnectorError>;
+
+    /// Asks the daemon to connect to these addresses.
+    ///
+    /// # Errors
+    /// When the daemon cannot be asked. Connections that fail are logged.
+    async fn connect_swarms(&self, addresses: &[Multiaddr]) -> Result<(), ConnectorError>;
+
+    /// The peers that the daemon is connected to.
+    ///
+    /// # Errors
+    /// When the daemon cannot be asked.
+    async fn swarm_peers(&self) -> Result<Vec<PeerId>, ConnectorError>;
+
+    /// Stores blocks. When this returns, all of them are as durable as the daemon promises.
+    ///
+    /// # Errors
+    /// When some of them may be missing.
+    async fn block_put(&self, blocks: Blocks) -> Result<(), ConnectorError>;
+
+    /// Checks that the blocks of a pin that an add has just stored are all here and readable. Damaged ones are removed, so
+    /// that the next add can store them. The default is for connectors whose [`lease`](Self::lease) ensures that.
+    ///
+    /// # Errors
+    /// When one is missing or damaged, or the daemon cannot be asked.
+    async fn check_stored(&self, _pin: &Pin) -> Result<(), ConnectorError> {
+        Ok(())
+    }
+
+    /// Protects what an add has just stored from garbage collection, until the tracker pins it. The pin is in the
+    /// pinset, and allocated to this peer. The default does nothing, for connectors whose collection knows the pinset.
+    ///
+    /// # Errors
+    /// When blocks may be lost.
+    async fn pin_stored(&self, _pin: &Pin) -> Result<(), ConnectorError> {
+        Ok(())
+    }
+
+    /// A block that the daemon has, or can get from others.
+    ///
+    /// # Errors
+    /// When it can do neither.
+    async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError>;
+
+    /// Until the lease is dropped, garbage collection spares blocks that are stored from now on. Daemons that collect
+    /// garbage only on request need no lease.
+    fn lease(&self) -> BlockLease {
+        Box::new(())
+    }
+
+    /// Reads and hashes every block of a pin that is stored here, down to the depth of the pin. Nothing is fetched.
+    /// If the copy is not whole, [`pin_ls_cid`](Self::pin_ls_cid) returns `Unknown` from then on, and the next
+    /// [`pin`](Self::pin) fetches what is missing or damaged. The good blocks stay, and are served to other peers.
+    ///
+    /// `None`: this connector cannot read its blocks, which is the default.
+    ///
+    /// # Errors
+    /// When the daemon cannot be asked. That says nothing about the copy.
+    async fn verify(&self, _pin: &Pin, _pace: Option<Pace>) -> Result<Option<Verified>, ConnectorError> {
+        Ok(None)
+    }
+
+    /// The damage that the connector notices by itself: at its start, in a read, or in a collection. The stream has one
+    /// reader, and includes what was noticed before the call. By default there is none.
+    fn damage(&self) -> BoxStream<'static, Damage> {
+        futures::stream::pending().boxed()
+    }
+}

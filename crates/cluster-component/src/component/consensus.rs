@@ -1,0 +1,189 @@
+//! The consensus: it keeps the pinset, and knows the members.
+
+use super::{Component, StateRead};
+use crate::errors::{ConsensusError, TAKES_NO_MESSAGES};
+use async_trait::async_trait;
+use bytes::Bytes;
+use cluster_types::{Cid, PeerId, Pin};
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::broadcast;
+
+/// A change of the pinset, as the consensus publishes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PinsetChange {
+    /// This pin was added or changed.
+    Pinned(Arc<Pin>),
+    /// The pin of this CID was removed.
+    Unpinned(Cid),
+    /// Some changes were missed: compare everything with the pinset.
+    Resync,
+}
+
+impl PinsetChange {
+    /// A stream of the changes that are published from now on. A reader that is too slow gets a
+    /// [`Resync`](Self::Resync) for those that it missed.
+    #[must_use]
+    pub fn follow(told: &broadcast::Sender<Self>) -> BoxStream<'static, Self> {
+        futures::stream::unfold(told.subscribe(), |mut changes| async move {
+            match changes.recv().await {
+                Ok(change) => Some((change, changes)),
+                Err(broadcast::error::RecvError::Lagged(_)) => Some((Self::Resync, changes)),
+                Err(broadcast::error::RecvError::Closed) => None,
+            }
+        })
+        .boxed()
+    }
+}
+
+/// Which peers decide about changes of the pinset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Leadership {
+    /// Every peer does, for itself.
+    EveryPeer,
+    /// This one does; the others forward changes to it.
+    Peer(PeerId),
+    /// None at the moment: a leader is being elected.
+    Electing,
+}
+
+/// Keeps the pinset the same at all peers.
+#[async_trait]
+pub trait Consensus: Component {
+    /// Its key in the configuration, such as `crdt`.
+    fn key(&self) -> &'static str;
+
+    /// Returns once the pinset can be changed.
+    ///
+    /// # Errors
+    /// When that will not happen.
+    async fn ready(&self) -> Result<(), ConsensusError>;
+
+    /// Adds a pin to the pinset, or replaces the one with the same CID. When this returns, the change is durable.
+    ///
+    /// *Cancel safety:* if it is dropped before it returns, the change may or may not have been made.
+    ///
+    /// # Errors
+    /// When the change could not be made durable.
+    async fn log_pin(&self, pin: Pin) -> Result<(), ConsensusError>;
+
+    /// Removes a pin from the pinset. When this returns, the change is durable. Removing a pin that does not exist is
+    /// not an error.
+    ///
+    /// # Errors
+    /// As [`log_pin`](Self::log_pin).
+    async fn log_unpin(&self, cid: &Cid) -> Result<(), ConsensusError>;
+
+    /// The pinset, for reading.
+    fn state(&self) -> Arc<dyn StateRead>;
+
+    /// The changes from now on. The stream is bounded: a reader that is too slow gets a [`PinsetChange::Resync`].
+    fn changes(&self) -> BoxStream<'static, PinsetChange>;
+
+    /// The members of the cluster, this peer included.
+    ///
+    /// # Errors
+    /// When the members are not known.
+    async fn peers(&self) -> Result<BTreeSet<PeerId>, ConsensusError>;
+
+    /// Called when new peers have connected: sends them at once what they would otherwise hear with the next
+    /// announcement.
+    fn greet(&self) {}
+
+    /// Whether a peer that is not a member was removed, or has left by itself. False if it may only be switched off.
+    fn has_left(&self, _peer: &PeerId) -> bool {
+        false
+    }
+
+    /// Adds a member.
+    ///
+    /// # Errors
+    /// When it was not added.
+    async fn add_peer(&self, peer: PeerId) -> Result<(), ConsensusError>;
+
+    /// Removes a member.
+    ///
+    /// # Errors
+    /// When it was not removed.
+    async fn remove_peer(&self, peer: &PeerId) -> Result<(), ConsensusError>;
+
+    /// Removes this peer, because it stops and is configured to leave.
+    ///
+    /// # Errors
+    /// When it is still a member.
+    async fn leave(&self, me: &PeerId) -> Result<(), ConsensusError> {
+        self.remove_peer(me).await
+    }
+
+    /// Makes this peer a member again if it left when it stopped, and nobody has removed it. By default it does nothing:
+    /// the peer must join again.
+    ///
+    /// # Errors
+    /// When it is not a member although it should be.
+    async fn come_back(&self, _me: &PeerId) -> Result<(), ConsensusError> {
+        Ok(())
+    }
+
+    /// Which peers decide about changes at the moment.
+    fn leadership(&self) -> Leadership;
+
+    /// Whether this peer trusts another: whether it takes its changes, and answers its calls. Called forevery remote
+    /// call.
+    fn trusts(&self, peer: &PeerId) -> bool;
+
+    /// Trusts a peer from now on, until this peer stops. By default it does nothing: all members are trusted.
+    fn trust(&self, _peer: PeerId) {}
+
+    /// Stops trusting a peer, until this peer stops. It has no effect if all peers are trusted.
+    fn distrust(&self, _peer: &PeerId) {}
+
+    /// Returns once everything that was acknowledged before, here or elsewhere, is in the pinset of this peer, as far
+    /// as it can know.
+    ///
+    /// # Errors
+    /// When that will not happen.
+    async fn wait_for_sync(&self) -> Result<(), ConsensusError>;
+
+    /// For how long this peer has been behind the others; zero: it has everything that it has heard of.
+    fn behind(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Whether this peer's initial sync with the others is still running. Until it ends, its pins may be out of date.
+    fn is_catching_up(&self) -> bool {
+        false
+    }
+
+    /// The bytes that its datastore takes on disk. It may wait for the disk.
+    fn disk_bytes(&self) -> u64 {
+        0
+    }
+
+    /// The size of the history, if this kind of consensus keeps one that grows.
+    fn history(&self) -> Option<cluster_types::HistoryInfo> {
+        None
+    }
+
+    /// Removes everything that it has stored. Call it only before `start` or after `shutdown`.
+    ///
+    /// # Errors
+    /// When something could not be removed.
+    async fn clean(&self) -> Result<(), ConsensusError>;
+
+    /// Answers a message from another member, in the format of this kind of consensus (such as Raft's own messages).
+    ///
+    /// # Errors
+    /// When the message cannot be read, or this kind of consensus has no messages.
+    async fn message(&self, _message: Bytes) -> Result<Bytes, ConsensusError> {
+        Err(ConsensusError::Unsupported(format!("the consensus here is {}, which {TAKES_NO_MESSAGES}", self.key())))
+    }
+
+    /// Returns, with the reason, if the consensus has failed permanently; the peer should stop then. By default it
+    /// never returns.
+    async fn broken(&self) -> String {
+        std::future::pending().await
+    }
+}

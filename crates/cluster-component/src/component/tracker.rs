@@ -1,0 +1,100 @@
+//! The pin tracker: it makes the IPFS daemon follow the pinset.
+
+use super::Component;
+use crate::PageStream;
+use crate::errors::TrackerError;
+use async_trait::async_trait;
+use cluster_types::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
+use cluster_types::{Cid, Holding, Pin, PinInfo, Surplus, TrackerStatus};
+use futures::StreamExt;
+use std::sync::Arc;
+
+/// Makes the IPFS daemon pin what the pinset allocates to this peer, and knows the status of each CID.
+#[async_trait]
+pub trait PinTracker: Component {
+    /// Records that a pin was added or changed.
+    ///
+    /// # Errors
+    /// When that failed; the next comparison with the pinset makes up for it.
+    async fn track(&self, pin: Pin) -> Result<(), TrackerError>;
+
+    /// Records that a pin was removed.
+    ///
+    /// # Errors
+    /// When that failed; the next comparison with the pinset makes up for it.
+    async fn untrack(&self, cid: &Cid) -> Result<(), TrackerError>;
+
+    /// The status of one pin. The daemon is asked; if that fails, the answer says so.
+    async fn status(&self, cid: &Cid) -> PinInfo;
+
+    /// The status of every pin that passes the filter, in the listing order.
+    fn status_all(self: Arc<Self>, filter: TrackerStatus) -> PageStream<PinInfo, TrackerError>;
+
+    /// Retries a failed pin. Returns its status afterwards.
+    ///
+    /// # Errors
+    /// When the CID is not pinned, and there is nothing left to unpin either.
+    async fn recover(&self, cid: &Cid) -> Result<PinInfo, TrackerError>;
+
+    /// Retries all failed pins, and those that the daemon has lost. Returns them in the listing order.
+    fn recover_all(self: Arc<Self>) -> PageStream<PinInfo, TrackerError>;
+
+    /// How many pins wait for their turn. Those that are being pinned are not counted, and neither are those that have
+    /// failed and are retried later.
+    fn pin_queue_len(&self) -> u64;
+
+    /// Whether the daemon has pinned these CIDs, as another peer needs to know before it drops its own copies. A CID
+    /// counts as pinned only if it is also allocated to this peer. The answers are in the order of the CIDs.
+    async fn holds(&self, cids: Vec<Cid>) -> Vec<Holding> {
+        let ask = |cid: Cid| async move {
+            let short = self.status(&cid).await.status;
+            Holding { cid, status: short.status, error: short.error, progress: short.progress }
+        };
+        futures::stream::iter(cids.into_iter().map(ask)).buffered(HOLDS_AT_ONCE).collect().await
+    }
+
+    /// As [`holds`](Self::holds), but a copy counts only when its bytes were read and hashed for this question. Checks that take
+    /// longer than a second continue in the background: ask again. By default no bytes are read.
+    async fn confirm(&self, request: ConfirmRequest) -> Confirmation {
+        Confirmation { copies: self.holds(request.cids).await, ..Confirmation::default() }
+    }
+
+    /// Checks this peer's copies of these pins now, or all its copies if there are no CIDs, and waits for the repair of damaged
+    /// ones. `None` if this tracker cannot do that, which is the default.
+    fn verify(&self, _cids: Vec<Cid>) -> Option<PageStream<CopyCheck, TrackerError>> {
+        None
+    }
+
+    /// When this peer last found its copy of a pin whole. By default it is not known.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    async fn last_check(&self, _cid: &Cid) -> Result<LastCheck, TrackerError> {
+        Ok(LastCheck::default())
+    }
+
+    /// The state of the scrub. By default there is none.
+    fn scrub(&self) -> ScrubProgress {
+        ScrubProgress::default()
+    }
+
+    /// Handles all changes of the pinset so far, also those whose notification has not arrived. This can read the whole pinset.
+    /// By default it does nothing.
+    async fn catch_up(&self) {}
+
+    /// Returns when the changes of the pinset that were published before the call are handled. This reads the pinset only if
+    /// notifications were lost. By default it does nothing.
+    async fn wait_for_changes(&self) {}
+
+    /// The CIDs that are allocated to others now, but stay pinned here until enough of those hold them. By default
+    /// there are none.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    async fn surplus(&self) -> Result<Surplus, TrackerError> {
+        Ok(Surplus::default())
+    }
+}
+
+/// How many pins the daemon is asked about at the same time.
+const HOLDS_AT_ONCE: usize = 16;

@@ -1,0 +1,147 @@
+//! The gateway: read-only access to content over HTTP, with the same responses as Kubo's gateway.
+//!
+//! Reading order: `site` (what the host name of a request means), `ask` (parses a request), `serve` (makes the
+//! response), `redirects` (the `_redirects` file of a website), `answer` (headers and errors), `pages` (HTML for
+//! directories and data), `media` (content types).
+
+mod answer;
+mod ask;
+mod media;
+mod pages;
+mod redirects;
+mod serve;
+mod site;
+
+#[cfg(any(test, fuzzing))]
+pub use redirects::fuzzing;
+
+use answer::{Answer, Refusal, moved, redirect, with_cors};
+use ask::Reading;
+use async_trait::async_trait;
+use cluster_component::component::{Api, Component};
+use cluster_component::content::Content;
+use cluster_component::errors::StartError;
+use cluster_component::metrics::Metrics;
+use cluster_component::tasks::TaskScope;
+use cluster_component::trace::Tracer;
+use cluster_http::server::{self, AccessLog, Handler, Limits, Listeners, LogName, Recorder, RequestBody};
+use cluster_types::Multiaddr;
+use http::{Method, Request, Response, StatusCode};
+use site::Route;
+use std::fmt;
+use std::sync::Arc;
+
+/// The maximum number of connections. Each holds about one block that waits to be sent: 0.8 MiB with blocks of the
+/// usual size.
+const CONNECTIONS_MAX: usize = 1_024;
+
+/// The name of the gateway's route in the request metrics.
+const ROUTE: &str = "gateway/ipfs";
+
+/// Which host names the gateway serves as websites.
+#[derive(Debug, Clone, Default)]
+pub struct GatewayOptions {
+    /// The domains whose paths are redirected to subdomains. The subdomains of `localhost` are always served.
+    pub domains: Vec<String>,
+    /// Whether other host names are served by their DNSLink records.
+    pub dnslink: bool,
+}
+
+/// The gateway.
+pub struct Gateway {
+    listeners: Listeners,
+    handler: Arc<GatewayHandler>,
+}
+
+struct GatewayHandler {
+    options: GatewayOptions,
+    content: Arc<dyn Content>,
+    recorder: Recorder,
+}
+
+impl fmt::Debug for Gateway {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Gateway").field("addresses", &self.listeners.addresses()).finish_non_exhaustive()
+    }
+}
+
+impl Gateway {
+    /// Binds the listener. Requests are answered after the start; until then, connections wait. Each is counted, and
+    /// reported to the tracer.
+    ///
+    /// # Errors
+    /// When it cannot listen on the address.
+    pub async fn bind(
+        address: &Multiaddr,
+        mut options: GatewayOptions,
+        content: Arc<dyn Content>,
+        metrics: Arc<Metrics>,
+        tracer: Tracer,
+    ) -> Result<Self, StartError> {
+        let failed = |e: server::ListenError| StartError {
+            component: "embedded",
+            reason: format!("cannot start the gateway (ipfs_connector.embedded.gateway_multiaddress): {e}"),
+        };
+        options.domains.iter_mut().for_each(|domain| domain.make_ascii_lowercase());
+        Ok(Self {
+            listeners: Listeners::bind(std::slice::from_ref(address)).await.map_err(failed)?,
+            handler: Arc::new(GatewayHandler {
+                options,
+                content,
+                recorder: Recorder::new(AccessLog::to_log(LogName::Gateway), metrics, tracer),
+            }),
+        })
+    }
+}
+
+#[async_trait]
+impl Component for Gateway {
+    async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
+        for listener in self.listeners.take() {
+            tracing::info!("gateway: {}", listener.address());
+            let limits = Limits { connections: CONNECTIONS_MAX, ..Limits::default() };
+            server::serve(listener, limits, Arc::clone(&self.handler), tasks);
+        }
+        Ok(())
+    }
+
+    async fn shutdown(&self) {
+        drop(self.listeners.take());
+    }
+}
+
+impl Api for Gateway {
+    fn listen_addrs(&self) -> Vec<Multiaddr> {
+        self.listeners.addresses().to_vec()
+    }
+}
+
+impl Handler for GatewayHandler {
+    const SERVES_TUNNELS: bool = true;
+
+    async fn handle(self: Arc<Self>, from: Arc<str>, request: Request<RequestBody>) -> Answer {
+        let answer = async |request| with_cors(self.answer(&request).await.unwrap_or_else(Refusal::answer));
+        self.recorder.follow(from, ROUTE, request, answer).await
+    }
+}
+
+impl GatewayHandler {
+    async fn answer(&self, request: &Request<RequestBody>) -> Result<Answer, Refusal> {
+        let (method, uri, headers) = (request.method(), request.uri(), request.headers());
+        if method == Method::CONNECT {
+            // A client uses the gateway as its HTTP proxy. The requests in the tunnel are answered here, too.
+            return Ok(Response::new(server::empty()));
+        }
+        let site = match site::route(&self.options, &*self.content, method, uri, headers).await? {
+            Route::Serve(site) => site,
+            Route::Redirect(to) => return Ok(moved(&to)),
+        };
+        match ask::read(method, site, uri.path(), uri.query().unwrap_or(""), headers)? {
+            Reading::Ask(ask) => serve::answer(&self.content, &ask).await,
+            Reading::Elsewhere(to) => Ok(moved(&to)),
+            Reading::Respelled(to) => Ok(redirect(StatusCode::FOUND, &to)),
+            Reading::Preflight => Ok(Response::new(server::empty())),
+            Reading::Welcome { as_page } => Ok(pages::welcome(as_page)),
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Explains the state of a pin. No peer holds the root of sharded content, so its summary is about the copies of its shards.
+
+use super::MainCluster;
+use cluster_component::component::Cluster;
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::in_time;
+use cluster_core::allocate::facts::needed;
+use cluster_core::pinset::leaving::is_kept;
+use cluster_types::explain::explain;
+use cluster_types::{Cid, Explanation, GlobalPinInfo, Pin, PinInfoShort, PinType, Placement, TrackerStatus};
+use std::time::Duration;
+
+/// How long the daemon can search for the list of the shards.
+const LISTED_WITHIN: Duration = Duration::from_secs(10);
+
+impl MainCluster {
+    pub(super) async fn explain_pin(&self, cid: Cid) -> Result<Explanation, ClusterError> {
+        let (mut status, pin) = (Cluster::status(self, &cid).await?, self.state.get(&cid)?);
+        self.add_kept_copies(cid, &mut status).await?;
+        let mut explanation = explain(cid, pin.as_ref(), &status);
+        if let Some(Pin { kind: PinType::Meta, reference: Some(top), .. }) = pin {
+            let shards = match in_time(&*self.parts.clock, LISTED_WITHIN, self.shard_pins(&top)).await {
+                Some(Ok(shards)) => self.summarize_shards(&shards).await?,
+                _ => format!("The list of the shards cannot be read: see `ipfs-cluster-ctl explain {top}`."),
+            };
+            explanation.summary = format!("{shards} {}", explanation.summary);
+        }
+        Ok(explanation)
+    }
+
+    /// A status asks only the allocated peers. While one of them lacks the content, former holders matter too.
+    async fn add_kept_copies(&self, cid: Cid, status: &mut GlobalPinInfo) -> Result<(), ClusterError> {
+        let is_settled = |at: &PinInfoShort| at.status.intersects(TrackerStatus::PINNED | TrackerStatus::REMOTE);
+        if status.peer_map.values().all(is_settled) {
+            return Ok(());
+        }
+        let mut others = self.roster.present().await?;
+        others.retain(|peer| status.peer_map.get(peer).is_some_and(|at| at.status == TrackerStatus::REMOTE));
+        let survey = self.planner.survey(&mut others, &[cid]).await;
+        let kept = survey.of(&cid).filter(|(_, at)| is_kept(at.status, &at.error));
+        status.peer_map.extend(kept.map(|(peer, at)| (*peer, at.clone())));
+        Ok(())
+    }
+
+    async fn summarize_shards(&self, shards: &[Pin]) -> Result<String, ClusterError> {
+        let facts = self.roster.facts_of_present().await?;
+        let cids: Vec<Cid> = shards.iter().map(|shard| shard.cid).collect();
+        let survey = self.planner.survey(&mut facts.up().copied().collect(), &cids).await;
+        let copies = |shard: &Pin| facts.stores(survey.holders(&shard.cid));
+        let is_short = |shard: &&Pin| Placement::of(shard).is_some_and(|placement| copies(shard) < needed(&placement));
+        let short: Vec<&Pin> = shards.iter().filter(is_short).collect();
+        let Some(worst) = short.iter().min_by_key(|shard| copies(shard)) else {
+            return Ok(format!("All {} shards have their minimum of copies.", shards.len()));
+        };
+        let (lacking, problem) = match short.iter().filter(|shard| copies(shard) == 0).count() {
+            0 => (short.len(), "Shards below their minimum of copies"),
+            lost => (lost, "Shards without a copy at any present peer"),
+        };
+        Ok(format!("{problem}: {lacking} of {}. See `ipfs-cluster-ctl explain {}`.", shards.len(), worst.cid))
+    }
+}

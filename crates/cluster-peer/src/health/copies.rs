@@ -1,0 +1,227 @@
+//! Counts the pins that lack copies. Their allocations show those whose peers are down, without reading the pinset. The
+//! statuses at the other peers show the rest.
+
+use super::Health;
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::in_time;
+use cluster_component::rpc::{Cluster, Target};
+use cluster_core::allocate::facts::{Facts, needed};
+use cluster_types::drain::count_waiting;
+use cluster_types::health::{BelowMinimum, Copying};
+use cluster_types::{Cid, GlobalPinInfo, PeerId, Pin, PinInfoShort, Placement, Timestamp, TrackerStatus, Waiting};
+use futures::StreamExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the list of queued pins can pause before the report is made without them.
+const QUEUED_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The maximum number of failed and queued pins that are examined.
+const PINS_MAX: usize = 100_000;
+
+/// The maximum number of pins below their minimum that are examined for the oldest one and their size.
+const EXAMINED_MAX: usize = 1_000;
+
+/// The time that a new pin has to reach its peers, and to show progress there.
+const BEGUN_WITHIN: Duration = Duration::from_secs(5);
+
+/// For this time, a new pin that is visibly getting its copies does not count as one that lacks them.
+const NEW_FOR: Duration = Duration::from_secs(3600);
+
+/// The statuses that need attention.
+const FAILED: TrackerStatus = TrackerStatus(
+    TrackerStatus::CLUSTER_ERROR.0
+        | TrackerStatus::PIN_ERROR.0
+        | TrackerStatus::UNPIN_ERROR.0
+        | TrackerStatus::UNEXPECTEDLY_UNPINNED.0,
+);
+
+const ON_ITS_WAY: TrackerStatus = TrackerStatus(TrackerStatus::PIN_QUEUED.0 | TrackerStatus::PINNING.0);
+
+/// The state of all pins.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Copies {
+    pub(super) below: BelowMinimum,
+    /// The pins in `below` that are new, and have no copy although no attempt has failed yet.
+    pub(super) awaited: u64,
+    /// The pins with an error at any peer.
+    pub(super) failed: u64,
+    pub(super) errors: Vec<Waiting>,
+    pub(super) copying: Copying,
+    /// Whether some failed or queued pins were not examined.
+    pub(super) is_partial: bool,
+}
+
+impl Health {
+    /// Compares the copies that each pin can have at the peers that are up with its minimum.
+    pub(crate) async fn count_copies(&self) -> Result<BelowMinimum, ClusterError> {
+        self.count_by_allocations(&self.roster.facts_of_present().await?)
+    }
+
+    fn count_by_allocations(&self, facts: &Facts) -> Result<BelowMinimum, ClusterError> {
+        let mut below = BelowMinimum::default();
+        for (placement, pins) in self.state.placements()?.into_iter().filter(|(at, _)| facts.is_short(at)) {
+            below.pins += pins;
+            below.without_copy += if facts.copies(&placement) == 0 { pins } else { 0 };
+        }
+        Ok(below)
+    }
+
+    pub(super) async fn examine_copies(&self, facts: &Facts) -> Result<Copies, ClusterError> {
+        let mut copies = Copies { below: self.count_by_allocations(facts)?, ..Copies::default() };
+        self.examine_oldest(&mut copies.below, facts).await?;
+        // A peer whose tracker has not seen all pins yet reads its whole pinset for this list. The report does not wait for that.
+        let mut all = copies.clone();
+        if self.examine_pins(&mut all, facts, FAILED | ON_ITS_WAY, Some(QUEUED_WAIT_MAX)).await? {
+            return Ok(all);
+        }
+        self.examine_pins(&mut copies, facts, FAILED | TrackerStatus::PINNING, None).await?;
+        Ok(Copies { is_partial: true, ..copies })
+    }
+
+    /// Finds the oldest of the pins whose peers are down, and the size of those that this peer holds.
+    async fn examine_oldest(&self, below: &mut BelowMinimum, facts: &Facts) -> Result<(), ClusterError> {
+        if below.pins == 0 {
+            return Ok(());
+        }
+        let (facts, mut examined) = (facts.clone(), Vec::new());
+        let mut pages = self.planner.placed(Arc::new(move |placement| facts.is_short(placement)));
+        while examined.len() < EXAMINED_MAX
+            && let Some(page) = pages.next().await
+        {
+            for pin in page? {
+                note_oldest(below, &pin);
+                examined.push(pin.cid);
+            }
+        }
+        let own = self.planner.survey(&mut [self.rpc.me()].into(), &examined).await;
+        below.bytes += examined.iter().map(|cid| own.bytes(cid)).sum::<u64>();
+        Ok(())
+    }
+
+    /// Counts the errors and the missing copies among the pins with these statuses. Returns false if their list pauses for
+    /// longer than `pause_max`.
+    async fn examine_pins(
+        &self,
+        copies: &mut Copies,
+        facts: &Facts,
+        statuses: TrackerStatus,
+        pause_max: Option<Duration>,
+    ) -> Result<bool, ClusterError> {
+        let (now, mut examined) = (self.clock.now().wall, 0);
+        let (mut pages, mut answering) =
+            (self.rpc.stream::<Cluster::StatusAll>(Target::Local, statuses), facts.up().copied().collect());
+        loop {
+            let Some(page) = in_time(&*self.clock, pause_max, pages.next()).await else { return Ok(false) };
+            let Some(page) = page.transpose()? else { return Ok(true) };
+            if examined >= PINS_MAX {
+                copies.is_partial = true;
+                return Ok(true);
+            }
+            examined += page.len();
+            let mut incomplete = Vec::new();
+            for (cid, item) in page.iter().filter_map(|item| Some((item.cid?, item))) {
+                copies.count_statuses(cid, item);
+                incomplete.extend(self.state.get(&cid)?.and_then(|pin| Incomplete::of(pin, item, facts, now)));
+            }
+            // Former holders keep their copies until the new ones are complete, as during a drain.
+            let cids: Vec<Cid> = incomplete.iter().map(|it| it.pin.cid).collect();
+            let survey = self.planner.survey(&mut answering, &cids).await;
+            for mut it in incomplete {
+                it.is_new &= !survey.is_kept_damaged(&it.pin.cid);
+                if it.is_new && it.is_arriving {
+                    continue;
+                }
+                let found = facts.stores(survey.holders(&it.pin.cid).chain(&it.holders));
+                copies.count_missing(&it, found);
+            }
+        }
+    }
+}
+
+impl Copies {
+    fn count_statuses(&mut self, cid: Cid, item: &GlobalPinInfo) {
+        for at in item.peer_map.values().filter(|at| at.status.intersects(ON_ITS_WAY)) {
+            self.copying.copies += 1;
+            self.copying.bytes_fetched += at.progress.map_or(0, |progress| progress.bytes);
+        }
+        self.failed += u64::from(item.peer_map.values().any(has_error));
+        for at in item.peer_map.values().filter(|at| has_error(at)) {
+            let text = if at.error.is_empty() { at.status.to_string() } else { at.error.clone() };
+            // Without the CID, equal errors are counted together.
+            count_waiting(&mut self.errors, &text.replace(&cid.to_string(), "…"), cid);
+        }
+    }
+
+    fn count_missing(&mut self, it: &Incomplete, found: usize) {
+        // If too few peers are up, the pin is counted already.
+        if found < it.needed && it.possible >= it.needed {
+            self.below.pins += 1;
+            note_oldest(&mut self.below, &it.pin);
+        }
+        if found == 0 && it.possible > 0 {
+            *if it.is_new { &mut self.awaited } else { &mut self.below.without_copy } += 1;
+        }
+    }
+}
+
+/// A pin that too few of its peers hold.
+struct Incomplete {
+    pin: Pin,
+    /// The allocated peers that are up, and hold it.
+    holders: Vec<PeerId>,
+    /// The copies that it would have if all peers that are up held it.
+    possible: usize,
+    needed: usize,
+    /// Whether it is new, and has not failed anywhere.
+    is_new: bool,
+    /// Whether a peer has received blocks of it.
+    is_arriving: bool,
+}
+
+impl Incomplete {
+    /// `None` also for a new pin that has just been made, or that one of its peers holds.
+    fn of(pin: Pin, item: &GlobalPinInfo, facts: &Facts, now: Timestamp) -> Option<Self> {
+        let placement = Placement::of(&pin)?;
+        let (possible, needed, mut holders) = (facts.copies(&placement), needed(&placement), facts.holders(&placement));
+        holders.retain(|peer| item.peer_map.get(peer).is_none_or(|at| !at.status.intersects(FAILED | ON_ITS_WAY)));
+        // The attempt that is under way is counted, too.
+        let has_failed = item.peer_map.values().any(|at| at.status.intersects(FAILED) || at.attempt_count > 1);
+        let age = now.saturating_since(pin.timestamp);
+        let is_new = !has_failed && age < NEW_FOR;
+        let is_arriving = item.peer_map.values().any(|at| at.progress.is_some_and(|got| got.blocks + got.bytes > 0));
+        let is_getting = is_new && (age < BEGUN_WITHIN || !holders.is_empty());
+        (facts.stores(&holders) < needed && !is_getting).then_some(Self {
+            pin,
+            holders,
+            possible,
+            needed,
+            is_new,
+            is_arriving,
+        })
+    }
+}
+
+/// A retry can take minutes to fail again. The error counts meanwhile.
+fn has_error(at: &PinInfoShort) -> bool {
+    at.status.intersects(FAILED) || at.is_retrying()
+}
+
+fn note_oldest(below: &mut BelowMinimum, pin: &Pin) {
+    if below.oldest.is_none_or(|oldest| pin.timestamp < oldest) {
+        (below.oldest, below.example) = (Some(pin.timestamp), Some(pin.cid));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_counts_while_its_pin_is_retried() {
+        let first = PinInfoShort { status: TrackerStatus::PINNING, ..PinInfoShort::default() };
+        let retry = PinInfoShort { error: "no progress".into(), ..first.clone() };
+
+        assert_eq!([first, retry].each_ref().map(has_error), [false, true]);
+    }
+}

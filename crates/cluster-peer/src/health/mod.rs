@@ -1,0 +1,164 @@
+//! The state of the whole cluster, as this peer sees it: which members are present, which pins have too few copies
+//! (`copies`), whether all have the same pinset, and what is wrong (`problems`). It reads the same facts as the planner.
+
+mod copies;
+mod problems;
+
+use crate::cluster::{ClusterConfig, Parts};
+use crate::follow::FollowedNames;
+use crate::placement::{Planner, Roster};
+use cluster_component::component::{Consensus, PeerMonitor, StateRead};
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::{Clock, in_time, sleep};
+use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
+use cluster_core::pinset::handover::{Left, Pace};
+use cluster_types::health::{Copying, MemberHealth, PinsetState, Presence};
+use cluster_types::{ClusterHealth, PeerId, PinsetReport};
+use futures::future::join_all;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The timeout for a member's report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often two pinsets are compared before they count as different. A change takes a moment to reach all peers.
+const COMPARED_MAX: usize = 5;
+
+/// The wait between two comparisons.
+const COMPARED_EVERY: Duration = Duration::from_millis(500);
+
+/// Examines the cluster on request.
+pub(crate) struct Health {
+    is_repinning_disabled: bool,
+    rpc: Rpc,
+    roster: Arc<Roster>,
+    planner: Arc<Planner>,
+    followed: Arc<FollowedNames>,
+    consensus: Arc<dyn Consensus>,
+    state: Arc<dyn StateRead>,
+    monitor: Arc<dyn PeerMonitor>,
+    clock: Arc<dyn Clock>,
+    repairs: Mutex<Repairs>,
+}
+
+/// The pace at which missing copies are made.
+#[derive(Debug, Default)]
+struct Repairs {
+    pace: Pace,
+    since: Duration,
+}
+
+impl Health {
+    pub(crate) fn new(
+        config: &ClusterConfig,
+        parts: &Parts,
+        roster: Arc<Roster>,
+        planner: Arc<Planner>,
+        followed: Arc<FollowedNames>,
+    ) -> Self {
+        Self {
+            is_repinning_disabled: config.disable_repinning,
+            rpc: parts.rpc.clone(),
+            roster,
+            planner,
+            followed,
+            consensus: Arc::clone(&parts.consensus),
+            state: parts.consensus.state(),
+            monitor: Arc::clone(&parts.monitor),
+            clock: Arc::clone(&parts.clock),
+            repairs: Mutex::default(),
+        }
+    }
+
+    pub(crate) async fn report(&self) -> Result<ClusterHealth, ClusterError> {
+        let (present, facts) = (self.roster.present().await?, self.roster.facts().await?);
+        let (peers, warnings) = futures::join!(self.member_healths(&present), self.warnings(&facts));
+        let copies = self.examine_copies(&facts).await?;
+        let mut health = ClusterHealth {
+            pins: self.state.len()?,
+            peers: peers?,
+            below_minimum: copies.below.clone(),
+            errors: copies.errors.clone(),
+            copying: Copying { seconds_left: self.measure_repairs(copies.copying), ..copies.copying },
+            ..ClusterHealth::default()
+        };
+        for peer in &self.roster.draining() & &present {
+            health.drains.extend(self.rpc.call::<ClusterRpc::PeerDrain>(Target::Local, (peer, None)).await.ok());
+        }
+        let problems =
+            [self.member_problems(&health.peers, &facts).await?, self.pin_problems(&copies, &facts)?, warnings];
+        let problems = problems.concat();
+        health.status = problems.iter().map(|(condition, _)| *condition).max().unwrap_or_default();
+        health.problems = problems.into_iter().map(|(_, text)| text).collect();
+        Ok(health)
+    }
+
+    /// The time that the missing copies will take, from the pace since there were none.
+    fn measure_repairs(&self, copying: Copying) -> Option<u64> {
+        let now = self.clock.now().mono;
+        let mut repairs = self.repairs.lock();
+        if copying.copies == 0 || repairs.since.is_zero() {
+            *repairs = Repairs { pace: Pace::default(), since: now };
+        }
+        repairs.pace.measure(Left { pins: copying.copies, bytes: 0 });
+        repairs.pace.seconds_left(now.saturating_sub(repairs.since))
+    }
+
+    async fn member_healths(&self, present: &BTreeSet<PeerId>) -> Result<Vec<MemberHealth>, ClusterError> {
+        let draining = self.roster.draining();
+        let mut peers: BTreeSet<PeerId> = self.consensus.peers().await?;
+        peers.extend(self.roster.missing().await?);
+        let pinsets = join_all(present.iter().map(|peer| self.compare_pinset(*peer))).await;
+        let pinsets: BTreeMap<PeerId, PinsetState> = present.iter().copied().zip(pinsets).collect();
+        let health = |peer: PeerId| {
+            let is_present = present.contains(&peer);
+            let space = self.monitor.latest_for("freespace", &peer);
+            let heard = self.monitor.latest_for("ping", &peer).map(|ping| ping.received_at);
+            MemberHealth {
+                peer: Some(peer),
+                peername: self.roster.name_of(&peer),
+                state: match is_present {
+                    true if draining.contains(&peer) => Presence::Draining,
+                    true => Presence::Present,
+                    false => Presence::Missing,
+                },
+                free_bytes: space.filter(|_| is_present).and_then(|space| space.value.parse().ok()),
+                pinset: pinsets.get(&peer).copied().unwrap_or_default(),
+                last_seen: heard.filter(|heard| !is_present && !heard.is_zero()),
+            }
+        };
+        Ok(peers.into_iter().map(health).collect())
+    }
+
+    pub(crate) async fn compare_pinset(&self, peer: PeerId) -> PinsetState {
+        if peer == self.rpc.me() {
+            return PinsetState::Same;
+        }
+        for number in 0..COMPARED_MAX {
+            if number > 0 {
+                sleep(&*self.clock, COMPARED_EVERY).await;
+            }
+            let before = self.report_pinset();
+            let asked = self.rpc.call::<ClusterRpc::PinsetReport>(Target::Peer(peer), ());
+            let (Ok(before), Some(Ok(theirs))) = (before, in_time(&*self.clock, REPORT_TIMEOUT, asked).await) else {
+                return PinsetState::Unknown;
+            };
+            let Ok(after) = self.report_pinset() else { return PinsetState::Unknown };
+            if theirs.digest == before.digest || theirs.digest == after.digest {
+                return PinsetState::Same;
+            }
+            if theirs.is_behind || after.is_behind || before.digest != after.digest {
+                return PinsetState::Behind;
+            }
+        }
+        PinsetState::Differs
+    }
+
+    pub(crate) fn report_pinset(&self) -> Result<PinsetReport, ClusterError> {
+        let consensus = &self.consensus;
+        let is_behind = consensus.is_catching_up() || !consensus.behind().is_zero();
+        Ok(PinsetReport { digest: self.state.digest()?, is_behind })
+    }
+}

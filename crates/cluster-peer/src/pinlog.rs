@@ -1,0 +1,58 @@
+//! Writes finished pins to the consensus, and decides whether this peer can change the pinset at all.
+
+use crate::cluster::{ClusterConfig, Parts};
+use cluster_component::component::Consensus;
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::Network;
+use cluster_component::trace::{self, SpanKind, TraceId, Tracer, Value};
+use cluster_types::{Pin, PinType, Timestamp};
+use std::sync::Arc;
+
+#[derive(Clone)]
+pub(crate) struct PinLog {
+    is_follower: bool,
+    consensus: Arc<dyn Consensus>,
+    network: Arc<dyn Network>,
+    tracer: Tracer,
+}
+
+impl PinLog {
+    pub(crate) fn new(config: &ClusterConfig, parts: &Parts) -> Self {
+        let (consensus, network) = (Arc::clone(&parts.consensus), Arc::clone(&parts.network));
+        Self { is_follower: config.follower_mode, consensus, network, tracer: parts.tracer.clone() }
+    }
+
+    pub(crate) fn refuse_if_follower(&self) -> Result<(), ClusterError> {
+        if self.is_follower { Err(ClusterError::Follower) } else { Ok(()) }
+    }
+
+    /// Fails while another running peer has the same identity. The other members take the two for one, and ask only one of
+    /// them for blocks, so that changes made at the other one can be lost. Call this before a change.
+    pub(crate) fn check_identity(&self) -> Result<(), ClusterError> {
+        if self.network.has_duplicate() {
+            return Err(ClusterError::NotReady(
+                "another running peer has the same identity: stop one of the two and give it an identity of its own (the log \
+                 says how)",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Logs a pin in the consensus, and reports spans about it. The trace ID follows from the pin's timestamp, so the
+    /// span of the whole operation, which began earlier, is created only here.
+    pub(crate) async fn commit(&self, pin: &Pin, begun: Timestamp) -> Result<(), ClusterError> {
+        let trace = || TraceId::of_pin(pin);
+        let root = self.tracer.root(trace, "cluster/Pin").map(|span| {
+            let allocations = Value::Number(i64::try_from(pin.allocations.len()).unwrap_or(i64::MAX));
+            span.since(begun).with("cid", Value::Text(pin.cid.to_string())).with("allocations", allocations)
+        });
+        let span = self.tracer.begin(trace, "consensus/LogPin", SpanKind::Internal);
+        let logged = self.consensus.log_pin(pin.clone()).await;
+        trace::end(span, &logged);
+        trace::end(root, &logged);
+        logged?;
+        // A sharded add looks up the pins that it has made, and unpins them if it fails: they must be visible when this
+        // returns.
+        if pin.kind == PinType::Data { Ok(()) } else { Ok(self.consensus.wait_for_sync().await?) }
+    }
+}

@@ -1,0 +1,198 @@
+//! Section `api.ipfsproxy`.
+
+use super::dial::Dialer;
+use cluster_component::config::{ComponentConfig, ConfigError, Section, Strings, header_value};
+use cluster_http::server::check_address;
+use cluster_http::timeouts::{HEADER_BYTES_MIN, Timeouts, default_stall, is_default_stall};
+use cluster_types::{GoDuration, Multiaddr};
+use http::{HeaderName, HeaderValue};
+use serde::{Deserialize, Serialize};
+
+/// Where the proxy listens, and which daemon is behind it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct IpfsProxyConfig {
+    /// The addresses to listen on.
+    pub listen_multiaddress: Strings,
+    /// The address of the daemon's API.
+    pub node_multiaddress: String,
+    /// Whether to connect to the daemon over TLS. Its certificate must be valid for the host in `node_multiaddress`,
+    /// and issued by an authority that the system or `SSL_CERT_FILE` trusts. Default `false`.
+    #[serde(skip_serializing_if = "is_false")]
+    pub node_https: bool,
+    /// The header `Authorization` of the proxy's own requests to the daemon, such as `Bearer TOKEN`. If it is set, clients
+    /// can use a command of the cluster only when the daemon accepts their credentials for it. Empty: none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub node_authorization: String,
+    /// Whether the section `Import` of the daemon's configuration sets the defaults of `add`, so that it returns the same
+    /// CIDs as the daemon. Default `false`.
+    #[serde(skip_serializing_if = "is_false")]
+    pub node_import_defaults: bool,
+    /// Whether the proxy behaves like Kubo where that differs from the reference: new pins wait for their content, `pin ls`
+    /// without a type includes indirect pins, and errors have only Kubo's text. Default `false`.
+    #[serde(skip_serializing_if = "is_false")]
+    pub like_kubo: bool,
+    /// The access log file, relative to the peer's folder. Empty: requests go to the main log.
+    pub log_file: String,
+    /// The timeout from the end of a request's headers to the end of its body; 0: none. Default `0s`.
+    pub read_timeout: GoDuration,
+    /// The timeout from the first byte of a request to the end of its headers. Default `5s`.
+    pub read_header_timeout: GoDuration,
+    /// The timeout from the end of a request's headers to the end of the response; 0: none. Default `0s`.
+    pub write_timeout: GoDuration,
+    /// How long a client can stall while sending a request body or reading a response; 0: no limit, as in the
+    /// reference. Default `5m`.
+    #[serde(skip_serializing_if = "is_default_stall")]
+    pub stall_timeout: GoDuration,
+    /// How long a connection can be idle between two requests. Default `1m`.
+    pub idle_timeout: GoDuration,
+    /// The maximum size of a request's headers, in bytes: 4096 or more. Default 4096.
+    pub max_header_bytes: i64,
+    /// Headers to copy from the daemon's responses to the proxy's own, in addition to the CORS headers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub extract_headers_extra: Option<Vec<String>>,
+    /// The daemon endpoint from which these headers are read. Default `/api/v0/version`.
+    #[serde(skip_serializing_if = "is_default_path")]
+    pub extract_headers_path: String,
+    /// How long these headers are cached; 0: forever. Default `5m`.
+    #[serde(skip_serializing_if = "is_default_ttl")]
+    pub extract_headers_ttl: GoDuration,
+}
+
+impl Default for IpfsProxyConfig {
+    fn default() -> Self {
+        Self {
+            listen_multiaddress: Strings(vec!["/ip4/127.0.0.1/tcp/9095".into()]),
+            node_multiaddress: "/ip4/127.0.0.1/tcp/5001".into(),
+            node_https: false,
+            node_authorization: String::new(),
+            node_import_defaults: false,
+            like_kubo: false,
+            log_file: String::new(),
+            read_timeout: GoDuration(0),
+            read_header_timeout: GoDuration::from_secs(5),
+            write_timeout: GoDuration(0),
+            stall_timeout: default_stall(),
+            idle_timeout: GoDuration::from_secs(60),
+            max_header_bytes: HEADER_BYTES_MIN,
+            extract_headers_extra: None,
+            extract_headers_path: default_path(),
+            extract_headers_ttl: default_ttl(),
+        }
+    }
+}
+
+fn default_path() -> String {
+    "/api/v0/version".into()
+}
+
+fn default_ttl() -> GoDuration {
+    GoDuration::from_secs(300)
+}
+
+#[allow(clippy::trivially_copy_pass_by_ref)] // Serde requires a reference.
+fn is_false(value: &bool) -> bool {
+    !value
+}
+
+fn is_default_path(path: &str) -> bool {
+    path == default_path()
+}
+
+fn is_default_ttl(ttl: &GoDuration) -> bool {
+    *ttl == default_ttl()
+}
+
+impl IpfsProxyConfig {
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        Timeouts([
+            self.read_timeout,
+            self.read_header_timeout,
+            self.write_timeout,
+            self.idle_timeout,
+            self.stall_timeout,
+        ])
+    }
+
+    /// Returns the addresses to listen on.
+    ///
+    /// # Errors
+    /// When one of them is not a multiaddr.
+    pub fn listen_addresses(&self) -> Result<Vec<Multiaddr>, ConfigError> {
+        let key = "ipfsproxy.listen_multiaddress";
+        let default = Self::default().listen_multiaddress;
+        let listed = if self.listen_multiaddress.0.is_empty() { &default } else { &self.listen_multiaddress };
+        let parse = |text: &String| {
+            let wrong = |e| ConfigError::new(key, format!("error parsing proxy listen_multiaddress: {e}"));
+            cluster_types::address::parse(text).map_err(wrong)
+        };
+        listed.0.iter().map(parse).collect()
+    }
+
+    /// Returns the address of the daemon.
+    ///
+    /// # Errors
+    /// When it is not a multiaddr.
+    pub fn node_address(&self) -> Result<Multiaddr, ConfigError> {
+        let wrong = |e| {
+            let text = format!("error parsing ipfs node_multiaddress: {e}");
+            ConfigError::new("ipfsproxy.node_multiaddress", text)
+        };
+        cluster_types::address::parse(&self.node_multiaddress).map_err(wrong)
+    }
+
+    /// Returns the value of the header `Authorization` for the daemon, if there is one.
+    ///
+    /// # Errors
+    /// When it cannot be the value of a header.
+    pub(super) fn credentials(&self) -> Result<Option<HeaderValue>, ConfigError> {
+        header_value("ipfsproxy.node_authorization", &self.node_authorization)
+    }
+
+    /// Returns the names of the extra headers that are copied from the daemon's responses.
+    ///
+    /// # Errors
+    /// When one of them cannot be the name of a header.
+    pub(super) fn extra_header_names(&self) -> Result<Vec<HeaderName>, ConfigError> {
+        let key = "ipfsproxy.extract_headers_extra";
+        let wrong = |name: &str| ConfigError::new(key, format!("{key}: {name:?} is not a valid header name"));
+        let names = self.extract_headers_extra.iter().flatten();
+        names.map(|name| name.parse().map_err(|_| wrong(name))).collect()
+    }
+}
+
+impl ComponentConfig for IpfsProxyConfig {
+    const SECTION: Section = Section::Api;
+    const KEY: &'static str = "ipfsproxy";
+    const SECRETS: &'static [&'static str] = &["node_authorization"];
+    const HIDDEN: &'static [(&'static str, &'static str)] = &[
+        ("stall_timeout", "\"5m0s\""),
+        ("node_https", "false"),
+        ("node_authorization", "\"\""),
+        ("node_import_defaults", "false"),
+        ("like_kubo", "false"),
+        ("extract_headers_extra", "[]"),
+        ("extract_headers_path", "\"/api/v0/version\""),
+        ("extract_headers_ttl", "\"5m0s\""),
+    ];
+
+    fn validate(&self) -> Result<(), ConfigError> {
+        self.listen_addresses()?;
+        self.node_address()?;
+        if let Some((key, words)) = self.timeouts().invalid(&[("extract_headers_ttl", self.extract_headers_ttl)]) {
+            return Err(ConfigError::new(format!("ipfsproxy.{key}"), format!("ipfsproxy.{key} {words}")));
+        }
+        if self.max_header_bytes != 0 && self.max_header_bytes < HEADER_BYTES_MIN {
+            let message = format!("ipfsproxy.max_header_size must be greater or equal to {HEADER_BYTES_MIN}");
+            return Err(ConfigError::new("ipfsproxy.max_header_bytes", message));
+        }
+        for address in self.listen_addresses()? {
+            let key = "ipfsproxy.listen_multiaddress";
+            check_address(&address).map_err(|error| ConfigError::new(key, format!("{key}: {error}")))?;
+        }
+        let key = "ipfsproxy.node_multiaddress";
+        Dialer::new(&self.node_address()?).map_err(|error| ConfigError::new(key, format!("{key}: {error}")))?;
+        self.credentials()?;
+        self.extra_header_names().map(drop)
+    }
+}

@@ -1,0 +1,76 @@
+//! Runs tests, and counts them. Rust's test harness reports a test that lacks a program as passed; such a test notes that in a file
+//! (`cluster_testkit::skip`), and is counted as skipped here.
+
+use crate::ci::{cargo_command, target_folder};
+use anyhow::{Context, Result, ensure};
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+use std::process::Stdio;
+
+/// Ends a test program that hangs. Its output then names the tests that have run for more than a minute.
+const TIME_LIMIT: &str =
+    r#"--config=target.'cfg(target_os = "linux")'.runner=["timeout", "--foreground", "--verbose", "40m"]"#;
+
+/// The results of all runs so far.
+pub(crate) struct Tally {
+    /// The tests that have not failed, including the skipped ones.
+    finished: usize,
+    skipped_list: PathBuf,
+}
+
+impl Tally {
+    pub(crate) fn new() -> Result<Self> {
+        let skipped_list = std::path::absolute(target_folder().join("skipped-tests.txt"))?;
+        std::fs::write(&skipped_list, "").with_context(|| format!("cannot write {}", skipped_list.display()))?;
+        Ok(Self { finished: 0, skipped_list })
+    }
+
+    /// Runs `cargo test` for the workspace, with these further arguments.
+    pub(crate) fn run(&mut self, args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
+        let args = [&["test", TIME_LIMIT, "--workspace", "--locked", "--no-fail-fast"], args].concat();
+        let mut command = cargo_command(&args, variables);
+        command.env("CLUSTER_TEST_SKIPPED", &self.skipped_list).stdout(Stdio::piped());
+        let mut cargo = command.spawn().context("cannot run cargo")?;
+        for line in BufReader::new(cargo.stdout.take().context("cargo has no output")?).split(b'\n') {
+            let line = String::from_utf8_lossy(&line?).into_owned();
+            self.finished += passed_in(&line).unwrap_or(0);
+            println!("{line}");
+        }
+        let status = cargo.wait()?;
+        ensure!(status.success(), "cargo {} ended with {status}", args.join(" "));
+        Ok(())
+    }
+
+    pub(crate) fn print(&self) -> Result<()> {
+        print!("\n{}", summary(self.finished, &std::fs::read_to_string(&self.skipped_list)?));
+        Ok(())
+    }
+}
+
+/// Reads the last line of a test program.
+fn passed_in(line: &str) -> Option<usize> {
+    line.strip_prefix("test result: ok. ")?.split_once(" passed")?.0.parse().ok()
+}
+
+/// `skipped` has a line `TEST: REASON` for each part that a test has left out.
+fn summary(finished: usize, skipped: &str) -> String {
+    let lines: BTreeSet<&str> = skipped.lines().collect();
+    let tests: BTreeSet<&str> = lines.iter().filter_map(|line| line.split(": ").next()).collect();
+    let list: String = lines.iter().map(|line| format!("  {line}\n")).collect();
+    format!("{} tests passed, {} were skipped\n{list}", finished.saturating_sub(tests.len()), tests.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_skipped_test_is_counted_once_and_not_as_passed() {
+        let finished = passed_in("test result: ok. 12 passed; 0 failed; 0 ignored").expect("a result");
+
+        let text = summary(finished, "a::b: no Kubo\na::b: no nginx\nc: no Kubo\na::b: no Kubo\n");
+
+        assert_eq!(text, "10 tests passed, 2 were skipped\n  a::b: no Kubo\n  a::b: no nginx\n  c: no Kubo\n");
+    }
+}
