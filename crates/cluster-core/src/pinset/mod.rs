@@ -36,18 +36,27 @@ pub struct DefaultFactors {
     pub max: i32,
 }
 
+impl DefaultFactors {
+    /// Fills in the factors that are 0. If a default contradicts the one factor that is given, both get its value.
+    fn complete(self, min: i32, max: i32) -> (i32, i32) {
+        let filled = (if min == 0 { self.min } else { min }, if max == 0 { self.max } else { max });
+        match (min, max) {
+            (given @ (-1 | 1..), 0) | (0, given @ (-1 | 1..)) if check_factors(filled.0, filled.1).is_err() => {
+                (given, given)
+            }
+            _ => filled,
+        }
+    }
+}
+
 /// Prepares a pin for allocation and logging: fills in defaults, and checks the pin, also against the existing one.
 ///
 /// # Errors
 /// When the pin is not allowed.
 pub fn prepare(mut pin: Pin, existing: Option<&Pin>, defaults: DefaultFactors, now: Timestamp) -> Result<Pin, Refusal> {
     let options = &mut pin.options;
-    if options.replication_factor_min == 0 {
-        options.replication_factor_min = defaults.min;
-    }
-    if options.replication_factor_max == 0 {
-        options.replication_factor_max = defaults.max;
-    }
+    (options.replication_factor_min, options.replication_factor_max) =
+        defaults.complete(options.replication_factor_min, options.replication_factor_max);
     check_factors(options.replication_factor_min, options.replication_factor_max)?;
     if !options.expire_at.is_zero() && options.expire_at < now {
         return refuse("pin.ExpireAt set before current time");

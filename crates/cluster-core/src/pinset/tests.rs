@@ -29,6 +29,21 @@ fn factors_are_checked_in_the_reference_s_order() {
 }
 
 #[test]
+fn one_factor_is_enough_whatever_the_defaults_are() {
+    let alone = [(1, 0), (4, 0), (-1, 0), (0, 1), (0, 4), (0, -1)];
+    let with = |defaults| {
+        alone.map(|(min, max)| {
+            let options = prepare(pin(min, max), None, defaults, now()).expect("ready").options;
+            (options.replication_factor_min, options.replication_factor_max)
+        })
+    };
+
+    assert_eq!(with(DEFAULTS), [(1, 1), (4, 4), (-1, -1), (1, 1), (4, 4), (-1, -1)]);
+    assert_eq!(with(DefaultFactors { min: 2, max: 3 }), [(1, 3), (4, 4), (-1, -1), (1, 1), (2, 4), (-1, -1)]);
+    assert_eq!(refused(pin(-2, 0), None), "cluster.replication_factor_min is wrong");
+}
+
+#[test]
 fn a_pin_that_has_expired_is_refused() {
     let mut late = pin(1, 1);
     late.options.expire_at = Timestamp::from_unix(999, 0);
