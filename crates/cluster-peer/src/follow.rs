@@ -152,7 +152,7 @@ impl FollowedNames {
         }
         let (next, now) = (self.after(Some(*followed), followed.keep), self.clock.now().wall);
         let pin = follow::next_version(template, cid, existing, path, next, now);
-        self.pin_log.check_identity()?;
+        self.pin_log.check_writable()?;
         self.pin_log.commit(&pin, now).await?;
         self.note(&pin);
         tracing::info!(path, %cid, version = next.version, "a followed name resolves to new content");
@@ -195,7 +195,7 @@ impl FollowedNames {
 
     /// Unpins a version, or only removes its entry for this name if something else needs it.
     async fn release(&self, cid: Cid, path: &str) -> Result<(), ClusterError> {
-        self.pin_log.refuse_if_follower()?;
+        self.pin_log.check_writable()?;
         match self.state.get(&cid)?.and_then(|pin| follow::released(pin, path)) {
             Some(rest) => self.pin_log.commit(&rest, rest.timestamp).await,
             None => self.unpin(cid).await.map(drop),

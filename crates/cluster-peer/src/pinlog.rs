@@ -1,15 +1,16 @@
 //! Writes finished pins to the consensus, and decides whether this peer can change the pinset at all.
 
-use crate::cluster::{ClusterConfig, Parts};
+use crate::cluster::{ClusterConfig, Parts, REMOVED};
 use cluster_component::component::Consensus;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Network;
 use cluster_component::trace::{self, SpanKind, TraceId, Tracer, Value};
-use cluster_types::{Pin, PinType, Timestamp};
+use cluster_types::{PeerId, Pin, PinType, Timestamp};
 use std::sync::Arc;
 
 #[derive(Clone)]
 pub(crate) struct PinLog {
+    me: PeerId,
     is_follower: bool,
     consensus: Arc<dyn Consensus>,
     network: Arc<dyn Network>,
@@ -19,7 +20,16 @@ pub(crate) struct PinLog {
 impl PinLog {
     pub(crate) fn new(config: &ClusterConfig, parts: &Parts) -> Self {
         let (consensus, network) = (Arc::clone(&parts.consensus), Arc::clone(&parts.network));
-        Self { is_follower: config.follower_mode, consensus, network, tracer: parts.tracer.clone() }
+        Self { me: parts.rpc.me(), is_follower: config.follower_mode, consensus, network, tracer: parts.tracer.clone() }
+    }
+
+    /// Fails if this peer must not accept changes of the pinset. Call this before a change.
+    pub(crate) fn check_writable(&self) -> Result<(), ClusterError> {
+        self.refuse_if_follower()?;
+        if self.consensus.has_left(&self.me) {
+            return Err(ClusterError::NotReady(REMOVED));
+        }
+        self.check_identity()
     }
 
     pub(crate) fn refuse_if_follower(&self) -> Result<(), ClusterError> {
@@ -27,7 +37,7 @@ impl PinLog {
     }
 
     /// Fails while another running peer has the same identity. The other members take the two for one, and ask only one of
-    /// them for blocks, so that changes made at the other one can be lost. Call this before a change.
+    /// them for blocks, so that changes made at the other one can be lost.
     pub(crate) fn check_identity(&self) -> Result<(), ClusterError> {
         if self.network.has_duplicate() {
             return Err(ClusterError::NotReady(

@@ -46,8 +46,7 @@ impl MainCluster {
 
     /// Checks a pin, fills in its defaults, and chooses its peers.
     async fn prepared(&self, pin: Pin, now: Timestamp) -> Result<Pin, ClusterError> {
-        self.pin_log.refuse_if_follower()?;
-        self.pin_log.check_identity()?;
+        self.pin_log.check_writable()?;
         if let Some(from) = pin.options.pin_update {
             match self.pinned(&from).await {
                 Ok(existing) => return pinset::update(&existing, pin.cid, &pin.options, now).map_err(invalid),
@@ -84,8 +83,7 @@ impl MainCluster {
     /// Returns the peers that should store the blocks of an add. For a pin that every peer holds, these are all members
     /// that are present.
     pub(super) async fn allocate_blocks(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {
-        self.pin_log.refuse_if_follower()?;
-        self.pin_log.check_identity()?;
+        self.pin_log.check_writable()?;
         let now = self.parts.clock.now().wall;
         let mut pin = pinset::prepare(pin, None, self.config.default_factors(), now).map_err(invalid)?;
         if pin.is_everywhere() {
@@ -100,8 +98,7 @@ impl MainCluster {
     }
 
     pub(super) async fn log_unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {
-        self.pin_log.refuse_if_follower()?;
-        self.pin_log.check_identity()?;
+        self.pin_log.check_writable()?;
         let pin = self.pinned(cid).await?;
         pinset::check_unpin(&pin).map_err(invalid)?;
         let trace = || TraceId::of_unpin(cid);

@@ -208,6 +208,10 @@ pub(crate) enum Peers {
         /// Do not wait until the peer has left
         #[arg(long)]
         no_wait: bool,
+
+        /// Do not ask for confirmation, and accept an ID that the contacted peer does not know
+        #[arg(long)]
+        force: bool,
     },
     /// Move copies to peers with more free space
     ///

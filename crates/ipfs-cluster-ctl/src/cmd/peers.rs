@@ -24,7 +24,7 @@ pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure
     match command {
         Peers::Ls => show_all(client.peers().await?, *encoding).await?,
         Peers::Add { peer } => client.peer_add(&find(client, &peer).await?).await?.show(*encoding),
-        Peers::Rm { peer, no_wait } => remove(client, &peer, no_wait).await?,
+        Peers::Rm { peer, no_wait, force } => remove(client, &peer, no_wait, force).await?,
         Peers::Rebalance { dry_run: true, .. } => client.rebalance(true).await?.show(*encoding),
         Peers::Rebalance { stop: true, .. } => client.rebalance_stop().await?.show(*encoding),
         Peers::Rebalance { status: true, .. } => client.rebalance_progress().await?.show(*encoding),
@@ -110,29 +110,24 @@ async fn draining(client: &Client) -> Result<Vec<PeerId>, Failure> {
 }
 
 /// Removes a peer, and returns once it has left.
-async fn remove(client: &Client, name: &str, no_wait: bool) -> Result<(), Failure> {
+async fn remove(client: &Client, name: &str, no_wait: bool, force: bool) -> Result<(), Failure> {
     let peer = &find(client, name).await?;
     let before = client.peer_drain_progress(peer).await;
-    let mut is_unknown = false;
     if let Ok(DrainProgress { answers: false, only_copies, unknown, .. }) = before {
         if only_copies == 0 && is_unlisted(client, peer).await {
-            is_unknown = unknown;
-            if !unknown {
-                eprintln!("warning: {peer} is not a member: it is stopped and has no pins, or it was already removed");
+            if unknown && !force {
+                let reason = format!(
+                    "no known peer has the ID {peer} (`ipfs-cluster-ctl health` lists the peers). \
+                     If only other members have met it, pass --force"
+                );
+                return Err(Failure::local("removing the peer", reason));
             }
-        } else if !confirm(name, only_copies)? {
+            eprintln!("warning: {peer} is not a member: it is stopped and has no pins, or it was already removed");
+        } else if !confirm(name, only_copies, force)? {
             return Err(Failure::local("removing the peer", "nothing was changed"));
         }
     }
-    // An unknown peer can still be a stopped follower that only other members have met.
     client.peer_rm(peer).await?;
-    if is_unknown {
-        let reason = format!(
-            "no known peer has the ID {peer} (`ipfs-cluster-ctl health` lists the peers). \
-             In case it is a stopped follower, it is now marked as removed"
-        );
-        return Err(Failure::local("removing the peer", reason));
-    }
     // Peers of the reference and earlier versions do not support draining. They remove a peer immediately.
     if no_wait || matches!(&before, Err(ClientError::Api { .. })) {
         return Ok(());
@@ -156,13 +151,13 @@ async fn is_unlisted(client: &Client, peer: &PeerId) -> bool {
 }
 
 /// Prints how many pins would be lost by removing an unreachable peer. On a terminal, asks for confirmation.
-fn confirm(peer: &str, only_copies: u64) -> Result<bool, Failure> {
+fn confirm(peer: &str, only_copies: u64, force: bool) -> Result<bool, Failure> {
     let lost = match only_copies {
         0 => "every pin that it holds has another copy".to_owned(),
         pins => format!("{} would have no copy left", human::count(pins, "pin")),
     };
     eprintln!("{peer} does not answer: {lost}");
-    if only_copies == 0 || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+    if force || only_copies == 0 || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Ok(true);
     }
     eprint!("That content is lost, unless the peer joins again with `up --join`. Remove the peer? [y/N] ");

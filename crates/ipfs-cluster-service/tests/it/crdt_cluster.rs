@@ -95,12 +95,17 @@ fn proc_removing_a_peer_that_nothing_lists_fails_only_if_it_was_never_known() {
     }
     let peer = places[0].start();
 
-    for (id, code, words) in [(stopped, 0, "warning"), (stopped, 0, "warning"), (&unknown, 1, "no known peer")] {
-        let removed = peer.ctl(&["peers", "rm", id]);
+    for (id, flags, code, words) in [
+        (stopped, &[][..], 0, "warning"),
+        (stopped, &[], 0, "warning"),
+        (&unknown, &[], 1, "no known peer"),
+        (&unknown, &["--force"], 0, "warning"),
+    ] {
+        let removed = peer.ctl(&[&["peers", "rm"], flags, &[id]].concat());
 
         assert!(removed.code == code && removed.stdout.is_empty() && removed.stderr.contains(words), "{removed:?}");
         let progress = peer.ctl(&["--enc", "json", "peers", "drain", id, "--status"]).stdout;
-        assert_eq!(serde_json::from_str::<Value>(&progress).expect("JSON")["removes"], true, "{progress}");
+        assert_eq!(serde_json::from_str::<Value>(&progress).expect("JSON")["removes"], code == 0, "{progress}");
     }
 }
 

@@ -108,6 +108,8 @@ fn a_removed_peer_loses_its_pins_and_stays_removed_although_it_pings() {
         assert!(!cluster.members(number).contains(&gone), "at {number}");
     }
     assert!((0..20).all(|item| cluster.peers[out].daemon.holds(&cid(item)).is_none()), "it unpinned everything");
+    let unpin = || cluster.ask(out, |c| async move { c.unpin(&cid(0)).await });
+    assert!(unpin().expect_err("refused").to_string().contains("was removed from its cluster"));
 
     // The peer can be added again.
     cluster.ask(3, move |c| async move { c.peer_add(gone).await }).expect("the peer is added");
@@ -115,6 +117,7 @@ fn a_removed_peer_loses_its_pins_and_stays_removed_although_it_pings() {
     for number in [0, 3, asleep] {
         assert!(cluster.members(number).contains(&gone), "at {number}");
     }
+    unpin().expect("a member can change the pinset");
 }
 
 /// The pins of the peer are moved while it is still a member, so it can get new ones in the meantime.
