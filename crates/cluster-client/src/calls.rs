@@ -204,6 +204,14 @@ impl Client {
         self.object(Ask::get(format!("/allocations/{cid}"))).await
     }
 
+    /// Returns the pins of the shards of a root. Content that is not sharded has none.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn shards(&self, root: &Cid) -> Result<Values<Pin>, ClientError> {
+        self.list(Ask::get(format!("/allocations/{root}/shards"))).await
+    }
+
     /// Returns all pins of some types. `filter` holds the names of the types, separated by commas; if it is empty, all
     /// pins are returned.
     ///

@@ -2,18 +2,19 @@
 
 use super::answer::{self, Answer};
 use super::pin_list::{self, Line};
-use super::query::{Pairs, bad_request};
+use super::query::{Pairs, bad_request, first};
 use super::service::{ApiRequest, RestApi};
 use cluster_component::PAGE_MAX;
 use cluster_component::rpc::{Cluster, Rpc, Target};
 use cluster_component::tasks::blocking;
 use cluster_http::server::RequestBody;
 use cluster_types::bulk::LineResult;
-use cluster_types::{Pin, Timestamp, pin_query};
+use cluster_types::{Cid, Pin, PinType, Timestamp, pin_query};
 use futures::{StreamExt, stream};
 use http::{Method, StatusCode};
 use http_body::Body;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How many lists are in memory at a time. Further requests wait.
@@ -25,22 +26,36 @@ const LIST_BYTES_MAX: usize = 256 << 20;
 /// How many lines wait for the consensus at a time. It writes them together, with one sync.
 const LINES_AT_ONCE: usize = 4_096;
 
+/// For how many roots of sharded content the daemon looks up the shards at a time.
+const ROOTS_AT_ONCE: usize = 64;
+
+const WITHOUT_ROOT: &str =
+    "this part of sharded content is pinned only with its root (type meta-pin), which is not in the list or has failed";
+
+/// The error for each pin of sharded content. It is empty after a success.
+type Outcomes = BTreeMap<Cid, String>;
+
 pub(super) async fn change(api: &RestApi, request: ApiRequest, body: RequestBody) -> Answer {
     let (rpc, now, unpins) = (api.rpc.clone(), api.clock.now().wall, request.method == Method::DELETE);
     if let Err(error) = pin_query::options_from_query(&request.query, now) {
         return bad_request(error.to_string());
     }
     let permit = Arc::clone(&api.lists).acquire_owned().await;
-    let lines =
-        match receive(body).await.and_then(|list| blocking(|| pin_list::read(&list, !unpins)).map_err(bad_request)) {
-            Ok(lines) => lines,
-            Err(refusal) => return refusal,
-        };
+    let read = |list: &[u8]| {
+        let sharded = if unpins { Vec::new() } else { pin_list::read_sharded(list)? };
+        let sharded = sharded.into_iter().filter_map(|line| pin_of(line, &request.query, now).ok()).collect();
+        Ok::<_, String>((pin_list::read(list, !unpins)?, sharded))
+    };
+    let (lines, sharded) = match receive(body).await.and_then(|list| blocking(|| read(&list)).map_err(bad_request)) {
+        Ok(read) => read,
+        Err(refusal) => return refusal,
+    };
+    let sharded = Arc::new(restore_sharded(&rpc, sharded).await);
     let changes = stream::iter(lines).map(move |line| {
         let _until_the_end = &permit;
         let result =
             LineResult { line: line.number, cid: line.fields.as_ref().ok().map(|(cid, _)| *cid), error: String::new() };
-        apply(rpc.clone(), pin_of(line, &request.query, now), unpins, result)
+        apply(rpc.clone(), pin_of(line, &request.query, now), unpins, Arc::clone(&sharded), result)
     });
     let pages = changes.buffered(LINES_AT_ONCE).ready_chunks(PAGE_MAX).map(Ok).boxed();
     answer::stream(pages, request.takes_trailers, |result, out| out.extend(answer::line(result))).await
@@ -66,6 +81,8 @@ async fn receive(body: RequestBody) -> Result<bytes::Bytes, Answer> {
 /// The options of a line replace those of the request.
 fn pin_of(line: Line, defaults: &Pairs, now: Timestamp) -> Result<Pin, String> {
     let (cid, mut pairs) = line.fields?;
+    let kind = Some(first(&pairs, "type")).filter(|word| !word.is_empty()).map_or(PinType::Data, PinType::from_word);
+    let reference = first(&pairs, "reference").parse().ok();
     let replaces =
         |own: &str, default: &str| own == default || (own.starts_with("expire-") && default.starts_with("expire-"));
     // `replication` would override the two factors of a line.
@@ -83,12 +100,38 @@ fn pin_of(line: Line, defaults: &Pairs, now: Timestamp) -> Result<Pin, String> {
         pairs.retain(|(name, _)| name != "user-allocations");
         pairs.extend(exported.map(|peers| ("user-allocations".to_owned(), peers)));
     }
-    Ok(Pin::new(cid, pin_query::options_from_query(&pairs, now).map_err(|error| error.to_string())?))
+    let options = pin_query::options_from_query(&pairs, now).map_err(|error| error.to_string())?;
+    Ok(Pin { kind, reference, ..Pin::new(cid, options) })
 }
 
-async fn apply(rpc: Rpc, pin: Result<Pin, String>, unpins: bool, result: LineResult) -> LineResult {
+/// Pins each root together with all its parts, wherever their lines are.
+async fn restore_sharded(rpc: &Rpc, pins: Vec<Pin>) -> Outcomes {
+    let (roots, parts): (Vec<Pin>, Vec<Pin>) = pins.into_iter().partition(|pin| pin.kind == PinType::Meta);
+    let parts = &Arc::new(parts.into_iter().map(|pin| (pin.cid, pin)).collect());
+    let restore = |root: Pin| async move {
+        (root.cid, rpc.call::<Cluster::PinSharded>(Target::Local, (root, Arc::clone(parts))).await)
+    };
+    let (mut restored, mut outcomes) = (stream::iter(roots).map(restore).buffered(ROOTS_AT_ONCE), Outcomes::new());
+    while let Some((root, result)) = restored.next().await {
+        outcomes.extend(result.iter().flatten().map(|part| (*part, String::new())));
+        outcomes.insert(root, result.err().map(|error| error.message).unwrap_or_default());
+    }
+    outcomes
+}
+
+async fn apply(
+    rpc: Rpc,
+    pin: Result<Pin, String>,
+    unpins: bool,
+    sharded: Arc<Outcomes>,
+    result: LineResult,
+) -> LineResult {
     let changed = match pin {
         Ok(pin) if unpins => rpc.call::<Cluster::Unpin>(Target::Local, pin.cid).await,
+        Ok(pin) if pin.kind != PinType::Data => {
+            let error = sharded.get(&pin.cid).map_or(WITHOUT_ROOT, String::as_str).to_owned();
+            return LineResult { error, ..result };
+        }
         Ok(pin) => rpc.call::<Cluster::Pin>(Target::Local, pin).await,
         Err(error) => return LineResult { error, ..result },
     };

@@ -1,7 +1,7 @@
 //! Reads lists of CIDs: one CID a line, CSV with a header, or JSON lines. The first line shows which one it is.
 
 use cluster_component::text::{utf8_or_windows, utf8_reader};
-use cluster_types::{Cid, PeerId};
+use cluster_types::{Cid, PeerId, PinType};
 use serde_json::{Map, Value};
 use std::io::{BufRead, Cursor, Read};
 
@@ -39,7 +39,20 @@ type Lines = Box<dyn Iterator<Item = Line> + Send>;
 /// # Errors
 /// When the list as a whole cannot be used.
 pub fn read(list: &[u8], has_options: bool) -> Result<Lines, String> {
+    lines_of(decode(list)?, has_options)
+}
+
+/// Returns only the lines about sharded content. These also have `type`, `reference` and `shard-size`.
+pub(super) fn read_sharded(list: &[u8]) -> Result<Vec<Line>, String> {
     let text = decode(list)?;
+    if !text.contains(PinType::Meta.as_str()) {
+        return Ok(Vec::new());
+    }
+    let has_type = |line: &Line| line.fields.iter().flat_map(|(_, pairs)| pairs).any(|(name, _)| name == "type");
+    Ok(lines_of(text, true)?.filter(has_type).collect())
+}
+
+fn lines_of(text: String, has_options: bool) -> Result<Lines, String> {
     let is_content =
         |line: &str| !is_blank(line) && !line.trim_start_matches('"').to_ascii_lowercase().starts_with("sep=");
     let skipped = text.lines().take_while(|line| !is_content(line)).count();
@@ -148,13 +161,12 @@ fn text_of(value: &Value) -> String {
 
 fn fields(pairs: Pairs, has_options: bool) -> Result<(Cid, Pairs), String> {
     let (mut found, mut options) = (None, Pairs::new());
+    let is_sharded = pairs.iter().any(|(name, value)| name == "type" && value.ends_with("-pin"));
     for (name, value) in pairs.into_iter().filter(|(_, value)| !value.is_empty()) {
         match name.as_str() {
             "cid" => found = Some(cid(&value)?),
             _ if !has_options => {}
-            "type" if value.ends_with("-pin") => {
-                return Err("this pin is a part of sharded content: use `state import`".into());
-            }
+            "type" | "reference" | "shard-size" if is_sharded => options.push((name, value)),
             // Where an export says that the content was. Other programs can mean something else by this column.
             "allocations" if value.split(',').all(|peer| peer.parse::<PeerId>().is_ok()) => options.push((name, value)),
             "mode" => options.push((name, value.to_ascii_lowercase())),

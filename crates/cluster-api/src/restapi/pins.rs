@@ -47,6 +47,19 @@ pub(super) async fn allocation(api: &RestApi, hash: &str) -> Answer {
     }
 }
 
+pub(super) async fn shards(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {
+    let root = match query::cid(hash) {
+        Ok(root) => root,
+        Err(refusal) => return refusal,
+    };
+    match api.rpc.call::<Cluster::Shards>(Target::Local, root).await {
+        Ok(shards) => {
+            answer::stream(futures::stream::iter([Ok(shards)]).boxed(), request.takes_trailers, write_pin).await
+        }
+        failed => answer::object(failed),
+    }
+}
+
 pub(super) async fn status_all(api: &RestApi, request: &ApiRequest) -> Answer {
     let (local, cids) = (query::is_local(&request.query), query::first(&request.query, "cids"));
     if !cids.is_empty() {

@@ -53,6 +53,7 @@ table::routes! {
     State: GET [Is("state")] READ,
     StateDigest: GET [Is("state"), Is("digest")] READ,
     Explain: GET [Is("pins"), Any, Is("explain")] READ,
+    Shards: GET [Is("allocations"), Any, Is("shards")] READ,
     ClusterHealth: GET [Is("health"), Is("cluster")] READ,
     Latency: GET [Is("health"), Is("latency")] READ,
     Indexes: GET [Is("state"), Is("indexes")] READ,

@@ -135,6 +135,7 @@ impl RestApi {
             Route::ApiPage => answer::page(openapi::PAGE),
             Route::OpenApi => answer::object(Ok(openapi::document())),
             Route::Explain => pins::explain(self, argument).await,
+            Route::Shards => pins::shards(self, argument, &request).await,
             Route::State => peers::state(self).await,
             Route::StateDigest => peers::state_digest(self).await,
             Route::Token => token_routes::sign(access, &request).unwrap_or_else(refuse),

@@ -14,6 +14,7 @@ use cluster_types::{
     GlobalRepoGc, IpfsId, Multiaddr, PeerId, PeerInfo, Pin, PinInfo, PinOptions, RepoGc, Timestamp, TrackerStatus,
 };
 use futures::StreamExt;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The main component: carries out what users ask for, by means of the other components.
@@ -167,6 +168,23 @@ pub trait Cluster: Component {
     /// As [`pin_object`](Self::pin_object).
     async fn pin_successor(&self, _old: Cid, pin: Pin) -> Result<Pin, ClusterError> {
         self.pin_object(pin).await
+    }
+
+    /// Pins sharded content again, from the meta pin of an export. `exported` has the sizes and the preferred peers of
+    /// shards. Returns the CIDs of all parts.
+    ///
+    /// # Errors
+    /// As [`pin_object`](Self::pin_object), and when no peer has the list of the shards.
+    async fn pin_sharded(&self, _root: Pin, _exported: &BTreeMap<Cid, Pin>) -> Result<Vec<Cid>, ClusterError> {
+        Err(ClusterError::Invalid("this peer cannot pin sharded content again".into()))
+    }
+
+    /// The pins of the shards of a root. Content that is not sharded has none.
+    ///
+    /// # Errors
+    /// When the root is not pinned, or no peer has the list of its shards.
+    async fn shards(&self, _root: Cid) -> Result<Vec<Pin>, ClusterError> {
+        Err(ClusterError::Invalid("this peer cannot list shards".into()))
     }
 
     /// Collects garbage at all peers.

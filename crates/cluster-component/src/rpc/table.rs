@@ -31,6 +31,7 @@ use cluster_types::{
 };
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 macro_rules! rpc_table {
@@ -197,6 +198,10 @@ rpc_table! {
         Closed unary Pin (PinOf) -> PinOf = |c, pin| c.cluster.pin_object(pin);
         /// Pins the successor of a pin that is about to be removed.
         Closed unary PinSuccessor ((CidOf, PinOf)) -> PinOf = |c, (old, pin)| c.cluster.pin_successor(old, pin);
+        /// Pins sharded content again, from the lines of an export.
+        Closed unary PinSharded ((PinOf, Arc<BTreeMap<CidOf, PinOf>>)) -> Vec<CidOf> = |c, (root, parts)| c.cluster.pin_sharded(root, &parts);
+        /// The pins of the shards of a root.
+        Closed unary Shards (CidOf) -> Vec<PinOf> = |c, root| c.cluster.shards(root);
         /// Resolves a path, and pins the CID that it resolves to.
         Closed unary PinPath ((String, PinOptions)) -> PinOf = |c, (path, options)| c.cluster.pin_path(&path, options);
         /// Removes a pin.

@@ -9,6 +9,7 @@ pub mod expiry;
 pub mod follow;
 pub mod handover;
 pub mod leaving;
+pub mod sharded;
 pub mod share;
 pub mod totals;
 

@@ -4,11 +4,6 @@
 //! collection would remove an unpinned one. At the end, two more pins are made: the cluster DAG, which links to all
 //! shards, at every peer; and the root, as the meta pin that represents all of this. If the add fails before that, its
 //! pins are removed.
-//!
-//! ```text
-//! meta-pin(root) ─reference→ clusterdag-pin ─links→ shard-pin k ─links→ blocks
-//!        ↑────reference────────────┘         shard-pin k ─reference→ shard-pin k-1
-//! ```
 
 use super::destinations::{Destinations, Outcome};
 use super::stored::{Blocks, pin_at_one};
@@ -16,6 +11,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{Cluster as ClusterRpc, Consensus as ConsensusRpc, Rpc, RpcErrorKind, Target};
 use cluster_component::tasks::TaskScope;
+use cluster_core::pinset::sharded;
 use cluster_types::{AddParams, Added, Cid, PeerId, Pin, PinMode, PinOptions, PinType};
 use dag::shard::LINKS_MAX;
 use futures::future::join_all;
@@ -186,12 +182,9 @@ impl Shards {
             return Err(ClusterError::Invalid(text));
         }
         let (cid, allocations) = shard.finish().await?;
-        let name = format!("{}-shard-{number}", self.options.name);
-        let mut pin = Pin::new(cid, PinOptions { name, shard_size: size, ..self.options.clone() });
-        pin.kind = PinType::Shard;
-        pin.max_depth = 1;
-        pin.allocations.clone_from(&allocations);
-        pin.reference = self.done.last().map(|before| before.cid);
+        let previous = self.done.last().map(|before| before.cid);
+        let pin =
+            Pin { allocations: allocations.clone(), ..sharded::shard(cid, number, previous, size, &self.options) };
         // If this CID is already pinned, it may be part of another sharded pin. That pin stays unchanged until all
         // content of this add is stored.
         if pinned(&self.rpc, cid).await?.is_none() {
@@ -222,22 +215,11 @@ impl Shards {
         let mut top = Shard::to(&self.rpc, vec![self.rpc.me()]);
         top.links = self.done.iter().map(|pin| pin.cid).collect();
         let (cid, _) = top.finish().await?;
-        let name = format!("{}-clusterDAG", self.options.name);
+        let list = sharded::list(cid, root, &self.options);
         let size = self.done.iter().map(|pin| pin.options.shard_size).sum();
-        let told = Added { name: name.clone(), cid: Some(cid), size, ..Added::default() };
-
-        let direct = PinOptions { mode: PinMode::Direct, ..self.options.clone() };
-        let everywhere = PinOptions { name, replication_factor_min: -1, replication_factor_max: -1, ..direct.clone() };
+        let told = Added { name: list.options.name.clone(), cid: Some(cid), size, ..Added::default() };
         let mut pins = std::mem::take(&mut self.done);
-        for (cid, options, kind, reference) in
-            [(cid, everywhere, PinType::ClusterDag, root), (root, direct, PinType::Meta, cid)]
-        {
-            let mut pin = Pin::new(cid, options);
-            pin.kind = kind;
-            pin.max_depth = 0;
-            pin.reference = Some(reference);
-            pins.push(pin);
-        }
+        pins.extend([list, sharded::root(root, cid, &self.options)]);
         Ok((vec![shard, told], pins))
     }
 }

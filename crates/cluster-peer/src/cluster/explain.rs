@@ -1,6 +1,7 @@
 //! Explains the state of a pin. No peer holds the root of sharded content, so its summary is about the copies of its shards.
 
 use super::MainCluster;
+use super::sharded::LISTED_WITHIN;
 use cluster_component::component::Cluster;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
@@ -8,10 +9,6 @@ use cluster_core::allocate::facts::needed;
 use cluster_core::pinset::leaving::is_kept;
 use cluster_types::explain::explain;
 use cluster_types::{Cid, Explanation, GlobalPinInfo, Pin, PinInfoShort, PinType, Placement, TrackerStatus};
-use std::time::Duration;
-
-/// How long the daemon can search for the list of the shards.
-const LISTED_WITHIN: Duration = Duration::from_secs(10);
 
 impl MainCluster {
     pub(super) async fn explain_pin(&self, cid: Cid) -> Result<Explanation, ClusterError> {

@@ -18,6 +18,7 @@ use cluster_types::{
     GlobalPinInfo, GlobalRepoGc, IpfsId, Multiaddr, PeerId, PeerInfo, Pin, PinInfo, PinOptions, RepoGc, TrackerStatus,
 };
 use futures::StreamExt;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -177,6 +178,14 @@ impl Cluster for MainCluster {
 
     async fn has_pinset_from(&self, time: cluster_types::Timestamp) -> Result<bool, ClusterError> {
         self.is_pinset_back(time).await
+    }
+
+    async fn pin_sharded(&self, root: Pin, exported: &BTreeMap<Cid, Pin>) -> Result<Vec<Cid>, ClusterError> {
+        Ok(self.log_sharded(root, exported).await?.1)
+    }
+
+    async fn shards(&self, root: Cid) -> Result<Vec<Pin>, ClusterError> {
+        self.shards_of(root).await
     }
 
     async fn pin_successor(&self, old: Cid, pin: Pin) -> Result<Pin, ClusterError> {

@@ -4,7 +4,7 @@
 //! (which peers get a pin), `status` with `source` and `merge` (one list from the answers of all members), `members`
 //! (who they are), `membership` (adding and removing peers, joining, leaving), `presence` and `alerts`
 //! (peers that come and go), `drain` with `common` (this peer moves its content to others),
-//! `replacing` (removing peers that cannot do that), `search`, `expiry`, `explain`, `gc`, `verify`, `graph`, and `upkeep`
+//! `replacing` (removing peers that cannot do that), `search`, `sharded`, `expiry`, `explain`, `gc`, `verify`, `graph`, and `upkeep`
 //! (periodic work).
 
 mod alerts;
@@ -24,6 +24,7 @@ mod pin;
 mod presence;
 mod replacing;
 mod search;
+mod sharded;
 mod source;
 mod status;
 mod upkeep;
@@ -113,8 +114,8 @@ pub struct MainCluster {
     feed: Arc<Feed>,
     /// Held while a member is added or removed, since only one such change can happen at a time.
     membership: tokio::sync::Mutex<()>,
-    /// Held while the shards of a sharded pin are unpinned.
-    unpinning_shards: tokio::sync::Mutex<()>,
+    /// Held while the shards of a sharded pin are pinned again or unpinned.
+    changing_shards: tokio::sync::Mutex<()>,
     /// Notified when this peer has joined a cluster.
     joined: Notify,
     own_drain: Arc<OwnDrain>,
@@ -169,7 +170,7 @@ impl MainCluster {
             roster,
             planner,
             membership: tokio::sync::Mutex::default(),
-            unpinning_shards: tokio::sync::Mutex::default(),
+            changing_shards: tokio::sync::Mutex::default(),
             joined: Notify::new(),
             own_drain,
             reads: SharedBlocking::default(),

@@ -5,10 +5,9 @@ use super::MainCluster;
 use cluster_component::component::Cluster;
 use cluster_component::errors::ClusterError;
 use cluster_component::trace::{self, SpanKind, TraceId, Value};
-use cluster_core::pinset::{self, Refusal};
+use cluster_core::pinset::{self, Refusal, sharded};
 use cluster_types::{Cid, PeerId, Pin, PinType, Timestamp, TrackerStatus};
-use futures::StreamExt;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 fn invalid(refusal: Refusal) -> ClusterError {
@@ -19,7 +18,12 @@ impl MainCluster {
     /// Logs a pin. Returns it as it was logged: with the defaults filled in, and with the peers that were chosen.
     pub(super) async fn log_pin(&self, pin: Pin) -> Result<Pin, ClusterError> {
         let now = self.parts.clock.now().wall;
-        let pin = self.prepared(pin, now).await?;
+        let existing = self.stored_pin(pin.cid).await?;
+        if let Some(root) = existing.as_ref().and_then(|existing| sharded::with_other_copies(existing, &pin)) {
+            // In a box, because it is rare and large.
+            return Ok(Box::pin(self.log_sharded(root, &BTreeMap::new())).await?.0);
+        }
+        let pin = self.prepared(pin, existing, now).await?;
         self.pin_log.commit(&pin, now).await?;
         tracing::debug!(cid = %pin.cid, allocations = pin.allocations.len(), "pinned");
         Ok(pin)
@@ -28,7 +32,8 @@ impl MainCluster {
     /// As [`log_pin`](Self::log_pin), for a pin that replaces `old`. Its `pin_update` names the version that collections spare.
     pub(super) async fn log_successor(&self, old: Cid, pin: Pin) -> Result<Pin, ClusterError> {
         let now = self.parts.clock.now().wall;
-        let mut pin = self.prepared(pin, now).await?;
+        let existing = self.stored_pin(pin.cid).await?;
+        let mut pin = self.prepared(pin, existing, now).await?;
         if pin.cid != old {
             pin.options.pin_update = Some(self.stored_version(old).await?);
         }
@@ -44,8 +49,8 @@ impl MainCluster {
         Ok(if statuses.values().any(|at| at.status.intersects(may_hold)) { cid } else { earlier })
     }
 
-    /// Checks a pin, fills in its defaults, and chooses its peers.
-    async fn prepared(&self, pin: Pin, now: Timestamp) -> Result<Pin, ClusterError> {
+    /// Checks a pin, fills in its defaults, and chooses its peers. `existing` is the pin that its CID has now.
+    pub(super) async fn prepared(&self, pin: Pin, existing: Option<Pin>, now: Timestamp) -> Result<Pin, ClusterError> {
         self.pin_log.check_writable()?;
         if let Some(from) = pin.options.pin_update {
             match self.pinned(&from).await {
@@ -55,7 +60,6 @@ impl MainCluster {
                 Err(error) => return Err(error),
             }
         }
-        let existing = self.stored_pin(pin.cid).await?;
         let mut pin = pinset::prepare(pin, existing.as_ref(), self.config.default_factors(), now).map_err(invalid)?;
         // A pin that every peer holds has no allocations, so the metrics are not needed.
         if pin.kind != PinType::Meta && pin.allocations.is_empty() && !pin.is_everywhere() {
@@ -114,53 +118,5 @@ impl MainCluster {
         logged?;
         tracing::debug!(%cid, "unpinned");
         Ok(pin)
-    }
-
-    /// Unpins the shards of a sharded pin, and the cluster DAG that lists them. Shards that another pin has too stay.
-    /// If that DAG is not pinned, the shards were unpinned before.
-    async fn unpin_shards(&self, top: Cid) -> Result<(), ClusterError> {
-        // Two pins with the same shards would each leave them to the other.
-        let _one_at_a_time = self.unpinning_shards.lock().await;
-        if self.state.get(&top)?.is_none() {
-            return Ok(());
-        }
-        let mut shards: BTreeSet<Cid> = self.shards_in(&top).await?.into_iter().collect();
-        if let Err(error) = self.keep_shards_of_others(&top, &mut shards).await {
-            tracing::warn!(%error, "the shards stay pinned: cannot check whether other pins share them");
-            shards.clear();
-        }
-        for shard in shards {
-            if self.state.get(&shard)?.is_some_and(|pin| pin.kind == PinType::Shard) {
-                self.parts.consensus.log_unpin(&shard).await?;
-            }
-        }
-        self.parts.consensus.log_unpin(&top).await?;
-        Ok(self.parts.consensus.wait_for_sync().await?)
-    }
-
-    /// Removes from `shards` those that other sharded pins have too: pins with the same content share shards.
-    async fn keep_shards_of_others(&self, top: &Cid, shards: &mut BTreeSet<Cid>) -> Result<(), ClusterError> {
-        let mut pages = Arc::clone(&self.state).list();
-        while let Some(page) = pages.next().await {
-            for other in page?.iter().filter(|pin| pin.kind == PinType::ClusterDag && pin.cid != *top) {
-                for shard in self.shards_in(&other.cid).await? {
-                    shards.remove(&shard);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// The pins of the shards that a cluster DAG lists.
-    pub(super) async fn shard_pins(&self, top: &Cid) -> Result<Vec<Pin>, ClusterError> {
-        let shards = self.shards_in(top).await?;
-        Ok(shards.iter().filter_map(|cid| self.state.get(cid).transpose()).collect::<Result<_, _>>()?)
-    }
-
-    /// Returns the shards that a cluster DAG lists.
-    pub(super) async fn shards_in(&self, top: &Cid) -> Result<Vec<Cid>, ClusterError> {
-        let node = dag::Block { cid: **top, data: self.parts.connector.block_get(top).await? };
-        let shards = dag::shard::links(&node).map_err(|error| ClusterError::Invalid(error.to_string()))?;
-        Ok(shards.into_iter().map(Cid).collect())
     }
 }

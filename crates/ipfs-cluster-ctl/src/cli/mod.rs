@@ -346,7 +346,7 @@ pub(crate) struct Add {
     pub(crate) no_pin: bool,
 
     /// Split the content into shards that are allocated separately
-    #[arg(long, conflicts_with = "wait")]
+    #[arg(long)]
     pub(crate) shard: bool,
 
     /// Maximum shard size in bytes

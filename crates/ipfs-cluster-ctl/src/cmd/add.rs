@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::format::{Progress, Show};
 use cluster_client::upload::{Take, entries_of, entry_of_url};
 use cluster_client::{Client, Entry, EntryKind, Upload};
-use cluster_types::{AddFormat, AddLayout, AddParams, Added};
+use cluster_types::{AddFormat, AddLayout, AddParams, Added, PinType};
 use futures::StreamExt;
 use std::collections::{HashSet, VecDeque};
 use std::path::Path;
@@ -96,7 +96,8 @@ async fn wait_for(client: &Client, context: &Context, args: &Add, last: &Added) 
     let Some(cid) = last.cid else { return Ok(()) };
     let pin = client.allocation(&cid).await;
     let limit = pin.map_or(args.options.replication_min, |pin| pin.options.replication_factor_min);
-    wait(context, cid, Goal::Pinned, i64::from(limit), args.wait_timeout).await.map(drop)
+    let kind = if args.shard { PinType::Meta } else { PinType::Data };
+    wait(context, cid, kind, Goal::Pinned, i64::from(limit), args.wait_timeout).await.map(drop)
 }
 
 fn entries(args: &Add) -> Result<Vec<Entry>, Failure> {

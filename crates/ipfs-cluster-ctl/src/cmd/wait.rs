@@ -5,8 +5,9 @@ use super::options::POLL;
 use crate::cli::Wait;
 use crate::failure::Failure;
 use crate::format::{Progress, Show, human};
-use cluster_client::WaitFor;
-use cluster_types::{Cid, GlobalPinInfo, GoDuration, Pin, TrackerStatus};
+use cluster_client::{ClientError, WaitFor};
+use cluster_types::{Cid, GlobalPinInfo, GoDuration, Pin, PinType, TrackerStatus};
+use futures::TryStreamExt;
 use std::time::{Duration, Instant};
 
 /// The status to wait for.
@@ -39,7 +40,7 @@ const SETTLE: Duration = Duration::from_secs(1);
 /// Waits if requested. Then shows the status, or with `--no-status` the pin.
 pub(super) async fn finish(context: &Context, pin: &Pin, args: &Wait, goal: Goal) -> Result<(), Failure> {
     let seen = if args.wait {
-        Some(wait(context, pin.cid, goal, limit(args.wait_limit, goal, pin), args.wait_timeout).await?)
+        Some(wait(context, pin.cid, pin.kind, goal, limit(args.wait_limit, goal, pin), args.wait_timeout).await?)
     } else {
         None
     };
@@ -61,17 +62,34 @@ fn limit(asked: Option<i64>, goal: Goal, pin: &Pin) -> i64 {
     asked.unwrap_or(i64::from(usual))
 }
 
-/// Waits until the pin has the wanted status, or until the timeout.
+/// Waits until the pin has the wanted status, or until the timeout. Sharded content is pinned when its shards are.
 pub(super) async fn wait(
     context: &Context,
     cid: Cid,
+    kind: PinType,
     goal: Goal,
     limit: i64,
     timeout: GoDuration,
 ) -> Result<GlobalPinInfo, Failure> {
-    let wait = WaitFor { cid, target: goal.status(), limit, interval: POLL };
-    let progress = Progress::of_a_wait();
-    let reached = context.client.watch_until(&wait, |info| progress.say(so_far(info, goal.status())));
+    let (client, progress, target) = (&context.client, Progress::of_a_wait(), goal.status());
+    let watch = async |cid| {
+        let wait = WaitFor { cid, target, limit, interval: POLL };
+        client.watch_until(&wait, |info| progress.say(so_far(info, target))).await
+    };
+    let reached = async {
+        if (kind, goal) != (PinType::Meta, Goal::Pinned) {
+            return watch(cid).await;
+        }
+        let shards: Vec<Pin> = match client.shards(&cid).await {
+            // A peer of the reference does not list them.
+            Err(ClientError::Api { code: 404, .. }) => return watch(cid).await,
+            shards => shards?.try_collect().await?,
+        };
+        for shard in shards {
+            watch(shard.cid).await?;
+        }
+        Ok(client.status(&cid, false).await?)
+    };
     let reached = match timeout.0 {
         ..=0 => Ok(reached.await),
         _ => tokio::time::timeout(timeout.get(), reached).await,

@@ -7,6 +7,7 @@ mod datastore;
 mod machines;
 mod manual;
 mod raft;
+mod shards;
 mod switching;
 mod verifying;
 
