@@ -1,4 +1,5 @@
-//! Collects what each setting means from the comments of the structs in `crates/*/src`, for the reference page of all keys.
+//! Collects what each setting means from the comments of the structs in `crates/*/src`, for the reference page of all
+//! keys.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,8 +33,8 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
     }
 }
 
-/// Appends a row for each public field: its struct, its name, its type, and its comment. The layout is that of rustfmt. For a
-/// struct around another one, such as `MapTrackerConfig(StatelessConfig)`, the name is empty.
+/// Appends a row for each public field: its struct, its name, its type, and its comment. The layout is that of rustfmt.
+/// For a struct around another one, such as `MapTrackerConfig(StatelessConfig)`, the name is empty.
 fn read(text: &str, fields: &mut String) {
     let (mut within, mut comment) = (None, Vec::new());
     for line in text.lines() {

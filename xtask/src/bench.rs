@@ -1,7 +1,7 @@
 //! Measures the real program over HTTP, with a daemon that answers immediately, and compares it with a build of the
-//! reference: `cargo xtask bench [--reference FOLDER] [--pins COUNT] [--changes COUNT] [--kubo FILE] [--service FILE] [--only PART]`.
-//! Adds are measured with the embedded node, which the reference does not have, and for comparison with a Kubo and with
-//! a peer that uses this Kubo.
+//! reference: `cargo xtask bench [--reference FOLDER] [--pins COUNT] [--changes COUNT] [--kubo FILE] [--service FILE]
+//! [--only PART]`. Adds are measured with the embedded node, which the reference does not have, and for comparison with
+//! a Kubo and with a peer that uses this Kubo.
 //!
 //! Both programs run on the same machine within minutes: compare their ratios, not results of different days. After
 //! that, two crdt peers and three raft peers are measured, only with our program.
@@ -57,8 +57,8 @@ struct Options {
 }
 
 /// The parts that can be measured separately: one peer, two peers with crdt, three peers with raft, adds, searches, the
-/// cost of what is derived from pins, the removal of a peer, a large pinset that keeps changing, with crdt and with raft, and
-/// checks of copies.
+/// cost of what is derived from pins, the removal of a peer, a large pinset that keeps changing, with crdt and with
+/// raft, and checks of copies.
 const PARTS: [&str; 10] = ["peer", "crdt", "raft", "adds", "search", "hook", "drain", "scale", "snapshots", "scrub"];
 
 impl Options {
@@ -320,7 +320,8 @@ impl Peer {
         Ok(())
     }
 
-    /// Imports this many pins before the peer starts, allocated to `holder` or to every peer. Returns how long that took.
+    /// Imports this many pins before the peer starts, allocated to `holder` or to every peer. Returns how long that
+    /// took.
     fn import(&self, tools: &Tools, pins: u64, holder: Option<&str>) -> Result<Duration> {
         let file = self.folder.path().join("export.ndjson");
         let mut export = Command::new(&tools.load);
@@ -368,8 +369,8 @@ impl Peer {
         Ok(())
     }
 
-    /// Sends a request, and returns the answer after its first line, which must report success. With HTTP/1.0, the body has no
-    /// chunks.
+    /// Sends a request, and returns the answer after its first line, which must report success. With HTTP/1.0, the body
+    /// has no chunks.
     fn request(&self, method: &str, path: &str) -> Result<BufReader<TcpStream>> {
         let mut stream = TcpStream::connect(&self.api)?;
         write!(stream, "{method} {path} HTTP/1.0\r\nHost: {}\r\nConnection: close\r\n\r\n", self.api)?;

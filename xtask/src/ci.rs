@@ -1,4 +1,5 @@
-//! `cargo xtask check` and `cargo xtask ci`, and the other commands that only call cargo. The first step that fails ends a run.
+//! `cargo xtask check` and `cargo xtask ci`, and the other commands that only call cargo. The first step that fails
+//! ends a run.
 
 use crate::clients::{self, Clients};
 use crate::tally::Tally;
@@ -17,13 +18,15 @@ const PROCESSES: &str = "proc_";
 /// How many of those run at a time. They wait most of the time.
 const PROCESSES_AT_ONCE: &str = "--test-threads=3";
 
-/// The tests that play recordings of the reference. These contain timeouts and lifetimes, so no other test runs next to them.
+/// The tests that play recordings of the reference. These contain timeouts and lifetimes, so no other test runs next to
+/// them.
 const RECORDINGS: &str = "proc_golden";
 
 /// Formats the workspace for guided fuzzing, which `--all` does not include.
 const FMT_FUZZ: &[&str] = &["fmt", "--manifest-path", "fuzz/Cargo.toml"];
 
-/// Simulates this many clusters, beginning with a seed, and the content of as many others, without and with damage, with each consensus.
+/// Simulates this many clusters, beginning with a seed, and the content of as many others, without and with damage,
+/// with each consensus.
 pub(crate) fn sim(count: &str, first: &str) -> Result<()> {
     let variables = [
         ("CLUSTER_SIM_CLUSTERS", count),
@@ -83,7 +86,8 @@ fn lint(steps: &mut Steps) -> Result<()> {
     steps.run("tidy", tidy::run)
 }
 
-/// Builds the programs together with the tests. By themselves, they would have other features, and much would be compiled twice.
+/// Builds the programs together with the tests. By themselves, they would have other features, and much would be
+/// compiled twice.
 fn build() -> Result<()> {
     cargo(&["build", "--workspace", "--all-targets", "--locked"], &[])
 }

@@ -1,4 +1,5 @@
-//! The tasks of this repository: `cargo xtask check | ci | fix | tidy | sim | fuzz | faults | clients | docs | man | package | bench`.
+//! The tasks of this repository: `cargo xtask check | ci | fix | tidy | sim | fuzz | faults | clients | docs | man |
+//! package | bench`.
 
 mod bench;
 mod ci;

@@ -1,5 +1,5 @@
-//! Runs tests, and counts them. Rust's test harness reports a test that lacks a program as passed; such a test notes that in a file
-//! (`cluster_testkit::skip`), and is counted as skipped here.
+//! Runs tests, and counts them. Rust's test harness reports a test that lacks a program as passed; such a test notes
+//! that in a file (`cluster_testkit::skip`), and is counted as skipped here.
 
 use crate::ci::{cargo_command, target_folder};
 use anyhow::{Context, Result, ensure};

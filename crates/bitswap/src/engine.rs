@@ -44,14 +44,15 @@ const REOPEN_AFTER: Duration = Duration::from_millis(200);
 /// itself, however many peers ask.
 const READS_AT_ONCE: usize = 16;
 
-/// The timeout for receiving a message once it has begun, because it takes memory until then. The largest messages have 4
-/// MiB, and the line may be slow.
+/// The timeout for receiving a message once it has begun, because it takes memory until then. The largest messages have
+/// 4 MiB, and the line may be slow.
 const RECEIVE_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// A stream to a peer is closed when nothing was sent for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// The block whose want a greeting cancels: the empty one. It is hashed, because Kubo disconnects peers that name inlined blocks.
+/// The block whose want a greeting cancels: the empty one. It is hashed, because Kubo disconnects peers that name
+/// inlined blocks.
 const GREETING: &str = "bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku";
 
 /// A two-way stream of bytes.
@@ -216,8 +217,8 @@ impl Bitswap {
         self.state().wants.givers().iter().copied().collect()
     }
 
-    /// Sends a peer a message without an effect. After one failure to send, Kubo asks a peer for nothing more, until it gets a
-    /// message from it (boxo's `MarkUnresponsive` and `OnMessage`).
+    /// Sends a peer a message without an effect. After one failure to send, Kubo asks a peer for nothing more, until it
+    /// gets a message from it (boxo's `MarkUnresponsive` and `OnMessage`).
     pub fn greet(&self, peer: PeerId) {
         let (mut state, cid) = (self.state(), GREETING.parse().expect("the constant is a CID"));
         // Otherwise the want is the message.
@@ -447,8 +448,8 @@ impl Bitswap {
         Ok(())
     }
 
-    /// Opens a stream. A peer can have several connections, most of all after hole punching, and the chosen one may just be
-    /// closing. So this is retried once if the peer is still connected.
+    /// Opens a stream. A peer can have several connections, most of all after hole punching, and the chosen one may
+    /// just be closing. So this is retried once if the peer is still connected.
     async fn open(&self, peer: PeerId) -> io::Result<(Box<dyn Link>, Version)> {
         match self.network.open(peer).await {
             Err(_) if self.network.peers().contains(&peer) => {

@@ -17,8 +17,8 @@ const STEP: usize = 64 << 10;
 /// Messages are written in pieces of this size.
 const PIECE_BYTES: usize = 16 << 10;
 
-/// The timeout for each piece. There is none for the whole message: many peers may share a slow line, and a message that
-/// is cut must be sent again from its beginning.
+/// The timeout for each piece. There is none for the whole message: many peers may share a slow line, and a message
+/// that is cut must be sent again from its beginning.
 const PIECE_MAX: Duration = Duration::from_secs(30);
 
 /// Why a message could not be read.

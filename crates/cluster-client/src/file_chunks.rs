@@ -1,5 +1,5 @@
-//! Reads a file for an upload. The next chunk is read while the last one is sent, and buffers are used again. tokio's files
-//! would copy each chunk once more.
+//! Reads a file for an upload. The next chunk is read while the last one is sent, and buffers are used again. tokio's
+//! files would copy each chunk once more.
 
 use bytes::{Bytes, BytesMut};
 use futures::stream::{self, BoxStream};

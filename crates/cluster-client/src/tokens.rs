@@ -8,7 +8,8 @@ use cluster_types::access::{Role, TokenInfo};
 use http::Method;
 
 impl Client {
-    /// Creates a token. By default it has the role of the user, and the API's `token_lifetime`. A lifetime of 0 has no limit.
+    /// Creates a token. By default it has the role of the user, and the API's `token_lifetime`. A lifetime of 0 has no
+    /// limit.
     ///
     /// # Errors
     /// See [`ClientError`].

@@ -131,7 +131,8 @@ impl Upload {
         });
         let mut hasher = blake3::Hasher::new();
         let frames = read.map(Some).chain(futures::stream::iter([None])).map(move |chunk| {
-            // The digest goes with the end of the form: a peer that ignores it must not close the connection on unread bytes.
+            // The digest goes with the end of the form: a peer that ignores it must not close the connection on unread
+            // bytes.
             let Some(chunk) = chunk else {
                 return Ok(Frame::data([&end, hasher.update(&end).finalize().to_hex().as_bytes()].concat().into()));
             };

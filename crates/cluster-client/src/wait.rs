@@ -60,8 +60,8 @@ impl WaitFor {
         Ok(statuses().filter(concerned).all(|s| s == self.target))
     }
 
-    /// How long to wait for an event before the next request. None comes if the pin was added again without a change, although its
-    /// status is `pin_queued` for a moment. So the first requests follow each other quickly.
+    /// How long to wait for an event before the next request. None comes if the pin was added again without a change,
+    /// although its status is `pin_queued` for a moment. So the first requests follow each other quickly.
     fn pause_after(&self, waited: Duration) -> Duration {
         (waited / 2).min(PROGRESS_EVERY).max(self.interval)
     }

@@ -27,9 +27,9 @@ struct Second {
 }
 
 impl Burst {
-    /// Writes a line, unless this second has had too many. If lines were left out before this one, the log says how many.
-    /// `write` is a closure of the caller, because the log names the module that contains the `tracing` macro, and
-    /// `--loglevel` selects lines by that name.
+    /// Writes a line, unless this second has had too many. If lines were left out before this one, the log says how
+    /// many. `write` is a closure of the caller, because the log names the module that contains the `tracing` macro,
+    /// and `--loglevel` selects lines by that name.
     pub fn log(&self, now: Time, write: impl Fn(fmt::Arguments<'_>), line: fmt::Arguments<'_>) {
         let (left_out, has_room) = self.count(now);
         if left_out > 0 {

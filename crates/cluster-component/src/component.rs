@@ -42,8 +42,8 @@ pub trait Component: Send + Sync + 'static {
     async fn shutdown(&self);
 }
 
-/// An API for clients. It uses the components of the peer only through an [`Rpc`](crate::rpc::Rpc) and the [`Adder`], or
-/// the [`Content`](crate::content::Content) of the embedded node.
+/// An API for clients. It uses the components of the peer only through an [`Rpc`](crate::rpc::Rpc) and the [`Adder`],
+/// or the [`Content`](crate::content::Content) of the embedded node.
 pub trait Api: Component {
     /// The addresses that it listens on, with their actual ports.
     fn listen_addrs(&self) -> Vec<Multiaddr>;

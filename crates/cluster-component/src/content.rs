@@ -244,8 +244,8 @@ pub trait Content: Send + Sync + 'static {
         None
     }
 
-    /// Verifies the record of an IPNS name, and uses it for lookups at this node until a newer one is found. A node in the
-    /// IPFS network also stores it in the DHT.
+    /// Verifies the record of an IPNS name, and uses it for lookups at this node until a newer one is found. A node in
+    /// the IPFS network also stores it in the DHT.
     ///
     /// # Errors
     /// When the record is invalid, or older than the known one.

@@ -1,5 +1,5 @@
-//! What an IPFS node in this process offers in addition to its [content](crate::content): keys and names, a mutable file system,
-//! and its place in the IPFS network. All of it belongs to this one peer, and is not replicated.
+//! What an IPFS node in this process offers in addition to its [content](crate::content): keys and names, a mutable
+//! file system, and its place in the IPFS network. All of it belongs to this one peer, and is not replicated.
 
 use crate::content::{ContentBytes, NameTarget};
 use crate::errors::ConnectorError;
@@ -70,7 +70,8 @@ pub trait Keys: Send + Sync + 'static {
     /// Checks such a signature. The key can also be that of a stranger, if its IPNS name contains it.
     async fn verify(&self, key: String, message: Bytes, signature: Vec<u8>) -> Result<(PeerId, bool), ConnectorError>;
 
-    /// Lets the name of a key point to a path. The record is durable when this returns, and is renewed until the key is removed.
+    /// Lets the name of a key point to a path. The record is durable when this returns, and is renewed until the key is
+    /// removed.
     async fn publish(&self, publication: Publication) -> Result<PeerId, ConnectorError>;
 
     /// Makes the next lookup of a name ignore the cache.

@@ -1,4 +1,5 @@
-//! Writes the lines of a log on a thread that can wait, so that a slow disk or a full pipe does not stop the async threads.
+//! Writes the lines of a log on a thread that can wait, so that a slow disk or a full pipe does not stop the async
+//! threads.
 
 use crate::tasks::blocking;
 use parking_lot::Mutex;
@@ -33,8 +34,8 @@ impl Spool {
         Self(Arc::new(Shared { destination: Mutex::new(Box::new(destination)), waiting: Mutex::default() }))
     }
 
-    /// Adds a line. In a task, it is written a moment later. Anywhere else, it is written when this returns, and so are all
-    /// earlier ones: a process can end right after its main thread has logged.
+    /// Adds a line. In a task, it is written a moment later. Anywhere else, it is written when this returns, and so are
+    /// all earlier ones: a process can end right after its main thread has logged.
     pub fn add(&self, line: &[u8]) {
         let bytes = {
             let mut waiting = self.0.waiting.lock();

@@ -14,8 +14,8 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// If a mutex is locked for longer than this, its holder may be waiting for the disk. Shorter waits are common, and cheaper than
-/// handing the other tasks to another thread.
+/// If a mutex is locked for longer than this, its holder may be waiting for the disk. Shorter waits are common, and
+/// cheaper than handing the other tasks to another thread.
 const LOCKED_MAX: Duration = Duration::from_micros(200);
 
 /// Runs tasks: the runtime of the process, or a simulation.
@@ -56,16 +56,16 @@ pub fn lock_blocking<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.try_lock_for(LOCKED_MAX).unwrap_or_else(|| blocking(|| mutex.lock()))
 }
 
-/// Does short work that can wait for the disk on another thread. Getting a thread takes several times as long as a read from the
-/// page cache, so work that comes meanwhile shares it.
+/// Does short work that can wait for the disk on another thread. Getting a thread takes several times as long as a read
+/// from the page cache, so work that comes meanwhile shares it.
 #[derive(Default)]
 pub struct SharedBlocking(Arc<Mutex<Vec<Work>>>);
 
 type Work = Box<dyn FnOnce() + Send>;
 
 impl SharedBlocking {
-    /// Returns the result of the work; `None` if it panicked, or other work before it. As with [`blocking`], a runtime with a
-    /// single thread does it in place. *Cancel safety:* the work is still done.
+    /// Returns the result of the work; `None` if it panicked, or other work before it. As with [`blocking`], a runtime
+    /// with a single thread does it in place. *Cancel safety:* the work is still done.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         if !has_threads() {
             return Some(work());

@@ -1,5 +1,5 @@
-//! Reads text files as people save them: UTF-8 or UTF-16, with or without a byte-order mark, or Windows-1252. Says what a
-//! file looks like if it is not JSON.
+//! Reads text files as people save them: UTF-8 or UTF-16, with or without a byte-order mark, or Windows-1252. Says what
+//! a file looks like if it is not JSON.
 
 use encoding_rs::{UTF_16BE, UTF_16LE, WINDOWS_1252};
 use encoding_rs_io::DecodeReaderBytesBuilder;
@@ -8,8 +8,8 @@ use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::Path;
 
-/// Returns a reader of the text in UTF-8, without a byte-order mark. UTF-16 without a mark is recognized if it begins with an
-/// ASCII character. Other bytes pass unchanged, also if they are not valid UTF-8.
+/// Returns a reader of the text in UTF-8, without a byte-order mark. UTF-16 without a mark is recognized if it begins
+/// with an ASCII character. Other bytes pass unchanged, also if they are not valid UTF-8.
 ///
 /// # Errors
 /// When the beginning cannot be read.
@@ -53,9 +53,9 @@ pub fn read_text_file(path: impl AsRef<Path>) -> io::Result<String> {
     read_text(File::open(path)?)
 }
 
-/// Describes an error in JSON, with its line and the fix, such as `line 3: trailing comma: remove it`. `text` is what was
-/// parsed, and `lines_before` is the number of lines in front of it. The result does not quote the text, which can contain
-/// secrets.
+/// Describes an error in JSON, with its line and the fix, such as `line 3: trailing comma: remove it`. `text` is what
+/// was parsed, and `lines_before` is the number of lines in front of it. The result does not quote the text, which can
+/// contain secrets.
 #[must_use]
 pub fn json_problem(text: &[u8], lines_before: usize, error: &serde_json::Error) -> String {
     if lines_before == 0

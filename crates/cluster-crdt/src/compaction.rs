@@ -1,5 +1,5 @@
-//! The tasks around the compaction of the history: they exchange reports with the other peers, and give space back to the disk.
-//! The writer does the work itself (`writer/compacting.rs`).
+//! The tasks around the compaction of the history: they exchange reports with the other peers, and give space back to
+//! the disk. The writer does the work itself (`writer/compacting.rs`).
 
 use crate::writer::{Order, Orders};
 use bytes::Bytes;
@@ -44,7 +44,8 @@ impl Tasks {
     /// `peers` returns what is known about the other peers at that moment.
     pub(crate) fn start(self, peers: impl Fn() -> Peers + Send + 'static, tasks: &TaskScope) {
         let Self { shared, store, clock, pubsub, topic, orders, patience } = self;
-        // Untrusted peers report too, which shows that they compact. If the queue is full, the next report or round will do.
+        // Untrusted peers report too, which shows that they compact. If the queue is full, the next report or round
+        // will do.
         let (mut messages, inbound) = (pubsub.subscribe(&topic, Arc::new(|_| true)), orders.clone());
         tasks.spawn_until_stopped("crdt-reports", async move {
             while let Some(message) = messages.next().await {

@@ -27,8 +27,8 @@ pub struct CrdtConfig {
     /// How often the latest changes are announced again, for peers that missed them. Default `1m`.
     #[serde(skip_serializing_if = "is_default_rebroadcast")]
     pub rebroadcast_interval: GoDuration,
-    /// The history is compacted when its superfluous entries reach this number, and a quarter of the number of pins; 0: never, at
-    /// any member. Default 100000.
+    /// The history is compacted when its superfluous entries reach this number, and a quarter of the number of pins; 0:
+    /// never, at any member. Default 100000.
     #[serde(skip_serializing_if = "is_default_compact_after")]
     pub compact_after: u64,
     /// How long compaction waits for an absent member. Default `720h`, 30 days.

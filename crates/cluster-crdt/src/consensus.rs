@@ -345,8 +345,8 @@ impl Component for CrdtConsensus {
         Ok(())
     }
 
-    /// Changes that were requested before this are written and acknowledged, and the other members get some time to fetch
-    /// them: this peer may never start again. Later ones are refused.
+    /// Changes that were requested before this are written and acknowledged, and the other members get some time to
+    /// fetch them: this peer may never start again. Later ones are refused.
     async fn shutdown(&self) {
         let running = self.running.lock().take();
         let Some(running) = running else { return };

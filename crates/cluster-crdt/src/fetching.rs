@@ -17,7 +17,8 @@ use tokio::sync::mpsc::error::TrySendError;
 /// The most blocks that are requested at a time, not counting requests that are older than [`PATIENCE`].
 const AT_ONCE: usize = 50;
 
-/// After this time without an answer, a request makes room for another one. It goes on, since the answer may still come.
+/// After this time without an answer, a request makes room for another one. It goes on, since the answer may still
+/// come.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The most requests at a time, of any age.
@@ -109,8 +110,8 @@ impl Fetching {
         }
     }
 
-    /// Requests a block, unless it has arrived with another one meanwhile. Returns its CID; if no peer sends it, also what is
-    /// wanted, as the error.
+    /// Requests a block, unless it has arrived with another one meanwhile. Returns its CID; if no peer sends it, also
+    /// what is wanted, as the error.
     async fn ask(&self, want: Want) -> (Cid, Result<(), Want>) {
         let cid = want.cid();
         (cid, self.ask_for(&cid, want).await)

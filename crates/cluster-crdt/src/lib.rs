@@ -4,9 +4,8 @@
 //! Reading order: [`config`] (section `consensus.crdt`), [`consensus`] (the component), `writer` (the thread that owns
 //! the replica: it groups changes, syncs them and acknowledges them), `promised` (changes that are acknowledged before
 //! their group closes), `announcing` (announces our heads to other peers), `fetching` (fetches the blocks of other
-//! peers), `following` (measures how far this peer is behind), `members` (which peers were removed), `compaction` (what the members
-//! report to each other about it), [`offline`] and
-//! [`graph`] (the replica of a peer that is not running).
+//! peers), `following` (measures how far this peer is behind), `members` (which peers were removed), `compaction` (what
+//! the members report to each other about it), [`offline`] and [`graph`] (the replica of a peer that is not running).
 
 mod announcing;
 mod blocks;

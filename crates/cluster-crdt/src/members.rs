@@ -89,8 +89,8 @@ impl Notes {
         self.take(BTreeMap::from([(me, Note { at, removed: true })]))
     }
 
-    /// Makes this peer a member again if it has left by itself, and has not heard that it was removed since. Durable when
-    /// this returns.
+    /// Makes this peer a member again if it has left by itself, and has not heard that it was removed since. Durable
+    /// when this returns.
     pub(crate) fn come_back(&self, me: PeerId) -> Result<(), StoreError> {
         let left = self.store.get(Table::CrdtMeta, KEY_LEFT)?;
         if left.is_none() {

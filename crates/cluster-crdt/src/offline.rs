@@ -18,8 +18,8 @@ const TABLES: [Table; 5] =
 const WRITES_AHEAD: usize = 1;
 
 /// Replaces the whole replica by these pins, given in their stored form. They are written as large deltas. Returns the
-/// number of pins. No CID may come twice. If the pins are not `sorted` by their sort keys, their rows are kept in memory
-/// until the end. Durable when this returns.
+/// number of pins. No CID may come twice. If the pins are not `sorted` by their sort keys, their rows are kept in
+/// memory until the end. Durable when this returns.
 ///
 /// If this is interrupted, the peer refuses what is left until this or [`clean`] is done again. Otherwise it would take
 /// a part of the pinset for all of it, and unpin the rest.

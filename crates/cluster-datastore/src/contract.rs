@@ -36,8 +36,8 @@ pub trait Subject {
         false
     }
 
-    /// Cuts the power, damages what was written, and opens the store again. If the store refuses that, it stays as it was.
-    /// `place` chooses the bytes.
+    /// Cuts the power, damages what was written, and opens the store again. If the store refuses that, it stays as it
+    /// was. `place` chooses the bytes.
     ///
     /// # Errors
     /// Why the store does not open.

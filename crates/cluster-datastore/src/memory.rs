@@ -1,5 +1,5 @@
-//! A store in memory, for `mapstate`, tests and simulations. It can lose what was not synced, fail on request, and count its
-//! syncs.
+//! A store in memory, for `mapstate`, tests and simulations. It can lose what was not synced, fail on request, and
+//! count its syncs.
 
 use bytes::Bytes;
 use cluster_types::store::{Batch, Change, Datastore, DatastoreRead, Row, StoreError, Table, VisitRow, is_empty_range};
@@ -86,8 +86,8 @@ impl MemoryStore {
         Self::holding(kept)
     }
 
-    /// Simulates a power cut after which a batch is damaged: the one with this number, counted from the last batch that was
-    /// written. That is where the journal of a real store would end.
+    /// Simulates a power cut after which a batch is damaged: the one with this number, counted from the last batch that
+    /// was written. That is where the journal of a real store would end.
     ///
     /// # Errors
     /// [`StoreError::Corrupt`] if that batch was synced. This store stays open then.

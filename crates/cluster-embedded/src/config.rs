@@ -33,8 +33,8 @@ pub struct EmbeddedConfig {
     pub storage_reserved: String,
     /// The percentage of `storage_max` above which garbage is collected automatically; 0: never. Default 90.
     pub gc_watermark: u64,
-    /// How long automatic garbage collection spares content after it was unpinned. Default in new files `24h`; if the key
-    /// is missing, `0s`.
+    /// How long automatic garbage collection spares content after it was unpinned. Default in new files `24h`; if the
+    /// key is missing, `0s`.
     #[serde(default)]
     pub unpin_grace: GoDuration,
     /// How long a pin waits for a missing block. Default `2m`.

@@ -27,8 +27,8 @@ pub(crate) fn unwalkable(error: &LinksError) -> ConnectorError {
     ConnectorError::Invalid(error.to_string())
 }
 
-/// The blocks in the long CIDs of a node. They are stored whenever the node is read, since its reader asks for them next.
-/// No pin needs them, so they are garbage afterwards.
+/// The blocks in the long CIDs of a node. They are stored whenever the node is read, since its reader asks for them
+/// next. No pin needs them, so they are garbage afterwards.
 pub(crate) fn inlined_blocks(cid: &Cid, data: &Bytes) -> Vec<(cid::Cid, Bytes)> {
     let blocks = if cid.codec() == dag::DAG_PB { dag::pb::inlined_blocks(data) } else { Vec::new() };
     blocks.into_iter().map(|block| (block.cid, block.data)).collect()

@@ -6,8 +6,8 @@
 //! `marker` (ties the folder to the datastore), [`connector`] (the component), `writing` and `listing`
 //! (storing streams of blocks, and listing pins), `content` (reads files for the gateway), `names` (IPNS and
 //! DNSLink), `files` (the mutable file system), `commands` (all that the proxy asks for, other than content),
-//! `swarm` (the connection to the IPFS network), `upkeep` (garbage collection when the node is nearly full), `repository` (the blocks and pins of
-//! a node that is not running), [`config`], [`identity`].
+//! `swarm` (the connection to the IPFS network), `upkeep` (garbage collection when the node is nearly full),
+//! `repository` (the blocks and pins of a node that is not running), [`config`], [`identity`].
 //!
 //! Missing blocks are fetched through the cluster's `BlockExchange`, and also from the IPFS network if the operator
 //! enables that.

@@ -9,8 +9,8 @@ use std::io;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The name of the file in the node's folder. It contains whole seconds since 1970: the pinset rounds its times down to those, so
-/// a later pin would look older than an exact time.
+/// The name of the file in the node's folder. It contains whole seconds since 1970: the pinset rounds its times down to
+/// those, so a later pin would look older than an exact time.
 const PINS_LOST: &str = "pins-lost";
 
 /// Records the loss durably. An earlier time stays: pins from between two losses do not show that the pinset is back.

@@ -1,5 +1,5 @@
-//! Ties the node's folder to the datastore that has its index: both contain the same random ID. Without that, a start on
-//! an empty mount point, or with another peer's disk, would take every block for lost.
+//! Ties the node's folder to the datastore that has its index: both contain the same random ID. Without that, a start
+//! on an empty mount point, or with another peer's disk, would take every block for lost.
 
 use crate::identity::write_secret;
 use crate::pins::Pins;

@@ -44,8 +44,8 @@ impl Repository {
         Ok(Self { store: blocks.map_err(|e| failed(e.to_string()))?, pins: Pins::new(store) })
     }
 
-    /// Opens the folder as it is, also if the datastore describes another one, and builds the index from its segments. Each
-    /// pin is checked, or fetched again, when the peer runs. No block is removed.
+    /// Opens the folder as it is, also if the datastore describes another one, and builds the index from its segments.
+    /// Each pin is checked, or fetched again, when the peer runs. No block is removed.
     ///
     /// # Errors
     /// When the folder or the datastore cannot be used.

@@ -1,5 +1,5 @@
-//! Checks the copies of pins. `verify` reads and hashes one of them. In the background, damage that anything has noticed
-//! in a block is traced to all pins that contain the block, and reported, so that the tracker pins them again.
+//! Checks the copies of pins. `verify` reads and hashes one of them. In the background, damage that anything has
+//! noticed in a block is traced to all pins that contain the block, and reported, so that the tracker pins them again.
 
 use crate::fetch::unwalkable;
 use crate::node::Node;

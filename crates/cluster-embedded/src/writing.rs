@@ -17,8 +17,8 @@ const WRITE_BYTES: usize = 4 << 20;
 /// small blocks.
 const BLOCK_BYTES: usize = 256;
 
-/// After this many bytes a sync is started, unless one is running. So the disk works from the beginning, and little is left to
-/// sync at the end. A slower disk gets fewer and larger syncs.
+/// After this many bytes a sync is started, unless one is running. So the disk works from the beginning, and little is
+/// left to sync at the end. A slower disk gets fewer and larger syncs.
 const SYNC_BYTES: usize = 2 << 20;
 
 /// The batch that is being written, and the sync that is under way.

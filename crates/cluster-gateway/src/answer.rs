@@ -147,8 +147,8 @@ pub(super) fn not_modified(etag: &str, cache: &str) -> Answer {
     response
 }
 
-/// Adds the headers that describe where the content comes from. If it was requested by a name, it can be cached only for
-/// the `ttl` of this name.
+/// Adds the headers that describe where the content comes from. If it was requested by a name, it can be cached only
+/// for the `ttl` of this name.
 pub(super) fn with_origin(mut response: Answer, ask: &Ask, passed: &[Cid], ttl: Option<Duration>) -> Answer {
     let headers = response.headers_mut();
     if let Some(ttl) = ttl {

@@ -187,7 +187,8 @@ pub(super) fn below_root(path: &str) -> Vec<&str> {
     names
 }
 
-/// The links in directory pages, Kubo's and ours, escape characters outside ASCII twice. This removes the second escape.
+/// The links in directory pages, Kubo's and ours, escape characters outside ASCII twice. This removes the second
+/// escape.
 fn file_name(name: String) -> String {
     match percent_decode_str(&name).decode_utf8() {
         Ok(decoded) if name.is_ascii() && !decoded.is_ascii() => decoded.into_owned(),

@@ -1,5 +1,5 @@
-//! The file `_redirects` at the top of a website (<https://specs.ipfs.tech/http-gateways/web-redirects-file/>). Its rules
-//! say what happens with paths that the website does not have.
+//! The file `_redirects` at the top of a website (<https://specs.ipfs.tech/http-gateways/web-redirects-file/>). Its
+//! rules say what happens with paths that the website does not have.
 
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

@@ -1,6 +1,7 @@
 //! What the host name of a request means: a gateway for all paths, or the website of one root
-//! (<https://specs.ipfs.tech/http-gateways/subdomain-gateway/>, <https://specs.ipfs.tech/http-gateways/dnslink-gateway/>).
-//! Browsers keep websites apart by their host names, so the name of a website never serves another root.
+//! (<https://specs.ipfs.tech/http-gateways/subdomain-gateway/>,
+//! <https://specs.ipfs.tech/http-gateways/dnslink-gateway/>). Browsers keep websites apart by their host names, so the
+//! name of a website never serves another root.
 
 use super::GatewayOptions;
 use super::answer::Refusal;

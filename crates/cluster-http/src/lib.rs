@@ -1,7 +1,9 @@
-//! What all HTTP APIs of a peer share. It has no routes: those are in `cluster-api`, `cluster-proxy` and `cluster-gateway`.
+//! What all HTTP APIs of a peer share. It has no routes: those are in `cluster-api`, `cluster-proxy` and
+//! `cluster-gateway`.
 //!
-//! [`server`] has the listeners, limits, bodies and the access log. [`upload`] reads the form of an add and writes its response,
-//! and [`archive`] packs a directory for a download. [`path`], [`query`] and [`timeouts`] are read in the same way by all APIs.
+//! [`server`] has the listeners, limits, bodies and the access log. [`upload`] reads the form of an add and writes its
+//! response, and [`archive`] packs a directory for a download. [`path`], [`query`] and [`timeouts`] are read in the
+//! same way by all APIs.
 
 pub mod archive;
 pub mod path;

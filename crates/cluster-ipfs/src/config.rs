@@ -14,8 +14,8 @@ pub struct IpfsHttpConfig {
     /// reference.
     #[serde(default)]
     pub node_multiaddress: String,
-    /// The header `Authorization` of requests to the daemon, such as `Bearer TOKEN`, if its `API.Authorizations` requires
-    /// one. Set the key of this name in `api.ipfsproxy` too. Empty: none.
+    /// The header `Authorization` of requests to the daemon, such as `Bearer TOKEN`, if its `API.Authorizations`
+    /// requires one. Set the key of this name in `api.ipfsproxy` too. Empty: none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub node_authorization: String,
     /// Delay after startup before the daemon is connected to those of the other peers; 0: never. Default `30s`.

@@ -1,9 +1,9 @@
 //! Notices another running peer with the same identity, for example after a machine was copied.
 //!
-//! Two such peers cannot connect to each other, and pubsub does not deliver messages to their author, so they do not hear
-//! of each other. Therefore each peer regularly shows a signed sign of life to a few neighbors, and gets those that other
-//! peers with the same peer ID have shown. When this peer learns an address at which its own ID is used, it connects there
-//! with another key, and does the same.
+//! Two such peers cannot connect to each other, and pubsub does not deliver messages to their author, so they do not
+//! hear of each other. Therefore each peer regularly shows a signed sign of life to a few neighbors, and gets those
+//! that other peers with the same peer ID have shown. When this peer learns an address at which its own ID is used, it
+//! connects there with another key, and does the same.
 
 use crate::host::Host;
 use cluster_component::errors::NetError;
@@ -34,8 +34,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// After this many rounds without a new sign of life, the other peer counts as stopped.
 const SILENT_ROUNDS: u32 = 6;
 
-/// For so many rounds, the sign of life of a peer is shown to others with the same ID. Older ones may be from an earlier run
-/// of that peer, on a machine whose clock was set back meanwhile.
+/// For so many rounds, the sign of life of a peer is shown to others with the same ID. Older ones may be from an
+/// earlier run of that peer, on a machine whose clock was set back meanwhile.
 const SHOWN_ROUNDS: u32 = 4;
 
 /// The largest message, in bytes, and how many signs of life of one peer ID it can contain. Usually there is one.
@@ -240,8 +240,8 @@ impl Duplicates {
         others
     }
 
-    /// Notes a sign of life if it is from another peer with our identity. That peer must have given two signs since this
-    /// one was started: a single one may be from an earlier run of this peer, if the clock was changed.
+    /// Notes a sign of life if it is from another peer with our identity. That peer must have given two signs since
+    /// this one was started: a single one may be from an earlier run of this peer, if the clock was changed.
     fn hear(&self, sign: &Sign) {
         let is_new = sign.started != self.started && sign.time > self.started;
         if !is_new || !self.key.public().verify(&sign.signed_part(), &sign.signature) {

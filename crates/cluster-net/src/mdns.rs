@@ -94,7 +94,8 @@ impl Mdns {
         }
     }
 
-    /// Returns the next peer that is found, which may be this one, or another with the same ID. *Cancel safety:* if this is dropped, no peer is lost.
+    /// Returns the next peer that is found, which may be this one, or another with the same ID. *Cancel safety:* if
+    /// this is dropped, no peer is lost.
     pub(crate) async fn found(&self) -> Found {
         let Some(running) = &self.running else { return std::future::pending().await };
         loop {

@@ -1,12 +1,12 @@
-//! The allocator of packaged programs. jemalloc needs a sixth less CPU time per pin than the system's allocator, and returns
-//! memory sooner, but takes minutes to compile. So it is a feature, which `cargo dist` enables.
+//! The allocator of packaged programs. jemalloc needs a sixth less CPU time per pin than the system's allocator, and
+//! returns memory sooner, but takes minutes to compile. So it is a feature, which `cargo dist` enables.
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Two arenas are enough, threads cache nothing above 8 KiB, and memory that is free for 0.1 s returns to the system, also
-/// while the peer is idle. Adding 100,000 files needs 10 MiB less than with 1 s and 32 KiB, and a pin up to 5 % more CPU
-/// time. The variable `_RJEM_MALLOC_CONF` overrides this.
+/// Two arenas are enough, threads cache nothing above 8 KiB, and memory that is free for 0.1 s returns to the system,
+/// also while the peer is idle. Adding 100,000 files needs 10 MiB less than with 1 s and 32 KiB, and a pin up to 5 %
+/// more CPU time. The variable `_RJEM_MALLOC_CONF` overrides this.
 #[allow(unsafe_code)] // jemalloc declares this symbol as a weak `const char *`, for programs to define.
 #[unsafe(export_name = "_rjem_malloc_conf")]
 #[used]

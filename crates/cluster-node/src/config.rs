@@ -122,8 +122,8 @@ impl Configuration {
         Self::load_document(folder, environment).map(|(configuration, _)| configuration)
     }
 
-    /// As [`load`](Self::load), for the start of a peer. If the configuration comes from a URL, it is kept in the folder, for a
-    /// start without the URL.
+    /// As [`load`](Self::load), for the start of a peer. If the configuration comes from a URL, it is kept in the
+    /// folder, for a start without the URL.
     ///
     /// # Errors
     /// As [`load`](Self::load).
@@ -138,8 +138,8 @@ impl Configuration {
         Ok(configuration)
     }
 
-    /// Returns the secret in `service.json`, without applying variables or fetching a URL. `None`: the file is missing or
-    /// invalid, or only contains a URL.
+    /// Returns the secret in `service.json`, without applying variables or fetching a URL. `None`: the file is missing
+    /// or invalid, or only contains a URL.
     #[must_use]
     pub fn saved_secret(folder: &Folder) -> Option<Secret> {
         let document = Document::parse(&read_file(folder).ok()?).ok()?;

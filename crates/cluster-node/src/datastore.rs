@@ -17,7 +17,8 @@ use std::sync::Arc;
 /// The engines of the reference. A file that contains their sections is accepted, but the pinset is kept in our engine.
 pub(crate) const OTHER_STORES: [&str; 4] = ["badger", "badger3", "leveldb", "pebble"];
 
-/// The tables that a start empties if they are damaged. All but the change feed are rebuilt from the pinset; that begins anew.
+/// The tables that a start empties if they are damaged. All but the change feed are rebuilt from the pinset; that
+/// begins anew.
 const DERIVED_TABLES: &[Table] = &[Table::Status, Table::Attention, Table::Failed, Table::Search, Table::Feed];
 
 /// The engine that is used.
@@ -55,8 +56,8 @@ fn begin_rebuild(store: &dyn Datastore, table: Table) -> Result<(), StoreError> 
     }
 }
 
-/// Returns the folder in which the reference left its pinset, if this peer does not have its own datastore yet. Followers
-/// do not count, because they get the pinset from their cluster.
+/// Returns the folder in which the reference left its pinset, if this peer does not have its own datastore yet.
+/// Followers do not count, because they get the pinset from their cluster.
 fn left_by_the_reference(configuration: &Configuration, folder: &Folder) -> Option<PathBuf> {
     if configuration.cluster.follower_mode || folder.path().join(&configuration.datastore.folder).exists() {
         return None;

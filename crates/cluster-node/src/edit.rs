@@ -24,8 +24,8 @@ pub fn set_secret(folder: &Folder, secret: &Secret) -> Result<(), String> {
     })
 }
 
-/// Connects the embedded node to the public IPFS network. Configured bootstrap peers stay. Does nothing for a peer with a
-/// Kubo, which connects by itself.
+/// Connects the embedded node to the public IPFS network. Configured bootstrap peers stay. Does nothing for a peer with
+/// a Kubo, which connects by itself.
 ///
 /// # Errors
 /// As [`set_secret`].

@@ -51,8 +51,8 @@ impl Folder {
         self.0.join(if file.is_empty() { "peerstore" } else { file })
     }
 
-    /// Returns the peers in the file of peer addresses, which has one address per line. Invalid lines are ignored, and a
-    /// missing file counts as empty.
+    /// Returns the peers in the file of peer addresses, which has one address per line. Invalid lines are ignored, and
+    /// a missing file counts as empty.
     #[must_use]
     pub fn peers_in(&self, file: &str) -> BTreeSet<PeerId> {
         self.addresses_in(file).iter().filter_map(crate::config::peer_id_of).collect()

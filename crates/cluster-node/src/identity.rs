@@ -99,8 +99,8 @@ impl Identity {
             .map_err(|e| IdentityError(format!("{OF_VARIABLES}{e}")))
     }
 
-    /// Reads the identity from an old `service.json`, which contained it in its section `cluster`. Returns `None` if there
-    /// is none in it.
+    /// Reads the identity from an old `service.json`, which contained it in its section `cluster`. Returns `None` if
+    /// there is none in it.
     ///
     /// # Errors
     /// When it is invalid.
@@ -147,8 +147,8 @@ impl Identity {
     }
 }
 
-/// Returns the peer ID and the private key in the environment variables. An empty variable counts as missing, as those of the
-/// configuration do.
+/// Returns the peer ID and the private key in the environment variables. An empty variable counts as missing, as those
+/// of the configuration do.
 fn given(environment: &Environment) -> (Option<&str>, Option<&str>) {
     let if_set = |name| environment.get(name).filter(|text| !text.is_empty());
     (if_set("CLUSTER_ID"), if_set("CLUSTER_PRIVATEKEY"))

@@ -4,7 +4,8 @@
 //!
 //! * The configuration: [`folder`] (where the files are), [`identity`], [`config`] (all sections together), [`choice`],
 //!   [`informers`] and [`datastore`] (which implementations the configuration chooses), [`source`] (fetches a
-//!   configuration from a URL), [`edit`] (changes single keys), [`mounts`] (missing disks), [`inspect`] (`config check` and `config show`).
+//!   configuration from a URL), [`edit`] (changes single keys), [`mounts`] (missing disks), [`inspect`] (`config check`
+//!   and `config show`).
 //! * The running peer: [`node`] (start, join, stop), `wiring` (creates and connects the components), `apis` (the HTTP
 //!   APIs), [`ports`] (clock, tasks and random numbers of a real process), [`run`] (runs until a signal arrives),
 //!   [`notify`] (messages to the service manager), [`limits`] (of the operating system), [`logging`].

@@ -15,8 +15,8 @@ use futures::stream::BoxStream;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Wraps a connector, and counts its requests and blocks. The connectors themselves count what is pinned, because only they
-/// know which requests change it.
+/// Wraps a connector, and counts its requests and blocks. The connectors themselves count what is pinned, because only
+/// they know which requests change it.
 pub(crate) struct Metered {
     pub(crate) inner: Arc<dyn IpfsConnector>,
     pub(crate) metrics: Arc<Metrics>,

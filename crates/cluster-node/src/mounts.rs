@@ -1,5 +1,5 @@
-//! Keeps a peer from taking a disk that is not mounted for an empty one. It would start without its pinset, or found a new
-//! cluster, and hide its data behind new files.
+//! Keeps a peer from taking a disk that is not mounted for an empty one. It would start without its pinset, or found a
+//! new cluster, and hide its data behind new files.
 
 use crate::folder::Folder;
 use cluster_types::store::StoreError;
@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 /// The file in the peer's folder that has the value of `datastore.fjall.folder`, once a datastore was opened there.
 const NOTE: &str = "datastore.path";
 
-/// Returns the mount point at or above this folder that `/etc/fstab` lists, but at which nothing is mounted. `None` also where
-/// the system does not show its mounts.
+/// Returns the mount point at or above this folder that `/etc/fstab` lists, but at which nothing is mounted. `None`
+/// also where the system does not show its mounts.
 #[must_use]
 pub fn unmounted_disk(folder: &Folder) -> Option<PathBuf> {
     let (planned, mounted) = (fs::read_to_string("/etc/fstab").ok()?, fs::read_to_string("/proc/self/mounts").ok()?);
     first_unmounted(&resolve(folder.path())?, &planned, &mounted)
 }
 
-/// Refuses an empty folder in the place of the datastore that this peer has had. If `store` itself was moved away, as for a
-/// repair, a new one may be created.
+/// Refuses an empty folder in the place of the datastore that this peer has had. If `store` itself was moved away, as
+/// for a repair, a new one may be created.
 pub(crate) fn check_datastore(folder: &Folder, store: &str) -> Result<(), StoreError> {
     let (path, note) = (folder.path().join(store), folder.path().join(NOTE));
     if path.is_symlink() && !path.exists() {
@@ -40,7 +40,8 @@ pub(crate) fn check_datastore(folder: &Folder, store: &str) -> Result<(), StoreE
     )))
 }
 
-/// Records that the peer has a datastore at `store`. A peer must be able to start on a full disk, so a failure is only logged.
+/// Records that the peer has a datastore at `store`. A peer must be able to start on a full disk, so a failure is only
+/// logged.
 pub(crate) fn note_datastore(folder: &Folder, store: &str) {
     if !is_noted(folder, store)
         && let Err(error) = folder.write_private(&folder.path().join(NOTE), &format!("{store}\n"))
@@ -59,7 +60,8 @@ fn resolve(path: &Path) -> Option<PathBuf> {
     path.ancestors().find_map(|known| Some(fs::canonicalize(known).ok()?.join(path.strip_prefix(known).ok()?)))
 }
 
-/// `planned` and `mounted` have the format of `fstab`. The root is mounted also where it is not listed, as in a `chroot`.
+/// `planned` and `mounted` have the format of `fstab`. The root is mounted also where it is not listed, as in a
+/// `chroot`.
 fn first_unmounted(path: &Path, planned: &str, mounted: &str) -> Option<PathBuf> {
     let is_mounted =
         |point: &PathBuf| mount_points(mounted).any(|mounted| mounted.starts_with(point) && path.starts_with(mounted));

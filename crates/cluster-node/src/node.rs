@@ -163,9 +163,9 @@ impl Node {
         }
     }
 
-    /// Joins the cluster. With raft, one member is enough: this asks them one after the other, until one accepts this peer.
-    /// With crdt, this joins every member, because they may not know each other, and asks those again and again that do
-    /// not answer. Only the failures of the first round are logged.
+    /// Joins the cluster. With raft, one member is enough: this asks them one after the other, until one accepts this
+    /// peer. With crdt, this joins every member, because they may not know each other, and asks those again and again
+    /// that do not answer. Only the failures of the first round are logged.
     ///
     /// # Errors
     /// The last failure, when no member accepted this peer, and asking again would not help.

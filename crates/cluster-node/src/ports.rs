@@ -48,8 +48,8 @@ impl Clock for SystemClock {
     }
 }
 
-/// The most threads that can wait for the disk. Each request that needs a hanging disk holds one, and without a free one no other
-/// request is answered.
+/// The most threads that can wait for the disk. Each request that needs a hanging disk holds one, and without a free
+/// one no other request is answered.
 const WAITING_THREADS_MAX: usize = 8_192;
 
 /// Creates the runtime of a peer.

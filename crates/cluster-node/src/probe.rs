@@ -46,8 +46,8 @@ pub enum NoMember {
     Unreachable(String),
 }
 
-/// Checks that a member answers at this address and has this secret. Returns its address, resolved if it is a `/dnsaddr`.
-/// This does not join its cluster.
+/// Checks that a member answers at this address and has this secret. Returns its address, resolved if it is a
+/// `/dnsaddr`. This does not join its cluster.
 ///
 /// # Errors
 /// As [`NoMember`] says.

@@ -165,13 +165,14 @@ impl Repository {
     }
 
     /// Imports all pins of a Kubo: recursive pins with all their blocks, direct pins with one block. What is pinned
-    /// here already is not fetched. The blocks of shards are imported without a pin, which the peer adds when it starts.
+    /// here already is not fetched. The blocks of shards are imported without a pin, which the peer adds when it
+    /// starts.
     ///
     /// `address` is a URL or a multiaddr.
     ///
     /// # Errors
-    /// When the Kubo does not answer (any more), or a disk operation fails. If only a single pin cannot be imported, that is
-    /// reported to the watcher, and is not an error.
+    /// When the Kubo does not answer (any more), or a disk operation fails. If only a single pin cannot be imported,
+    /// that is reported to the watcher, and is not an error.
     pub fn import_kubo(&self, address: &str, watcher: &mut dyn Watcher) -> Result<(), RepositoryError> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         runtime.block_on(async {
@@ -316,9 +317,9 @@ impl Fetched<'_> {
     }
 }
 
-/// Returns the pins of a Kubo, and how many there are besides shards. They are kept in a temporary file, because there can be
-/// millions. The whole list is read before anything is fetched, because the Kubo cannot change its pins while it sends
-/// the list.
+/// Returns the pins of a Kubo, and how many there are besides shards. They are kept in a temporary file, because there
+/// can be millions. The whole list is read before anything is fetched, because the Kubo cannot change its pins while it
+/// sends the list.
 async fn list_of(
     source: &Source,
 ) -> Result<(impl Iterator<Item = Result<IpfsPin, RepositoryError>> + use<>, u64), RepositoryError> {

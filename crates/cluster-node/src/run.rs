@@ -25,8 +25,8 @@ pub enum Trouble {
     ForcedStop,
 }
 
-/// Starts a peer. If a signal arrives first, the process ends at once: nothing is lost by that, and a start that hangs can
-/// be ended.
+/// Starts a peer. If a signal arrives first, the process ends at once: nothing is lost by that, and a start that hangs
+/// can be ended.
 ///
 /// # Errors
 /// As [`Node::start`].

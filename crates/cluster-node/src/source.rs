@@ -76,8 +76,8 @@ struct Last {
     configuration: String,
 }
 
-/// Fetches the configuration at this URL. If that fails, this returns the last one that was [kept](keep) from this URL, and
-/// logs that.
+/// Fetches the configuration at this URL. If that fails, this returns the last one that was [kept](keep) from this URL,
+/// and logs that.
 ///
 /// # Errors
 /// When there is none either.

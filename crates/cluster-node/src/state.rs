@@ -144,8 +144,8 @@ impl Offline {
         Arc::clone(&self.store) as Arc<dyn Datastore>
     }
 
-    /// Returns the members of the raft cluster that `me`, this peer, is in, if something would be lost by leaving it: it has
-    /// other members, or pins. Only the user can decide that. `None`: this peer is free to join another cluster.
+    /// Returns the members of the raft cluster that `me`, this peer, is in, if something would be lost by leaving it:
+    /// it has other members, or pins. Only the user can decide that. `None`: this peer is free to join another cluster.
     ///
     /// # Errors
     /// When the store cannot be read, or is damaged.
@@ -336,8 +336,8 @@ pub(crate) fn note_left(store: &dyn Datastore, was_removed: bool) -> Result<(), 
     store.write(batch).and_then(|()| store.sync())
 }
 
-/// Whether a raft peer can start. A former member that joins nobody would found an empty cluster, and acknowledge pins that no
-/// other peer gets.
+/// Whether a raft peer can start. A former member that joins nobody would found an empty cluster, and acknowledge pins
+/// that no other peer gets.
 pub(crate) fn admit_raft_start(store: &dyn Datastore, joins: bool) -> Result<bool, StoreError> {
     if store.get(Table::RaftMeta, OUTSIDE)?.is_none() {
         return Ok(true);
@@ -353,8 +353,8 @@ pub(crate) fn admit_raft_start(store: &dyn Datastore, joins: bool) -> Result<boo
 /// This row, in the table `CrdtMeta` or `RaftMeta`, says whose pinset the index of the tracker belongs to.
 const TRACKED: &[u8] = b"tracked";
 
-/// Removes the index of the tracker if it belongs to the pinset of the other consensus. That pinset is kept, but this peer
-/// does not read it any more, so everything in it would be unpinned.
+/// Removes the index of the tracker if it belongs to the pinset of the other consensus. That pinset is kept, but this
+/// peer does not read it any more, so everything in it would be unpinned.
 pub(crate) fn keep_only_statuses_of(consensus: Table, store: &dyn Datastore) -> Result<(), StoreError> {
     let other = if consensus == Table::RaftMeta { Table::CrdtMeta } else { Table::RaftMeta };
     let mut batch = Batch::new();
@@ -368,8 +368,8 @@ pub(crate) fn keep_only_statuses_of(consensus: Table, store: &dyn Datastore) -> 
     if batch.is_empty() { Ok(()) } else { store.write(batch).and_then(|()| store.sync()) }
 }
 
-/// Removes the index of the tracker. This must be done before the pinset is removed or replaced: the tracker unpins every
-/// CID that is in its index but not in the pinset, so at the next start the IPFS daemon would lose all of them.
+/// Removes the index of the tracker. This must be done before the pinset is removed or replaced: the tracker unpins
+/// every CID that is in its index but not in the pinset, so at the next start the IPFS daemon would lose all of them.
 pub(crate) fn forget_statuses(store: &dyn Datastore) -> Result<(), StoreError> {
     store.remove_range(Table::Status, Bound::Unbounded, Bound::Unbounded)?;
     store.remove_range(Table::Failed, Bound::Unbounded, Bound::Unbounded)?;

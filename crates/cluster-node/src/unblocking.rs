@@ -1,8 +1,8 @@
 //! Keeps the datastore off the async threads, and measures its writes and syncs.
 //!
-//! The interface of the datastore is synchronous, and many components call it from their tasks. Any call can wait for the disk,
-//! so this wrapper hands the other tasks of the calling thread to another one first. That takes longer than a read from the page
-//! cache: code that makes many calls in a row does it once for all of them, with [`blocking`].
+//! The interface of the datastore is synchronous, and many components call it from their tasks. Any call can wait for
+//! the disk, so this wrapper hands the other tasks of the calling thread to another one first. That takes longer than a
+//! read from the page cache: code that makes many calls in a row does it once for all of them, with [`blocking`].
 
 use crate::datastore::Store;
 use bytes::Bytes;

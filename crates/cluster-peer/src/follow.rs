@@ -1,5 +1,5 @@
-//! Follows names: pins the content that a name resolves to now, and unpins earlier versions once that is complete. The rules are in
-//! `cluster_core::pinset::follow`.
+//! Follows names: pins the content that a name resolves to now, and unpins earlier versions once that is complete. The
+//! rules are in `cluster_core::pinset::follow`.
 
 use crate::cluster::{ClusterConfig, Parts};
 use crate::pinlog::PinLog;

@@ -26,9 +26,10 @@ const QUESTION_BYTES_MAX: usize = 3_500;
 /// The bytes that a CID needs in a request in addition to its text.
 const CID_HEAD_BYTES: usize = 3;
 
-/// Asks the other peers to confirm their copies: [`Report::Holds`] means that the peer has read and hashed its copy for this question,
-/// and that its daemon is neither this peer's nor that of another holder that counts. Peers of the reference and of earlier versions
-/// cannot check, and are taken at their word. A repeated question causes no further reading until the pin changes.
+/// Asks the other peers to confirm their copies: [`Report::Holds`] means that the peer has read and hashed its copy for
+/// this question, and that its daemon is neither this peer's nor that of another holder that counts. Peers of the
+/// reference and of earlier versions cannot check, and are taken at their word. A repeated question causes no further
+/// reading until the pin changes.
 #[must_use]
 pub fn ask_by_rpc(rpc: Rpc, clock: Arc<dyn Clock>) -> AskPeer {
     ask_on_occasion(rpc, clock, 0)
@@ -58,7 +59,8 @@ pub(crate) fn ask_on_occasion(rpc: Rpc, clock: Arc<dyn Clock>, occasion: u64) ->
     })
 }
 
-/// Asks the other peers only for the status of their copies. No bytes are read, so no copy can be given up for these reports.
+/// Asks the other peers only for the status of their copies. No bytes are read, so no copy can be given up for these
+/// reports.
 #[must_use]
 pub fn ask_status_by_rpc(rpc: Rpc, clock: Arc<dyn Clock>) -> AskPeer {
     Arc::new(move |peer, cids| {
@@ -88,7 +90,8 @@ async fn confirm(rpc: &Rpc, clock: &dyn Clock, peer: PeerId, request: ConfirmReq
     }
 }
 
-/// Whether the peer does not have the call. After any other error, such as that of a busy peer, its word must not count.
+/// Whether the peer does not have the call. After any other error, such as that of a busy peer, its word must not
+/// count.
 fn is_unknown_call(error: &RpcError) -> bool {
     matches!(error.kind, RpcErrorKind::NoSuchMethod | RpcErrorKind::Unauthorized)
 }

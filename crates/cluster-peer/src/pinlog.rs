@@ -36,8 +36,8 @@ impl PinLog {
         if self.is_follower { Err(ClusterError::Follower) } else { Ok(()) }
     }
 
-    /// Fails while another running peer has the same identity. The other members take the two for one, and ask only one of
-    /// them for blocks, so that changes made at the other one can be lost.
+    /// Fails while another running peer has the same identity. The other members take the two for one, and ask only one
+    /// of them for blocks, so that changes made at the other one can be lost.
     pub(crate) fn check_identity(&self) -> Result<(), ClusterError> {
         if self.network.has_duplicate() {
             return Err(ClusterError::NotReady(

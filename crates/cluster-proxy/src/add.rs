@@ -150,7 +150,8 @@ struct Open {
     roots: VecDeque<Root>,
 }
 
-/// As in Kubo, each line has the mode and the modification time that came with its root, whether they are stored or not.
+/// As in Kubo, each line has the mode and the modification time that came with its root, whether they are stored or
+/// not.
 struct Root {
     name: String,
     mode: Option<u32>,
@@ -191,8 +192,8 @@ impl Entries {
         parts.inspect_ok(note).boxed()
     }
 
-    /// As in Kubo: progress has the whole path of its file, an empty file has progress too, and a file without a name has
-    /// its CID.
+    /// As in Kubo: progress has the whole path of its file, an empty file has progress too, and a file without a name
+    /// has its CID.
     fn lines(&self, added: Added) -> Vec<Vec<u8>> {
         let mut open = self.open.lock();
         let line =

@@ -1,16 +1,18 @@
-//! All options of each command that this program answers, with or without a daemon, and what becomes of them. The lists are
-//! those of Kubo 0.40 to 0.44. An option that is not listed is reported to the client as unknown.
+//! All options of each command that this program answers, with or without a daemon, and what becomes of them. The lists
+//! are those of Kubo 0.40 to 0.44. An option that is not listed is reported to the client as unknown.
 
 /// The options of a command. A name can be followed by its short form: `recursive|r`.
 #[derive(Clone, Copy)]
 pub(super) struct Options {
     /// Booleans that are carried out. Another value is an error.
     pub(super) booleans: &'static [&'static str],
-    /// Other options that are carried out, or refused by the command itself. `meta-` stands for all names that begin so.
+    /// Other options that are carried out, or refused by the command itself. `meta-` stands for all names that begin
+    /// so.
     pub(super) values: &'static [&'static str],
     /// Options that ask nothing of a daemon: the client applies them, or they allow something that need not be done.
     pub(super) passive: &'static [&'static str],
-    /// Options without which the result is still correct, each with the reason why it has no effect. They cause a warning.
+    /// Options without which the result is still correct, each with the reason why it has no effect. They cause a
+    /// warning.
     pub(super) ignored: &'static [(&'static str, &'static str)],
     /// The same for booleans that are on by default. They ask for something when they are off, too.
     pub(super) ignored_switches: &'static [(&'static str, &'static str)],

@@ -20,16 +20,16 @@ pub struct IpfsProxyConfig {
     /// and issued by an authority that the system or `SSL_CERT_FILE` trusts. Default `false`.
     #[serde(skip_serializing_if = "is_false")]
     pub node_https: bool,
-    /// The header `Authorization` of the proxy's own requests to the daemon, such as `Bearer TOKEN`. If it is set, clients
-    /// can use a command of the cluster only when the daemon accepts their credentials for it. Empty: none.
+    /// The header `Authorization` of the proxy's own requests to the daemon, such as `Bearer TOKEN`. If it is set,
+    /// clients can use a command of the cluster only when the daemon accepts their credentials for it. Empty: none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub node_authorization: String,
-    /// Whether the section `Import` of the daemon's configuration sets the defaults of `add`, so that it returns the same
-    /// CIDs as the daemon. Default `false`.
+    /// Whether the section `Import` of the daemon's configuration sets the defaults of `add`, so that it returns the
+    /// same CIDs as the daemon. Default `false`.
     #[serde(skip_serializing_if = "is_false")]
     pub node_import_defaults: bool,
-    /// Whether the proxy behaves like Kubo where that differs from the reference: new pins wait for their content, `pin ls`
-    /// without a type includes indirect pins, and errors have only Kubo's text. Default `false`.
+    /// Whether the proxy behaves like Kubo where that differs from the reference: new pins wait for their content,
+    /// `pin ls` without a type includes indirect pins, and errors have only Kubo's text. Default `false`.
     #[serde(skip_serializing_if = "is_false")]
     pub like_kubo: bool,
     /// The access log file, relative to the peer's folder. Empty: requests go to the main log.

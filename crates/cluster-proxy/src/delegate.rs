@@ -32,7 +32,8 @@ pub(super) async fn add(
 ) -> Answer {
     let pins = !params.no_pin && !request.flag("only-hash", false);
     if pins {
-        // Invalid options of the pin are refused before the daemon stores anything. Other obstacles can be gone by then.
+        // Invalid options of the pin are refused before the daemon stores anything. Other obstacles can be gone by
+        // then.
         let probe = Pin::new(Cid(Default::default()), params.pin.clone());
         if let Err(error) = rpc.call::<Cluster::BlockAllocate>(Target::Local, probe).await
             && error.kind == RpcErrorKind::Invalid
@@ -76,7 +77,8 @@ fn pinned(lines: Lines, rpc: Rpc, roots: Roots, options: PinOptions) -> Lines {
     all.boxed()
 }
 
-/// The roots among the lines of an add: the directory without a name if there is one, otherwise every entry at the top level.
+/// The roots among the lines of an add: the directory without a name if there is one, otherwise every entry at the top
+/// level.
 struct Roots {
     wraps: bool,
     cids: Vec<String>,

@@ -63,8 +63,8 @@ impl Upstream {
         self.client.request(request).await.map_err(|error| root_cause(&error))
     }
 
-    /// Sends a command without a body, with the proxy's credentials, or else with those in a client's headers. Returns the
-    /// response.
+    /// Sends a command without a body, with the proxy's credentials, or else with those in a client's headers. Returns
+    /// the response.
     ///
     /// # Errors
     /// When the daemon cannot be reached, or answers with an error.

@@ -105,11 +105,11 @@ pub(super) fn is_cross_origin(asked: &HeaderMap, allowed: &HeaderMap) -> bool {
     is_of_page && !allowed.contains_key(ACCESS_CONTROL_ALLOW_ORIGIN)
 }
 
-/// Asks the daemon which CORS headers it would send in the response to this request. Kubo checks the credentials and the
-/// path before the method, so it refuses this question if it would refuse the request.
+/// Asks the daemon which CORS headers it would send in the response to this request. Kubo checks the credentials and
+/// the path before the method, so it refuses this question if it would refuse the request.
 ///
-/// If the daemon is protected, a client needs the daemon's consent. Otherwise only Kubo's explicit denial stops it, so that
-/// pinning works while the daemon is down, as in the reference.
+/// If the daemon is protected, a client needs the daemon's consent. Otherwise only Kubo's explicit denial stops it, so
+/// that pinning works while the daemon is down, as in the reference.
 async fn cors(asked: &Parts, upstream: &Upstream, needs_consent: bool) -> Result<HeaderMap, Box<Answer>> {
     let mut request = Request::new(nothing());
     *request.method_mut() = Method::OPTIONS;

@@ -1,5 +1,5 @@
-//! Indirect pins: the blocks below the recursive pins of the pinset. The pinset does not contain them, so they are found by
-//! walking over the DAGs that this peer holds. Nothing is fetched for that.
+//! Indirect pins: the blocks below the recursive pins of the pinset. The pinset does not contain them, so they are
+//! found by walking over the DAGs that this peer holds. Nothing is fetched for that.
 
 use super::access::Access;
 use super::forward::Upstream;

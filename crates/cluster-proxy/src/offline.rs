@@ -1,5 +1,5 @@
-//! The option `offline` of the commands about pins: paths are resolved with the blocks of this peer, and only content that is
-//! stored here becomes a new pin.
+//! The option `offline` of the commands about pins: paths are resolved with the blocks of this peer, and only content
+//! that is stored here becomes a new pin.
 
 use super::access::Access;
 use super::request::ProxyRequest;
@@ -13,8 +13,8 @@ use serde::Deserialize;
 use std::future::ready;
 use std::sync::Arc;
 
-/// Returns the path for the cluster. That resolves paths with the network, so the path of an offline request is replaced by
-/// that of its CID.
+/// Returns the path for the cluster. That resolves paths with the network, so the path of an offline request is
+/// replaced by that of its CID.
 pub(super) async fn path(proxy: &Proxy, request: &ProxyRequest, path: &IpfsPath) -> Result<String, String> {
     if !request.is_offline() {
         return Ok(path.as_str().to_owned());

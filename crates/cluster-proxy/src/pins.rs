@@ -79,8 +79,8 @@ async fn paths(request: &ProxyRequest, body: RequestBody) -> Result<Vec<IpfsPath
     if paths.is_empty() { path("").map(|path| vec![path]) } else { Ok(paths) }
 }
 
-/// Applies a change to the path of each argument, one after the other, and returns the CIDs. As in Kubo: if one fails, the
-/// changes before it remain.
+/// Applies a change to the path of each argument, one after the other, and returns the CIDs. As in Kubo: if one fails,
+/// the changes before it remain.
 async fn each<F>(
     request: &ProxyRequest,
     body: RequestBody,

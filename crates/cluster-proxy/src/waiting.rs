@@ -1,4 +1,5 @@
-//! The wait of `pin add` and `pin update` for the content. Kubo answers when it has the content, and the reference when the pin is in the pinset.
+//! The wait of `pin add` and `pin update` for the content. Kubo answers when it has the content, and the reference when
+//! the pin is in the pinset.
 
 use super::pins::Pins;
 use super::request::{Answer, ProxyRequest};
@@ -24,8 +25,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The time between two lines of progress, as in Kubo.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 
-/// Answers with `cids`. If the proxy behaves like Kubo, it first waits for the content of the `new` pins, and can report their
-/// progress meanwhile. The pins stay in the pinset, however the wait ends.
+/// Answers with `cids`. If the proxy behaves like Kubo, it first waits for the content of the `new` pins, and can
+/// report their progress meanwhile. The pins stay in the pinset, however the wait ends.
 pub(super) async fn answer(
     proxy: &Arc<Proxy>,
     request: &ProxyRequest,
@@ -126,8 +127,8 @@ async fn until_pinned(proxy: &Proxy, cid: Cid, note: impl Fn(&PinInfoShort)) -> 
     }
 }
 
-/// The result of a pin, or `None` while a peer can still get the content. With batching, no peer knows a new pin at first:
-/// `was_tracked` is whether one has known it.
+/// The result of a pin, or `None` while a peer can still get the content. With batching, no peer knows a new pin at
+/// first: `was_tracked` is whether one has known it.
 fn outcome(peers: &[PinInfoShort], was_tracked: bool) -> Option<Result<(), String>> {
     let with = |status: TrackerStatus| peers.iter().find(|peer| peer.status == status);
     if with(TrackerStatus::PINNED).or(with(TrackerStatus::SHARDED)).is_some() {

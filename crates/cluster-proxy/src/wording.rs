@@ -1,4 +1,5 @@
-//! The errors for which Kubo and the reference have different texts. Programs compare these texts, some of them as a whole.
+//! The errors for which Kubo and the reference have different texts. Programs compare these texts, some of them as a
+//! whole.
 
 use super::indirect::MISSING;
 use cluster_component::errors::NOT_PINNED;

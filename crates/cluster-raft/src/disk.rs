@@ -1,6 +1,6 @@
 //! Waits for a disk that is full or fails. openraft stops at the first error of its storage, so writes are retried
-//! until they succeed. Meanwhile the member serves reads, refuses changes and messages, and sends no heartbeats, so that
-//! another one takes the lead.
+//! until they succeed. Meanwhile the member serves reads, refuses changes and messages, and sends no heartbeats, so
+//! that another one takes the lead.
 //!
 //! This relies on the contract of the datastore: a sync that succeeds also covers what an earlier, failed one did not.
 

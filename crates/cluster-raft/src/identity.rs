@@ -1,16 +1,16 @@
 //! The identity of a cluster. Without it, two clusters with the same secret could mix their logs: for example, if a
 //! member loses its state and founds a cluster of its own, and its former leader still sends it entries.
 //!
-//! The identity is a random number. The first leader writes it to the log, as the number of a group from nobody that has
-//! no changes. The number of each peer's last group is in the pinset's mark and in each snapshot, and so is this one.
-//! So all members have the identity, even those of earlier versions, which do not know what it means. A cluster that was
-//! founded by an earlier version gets one as soon as a member of this version leads it.
+//! The identity is a random number. The first leader writes it to the log, as the number of a group from nobody that
+//! has no changes. The number of each peer's last group is in the pinset's mark and in each snapshot, and so is this
+//! one. So all members have the identity, even those of earlier versions, which do not know what it means. A cluster
+//! that was founded by an earlier version gets one as soon as a member of this version leads it.
 //!
 //! Members send the identity with their messages. A member refuses what comes from another cluster. If one of the two
 //! has no identity yet, the message is accepted, unless something else tells the clusters apart.
 //!
-//! A peer that joins has no identity until it has applied the log. The leader of a cluster that it once belonged to may reach it
-//! first. So the peer learns the identity with its welcome, and stores it before it accepts an entry.
+//! A peer that joins has no identity until it has applied the log. The leader of a cluster that it once belonged to may
+//! reach it first. So the peer learns the identity with its welcome, and stores it before it accepts an entry.
 
 use crate::runtime::random;
 use crate::types::{Group, Member};

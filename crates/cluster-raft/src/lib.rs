@@ -6,8 +6,8 @@
 //! `machine` (applies log entries to the pinset), [`wire`] (messages between
 //! members, and the interface that carries them), `identity` (tells clusters apart), `proposer` (combines many changes
 //! into one log entry, at the leader), `members` (adds and removes members), `founding` (decides whether a peer can
-//! found a cluster), [`consensus`] (the component), [`offline`] (works on a peer that is not running). `runtime` gives all of them, and
-//! openraft, the clock, tasks and random numbers of the peer.
+//! found a cluster), [`consensus`] (the component), [`offline`] (works on a peer that is not running). `runtime` gives
+//! all of them, and openraft, the clock, tasks and random numbers of the peer.
 //!
 //! The log format differs from the reference's. To move a pinset from one to the other, export and import it.
 

@@ -156,7 +156,8 @@ impl LogStore {
         Ok(self.state()?.last_log_id.map_or(0, |id| id.leader_id.term).max(voted))
     }
 
-    /// Makes the log begin after this entry, as if all entries up to it had been purged. The next leader gets a later term.
+    /// Makes the log begin after this entry, as if all entries up to it had been purged. The next leader gets a later
+    /// term.
     pub(crate) fn begin_behind(&self, id: LogId) -> Result<(), LogError> {
         self.write_meta("vote", &Vote::new(id.leader_id.term, Member::default()))?;
         self.write_meta("purged", &Some(id))?;
@@ -309,9 +310,9 @@ impl LogStore {
 /// whole pinset. The key sorts before all others in its table.
 const STARTING_OVER: &[u8] = b"anew";
 
-/// Removes the log, the votes, the snapshots and the pinset on disk. That pinset can be there even if the state is in memory:
-/// if the configuration was changed, it would come back with the next change. The peer does not start until [`started_over`]
-/// is called.
+/// Removes the log, the votes, the snapshots and the pinset on disk. That pinset can be there even if the state is in
+/// memory: if the configuration was changed, it would come back with the next change. The peer does not start until
+/// [`started_over`] is called.
 pub(crate) fn start_over(store: &dyn Datastore) -> Result<(), StoreError> {
     let mut batch = Batch::new();
     batch.put(Table::RaftMeta, STARTING_OVER, Bytes::new());
@@ -355,8 +356,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         };
         self.last_message = Some((start, bytes));
         let mut entries = self.entries(start..end, bytes).map_err(reading)?;
-        // A leader that was deposed may purge its log while it is still sending. The engine would send what is left as if
-        // it began at `start`, and the receiver would store a log with a hole. It treats no entries as a heartbeat.
+        // A leader that was deposed may purge its log while it is still sending. The engine would send what is left as
+        // if it began at `start`, and the receiver would store a log with a hole. It treats no entries as a heartbeat.
         let whole = entries.iter().zip(start..).take_while(|(entry, index)| entry.log_id.index == *index).count();
         entries.truncate(whole);
         Ok(entries)
@@ -411,8 +412,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// Not synced: if a crash brings the entries back, they are purged again, and all their changes are durable in a
     /// snapshot.
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
-        // The engine does not wait for the installation of a snapshot (openraft, `install_full_snapshot`). After a crash in between,
-        // the log would claim entries that this member has nowhere.
+        // The engine does not wait for the installation of a snapshot (openraft, `install_full_snapshot`). After a
+        // crash in between, the log would claim entries that this member has nowhere.
         if let Some(backing) = &mut self.backing {
             backing.wait_for(upto.index).await.map_err(writing)?;
         }

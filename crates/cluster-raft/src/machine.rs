@@ -184,9 +184,9 @@ impl Machine {
         Ok(())
     }
 
-    /// Returns the current snapshot. If sending it has met damage, or it has made room for one that was interrupted, it is rebuilt from
-    /// the pinset, which has everything that was in it. The engine applies nothing meanwhile (openraft, `core/sm/worker.rs`), so this
-    /// does not read all of it.
+    /// Returns the current snapshot. If sending it has met damage, or it has made room for one that was interrupted, it
+    /// is rebuilt from the pinset, which has everything that was in it. The engine applies nothing meanwhile (openraft,
+    /// `core/sm/worker.rs`), so this does not read all of it.
     fn current_snapshot(&self) -> Result<Option<Snapshot<TypeConfig>>, MachineError> {
         if let Ok(whole) = self.checked_snapshot() {
             return Ok(whole);

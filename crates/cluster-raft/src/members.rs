@@ -208,8 +208,8 @@ impl Members {
         Ok(())
     }
 
-    /// Without this, a member may never learn that it was removed, since nobody sends it entries any more. A peer that is
-    /// in another cluster by now stays there.
+    /// Without this, a member may never learn that it was removed, since nobody sends it entries any more. A peer that
+    /// is in another cluster by now stays there.
     async fn notify_removed(&self, member: Member) {
         if !self.hello(member).await.is_ok_and(|hello| !self.is_elsewhere(&hello)) {
             return;

@@ -1,7 +1,7 @@
 //! Sends the engine's messages and snapshots to other members.
 //!
-//! Deadlines and heartbeats are separate: each message has `network_timeout`, and while the leader waits for an answer, it
-//! goes on sending heartbeats. So a long or slow link delays changes, but causes neither failures nor elections.
+//! Deadlines and heartbeats are separate: each message has `network_timeout`, and while the leader waits for an answer,
+//! it goes on sending heartbeats. So a long or slow link delays changes, but causes neither failures nor elections.
 
 use crate::identity::{ClusterId, LoggedPeers};
 use crate::machine::Machine;
@@ -37,8 +37,8 @@ const PIECE_MAX: Duration = Duration::from_secs(60);
 /// The most unanswered heartbeats next to one message. Each needs a stream.
 const HEARTBEATS_MAX: usize = 16;
 
-/// If a later heartbeat overtakes a message of at most this size, the message is stuck, as on a dead connection. It is then
-/// sent again without waiting for its deadline.
+/// If a later heartbeat overtakes a message of at most this size, the message is stuck, as on a dead connection. It is
+/// then sent again without waiting for its deadline.
 const SMALL_BYTES: usize = 16 << 10;
 
 /// Creates a [`Link`] to each member.
@@ -59,8 +59,8 @@ pub(crate) struct Network {
 pub(crate) struct Link {
     network: Network,
     target: Member,
-    /// Whether it has sent a message. openraft has one link for replicating to a member, and creates another one for each
-    /// read, with a single message without entries. Those need no heartbeats.
+    /// Whether it has sent a message. openraft has one link for replicating to a member, and creates another one for
+    /// each read, with a single message without entries. Those need no heartbeats.
     is_used: bool,
 }
 
@@ -115,7 +115,8 @@ impl Link {
                 () = &mut due => due = sleep(interval),
             }
             if heartbeats.len() < HEARTBEATS_MAX {
-                // A task of its own reads the answer even if nobody waits for it, so that its stream returns to the pool.
+                // A task of its own reads the answer even if nobody waits for it, so that its stream returns to the
+                // pool.
                 let (link, heartbeat) = (self.clone(), heartbeat());
                 heartbeats.push(spawn_for("raft-heartbeat", async move { link.ask(heartbeat, timeout).await }));
             }
@@ -188,8 +189,8 @@ fn change_bytes(entry: &Entry<TypeConfig>) -> usize {
     }
 }
 
-/// The number by which the receiver knows a snapshot. Each peer counts its own, so the leader and its term are mixed in:
-/// otherwise the pieces of two leaders could be taken for those of one snapshot.
+/// The number by which the receiver knows a snapshot. Each peer counts its own, so the leader and its term are mixed
+/// in: otherwise the pieces of two leaders could be taken for those of one snapshot.
 fn number_of(file: &SnapshotFile, vote: &Vote<Member>) -> u64 {
     file.number() ^ u64::from(crc32fast::hash(vote.to_string().as_bytes())) << 32
 }

@@ -87,8 +87,8 @@ impl Pinset {
         Self { state, later: BTreeMap::new(), cluster: Cluster::default() }
     }
 
-    /// Returns the pinset with all changes that are in the log. Only the other members know whether the last of them are
-    /// committed, so those are not applied to the state; but they may have been acknowledged.
+    /// Returns the pinset with all changes that are in the log. Only the other members know whether the last of them
+    /// are committed, so those are not applied to the state; but they may have been acknowledged.
     ///
     /// # Errors
     /// When the pinset, the log or a snapshot cannot be read, or is damaged.

@@ -1,8 +1,8 @@
-//! The clock, tasks and random numbers of the peer, for openraft and for this crate. With them, a simulation controls all
-//! of raft, and a seed replays it.
+//! The clock, tasks and random numbers of the peer, for openraft and for this crate. With them, a simulation controls
+//! all of raft, and a seed replays it.
 //!
-//! openraft's `AsyncRuntime` has only functions without `self`, so they find their peer in a task-local value. Every call
-//! from outside runs in [`Runtime::enter`], and the tasks that it starts inherit the value.
+//! openraft's `AsyncRuntime` has only functions without `self`, so they find their peer in a task-local value. Every
+//! call from outside runs in [`Runtime::enter`], and the tasks that it starts inherit the value.
 
 use cluster_component::ports::{Clock, Entropy};
 use cluster_component::tasks::TaskScope;
@@ -204,9 +204,9 @@ impl AsyncRuntime for EngineRuntime {
         Self::timeout_at(Instant::now() + span, work)
     }
 
-    /// Extends the deadline by `network_timeout`. openraft 0.9 has no setting for the deadline of a message: it uses the
-    /// heartbeat interval or the election timeout, which a long link exceeds. Its only other use of this function is to wait
-    /// for its own end after a fatal error.
+    /// Extends the deadline by `network_timeout`. openraft 0.9 has no setting for the deadline of a message: it uses
+    /// the heartbeat interval or the election timeout, which a long link exceeds. Its only other use of this function
+    /// is to wait for its own end after a fatal error.
     fn timeout_at<R, F: Future<Output = R> + Send>(at: Instant, work: F) -> Timeout<F> {
         Timeout { work, over: Self::sleep_until(at + RUNTIME.with(|runtime| runtime.network_timeout)) }
     }

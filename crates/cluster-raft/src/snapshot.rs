@@ -56,8 +56,8 @@ pub(crate) struct SnapshotFile {
     number: u64,
     pub(crate) pieces: u32,
     handled: Arc<AtomicU64>,
-    /// The last piece that could not be read, or else the first one. All copies of this value share it, so its count also shows
-    /// whether somebody still reads the snapshot.
+    /// The last piece that could not be read, or else the first one. All copies of this value share it, so its count
+    /// also shows whether somebody still reads the snapshot.
     suspect: Arc<AtomicU32>,
 }
 
@@ -300,9 +300,9 @@ impl Snapshots {
         self.was_sent.store(true, Ordering::Relaxed);
     }
 
-    /// Removes the pieces of a large current snapshot before the next one is built, so that the disk need not have room for both.
-    /// They stay unless `state` is in the same store, readable, and has `applied` all of them. Then no crash keeps this removal
-    /// without these pins, and every version rebuilds a snapshot whose pieces are missing.
+    /// Removes the pieces of a large current snapshot before the next one is built, so that the disk need not have room
+    /// for both. They stay unless `state` is in the same store, readable, and has `applied` all of them. Then no crash
+    /// keeps this removal without these pins, and every version rebuilds a snapshot whose pieces are missing.
     pub(crate) fn make_room(&self, state: &dyn State, applied: Option<LogId>) -> Result<(), SnapshotError> {
         let is_spare = |(pointer, file): &&(Pointer, SnapshotFile)| {
             file.is_large() && !file.is_used() && pointer.meta.last_log_id <= applied

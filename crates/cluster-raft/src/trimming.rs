@@ -1,5 +1,5 @@
-//! Limits the bytes of the log. The engine counts only entries, and each can have hundreds of changes: lists of pins would leave a log
-//! that is many times as large as the pinset.
+//! Limits the bytes of the log. The engine counts only entries, and each can have hundreds of changes: lists of pins
+//! would leave a log that is many times as large as the pinset.
 
 use crate::log::LogStore;
 use crate::machine::Machine;
@@ -44,8 +44,8 @@ pub(crate) async fn keep_trimming(engine: Engine, log: LogStore, machine: Arc<Ma
     }
 }
 
-/// The index up to which entries should be purged, at most `last`. A quarter of the limit stays, for a member that becomes the leader.
-/// `None` unless that frees the rest of the limit.
+/// The index up to which entries should be purged, at most `last`. A quarter of the limit stays, for a member that
+/// becomes the leader. `None` unless that frees the rest of the limit.
 fn excess(sizes: &Sizes, last: u64, limit: u64) -> Option<u64> {
     let mut kept = 0;
     let (&index, _) = sizes.iter().rev().find(|(index, bytes)| {

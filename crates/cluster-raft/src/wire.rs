@@ -47,8 +47,8 @@ impl Courier for RpcCourier {
     }
 }
 
-/// A message from one member to another. `cluster` is the identity of the sender's cluster; earlier versions neither send
-/// nor read it.
+/// A message from one member to another. `cluster` is the identity of the sender's cluster; earlier versions neither
+/// send nor read it.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Message {
     /// Who are you?
@@ -98,8 +98,8 @@ pub(crate) enum Message {
     AddPeer(Member),
     /// To the leader: remove a member.
     RemovePeer(Member),
-    /// To the leader, from this member: up to which entry must the log be applied, for a read to see everything that was
-    /// acknowledged so far?
+    /// To the leader, from this member: up to which entry must the log be applied, for a read to see everything that
+    /// was acknowledged so far?
     ReadIndex(Member),
     /// You are no longer a member.
     Removed,

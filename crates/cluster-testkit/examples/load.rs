@@ -2,8 +2,8 @@
 //!
 //! * `load 127.0.0.1:9094 pin COUNT CONNECTIONS [FIRST [PEERS]]` makes this many pins, from number FIRST. With PEERS, a
 //!   pin is only done when this many peers have pinned it.
-//! * `load 127.0.0.1:9094 churn COUNT RATE FIRST PINS` replaces this many of PINS pins, from number FIRST, with RATE changes per
-//!   second, and prints the microseconds of each. With RATE 0, it sends two lists.
+//! * `load 127.0.0.1:9094 churn COUNT RATE FIRST PINS` replaces this many of PINS pins, from number FIRST, with RATE
+//!   changes per second, and prints the microseconds of each. With RATE 0, it sends two lists.
 //! * `load 127.0.0.1:9094 status COUNT PINS` asks for the status of this many of PINS pins.
 //! * `load 127.0.0.1:9094 list PATH` reads a list.
 //! * `load 127.0.0.1:9094 add MIB [TARGET]` adds one file.

@@ -49,8 +49,8 @@ impl Chance {
     }
 }
 
-/// Returns pseudo-random bytes, always the same for one state (xorshift64*). The state must not be 0. Recordings of Kubo
-/// describe their content with this generator.
+/// Returns pseudo-random bytes, always the same for one state (xorshift64*). The state must not be 0. Recordings of
+/// Kubo describe their content with this generator.
 #[must_use]
 pub fn xorshift(mut state: u64, length: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(length + 8);

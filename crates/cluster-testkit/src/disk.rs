@@ -1,5 +1,5 @@
-//! Disks that fail, for real processes on Linux. A preloaded library (`disk.c`) replaces `write`, `pread64`, `rename`, `fsync` and
-//! `fdatasync`.
+//! Disks that fail, for real processes on Linux. A preloaded library (`disk.c`) replaces `write`, `pread64`, `rename`,
+//! `fsync` and `fdatasync`.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -95,8 +95,8 @@ impl Disk {
     }
 }
 
-/// Bytes of a file that a failed sync did not store. Linux serves them from memory until it needs that or the power fails,
-/// and no later sync stores them.
+/// Bytes of a file that a failed sync did not store. Linux serves them from memory until it needs that or the power
+/// fails, and no later sync stores them.
 #[derive(Debug)]
 pub struct LostPages {
     file: File,

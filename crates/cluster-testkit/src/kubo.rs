@@ -41,12 +41,13 @@ const NOT_FOUND: &str = "block was not found locally (offline): ipld: could not 
 pub struct World {
     /// Recursive pins.
     pub recursive: BTreeSet<String>,
-    /// The list of all recursive pins also has the first so many of [`numbered_cid`], which take no memory. If there are any,
-    /// each CID that is asked for counts as one of them.
+    /// The list of all recursive pins also has the first so many of [`numbered_cid`], which take no memory. If there
+    /// are any, each CID that is asked for counts as one of them.
     pub numbered: u64,
     /// Direct pins.
     pub direct: BTreeSet<String>,
-    /// Whether a peer has put its directory into the mutable file system. As with any pin, a garbage collection then removes nothing.
+    /// Whether a peer has put its directory into the mutable file system. As with any pin, a garbage collection then
+    /// removes nothing.
     pub has_files: bool,
     /// Blocks, by the CID under which they were stored.
     pub blocks: BTreeMap<String, Bytes>,
@@ -59,7 +60,8 @@ pub struct World {
     /// CIDs of blocks that the daemon lacked below the roots that it pinned recursively. A real one would have fetched
     /// them.
     pub fetched: BTreeSet<String>,
-    /// Blocks that it has lost. A request for one with the network gets it back, unless it is [`missing`](Self::missing).
+    /// Blocks that it has lost. A request for one with the network gets it back, unless it is
+    /// [`missing`](Self::missing).
     pub lost: BTreeSet<String>,
     /// CIDs that it has reported as stored in [`scripted`](Self::scripted) responses.
     pub reported: BTreeSet<String>,
@@ -444,8 +446,8 @@ fn gc(world: &mut World) -> Response<Body> {
     plain(blocks.keys().map(|cid| format!("{{\"Key\":{{\"/\":\"{cid}\"}}}}\n")).collect::<String>())
 }
 
-/// This daemon pins CIDs whose bytes it never gets, and it cannot invent them. It refuses to show those, as a Kubo whose
-/// `API.Authorizations` forbids the command, so that only its list of pins can say whether it has them.
+/// This daemon pins CIDs whose bytes it never gets, and it cannot invent them. It refuses to show those, as a Kubo
+/// whose `API.Authorizations` forbids the command, so that only its list of pins can say whether it has them.
 async fn block_get(cid: &str, is_offline: bool, world: &Mutex<World>) -> Response<Body> {
     if !is_offline && lock(world).missing.contains(cid) {
         std::future::pending::<()>().await;

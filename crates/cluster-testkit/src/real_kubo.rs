@@ -11,7 +11,8 @@ use tempfile::TempDir;
 /// The environment variable with the path of the program.
 const PROGRAM: &str = "IPFS_CLUSTER_TEST_KUBO";
 
-/// A running Kubo with its own folder. It listens on loopback and knows no other peers. It is killed when it is dropped.
+/// A running Kubo with its own folder. It listens on loopback and knows no other peers. It is killed when it is
+/// dropped.
 #[derive(Debug)]
 pub struct RealKubo {
     /// The words of a command line, of which the last one is the program.
@@ -50,7 +51,8 @@ impl RealKubo {
         Self::start_by(None, routing, settings)
     }
 
-    /// As [`start_with`](Self::start_with). Each of its commands is appended to `launcher`, which can run it in another network.
+    /// As [`start_with`](Self::start_with). Each of its commands is appended to `launcher`, which can run it in another
+    /// network.
     ///
     /// # Panics
     /// When it does not start.

@@ -36,8 +36,8 @@ struct Inner {
 struct State {
     now: Duration,
     next_id: u64,
-    /// Timers have numbers of their own, which are no part of the mark: a `select!` of a library may poll its branches in
-    /// random order, and so set a timer in one run and not in the next.
+    /// Timers have numbers of their own, which are no part of the mark: a `select!` of a library may poll its branches
+    /// in random order, and so set a timer in one run and not in the next.
     next_timer: u64,
     /// How long the disk of a group takes at most, if it is slow.
     disk_delays: BTreeMap<Group, Duration>,

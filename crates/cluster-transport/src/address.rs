@@ -40,7 +40,8 @@ pub fn split(address: &Multiaddr) -> (Multiaddr, Option<PeerId>) {
     }
 }
 
-/// Whether an address is one of QUIC version 1, directly or as that of a relay. Only hosts [with QUIC](crate::with_quic) can use it.
+/// Whether an address is one of QUIC version 1, directly or as that of a relay. Only hosts [with
+/// QUIC](crate::with_quic) can use it.
 pub fn is_quic(address: &Multiaddr) -> bool {
     let mut parts = address.iter().skip(1);
     matches!(

@@ -11,8 +11,8 @@ pub enum Kind {
     Loopback,
     /// From the same network.
     Private,
-    /// From everywhere. DNS names count as public, because they do not say where they lead. Once there is a connection, the
-    /// swarm knows its IP address.
+    /// From everywhere. DNS names count as public, because they do not say where they lead. Once there is a connection,
+    /// the swarm knows its IP address.
     Public,
 }
 

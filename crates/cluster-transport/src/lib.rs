@@ -1,5 +1,5 @@
-//! How libp2p connections are made: TCP or WebSocket, the private network, noise or TLS, and yamux; or QUIC. Also the TLS
-//! settings for connections to web servers (`web`).
+//! How libp2p connections are made: TCP or WebSocket, the private network, noise or TLS, and yamux; or QUIC. Also the
+//! TLS settings for connections to web servers (`web`).
 //!
 //! The host of a peer, the embedded IPFS node and HTTP over libp2p all use this crate. It contains what every swarm
 //! needs: listening, streams for protocols that live outside of the swarm ([`streams`]), and questions about addresses
@@ -125,7 +125,8 @@ pub fn build(
     }
 }
 
-/// Adds QUIC to a transport. QUIC has its own encryption and knows no private networks, so only hosts without a secret can use it.
+/// Adds QUIC to a transport. QUIC has its own encryption and knows no private networks, so only hosts without a secret
+/// can use it.
 ///
 /// # Errors
 /// When the DNS settings of the system cannot be read.

@@ -1,5 +1,5 @@
-//! Finds out where connections to DNS names lead, and reports it to the swarm. Its protocols judge by the address whether
-//! a peer is in the same network, and a name does not say that.
+//! Finds out where connections to DNS names lead, and reports it to the swarm. Its protocols judge by the address
+//! whether a peer is in the same network, and a name does not say that.
 
 use crate::{Connections, is_named};
 use futures::FutureExt;

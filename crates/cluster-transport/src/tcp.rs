@@ -49,8 +49,8 @@ fn source_for(target: SocketAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-/// Whether a dial from the IP address `source` can come from our port: we must listen there, because another host of this
-/// machine may use the same port at another address. And a socket cannot connect to its own address: it would be
+/// Whether a dial from the IP address `source` can come from our port: we must listen there, because another host of
+/// this machine may use the same port at another address. And a socket cannot connect to its own address: it would be
 /// connected to itself, and not to the host that listens there.
 fn is_ours(source: IpAddr, target: SocketAddr, listening: &[SocketAddr]) -> bool {
     // The library takes any of these ports.

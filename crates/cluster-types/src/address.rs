@@ -12,7 +12,8 @@ pub struct AddressError {
     reason: String,
 }
 
-/// The longest text that is read as a multiaddr, in bytes. Peer IDs in it take time that grows with the square of their length.
+/// The longest text that is read as a multiaddr, in bytes. Peer IDs in it take time that grows with the square of their
+/// length.
 const TEXT_MAX: usize = 4096;
 
 /// Reads a multiaddr. Everything after `/unix/` is the path of the socket; the library would take only one segment.

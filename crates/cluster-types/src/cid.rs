@@ -93,8 +93,8 @@ impl Cid {
 
 /// Reads a CID, and returns it with the bytes after it.
 fn read(bytes: &[u8]) -> Result<(Cid, &[u8]), CidError> {
-    // Lists read millions of CIDs. Nearly all are of this form, which needs no decoding: version 1, a codec of one byte,
-    // and SHA2-256 with a digest of 32 bytes.
+    // Lists read millions of CIDs. Nearly all are of this form, which needs no decoding: version 1, a codec of one
+    // byte, and SHA2-256 with a digest of 32 bytes.
     if let [1, codec @ ..0x80, 0x12, 0x20, rest @ ..] = bytes
         && let Some((digest, rest)) = rest.split_at_checked(32)
         && let Ok(hash) = ::cid::multihash::Multihash::wrap(0x12, digest)
@@ -116,8 +116,8 @@ const FRONTS: [&[u8]; 4] = [&[1, 0x55, 0x12, 0x20], &[1, 0x70, 0x12, 0x20], &[1,
 
 /// Appends the key of a CID with these bytes. The first byte is even for a CID with a common front: 2 for the first of
 /// [`FRONTS`], 4 for the second, and so on. It replaces all bytes that are the same in all these keys. Before other
-/// keys there is an odd byte: twice the number of the common fronts that sort before them, plus 1. So no key begins with
-/// the byte 0 or 255, and other rows can use those prefixes.
+/// keys there is an odd byte: twice the number of the common fronts that sort before them, plus 1. So no key begins
+/// with the byte 0 or 255, and other rows can use those prefixes.
 fn write_sort_key(cid: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
     out.push(0);
@@ -197,8 +197,8 @@ impl FromStr for Cid {
     }
 }
 
-/// The longest text that is read as a CID or a peer ID. The longest of them is shorter than this in any base. Decoding base58
-/// takes time that grows with the square of the length, so a long text would keep a core busy for minutes.
+/// The longest text that is read as a CID or a peer ID. The longest of them is shorter than this in any base. Decoding
+/// base58 takes time that grows with the square of the length, so a long text would keep a core busy for minutes.
 pub(crate) const TEXT_MAX: usize = 1024;
 
 /// The usual length of the text form.

@@ -1,5 +1,5 @@
-//! Checks of copies: a peer reads the blocks of a pin and hashes them. It does so before another peer gives up a copy, in its
-//! regular scrub, and when a user asks for it.
+//! Checks of copies: a peer reads the blocks of a pin and hashes them. It does so before another peer gives up a copy,
+//! in its regular scrub, and when a user asks for it.
 
 use crate::{Cid, Explanation, Holding, PeerId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 /// The beginning of the error of a copy that is damaged. Its status is `pin_error` until it is whole again.
 pub const DAMAGED: &str = "the copy is damaged";
 
-/// How the status message begins of a damaged copy that a peer keeps for its good blocks, although the pin is allocated to others.
+/// How the status message begins of a damaged copy that a peer keeps for its good blocks, although the pin is allocated
+/// to others.
 pub const KEPT_DAMAGED: &str = "kept for now, although it is damaged";
 
 /// Asks a peer to check its copies, because another copy is about to be given up.
@@ -16,7 +17,8 @@ pub const KEPT_DAMAGED: &str = "kept for now, although it is damaged";
 pub struct ConfirmRequest {
     /// The peer that asks.
     pub by: PeerId,
-    /// Requests of one peer with the same number repeat one question: they share a check as long as the pin does not change.
+    /// Requests of one peer with the same number repeat one question: they share a check as long as the pin does not
+    /// change.
     pub occasion: u64,
     /// The pins.
     pub cids: Vec<Cid>,

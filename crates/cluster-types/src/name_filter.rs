@@ -25,7 +25,8 @@ pub enum Extent {
 pub struct NameFilterError(String);
 
 impl NameFilter {
-    /// Creates a filter. `how` is `exact` (also if it is empty), `prefix` or `partial`; with an `i` in front, case is ignored.
+    /// Creates a filter. `how` is `exact` (also if it is empty), `prefix` or `partial`; with an `i` in front, case is
+    /// ignored.
     ///
     /// # Errors
     /// When `how` is another word.

@@ -104,8 +104,8 @@ impl Pin {
 }
 
 impl Placement {
-    /// The placement of a pin in its stored form. It reads only the fields that it needs. `None` if the pin has no placement
-    /// (see [`of`](Self::of)), or cannot be read.
+    /// The placement of a pin in its stored form. It reads only the fields that it needs. `None` if the pin has no
+    /// placement (see [`of`](Self::of)), or cannot be read.
     #[must_use]
     pub fn of_stored(bytes: &[u8]) -> Option<Self> {
         let (mut kind, mut peers, mut factors) = (PinType::Bad, Vec::new(), (0, 0));

@@ -183,8 +183,8 @@ impl PinInfoShort {
         self.status == TrackerStatus::PINNING && !self.error.is_empty()
     }
 
-    /// Whether the pin passes the filter. The filter `error` includes retries: a pin of unavailable content spends minutes
-    /// in each attempt, and only seconds in `pin_error`.
+    /// Whether the pin passes the filter. The filter `error` includes retries: a pin of unavailable content spends
+    /// minutes in each attempt, and only seconds in `pin_error`.
     #[must_use]
     pub fn matches(&self, filter: TrackerStatus) -> bool {
         self.status.matches(filter) || self.is_retrying() && filter | TrackerStatus::ERROR == filter

@@ -193,7 +193,8 @@ pub trait DatastoreRead: Send + Sync {
     /// When the store cannot be read. Rows before the error have been visited.
     fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>, visit: VisitRow<'_>) -> Result<(), StoreError>;
 
-    /// As [`scan`](Self::scan), with only the keys. A store on disk reads no large values for this, so damage in these does not matter.
+    /// As [`scan`](Self::scan), with only the keys. A store on disk reads no large values for this, so damage in these
+    /// does not matter.
     ///
     /// # Errors
     /// When the store cannot be read. Keys before the error have been visited.
@@ -292,8 +293,8 @@ pub trait Datastore: DatastoreRead {
         Ok(())
     }
 
-    /// Gives the space of the removed rows of a table back to the device, now instead of some day. This can take long. Reads and
-    /// writes go on meanwhile.
+    /// Gives the space of the removed rows of a table back to the device, now instead of some day. This can take long.
+    /// Reads and writes go on meanwhile.
     ///
     /// # Errors
     /// When the device fails. Nothing is lost by that.

@@ -1,5 +1,5 @@
-//! Delivers events in order and at least once. Each receiver is a reader of the feed with a stored cursor, so a slow one
-//! delays nothing else.
+//! Delivers events in order and at least once. Each receiver is a reader of the feed with a stored cursor, so a slow
+//! one delays nothing else.
 
 use crate::config::{Checked, WebhooksConfig};
 use crate::receiver::Receiver;

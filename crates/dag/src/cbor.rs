@@ -1,5 +1,5 @@
-//! Finds the links in DAG-CBOR without decoding it. As Kubo, this accepts what strict decoders refuse and old data has, such as
-//! map keys that are not UTF-8.
+//! Finds the links in DAG-CBOR without decoding it. As Kubo, this accepts what strict decoders refuse and old data has,
+//! such as map keys that are not UTF-8.
 
 use crate::inlined::Target;
 

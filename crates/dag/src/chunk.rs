@@ -137,8 +137,8 @@ impl Rabin {
     }
 }
 
-/// Content-defined pieces by a cyclic polynomial over 32 bytes (R. Uzgalis' BuzHash): a piece ends where the low bits of
-/// the hash are zero.
+/// Content-defined pieces by a cyclic polynomial over 32 bytes (R. Uzgalis' BuzHash): a piece ends where the low bits
+/// of the hash are zero.
 #[derive(Debug, Default)]
 pub(crate) struct Buzhash {
     /// The hash of the 32 bytes before `seen`, once `seen` is `MIN` or more.

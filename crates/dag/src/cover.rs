@@ -1,8 +1,8 @@
 //! Makes the DAG that an IPFS daemon pins to keep a shard.
 //!
-//! A recursive pin follows all links. The last shard of a file contains the file's root, so a recursive pin of that shard
-//! would include the whole file. A cover links to the same blocks as raw data, which has no links. This works because
-//! daemons store, request and collect blocks by their hashes, whatever codec a CID names.
+//! A recursive pin follows all links. The last shard of a file contains the file's root, so a recursive pin of that
+//! shard would include the whole file. A cover links to the same blocks as raw data, which has no links. This works
+//! because daemons store, request and collect blocks by their hashes, whatever codec a CID names.
 //!
 //! ```text
 //! root ─"shard"──→ the shard's node, as raw data

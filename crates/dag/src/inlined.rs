@@ -1,6 +1,6 @@
 //! Links whose CID contains a block of 65 to 128 bytes, as `ipfs add --inline-limit` makes them. A [`Cid`] has room for
-//! 64 bytes only. So walks take the links of such a block for links of its parent, and readers get a substitute: the CID
-//! that the block has with SHA2-256.
+//! 64 bytes only. So walks take the links of such a block for links of its parent, and readers get a substitute: the
+//! CID that the block has with SHA2-256.
 
 use crate::Block;
 use crate::hash::Naming;

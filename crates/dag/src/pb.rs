@@ -196,8 +196,8 @@ impl Node {
         Self::decode_by(block, &mut |cid| Cid::try_from(cid).ok())
     }
 
-    /// As [`decode`](Self::decode), but a link whose CID contains up to 128 bytes gets a substitute, which refers to one
-    /// of the [`inlined_blocks`]. Encoding the result then makes another block.
+    /// As [`decode`](Self::decode), but a link whose CID contains up to 128 bytes gets a substitute, which refers to
+    /// one of the [`inlined_blocks`]. Encoding the result then makes another block.
     ///
     /// # Errors
     /// When the block is not a dag-pb node.

@@ -183,8 +183,8 @@ impl Directory {
         self.attributes = attributes;
     }
 
-    /// Finishes the entry with this name in this directory, and returns it. If it is a directory, `on_directory` is called for
-    /// it and for each directory below it, children before their parents.
+    /// Finishes the entry with this name in this directory, and returns it. If it is a directory, `on_directory` is
+    /// called for it and for each directory below it, children before their parents.
     ///
     /// # Errors
     /// When a file has entries below it, or two names have the same hash.
@@ -207,8 +207,8 @@ impl Directory {
         }
     }
 
-    /// Finishes this directory, which has this path, and returns it. `on_directory` is called for it and for each directory
-    /// below it, children before their parents.
+    /// Finishes this directory, which has this path, and returns it. `on_directory` is called for it and for each
+    /// directory below it, children before their parents.
     ///
     /// # Errors
     /// When a file has entries below it, or two names have the same hash.

@@ -257,8 +257,8 @@ pub(crate) enum Embedded {
     Import(EmbeddedImport),
     /// Accept the folder `embedded` as it is, after its disk was lost or replaced
     ///
-    /// Builds the index of the blocks from the files that are there, and removes no block. After the next start, the peer
-    /// checks each of its pins, and fetches what is missing from the other peers. The peer must be stopped.
+    /// Builds the index of the blocks from the files that are there, and removes no block. After the next start, the
+    /// peer checks each of its pins, and fetches what is missing from the other peers. The peer must be stopped.
     Rebuild,
 }
 

@@ -23,7 +23,8 @@ pub(crate) fn line(question: &str) -> Option<String> {
     ask(question, &mut io::stdin().lock()).map(|text| text.trim().to_owned())
 }
 
-/// Asks for a secret without showing it. If no person is there to answer, reads a line of standard input without a question.
+/// Asks for a secret without showing it. If no person is there to answer, reads a line of standard input without a
+/// question.
 pub(crate) fn hidden(question: &str) -> Option<String> {
     let text = if io::stdin().is_terminal() && io::stderr().is_terminal() {
         eprint!("{question}");

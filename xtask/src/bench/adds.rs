@@ -1,5 +1,5 @@
-//! Adds: to the embedded node, to a Kubo, and to a peer that uses this Kubo. The ways that are compared take turns, because the
-//! speed of a disk changes within minutes.
+//! Adds: to the embedded node, to a Kubo, and to a peer that uses this Kubo. The ways that are compared take turns,
+//! because the speed of a disk changes within minutes.
 
 use super::{ADD_MIB, Contestant, Figure, Peer, Process, START_MAX, Tools, free_port, multiaddr};
 use anyhow::{Context, Result, ensure};

@@ -34,8 +34,8 @@ impl<'a> Churn<'a> {
         Self { peer, tools, pins, replaced: 0, fresh, sizes: Vec::new() }
     }
 
-    /// Makes this many changes with lists, as fast as the daemon follows. The new pins differ in their times and have longer names,
-    /// so `import` then returns the disk of a fresh import of these.
+    /// Makes this many changes with lists, as fast as the daemon follows. The new pins differ in their times and have
+    /// longer names, so `import` then returns the disk of a fresh import of these.
     pub(super) fn age(&mut self, changes: u64, import: impl FnOnce() -> Result<u64>) -> Result<()> {
         while 2 * self.replaced < changes {
             self.replace(self.pins.min(LIST_PINS), 0)?;

@@ -84,7 +84,8 @@ pub(super) fn with_raft(contestant: &Contestant, tools: &Tools, pins: u64, chang
     Ok(figures)
 }
 
-/// Imports the pinset of a running peer at a new one. Returns the bytes on its disk, once it has pinned all and is stopped.
+/// Imports the pinset of a running peer at a new one. Returns the bytes on its disk, once it has pinned all and is
+/// stopped.
 fn disk_of_copy(
     of: &Peer,
     (contestant, args): (&Contestant, &[&str]),

@@ -1,5 +1,5 @@
-//! Checks of the embedded node's copies: without pauses, next to `sha256sum` of its segments, and the latency of its gateway during
-//! a paced scrub. The files are in the page cache.
+//! Checks of the embedded node's copies: without pauses, next to `sha256sum` of its segments, and the latency of its
+//! gateway during a paced scrub. The files are in the page cache.
 
 use super::{Contestant, Figure, Peer, free_port, multiaddr};
 use anyhow::{Context, Result, ensure};

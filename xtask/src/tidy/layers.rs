@@ -60,7 +60,8 @@ const LAYERS: &[(&str, &[&str])] = &[
 const FOR_TESTS: &[&str] =
     &["cluster-testkit", "cluster-datastore", "cluster-client", "cluster-types", "dag", "cluster-peer"];
 
-/// Additional imports for the tests of single crates: whole clusters are simulated with a consensus, and with the embedded node.
+/// Additional imports for the tests of single crates: whole clusters are simulated with a consensus, and with the
+/// embedded node.
 const FOR_TESTS_OF: &[(&str, &str)] =
     &[("cluster-peer", "cluster-crdt"), ("cluster-peer", "cluster-raft"), ("cluster-peer", "cluster-embedded")];
 

@@ -43,8 +43,8 @@ pub(super) struct Credentials {
 }
 
 impl User {
-    /// When a new token of this user expires. If the user gave a token, the new one does not outlive it: otherwise a stolen
-    /// token could be renewed for ever.
+    /// When a new token of this user expires. If the user gave a token, the new one does not outlive it: otherwise a
+    /// stolen token could be renewed for ever.
     pub(super) fn end_of_token(&self, now: Timestamp, lifetime: Duration) -> Option<i64> {
         let end = (!lifetime.is_zero()).then(|| now.unix_secs().saturating_add_unsigned(lifetime.as_secs()));
         [end, self.until].into_iter().flatten().min()
@@ -79,8 +79,8 @@ impl Credentials {
             && user.token_id.as_ref().is_none_or(|id| self.tokens.contains(id))
     }
 
-    /// Issues a signed token. `None` if the password is hashed, or if the user gave a random token, which can have a lower
-    /// role and can be revoked.
+    /// Issues a signed token. `None` if the password is hashed, or if the user gave a random token, which can have a
+    /// lower role and can be revoked.
     pub(super) fn token(&self, user: &User, now: Timestamp) -> Option<String> {
         let password = self.plain_password(&user.name).filter(|_| user.token_id.is_none())?;
         Some(token::issue(&user.name, password, user.end_of_token(now, self.token_lifetime)))

@@ -67,10 +67,12 @@ pub struct ApiConfig<K: Kind> {
     /// Names and plain passwords of users with the role `admin`. Without these and `users`, anybody can do everything.
     #[serde(deserialize_with = "credentials")]
     pub basic_auth_credentials: Option<BTreeMap<String, String>>,
-    /// Users by name: objects with `password` (plain, or an argon2 or bcrypt hash) and `role` (`read`, `pin` or `admin`).
+    /// Users by name: objects with `password` (plain, or an argon2 or bcrypt hash) and `role` (`read`, `pin` or
+    /// `admin`).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub users: BTreeMap<String, UserConfig>,
-    /// REST API only: the gateway in the dashboard's links, such as `https://ipfs.example.org`. Empty: that of this machine.
+    /// REST API only: the gateway in the dashboard's links, such as `https://ipfs.example.org`. Empty: that of this
+    /// machine.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub gateway_url: String,
     /// How long a token from `POST /token` is valid; 0: forever, as in the reference. Default `24h`.

@@ -30,7 +30,8 @@ use tokio_util::sync::CancellationToken;
 /// The routes of one API, and how that API words its errors. Each API implements this once.
 #[async_trait]
 pub(crate) trait Routes: Send + Sync + 'static {
-    /// The name of the request's route, for metrics and traces, and the role that it needs. `None`: there is no such route.
+    /// The name of the request's route, for metrics and traces, and the role that it needs. `None`: there is no such
+    /// route.
     fn route(&self, method: &Method, path: &str) -> Option<(&'static str, Option<Role>)>;
 
     /// An error response in the format of this API.
@@ -67,8 +68,8 @@ pub struct Parts {
     pub metrics: Arc<Metrics>,
     /// Reports each request as a span.
     pub tracer: Tracer,
-    /// Streams from libp2p that are served like connections; `None`: TCP and unix sockets only. They need no TLS: libp2p
-    /// has encrypted them already.
+    /// Streams from libp2p that are served like connections; `None`: TCP and unix sockets only. They need no TLS:
+    /// libp2p has encrypted them already.
     pub streams: Option<Streams>,
 }
 

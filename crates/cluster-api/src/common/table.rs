@@ -26,8 +26,8 @@ pub(crate) const ADMIN: Option<Role> = Some(Role::Admin);
 /// A row of the table: the method, the path, and the route.
 pub(crate) type Row<R> = (Method, &'static [Part], R);
 
-/// Declares the routes of an API, each as `Name: METHOD [parts of its path] ROLE`: the enum `Route`, and the table `ROUTES` in
-/// the same order.
+/// Declares the routes of an API, each as `Name: METHOD [parts of its path] ROLE`: the enum `Route`, and the table
+/// `ROUTES` in the same order.
 macro_rules! routes {
     ($( $route:ident: $method:ident [$( $part:expr ),*] $role:ident, )*) => {
         /// The routes of this API.

@@ -1,7 +1,7 @@
 //! The random tokens that an API has issued, in a JSON file in the peer's folder.
 //!
-//! The file has no token, only an HMAC of the user's password with the token as its key. So it reveals neither, and a new
-//! password revokes all tokens of its user.
+//! The file has no token, only an HMAC of the user's password with the token as its key. So it reveals neither, and a
+//! new password revokes all tokens of its user.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

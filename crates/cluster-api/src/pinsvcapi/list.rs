@@ -83,8 +83,8 @@ async fn pick<'a>(rpc: &Rpc, query: &'a Query, cids: Vec<Cid>) -> Result<Page<'a
     Ok(page)
 }
 
-/// Reads the newest pins until the page is full, and counts the others. The indexes only know whole seconds, so the last
-/// second of the page and the second of `after` are read completely.
+/// Reads the newest pins until the page is full, and counts the others. The indexes only know whole seconds, so the
+/// last second of the page and the second of `after` are read completely.
 async fn newest<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
     let (mut page, mut search) = (Page::new(query), query.search());
     search.order = PinOrder::Newest;

@@ -56,7 +56,8 @@ impl Query {
         within.then_some(created)
     }
 
-    /// The search for its pins. It also finds those that are in the same second as `before` or `after`, but on the wrong side.
+    /// The search for its pins. It also finds those that are in the same second as `before` or `after`, but on the
+    /// wrong side.
     pub(super) fn search(&self) -> PinQuery {
         let mut search = PinQuery::default();
         (search.types, search.name, search.metadata) = (PinTypeFilter::DATA, self.name.clone(), self.meta.clone());

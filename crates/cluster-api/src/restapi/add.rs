@@ -50,8 +50,9 @@ pub(super) async fn add(api: &RestApi, request: ApiRequest, body: RequestBody) -
     response
 }
 
-/// Waits for the end of an add. If it fails, only its error is returned, so that this gets a status: behind a proxy that
-/// drops trailers, the client would otherwise not learn the reason. The lines would wait for the end of the upload anyway.
+/// Waits for the end of an add. If it fails, only its error is returned, so that this gets a status: behind a proxy
+/// that drops trailers, the client would otherwise not learn the reason. The lines would wait for the end of the upload
+/// anyway.
 async fn error_first(
     mut added: BoxStream<'static, Result<Added, ClusterError>>,
 ) -> BoxStream<'static, Result<Added, ClusterError>> {

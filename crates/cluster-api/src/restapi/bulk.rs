@@ -1,4 +1,5 @@
-//! `POST /pins` and `DELETE /pins`: pins or unpins every line of a list. Nothing happens until the whole list has arrived.
+//! `POST /pins` and `DELETE /pins`: pins or unpins every line of a list. Nothing happens until the whole list has
+//! arrived.
 
 use super::answer::{self, Answer};
 use super::pin_list::{self, Line};

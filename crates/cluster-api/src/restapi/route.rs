@@ -7,8 +7,8 @@ use crate::common::table::{
 };
 use http::Method;
 
-// The names are those of the reference's handlers. The order is the one in which the reference tries its routes: it decides
-// between 404 and 405.
+// The names are those of the reference's handlers. The order is the one in which the reference tries its routes: it
+// decides between 404 and 405.
 table::routes! {
     Changes: GET [Is("changes")] READ,
     PinList: POST [Is("pins")] PIN,

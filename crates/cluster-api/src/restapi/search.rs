@@ -1,7 +1,8 @@
 //! Searches with `GET /allocations` and `GET /pins`.
 //!
-//! This peer's indexes answer conditions about the pin itself. Status and size are known only to the holders. For a rare
-//! status, the members list their pins with it, and these are filtered and sorted here; otherwise each result is checked.
+//! This peer's indexes answer conditions about the pin itself. Status and size are known only to the holders. For a
+//! rare status, the members list their pins with it, and these are filtered and sorted here; otherwise each result is
+//! checked.
 
 use super::answer::{self, Answer};
 use super::pins::{global, status_one, write_global, write_pin};

@@ -148,8 +148,8 @@ pub trait Cluster: Component {
         futures::stream::iter([Err(ClusterError::Invalid("this peer cannot verify copies".into()))]).boxed()
     }
 
-    /// The roots whose stored blocks a garbage collection must keep, even if the daemon has not pinned them: pins that lack a
-    /// copy at any peer, and the versions that they replace. It fails while the pinset is incomplete.
+    /// The roots whose stored blocks a garbage collection must keep, even if the daemon has not pinned them: pins that
+    /// lack a copy at any peer, and the versions that they replace. It fails while the pinset is incomplete.
     fn spared(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
         futures::stream::empty().boxed()
     }
@@ -206,8 +206,8 @@ pub trait Cluster: Component {
     async fn peer_add(&self, peer: PeerId) -> Result<PeerInfo, ClusterError>;
 
     /// Removes a peer from the cluster. If the peer answers, it is drained first and then leaves: this
-    /// returns at once, and [`peer_drain`](Self::peer_drain) returns the progress. Otherwise its pins are moved to others
-    /// at once.
+    /// returns at once, and [`peer_drain`](Self::peer_drain) returns the progress. Otherwise its pins are moved to
+    /// others at once.
     ///
     /// # Errors
     /// When its pins cannot be moved; then nothing was changed.

@@ -95,8 +95,8 @@ pub trait IpfsConnector: Component {
     /// When some of them may be missing.
     async fn block_put(&self, blocks: Blocks) -> Result<(), ConnectorError>;
 
-    /// Checks that the blocks of a pin that an add has just stored are all here and readable. Damaged ones are removed, so
-    /// that the next add can store them. The default is for connectors whose [`lease`](Self::lease) ensures that.
+    /// Checks that the blocks of a pin that an add has just stored are all here and readable. Damaged ones are removed,
+    /// so that the next add can store them. The default is for connectors whose [`lease`](Self::lease) ensures that.
     ///
     /// # Errors
     /// When one is missing or damaged, or the daemon cannot be asked.

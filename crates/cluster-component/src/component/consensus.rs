@@ -118,8 +118,8 @@ pub trait Consensus: Component {
         self.remove_peer(me).await
     }
 
-    /// Makes this peer a member again if it left when it stopped, and nobody has removed it. By default it does nothing:
-    /// the peer must join again.
+    /// Makes this peer a member again if it left when it stopped, and nobody has removed it. By default it does
+    /// nothing: the peer must join again.
     ///
     /// # Errors
     /// When it is not a member although it should be.

@@ -1,4 +1,5 @@
-//! The components behind allocations: informers measure peers, the monitor shares their metrics, and an allocator ranks them.
+//! The components behind allocations: informers measure peers, the monitor shares their metrics, and an allocator ranks
+//! them.
 
 use super::Component;
 use crate::errors::{AllocationError, NetError};

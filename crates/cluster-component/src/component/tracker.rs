@@ -53,14 +53,14 @@ pub trait PinTracker: Component {
         futures::stream::iter(cids.into_iter().map(ask)).buffered(HOLDS_AT_ONCE).collect().await
     }
 
-    /// As [`holds`](Self::holds), but a copy counts only when its bytes were read and hashed for this question. Checks that take
-    /// longer than a second continue in the background: ask again. By default no bytes are read.
+    /// As [`holds`](Self::holds), but a copy counts only when its bytes were read and hashed for this question. Checks
+    /// that take longer than a second continue in the background: ask again. By default no bytes are read.
     async fn confirm(&self, request: ConfirmRequest) -> Confirmation {
         Confirmation { copies: self.holds(request.cids).await, ..Confirmation::default() }
     }
 
-    /// Checks this peer's copies of these pins now, or all its copies if there are no CIDs, and waits for the repair of damaged
-    /// ones. `None` if this tracker cannot do that, which is the default.
+    /// Checks this peer's copies of these pins now, or all its copies if there are no CIDs, and waits for the repair of
+    /// damaged ones. `None` if this tracker cannot do that, which is the default.
     fn verify(&self, _cids: Vec<Cid>) -> Option<PageStream<CopyCheck, TrackerError>> {
         None
     }
@@ -78,12 +78,12 @@ pub trait PinTracker: Component {
         ScrubProgress::default()
     }
 
-    /// Handles all changes of the pinset so far, also those whose notification has not arrived. This can read the whole pinset.
-    /// By default it does nothing.
+    /// Handles all changes of the pinset so far, also those whose notification has not arrived. This can read the whole
+    /// pinset. By default it does nothing.
     async fn catch_up(&self) {}
 
-    /// Returns when the changes of the pinset that were published before the call are handled. This reads the pinset only if
-    /// notifications were lost. By default it does nothing.
+    /// Returns when the changes of the pinset that were published before the call are handled. This reads the pinset
+    /// only if notifications were lost. By default it does nothing.
     async fn wait_for_changes(&self) {}
 
     /// The CIDs that are allocated to others now, but stay pinned here until enough of those hold them. By default

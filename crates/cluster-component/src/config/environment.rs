@@ -198,7 +198,8 @@ fn parse(name: &str, key: &str, text: &str, now: &Value) -> Result<Value, Config
     })
 }
 
-/// Whether the text of a variable is a list or a map in JSON. No item of a list, and no name in a map, begins like that.
+/// Whether the text of a variable is a list or a map in JSON. No item of a list, and no name in a map, begins like
+/// that.
 fn is_json(key: &str, text: &str, now: &Value) -> bool {
     let (list, map) = (text.trim_start().starts_with('['), text.trim_start().starts_with('{'));
     match now {

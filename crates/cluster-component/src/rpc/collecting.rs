@@ -1,5 +1,5 @@
-//! What a connector asks its own peer before it collects garbage. A connector that is used without a peer gets no answers,
-//! and keeps only what its daemon has pinned.
+//! What a connector asks its own peer before it collects garbage. A connector that is used without a peer gets no
+//! answers, and keeps only what its daemon has pinned.
 
 use super::Rpc;
 use crate::PageStream;

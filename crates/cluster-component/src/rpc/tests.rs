@@ -45,8 +45,8 @@ fn another_peer_is_unreachable_without_a_network() {
     assert!(error.message.starts_with(&format!("failed to dial {other}: ")), "{error}");
 }
 
-/// The policy of the reference, from its own list of methods. Methods that are not listed are closed. The last ones of both
-/// lists exist only here.
+/// The policy of the reference, from its own list of methods. Methods that are not listed are closed. The last ones of
+/// both lists exist only here.
 #[test]
 fn method_policies_match_the_reference() {
     let open = [

@@ -8,8 +8,8 @@ use cluster_types::{MetricName, PeerId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Returns the peers in the order in which they should be chosen, if the peers in `holders` have a copy already. Of those
-/// that are equally good, the one with the lower `lot` comes first.
+/// Returns the peers in the order in which they should be chosen, if the peers in `holders` have a copy already. Of
+/// those that are equally good, the one with the lower `lot` comes first.
 #[must_use]
 pub fn order(by: &[MetricName], metrics: &Metrics, holders: &[&Metrics], lot: impl Fn(&PeerId) -> u64) -> Vec<PeerId> {
     let Some((first, rest)) = by.split_first() else { return Vec::new() };

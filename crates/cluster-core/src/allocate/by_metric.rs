@@ -14,8 +14,8 @@ pub enum Direction {
     Descending,
 }
 
-/// Returns the peers in the order in which they should be chosen: by the number in the metric `by`, and by their `lot` if
-/// that is equal. Peers whose metric is not a number are left out.
+/// Returns the peers in the order in which they should be chosen: by the number in the metric `by`, and by their `lot`
+/// if that is equal. Peers whose metric is not a number are left out.
 #[must_use]
 pub fn order(by: &str, metrics: &Metrics, direction: Direction, lot: impl Fn(&PeerId) -> u64) -> Vec<PeerId> {
     let of_name = metrics.get(by).into_iter().flatten();

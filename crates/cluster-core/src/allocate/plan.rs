@@ -154,7 +154,8 @@ impl Planning<'_> {
         holders
     }
 
-    /// The best peer for a copy next to these: at the emptiest site, then one that has the blocks, then by the allocator.
+    /// The best peer for a copy next to these: at the emptiest site, then one that has the blocks, then by the
+    /// allocator.
     fn best(&self, holders: &[PeerId]) -> Option<PeerId> {
         self.candidates(holders).min_by_key(|peer| (self.facts.crowding(peer, holders), !self.has_blocks(peer)))
     }
@@ -182,8 +183,8 @@ impl Planning<'_> {
         others.iter().any(|other| self.facts.store_of(other) == store)
     }
 
-    /// The place of a holder at a crowded site, and the peer that should replace it. Each such move lowers the crowding,
-    /// and no former holder is chosen, so there are only a few.
+    /// The place of a holder at a crowded site, and the peer that should replace it. Each such move lowers the
+    /// crowding, and no former holder is chosen, so there are only a few.
     fn spreading(&self, holders: &[PeerId]) -> Option<(usize, PeerId)> {
         if holders.iter().chain(self.case.order).any(|peer| self.facts.of(peer).site.is_none()) {
             return None;

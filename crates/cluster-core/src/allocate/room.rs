@@ -4,9 +4,9 @@
 use cluster_types::PeerId;
 use std::collections::BTreeMap;
 
-/// After this many pins, a peer is chosen as if it had half of its space. The size of most pins is not known when they are
-/// assigned, and several peers assign at the same time. So single pins go to the emptiest peer, and a burst is divided in
-/// proportion to the free space.
+/// After this many pins, a peer is chosen as if it had half of its space. The size of most pins is not known when they
+/// are assigned, and several peers assign at the same time. So single pins go to the emptiest peer, and a burst is
+/// divided in proportion to the free space.
 const HALF_AFTER: u128 = 32;
 
 /// The room of the peers that report their free space.

@@ -1,5 +1,6 @@
-//! Decides when the history may be compacted, and by whom. Each peer keeps a roster of the peers that it has seen, and publishes a
-//! report at regular intervals. A peer that is present without reports does not compact: the reference, or an earlier version.
+//! Decides when the history may be compacted, and by whom. Each peer keeps a roster of the peers that it has seen, and
+//! publishes a report at regular intervals. A peer that is present without reports does not compact: the reference, or
+//! an earlier version.
 //!
 //! ```text
 //! report: 1 validity in milliseconds │ 2 cut │ 3 coordinator │ 4 waits
@@ -174,8 +175,8 @@ impl Agreement {
         is_new
     }
 
-    /// Decides what the replica may do. The changes of the roster are added to `rows`; if these cannot be written, the agreement
-    /// must be loaded again.
+    /// Decides what the replica may do. The changes of the roster are added to `rows`; if these cannot be written, the
+    /// agreement must be loaded again.
     pub fn decide(&mut self, peers: &Peers, own: &Progress, now: Time, rows: &mut Batch) -> Outcome {
         self.update_roster(peers, now, rows);
         let counts = |peer: &PeerId| peers.trusts(peer) && !peers.removed.contains(peer);
@@ -300,8 +301,9 @@ impl Agreement {
         CompactionWait { peer, reason, last_seen, until }
     }
 
-    /// Whether the cuts of the members are equal, or will never be. Parts of a cluster that have compacted on their own can disagree
-    /// for good about what is forgotten. A member with another cut than the coordinator is then treated as if it had been absent.
+    /// Whether the cuts of the members are equal, or will never be. Parts of a cluster that have compacted on their own
+    /// can disagree for good about what is forgotten. A member with another cut than the coordinator is then treated as
+    /// if it had been absent.
     fn are_final(&mut self, cuts: Option<BTreeSet<Cut>>, now: Time) -> bool {
         let are_equal = cuts.as_ref().is_some_and(|cuts| cuts.len() == 1);
         self.cuts
@@ -309,8 +311,8 @@ impl Agreement {
             .is_some_and(|unchanged| are_equal || unchanged >= self.settings.patience * DISAGREEMENT)
     }
 
-    /// Each generation that is given up leaves its copies on the disk until another one is sealed. Just after a start, a member that
-    /// would be the coordinator may not be known yet.
+    /// Each generation that is given up leaves its copies on the disk until another one is sealed. Just after a start,
+    /// a member that would be the coordinator may not be known yet.
     fn may_open(&mut self, own: &Progress, now: Time) -> bool {
         let unchanged = self.generation.note(Some(own.generation), now).unwrap_or_default();
         let unsealed = (own.generation - own.floor).min(DOUBLED_MAX);
@@ -345,7 +347,8 @@ impl Member {
         self.report.filter(|(_, until)| now.mono < *until).map(|(report, _)| report)
     }
 
-    /// The last ping of a peer can outlast its last report. So only one that has never reported since it appeared is earlier.
+    /// The last ping of a peer can outlast its last report. So only one that has never reported since it appeared is
+    /// earlier.
     fn update(&mut self, is_present: bool, patience: Duration, now: Time) {
         if is_present != std::mem::replace(&mut self.is_present, is_present) {
             self.silent_since = (is_present && self.report_at(now).is_none()).then_some(now.mono);

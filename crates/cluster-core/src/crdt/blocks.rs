@@ -1,5 +1,6 @@
-//! Reads and writes the blocks of nodes. From generation 1 on, they are stored *packed*: with the keys of pins and of nodes in binary
-//! instead of base32. The store's compression then finds the CID of each pin again in its value, which halves the space.
+//! Reads and writes the blocks of nodes. From generation 1 on, they are stored *packed*: with the keys of pins and of
+//! nodes in binary instead of base32. The store's compression then finds the CID of each pin again in its value, which
+//! halves the space.
 //!
 //! ```text
 //! packed block: 7, which begins no protocol buffer │ protobuf fields, in the order of the block: 1 its bytes │ 2 a key, in binary
@@ -14,7 +15,8 @@ use std::ops::Range;
 
 const PACKED: u8 = 7;
 
-/// The lengths of the keys that are packed. Shorter ones would save little, and the length of a longer one takes two bytes.
+/// The lengths of the keys that are packed. Shorter ones would save little, and the length of a longer one takes two
+/// bytes.
 const KEY_BYTES: Range<usize> = 32..128;
 
 /// Returns the block of the node with this multihash.

@@ -1,8 +1,8 @@
 //! The messages of the CRDT: a delta (protocol buffers) is the data of a dag-pb node, whose links are the heads on
 //! which it was made.
 //!
-//! Apart from their stamp, and from what compaction notes in elements, nodes are written byte for byte as go-ds-crdt writes them.
-//! Reading is as lenient as there: links may lack their name and size, and data may come before links.
+//! Apart from their stamp, and from what compaction notes in elements, nodes are written byte for byte as go-ds-crdt
+//! writes them. Reading is as lenient as there: links may lack their name and size, and data may come before links.
 
 use super::keys::{block_key, multihash_of_block_key};
 use super::stamp::Stamp;
@@ -29,17 +29,18 @@ const CHANGE_HEIGHT: u64 = 15;
 pub struct Element {
     /// `/` and the pinned CID in base32.
     pub key: String,
-    /// In removals: the block key of the node that added the element. In additions: empty, the [origins](Self::origins), or the
-    /// [replaced value](Self::replaced_value).
+    /// In removals: the block key of the node that added the element. In additions: empty, the
+    /// [origins](Self::origins), or the [replaced value](Self::replaced_value).
     pub id: String,
     /// In additions: the stored pin. In removals: empty, or the fingerprint of the [removed value](Self::removed).
     pub value: Vec<u8>,
-    /// In copies, repetitions and their removals: the height of the change that they stand for. Otherwise, or if it is unknown, 0.
+    /// In copies, repetitions and their removals: the height of the change that they stand for. Otherwise, or if it is
+    /// unknown, 0.
     pub change_height: u64,
 }
 
-/// What an addition has in common with its copies and repetitions. A pin that is removed and added again can have the same value,
-/// but not the same height.
+/// What an addition has in common with its copies and repetitions. A pin that is removed and added again can have the
+/// same value, but not the same height.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
     /// The fingerprint of the value.
@@ -159,7 +160,8 @@ impl Identity {
         self.value == other.value && (heights[0] == heights[1] || heights.contains(&0))
     }
 
-    /// Whether a copy with this identity can stand for the other addition too: equal values share the copy of the highest.
+    /// Whether a copy with this identity can stand for the other addition too: equal values share the copy of the
+    /// highest.
     #[must_use]
     pub fn covers(self, other: Self) -> bool {
         self.matches(other) || self.value == other.value && other.change_height < self.change_height
@@ -185,8 +187,8 @@ impl Element {
         Self { id: origins.iter().map(|origin| block_key(origin)).collect(), ..self }
     }
 
-    /// The multihashes of the nodes whose additions this one repeats, the latest first. go-ds-crdt overwrites the ID of an addition
-    /// (`set.go`, `putElems`).
+    /// The multihashes of the nodes whose additions this one repeats, the latest first. go-ds-crdt overwrites the ID of
+    /// an addition (`set.go`, `putElems`).
     #[must_use]
     pub fn origins(&self) -> Vec<Vec<u8>> {
         self.id.split('/').skip(1).filter_map(multihash_of_block_key).collect()
@@ -212,8 +214,8 @@ impl Element {
         Self { value, change_height: removed.map_or(0, |removed| removed.change_height), ..self }
     }
 
-    /// The identity of the addition that this removal removes, if it has one. go-ds-crdt does not read the value of a removal
-    /// (`set.go`, `putTombs`).
+    /// The identity of the addition that this removal removes, if it has one. go-ds-crdt does not read the value of a
+    /// removal (`set.go`, `putTombs`).
     #[must_use]
     pub fn removed(&self) -> Option<Identity> {
         let value = u64::from_be_bytes(self.value[..].try_into().ok()?);

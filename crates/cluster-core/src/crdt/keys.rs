@@ -68,8 +68,8 @@ pub const KEY_COUNT: &[u8] = b"count";
 /// The key of the digest of all pins.
 pub const KEY_DIGEST: &[u8] = b"digest";
 
-/// The key of the digest for which the counted placements are right. Earlier versions do not count them, and only change
-/// the digest.
+/// The key of the digest for which the counted placements are right. Earlier versions do not count them, and only
+/// change the digest.
 pub const KEY_PLACED: &[u8] = b"placed";
 
 /// The first byte of the key of a placement.
@@ -142,7 +142,8 @@ pub enum Role {
     Late = 3,
     /// Nothing: the node arrived after its generation was forgotten, and only ends walks.
     Stub = 4,
-    /// They are changes of an earlier generation, which arrived after this peer had a cut. So copies may not stand for them.
+    /// They are changes of an earlier generation, which arrived after this peer had a cut. So copies may not stand for
+    /// them.
     AfterCut = 5,
     /// The same for copies of nodes that this peer may lack.
     CopyAfterCut = 6,
@@ -166,7 +167,8 @@ pub fn generation_of(number: NodeNumber) -> Generation {
     (number >> (SERIAL_BITS + ROLE_BITS)) as Generation
 }
 
-/// Whether the block of this node, and the rows that it adds, are packed. Those of generation 0 keep the form of [`VERSION`].
+/// Whether the block of this node, and the rows that it adds, are packed. Those of generation 0 keep the form of
+/// [`VERSION`].
 pub(super) fn is_packed(number: NodeNumber) -> bool {
     generation_of(number) > 0
 }
@@ -263,7 +265,8 @@ pub fn tomb_key(multihash: &[u8], row_key: &[u8]) -> Vec<u8> {
     [multihash, row_key].concat()
 }
 
-/// The key of the mark that an element may have concurrent additions. It begins with the empty multihash, which no node has.
+/// The key of the mark that an element may have concurrent additions. It begins with the empty multihash, which no node
+/// has.
 #[must_use]
 pub fn conflict_key(row_key: &[u8]) -> Vec<u8> {
     tomb_key(&[0, 0], row_key)
@@ -318,7 +321,8 @@ impl Row {
     }
 }
 
-/// The value in the row of an element, which may lack the CID. `None` if the row is damaged. The state reads pins with this.
+/// The value in the row of an element, which may lack the CID. `None` if the row is damaged. The state reads pins with
+/// this.
 #[must_use]
 pub fn element_value(row: &[u8]) -> Option<&[u8]> {
     let (_, rest) = decode::u64(row.strip_prefix(PACKED).unwrap_or(row)).ok()?;

@@ -5,9 +5,9 @@
 //! As in go-ds-crdt 0.6.8, with one difference on disk: the blocks that a walk still needs are stored with each step,
 //! so that it goes on after a crash. go-ds-crdt forgets them.
 //!
-//! The history is compacted in the same steps: `history` has its state, `copying` fills a new generation (`concurrent` finds the
-//! additions that need a copy next to the winner's), `forgetting` removes the earlier ones, and `repeating` saves the changes that have missed it.
-//! `revising` applies a second seal of the same generation.
+//! The history is compacted in the same steps: `history` has its state, `copying` fills a new generation (`concurrent`
+//! finds the additions that need a copy next to the winner's), `forgetting` removes the earlier ones, and `repeating`
+//! saves the changes that have missed it. `revising` applies a second seal of the same generation.
 
 mod builder;
 mod concurrent;
@@ -183,7 +183,8 @@ pub struct Replica {
 struct Unpinned {
     /// The number of the next node at that time.
     at: NodeNumber,
-    /// The height of the addition that was valid here. Higher ones are newer, and whoever removed the pin did not know them.
+    /// The height of the addition that was valid here. Higher ones are newer, and whoever removed the pin did not know
+    /// them.
     height: u64,
 }
 
@@ -194,8 +195,8 @@ struct Way {
     root: Cid,
     /// The height of that head: 0 until the head itself is here.
     height: u64,
-    /// The number of the next node when a head above the block was announced. It is not stored: after a restart, all walks
-    /// count as new.
+    /// The number of the next node when a head above the block was announced. It is not stored: after a restart, all
+    /// walks count as new.
     since: NodeNumber,
 }
 
@@ -431,8 +432,8 @@ impl<'a> Step<'a> {
         self.publish(pending)
     }
 
-    /// Adds the removal of a key. A pin that was renewed thousands of times has as many tombstones, and no block may be too
-    /// large to be sent.
+    /// Adds the removal of a key. A pin that was renewed thousands of times has as many tombstones, and no block may be
+    /// too large to be sent.
     fn remove(&mut self, key: String, mut tombstones: Vec<Element>, pending: &mut Pending) -> Result<(), StoreError> {
         while tombstones.len() > TOMBSTONES_MAX {
             let rest = tombstones.split_off(TOMBSTONES_MAX);

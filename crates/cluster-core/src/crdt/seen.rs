@@ -1,8 +1,8 @@
-//! A set of nodes that is far smaller than their hashes. A peer that has missed a compaction learns from it which of its nodes
-//! the cluster had, and which changes it must make again.
+//! A set of nodes that is far smaller than their hashes. A peer that has missed a compaction learns from it which of
+//! its nodes the cluster had, and which changes it must make again.
 //!
-//! Stamped nodes are ranges of sequence numbers, by author. Nodes of the reference, of earlier versions and of imports have no
-//! stamp: the lowest are listed by their hashes, and the others are a range of heights.
+//! Stamped nodes are ranges of sequence numbers, by author. Nodes of the reference, of earlier versions and of imports
+//! have no stamp: the lowest are listed by their hashes, and the others are a range of heights.
 //!
 //! ```text
 //! seen:      1 author … │ 2 unstamped … │ 3 first assumed height │ 4 last assumed height
@@ -16,8 +16,8 @@ use cluster_types::protobuf::{Malformed, Reader, Value, Writer};
 use ring::digest::{SHA256, digest};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most ranges: usually one for each start of a peer. With both limits reached, the set takes about 700 kB, and fits into a
-/// node. Beyond this one, the authors of the oldest generations are left out.
+/// The most ranges: usually one for each start of a peer. With both limits reached, the set takes about 700 kB, and
+/// fits into a node. Beyond this one, the authors of the oldest generations are left out.
 const RANGES_MAX: usize = 20_000;
 
 /// The most unstamped nodes that are listed.

@@ -5,9 +5,9 @@
 //! the state before that delta; if a delta contains a key twice, the later element counts. Elements whose key is too
 //! long for the store are left out. The reference stores them but never lists them, because no CID is that long.
 //!
-//! A copy stands for the additions of its key in earlier generations, its originals. When these are all removed, the merge removes
-//! the copy too, and the other way round. Its caller publishes tombstones for that. Likewise, a late addition is removed with its first
-//! origin. So the set stays the one that go-ds-crdt computes from the same nodes.
+//! A copy stands for the additions of its key in earlier generations, its originals. When these are all removed, the
+//! merge removes the copy too, and the other way round. Its caller publishes tombstones for that. Likewise, a late
+//! addition is removed with its first origin. So the set stays the one that go-ds-crdt computes from the same nodes.
 
 mod additions;
 mod conflicts;
@@ -126,7 +126,8 @@ impl<'a> Merge<'a> {
         }))
     }
 
-    /// Merges a node: its block, its number and its changes. Returns its number, and the changes of the pinset, in order.
+    /// Merges a node: its block, its number and its changes. Returns its number, and the changes of the pinset, in
+    /// order.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -179,7 +180,8 @@ impl<'a> Merge<'a> {
             let tomb = tomb_key(&multihash, &key);
             let stored = self.store.get(Table::CrdtTombs, &tomb)?;
             if is_cleanup {
-                // It would remove the repetitions of its addition. If a real removal has the same row, that gives it a generation.
+                // It would remove the repetitions of its addition. If a real removal has the same row, that gives it a
+                // generation.
                 self.void_tombs.extend(stored.filter(Bytes::is_empty).map(|_| tomb));
             } else if stored.is_some() || self.number_of(&multihash)?.is_none() {
                 let generation = self.tombs.entry(tomb).or_default();
@@ -352,7 +354,8 @@ impl<'a> Merge<'a> {
         self.set_winner(key, text, row).map(Some)
     }
 
-    /// Drops additions of an element, which has this row in the store. Returns the change if its value differs afterwards.
+    /// Drops additions of an element, which has this row in the store. Returns the change if its value differs
+    /// afterwards.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -466,7 +469,8 @@ fn is_storable(key: &[u8]) -> bool {
     key.len() <= ROW_KEY_BYTES_MAX
 }
 
-/// The multihash of the node and the row key that a tombstone names. As in go-ds-crdt, one without a block key removes nothing.
+/// The multihash of the node and the row key that a tombstone names. As in go-ds-crdt, one without a block key removes
+/// nothing.
 fn target(tombstone: &Element) -> Option<(Vec<u8>, Vec<u8>)> {
     multihash_of_block_key(&tombstone.id).zip(Some(row_key(&tombstone.key)).filter(|key| is_storable(key)))
 }

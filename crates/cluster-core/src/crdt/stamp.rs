@@ -1,4 +1,5 @@
-//! What a node of this program says about itself, in a field of its delta that the reference and earlier versions ignore.
+//! What a node of this program says about itself, in a field of its delta that the reference and earlier versions
+//! ignore.
 //!
 //! ```text
 //! stamp: 1 generation │ 2 author │ 3 sequence │ at most one of: 4 copy: cut │ 5 late │ 6 cleanup │ 7 seal: seen │ 8 merged: seen

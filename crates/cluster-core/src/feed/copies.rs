@@ -1,7 +1,7 @@
 //! Decides which events the reports about a pin's copies cause.
 //!
-//! The ID of an event is made of the pin's version, the type, and how often the pin had such trouble. So it is the same at
-//! all peers that have noticed the same trouble.
+//! The ID of an event is made of the pin's version, the type, and how often the pin had such trouble. So it is the same
+//! at all peers that have noticed the same trouble.
 
 use super::Entry;
 use crate::pinset::digest::short_hash;

@@ -42,7 +42,8 @@ impl Log {
         Cursor { feed: self.id, events }
     }
 
-    /// Adds entries, and removes the oldest rows while at least `kept` events remain. Returns the bounds after the batch.
+    /// Adds entries, and removes the oldest rows while at least `kept` events remain. Returns the bounds after the
+    /// batch.
     ///
     /// # Errors
     /// When the store cannot be read.

@@ -1,7 +1,7 @@
 //! The change feed: its rows, and which events the states of copies and members cause.
 //!
-//! The hook of the pinset writes events to the [`outbox`], in the batch of their pins. The peer moves them from there to the
-//! [`Log`], where they get a time and a number, between the events about [`copies`] and [`members`].
+//! The hook of the pinset writes events to the [`outbox`], in the batch of their pins. The peer moves them from there
+//! to the [`Log`], where they get a time and a number, between the events about [`copies`] and [`members`].
 
 pub mod copies;
 mod entry;

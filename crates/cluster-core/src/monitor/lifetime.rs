@@ -5,8 +5,8 @@
 //! member long after its end.
 //!
 //! So the metrics of this program also contain their send time: the time between both is the lifetime, whatever that
-//! clock shows. Those of the reference do not. But its peers renew a metric at half of its lifetime, so that the interval
-//! between two expiry times is half of the lifetime.
+//! clock shows. Those of the reference do not. But its peers renew a metric at half of its lifetime, so that the
+//! interval between two expiry times is half of the lifetime.
 
 use cluster_types::Timestamp;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The one hook for everything that is derived from pins: totals, search indexes and events.
 //!
-//! Every writer of pins passes each change to [`Hook::changed`], and writes the resulting rows in the same batch as the pins.
-//! The row `Head` records the digest of the pinset that the derived rows belong to. If the pinset has another one at a
-//! start, it was changed without the hook (by an import, or by an earlier version), and [`open`] starts over.
+//! Every writer of pins passes each change to [`Hook::changed`], and writes the resulting rows in the same batch as the
+//! pins. The row `Head` records the digest of the pinset that the derived rows belong to. If the pinset has another one
+//! at a start, it was changed without the hook (by an import, or by an earlier version), and [`open`] starts over.
 
 use super::totals::Changed;
 use crate::feed::{Entry, keys, outbox};
@@ -38,8 +38,8 @@ impl Hook {
         Ok(Self { head: Head::load(store)?, ..Self::default() })
     }
 
-    /// Records that a pin, given by its sort key and its stored forms, was added (`before` is `None`), changed, or removed
-    /// (`after` is `None`).
+    /// Records that a pin, given by its sort key and its stored forms, was added (`before` is `None`), changed, or
+    /// removed (`after` is `None`).
     pub fn changed(&mut self, sort_key: &[u8], before: Option<&[u8]>, after: Option<&[u8]>, batch: &mut Batch) {
         if before == after {
             return;

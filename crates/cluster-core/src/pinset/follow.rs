@@ -17,8 +17,8 @@ pub enum Copies {
     Unfetched,
 }
 
-/// Returns for each version, the latest first, whether it goes. A version with any copy goes only when `keep` later ones are
-/// complete.
+/// Returns for each version, the latest first, whether it goes. A version with any copy goes only when `keep` later
+/// ones are complete.
 #[must_use]
 pub fn superseded(versions: &[Copies], keep: usize) -> Vec<bool> {
     let mut complete = 0;
@@ -30,8 +30,8 @@ pub fn superseded(versions: &[Copies], keep: usize) -> Vec<bool> {
     versions.iter().enumerate().map(decide).collect()
 }
 
-/// The pin of the next version. It has the options and the peers of `template`, so that these fetch only what has changed. If the
-/// CID has a pin already, that one keeps its options.
+/// The pin of the next version. It has the options and the peers of `template`, so that these fetch only what has
+/// changed. If the CID has a pin already, that one keeps its options.
 #[must_use]
 pub fn next_version(
     template: &Pin,

@@ -17,7 +17,8 @@ pub fn is_kept(status: TrackerStatus, message: &str) -> bool {
 /// The answer of an allocated peer when it is asked about a pin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
-    /// Its daemon has pinned the CID. If it was asked to confirm that, it has read and hashed the copy, provided that it can.
+    /// Its daemon has pinned the CID. If it was asked to confirm that, it has read and hashed the copy, provided that
+    /// it can.
     Holds,
     /// Its daemon has pinned the CID, and the check of the copy has not ended.
     Checking,
@@ -51,7 +52,8 @@ pub struct StillNeeded {
 }
 
 impl fmt::Display for StillNeeded {
-    /// Names those peers whose report needs somebody's attention. The text stays the same while the others go on fetching.
+    /// Names those peers whose report needs somebody's attention. The text stays the same while the others go on
+    /// fetching.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -71,8 +73,8 @@ impl fmt::Display for StillNeeded {
     }
 }
 
-/// Checks that enough of a pin's allocated peers have confirmed that they hold it. Only a confirmation counts: a peer that
-/// refuses to answer, reports an error or is silent may hold nothing.
+/// Checks that enough of a pin's allocated peers have confirmed that they hold it. Only a confirmation counts: a peer
+/// that refuses to answer, reports an error or is silent may hold nothing.
 ///
 /// # Errors
 /// When too few have.

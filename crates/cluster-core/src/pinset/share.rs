@@ -1,7 +1,7 @@
 //! Chooses the part of the pinset that a follower with limited storage pins (its share). Pins that are allocated to
 //! this peer by name always belong to it. Then come as many of the pins for all peers as fit. If there is still space,
-//! the peer can go on with pins that are allocated to one other peer, to two, and so on. Among pins with the same number
-//! of allocations, each follower begins with different ones: together they store more than one of them could.
+//! the peer can go on with pins that are allocated to one other peer, to two, and so on. Among pins with the same
+//! number of allocations, each follower begins with different ones: together they store more than one of them could.
 
 use cluster_types::{Cid, PeerId, Pin};
 use ring::digest::{SHA256, digest};

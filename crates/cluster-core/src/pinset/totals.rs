@@ -1,7 +1,7 @@
 //! Totals derived from all pins of a pinset: their number, their digest, and how many have each placement.
 //!
-//! Everybody who writes pins passes each change to the [hook](super::derived), and stores the result together with the pins. So
-//! nobody has to read the whole pinset to know these.
+//! Everybody who writes pins passes each change to the [hook](super::derived), and stores the result together with the
+//! pins. So nobody has to read the whole pinset to know these.
 
 use super::digest;
 use cluster_types::{PeerId, PinsetDigest, Placement};

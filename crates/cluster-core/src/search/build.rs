@@ -38,8 +38,8 @@ impl Build {
         })
     }
 
-    /// Does one step, and returns the progress. Unless the indexes are `wanted`, it only removes them. After an error, the
-    /// progress must be loaded again.
+    /// Does one step, and returns the progress. Unless the indexes are `wanted`, it only removes them. After an error,
+    /// the progress must be loaded again.
     ///
     /// # Errors
     /// When the store cannot be read, or `write` fails.

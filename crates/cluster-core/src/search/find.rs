@@ -1,8 +1,8 @@
 //! Finds the results of a query, in order, with bounded memory.
 //!
-//! A source that has the wanted order is *walked*. Any other is *sorted*: a pass over it keeps the first positions, and the
-//! next pass continues after them. If the narrowest source is large and has another order, the search first walks all pins,
-//! which is faster while many of them match.
+//! A source that has the wanted order is *walked*. Any other is *sorted*: a pass over it keeps the first positions, and
+//! the next pass continues after them. If the narrowest source is large and has another order, the search first walks
+//! all pins, which is faster while many of them match.
 
 use super::Pins;
 use super::source::{Candidate, Source, pin_at, position_in};

@@ -1,5 +1,5 @@
-//! The layout of the table `search`. Every key ends with the pin's *tail*: its time of creation and the sort key of its CID.
-//! Later times sort first. The value is the bit of the pin's type.
+//! The layout of the table `search`. Every key ends with the pin's *tail*: its time of creation and the sort key of its
+//! CID. Later times sort first. The value is the bit of the pin's type.
 //!
 //! ```text
 //! "t" + tail                              every pin

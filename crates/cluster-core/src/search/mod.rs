@@ -1,7 +1,7 @@
 //! Searches of the pinset. The result is the same with and without indexes; they only make it faster.
 //!
-//! Reading order: [`index`] (the rows of a pin), `source` (the rows that a query needs), [`Search`] and [`Count`] (reading
-//! them, in steps of a few milliseconds), [`Build`] (indexing pins that exist already).
+//! Reading order: [`index`] (the rows of a pin), `source` (the rows that a query needs), [`Search`] and [`Count`]
+//! (reading them, in steps of a few milliseconds), [`Build`] (indexing pins that exist already).
 
 mod build;
 mod count;

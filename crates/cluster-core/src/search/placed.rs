@@ -23,8 +23,8 @@ pub struct PinsOfPeer {
 }
 
 impl PinsOfPeer {
-    /// Plans the walk that includes all pins with wanted placements. `None`: no peer holds all of them, or that peer has so
-    /// many pins that a scan of the pinset is faster.
+    /// Plans the walk that includes all pins with wanted placements. `None`: no peer holds all of them, or that peer
+    /// has so many pins that a scan of the pinset is faster.
     pub fn covering(placements: &BTreeMap<Placement, u64>, wanted: impl Fn(&Placement) -> bool) -> Option<Self> {
         let chosen: Vec<&Placement> = placements.keys().filter(|placement| wanted(placement)).collect();
         let count = |peer: &PeerId| {

@@ -75,7 +75,8 @@ pub enum Aim {
 pub struct Failure {
     /// The daemon's error message.
     pub message: String,
-    /// Whether the content is not here: neither complete, nor can it be fetched. False if the daemon could not be asked.
+    /// Whether the content is not here: neither complete, nor can it be fetched. False if the daemon could not be
+    /// asked.
     pub lacks_content: bool,
 }
 
@@ -529,7 +530,8 @@ impl Step<'_> {
                 let kept = self.queued(before.status, Class::Unpin, 0, &Some(before.clone()));
                 kept.map(|row| Row { size: told.or(before.size).filter(|size| size.bytes > 0), ..row })
             }
-            // The daemon can still have a damaged copy, whose good blocks the others may need. The unpin finds that out.
+            // The daemon can still have a damaged copy, whose good blocks the others may need. The unpin finds that
+            // out.
             (Kind::Pin, Err(Failure { lacks_content: true, .. })) if settled_elsewhere(before.status) => {
                 self.queued(before.status, Class::Unpin, 0, &Some(before.clone()))
             }

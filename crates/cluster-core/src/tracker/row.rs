@@ -37,10 +37,11 @@ pub enum Class {
     Priority = 2,
     /// To be pinned: all others.
     Normal = 3,
-    /// To be pinned although other peers should hold it: it was to be pinned here when it was given to them, and its content
-    /// may be nowhere else.
+    /// To be pinned although other peers should hold it: it was to be pinned here when it was given to them, and its
+    /// content may be nowhere else.
     Kept = 4,
-    /// To be pinned: a copy that is damaged or lost here, or that was allocated to this peer in addition to or instead of another.
+    /// To be pinned: a copy that is damaged or lost here, or that was allocated to this peer in addition to or instead
+    /// of another.
     Repair = 5,
 }
 

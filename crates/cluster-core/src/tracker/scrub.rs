@@ -1,5 +1,5 @@
-//! The schedule of the scrub, which reads and hashes all copies of a peer once per interval: when a pass begins, how fast it
-//! reads, and when it is overdue.
+//! The schedule of the scrub, which reads and hashes all copies of a peer once per interval: when a pass begins, how
+//! fast it reads, and when it is overdue.
 
 use cluster_types::Timestamp;
 use std::time::Duration;

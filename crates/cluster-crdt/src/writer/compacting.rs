@@ -80,7 +80,8 @@ impl Compacting {
 }
 
 impl Writer {
-    /// Call this whenever the replica was loaded. A sequence number may have been lost with a write, so it gets a new author.
+    /// Call this whenever the replica was loaded. A sequence number may have been lost with a write, so it gets a new
+    /// author.
     pub(super) fn start_stamping(&mut self) {
         let Compacting { me, loads, .. } = &mut self.compacting;
         *loads += 1;

@@ -1,5 +1,6 @@
-//! The threads of a store. One carries out *checkpoints*: it writes a sealed buffer to files, and then removes its journal. The
-//! others merge files. After the first failure of the device, all of them end. Damage only ends the merges of its table.
+//! The threads of a store. One carries out *checkpoints*: it writes a sealed buffer to files, and then removes its
+//! journal. The others merge files. After the first failure of the device, all of them end. Damage only ends the merges
+//! of its table.
 
 use super::buffer::Buffer;
 use super::folder::sync_folder;
@@ -47,7 +48,8 @@ struct Shared {
     tables: Arc<Tables>,
     state: Mutex<State>,
     changed: Condvar,
-    /// Held while a small table is merged. That is quick, but takes space for much of the table, and all are due at the same time.
+    /// Held while a small table is merged. That is quick, but takes space for much of the table, and all are due at the
+    /// same time.
     small_merge: Mutex<()>,
 }
 

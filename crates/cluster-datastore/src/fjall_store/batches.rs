@@ -1,11 +1,12 @@
 //! Writes and reads the batches of a journal.
 //!
-//! The format is that of fjall 3 (`journal/entry.rs`). A batch has a start with the number of its items and its sequence
-//! number, the items, and an end with the XXH3 checksum of the items' bytes. No checksum covers the start, but sequence
-//! numbers only rise. (The engine has one more kind of item, for clearing a table. This store never does that.)
+//! The format is that of fjall 3 (`journal/entry.rs`). A batch has a start with the number of its items and its
+//! sequence number, the items, and an end with the XXH3 checksum of the items' bytes. No checksum covers the start, but
+//! sequence numbers only rise. (The engine has one more kind of item, for clearing a table. This store never does
+//! that.)
 //!
-//! After each sync, the store writes a *mark*: a batch with one row, whose value is a sequence number. Everything up to the
-//! first batch with at least that number was synced. A mark needs no sync of its own: the next one stores it.
+//! After each sync, the store writes a *mark*: a batch with one row, whose value is a sequence number. Everything up to
+//! the first batch with at least that number was synced. A mark needs no sync of its own: the next one stores it.
 
 use super::buffer::Log;
 use fjall::SeqNo;
@@ -18,7 +19,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The key of a mark. It is not UTF-8, so no name or metadata of a pin contains it.
 pub(super) const MARK: &[u8] = b"\xffsynced\xfe";
 
-/// The key of a row in the first batch of a journal, in the table of the marks. It shows that the writer keeps an inventory.
+/// The key of a row in the first batch of a journal, in the table of the marks. It shows that the writer keeps an
+/// inventory.
 pub(super) const INVENTORIED: &[u8] = b"\xffinventoried\xfe";
 
 const START: u8 = 1;
@@ -39,8 +41,8 @@ const LZ4_RATIO_MAX: usize = 255;
 const START_BYTES: usize = 13;
 const END_BYTES: usize = 13;
 
-/// The bytes of an item before its key: tag, kind, compression, table; the lengths of the key, of the value, and of the value
-/// as it is stored.
+/// The bytes of an item before its key: tag, kind, compression, table; the lengths of the key, of the value, and of the
+/// value as it is stored.
 const ITEM_HEAD_BYTES: usize = 21;
 
 /// How much of a journal is read at a time.

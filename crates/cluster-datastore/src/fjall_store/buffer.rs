@@ -1,7 +1,7 @@
 //! The changes of one journal, in memory until they are in files.
 //!
-//! A write only appends its rows. They are hashed when the first of them is looked up, and sorted when a scan needs them. So a table
-//! that nobody reads costs one sort, and a start after a kill only copies the rows of the journal.
+//! A write only appends its rows. They are hashed when the first of them is looked up, and sorted when a scan needs
+//! them. So a table that nobody reads costs one sort, and a start after a kill only copies the rows of the journal.
 
 use cluster_types::store::{Batch, Change, Table};
 use hashbrown::HashTable;
@@ -15,8 +15,8 @@ use std::sync::Arc;
 const HEAD_BYTES: usize = 6;
 const DELETED: u32 = u32::MAX;
 
-/// A log that outgrows the first size gets room for the second at once, so that it is not copied again and again. Memory that is never
-/// used costs nothing.
+/// A log that outgrows the first size gets room for the second at once, so that it is not copied again and again.
+/// Memory that is never used costs nothing.
 const SMALL_BYTES: usize = 64 << 10;
 const LARGE_BYTES: usize = 4 << 20;
 
@@ -44,7 +44,8 @@ struct Hashed {
     end: usize,
 }
 
-/// The places before `end`, in runs that are sorted by key, and have each key once. Later runs are newer, and less than half as long.
+/// The places before `end`, in runs that are sorted by key, and have each key once. Later runs are newer, and less than
+/// half as long.
 #[derive(Default)]
 struct Sorted {
     runs: Vec<Arc<[usize]>>,
@@ -80,7 +81,8 @@ impl Buffer {
         &self.0[table as usize]
     }
 
-    /// Adds a batch. Its tables stay locked until the end, so no reader sees a part of it. Only one thread can call this at a time.
+    /// Adds a batch. Its tables stay locked until the end, so no reader sees a part of it. Only one thread can call
+    /// this at a time.
     pub(super) fn write(&self, batch: &Batch) {
         let mut logs = [const { None }; Table::ALL.len()];
         for change in &batch.changes {

@@ -1,7 +1,8 @@
-//! Damage that a running store has met. Unlike a failure of the device it does not pass, so the store is not opened again for it.
+//! Damage that a running store has met. Unlike a failure of the device it does not pass, so the store is not opened
+//! again for it.
 //!
-//! The file `NAME.damaged` in the store's folder tells the next start about a table. That start empties the table if it is
-//! derived, and otherwise reads its files again.
+//! The file `NAME.damaged` in the store's folder tells the next start about a table. That start empties the table if it
+//! is derived, and otherwise reads its files again.
 
 use super::engine::MARKS_TABLE;
 use super::error::repair;

@@ -78,7 +78,8 @@ impl Engine {
         self.tables.existing().filter_map(|table| Some((number_of(table), last_flushed(table)?))).collect()
     }
 
-    /// Makes the rows of the journals that were left visible. Like fjall, this ignores those of a table that was removed.
+    /// Makes the rows of the journals that were left visible. Like fjall, this ignores those of a table that was
+    /// removed.
     pub(super) fn replay(&self, reader: Reader<'_>) {
         let (number, mut logs) = (reader.last.unwrap_or(0), reader.into_unflushed());
         continue_after(&self.db, number);
@@ -87,7 +88,8 @@ impl Engine {
         self.background.begin(Checkpoint { buffer, number, next_journal: self.journal.lock().number, is_replay: true });
     }
 
-    /// Starts the threads, and creates the tables that are missing. That takes several syncs, for which no request should wait.
+    /// Starts the threads, and creates the tables that are missing. That takes several syncs, for which no request
+    /// should wait.
     pub(super) fn start(&self, store: &Path) -> fjall::Result<()> {
         for &table in Table::ALL {
             let keyspace = self.db.keyspace(table.name(), || options::of_table(table))?;
@@ -156,7 +158,8 @@ impl Engine {
         self.journal.lock().bytes >= self.journal_bytes && !self.background.has_checkpoint()
     }
 
-    /// Begins the next journal, and a checkpoint for this one. All of it must be synced, and no other checkpoint under way.
+    /// Begins the next journal, and a checkpoint for this one. All of it must be synced, and no other checkpoint under
+    /// way.
     pub(super) fn seal(&self) -> io::Result<()> {
         let mut journal = self.journal.lock();
         *journal = self.guarded(|| journal.next())?;
@@ -183,15 +186,17 @@ impl Engine {
         since <= REST_BATCHES_MAX && self.buffered_bytes() >= REST_BYTES_MIN
     }
 
-    /// Works on the journal, unless anything has failed before: it may then have a hole, behind which no batch would be found.
+    /// Works on the journal, unless anything has failed before: it may then have a hole, behind which no batch would be
+    /// found.
     fn guarded<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         self.background.check()?;
         work().inspect_err(|error| self.background.fail(error))
     }
 }
 
-/// Returns for each change whether it is the last one of its row; only these are written. If fjall replays a journal itself, it gives
-/// all rows of a batch the same sequence number, and if two of them have the same key, it may find either.
+/// Returns for each change whether it is the last one of its row; only these are written. If fjall replays a journal
+/// itself, it gives all rows of a batch the same sequence number, and if two of them have the same key, it may find
+/// either.
 fn last_of_each_row(batch: &Batch) -> Vec<bool> {
     if batch.len() < 2 {
         return vec![true; batch.len()];

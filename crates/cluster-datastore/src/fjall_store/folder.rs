@@ -78,8 +78,8 @@ fn create(path: &Path, options: &FjallOptions) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Creates a folder that only its owner can read, because names and metadata of pins can be private. The folder above it
-/// may be open to everybody, as in a container.
+/// Creates a folder that only its owner can read, because names and metadata of pins can be private. The folder above
+/// it may be open to everybody, as in a container.
 fn create_private(path: &Path) -> std::io::Result<()> {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]

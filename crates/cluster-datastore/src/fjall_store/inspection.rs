@@ -1,5 +1,6 @@
-//! Checks the files of a store before the engine opens it. The engine *removes* a table whose file `current` is missing, and every
-//! file and table that its lists lack (fjall, `recovery.rs`). So these must be known to be whole, and of one time.
+//! Checks the files of a store before the engine opens it. The engine *removes* a table whose file `current` is
+//! missing, and every file and table that its lists lack (fjall, `recovery.rs`). So these must be known to be whole,
+//! and of one time.
 
 use super::damage::{Damage, describe};
 use super::error::{from_engine, from_io, repair};

@@ -1,11 +1,13 @@
 //! The journals: writes the active one, checks those that a killed process has left, and keeps these from the engine.
 //!
-//! What was written after the last sync may be on the device only in part, and its pages may have been stored in any order.
-//! The engine takes such a hole for damage, and takes real damage for the end of the journal. The marks of `batches` tell
-//! the two apart: an end that was never synced is cut, and damage before it keeps the store from opening.
+//! What was written after the last sync may be on the device only in part, and its pages may have been stored in any
+//! order. The engine takes such a hole for damage, and takes real damage for the end of the journal. The marks of
+//! `batches` tell the two apart: an end that was never synced is cut, and damage before it keeps the store from
+//! opening.
 //!
-//! After a failed sync, Linux marks the pages as clean: they can be read for a while, but no later sync stores them. This
-//! process may not know of that failure. So it writes again what no mark covers, and never appends to a journal that it finds.
+//! After a failed sync, Linux marks the pages as clean: they can be read for a while, but no later sync stores them.
+//! This process may not know of that failure. So it writes again what no mark covers, and never appends to a journal
+//! that it finds.
 
 use super::batches::{self, BUFFER_BYTES, Contents, INVENTORIED, NewItem, Reader};
 use super::error::{from_io, repair};
@@ -67,7 +69,8 @@ impl Left {
         Ok((bytes > 0).then(|| Self { store: store.to_owned(), journals, next }))
     }
 
-    /// Leaves the engine only an empty journal, until [`show`]. It would replay the others row by row, with a system call for each.
+    /// Leaves the engine only an empty journal, until [`show`]. It would replay the others row by row, with a system
+    /// call for each.
     pub(super) fn hide(&self) -> io::Result<()> {
         // If it finds none, it forgets its sequence number (`db.rs`, `recover`).
         self.next.iter().try_for_each(|next| File::create_new(next).map(drop))?;
@@ -231,7 +234,8 @@ fn damaged(store: &Path, journal: &Path, at: u64) -> StoreError {
     ))
 }
 
-/// Returns the contents of a journal, and what follows them. Zeros at the end are space that an earlier version has reserved.
+/// Returns the contents of a journal, and what follows them. Zeros at the end are space that an earlier version has
+/// reserved.
 fn read(reader: &mut Reader<'_>, mut file: &File) -> io::Result<(Contents, Vec<u8>)> {
     let contents = reader.read(&mut file)?;
     let written = written_bytes(file, contents.whole);

@@ -1,5 +1,5 @@
-//! Reads the engine's list of the files of a table, and compares the files with it. The engine stores a checksum of the list and of
-//! each file, but compares neither (lsm-tree, `version/recovery.rs`), and its errors name no file.
+//! Reads the engine's list of the files of a table, and compares the files with it. The engine stores a checksum of the
+//! list and of each file, but compares neither (lsm-tree, `version/recovery.rs`), and its errors name no file.
 //!
 //! ```text
 //! current    number of the list, 8 bytes │ its XXH3, 16 bytes │ 0
@@ -64,8 +64,8 @@ impl Listing {
         Self::read_with(table, true)
     }
 
-    /// As [`read`](Self::read), for a table of a running store. After a failed sync, the engine writes the same list again, and
-    /// the checksum only later (lsm-tree, `version/persist.rs`).
+    /// As [`read`](Self::read), for a table of a running store. After a failed sync, the engine writes the same list
+    /// again, and the checksum only later (lsm-tree, `version/persist.rs`).
     pub(super) fn read_unverified(table: &Path) -> Result<Self, Fault> {
         Self::read_with(table, false)
     }

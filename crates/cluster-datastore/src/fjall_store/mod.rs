@@ -1,7 +1,8 @@
 //! The store on disk: a fjall database in a folder, with one keyspace for each [`Table`].
 //!
-//! The engine has the sorted files. The journal and the changes in memory are ours, in its format. Its own journal cannot be smaller
-//! than 64 MB (`worker_pool.rs`), all of which a start after a kill must check, and it blocks all writes while it registers a file.
+//! The engine has the sorted files. The journal and the changes in memory are ours, in its format. Its own journal
+//! cannot be smaller than 64 MB (`worker_pool.rs`), all of which a start after a kill must check, and it blocks all
+//! writes while it registers a file.
 
 mod background;
 mod batches;
@@ -48,11 +49,11 @@ const CLOSE_WAIT_MAX: Duration = Duration::from_secs(15);
 /// A datastore on disk. Dropping it closes it, as [`close`](Self::close) does.
 ///
 /// If the device fails or is full, the write or sync that notices it returns the error. Each later write, sync or
-/// [`rest`](FjallStore::rest) first tries to open the store again. So the store works again without a restart as soon as
-/// there is space. Reads go on meanwhile, and no batch that was visible is lost.
+/// [`rest`](FjallStore::rest) first tries to open the store again. So the store works again without a restart as soon
+/// as there is space. Reads go on meanwhile, and no batch that was visible is lost.
 ///
-/// A damaged file fails the reads that need it, and [`check_intact`](Datastore::check_intact) reports it from then on. Writes go
-/// on, until its table has too many files that cannot be merged.
+/// A damaged file fails the reads that need it, and [`check_intact`](Datastore::check_intact) reports it from then on.
+/// Writes go on, until its table has too many files that cannot be merged.
 pub struct FjallStore {
     path: PathBuf,
     options: FjallOptions,
@@ -96,8 +97,8 @@ impl FjallStore {
     ///
     /// # Errors
     /// [`StoreError::Closed`] if another process uses the folder, if it contains something else, or if another version
-    /// has written it; [`StoreError::Corrupt`] if a file is missing, damaged or from another time; otherwise the error of the device. A store on a
-    /// full device opens, and can be read.
+    /// has written it; [`StoreError::Corrupt`] if a file is missing, damaged or from another time; otherwise the error
+    /// of the device. A store on a full device opens, and can be read.
     pub fn open(path: impl AsRef<Path>, options: FjallOptions) -> Result<Self, StoreError> {
         let path = path.as_ref().to_path_buf();
         folder::prepare(&path, &options)?;
@@ -121,14 +122,16 @@ impl FjallStore {
         Ok(store)
     }
 
-    /// The [derived tables](FjallOptions::derived_tables) that were emptied when the store was opened. They still have the rows
-    /// that were in the journal. Each start empties them again, until [`confirm_emptied`](Self::confirm_emptied).
+    /// The [derived tables](FjallOptions::derived_tables) that were emptied when the store was opened. They still have
+    /// the rows that were in the journal. Each start empties them again, until
+    /// [`confirm_emptied`](Self::confirm_emptied).
     #[must_use]
     pub fn emptied(&self) -> &[Table] {
         &self.emptied
     }
 
-    /// Call this after the writes that make the other tables agree with the [`emptied`](Self::emptied) ones. It syncs them.
+    /// Call this after the writes that make the other tables agree with the [`emptied`](Self::emptied) ones. It syncs
+    /// them.
     ///
     /// # Errors
     /// If the device fails.
@@ -187,7 +190,8 @@ impl FjallStore {
         waited.map_err(|e| self.failed(&mut self.writing(), e))
     }
 
-    /// Syncs, and writes all changes to files, for a caller that holds both locks. Returns whether no wait was longer than `most`.
+    /// Syncs, and writes all changes to files, for a caller that holds both locks. Returns whether no wait was longer
+    /// than `most`.
     fn write_files(&self, writing: &mut Writing, most: Duration) -> Result<bool, StoreError> {
         let engine = self.working_engine(writing)?;
         engine.sync().map_err(|e| self.failed(writing, e))?;

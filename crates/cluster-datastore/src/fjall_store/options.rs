@@ -13,13 +13,14 @@ const MIB: u64 = 1024 * 1024;
 pub struct FjallOptions {
     /// The size in bytes of the cache for blocks, for all tables together. Default 8 MiB.
     pub cache_bytes: u64,
-    /// The size in bytes at which the changes of a journal are written to files. Until then they are in memory too, and a start
-    /// after a kill reads them. If that takes until the next journal has twice this size, writers wait. Default 8 MiB.
+    /// The size in bytes at which the changes of a journal are written to files. Until then they are in memory too, and
+    /// a start after a kill reads them. If that takes until the next journal has twice this size, writers wait. Default
+    /// 8 MiB.
     pub journal_bytes: u64,
     /// The number of files that are kept open. Default 128, at least 10.
     pub open_files_max: usize,
-    /// The tables that the user of the store can rebuild. If one is damaged, it is emptied when the store is opened: see
-    /// [`emptied`](super::FjallStore::emptied). None of them can have separated values. Default: none.
+    /// The tables that the user of the store can rebuild. If one is damaged, it is emptied when the store is opened:
+    /// see [`emptied`](super::FjallStore::emptied). None of them can have separated values. Default: none.
     pub derived_tables: &'static [Table],
 }
 
@@ -47,11 +48,12 @@ pub(super) fn of_table(table: Table) -> KeyspaceCreateOptions {
     let base = KeyspaceCreateOptions::default()
         .index_block_partitioning_policy(in_pieces.clone())
         .filter_block_partitioning_policy(in_pieces);
-    // By default, the engine compresses from the third level on, when it rewrites a file. But it never rewrites rows that come in
-    // order, as after an import or in a log: it only moves their files down.
+    // By default, the engine compresses from the third level on, when it rewrites a file. But it never rewrites rows
+    // that come in order, as after an import or in a log: it only moves their files down.
     let compressed = base.clone().data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4));
     match table {
-        // Keys of CIDs have only their first bytes in common, and larger blocks compress better. Both save a few bytes of each row.
+        // Keys of CIDs have only their first bytes in common, and larger blocks compress better. Both save a few bytes
+        // of each row.
         Table::CrdtElements | Table::Status | Table::Pins => compressed
             .data_block_size_policy(BlockSizePolicy::all(8 << 10))
             .data_block_restart_interval_policy(RestartIntervalPolicy::all(32))
@@ -60,8 +62,8 @@ pub(super) fn of_table(table: Table) -> KeyspaceCreateOptions {
             .filter_block_partitioning_policy(PartitioningPolicy::all(true))
             // New files would get twice as many bits, and keep them when they are moved.
             .filter_policy(FilterPolicy::all(FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(10.0)))),
-        // Blocks, and pieces of snapshots, have up to 1 MiB and are written only once. Their bytes are stored separately, so that compaction
-        // moves only the references to them.
+        // Blocks, and pieces of snapshots, have up to 1 MiB and are written only once. Their bytes are stored
+        // separately, so that compaction moves only the references to them.
         Table::CrdtBlocks | Table::RaftLog | Table::RaftMeta => {
             compressed.with_kv_separation(Some(KvSeparationOptions::default().separation_threshold(4096)))
         }

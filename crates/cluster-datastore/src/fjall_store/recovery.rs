@@ -1,5 +1,5 @@
-//! Opens the engine: at the start, and again after a failure of the device. An engine that has failed accepts no more writes,
-//! but still serves reads. So it is replaced only once the device works again.
+//! Opens the engine: at the start, and again after a failure of the device. An engine that has failed accepts no more
+//! writes, but still serves reads. So it is replaced only once the device works again.
 
 use super::batches::Reader;
 use super::engine::Engine;
@@ -70,8 +70,8 @@ impl FjallStore {
         Engine::open(&self.path, &self.options, &self.damage).map(Arc::new).map_err(|e| self.explain(&e))
     }
 
-    /// Opens the engine without the journals that were left, whose rows become its first checkpoint. Also returns whether it can be
-    /// written to.
+    /// Opens the engine without the journals that were left, whose rows become its first checkpoint. Also returns
+    /// whether it can be written to.
     fn open_after_kill(
         &self,
         left: Left,

@@ -22,7 +22,8 @@ pub(super) enum Reads {
 
 /// What readers and the threads in the background share.
 pub(super) struct Tables {
-    /// Those of [`Table::ALL`], unless they could not be created yet. Then the other ones that the store has, as of other versions.
+    /// Those of [`Table::ALL`], unless they could not be created yet. Then the other ones that the store has, as of
+    /// other versions.
     pub(super) keyspaces: Vec<OnceLock<Keyspace>>,
     pub(super) damage: Arc<Damage>,
     lookups: Vec<Lookup>,

@@ -1,5 +1,5 @@
-//! The batches that are visible but not durable yet. After a failed sync, the operating system can drop them from the journal
-//! at any time, so the store keeps them until a sync has succeeded.
+//! The batches that are visible but not durable yet. After a failed sync, the operating system can drop them from the
+//! journal at any time, so the store keeps them until a sync has succeeded.
 
 use cluster_types::store::{Batch, Change};
 use fjall::SeqNo;

@@ -1,7 +1,7 @@
 //! Syncs the files that the engine writes in the background, while they grow.
 //!
-//! The engine syncs a file once, when it is complete. It can have 16 MiB by then, and a sync of the journal waits behind all of them
-//! at the device. In small parts, the same bytes delay no change by more than a few milliseconds.
+//! The engine syncs a file once, when it is complete. It can have 16 MiB by then, and a sync of the journal waits
+//! behind all of them at the device. In small parts, the same bytes delay no change by more than a few milliseconds.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

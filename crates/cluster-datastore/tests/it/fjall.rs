@@ -6,7 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// Copies a folder as it is at one moment. An open store can merge files at any time, so this retries until none has changed.
+/// Copies a folder as it is at one moment. An open store can merge files at any time, so this retries until none has
+/// changed.
 pub(crate) fn copy(from: &Path, to: &Path) {
     let attempt = || -> io::Result<bool> {
         fs::create_dir_all(to).and_then(|()| fs::remove_dir_all(to))?;

@@ -294,7 +294,8 @@ fn a_journal_whose_rows_are_in_files_changes_nothing() {
     assert!(contents(&open(killed.path()).expect("open")) == expected);
 }
 
-/// Faults also hit the threads that write and compact files. The journal grows beyond the size at which a new one begins.
+/// Faults also hit the threads that write and compact files. The journal grows beyond the size at which a new one
+/// begins.
 #[test]
 fn a_store_agrees_with_a_map_through_random_faults_of_its_disk() {
     Disk::of_this_test(|disk| {

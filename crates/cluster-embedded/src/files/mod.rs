@@ -1,7 +1,7 @@
 //! The mutable file system (MFS): a directory whose root is a row of [`Table::BlockMeta`].
 //!
-//! A change writes the directories on its path again, from the bottom up, and then replaces the root. So a reader, and a start after
-//! a crash, see the tree before or after the change, and never a part of it.
+//! A change writes the directories on its path again, from the bottom up, and then replaces the root. So a reader, and
+//! a start after a crash, see the tree before or after the change, and never a part of it.
 
 mod directory;
 mod write;
@@ -57,7 +57,8 @@ struct Way<'a> {
 }
 
 impl<'a> Way<'a> {
-    /// Reads the directories on a path. Missing ones are made with the naming that `parents` derives from their parent's.
+    /// Reads the directories on a path. Missing ones are made with the naming that `parents` derives from their
+    /// parent's.
     async fn to(
         node: &'a Arc<Node>,
         root: Cid,

@@ -1,4 +1,5 @@
-//! Writes into a file. The whole file is cut into blocks again; those that have not changed are not stored a second time.
+//! Writes into a file. The whole file is cut into blocks again; those that have not changed are not stored a second
+//! time.
 
 use super::directory::{naming, naming_of, with_attributes};
 use super::{Way, invalid, text};

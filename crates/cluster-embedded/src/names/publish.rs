@@ -1,7 +1,7 @@
 //! Publishes the IPNS names of this node's keys, and renews their records.
 //!
-//! The latest record of each name is a row of [`Table::BlockMeta`]. It stays when its key is removed, so that the sequence numbers
-//! go on if the key is imported again.
+//! The latest record of each name is a row of [`Table::BlockMeta`]. It stays when its key is removed, so that the
+//! sequence numbers go on if the key is imported again.
 
 use super::{Record, dht_key};
 use crate::node::Node;
@@ -16,7 +16,8 @@ use libp2p_identity::Keypair;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often records are stored in the DHT again, whose peers come and go, and for how long they are valid then. As in Kubo.
+/// How often records are stored in the DHT again, whose peers come and go, and for how long they are valid then. As in
+/// Kubo.
 const RENEW_EVERY: Duration = Duration::from_secs(4 * 3_600);
 const RENEWED_FOR: Duration = Duration::from_secs(48 * 3_600);
 

@@ -76,8 +76,8 @@ impl Blockstore {
         Ok(collected)
     }
 
-    /// Removes those of these blocks that [`collect`](Self::collect) would remove, and returns them with the codec `raw`. Their
-    /// space is freed by the next collection.
+    /// Removes those of these blocks that [`collect`](Self::collect) would remove, and returns them with the codec
+    /// `raw`. Their space is freed by the next collection.
     ///
     /// # Errors
     /// As [`collect`](Self::collect).
@@ -96,7 +96,8 @@ impl Blockstore {
         Ok(self.remove_garbage(&mut roots, sweep)?.0.removed)
     }
 
-    /// Finds the blocks that must stay, and lets `sweep` remove others. Returns the removed ones, and the result of `sweep`.
+    /// Finds the blocks that must stay, and lets `sweep` remove others. Returns the removed ones, and the result of
+    /// `sweep`.
     fn remove_garbage<T>(
         &self,
         roots: &mut impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
@@ -348,7 +349,8 @@ impl Kept<'_> {
         Err(BlockError::Incomplete(self.incomplete.keys().copied().collect(), text))
     }
 
-    /// Returns what is known about a block that must be kept. If it was swept, it is put back. No lease needs to protect it.
+    /// Returns what is known about a block that must be kept. If it was swept, it is put back. No lease needs to
+    /// protect it.
     fn present(&self, cid: &Cid) -> Result<Option<Present>, BlockError> {
         let present = self.store.look_up(cid)?;
         if present.is_some() || self.swept.is_empty() {

@@ -64,8 +64,8 @@ impl Blockstore {
         Checker { store: self, files: Files::new(self.folder.clone()), uncached: None }
     }
 
-    /// Reads a block, and compares it with its checksum. A damaged one counts as missing from then on, so that it can be
-    /// fetched or added again.
+    /// Reads a block, and compares it with its checksum. A damaged one counts as missing from then on, so that it can
+    /// be fetched or added again.
     ///
     /// # Errors
     /// When it cannot be read for a reason that says nothing about the block, such as too many open files.

@@ -13,7 +13,8 @@ use std::sync::Arc;
 const CHECKPOINT: &[u8] = b"checkpoint";
 
 /// The beginning of the keys of rows in [`Table::BlockMeta`] that end with the number of a segment. Such a row has the
-/// length of the segment at its last sync. That of a lost segment is 0, and stays, so that its number is not used again.
+/// length of the segment at its last sync. That of a lost segment is 0, and stays, so that its number is not used
+/// again.
 const LENGTH: &[u8] = b"segment/";
 
 /// The key of an empty row in [`Table::BlockMeta`] that exists while damage was not traced to the pins that it affects.
@@ -87,7 +88,8 @@ impl Index {
         self.store.write(batch)
     }
 
-    /// The lengths that the segments had at their last syncs. Invalid rows are ignored: the next start writes them again.
+    /// The lengths that the segments had at their last syncs. Invalid rows are ignored: the next start writes them
+    /// again.
     pub(super) fn lengths(&self) -> Result<BTreeMap<u32, u64>, StoreError> {
         let (mut lengths, last) = (BTreeMap::new(), length_key(u32::MAX));
         self.store.scan(Table::BlockMeta, Bound::Included(LENGTH), Bound::Excluded(&last), &mut |key, row| {

@@ -47,7 +47,8 @@ struct Active {
 }
 
 impl Active {
-    /// Whether the file was neither deleted, replaced nor truncated. What is appended otherwise is lost, or hides the loss.
+    /// Whether the file was neither deleted, replaced nor truncated. What is appended otherwise is lost, or hides the
+    /// loss.
     fn is_intact(&self, folder: &Path) -> bool {
         let both = std::fs::metadata(path(folder, self.number)).and_then(|named| Ok((named, self.file.metadata()?)));
         both.is_ok_and(|(named, open)| named.ino() == open.ino() && open.len() >= self.len)

@@ -103,8 +103,8 @@ fn sizes(folder: &Path) -> io::Result<BTreeMap<u32, u64>> {
     Ok(sizes)
 }
 
-/// Checks and repairs the segments from the checkpoint on. Returns those that are damaged, each with the offset at which
-/// the damage begins.
+/// Checks and repairs the segments from the checkpoint on. Returns those that are damaged, each with the offset at
+/// which the damage begins.
 fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Result<BTreeMap<u32, u64>, BlockError> {
     let mut damaged = BTreeMap::new();
     let checkpoint = index.checkpoint()?;
@@ -182,9 +182,9 @@ fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Resu
     Ok(damaged)
 }
 
-/// Replaces a segment by a durable copy. Blocks without a row may be only in memory, and a sync is not enough for them: if
-/// one has failed before, Linux has marked their pages as clean. Without space for a copy, the segment is overwritten with
-/// its own bytes.
+/// Replaces a segment by a durable copy. Blocks without a row may be only in memory, and a sync is not enough for them:
+/// if one has failed before, Linux has marked their pages as clean. Without space for a copy, the segment is
+/// overwritten with its own bytes.
 fn renew(folder: &Path, segment: &Path) -> Result<(), BlockError> {
     let copy = folder.join(COPY);
     let copied =

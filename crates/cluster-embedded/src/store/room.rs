@@ -14,8 +14,8 @@ const SEGMENT_PART: u64 = 32;
 const SEGMENT_MIN: u64 = 1 << 20;
 const SEGMENT_MAX: u64 = 128 << 20;
 
-/// The limits of the space for blocks. Shares are of the device's size at the moment, because a device can grow while the
-/// node is running.
+/// The limits of the space for blocks. Shares are of the device's size at the moment, because a device can grow while
+/// the node is running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// The most that blocks can take.

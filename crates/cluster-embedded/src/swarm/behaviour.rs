@@ -1,4 +1,5 @@
-//! The protocols of the swarm (identify, ping, bitswap streams, the DHT, and those for getting through routers), and its limits on connections.
+//! The protocols of the swarm (identify, ping, bitswap streams, the DHT, and those for getting through routers), and
+//! its limits on connections.
 
 use super::config::{Dht, SwarmConfig};
 use super::dht::{self, Table};

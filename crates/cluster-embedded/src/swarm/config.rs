@@ -32,11 +32,11 @@ pub struct SwarmConfig {
     pub listen_multiaddresses: Vec<String>,
     /// More addresses where others can reach it, such as that of a router that forwards a port.
     pub announce_multiaddresses: Vec<String>,
-    /// Whether it asks the router to forward its ports (UPnP), if it is in the public network with a private address. Default
-    /// `true`.
+    /// Whether it asks the router to forward its ports (UPnP), if it is in the public network with a private address.
+    /// Default `true`.
     pub upnp: bool,
-    /// Whether it relays for peers behind routers until they are connected directly, if it can be reached itself. Default
-    /// `true`.
+    /// Whether it relays for peers behind routers until they are connected directly, if it can be reached itself.
+    /// Default `true`.
     pub relay_service: bool,
     /// IPFS nodes that it stays connected to. Each address ends in `/p2p/<id>`.
     pub peers: Vec<String>,

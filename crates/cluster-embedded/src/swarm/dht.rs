@@ -104,8 +104,8 @@ pub(super) fn to_note(told: &[Multiaddr], connected_at: &Multiaddr, dialed: bool
     let near = kind(connected_at);
     let at = split(connected_at).0;
     let fits = |address: &&Multiaddr| !is_relayed(address) && is_supported(address) && kind(address) >= near;
-    // A DNS name is left out, because it may refer to a more local address. A peer that has dialed this node has usually
-    // done so from the port at which it listens, so that address counts if the peer announces it.
+    // A DNS name is left out, because it may refer to a more local address. A peer that has dialed this node has
+    // usually done so from the port at which it listens, so that address counts if the peer announces it.
     let others = told.iter().filter(|address| !(is_named(address) || dialed && **address == at));
     Some(&at).filter(|_| dialed).into_iter().chain(others).filter(fits).take(ADDRESSES_MAX).cloned().collect()
 }

@@ -199,8 +199,8 @@ impl Driver {
     }
 
     /// Dials peers that are not connected and should be: the configured ones; those for joining the DHT, as long as no
-    /// peers of the public DHT are known; and, while more blocks are wanted, those that sent blocks before, so that a pin
-    /// survives a broken connection.
+    /// peers of the public DHT are known; and, while more blocks are wanted, those that sent blocks before, so that a
+    /// pin survives a broken connection.
     fn dial_peers(&mut self) {
         let alone = self.wanted_dht != Dht::Off && !self.is_in_table(Table::Wan);
         let bootstrap = self.bootstrap.iter().filter(|_| alone);
@@ -293,8 +293,8 @@ impl Driver {
         self.trim(peer);
     }
 
-    /// Hole punching tries TCP and QUIC at once. If both succeed, the library closes the later connection, on which a Kubo may
-    /// have sent its wants already. It sends them again when it is greeted.
+    /// Hole punching tries TCP and QUIC at once. If both succeed, the library closes the later connection, on which a
+    /// Kubo may have sent its wants already. It sends them again when it is greeted.
     fn greet_later(&self, peer: PeerId, tasks: &TaskScope) {
         let bitswap = Arc::clone(&self.bitswap);
         tasks.spawn_until_stopped("ipfs greeting", async move {
@@ -303,8 +303,8 @@ impl Driver {
         });
     }
 
-    /// Answers those who wait for a connection to this peer. That happens when its protocols are known, so that their next
-    /// request can use it.
+    /// Answers those who wait for a connection to this peer. That happens when its protocols are known, so that their
+    /// next request can use it.
     fn answer_dials(&mut self, peer: PeerId, result: &Result<(), String>) {
         for (_, (_, reply)) in self.dials.extract_if(|_, (other, _)| *other == peer) {
             let _caller_is_gone = reply.send(result.clone());
@@ -352,8 +352,9 @@ impl Driver {
                 standing.relays = info.protocols.contains(&relay::HOP_PROTOCOL_NAME);
                 standing.identity = Some(identity(&info));
                 let listens = standing.listens.clone();
-                // Public Kubos offer the local DHT too, and their connections can seem to come from a private address, as
-                // behind Docker's proxy. So in the public network, a neighbour is one that this node has dialed directly.
+                // Public Kubos offer the local DHT too, and their connections can seem to come from a private address,
+                // as behind Docker's proxy. So in the public network, a neighbour is one that this node has dialed
+                // directly.
                 let is_direct = standing.dialed && !is_relayed(&standing.address);
                 let is_local = kind(&standing.address) != Kind::Public && (is_direct || !self.gate.is_strict());
                 for table in Table::BOTH {

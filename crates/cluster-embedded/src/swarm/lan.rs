@@ -1,5 +1,5 @@
-//! The DHT of local networks, for a node whose gate refuses private addresses. Only neighbours are in this table, so the addresses
-//! that it learns from them can be dialed.
+//! The DHT of local networks, for a node whose gate refuses private addresses. Only neighbours are in this table, so
+//! the addresses that it learns from them can be dialed.
 
 use super::dht;
 use super::gate::Gate;

@@ -2,8 +2,8 @@
 //! other peers forget them.
 //!
 //! Batches are bounded, and the pins are read page by page. So a larger number of pins takes more time, but no more
-//! memory. The roots of a page are announced in the order of their places in the DHT: one after the other, they go to the same
-//! peers, so that most announcements need no new connection.
+//! memory. The roots of a page are announced in the order of their places in the DHT: one after the other, they go to
+//! the same peers, so that most announcements need no new connection.
 
 use super::Command;
 use crate::pins::Pins;
@@ -22,8 +22,8 @@ const AT_ONCE: usize = 16;
 /// The wait before the next round if nothing could be announced.
 const RETRY: Duration = Duration::from_secs(600);
 
-/// How many pins are read and sorted at a time, which takes 3 MB. The public DHT has about 500 groups of twenty peers, so
-/// that each gets some thirty roots of a page.
+/// How many pins are read and sorted at a time, which takes 3 MB. The public DHT has about 500 groups of twenty peers,
+/// so that each gets some thirty roots of a page.
 const PAGE: usize = 16_384;
 
 /// Newly pinned roots are announced after at most this many others.

@@ -1,7 +1,7 @@
 //! How other peers reach this node, and which addresses it announces for that.
 //!
-//! The node asks peers to dial it (AutoNAT). Until one succeeds, it also listens at relays. A peer that connects through a relay
-//! agrees with it on a moment at which both dial each other, which opens most routers (DCUtR).
+//! The node asks peers to dial it (AutoNAT). Until one succeeds, it also listens at relays. A peer that connects
+//! through a relay agrees with it on a moment at which both dial each other, which opens most routers (DCUtR).
 //!
 //! Until a peer has tried, the node assumes that it can be reached if the operator has announced a public address.
 

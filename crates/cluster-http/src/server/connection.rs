@@ -264,8 +264,8 @@ async fn exchange<I: Cut, H: Handler>(
                 response =
                     hold(answer, &body.is_read).await.map_or_else(too_long, |held| Response::from_parts(head, held));
             }
-            // If the handler has dropped the body, nobody reads the rest. What a proxy sends after the response has begun
-            // can have gaps, so nobody must read that either.
+            // If the handler has dropped the body, nobody reads the rest. What a proxy sends after the response has
+            // begun can have gaps, so nobody must read that either.
             let is_left = Arc::strong_count(&body) == 1 || (is_held && !body.is_read.is_cancelled());
             if let Some(left) = is_left.then(|| body.take()).flatten()
                 && !skip_over(left, asks_first).await

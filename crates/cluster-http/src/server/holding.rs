@@ -18,8 +18,8 @@ pub(crate) const UPLOAD_DIGEST_HEADER: &str = "x-upload-digest";
 
 /// Whether a request with a body may have come through a reverse proxy.
 ///
-/// By default nginx adds no header. But it then stores the body, and sends it with a length and without `Expect`. Direct
-/// clients that show progress either send chunks or, like curl, ask first.
+/// By default nginx adds no header. But it then stores the body, and sends it with a length and without `Expect`.
+/// Direct clients that show progress either send chunks or, like curl, ask first.
 pub(super) fn may_be_proxied(headers: &HeaderMap) -> bool {
     let is_streamed = headers.contains_key(TRANSFER_ENCODING) || headers.contains_key(EXPECT);
     is_proxied(headers) || !is_streamed

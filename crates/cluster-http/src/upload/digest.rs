@@ -1,6 +1,6 @@
 //! Checks an upload end to end. A client that sends `X-Upload-Digest: blake3` ends its body with the hash of all bytes
-//! before, as 64 hexadecimal digits. That is after the last boundary of the form, where other servers ignore it. Proxies
-//! would drop a trailer.
+//! before, as 64 hexadecimal digits. That is after the last boundary of the form, where other servers ignore it.
+//! Proxies would drop a trailer.
 
 use super::multipart::Body;
 use crate::server::{BodyError, UPLOAD_DIGEST_HEADER};

@@ -1,5 +1,5 @@
-//! The HTTP side of an add: [`multipart`] turns its body into parts, with `form` (the parser) and `digest` (the check of the whole
-//! body). [`answer`] writes the response.
+//! The HTTP side of an add: [`multipart`] turns its body into parts, with `form` (the parser) and `digest` (the check
+//! of the whole body). [`answer`] writes the response.
 
 pub mod answer;
 mod digest;

@@ -23,8 +23,8 @@ const CONTENT_TRANSFER_ENCODING: HeaderName = HeaderName::from_static("content-t
 const ABSPATH: HeaderName = HeaderName::from_static("abspath");
 const ABSPATH_ENCODED: HeaderName = HeaderName::from_static("abspath-encoded");
 
-/// The types of the other parts of these clients. Those written in JavaScript and Python send them too, but they write a
-/// `+` as `%2B`, so that their names can be read in the same way.
+/// The types of the other parts of these clients. Those written in JavaScript and Python send them too, but they write
+/// a `+` as `%2B`, so that their names can be read in the same way.
 const ENTRIES: [&str; 2] = ["application/x-directory", "application/symlink"];
 
 /// The maximum length of a link's target, in bytes.

@@ -183,7 +183,8 @@ impl Daemon {
         if response.status().is_success() {
             return Ok(response);
         }
-        // A server that refuses a request without reading its body may close the connection unannounced. The pool must not reuse it.
+        // A server that refuses a request without reading its body may close the connection unannounced. The pool must
+        // not reuse it.
         if let Some(connection) = connection {
             connection.connection_metadata().iter().for_each(Connected::poison);
         }

@@ -1,5 +1,5 @@
-//! Counts the requests to the daemon for the metrics. As in the reference: a request ends with the end of its answer, and
-//! the bytes of its answer are counted too.
+//! Counts the requests to the daemon for the metrics. As in the reference: a request ends with the end of its answer,
+//! and the bytes of its answer are counted too.
 
 use super::call::RequestBody;
 use bytes::Bytes;

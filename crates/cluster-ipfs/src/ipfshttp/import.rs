@@ -1,8 +1,8 @@
-//! Stores many blocks, as CAR files. Kubo writes and syncs the blocks of `dag/import` in batches, and those of `block/put`
-//! one by one.
+//! Stores many blocks, as CAR files. Kubo writes and syncs the blocks of `dag/import` in batches, and those of
+//! `block/put` one by one.
 //!
-//! Every block is declared as raw. Kubo stores blocks by their hash alone, so the result is the same, and it does not decode
-//! them.
+//! Every block is declared as raw. Kubo stores blocks by their hash alone, so the result is the same, and it does not
+//! decode them.
 
 use super::IpfsHttp;
 use super::blocks::{AHEAD, BOUNDARY, Source, end, head, while_reading};
@@ -21,8 +21,8 @@ use tokio::sync::{mpsc, oneshot};
 
 const CALL: &str = "dag/import?allow-big-block=true&fast-provide-root=false&pin-roots=false&stats=true";
 
-/// A file ends after this many bytes, or this many blocks. Kubo keeps up to 100 MiB of a file in memory; with files of 4 or
-/// 16 MiB it needs more CPU time.
+/// A file ends after this many bytes, or this many blocks. Kubo keeps up to 100 MiB of a file in memory; with files of
+/// 4 or 16 MiB it needs more CPU time.
 const FILE_BYTES: usize = 8 << 20;
 const FILE_BLOCKS: u64 = 1_024;
 

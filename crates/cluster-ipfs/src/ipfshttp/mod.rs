@@ -1,8 +1,8 @@
 //! The connector `ipfshttp`, for a Kubo daemon that runs next to the peer.
 //!
-//! This file has the component and the small requests. `pins` has everything about pins, except for what is special about
-//! those of `shards`. `blocks` stores blocks, and `import` many of them. `verify` checks copies, `repair` repairs them,
-//! `sparing` protects content during a garbage collection, and `watch` notices restarts of the daemon.
+//! This file has the component and the small requests. `pins` has everything about pins, except for what is special
+//! about those of `shards`. `blocks` stores blocks, and `import` many of them. `verify` checks copies, `repair` repairs
+//! them, `sparing` protects content during a garbage collection, and `watch` notices restarts of the daemon.
 
 mod blocks;
 mod import;
@@ -82,8 +82,8 @@ pub struct IpfsHttp {
     damaged: repair::Damaged,
     /// Held while the daemon scans its repository. `true`: it is too old to remove corrupt blocks.
     scanning: Mutex<bool>,
-    /// Held exclusively during a garbage collection, and shared by unpins: what is unpinned after the spared roots were listed
-    /// may have become one of them.
+    /// Held exclusively during a garbage collection, and shared by unpins: what is unpinned after the spared roots were
+    /// listed may have become one of them.
     collecting: RwLock<()>,
     turns: turns::Turns,
     triggers: AtomicU64,
@@ -364,7 +364,8 @@ impl IpfsConnector for IpfsHttp {
         )))
     }
 
-    /// Kubo collects garbage without asking the cluster. A pin holds that off, and succeeds only if every block is there.
+    /// Kubo collects garbage without asking the cluster. A pin holds that off, and succeeds only if every block is
+    /// there.
     async fn pin_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
         self.pin_cid(pin, None).await
     }

@@ -92,11 +92,12 @@ impl IpfsHttp {
     /// Pins a CID, if it is not pinned already as it should be.
     ///
     /// This always checks for an existing pin first, because pinning a CID again can lose the pin. Kubo 0.26 and later
-    /// then removes the recursive pin and its name, walks over the whole DAG, and only after that adds a new pin without a
-    /// name (`doPinRecursive` of its pinner). If the walk is cut, nothing is pinned. A direct pin loses its name.
+    /// then removes the recursive pin and its name, walks over the whole DAG, and only after that adds a new pin
+    /// without a name (`doPinRecursive` of its pinner). If the walk is cut, nothing is pinned. A direct pin loses its
+    /// name.
     ///
-    /// A direct pin is safe if the CID must be pinned recursively: Kubo replaces it at the end of the walk. So it must not
-    /// be removed before.
+    /// A direct pin is safe if the CID must be pinned recursively: Kubo replaces it at the end of the walk. So it must
+    /// not be removed before.
     pub(super) async fn pin_cid(&self, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
         let _turn = self.turns.take(pin.cid).await;
         if self.damaged.contains(&pin.cid) {
@@ -167,8 +168,8 @@ impl IpfsHttp {
             && matches!(self.held_how(from, pin.max_depth).await, Ok(IpfsPinStatus::Recursive))
     }
 
-    /// Asks the daemon to update a pin. It reports no progress for that, and blocks garbage collection meanwhile. So after
-    /// `pin_timeout`, this goes on as an ordinary pin, which finds the blocks that were fetched so far.
+    /// Asks the daemon to update a pin. It reports no progress for that, and blocks garbage collection meanwhile. So
+    /// after `pin_timeout`, this goes on as an ordinary pin, which finds the blocks that were fetched so far.
     async fn update(&self, from: &Cid, pin: &Pin, progress: Option<ProgressSink>) -> Result<(), ConnectorError> {
         let call = format!("pin/update?arg={from}&arg={}&unpin=false", pin.cid);
         match in_time(&*self.clock, self.config.pin_timeout.get(), self.daemon.call(&call, Duration::ZERO)).await {
@@ -296,7 +297,8 @@ impl IpfsHttp {
 /// Reads the CID in a list of pins. The cover of a shard stands for the shard.
 ///
 /// # Errors
-/// If it is too long, such as a file of 90 bytes that is in its own CID. Kubo can pin such CIDs, but no pinset has them.
+/// If it is too long, such as a file of 90 bytes that is in its own CID. Kubo can pin such CIDs, but no pinset has
+/// them.
 fn cid_of_pin(text: &str) -> Result<Cid, CidError> {
     text.parse().or_else(|error| dag::cover::shard_of(text).map(Cid).ok_or(error))
 }

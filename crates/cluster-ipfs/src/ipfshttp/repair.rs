@@ -1,7 +1,8 @@
 //! Repairs copies, without removing their pins, so that no garbage collection can take their good blocks.
 //!
-//! Kubo neither overwrites nor fetches a block that it has, and `block/rm` refuses pinned blocks. Only `repo/verify?drop=true`
-//! removes them, and it reads the whole repository. Kubo's cache then lists such a block until a read of it has failed.
+//! Kubo neither overwrites nor fetches a block that it has, and `block/rm` refuses pinned blocks. Only
+//! `repo/verify?drop=true` removes them, and it reads the whole repository. Kubo's cache then lists such a block until
+//! a read of it has failed.
 
 use super::IpfsHttp;
 use super::shards::is_shard;
@@ -89,8 +90,8 @@ impl IpfsHttp {
         Err(ConnectorError::Refused(format!("the IPFS daemon cannot remove its damaged block {cid} ({advice})")))
     }
 
-    /// Has the daemon remove all its corrupt blocks. Returns whether it is too old: then it ignores the option, and only
-    /// lists them.
+    /// Has the daemon remove all its corrupt blocks. Returns whether it is too old: then it ignores the option, and
+    /// only lists them.
     async fn drop_corrupt(&self) -> Result<bool, ConnectorError> {
         let mut lines = self.daemon.lines("repo/verify?drop=true", self.timeout()).await?;
         let (mut has_found, mut has_tried) = (false, false);

@@ -1,5 +1,5 @@
-//! Notices a garbage collection during an add. The blocks of an add are not pinned yet, so a collection removes all that
-//! were stored before it, and a sample shows that.
+//! Notices a garbage collection during an add. The blocks of an add are not pinned yet, so a collection removes all
+//! that were stored before it, and a sample shows that.
 
 use super::IpfsHttp;
 use super::verify::is_not_found;

@@ -32,8 +32,8 @@ impl IpfsHttp {
         }
     }
 
-    /// Stores the cover of a shard, and returns the CID that the daemon must pin recursively. The daemon fetches the node
-    /// of the shard if it lacks it.
+    /// Stores the cover of a shard, and returns the CID that the daemon must pin recursively. The daemon fetches the
+    /// node of the shard if it lacks it.
     pub(super) async fn store_cover(&self, cid: &Cid) -> Result<String, ConnectorError> {
         let node = self.daemon.call(&format!("block/get?arg={cid}"), Duration::ZERO).await?;
         let Some(Cover { root, list }) = cover_of(cid, node)? else { return Ok(cid.to_string()) };

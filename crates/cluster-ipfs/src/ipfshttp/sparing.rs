@@ -1,6 +1,6 @@
-//! Protects content that the cluster needs, but that the daemon has not pinned, during a garbage collection. Kubo keeps every
-//! stored block that can be reached from its mutable file system, also of incomplete DAGs, and fetches none for that. It copies
-//! only UnixFS roots there, so the content is linked from a directory.
+//! Protects content that the cluster needs, but that the daemon has not pinned, during a garbage collection. Kubo keeps
+//! every stored block that can be reached from its mutable file system, also of incomplete DAGs, and fetches none for
+//! that. It copies only UnixFS roots there, so the content is linked from a directory.
 
 use super::{COLLECT, IpfsHttp};
 use cluster_component::PageStream;

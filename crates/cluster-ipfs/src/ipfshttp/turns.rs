@@ -1,4 +1,5 @@
-//! Lets one task at a time pin a CID. If Kubo is asked twice, the second request removes the pin of the first for a while.
+//! Lets one task at a time pin a CID. If Kubo is asked twice, the second request removes the pin of the first for a
+//! while.
 
 use cluster_types::Cid;
 use parking_lot::Mutex;

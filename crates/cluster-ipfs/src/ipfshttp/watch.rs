@@ -1,4 +1,5 @@
-//! Watches the daemon. One that was restarted has forgotten its connections and its peering list, and may have lost pins.
+//! Watches the daemon. One that was restarted has forgotten its connections and its peering list, and may have lost
+//! pins.
 
 use super::IpfsHttp;
 use cluster_component::component::Damage;
@@ -17,7 +18,8 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the daemon is connected to those of the members, which can have changed. Each time, all members are asked.
 const CONNECT_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The pause before the second attempt after a restart. Machines often restart together, so others may not be back at the first.
+/// The pause before the second attempt after a restart. Machines often restart together, so others may not be back at
+/// the first.
 const CONNECT_AGAIN: Duration = Duration::from_secs(15);
 
 /// One answer of the daemon.

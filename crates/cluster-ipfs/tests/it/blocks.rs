@@ -39,7 +39,8 @@ async fn halted() -> (IpfsHttp, Arc<ManualClock>, oneshot::Receiver<()>) {
     (IpfsHttp::new(config, parts).expect("an address"), clock, read)
 }
 
-/// Reads the beginning of a request. If it only asks for a block, it gets an error that ends the question, and this returns `None`.
+/// Reads the beginning of a request. If it only asks for a block, it gets an error that ends the question, and this
+/// returns `None`.
 async fn beginning_of_upload(socket: &mut tokio::net::TcpStream) -> Option<Vec<u8>> {
     let mut request = Vec::with_capacity(4_096);
     socket.read_buf(&mut request).await.ok().filter(|read| *read > 0)?;
@@ -115,7 +116,8 @@ async fn put_at(node_multiaddress: String, blocks: Vec<Block>) -> Result<(), Con
     connector.expect("an address").block_put(stream::iter(blocks).map(Ok).boxed()).await
 }
 
-/// A daemon that confirms up to `most` blocks of an import. Returns its address, and the numbers of blocks in its imports.
+/// A daemon that confirms up to `most` blocks of an import. Returns its address, and the numbers of blocks in its
+/// imports.
 async fn importing(most: usize) -> (String, Arc<Mutex<Vec<usize>>>) {
     let (listener, imports) =
         (TcpListener::bind("127.0.0.1:0").await.expect("a port"), Arc::<Mutex<Vec<_>>>::default());

@@ -1,4 +1,5 @@
-//! Tests to which origins of a pin the daemon is asked to connect. The origins are chosen by the clients of the cluster.
+//! Tests to which origins of a pin the daemon is asked to connect. The origins are chosen by the clients of the
+//! cluster.
 
 use cluster_component::component::IpfsConnector;
 use cluster_component::config::ComponentConfig;

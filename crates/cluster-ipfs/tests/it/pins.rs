@@ -33,8 +33,8 @@ async fn requests_of_pinning(connector: &IpfsHttp, kubo: &FakeKubo, pin: &Pin) -
     kubo.world().requests - before
 }
 
-/// The user has pinned the CID after the daemon listed its pins. If the daemon were asked to pin it, it would remove this
-/// pin, and walk over a DAG that is not complete any more.
+/// The user has pinned the CID after the daemon listed its pins. If the daemon were asked to pin it, it would remove
+/// this pin, and walk over a DAG that is not complete any more.
 #[tokio::test]
 async fn a_cid_that_somebody_else_has_pinned_is_not_pinned_again() {
     for (max_depth, kind) in [(-1, IpfsPinStatus::Recursive), (0, IpfsPinStatus::Direct)] {

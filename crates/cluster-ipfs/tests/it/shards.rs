@@ -1,5 +1,5 @@
-//! Tests the pins of shards. The shard here has the root of a file and one of its two leaves; the other leaf is in another
-//! shard.
+//! Tests the pins of shards. The shard here has the root of a file and one of its two leaves; the other leaf is in
+//! another shard.
 
 use crate::connector;
 use bytes::Bytes;

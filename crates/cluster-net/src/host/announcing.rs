@@ -63,8 +63,8 @@ impl Driver {
     }
 }
 
-/// Leaves out the loopback addresses of relays, which lead every other machine to itself. If there are no others, all of
-/// this runs on one machine.
+/// Leaves out the loopback addresses of relays, which lead every other machine to itself. If there are no others, all
+/// of this runs on one machine.
 fn without_useless_relays(mut own: Vec<Multiaddr>) -> Vec<Multiaddr> {
     let is_here = |address: &Multiaddr| kind(address) == Kind::Loopback;
     if own.iter().any(|address| is_relayed(address) && !is_here(address)) {

@@ -12,8 +12,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// many.
 const PER_PEER_MAX: usize = 512;
 
-/// How many streams of all protected peers together are served at the same time, and how many of all others. So peers that
-/// are not trusted cannot crowd out trusted ones.
+/// How many streams of all protected peers together are served at the same time, and how many of all others. So peers
+/// that are not trusted cannot crowd out trusted ones.
 const ALL_MAX: usize = 4_096;
 
 /// Serves incoming streams, and ends them when it is dropped. It must be dropped after the swarm: if an answer is cut

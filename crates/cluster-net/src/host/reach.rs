@@ -76,8 +76,8 @@ impl Driver {
     }
 
     /// Notes an address for hole punching: one at which a peer really sees us. Others learn only of addresses with our
-    /// own ports, and only if we do not announce them already. But routers can change the port, and behind a firewall the
-    /// address is known from the start.
+    /// own ports, and only if we do not announce them already. But routers can change the port, and behind a firewall
+    /// the address is known from the start.
     pub(super) fn note_for_hole_punching(&mut self, seen: &Multiaddr) {
         if matches!(seen.iter().next(), Some(Protocol::Ip4(_) | Protocol::Ip6(_))) {
             let candidate = FromSwarm::NewExternalAddrCandidate(NewExternalAddrCandidate { addr: seen });

@@ -145,8 +145,9 @@ impl Driver {
             let dht = table_of(self.swarm.behaviour_mut(), table);
             if !protocols.contains(&table.protocol()) {
                 dht.remove_peer(&peer);
-                // The reference finds a peer behind a router by asking whoever relays for it, but our table only returns
-                // peers that are in it. A few of them do no harm there. With many, each search would try to ask all.
+                // The reference finds a peer behind a router by asking whoever relays for it, but our table only
+                // returns peers that are in it. A few of them do no harm there. With many, each search would try to ask
+                // all.
                 if table == Table::Wan && few {
                     for address in addresses.iter().filter(|address| is_relayed_by(address, me)) {
                         dht.add_address(&peer, address.clone());

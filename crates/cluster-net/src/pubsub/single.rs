@@ -25,8 +25,8 @@ use tokio::time::Sleep;
 /// How often a connection that can send checks for new messages while it has no stream: the library does not wake it.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The same while it has a stream. The stream may have broken, which only the library knows. The library drops forwarded
-/// messages that have waited for a second.
+/// The same while it has a stream. The stream may have broken, which only the library knows. The library drops
+/// forwarded messages that have waited for a second.
 const LOOK_EVERY_WHILE_OPEN: Duration = Duration::from_millis(750);
 
 /// Wraps a behaviour so that its handlers open streams on only one connection of each peer.

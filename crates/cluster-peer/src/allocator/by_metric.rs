@@ -1,5 +1,5 @@
-//! The allocators `ascendalloc` and `descendalloc`, which prefer the peers with the smallest or the largest value of one
-//! metric, and their configurations.
+//! The allocators `ascendalloc` and `descendalloc`, which prefer the peers with the smallest or the largest value of
+//! one metric, and their configurations.
 
 use cluster_component::component::{AllocationRequest, PinAllocator};
 use cluster_component::config::{ComponentConfig, ConfigError, Section};

@@ -46,7 +46,8 @@ pub struct ClusterConfig {
     pub follow_interval: GoDuration,
     /// How often failed pins are retried, and the IPFS daemon is checked for lost pins. Default `12m`.
     pub pin_recover_interval: GoDuration,
-    /// How often this peer reads and hashes all content that it holds, and repairs what is damaged. `0s`: never. Default `720h`.
+    /// How often this peer reads and hashes all content that it holds, and repairs what is damaged. `0s`: never.
+    /// Default `720h`.
     #[serde(skip_serializing_if = "is_default_scrub")]
     pub scrub_interval: GoDuration,
     /// The minimum number of peers that must hold a pin, unless the pin sets its own. -1: every peer. Default -1.
@@ -71,8 +72,8 @@ pub struct ClusterConfig {
     /// `false`.
     #[serde(default)]
     pub disable_repinning: bool,
-    /// How long a peer must be down before its pins are moved to other peers, so that a reboot copies nothing. Default in
-    /// new files `5m`; if the key is missing, `0s`.
+    /// How long a peer must be down before its pins are moved to other peers, so that a reboot copies nothing. Default
+    /// in new files `5m`; if the key is missing, `0s`.
     #[serde(default)]
     pub repinning_delay: GoDuration,
     /// Whether to keep no search indexes. That saves disk space and time per pin, and searches read all pins.

@@ -1,9 +1,9 @@
 //! Draining: a peer moves its content to others before it is removed, stops permanently, or is switched off.
 //!
 //! The draining peer stores that it drains, and says so in its pings. It publishes no metrics, so that no allocator
-//! chooses it, not even that of the reference. The other members move its pins (`placement`). Its tracker keeps each CID
-//! until enough of the new peers have confirmed that they hold it. This file waits for that, measures it, and lets the
-//! peer leave last.
+//! chooses it, not even that of the reference. The other members move its pins (`placement`). Its tracker keeps each
+//! CID until enough of the new peers have confirmed that they hold it. This file waits for that, measures it, and lets
+//! the peer leave last.
 
 use super::MainCluster;
 use super::common::CommonPins;
@@ -33,8 +33,8 @@ const MEASURED_EVERY: Duration = Duration::from_secs(2);
 /// The rest after a measurement, as a multiple of its duration.
 const REST: u32 = 10;
 
-/// How long everything must have been handed over before the peer counts as drained. Members that have not heard yet that it
-/// drains may have given it a new pin.
+/// How long everything must have been handed over before the peer counts as drained. Members that have not heard yet
+/// that it drains may have given it a new pin.
 const SETTLED_AFTER: Duration = Duration::from_secs(4);
 
 /// The time within which the pin of an upload comes.
@@ -49,8 +49,8 @@ pub(super) struct Drain {
     since: Timestamp,
     /// Whether the peer leaves the cluster permanently once it is drained.
     removes: bool,
-    /// Whether it has asked the consensus to remove it. Even a request that failed can take effect later, so from now on the
-    /// peer must not get content again.
+    /// Whether it has asked the consensus to remove it. Even a request that failed can take effect later, so from now
+    /// on the peer must not get content again.
     #[serde(default)]
     has_asked: bool,
 }

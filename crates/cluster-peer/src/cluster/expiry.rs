@@ -35,8 +35,8 @@ const READ_AFTER_MISSED: Duration = Duration::from_secs(5);
 const CHANGES_AT_ONCE: usize = 256;
 
 impl MainCluster {
-    /// Notes when a pin expires; shards expire with their meta pin. Followed names are noted here too, so that the pinset is not
-    /// read a second time for them.
+    /// Notes when a pin expires; shards expire with their meta pin. Followed names are noted here too, so that the
+    /// pinset is not read a second time for them.
     fn note(&self, expiries: &mut Expiries, pin: &Pin) {
         let is_whole = matches!(pin.kind, PinType::Data | PinType::Meta);
         expiries.note(pin.cid, if is_whole { pin.options.expire_at } else { Timestamp::ZERO });
@@ -98,7 +98,8 @@ impl MainCluster {
         !self.roster.quorum().await.is_ok_and(|all| all.members <= 1 || all.present.iter().any(|peer| *peer != me))
     }
 
-    /// What the wall clock showed when the steady clock began, in nanoseconds. This changes only if the wall clock is set.
+    /// What the wall clock showed when the steady clock began, in nanoseconds. This changes only if the wall clock is
+    /// set.
     fn wall_at_0(&self) -> i64 {
         let now = self.parts.clock.now();
         now.wall.unix_nanos().saturating_sub(i64::try_from(now.mono.as_nanos()).unwrap_or(i64::MAX))

@@ -1,4 +1,5 @@
-//! Explains the state of a pin. No peer holds the root of sharded content, so its summary is about the copies of its shards.
+//! Explains the state of a pin. No peer holds the root of sharded content, so its summary is about the copies of its
+//! shards.
 
 use super::MainCluster;
 use super::sharded::LISTED_WITHIN;

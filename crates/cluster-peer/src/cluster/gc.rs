@@ -67,7 +67,8 @@ impl MainCluster {
         Ok(())
     }
 
-    /// The pins that have too few peers or one that is down, and those that a peer reports as lacking. A CID can come twice.
+    /// The pins that have too few peers or one that is down, and those that a peer reports as lacking. A CID can come
+    /// twice.
     pub(super) fn list_spared(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
             self.refuse_if_catching_up()?;
@@ -102,8 +103,8 @@ impl MainCluster {
         pages.flatten().boxed()
     }
 
-    /// Whether the pinset is the one from before a loss, and complete. A pin from before that time shows the former: a peer can
-    /// also have begun a new pinset. If there are other members, one of them must have the same pinset.
+    /// Whether the pinset is the one from before a loss, and complete. A pin from before that time shows the former: a
+    /// peer can also have begun a new pinset. If there are other members, one of them must have the same pinset.
     pub(super) async fn is_pinset_back(&self, lost_at: Timestamp) -> Result<bool, ClusterError> {
         let pages = Arc::clone(&self.state).list();
         if self.health.report_pinset()?.is_behind

@@ -127,8 +127,8 @@ impl Merge {
         self.failed.insert(peer, error);
     }
 
-    /// Builds the status of the pin with this key: the status from each member, and an error for each member that could not be
-    /// asked.
+    /// Builds the status of the pin with this key: the status from each member, and an error for each member that could
+    /// not be asked.
     fn item(&mut self, key: &[u8]) -> GlobalPinInfo {
         let mut global = GlobalPinInfo::default();
         for source in &mut self.sources {

@@ -4,8 +4,8 @@
 //! (which peers get a pin), `status` with `source` and `merge` (one list from the answers of all members), `members`
 //! (who they are), `membership` (adding and removing peers, joining, leaving), `presence` and `alerts`
 //! (peers that come and go), `drain` with `common` (this peer moves its content to others),
-//! `replacing` (removing peers that cannot do that), `search`, `sharded`, `expiry`, `explain`, `gc`, `verify`, `graph`, and `upkeep`
-//! (periodic work).
+//! `replacing` (removing peers that cannot do that), `search`, `sharded`, `expiry`, `explain`, `gc`, `verify`, `graph`,
+//! and `upkeep` (periodic work).
 
 mod alerts;
 mod allocation;

@@ -29,7 +29,8 @@ impl MainCluster {
         Ok(pin)
     }
 
-    /// As [`log_pin`](Self::log_pin), for a pin that replaces `old`. Its `pin_update` names the version that collections spare.
+    /// As [`log_pin`](Self::log_pin), for a pin that replaces `old`. Its `pin_update` names the version that
+    /// collections spare.
     pub(super) async fn log_successor(&self, old: Cid, pin: Pin) -> Result<Pin, ClusterError> {
         let now = self.parts.clock.now().wall;
         let existing = self.stored_pin(pin.cid).await?;

@@ -1,4 +1,5 @@
-//! Runs searches and the build of their indexes. Each step runs off the async threads, and the work can end after any step.
+//! Runs searches and the build of their indexes. Each step runs off the async threads, and the work can end after any
+//! step.
 
 use super::MainCluster;
 use crate::state::placed::Pinset;

@@ -15,8 +15,8 @@ use std::time::Duration;
 pub(super) const LISTED_WITHIN: Duration = Duration::from_secs(10);
 
 impl MainCluster {
-    /// Pins a root and all its parts, with the options of the root. Nothing is logged unless all have peers. Returns the
-    /// root as it was logged, and the CIDs of the parts.
+    /// Pins a root and all its parts, with the options of the root. Nothing is logged unless all have peers. Returns
+    /// the root as it was logged, and the CIDs of the parts.
     pub(super) async fn log_sharded(
         &self,
         root: Pin,

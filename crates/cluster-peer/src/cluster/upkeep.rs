@@ -114,8 +114,8 @@ impl MainCluster {
     }
 
     /// Publishes the valid metrics of an informer. Returns the shortest of their lifetimes; `None` if there were none,
-    /// or if publishing failed. While this peer is draining, it marks them as invalid: then no peer allocates pins to it,
-    /// including peers of the reference.
+    /// or if publishing failed. While this peer is draining, it marks them as invalid: then no peer allocates pins to
+    /// it, including peers of the reference.
     pub(super) async fn inform(&self, informer: &dyn Informer) -> Option<Duration> {
         let metrics = informer.metrics().await;
         let (now, mut shortest) = (self.parts.clock.now().wall, None::<Duration>);

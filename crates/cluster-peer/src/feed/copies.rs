@@ -1,7 +1,8 @@
 //! Reports pins that reach or lose their minimum of copies, fail, or recover.
 //!
-//! Only the holders know that, so they are asked: about pins that were added or changed, that they list as failed, or whose
-//! peers are lost; and again until all is well. That costs a request per copy, so it runs only while somebody reads the feed.
+//! Only the holders know that, so they are asked: about pins that were added or changed, that they list as failed, or
+//! whose peers are lost; and again until all is well. That costs a request per copy, so it runs only while somebody
+//! reads the feed.
 
 use super::{Feed, RETRIED_AFTER};
 use crate::holders::ask_status_by_rpc;
@@ -74,7 +75,8 @@ impl Drop for Interest {
     }
 }
 
-/// The checks, for as long as there are readers. The states of watched pins are in the datastore; this is their schedule.
+/// The checks, for as long as there are readers. The states of watched pins are in the datastore; this is their
+/// schedule.
 struct Checks {
     feed: Arc<Feed>,
     /// Since when each pin is watched, and when it is checked next.

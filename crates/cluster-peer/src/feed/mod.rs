@@ -1,5 +1,5 @@
-//! The change feed of this peer. This file writes the log, and moves the events of pins there. `members` and `copies` add the
-//! events that come from checks, and `reader` streams the log.
+//! The change feed of this peer. This file writes the log, and moves the events of pins there. `members` and `copies`
+//! add the events that come from checks, and `reader` streams the log.
 
 mod copies;
 mod members;

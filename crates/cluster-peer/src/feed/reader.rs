@@ -37,7 +37,8 @@ impl Feed {
         pages.boxed()
     }
 
-    /// The log, once it is durable. Otherwise a power failure could give the number in a reader's cursor to another event.
+    /// The log, once it is durable. Otherwise a power failure could give the number in a reader's cursor to another
+    /// event.
     fn durable_log(&self) -> Result<Log, ClusterError> {
         let log = self.log();
         if *self.synced.lock() < Some(log.next) {

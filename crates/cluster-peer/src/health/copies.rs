@@ -70,7 +70,8 @@ impl Health {
     pub(super) async fn examine_copies(&self, facts: &Facts) -> Result<Copies, ClusterError> {
         let mut copies = Copies { below: self.count_by_allocations(facts)?, ..Copies::default() };
         self.examine_oldest(&mut copies.below, facts).await?;
-        // A peer whose tracker has not seen all pins yet reads its whole pinset for this list. The report does not wait for that.
+        // A peer whose tracker has not seen all pins yet reads its whole pinset for this list. The report does not wait
+        // for that.
         let mut all = copies.clone();
         if self.examine_pins(&mut all, facts, FAILED | ON_ITS_WAY, Some(QUEUED_WAIT_MAX)).await? {
             return Ok(all);
@@ -99,8 +100,8 @@ impl Health {
         Ok(())
     }
 
-    /// Counts the errors and the missing copies among the pins with these statuses. Returns false if their list pauses for
-    /// longer than `pause_max`.
+    /// Counts the errors and the missing copies among the pins with these statuses. Returns false if their list pauses
+    /// for longer than `pause_max`.
     async fn examine_pins(
         &self,
         copies: &mut Copies,

@@ -1,5 +1,6 @@
 //! The state of the whole cluster, as this peer sees it: which members are present, which pins have too few copies
-//! (`copies`), whether all have the same pinset, and what is wrong (`problems`). It reads the same facts as the planner.
+//! (`copies`), whether all have the same pinset, and what is wrong (`problems`). It reads the same facts as the
+//! planner.
 
 mod copies;
 mod problems;

@@ -101,7 +101,8 @@ impl PubsubMonitor {
         Self { config, me, clock, pubsub, metrics: Mutex::default(), alerts, ignores_raft_peers: false }
     }
 
-    /// Ignores the pings of raft peers. A crdt peer would take one with the same secret for a member, and allocate pins to it.
+    /// Ignores the pings of raft peers. A crdt peer would take one with the same secret for a member, and allocate pins
+    /// to it.
     #[must_use]
     pub fn without_raft_peers(self) -> Self {
         Self { ignores_raft_peers: true, ..self }

@@ -17,16 +17,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Only one list of the daemon with more pins than this is in memory at a time. At 100 million pins it takes 800 MB, and comparing
-/// it takes longer than the interval of `recover_all`.
+/// Only one list of the daemon with more pins than this is in memory at a time. At 100 million pins it takes 800 MB,
+/// and comparing it takes longer than the interval of `recover_all`.
 const LARGE_LIST: usize = 1_000_000;
 
 /// The multihash code of a CID that contains its data.
 const INLINED: u64 = 0;
 
 impl TrackerShell {
-    /// Finds pins that have no row or a wrong one, and rows that have no pin, and corrects them. Returns whether it could
-    /// compare all of them.
+    /// Finds pins that have no row or a wrong one, and rows that have no pin, and corrects them. Returns whether it
+    /// could compare all of them.
     pub(super) async fn compare_with_pinset(self: &Arc<Self>) -> bool {
         let mut ranks = self.share.as_ref().map(OwnShare::uncounted);
         let compared = self.for_each_page(|pairs| {
@@ -41,8 +41,8 @@ impl TrackerShell {
             let differs: Vec<Cid> = differs.map(|(cid, ..)| cid).collect();
             self.note_failed(&failed)?;
             let mut unread = Ok(());
-            // The pinset may have changed since the scan, so each pin that differs is read again. `apply` takes the events
-            // while it holds the lock of the machine, so later changes reach the machine after these events.
+            // The pinset may have changed since the scan, so each pin that differs is read again. `apply` takes the
+            // events while it holds the lock of the machine, so later changes reach the machine after these events.
             self.apply(differs.into_iter().filter_map(|cid| match self.state.get(&cid) {
                 Ok(pin) => Some(Event::Compare(cid, self.aim_of(pin.as_ref()))),
                 // A damaged pin is skipped, so that the others can still be compared.
@@ -166,8 +166,8 @@ impl TrackerShell {
     }
 }
 
-/// What the daemon has pinned. Of each CID only a hash of eight bytes is kept, so that a million pins take little memory. Among 100
-/// million pins, a lost one is taken for another with a chance of 1 in 10^11.
+/// What the daemon has pinned. Of each CID only a hash of eight bytes is kept, so that a million pins take little
+/// memory. Among 100 million pins, a lost one is taken for another with a chance of 1 in 10^11.
 struct Held {
     /// The time before the daemon was asked.
     since: Timestamp,
@@ -213,11 +213,13 @@ impl Held {
     }
 }
 
-/// Represents a CID and the way in which it is pinned. No part of a CID will do for that: an inlined one contains data, not a hash.
+/// Represents a CID and the way in which it is pinned. No part of a CID will do for that: an inlined one contains data,
+/// not a hash.
 fn fingerprint(cid: &Cid, direct: bool) -> u64 {
     let mut hasher = DefaultHasher::new();
     (cid, direct).hash(&mut hasher);
-    // Lookups come in the order of the CIDs. With the first bytes of these in front, they stay in the processor's cache.
+    // Lookups come in the order of the CIDs. With the first bytes of these in front, they stay in the processor's
+    // cache.
     let front = cid.0.hash().digest().first_chunk().copied().map_or(0, u16::from_be_bytes);
     match cid.0.hash().code() {
         INLINED => hasher.finish(),

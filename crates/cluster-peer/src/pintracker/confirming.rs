@@ -1,6 +1,8 @@
-//! Answers a peer that is about to give up a copy: this peer's copy counts only after it was read and hashed for that question.
+//! Answers a peer that is about to give up a copy: this peer's copy counts only after it was read and hashed for that
+//! question.
 //!
-//! The checks run in the background, a few at a time. A result answers the repetitions of its question, until the pin changes.
+//! The checks run in the background, a few at a time. A result answers the repetitions of its question, until the pin
+//! changes.
 
 use super::shell::TrackerShell;
 use cluster_component::ports::in_time;
@@ -23,14 +25,15 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long an answer waits for the ID of the daemon.
 const ID_MAX: Duration = Duration::from_secs(5);
 
-/// The checks that can wait. Further questions are answered with "still checking", and start a check when they are repeated.
+/// The checks that can wait. Further questions are answered with "still checking", and start a check when they are
+/// repeated.
 const WAITING_MAX: usize = 10_000;
 
 /// The results that are kept, of about 500 bytes each. The oldest are forgotten.
 const RESULTS_MAX: usize = 30_000;
 
-/// A result counts for this long, and at least for [`VALID_TIMES`] as long as its check took. So a peer that waits for days causes
-/// little reading. An error counts only for a moment.
+/// A result counts for this long, and at least for [`VALID_TIMES`] as long as its check took. So a peer that waits for
+/// days causes little reading. An error counts only for a moment.
 const VALID_MIN: Duration = Duration::from_secs(60 * 60);
 const ERROR_VALID_MIN: Duration = Duration::from_secs(5);
 const VALID_TIMES: u32 = 10;

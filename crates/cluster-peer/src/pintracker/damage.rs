@@ -1,8 +1,8 @@
-//! Checks a copy, and handles damage, whatever has noticed it: the pin becomes `pin_error`, and is repaired until a check finds it
-//! whole.
+//! Checks a copy, and handles damage, whatever has noticed it: the pin becomes `pin_error`, and is repaired until a
+//! check finds it whole.
 //!
-//! Each damaged copy also has a row in the table `Peer`, because the index can be in memory only, and a connector need not
-//! remember damage.
+//! Each damaged copy also has a row in the table `Peer`, because the index can be in memory only, and a connector need
+//! not remember damage.
 
 use super::shell::TrackerShell;
 use cluster_component::PAGE_MAX;
@@ -98,8 +98,8 @@ impl TrackerShell {
         Ok(())
     }
 
-    /// Has the other members check their copies, once the fetch of a pin has stalled. A Kubo sends corrupt blocks without noticing,
-    /// so the fetch would otherwise fail until a scrub finds them. This never returns.
+    /// Has the other members check their copies, once the fetch of a pin has stalled. A Kubo sends corrupt blocks
+    /// without noticing, so the fetch would otherwise fail until a scrub finds them. This never returns.
     pub(super) async fn doubt_sources(&self, cid: Cid) -> Infallible {
         while self.progress.idle(&cid).is_none_or(|idle| idle.span < STALLED_AFTER) {
             sleep(&*self.parts.clock, STALLED_AFTER / 2).await;
@@ -150,7 +150,8 @@ impl TrackerShell {
         Ok(self.pin_if_readable(cid)?.is_some_and(|pin| matches!(self.aim(&pin), Aim::Pinned(_))))
     }
 
-    /// Queues the repairs that an earlier run has not finished, and removes the marks of pins that this peer does not hold any more.
+    /// Queues the repairs that an earlier run has not finished, and removes the marks of pins that this peer does not
+    /// hold any more.
     pub(super) fn resume_repairs(self: &Arc<Self>) -> Result<(), TrackerError> {
         let mut after = MARK.to_vec();
         loop {

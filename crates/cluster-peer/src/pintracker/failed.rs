@@ -1,5 +1,5 @@
-//! Lists failed pins, and those in flight, without reading the pinset or the queue. The table `Failed` has them in the listing
-//! order. Earlier versions do not write it, so each comparison with the pinset adds what it lacks.
+//! Lists failed pins, and those in flight, without reading the pinset or the queue. The table `Failed` has them in the
+//! listing order. Earlier versions do not write it, so each comparison with the pinset adds what it lacks.
 
 use super::shell::TrackerShell;
 use cluster_component::errors::TrackerError;

@@ -1,12 +1,13 @@
-//! Decides how the tracker paces itself while the pinset changes all the time. A few changes are always handled at once.
+//! Decides how the tracker paces itself while the pinset changes all the time. A few changes are always handled at
+//! once.
 
 use std::time::Duration;
 
 /// The maximum number of changes that are handled in one step.
 pub(super) const CHANGES_AT_ONCE: usize = 256;
 
-/// A step writes and syncs, whatever the number of its changes. So after this many steps in a row that were at most a [`PAUSE`]
-/// apart, the changes of a pause share the next step.
+/// A step writes and syncs, whatever the number of its changes. So after this many steps in a row that were at most a
+/// [`PAUSE`] apart, the changes of a pause share the next step.
 const STEADY_STEPS: u32 = 32;
 const PAUSE: Duration = Duration::from_millis(10);
 

@@ -1,5 +1,5 @@
-//! The two tasks that feed the state machine: one with the changes of the pinset, and one with the results of work. Both handle many
-//! at a time, since each step writes to the datastore.
+//! The two tasks that feed the state machine: one with the changes of the pinset, and one with the results of work.
+//! Both handle many at a time, since each step writes to the datastore.
 
 use super::flow::{CHANGES_AT_ONCE, Flow};
 use super::shell::{MISSED_MAX, TrackerShell};
@@ -15,8 +15,8 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
 
-/// While the daemon has more work, results are collected until there are this many, or for this long. Each write must first
-/// leave the async thread, which takes longer than a pin.
+/// While the daemon has more work, results are collected until there are this many, or for this long. Each write must
+/// first leave the async thread, which takes longer than a pin.
 const RESULTS_AT_ONCE: usize = 64;
 const RECORDED_WITHIN: Duration = Duration::from_millis(5);
 
@@ -143,8 +143,8 @@ impl TrackerShell {
         }
     }
 
-    /// Begins the next work after this has ended, so that the daemon does not wait until the results are written. Returns whether
-    /// it has work.
+    /// Begins the next work after this has ended, so that the daemon does not wait until the results are written.
+    /// Returns whether it has work.
     fn begin_after(self: &Arc<Self>, ended: &[Event]) -> bool {
         let mut effects = Vec::new();
         let (begun, is_busy) = {

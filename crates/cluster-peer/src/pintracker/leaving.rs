@@ -32,8 +32,8 @@ const SILENCE: Duration = Duration::from_secs(30);
 /// How many CIDs are asked about at a time.
 const ITEMS_AT_ONCE: usize = 1_000;
 
-/// While this many confirmed CIDs wait to be unpinned, no more are asked about. They wait behind the retries of unconfirmed
-/// ones, so with a small limit a large drain would spend its time on those.
+/// While this many confirmed CIDs wait to be unpinned, no more are asked about. They wait behind the retries of
+/// unconfirmed ones, so with a small limit a large drain would spend its time on those.
 const CONFIRMED_MAX: usize = 10_000;
 
 /// How often it is checked whether there are fewer.
@@ -122,8 +122,8 @@ struct Round {
 }
 
 impl TrackerShell {
-    /// How a pin can be given up, if the peers to which it is allocated have confirmed their copies. If they have not been asked,
-    /// they will be soon, and the CID is retried after that.
+    /// How a pin can be given up, if the peers to which it is allocated have confirmed their copies. If they have not
+    /// been asked, they will be soon, and the CID is retried after that.
     pub(super) fn may_let_go(&self, pin: &Pin) -> Option<Release> {
         let (now, confirmed) = (self.now(), self.confirmations.confirmed().remove(&pin.cid));
         let is_valid = |at: Timestamp| at <= now && now < at.saturating_add(CONFIRMED_FOR);
@@ -267,8 +267,8 @@ impl TrackerShell {
         }
     }
 
-    /// Returns what the allocated peers report about each pin. They check their copies only when enough of them have one: a pin can
-    /// wait for days for the last of them.
+    /// Returns what the allocated peers report about each pin. They check their copies only when enough of them have
+    /// one: a pin can wait for days for the last of them.
     async fn ask_all(&self, pins: &[Pin]) -> Vec<Vec<(PeerId, Report)>> {
         let mut reports = self.ask_holders(&self.parts.statuses, &pins.iter().collect::<Vec<_>>()).await;
         let (held, unchecked): (Vec<&Pin>, Vec<_>) =
@@ -311,7 +311,8 @@ impl TrackerShell {
         surplus.pins += u64::from(!self.compared.load(Ordering::Acquire));
         let (store, mut failure) = (&*self.parts.store, None);
         for class in [Class::Unpin, Class::Kept] {
-            // One scan, which sees a snapshot: a retry moves a pin to the end of its queue, where a later scan would count it again.
+            // One scan, which sees a snapshot: a retry moves a pin to the end of its queue, where a later scan would
+            // count it again.
             store.scan_prefix(Table::Attention, &[class as u8], &mut |key, _| {
                 let Some((_, _, cid)) = read_attention_key(key) else { return ControlFlow::Continue(()) };
                 match read(store, &cid) {

@@ -4,8 +4,8 @@
 //! state machine and the work), `rows` (the index), `compare` (with the pinset and the daemon), `pin_cache` (a cache of
 //! the next pins), `recent` (how caches forget), `listing`, `scans` and `answering` (the status of CIDs),
 //! `progress` (of pins in flight), `leaving` (unpinning what others have now), `share` (for peers with little disk
-//! space), `damage` (checking and repairing a copy), and the three reasons for a check: `confirming` (another peer is about to give
-//! up a copy), `scrub` and `verifying` (a user asks).
+//! space), `damage` (checking and repairing a copy), and the three reasons for a check: `confirming` (another peer is
+//! about to give up a copy), `scrub` and `verifying` (a user asks).
 
 mod answering;
 mod compare;

@@ -84,7 +84,8 @@ impl PinCache {
         }
     }
 
-    /// The lock is held while pins are read, so that a change which is reported meanwhile is applied to the cache after them.
+    /// The lock is held while pins are read, so that a change which is reported meanwhile is applied to the cache after
+    /// them.
     fn read(&self, known: &mut Known, cid: &Cid) -> Result<(), StateError> {
         if known.pins.get(cid).is_some() {
             return Ok(());

@@ -1,7 +1,7 @@
 //! Lists the pins that have work to do, at a cost that depends on their number and not on the size of the pinset.
 //!
-//! The queue is in the order of the work, and lists are in the order of the CIDs. So the queue is read several times, and each
-//! time its next part is sorted in memory.
+//! The queue is in the order of the work, and lists are in the order of the CIDs. So the queue is read several times,
+//! and each time its next part is sorted in memory.
 
 use super::scans::Gone;
 use super::shell::TrackerShell;

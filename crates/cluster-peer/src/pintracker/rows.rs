@@ -1,5 +1,5 @@
-//! The index as the state machine sees it: each step also sees the rows that earlier steps have recorded but that are not written
-//! yet.
+//! The index as the state machine sees it: each step also sees the rows that earlier steps have recorded but that are
+//! not written yet.
 
 use bytes::Bytes;
 use cluster_types::store::{
@@ -44,8 +44,8 @@ impl Rows {
         self.unwritten.changes.extend(batch.changes);
     }
 
-    /// Whether the queue is empty. A scan steps over every row that was recently deleted, so it is done only until it has
-    /// found no row once.
+    /// Whether the queue is empty. A scan steps over every row that was recently deleted, so it is done only until it
+    /// has found no row once.
     pub(super) fn is_queue_empty(&mut self) -> Result<bool, StoreError> {
         if self.queued == 0 && !self.is_counted {
             self.is_counted = self.store.page(Table::Attention, Bound::Unbounded, 1)?.is_empty();

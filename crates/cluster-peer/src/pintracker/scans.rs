@@ -12,7 +12,8 @@ use std::cmp::Ordering;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-/// Each scan has to find its first row in the files again, so a page of rows is longer than one of pins. It takes less than 1 MB.
+/// Each scan has to find its first row in the files again, so a page of rows is longer than one of pins. It takes less
+/// than 1 MB.
 const ROWS_AT_ONCE: usize = 4 * PAGE_MAX;
 
 /// Enough for the usual row with its key.

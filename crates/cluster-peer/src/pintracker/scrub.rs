@@ -1,5 +1,5 @@
-//! The scrub: reads and hashes all copies of this peer once per interval, slowly, in the listing order. Its position is stored, so a
-//! pass continues after a restart, with the pin that it was reading.
+//! The scrub: reads and hashes all copies of this peer once per interval, slowly, in the listing order. Its position is
+//! stored, so a pass continues after a restart, with the pin that it was reading.
 
 use super::shell::TrackerShell;
 use cluster_component::PAGE_MAX;
@@ -187,7 +187,8 @@ impl TrackerShell {
         Ok(paced(Arc::clone(&self.parts.clock), rate))
     }
 
-    /// Checks a pin if this peer has a copy of it, and returns the bytes that were read. It waits while the daemon is down.
+    /// Checks a pin if this peer has a copy of it, and returns the bytes that were read. It waits while the daemon is
+    /// down.
     async fn scrub_pin(self: &Arc<Self>, listed: &Pin, pace: &Pace) -> Result<Option<u64>, TrackerError> {
         if !matches!(self.aim(listed), Aim::Pinned(_)) {
             return Ok(None);
@@ -213,7 +214,8 @@ impl TrackerShell {
         Ok(None)
     }
 
-    /// Returns a pin if this peer should hold it and has pinned it. A damaged copy is left to its repair, which ends with a check.
+    /// Returns a pin if this peer should hold it and has pinned it. A damaged copy is left to its repair, which ends
+    /// with a check.
     pub(super) async fn pin_with_copy(self: &Arc<Self>, cid: &Cid) -> Result<Option<Pin>, TrackerError> {
         let both = self.read_about(*cid, |this, cid| Ok((this.pin_if_readable(cid)?, read(&*this.parts.store, cid)?)));
         let (pin, row) = both.await?;

@@ -107,8 +107,8 @@ impl TrackerShell {
                 continue;
             }
             let (Ok(stat), Ok(pins)) = (self.parts.connector.repo_stat().await, self.state.len()) else { continue };
-            // A share that is computed from the first few pins would cover all that follow. They would compete for the space,
-            // and the most important ones could lose.
+            // A share that is computed from the first few pins would cover all that follow. They would compete for the
+            // space, and the most important ones could lose.
             if pins == 0 || self.parts.consensus.is_catching_up() {
                 continue;
             }

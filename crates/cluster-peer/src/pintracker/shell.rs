@@ -148,8 +148,8 @@ pub(super) struct TrackerShell {
 pub(super) struct Driven {
     pub(super) machine: Tracker,
     pub(super) rows: Rows,
-    /// Whether the index has failed since the last tick. No work starts then: its result could not be recorded, so it would
-    /// start again at once.
+    /// Whether the index has failed since the last tick. No work starts then: its result could not be recorded, so it
+    /// would start again at once.
     has_failed: bool,
 }
 

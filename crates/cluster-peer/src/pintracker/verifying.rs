@@ -1,4 +1,5 @@
-//! The checks that a user asks for: at once, without pauses, and until damaged copies are repaired or a repair has failed.
+//! The checks that a user asks for: at once, without pauses, and until damaged copies are repaired or a repair has
+//! failed.
 
 use super::damage::describe;
 use super::shell::TrackerShell;

@@ -122,8 +122,9 @@ impl Planner {
         Ok(moved)
     }
 
-    /// As [`log_all`](Self::log_all), for moves that no client has just asked for. A move writes the whole pin, and would
-    /// undo what clients do at peers out of reach. Pings stay valid for a while after a partition, so the members are called.
+    /// As [`log_all`](Self::log_all), for moves that no client has just asked for. A move writes the whole pin, and
+    /// would undo what clients do at peers out of reach. Pings stay valid for a while after a partition, so the members
+    /// are called.
     pub(super) async fn log_with_majority(&self, moves: Vec<Move>) -> Result<usize, ClusterError> {
         if moves.is_empty() {
             return Ok(0);

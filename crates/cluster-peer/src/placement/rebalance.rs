@@ -1,5 +1,5 @@
-//! Moves copies on request: to other sites, and to peers with more free space. The plan is made from the present state each
-//! time, so that the work can be interrupted and begun again at any time.
+//! Moves copies on request: to other sites, and to peers with more free space. The plan is made from the present state
+//! each time, so that the work can be interrupted and begun again at any time.
 
 use super::Planner;
 use super::pass::Pass;
@@ -15,7 +15,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of pins that one run moves. They are kept in memory, about 500 bytes each. The next run continues.
+/// The maximum number of pins that one run moves. They are kept in memory, about 500 bytes each. The next run
+/// continues.
 const MOVES_MAX: usize = 100_000;
 
 /// How many pins are copied at the same time, so that the other work of the peers goes on.

@@ -84,8 +84,8 @@ impl Planner {
         Ok((waiting, movable))
     }
 
-    /// For a peer that unpins a CID as soon as it is allocated to others: allocates its pins to others, too. Returns the
-    /// pins of a page that have enough others already, without that peer, and counts the rest in `waiting`.
+    /// For a peer that unpins a CID as soon as it is allocated to others: allocates its pins to others, too. Returns
+    /// the pins of a page that have enough others already, without that peer, and counts the rest in `waiting`.
     pub(crate) async fn duplicate(
         &self,
         peer: PeerId,

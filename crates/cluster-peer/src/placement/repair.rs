@@ -1,5 +1,5 @@
-//! The work that the planner does by itself: it moves the pins of draining, lost and failing peers, and gives a site its
-//! copies back after an outage.
+//! The work that the planner does by itself: it moves the pins of draining, lost and failing peers, and gives a site
+//! its copies back after an outage.
 //!
 //! Which peer moves a pin is decided without communication: it is the member whose ID is closest to the CID.
 
@@ -20,23 +20,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the members are looked at. It is also the wait after the first pass that leaves work. That wait doubles, up
-/// to the interval at which the pins are checked anyway.
+/// How often the members are looked at. It is also the wait after the first pass that leaves work. That wait doubles,
+/// up to the interval at which the pins are checked anyway.
 const LOOKED_EVERY: Duration = Duration::from_secs(2);
 
 /// While pins are allocated to draining peers, a pass runs at least this often.
 const DRAINED_EVERY: Duration = Duration::from_secs(30);
 
-/// After this many passes in a row that have left pins to other peers, this peer moves them itself. The closest peer can be
-/// one that does not move pins.
+/// After this many passes in a row that have left pins to other peers, this peer moves them itself. The closest peer
+/// can be one that does not move pins.
 const LEFT_TO_OTHERS_MAX: u32 = 3;
 
 /// After a start or a partition, a peer waits for the pinset of the others for at most this many ping intervals. While
 /// clients change pins all the time, two digests are never equal.
 const PINGS_TO_CATCH_UP: u32 = 8;
 
-/// How many peers one pass asks for their failed pins. They take turns, so that the calls do not grow with the square of
-/// the members.
+/// How many peers one pass asks for their failed pins. They take turns, so that the calls do not grow with the square
+/// of the members.
 const ASKED_FOR_FAILURES: usize = 8;
 
 /// The state of the loop.
@@ -264,8 +264,8 @@ impl Repairs<'_> {
         }
         self.next_failures = self.now() + planner.config.state_sync_interval.get();
         self.round += 1;
-        // Most failures are of content that nobody has, and are nobody's work. So pins of others are not counted, but taken
-        // in some rounds.
+        // Most failures are of content that nobody has, and are nobody's work. So pins of others are not counted, but
+        // taken in some rounds.
         let actors = if self.round.is_multiple_of(LEFT_TO_OTHERS_MAX as usize) { &None } else { actors };
         let up: Vec<PeerId> = pass.choice.facts.up().filter(|peer| planner.roster.is_steady(peer)).copied().collect();
         let asked = up.iter().cycle().skip(self.round * ASKED_FOR_FAILURES % up.len().max(1));

@@ -1,5 +1,5 @@
-//! The members of the cluster: who is present, who is missing and since when. With crdt, the consensus knows only the peers
-//! that send pings, so each peer stores the members that it has seen until they are removed.
+//! The members of the cluster: who is present, who is missing and since when. With crdt, the consensus knows only the
+//! peers that send pings, so each peer stores the members that it has seen until they are removed.
 
 use super::ping::Heard;
 use crate::cluster::{ClusterConfig, Parts};

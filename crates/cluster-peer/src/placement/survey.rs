@@ -1,5 +1,5 @@
-//! Asks other peers whether they run, and what they have of some pins. Nothing is read or hashed for these answers, so they
-//! guide plans and reports, but never allow a peer to give up a copy.
+//! Asks other peers whether they run, and what they have of some pins. Nothing is read or hashed for these answers, so
+//! they guide plans and reports, but never allow a peer to give up a copy.
 
 use super::Planner;
 use cluster_component::ports::in_time;

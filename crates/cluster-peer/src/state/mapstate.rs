@@ -1,5 +1,5 @@
-//! The state `mapstate`: [`DsState`](super::dsstate::DsState) on a datastore in memory. After a restart, the consensus rebuilds
-//! it from its log and its snapshot.
+//! The state `mapstate`: [`DsState`](super::dsstate::DsState) on a datastore in memory. After a restart, the consensus
+//! rebuilds it from its log and its snapshot.
 
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
 use serde::{Deserialize, Serialize};

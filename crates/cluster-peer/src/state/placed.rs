@@ -38,8 +38,8 @@ impl Pins for Pinset {
     }
 }
 
-/// The pins with these placements, in any order. If they are few and have a peer in common, as when it drains or is lost,
-/// this reads that peer's index instead of the pinset.
+/// The pins with these placements, in any order. If they are few and have a peer in common, as when it drains or is
+/// lost, this reads that peer's index instead of the pinset.
 pub(crate) fn placed(
     state: &Arc<dyn StateRead>,
     is_indexed: bool,

@@ -419,8 +419,8 @@ async fn pins_without_rows_are_listed_as_queued_before_the_first_comparison() {
     }
 }
 
-/// Work starts when its row is durable. If it is cancelled before that, it must not start: it would end after the work that
-/// has replaced it.
+/// Work starts when its row is durable. If it is cancelled before that, it must not start: it would end after the work
+/// that has replaced it.
 #[tokio::test]
 async fn work_that_is_cancelled_before_it_starts_does_not_start() {
     let world = World::new();

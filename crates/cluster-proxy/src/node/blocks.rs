@@ -244,8 +244,8 @@ pub(super) async fn dag_put(
     as_stored(request, rows.boxed()).await
 }
 
-/// Converts a block between codecs. JSON is written without spaces and with sorted keys, so that the same data always has the
-/// same CID, as with Kubo.
+/// Converts a block between codecs. JSON is written without spaces and with sorted keys, so that the same data always
+/// has the same CID, as with Kubo.
 fn converted(data: Bytes, from: &str, to: &str) -> Result<Bytes, String> {
     if from == to && from != "dag-json" {
         return Ok(data);

@@ -130,8 +130,8 @@ pub(crate) async fn link(node: &Node, cid: Cid, path: &str) -> Result<(), String
     link.await.map_err(|Refused(_, text)| text)
 }
 
-/// As in Kubo: every path is tried, and the response has a line for each failure. Clients that would miss the error in the trailer
-/// get the failures with a status.
+/// As in Kubo: every path is tried, and the response has a line for each failure. Clients that would miss the error in
+/// the trailer get the failures with a status.
 pub(super) async fn remove(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     let (force, mut failures) = (request.flag("force", false), Vec::new());
     let recursive = force || request.flag("recursive", false);

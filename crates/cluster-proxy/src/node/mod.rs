@@ -2,8 +2,9 @@
 //! For a command that it does not have, the error contains the name.
 //!
 //! Reading order: `files` (`cat`, `ls`), `get`, `refs`, `blocks` (`block`, `dag get`, `dag put`), `cars` (`dag import`,
-//! `dag export`), `paths` (`resolve`, `files stat`), `mfs` (the other `files` commands), `names` (`key`, `name publish`, records),
-//! `network` (`swarm`, `routing`), `traffic` (`stats`, `bitswap`), `sizes` (`dag stat`), `about` (`id`, `version`, `config`), `bases` (`multibase`).
+//! `dag export`), `paths` (`resolve`, `files stat`), `mfs` (the other `files` commands), `names` (`key`,
+//! `name publish`, records), `network` (`swarm`, `routing`), `traffic` (`stats`, `bitswap`), `sizes` (`dag stat`),
+//! `about` (`id`, `version`, `config`), `bases` (`multibase`).
 
 mod about;
 mod bases;

@@ -170,7 +170,8 @@ impl Walk {
     }
 }
 
-/// `pin verify`: reports the recursive pins of this peer whose blocks are not all stored, and with `verbose` also the others.
+/// `pin verify`: reports the recursive pins of this peer whose blocks are not all stored, and with `verbose` also the
+/// others.
 pub(super) async fn verify(rpc: &Rpc, node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     let (verbose, quiet) = (request.flag("verbose", false), request.flag("quiet", false));
     if verbose && quiet {

@@ -22,8 +22,8 @@ pub(super) struct Measured {
     pub(super) is_complete: bool,
 }
 
-/// Adds up the blocks of a walk, and reports the sum after each. Unless it `fetches`, missing blocks and those below them are
-/// left out.
+/// Adds up the blocks of a walk, and reports the sum after each. Unless it `fetches`, missing blocks and those below
+/// them are left out.
 pub(super) async fn measure(
     node: &Node,
     mut walk: Walk,

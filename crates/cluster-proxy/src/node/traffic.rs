@@ -1,4 +1,5 @@
-//! What the node has exchanged with the IPFS network since its start: `stats bw`, `bitswap stat` and `bitswap wantlist`.
+//! What the node has exchanged with the IPFS network since its start: `stats bw`, `bitswap stat` and
+//! `bitswap wantlist`.
 
 use super::{Node, Refused, as_lines, duration, interfaces, line, texts};
 use crate::request::{Answer, ProxyRequest};

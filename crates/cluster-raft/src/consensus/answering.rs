@@ -152,8 +152,8 @@ impl RaftConsensus {
         }
     }
 
-    /// Returns why this peer refuses a message from a leader or a candidate, though the identities of the clusters do not
-    /// differ; `None` if it accepts the message.
+    /// Returns why this peer refuses a message from a leader or a candidate, though the identities of the clusters do
+    /// not differ; `None` if it accepts the message.
     fn objection(&self, running: &Running, message: &Message) -> Option<String> {
         let is_alone = || running.engine.metrics().borrow().membership_config.voter_ids().eq([self.me()]);
         match message {

@@ -152,7 +152,8 @@ pub(super) async fn found(engine: &Engine, members: impl Iterator<Item = Member>
     let members: BTreeMap<Member, ()> = members.map(|member| (member, ())).collect();
     tracing::info!(members = ?members.keys().collect::<Vec<_>>(), "creating a new cluster");
     engine.initialize(members).await.map_err(|e| e.to_string())?;
-    // The engine publishes its metrics later. Until they have the members, a leader of another cluster would not be refused.
+    // The engine publishes its metrics later. Until they have the members, a leader of another cluster would not be
+    // refused.
     let mut metrics = engine.metrics();
     let published = metrics.wait_for(|now| now.membership_config.voter_ids().next().is_some()).await;
     published.map(drop).map_err(|e| e.to_string())

@@ -143,7 +143,8 @@ async fn a_leader_without_a_majority_acknowledges_nothing_and_gives_way() {
     world.stop_all().await;
 }
 
-/// Each attempt takes `network_timeout`, which is 10 s, and all of them at least `wait_for_leader_timeout`, which is 15 s.
+/// Each attempt takes `network_timeout`, which is 10 s, and all of them at least `wait_for_leader_timeout`, which is 15
+/// s.
 #[tokio::test(start_paused = true)]
 async fn a_change_is_retried_at_least_as_often_as_configured() {
     for (retries, least, most) in [(0, 15, 60), (5, 60, 120)] {

@@ -16,7 +16,8 @@ async fn settle(clock: &ManualClock) {
     crate::until_idle().await;
 }
 
-/// Runs the suite with the monitors of two peers on the same network, which have not started. The first is that of `me`.
+/// Runs the suite with the monitors of two peers on the same network, which have not started. The first is that of
+/// `me`.
 ///
 /// # Panics
 /// When a monitor violates the contract.

@@ -127,8 +127,8 @@ by_its_bytes! {
     Multiaddr, "multiaddress", |address| address.to_vec(), |bytes| Multiaddr::try_from(bytes.to_vec()).ok();
 }
 
-/// Implements the traits for types that only peers of this program exchange: they travel as JSON, so that a peer can read
-/// values to which a newer version has added fields.
+/// Implements the traits for types that only peers of this program exchange: they travel as JSON, so that a peer can
+/// read values to which a newer version has added fields.
 macro_rules! as_json {
     ($($type:ty, $what:literal;)*) => { $(
         impl Pack for $type {

@@ -1,9 +1,9 @@
 //! msgpack as peers use it on the wire. This is the reference's dialect: text and bytes are one type, integers are
 //! written in signed form unless their type is unsigned, and times are raw bytes.
 //!
-//! [`Writer`] writes exactly the bytes that the reference writes. [`Reader`] accepts more: the forms that the reference's
-//! own decoder accepts, because other versions may write them. [`Pack`] and [`Unpack`] are implemented by the types that
-//! have a msgpack form.
+//! [`Writer`] writes exactly the bytes that the reference writes. [`Reader`] accepts more: the forms that the
+//! reference's own decoder accepts, because other versions may write them. [`Pack`] and [`Unpack`] are implemented by
+//! the types that have a msgpack form.
 
 mod forms;
 mod read;

@@ -36,8 +36,8 @@ pub fn section(cid: &Cid, data: &[u8]) -> Bytes {
     prefixed(&[&cid.to_bytes(), data])
 }
 
-/// What comes before the data in the section of a block with this hash and length, if it is declared as raw. This is for
-/// writers that do not copy the data.
+/// What comes before the data in the section of a block with this hash and length, if it is declared as raw. This is
+/// for writers that do not copy the data.
 #[must_use]
 pub fn raw_section_start(hash: &cid::multihash::Multihash<64>, data_bytes: usize) -> Bytes {
     let cid = Cid::new_v1(crate::RAW, *hash).to_bytes();

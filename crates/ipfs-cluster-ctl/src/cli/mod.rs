@@ -129,7 +129,8 @@ pub(crate) enum Command {
         #[arg(value_name = "CID")]
         cid: String,
     },
-    /// Read and hash the copies of a pin, and repair damaged ones. Exit code 3: a copy is damaged or missing, or was not checked
+    /// Read and hash the copies of a pin, and repair damaged ones. Exit code 3: a copy is damaged or missing, or was
+    /// not checked
     Verify {
         /// CID of the pin
         #[arg(value_name = "CID", required_unless_present = "all")]
@@ -198,8 +199,8 @@ pub(crate) enum Peers {
     ///
     /// The peer is drained first, and leaves once enough other peers have its content. This command shows the progress
     /// and exits when the peer has left; its machine can then be switched off. It is safe to interrupt the command and
-    /// run it again. A peer that does not answer is removed at once; on a terminal, the command asks first if that peer has
-    /// the only copy of a pin.
+    /// run it again. A peer that does not answer is removed at once; on a terminal, the command asks first if that peer
+    /// has the only copy of a pin.
     Rm {
         /// Peer ID or name
         #[arg(value_name = "PEER")]

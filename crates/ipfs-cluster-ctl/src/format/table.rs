@@ -78,8 +78,8 @@ pub(super) fn status(info: &GlobalPinInfo, columns: usize) -> String {
         "" => format!("{cid}:\n"),
         name => format!("{cid} | {}:\n", cut(name, columns.saturating_sub(cid.len() + 4).max(NAME))),
     };
-    // If the pin is allocated to certain peers, some of which do not hold it, the count says so. A follower, and `--local`, report
-    // only one peer.
+    // If the pin is allocated to certain peers, some of which do not hold it, the count says so. A follower, and
+    // `--local`, report only one peer.
     let allocations =
         info.allocations.as_ref().filter(|peers| peers.iter().all(|peer| info.peer_map.contains_key(peer)));
     let pinned = info.peer_map.values().filter(|peer| peer.status == TrackerStatus::PINNED).count();

@@ -57,8 +57,9 @@ pub(crate) fn run(
     })
 }
 
-/// Waits for the daemon, unless the published configuration gives each peer an IPFS node of its own. If the configuration
-/// is stored on IPFS, it can be read only afterwards, so it is read again: before, this may have been an older one.
+/// Waits for the daemon, unless the published configuration gives each peer an IPFS node of its own. If the
+/// configuration is stored on IPFS, it can be read only afterwards, so it is read again: before, this may have been an
+/// older one.
 fn configuration_with_daemon(follower: &Follower) -> Result<Configuration, Failure> {
     let published = configuration(follower, None);
     if let Ok(Configuration { connector: ConnectorChoice::Embedded(_), .. }) = &published {
@@ -69,8 +70,8 @@ fn configuration_with_daemon(follower: &Follower) -> Result<Configuration, Failu
     configuration(follower, None)
 }
 
-/// Waits for the daemon. Its address is the one in the environment variable, or the default, because the configuration may
-/// not be known yet.
+/// Waits for the daemon. Its address is the one in the environment variable, or the default, because the configuration
+/// may not be known yet.
 fn wait_for_daemon() -> Result<(), Failure> {
     println!("Checking if IPFS is online (will wait for 2 minutes)...");
     let loaded = Environment::of_process().and_then(|environment| Document::new().load(&environment));

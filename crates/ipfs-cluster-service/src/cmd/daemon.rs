@@ -107,9 +107,9 @@ pub(super) fn run_then(
 
 /// Makes this peer join the `--bootstrap` members.
 ///
-/// A raft peer does that only if it is in no cluster, or alone in one without pins. Otherwise it stays in its cluster, because
-/// many start their peers with the same command each time. Meanwhile the member in that command may have left or died, or have
-/// founded another cluster; and this peer may be one of the last with the pinset.
+/// A raft peer does that only if it is in no cluster, or alone in one without pins. Otherwise it stays in its cluster,
+/// because many start their peers with the same command each time. Meanwhile the member in that command may have left
+/// or died, or have founded another cluster; and this peer may be one of the last with the pinset.
 fn join(
     configuration: &mut Configuration,
     joining: &Joining,
@@ -137,8 +137,8 @@ fn join(
     let trusts_without = joining.distrust || configuration.crdt.trusted_peers.iter().any(|peer| peer == "*");
     let goes_on = configuration.raft.is_none() && knows_others && trusts_without;
     let mut members = look_up(&joining.addresses, goes_on, |address| runtime.block_on(members_at(address)))?;
-    // Often all peers get the same list. A peer cannot join itself. But another peer may run there with the same identity,
-    // which the host then notices.
+    // Often all peers get the same list. A peer cannot join itself. But another peer may run there with the same
+    // identity, which the host then notices.
     let own = members.extract_if(.., |address| peer_id_of(address) == Some(identity.id()));
     configuration.cluster.peer_addresses.extend(own.map(|address| address.to_string()));
     if members.is_empty() {
@@ -152,8 +152,8 @@ fn join(
     Ok(())
 }
 
-/// Makes a raft peer join the members that it knows, if it left its cluster when it was stopped. Otherwise it would begin a
-/// cluster of its own, and acknowledge pins that no other peer gets.
+/// Makes a raft peer join the members that it knows, if it left its cluster when it was stopped. Otherwise it would
+/// begin a cluster of its own, and acknowledge pins that no other peer gets.
 fn join_again(configuration: &mut Configuration, identity: &Identity, folder: &Folder) -> Result<(), Failure> {
     let doing = "rejoining the cluster";
     let state = Offline::open(configuration, folder).doing(doing)?;

@@ -1,5 +1,5 @@
-//! The sources of the cluster secret. Flags act as the variable `CLUSTER_SECRET`: a new configuration saves the secret, and
-//! an existing one is overridden for this run.
+//! The sources of the cluster secret. Flags act as the variable `CLUSTER_SECRET`: a new configuration saves the secret,
+//! and an existing one is overridden for this run.
 
 use crate::cli::SecretFlags;
 use crate::failure::{Doing, Failure};

@@ -131,7 +131,8 @@ pub(super) fn url(scheme: &str, address: &Multiaddr) -> String {
     }
 }
 
-/// The address that another machine most likely reaches. A machine can have several, such as that of a container bridge.
+/// The address that another machine most likely reaches. A machine can have several, such as that of a container
+/// bridge.
 fn reachable(addresses: &[Multiaddr], default_route: Option<IpAddr>) -> Option<String> {
     let rank = |text: &String| match text.split('/').nth(2).map(str::parse::<IpAddr>) {
         _ if text.contains("/p2p-circuit") || !text.contains("/tcp/") => None,
@@ -144,8 +145,8 @@ fn reachable(addresses: &[Multiaddr], default_route: Option<IpAddr>) -> Option<S
     ranked.min_by_key(|(rank, _)| *rank).map(|(_, text)| text)
 }
 
-/// The address of this machine on its default route. Connecting a UDP socket sends nothing, and the address that it connects
-/// to is reserved for documentation.
+/// The address of this machine on its default route. Connecting a UDP socket sends nothing, and the address that it
+/// connects to is reserved for documentation.
 fn default_route() -> Option<IpAddr> {
     let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
     socket.connect("192.0.2.1:9").ok()?;

@@ -1,4 +1,5 @@
-//! The history of real peers is compacted while they run: with a member that is away for too long, and with peers of the reference.
+//! The history of real peers is compacted while they run: with a member that is away for too long, and with peers of
+//! the reference.
 
 use crate::crdt_cluster::{ALONE, all_see, places, talkative, until};
 use crate::peer::{Peer, READY};
@@ -112,7 +113,8 @@ fn proc_state_names_the_absent_member_and_its_removal_lets_compaction_begin() {
     assert!(peers[0].stop().success());
 }
 
-/// One peer of the reference is a member before the first compaction, one joins while the pins are copied, and one after the end.
+/// One peer of the reference is a member before the first compaction, one joins while the pins are copied, and one
+/// after the end.
 #[test]
 fn proc_peers_of_the_reference_can_join_before_during_and_after_a_compaction() {
     let Some(programs) = programs() else { return };

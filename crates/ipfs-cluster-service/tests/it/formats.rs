@@ -1,6 +1,6 @@
 //! Folders that earlier versions have written must open without loss. `data/formats` has one for each version of the
-//! layouts and each consensus: a peer with an embedded node, two files, and a pin whose content was never found. Most CRDT peers were killed.
-//! `pins.json` in each is the list that the earlier version returned.
+//! layouts and each consensus: a peer with an embedded node, two files, and a pin whose content was never found. Most
+//! CRDT peers were killed. `pins.json` in each is the list that the earlier version returned.
 
 use crate::compaction::{churn, eager, history_is, is_compact};
 use crate::embedded::get;

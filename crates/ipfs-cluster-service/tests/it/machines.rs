@@ -39,8 +39,8 @@ const CLOSE: &str = "
         }
 END";
 
-/// Creates the machine `$1` in a network of its own. `$2`, which exists, becomes its router: it does `$3` with the ports
-/// on which peers listen.
+/// Creates the machine `$1` in a network of its own. `$2`, which exists, becomes its router: it does `$3` with the
+/// ports on which peers listen.
 const ADD_BEHIND: &str = "
     ip netns add $1
     ip -n $2 link add name lan type veth peer name eth netns $1

@@ -194,7 +194,8 @@ fn proc_two_peers_count_their_calls_and_how_far_they_are_behind() {
     assert!(page.contains("ipfscluster_crdt_lag_seconds 0\n"), "{page}");
     assert!(page.contains(&format!("{prefix}_server_latency_bucket{{gorpc_server_method=\"{list}\",le=\"0.01\"}}")));
 
-    // A metric with labels appears with its first value, so this needs a peer that has called others and answered requests.
+    // A metric with labels appears with its first value, so this needs a peer that has called others and answered
+    // requests.
     let page = get(ports[0], "/metrics");
     let exists = |name: &&str| [' ', '{'].iter().any(|end| page.contains(&format!("\nipfscluster_{name}{end}")));
     let unknown: Vec<_> = shipped_metrics().into_iter().filter(|name| !exists(name)).collect();

@@ -1,5 +1,5 @@
-//! Content outlives its machines: peers are drained, removed and stopped for good, over a slow network, while they have the
-//! only copies. After that, everything can be read from a peer that is left.
+//! Content outlives its machines: peers are drained, removed and stopped for good, over a slow network, while they have
+//! the only copies. After that, everything can be read from a peer that is left.
 
 use crate::crdt_cluster::{ALONE, can_choose, until};
 use crate::machines::Machines;
@@ -145,8 +145,8 @@ fn proc_a_peer_that_leaves_when_it_stops_is_drained_first() {
     }
 }
 
-/// One of the other peers dies during the drain, perhaps the one that was to take the content. The draining peer goes on
-/// serving it, also after a restart, until another one has it.
+/// One of the other peers dies during the drain, perhaps the one that was to take the content. The draining peer goes
+/// on serving it, also after a restart, until another one has it.
 #[test]
 fn proc_a_drain_survives_the_death_of_another_peer_and_a_restart() {
     let _alone = ALONE.blocking_lock();

@@ -67,7 +67,8 @@ async fn proc_peers_behind_routers_and_firewalls_connect_directly() {
     }
 }
 
-/// Waits until a machine has a TCP connection with this address that has lasted for a second. One whose handshake fails ends sooner.
+/// Waits until a machine has a TCP connection with this address that has lasted for a second. One whose handshake fails
+/// ends sooner.
 fn wait_for_connection(machines: &Machines, name: &str, ip: &str) {
     let mut list = Command::new("ss");
     list.args(["--no-header", "--tcp", "--numeric", "state", "established", "dst", ip]);

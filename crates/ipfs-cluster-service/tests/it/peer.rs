@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 /// Longer than any start or stop should take, even on a busy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Ends a round of a loop that waits for a condition: fails with this message after the deadline, and otherwise pauses. Without
-/// the pause, a waiting test would take a core from the peers.
+/// Ends a round of a loop that waits for a condition: fails with this message after the deadline, and otherwise pauses.
+/// Without the pause, a waiting test would take a core from the peers.
 #[track_caller]
 pub(crate) fn look_again(begun: Instant, message: std::fmt::Arguments<'_>) {
     assert!(begun.elapsed() < DEADLINE, "{message}");

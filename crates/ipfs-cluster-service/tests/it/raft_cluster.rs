@@ -93,7 +93,8 @@ async fn proc_three_raft_peers_keep_writing_while_each_dies_once_and_lose_nothin
     }
 }
 
-/// A peer with pins of its own may have been restarted with an old command, so it joins only when its state was removed.
+/// A peer with pins of its own may have been restarted with an old command, so it joins only when its state was
+/// removed.
 #[tokio::test(flavor = "multi_thread")]
 async fn proc_a_raft_peer_joins_when_the_user_has_removed_its_pinset() {
     let (first, second) = (founder(), founder());

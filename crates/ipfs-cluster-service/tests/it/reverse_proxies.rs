@@ -184,7 +184,8 @@ impl Drop for Running {
     }
 }
 
-/// Uploads through a real proxy. `set_up` gets the command, a folder, and for each API the port to listen on and its own.
+/// Uploads through a real proxy. `set_up` gets the command, a folder, and for each API the port to listen on and its
+/// own.
 fn check_real(program: &str, set_up: impl Fn(&mut Command, &Path, [(u16, u16); 2])) {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut places = std::env::split_paths(&path).chain(["/usr/sbin".into()]).map(|folder| folder.join(program));

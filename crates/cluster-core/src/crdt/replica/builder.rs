@@ -38,8 +38,8 @@ impl Builder {
         before.or_else(|| (self.bytes >= DELTA_BYTES_MAX || self.cids.len() == PINS_MAX).then(|| self.node()))
     }
 
-    /// Returns the last rows, and the number of pins. These rows say that the replica is complete, so they must be written
-    /// after the others.
+    /// Returns the last rows, and the number of pins. These rows say that the replica is complete, so they must be
+    /// written after the others.
     #[must_use]
     pub fn finish(mut self) -> (Batch, u64) {
         let mut batch = if self.cids.is_empty() { Batch::new() } else { self.node() };

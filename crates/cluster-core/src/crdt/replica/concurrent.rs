@@ -1,5 +1,5 @@
-//! Finds the additions of a pin that have lost against a concurrent one. Each gets a hidden copy: a peer that is absent may have
-//! removed the winner without knowing of them, and the pin must outlive that.
+//! Finds the additions of a pin that have lost against a concurrent one. Each gets a hidden copy: a peer that is absent
+//! may have removed the winner without knowing of them, and the pin must outlive that.
 
 use super::Step;
 use super::copying::HIDDEN;
@@ -11,7 +11,8 @@ use cluster_types::store::StoreError;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most hidden copies of a pin. They stay until it is removed, and thousands of changes by the reference can look concurrent.
+/// The most hidden copies of a pin. They stay until it is removed, and thousands of changes by the reference can look
+/// concurrent.
 const HIDDEN_MAX: usize = 16;
 
 /// The most groups of 64 heights that are recorded: 16 million heights, in about 12 MB.
@@ -19,8 +20,8 @@ const GROUPS_MAX: usize = 1 << 18;
 
 /// The heights of all nodes of a history that was never compacted.
 ///
-/// A node has an ancestor at each lower height. So if a node is alone at its height, the authors of all higher ones knew of it. This
-/// orders the additions that do not say which value they replace.
+/// A node has an ancestor at each lower height. So if a node is alone at its height, the authors of all higher ones
+/// knew of it. This orders the additions that do not say which value they replace.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Heights {
     /// For each group of 64 heights, the bits of those with a node, and of those with several.
@@ -50,7 +51,8 @@ pub(super) struct Summary {
 }
 
 impl Step<'_> {
-    /// Returns copies of an element's additions in earlier generations that no later one has replaced, except for this value.
+    /// Returns copies of an element's additions in earlier generations that no later one has replaced, except for this
+    /// value.
     pub(super) fn hidden_copies(
         &mut self,
         StoredElement { key, text, row }: &StoredElement,
@@ -97,7 +99,8 @@ impl Step<'_> {
     }
 }
 
-/// Those of these additions, which are sorted from the highest down, that the author of no higher one is known to have had.
+/// Those of these additions, which are sorted from the highest down, that the author of no higher one is known to have
+/// had.
 fn unreplaced<'a>(additions: &'a [Summary], heights: &Heights) -> Vec<&'a Summary> {
     // Later generations do not link to the first, so the heights say nothing about what their authors had.
     let is_first = |addition: &Summary| generation_of(addition.adder) == 0;

@@ -1,5 +1,6 @@
-//! Fills a new generation. The coordinator opens it, and from then on the earlier ones do not grow. Each member surveys them. When
-//! all have the same cut, the coordinator copies the pins that these generations have added, and seals the new one.
+//! Fills a new generation. The coordinator opens it, and from then on the earlier ones do not grow. Each member surveys
+//! them. When all have the same cut, the coordinator copies the pins that these generations have added, and seals the
+//! new one.
 
 use super::concurrent::Heights;
 use super::history::CUTS_MAX;
@@ -52,7 +53,8 @@ impl Survey {
         self.cut
     }
 
-    /// Whether one of these additions may replace one in a missing node without a stamp. That would be merged whenever it arrives.
+    /// Whether one of these additions may replace one in a missing node without a stamp. That would be merged whenever
+    /// it arrives.
     fn may_replace_missing(&self, adders: &[NodeNumber]) -> bool {
         let has_any = |(first, last)| adders.iter().any(|adder| (first..=last).contains(adder));
         self.has_hole && self.unstamped.is_some_and(has_any)
@@ -88,7 +90,8 @@ impl Step<'_> {
             if stored.node.delta.stamp.is_none() {
                 survey.unstamped.get_or_insert((stored.number, stored.number)).1 = stored.number;
             }
-            // The copies of a generation that was given up are at the height of the first node, but not concurrent with it.
+            // The copies of a generation that was given up are at the height of the first node, but not concurrent with
+            // it.
             if history.durable.floor == 0 && !(is_copy(stored.number) && stored.node.delta.priority == WEAK) {
                 survey.heights.insert(stored.node.delta.priority);
             }
@@ -137,7 +140,8 @@ impl Step<'_> {
         }
         // A walk gets the hidden copies first, so it knows which originals the others do not stand for.
         let mut deltas: Vec<_> = copies.into_nodes().into_iter().rev().collect();
-        // The head of the chain is above all originals. A newcomer may get nothing else, and its changes must win against them.
+        // The head of the chain is above all originals. A newcomer may get nothing else, and its changes must win
+        // against them.
         deltas.extend((!deltas.is_empty()).then(|| (self.next_height(), Vec::new())));
         for (priority, elements) in deltas {
             let node = Node {
@@ -162,7 +166,8 @@ impl Step<'_> {
             return Ok(Some((height, self.merge.copy_of(old, text, (row.priority, row.value.clone()))?)));
         }
         let Some(older) = self.merge.best_of(old, text)? else { return Ok(None) };
-        // The new additions may be removed by a peer that had not seen the old ones. And if an old one wins, it must go on winning.
+        // The new additions may be removed by a peer that had not seen the old ones. And if an old one wins, it must go
+        // on winning.
         let height = if Some(&older) > self.merge.best_of(new, text)?.as_ref() { older.0 } else { WEAK };
         Ok(Some((height, self.merge.copy_of(old, text, older)?)))
     }

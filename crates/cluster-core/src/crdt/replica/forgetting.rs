@@ -1,7 +1,8 @@
 //! Removes the generations before a seal, once all nodes below the seal are here.
 //!
-//! A peer that took part in the compaction only drops rows. One that missed it may have nodes that the seal does not account for.
-//! It makes their changes again, in the new generation (`repeating`). Each step stores how far it got, so a restart loses no work.
+//! A peer that took part in the compaction only drops rows. One that missed it may have nodes that the seal does not
+//! account for. It makes their changes again, in the new generation (`repeating`). Each step stores how far it got, so
+//! a restart loses no work.
 //!
 //! ```text
 //! forgetting: 1 stage │ 2 next number │ 3 last key │ 4 real copies │ 5 has nodes │ 6 has kept nodes │ 7 repeated nodes
@@ -33,8 +34,8 @@ pub(super) struct Check {
     visited: BTreeSet<NodeNumber>,
     /// The height and the stamp of the seal, once it is read.
     seal: Option<(u64, Stamp)>,
-    /// Whether the last of `waiting` is not here. Only its arrival or a higher floor ends that: all peers may have forgotten it, and
-    /// any other retry would be work without end.
+    /// Whether the last of `waiting` is not here. Only its arrival or a higher floor ends that: all peers may have
+    /// forgotten it, and any other retry would be work without end.
     is_stuck: bool,
     /// Whether no peer has it.
     is_hopeless: bool,
@@ -47,15 +48,15 @@ pub(super) struct Forgetting {
     /// The next node, or the last row, of this stage.
     next: NodeNumber,
     key: Vec<u8>,
-    /// Unseen copies up to this generation count as additions: they come from a cluster with another history. The originals of
-    /// later ones are here, or the seal accounts for them, or the peers that have them repeat them.
+    /// Unseen copies up to this generation count as additions: they come from a cluster with another history. The
+    /// originals of later ones are here, or the seal accounts for them, or the peers that have them repeat them.
     real_copies: Generation,
     has_nodes: bool,
     has_kept: bool,
     /// Whether there are stamped nodes that the seal does not account for.
     has_unseen: bool,
-    /// Those of them that no other peer needs to repeat. Where this one lacks an addition that a node removes or replaces, another
-    /// one may know better.
+    /// Those of them that no other peer needs to repeat. Where this one lacks an addition that a node removes or
+    /// replaces, another one may know better.
     repeated: Seen,
 }
 
@@ -83,7 +84,8 @@ enum Mark {
     OwnRemovals = 1,
     /// The seal does not account for it. Other peers ignore it, so its changes are made again.
     Unseen = 2,
-    /// The same, but it has no stamp; or it is of a later generation, with a number of the first. It stays, as at all peers.
+    /// The same, but it has no stamp; or it is of a later generation, with a number of the first. It stays, as at all
+    /// peers.
     Kept = 3,
 }
 
@@ -104,14 +106,15 @@ impl Step<'_> {
         }
     }
 
-    /// Takes note of the forgotten nodes that walks have reached. A peer that does not forget reaches them too, so it gets
-    /// tombstones for their additions.
+    /// Takes note of the forgotten nodes that walks have reached. A peer that does not forget reaches them too, so it
+    /// gets tombstones for their additions.
     pub(super) fn clean_up_holes(&mut self) -> Result<(), StoreError> {
         let (holes, mut cleanup) = (std::mem::take(&mut self.holes), Removals::new());
         self.replica.history.has_hole |= !holes.is_empty();
         // Without a stamp, the tombstones would be taken for changes.
         for hole in holes.into_iter().filter(|_| self.replica.history.is_signed()) {
-            // If no seal accounts for it, its additions are still to be repeated, perhaps by such a peer after its upgrade.
+            // If no seal accounts for it, its additions are still to be repeated, perhaps by such a peer after its
+            // upgrade.
             if self.merge.stamp_of(hole)?.is_some_and(|stamp| !self.replica.history.seen.has_stamp(stamp)) {
                 continue;
             }
@@ -159,7 +162,8 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Requests the nodes that checks wait for, unless they are wanted already. A walk may have given one up, or had no room for it.
+    /// Requests the nodes that checks wait for, unless they are wanted already. A walk may have given one up, or had no
+    /// room for it.
     pub(super) fn want_for_checks(&mut self) {
         let missing: Vec<_> =
             self.replica.history.seals.iter().filter_map(|(seal, check)| check.missing(*seal)).collect();
@@ -170,7 +174,8 @@ impl Step<'_> {
         }
     }
 
-    /// A later seal has overtaken this one. If that is of another history, only the copies are left of what this one accounts for.
+    /// A later seal has overtaken this one. If that is of another history, only the copies are left of what this one
+    /// accounts for.
     fn skip_seal(&mut self, stamp: &Stamp) {
         let history = &mut self.replica.history;
         if let (Purpose::Seal(seen), Some(at)) = (&stamp.purpose, &mut history.durable.forgetting)
@@ -189,7 +194,8 @@ impl Step<'_> {
                     let skipped = history.durable.forgetting.as_ref().map_or(0, |earlier| earlier.real_copies);
                     let real_copies = if seen.covers(&history.seen) { skipped } else { history.durable.floor };
                     history.durable.forgetting = Some(Forgetting { real_copies, ..Forgetting::default() });
-                    // The other peers merge the unstamped nodes that this seal does not list, even if one of another history did.
+                    // The other peers merge the unstamped nodes that this seal does not list, even if one of another
+                    // history did.
                     history.seen.remove_unstamped();
                     (history.durable.floor, history.has_hole) = (stamp.generation, false);
                     (history.survey, history.copying, history.pins_done) = (Survey::default(), None, 0);
@@ -290,7 +296,8 @@ impl Step<'_> {
             Purpose::Copy(_) => stamp.generation > at.real_copies,
             ref purpose => *purpose == Purpose::Cleanup,
         };
-        // Another peer may have forgotten the originals of a copy that this one cannot check. It must then repeat the copy.
+        // Another peer may have forgotten the originals of a copy that this one cannot check. It must then repeat the
+        // copy.
         if !(is_spare && is_unchecked_copy(*number)) {
             at.repeated.insert(block, &node.delta);
         }
@@ -396,7 +403,8 @@ impl Step<'_> {
         Ok(sorted)
     }
 
-    /// The heads that repeated additions link to. A peer that removes one of these must get the kept additions that it replaces.
+    /// The heads that repeated additions link to. A peer that removes one of these must get the kept additions that it
+    /// replaces.
     fn heads_that_stay(&mut self) -> Result<Vec<Cid>, StoreError> {
         let mut links = self.heads_to_link()?;
         for head in self.replica.heads.keys().filter(|_| !self.replica.history.is_open()) {
@@ -496,8 +504,8 @@ impl Forgetting {
         self.stage > Stage::Review || self.next > 0
     }
 
-    /// Its nodes do not link to the additions that were repeated so far. A peer that relied on this one could drop its own before it
-    /// gets them.
+    /// Its nodes do not link to the additions that were repeated so far. A peer that relied on this one could drop its
+    /// own before it gets them.
     pub(super) fn note_new_generation(&mut self) {
         if self.stage == Stage::Elements && !self.key.is_empty() {
             self.repeated = Seen::default();

@@ -129,8 +129,8 @@ enum Work {
     Seal,
 }
 
-/// The entries of a node: itself, its additions and its removals. Each takes about the same space. A node with copies does not
-/// count itself, and hidden copies do not count at all, so that a compaction never makes the next one due.
+/// The entries of a node: itself, its additions and its removals. Each takes about the same space. A node with copies
+/// does not count itself, and hidden copies do not count at all, so that a compaction never makes the next one due.
 pub(super) fn entries(delta: &Delta) -> u64 {
     let is_copy = matches!(delta.stamp, Some(Stamp { purpose: Purpose::Copy(_), .. }));
     if is_copy && delta.priority == HIDDEN {
@@ -179,8 +179,9 @@ impl Replica {
         Progress { generation, floor, cut, entries: *entries, due_at: self.due_at(), stage, pins_done }
     }
 
-    /// A compaction writes each pin once more, so it waits until that removes a quarter as much. With more, the disk would grow by
-    /// more than half: until the end, it has the old history, the copies, and the changes that have come meanwhile.
+    /// A compaction writes each pin once more, so it waits until that removes a quarter as much. With more, the disk
+    /// would grow by more than half: until the end, it has the old history, the copies, and the changes that have come
+    /// meanwhile.
     fn due_at(&self) -> u64 {
         let pins = self.totals.pins;
         pins.saturating_add((pins / 4).max(self.history.decision.entries_min))
@@ -367,7 +368,8 @@ impl Step<'_> {
     pub(super) fn decided(&mut self, decision: Decision) {
         let history = &mut self.replica.history;
         history.decision = decision;
-        // The other coordinator may fill this generation. No two may do that: the copies of one would outlive their originals.
+        // The other coordinator may fill this generation. No two may do that: the copies of one would outlive their
+        // originals.
         if decision.lead == Lead::Other {
             history.copying = None;
         }
@@ -425,8 +427,8 @@ impl Step<'_> {
         if is_unknown && matches!(self.replica.work(), Some(Work::Count)) { self.count() } else { Ok(()) }
     }
 
-    /// Counts some of the nodes that an earlier version has written, from the last one down. It has taken them all for generation 0,
-    /// also if it joined after a compaction, so they get the numbers that their stamps call for.
+    /// Counts some of the nodes that an earlier version has written, from the last one down. It has taken them all for
+    /// generation 0, also if it joined after a compaction, so they get the numbers that their stamps call for.
     fn count(&mut self) -> Result<(), StoreError> {
         let history = &mut self.replica.history;
         history.has_counted = true;

@@ -1,4 +1,5 @@
-//! Packs copies and repeated additions into nodes. They keep their heights, and a pin can have several of the same height.
+//! Packs copies and repeated additions into nodes. They keep their heights, and a pin can have several of the same
+//! height.
 
 use super::pages::PAGE_BYTES;
 use crate::crdt::delta::Element;
@@ -15,7 +16,8 @@ pub(super) struct Layers {
 }
 
 impl Layers {
-    /// Puts an addition into the first node of its height that can take it. The additions of a key must follow each other.
+    /// Puts an addition into the first node of its height that can take it. The additions of a key must follow each
+    /// other.
     pub(super) fn push(&mut self, height: u64, addition: Element) {
         let (nodes, len) = (self.nodes.entry(height).or_default(), addition.encoded_len());
         let fits = |(elements, bytes): &&mut (Vec<Element>, usize)| {

@@ -1,4 +1,5 @@
-//! Reads nodes and elements in pages. A page is a few milliseconds of work, so that changes need not wait for a compaction.
+//! Reads nodes and elements in pages. A page is a few milliseconds of work, so that changes need not wait for a
+//! compaction.
 
 use crate::crdt::blocks;
 use crate::crdt::delta::Node;
@@ -27,8 +28,8 @@ pub(super) struct StoredElement {
     pub(super) row: Row,
 }
 
-/// Returns the first rows after a key, and before another. A row that would make the page too large begins the next one. An empty
-/// page is the end.
+/// Returns the first rows after a key, and before another. A row that would make the page too large begins the next
+/// one. An empty page is the end.
 pub(super) fn rows(
     store: &dyn DatastoreRead,
     table: Table,

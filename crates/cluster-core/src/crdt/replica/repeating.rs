@@ -1,7 +1,7 @@
 //! Makes the changes again that have missed a compaction: `forgetting` finds their nodes.
 //!
-//! A repeated addition is *late*. It names its origins, the nodes that it stands for, because several peers can repeat the same one.
-//! A copy does not, so a repeated removal finds it by its [`Identity`].
+//! A repeated addition is *late*. It names its origins, the nodes that it stands for, because several peers can repeat
+//! the same one. A copy does not, so a repeated removal finds it by its [`Identity`].
 
 use super::concurrent::Summary;
 use super::copying::{HIDDEN, WEAK};
@@ -22,8 +22,9 @@ const ORIGINS_MAX: usize = 16;
 pub(super) type Removals = BTreeMap<String, Vec<Element>>;
 
 impl Step<'_> {
-    /// Adds tombstones for the copies of what this delta has removed. If other peers ignore the delta (`is_unseen`), adds its own
-    /// tombstones too: they may name additions that these peers keep or repeat. Returns whether all copies could be looked for.
+    /// Adds tombstones for the copies of what this delta has removed. If other peers ignore the delta (`is_unseen`),
+    /// adds its own tombstones too: they may name additions that these peers keep or repeat. Returns whether all copies
+    /// could be looked for.
     pub(super) fn repeat_removals(
         &mut self,
         delta: &Delta,
@@ -72,8 +73,9 @@ impl Step<'_> {
         Ok(tombstones)
     }
 
-    /// Returns the additions of an element that must be made again, with their heights: the winner of the `unseen` ones first, and
-    /// then hidden ones. The winner keeps its height if it can, so it does not replace a later change that is still on its way here.
+    /// Returns the additions of an element that must be made again, with their heights: the winner of the `unseen` ones
+    /// first, and then hidden ones. The winner keeps its height if it can, so it does not replace a later change that
+    /// is still on its way here.
     pub(super) fn additions_to_repeat(
         &mut self,
         StoredElement { text, row, .. }: &StoredElement,
@@ -135,8 +137,8 @@ impl Step<'_> {
         Ok(copies)
     }
 
-    /// The identities of those of these additions that are no originals, copies or repetitions of the one that a tombstone names, which has
-    /// this number.
+    /// The identities of those of these additions that are no originals, copies or repetitions of the one that a
+    /// tombstone names, which has this number.
     fn other_additions(
         &mut self,
         adders: &[NodeNumber],
@@ -166,8 +168,8 @@ impl Step<'_> {
         Ok(false)
     }
 
-    /// The number and the identity of the addition that a tombstone removes. If the addition is not here, it counts as a
-    /// change of the first generation.
+    /// The number and the identity of the addition that a tombstone removes. If the addition is not here, it counts as
+    /// a change of the first generation.
     fn removed_by(&mut self, tombstone: &Element) -> Result<Option<(NodeNumber, Identity)>, StoreError> {
         if let Some(multihash) = multihash_of_block_key(&tombstone.id)
             && let Some((number, true)) = self.merge.number_of(&multihash)?
@@ -187,8 +189,9 @@ impl Step<'_> {
         Ok(heights)
     }
 
-    /// Returns the additions that no later one has replaced, with their heights, the winner first. Each stands for those that it
-    /// replaces, and for the earlier changes of their authors. The others may be concurrent, so they must outlive its removal.
+    /// Returns the additions that no later one has replaced, with their heights, the winner first. Each stands for
+    /// those that it replaces, and for the earlier changes of their authors. The others may be concurrent, so they must
+    /// outlive its removal.
     fn last_additions(&mut self, adders: &[NodeNumber], text: &str) -> Result<Vec<(u64, Element)>, StoreError> {
         let (mut groups, mut by_author, mut by_value) = (Vec::<Vec<_>>::new(), BTreeMap::new(), BTreeMap::new());
         for Summary { adder, value, replaced, .. } in self.summaries(adders, text)? {

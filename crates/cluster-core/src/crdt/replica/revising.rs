@@ -1,6 +1,6 @@
-//! Two parts of a cluster can seal the same generation. The second seal may list nodes without a stamp that the first does not, and
-//! that are merged here. The peers of the other part ignore these nodes, and their removals name only the copies. So the additions
-//! of these nodes are dropped here too.
+//! Two parts of a cluster can seal the same generation. The second seal may list nodes without a stamp that the first
+//! does not, and that are merged here. The peers of the other part ignore these nodes, and their removals name only the
+//! copies. So the additions of these nodes are dropped here too.
 
 use super::pages;
 use super::repeating::Removals;
@@ -11,7 +11,8 @@ use cluster_types::store::StoreError;
 use std::collections::BTreeMap;
 
 impl Step<'_> {
-    /// Drops the additions of the listed nodes in the page that begins at this number. The nodes stay: others link to them.
+    /// Drops the additions of the listed nodes in the page that begins at this number. The nodes stay: others link to
+    /// them.
     pub(super) fn revise(&mut self, from: NodeNumber) -> Result<(), StoreError> {
         let history = &mut self.replica.history;
         let page = pages::nodes(self.store, from..NodeNumber::MAX, history.page_rows())?;

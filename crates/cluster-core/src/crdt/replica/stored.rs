@@ -1,5 +1,5 @@
-//! What is stored about the whole pinset: the number of pins, their digest, and their placements. Reading these needs no
-//! replica.
+//! What is stored about the whole pinset: the number of pins, their digest, and their placements. Reading these needs
+//! no replica.
 
 use super::super::keys::{KEY_COUNT, KEY_DIGEST, KEY_PLACED, PREFIX_PLACEMENT, Row, cid_of_row_key};
 use crate::pinset::totals::{self, Totals};
@@ -56,8 +56,8 @@ pub(super) fn read_totals(store: &dyn DatastoreRead) -> Result<Totals, StoreErro
     Ok(found)
 }
 
-/// Returns how many pins have each placement, without counting them. `None`: an earlier version has changed the pinset last,
-/// or the pinset changes all the time. The state uses this.
+/// Returns how many pins have each placement, without counting them. `None`: an earlier version has changed the pinset
+/// last, or the pinset changes all the time. The state uses this.
 ///
 /// # Errors
 /// When the store cannot be read.

@@ -1,5 +1,5 @@
-//! Follows announced heads down to the nodes that are known here, and merges the blocks that arrive on the way. A repair walks through
-//! the whole DAG, to find blocks that are missing below the heads.
+//! Follows announced heads down to the nodes that are known here, and merges the blocks that arrive on the way. A
+//! repair walks through the whole DAG, to find blocks that are missing below the heads.
 
 use super::{BELOW_RESUMED, PRIORITY_MAX, Replica, Step, Unpinned, WANTED_MAX, Wanted, Way};
 use crate::crdt::blocks;
@@ -11,8 +11,8 @@ use cluster_types::Cid;
 use cluster_types::store::StoreError;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Once so many blocks are wanted, no further heads are followed until they are announced again. They must leave room for what
-/// is below the others.
+/// Once so many blocks are wanted, no further heads are followed until they are announced again. They must leave room
+/// for what is below the others.
 const HEADS_MAX: usize = 20_000;
 
 /// Maximum number of unknown heads that are taken from one announcement. Any peer can announce thousands that do not
@@ -111,8 +111,8 @@ impl Step<'_> {
         }
     }
 
-    /// Merges a block. What it adds may have been unpinned here meanwhile: the tombstones for that are added to `late`, by
-    /// their keys.
+    /// Merges a block. What it adds may have been unpinned here meanwhile: the tombstones for that are added to `late`,
+    /// by their keys.
     fn arrived(
         &mut self,
         cid: Cid,

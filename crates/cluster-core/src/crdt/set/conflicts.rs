@@ -1,7 +1,8 @@
-//! Marks the elements that may have concurrent additions. A compaction reads the blocks of their additions, and needs only the row of
-//! any other element.
+//! Marks the elements that may have concurrent additions. A compaction reads the blocks of their additions, and needs
+//! only the row of any other element.
 //!
-//! The marks are in the table of the tombstones, and have a generation as these do. So all versions that compact delete them.
+//! The marks are in the table of the tombstones, and have a generation as these do. So all versions that compact delete
+//! them.
 
 use super::Merge;
 use crate::crdt::delta::Element;
@@ -41,7 +42,8 @@ impl Merge<'_> {
         self.conflicts.clear();
     }
 
-    /// Marks an element, unless its new addition has the value of the row or replaces it. The row lists the new addition already.
+    /// Marks an element, unless its new addition has the value of the row or replaces it. The row lists the new
+    /// addition already.
     pub(super) fn note_conflict(&mut self, key: &[u8], row: &Row, added: &Element, wins: bool) {
         let [_, .., last] = row.adders[..] else { return };
         if added.value != row.value && !(wins && added.replaced_value() == Some(fingerprint(&row.value))) {

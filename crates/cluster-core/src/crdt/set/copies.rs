@@ -1,6 +1,6 @@
-//! Keeps a copy and its originals together, until these are forgotten. A copy stands for the additions of its key in earlier
-//! generations, except for those whose value has another copy in its generation. Likewise, a change of an open generation stands
-//! for the additions of earlier ones that it replaces.
+//! Keeps a copy and its originals together, until these are forgotten. A copy stands for the additions of its key in
+//! earlier generations, except for those whose value has another copy in its generation. Likewise, a change of an open
+//! generation stands for the additions of earlier ones that it replaces.
 
 use super::Merge;
 use crate::crdt::keys::{NodeNumber, Role, Row, generation_of, has_role, is_change, is_copy, split_at_generation};
@@ -9,8 +9,8 @@ use cluster_types::store::StoreError;
 use std::collections::BTreeSet;
 
 impl Merge<'_> {
-    /// Removes from a row what a removed addition of an open generation stands for: a peer that has just joined knows no earlier
-    /// generation. Returns whether it has removed anything.
+    /// Removes from a row what a removed addition of an open generation stands for: a peer that has just joined knows
+    /// no earlier generation. Returns whether it has removed anything.
     pub(super) fn remove_earlier(
         &mut self,
         removed: NodeNumber,
@@ -67,7 +67,8 @@ impl Merge<'_> {
         has_role(adder, Role::CheckedCopy) && generation_of(adder) > self.floor.generation
     }
 
-    /// The originals of a copy among these additions. None if they have another value: then one of them came too late for the copy.
+    /// The originals of a copy among these additions. None if they have another value: then one of them came too late
+    /// for the copy.
     fn originals(
         &mut self,
         copy: NodeNumber,
@@ -89,7 +90,8 @@ impl Merge<'_> {
         Ok(if is_same { originals } else { Vec::new() })
     }
 
-    /// Those of these additions that are of earlier generations than a change, and that it replaces, directly or through others.
+    /// Those of these additions that are of earlier generations than a change, and that it replaces, directly or
+    /// through others.
     fn replaced(
         &mut self,
         change: NodeNumber,
@@ -111,8 +113,8 @@ impl Merge<'_> {
         Ok(found)
     }
 
-    /// Whether this is a copy, and none of these additions is an original of it, or repeats one. If another copy keeps the pin,
-    /// or the additions may have come too late for the copy, only one with the same value counts.
+    /// Whether this is a copy, and none of these additions is an original of it, or repeats one. If another copy keeps
+    /// the pin, or the additions may have come too late for the copy, only one with the same value counts.
     pub(super) fn is_dead_copy(
         &mut self,
         adder: NodeNumber,
@@ -139,7 +141,8 @@ fn earlier(copy: NodeNumber, adders: &[NodeNumber]) -> &[NodeNumber] {
     split_at_generation(adders, generation_of(copy)).0
 }
 
-/// Whether the copies of later generations stand for the additions of this node. Otherwise, it may have arrived after their cut.
+/// Whether the copies of later generations stand for the additions of this node. Otherwise, it may have arrived after
+/// their cut.
 fn is_copied(adder: NodeNumber) -> bool {
     ![Role::AfterCut, Role::CopyAfterCut, Role::Late].into_iter().any(|role| has_role(adder, role))
 }

@@ -1,9 +1,10 @@
-//! Keeps searches for content that nobody has from delaying other pins. An attempt that waits for blocks is a *search*, and can hold
-//! its slot for minutes.
+//! Keeps searches for content that nobody has from delaying other pins. An attempt that waits for blocks is a *search*,
+//! and can hold its slot for minutes.
 //!
-//! Repairs have slots of their own, which the searches of other pins do not occupy. And while searches hold half of the slots,
-//! every waiting pin gets a short attempt out of turn, the latest first. Content that is here or at another member arrives at
-//! once, so that attempt succeeds. Otherwise it is cancelled, and the pin keeps its place in the queue.
+//! Repairs have slots of their own, which the searches of other pins do not occupy. And while searches hold half of the
+//! slots, every waiting pin gets a short attempt out of turn, the latest first. Content that is here or at another
+//! member arrives at once, so that attempt succeeds. Otherwise it is cancelled, and the pin keeps its place in the
+//! queue.
 
 use super::{Effect, Flight, Kind, Tracker, Window, read, refill};
 use crate::tracker::row::Class;
@@ -24,7 +25,8 @@ const SHORT_ATTEMPTS_MAX: usize = 32;
 /// How many of the latest pins are remembered. The others get their attempt in the order of the queue.
 const LATEST_MAX: usize = 1_024;
 
-/// The rest after a round through the queue, in microseconds: at least this, and this multiple of the length of the round.
+/// The rest after a round through the queue, in microseconds: at least this, and this multiple of the length of the
+/// round.
 const REST_MIN: u64 = 30_000_000;
 const REST: u64 = 4;
 
@@ -109,8 +111,8 @@ impl Skipping {
 }
 
 impl Tracker {
-    /// Notes which attempts are searches, and cancels the short ones among them. Call it about once a second. `idle` returns
-    /// `None` for an attempt that is not waiting for the daemon to pin.
+    /// Notes which attempts are searches, and cancels the short ones among them. Call it about once a second. `idle`
+    /// returns `None` for an attempt that is not waiting for the daemon to pin.
     pub fn note_searches(&mut self, idle: impl Fn(&Cid) -> Option<Idle>, effects: &mut Vec<Effect>) {
         self.flights.retain(|op, flight| {
             let idle =

@@ -1,4 +1,5 @@
-//! A pin that is removed and added again within a second has the same value. Its removal must not find the second addition.
+//! A pin that is removed and added again within a second has the same value. Its removal must not find the second
+//! addition.
 
 use super::peer::Peer;
 

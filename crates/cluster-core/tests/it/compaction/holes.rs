@@ -34,8 +34,8 @@ fn the_next_compaction_ends_a_check_that_waits_for_a_forgotten_node() {
     assert_eq!((peer.1.progress().floor, peer.1.wanted()), (2, Vec::new()));
 }
 
-/// The peer has missed a compaction, and has published which nodes it has repeated. Below that is a node without a stamp, which it
-/// has kept, and which links to a forgotten one.
+/// The peer has missed a compaction, and has published which nodes it has repeated. Below that is a node without a
+/// stamp, which it has kept, and which links to a forgotten one.
 fn peer_with_a_check_above_a_hole() -> Peer {
     let (mut cluster, mut upgraded) = (Peer::new(1), Peer::earlier());
     upgraded.pin("a", "forgotten");

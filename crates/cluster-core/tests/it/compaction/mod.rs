@@ -1,5 +1,5 @@
-//! Simulates compaction at every possible moment. Peers are cut off for longer than the retention, alone or together; they crash,
-//! join, are removed and return; some start as an earlier version, and one may never compact (`plain`).
+//! Simulates compaction at every possible moment. Peers are cut off for longer than the retention, alone or together;
+//! they crash, join, are removed and return; some start as an earlier version, and one may never compact (`plain`).
 
 mod concurrent;
 mod equal;

@@ -32,7 +32,8 @@ impl Observed {
         }
     }
 
-    /// A peer pins, or unpins if there is no value. During a walk, its change also applies to the additions that are on their way.
+    /// A peer pins, or unpins if there is no value. During a walk, its change also applies to the additions that are on
+    /// their way.
     pub(super) fn change(&mut self, at: usize, is_walking: bool, cid: Cid, value: Option<&Vec<u8>>) {
         let Pin { added, known, unremoved } = self.pins.entry(cid).or_default();
         let known = known.entry(at).or_default();

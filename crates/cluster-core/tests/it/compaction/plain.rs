@@ -1,4 +1,5 @@
-//! A peer that does not compact, like the reference. It keeps every node, and computes the pinset from them in the most direct way.
+//! A peer that does not compact, like the reference. It keeps every node, and computes the pinset from them in the most
+//! direct way.
 
 use bytes::Bytes;
 use cluster_core::crdt::delta::cid_of;

@@ -45,8 +45,8 @@ pub(super) struct Tally {
     pub(super) compactions: u64,
     pub(super) late_pins: u64,
     pub(super) plain_joins: u64,
-    /// Pins whose last change was undone, because another peer had missed a compaction too, and repeated an earlier one.
-    /// This and the next two are the documented limits.
+    /// Pins whose last change was undone, because another peer had missed a compaction too, and repeated an earlier
+    /// one. This and the next two are the documented limits.
     repeated_by_others: u64,
     /// The same, because a minority did not count all members, and compacted on its own.
     splits: u64,
@@ -438,7 +438,8 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Each peer has pins that only it changes. Others are changed by any peer that has seen their last change, and some at will.
+    /// Each peer has pins that only it changes. Others are changed by any peer that has seen their last change, and
+    /// some at will.
     fn change(&mut self) {
         let at = self.chance.place(PEERS + 1);
         let (kind, number) = (self.chance.below(4), self.chance.below(4));
@@ -451,8 +452,8 @@ impl<'a> World<'a> {
         let is_removal = (number > 0 || !is_own) && self.chance.one_in(2);
         let mut value = (!is_removal)
             .then(|| [&[at as u8], &self.chance.next().to_be_bytes()[..], &self.values.to_be_bytes()].concat());
-        // A pin has its time in seconds, so one that is removed and added again at once has the same value. Here that can happen
-        // at any time, so that many faults and compactions fall between the two.
+        // A pin has its time in seconds, so one that is removed and added again at once has the same value. Here that
+        // can happen at any time, so that many faults and compactions fall between the two.
         if let (Some(value), Some(None)) = (&mut value, self.model.get(&cid))
             && let Some(removed) = self.last_values.get(&cid).filter(|_| is_own && self.values.is_multiple_of(2))
         {
@@ -499,7 +500,8 @@ impl<'a> World<'a> {
         self.peers.iter().all(|Peer { replica, .. }| {
             let progress = replica.progress();
             let is_compact = progress.stage == CompactionStage::Idle && !replica.is_walking();
-            // A member that does not compact holds it back wherever it is. Otherwise the coordinator says when it is due.
+            // A member that does not compact holds it back wherever it is. Otherwise the coordinator says when it is
+            // due.
             let is_done = self.is_up(PLAIN) || is_compact && progress.entries < 2 * progress.due_at;
             is_done && !replica.is_compacting() && replica.pin_digest() == first.pin_digest()
         })
@@ -553,7 +555,8 @@ impl<'a> World<'a> {
         let mut newcomer = Plain::default();
         self.peers.iter().for_each(|peer| newcomer.want(&peer.replica.heads().keys().copied().collect::<Vec<_>>()));
         while let Some(cid) = newcomer.wanted.first().copied() {
-            // An earlier version has missed a compaction. Only the next one closes that hole, and the plain peer holds it back.
+            // An earlier version has missed a compaction. Only the next one closes that hole, and the plain peer holds
+            // it back.
             let is_unstamped = |(_, node): &(Bytes, Node)| node.delta.stamp.is_none();
             if self.is_up(PLAIN) && self.block(0, &cid).is_none() && newcomer.nodes.values().any(is_unstamped) {
                 return Ok(());
@@ -593,7 +596,8 @@ fn pin(owner: usize, number: u64) -> Cid {
     cid_of(&[owner as u8, number as u8])
 }
 
-/// The first pin in which the pinset of a peer that does not compact differs. It can lack removed pins that a split has `revived`.
+/// The first pin in which the pinset of a peer that does not compact differs. It can lack removed pins that a split has
+/// `revived`.
 fn difference(
     plain: &BTreeMap<Cid, Vec<u8>>,
     other: &BTreeMap<Cid, Vec<u8>>,

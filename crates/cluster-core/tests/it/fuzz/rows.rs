@@ -1,4 +1,5 @@
-//! Checks that hold for the readers of stored pins, exported pins, statuses, keys and packed rows. The programs in `fuzz/` use this file too.
+//! Checks that hold for the readers of stored pins, exported pins, statuses, keys and packed rows. The programs in
+//! `fuzz/` use this file too.
 
 use cluster_core::crdt::{blocks, keys};
 use cluster_core::feed::Entry;

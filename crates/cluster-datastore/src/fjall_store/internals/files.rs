@@ -8,8 +8,8 @@ use lsm_tree::{InternalValue, ValueType};
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-/// A table has about this many files, within these sizes. Four of them make the level into which new files are merged. So a merge
-/// rewrites a part of the table, and needs only that much additional space.
+/// A table has about this many files, within these sizes. Four of them make the level into which new files are merged.
+/// So a merge rewrites a part of the table, and needs only that much additional space.
 const FILES: u64 = 64;
 const FILE_BYTES: (u64, u64) = (1 << 20, 16 << 20);
 
@@ -22,11 +22,12 @@ const UNMERGED_USUAL: usize = 8;
 /// With this many, the table gets no more until a merge has ended. Each read has to look into all of them.
 const UNMERGED_MAX: usize = 20;
 
-/// A table that cannot be merged gets no more than this many. The engine stores their number in one byte (lsm-tree, `encode_into`).
+/// A table that cannot be merged gets no more than this many. The engine stores their number in one byte (lsm-tree,
+/// `encode_into`).
 const UNMERGEABLE_MAX: usize = 100;
 
-/// A table of this size is rewritten when a quarter of its entries are deletions. That takes a few seconds at most. A larger one is
-/// rewritten when at most a tenth of its entries would remain.
+/// A table of this size is rewritten when a quarter of its entries are deletions. That takes a few seconds at most. A
+/// larger one is rewritten when at most a tenth of its entries would remain.
 const REWRITTEN_BYTES: Range<u64> = 1 << 20..256 << 20;
 
 /// Writes changes durably, as rows of the batch with this number. Returns whether there were any.
@@ -58,8 +59,8 @@ pub(in crate::fjall_store) fn merge(table: &Keyspace) -> lsm_tree::Result<bool> 
     let before = table.tree.current_version().id();
     let has_changed = || table.tree.current_version().id() != before;
     table.tree.compact(Arc::new(levels(table)), LATEST)?;
-    // If a level is full and no merge of at most 50 files relieves it, the engine does nothing at all (`pick_minimal_compaction`).
-    // Its default size leaves more room.
+    // If a level is full and no merge of at most 50 files relieves it, the engine does nothing at all
+    // (`pick_minimal_compaction`). Its default size leaves more room.
     if !has_changed() && table.tree.l0_run_count() >= UNMERGED_USUAL {
         table.tree.compact(Arc::new(Leveled::default()), LATEST)?;
     }
@@ -68,7 +69,8 @@ pub(in crate::fjall_store) fn merge(table: &Keyspace) -> lsm_tree::Result<bool> 
 
 /// Merges all files, which drops the removed rows.
 pub(in crate::fjall_store) fn merge_all(table: &Keyspace) -> lsm_tree::Result<()> {
-    // The first pass finds the files of large values that nothing refers to, and the second drops them (`compaction/worker.rs`).
+    // The first pass finds the files of large values that nothing refers to, and the second drops them
+    // (`compaction/worker.rs`).
     let passes = if table.is_kv_separated() { 2 } else { 1 };
     (0..passes).try_for_each(|_| table.tree.major_compact(file_bytes(table), LATEST))
 }
@@ -88,13 +90,15 @@ pub(in crate::fjall_store) fn are_at_the_limit(table: &Keyspace) -> bool {
     table.tree.l0_run_count() >= UNMERGEABLE_MAX
 }
 
-/// The engine drops deletions only in a merge into the last level. The files of a queue overlap no others, so it merely moves them there.
+/// The engine drops deletions only in a merge into the last level. The files of a queue overlap no others, so it merely
+/// moves them there.
 fn is_worth_rewriting(bytes: u64, deletions: u64, entries: u64) -> bool {
     let percent = if bytes < REWRITTEN_BYTES.end { 25 } else { 45 };
     bytes >= REWRITTEN_BYTES.start && 100 * deletions > percent * entries
 }
 
-/// Sizes the levels by the last one. With the engine's fixed sizes, the one above it can be as large, and have every row once more.
+/// Sizes the levels by the last one. With the engine's fixed sizes, the one above it can be as large, and have every
+/// row once more.
 fn levels(table: &Keyspace) -> Leveled {
     let (version, file_bytes) = (table.tree.current_version(), file_bytes(table));
     let sizes: Vec<u64> =

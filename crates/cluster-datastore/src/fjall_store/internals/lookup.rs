@@ -1,5 +1,6 @@
-//! Lists the files of a table, and looks up rows in them, without the engine's lock. The engine holds that during the four syncs with which it
-//! stores each new list of files (lsm-tree, `version/persist.rs`), and every change of a pin would wait for them.
+//! Lists the files of a table, and looks up rows in them, without the engine's lock. The engine holds that during the
+//! four syncs with which it stores each new list of files (lsm-tree, `version/persist.rs`), and every change of a pin
+//! would wait for them.
 
 use super::LATEST;
 use super::runs::Run;

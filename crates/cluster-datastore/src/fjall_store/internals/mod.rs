@@ -1,5 +1,5 @@
-//! Everything that the store uses of the items that fjall and lsm-tree hide from their documentation. These can change in any
-//! release: before an upgrade, compare this module with the new source. Use no further hidden item.
+//! Everything that the store uses of the items that fjall and lsm-tree hide from their documentation. These can change
+//! in any release: before an upgrade, compare this module with the new source. Use no further hidden item.
 
 pub(super) mod files;
 pub(super) mod lookup;
@@ -13,8 +13,8 @@ use lsm_tree::{Guard, InternalValue, Memtable, SequenceNumberCounter, UserValue,
 use std::path::Path;
 use std::sync::Arc;
 
-/// Reads ask the engine for its latest files, and keep these until they end (lsm-tree, `SuperVersion`). So the engine need keep no
-/// earlier version of a row.
+/// Reads ask the engine for its latest files, and keep these until they end (lsm-tree, `SuperVersion`). So the engine
+/// need keep no earlier version of a row.
 const LATEST: SeqNo = SeqNo::MAX;
 
 /// Without threads and writes, the engine leaves the journals and the files alone (`worker_pool.rs`).
@@ -67,8 +67,8 @@ pub(super) fn scan(
     })
 }
 
-/// To find its next row, the engine steps over any number of deleted ones, although the scan may end among buffered rows before
-/// them. So it gets some of the buffered keys as rows, at which it stops. The buffers hide these.
+/// To find its next row, the engine steps over any number of deleted ones, although the scan may end among buffered
+/// rows before them. So it gets some of the buffered keys as rows, at which it stops. The buffers hide these.
 fn stops(cursors: &[Cursor<'_>]) -> Option<(Arc<Memtable>, SeqNo)> {
     let stops = (!cursors.is_empty()).then(|| Memtable::new(0))?;
     for cursor in cursors {

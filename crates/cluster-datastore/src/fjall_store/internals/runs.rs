@@ -28,7 +28,8 @@ fn entries<'a>(run: &'a Run, (from, to): Bounds<'a>) -> impl Iterator<Item = lsm
 
 struct Merged<I> {
     runs: Vec<I>,
-    /// The next entry of each run that has one, with the place of that run. The least key is last, and of equal ones the newest.
+    /// The next entry of each run that has one, with the place of that run. The least key is last, and of equal ones
+    /// the newest.
     heads: Vec<(InternalValue, usize)>,
 }
 

@@ -1,7 +1,7 @@
 //! Simulates what happens to content, and not only to pins: daemons fetch CIDs from each other, and lose them as soon
 //! as they are unpinned. Peers drain, are removed, crash, restart and join, in random order, while links are slow and
-//! disks fail or are damaged. In some worlds the peers have embedded nodes, which lose content to garbage collection and
-//! to torn writes. No step can leave a CID with fewer complete copies than its minimum, if it had that many before.
+//! disks fail or are damaged. In some worlds the peers have embedded nodes, which lose content to garbage collection
+//! and to torn writes. No step can leave a CID with fewer complete copies than its minimum, if it had that many before.
 
 mod damage;
 
@@ -201,7 +201,8 @@ impl World {
         Ok(())
     }
 
-    /// A bit flips in synced data, so the datastore is refused. As docs/durability.md says, the peer joins again without it.
+    /// A bit flips in synced data, so the datastore is refused. As docs/durability.md says, the peer joins again
+    /// without it.
     fn damage_datastore(&mut self, number: usize) {
         let is_calm = |peer: &Peer| {
             let cluster = peer.cluster().filter(|_| peer.setup.join.is_empty() && !peer.is_disk_broken());

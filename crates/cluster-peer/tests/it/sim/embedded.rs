@@ -71,8 +71,8 @@ impl SimNode {
         paths
     }
 
-    /// A power failure: the end of the last segment that was not synced is cut anywhere, and one of its bits is flipped. A
-    /// block is synced before it gets a row in the index, so `synced_end` follows from the rows.
+    /// A power failure: the end of the last segment that was not synced is cut anywhere, and one of its bits is
+    /// flipped. A block is synced before it gets a row in the index, so `synced_end` follows from the rows.
     pub(super) fn tear(&mut self, synced_end: (u32, usize), chance: &Chance) {
         self.running = None;
         let Some(last) = self.segments().pop() else { return };

@@ -1,5 +1,5 @@
-//! Shows the logs of simulated peers, each line with its peer and the simulated time. `CLUSTER_SIM_LOG` is the filter, such
-//! as `cluster=info`.
+//! Shows the logs of simulated peers, each line with its peer and the simulated time. `CLUSTER_SIM_LOG` is the filter,
+//! such as `cluster=info`.
 
 use cluster_component::tasks::Spawn;
 use cluster_testkit::Scheduler;

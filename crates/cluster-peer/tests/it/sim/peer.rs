@@ -505,7 +505,8 @@ impl Peer {
     }
 }
 
-/// A peer ID that is the same in every run. It is short, because long ones take a quarter of a simulation's time for base58.
+/// A peer ID that is the same in every run. It is short, because long ones take a quarter of a simulation's time for
+/// base58.
 pub(super) fn name_of(number: usize) -> PeerId {
     PeerId::from_bytes(&[0, 1, u8::try_from(number).unwrap_or(255)]).expect("a name")
 }

@@ -21,8 +21,8 @@ pub(super) fn founded_by(count: usize) -> RaftConfig {
     RaftConfig { init_peerset: (0..count).map(|number| name_of(number).to_string()).collect(), ..RaftConfig::default() }
 }
 
-/// A configuration for random histories. Heartbeats are most of the work of a simulation, so most clusters send them less
-/// often than by default. Half of the clusters make a snapshot every few entries.
+/// A configuration for random histories. Heartbeats are most of the work of a simulation, so most clusters send them
+/// less often than by default. Half of the clusters make a snapshot every few entries.
 pub(super) fn random_config(count: usize, chance: &Chance) -> RaftConfig {
     let mut config = founded_by(count);
     if !chance.one_in(32) {

@@ -1,4 +1,5 @@
-//! Tests what peers wait for: a request for metrics that are on their way, and a draining peer for the copies of others.
+//! Tests what peers wait for: a request for metrics that are on their way, and a draining peer for the copies of
+//! others.
 
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, setup};

@@ -99,8 +99,8 @@ impl World {
         self.change(number, |peer, ground| peer.set_disk(fault, ground));
     }
 
-    /// Lets time pass, and restarts peers that found no leader at their start, as a service manager does. No fault can end a
-    /// peer in another way.
+    /// Lets time pass, and restarts peers that found no leader at their start, as a service manager does. No fault can
+    /// end a peer in another way.
     fn run_for(&mut self, span: Duration) -> Result<(), String> {
         self.scheduler.run_for(span);
         for number in 0..self.peers.len() {

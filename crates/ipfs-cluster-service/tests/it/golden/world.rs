@@ -217,8 +217,8 @@ impl World {
         }
     }
 
-    /// Waits until both peers have the same pinset, and their daemons have done what can be done. The recorded peers had the
-    /// time for that between two cases.
+    /// Waits until both peers have the same pinset, and their daemons have done what can be done. The recorded peers
+    /// had the time for that between two cases.
     fn wait_until_settled(&self) {
         let digest =
             |peer| serde_json::from_str::<Value>(&self.get(peer, "/state/digest")?).ok()?.get("digest").cloned();
@@ -265,8 +265,8 @@ impl World {
         Self::for_a_while(settled);
     }
 
-    /// During the recording, this was a sleep until the metrics of a dead peer had expired. Ours are valid for longer, since a
-    /// busy machine needs more time for the cases before that.
+    /// During the recording, this was a sleep until the metrics of a dead peer had expired. Ours are valid for longer,
+    /// since a busy machine needs more time for the cases before that.
     fn wait_until_beta_is_forgotten(&self) {
         let told = |target: &str| self.get(0, target).is_some_and(|answer| answer.contains(BETA));
         Self::within(Duration::from_secs(30), || told("/health/alerts") && !told("/monitor/metrics/freespace"));

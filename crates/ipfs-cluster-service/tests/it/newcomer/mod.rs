@@ -1,4 +1,5 @@
-//! What a new user does: `up` on machines with default ports, the README's commands, packages, and files from any editor.
+//! What a new user does: `up` on machines with default ports, the README's commands, packages, and files from any
+//! editor.
 
 mod files;
 mod join;

@@ -1,5 +1,5 @@
-//! The repairs and restores of the manual, with its commands. The embedded nodes are nearly full, so that they collect garbage by
-//! themselves and have no room for each other's content. Each test ends by reading all content.
+//! The repairs and restores of the manual, with its commands. The embedded nodes are nearly full, so that they collect
+//! garbage by themselves and have no room for each other's content. Each test ends by reading all content.
 
 mod backups;
 mod collecting;
@@ -91,7 +91,8 @@ impl Cluster {
         let cid = add(self.peer(holders[0]), &args);
         self.files.push(File { cid, content, holders });
         if self.files.len() == 1 {
-            // A pinset counts as restored only with a pin from before the loss, and the times of pins are whole seconds.
+            // A pinset counts as restored only with a pin from before the loss, and the times of pins are whole
+            // seconds.
             let now = std::time::UNIX_EPOCH.elapsed().expect("a time after 1970");
             std::thread::sleep(std::time::Duration::from_secs(now.as_secs() + 1) - now);
         }
@@ -190,7 +191,8 @@ impl Cluster {
         }
     }
 
-    /// Each file must be pinned at its holders, outlive a collection, and be readable at each of them while no other peer runs.
+    /// Each file must be pinned at its holders, outlive a collection, and be readable at each of them while no other
+    /// peer runs.
     fn read_everything(mut self) {
         self.wait_until_pinned();
         for peer in self.peers.iter().flatten() {

@@ -1,5 +1,5 @@
-//! The dashboard in a real Chromium. `data/clients/dashboard.mjs` uses it as a person would, and asks this test to start and
-//! stop peers. With `CLUSTER_SCREENSHOTS=<folder>`, it saves pictures there.
+//! The dashboard in a real Chromium. `data/clients/dashboard.mjs` uses it as a person would, and asks this test to
+//! start and stop peers. With `CLUSTER_SCREENSHOTS=<folder>`, it saves pictures there.
 
 use super::{port, roles};
 use crate::clients::installed;

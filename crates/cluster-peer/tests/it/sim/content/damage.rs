@@ -1,6 +1,7 @@
-//! Adds damage to the worlds of content: bits of blocks flip, segments are cut and deleted, daemons are wiped or full. The oracle
-//! reads the stored bytes, not the books of the peers. The cluster must never destroy the last good copy of a block. After a
-//! scrub, `ok` must mean that all content is readable at its minimum of copies, and that state must be reached.
+//! Adds damage to the worlds of content: bits of blocks flip, segments are cut and deleted, daemons are wiped or full.
+//! The oracle reads the stored bytes, not the books of the peers. The cluster must never destroy the last good copy of
+//! a block. After a scrub, `ok` must mean that all content is readable at its minimum of copies, and that state must be
+//! reached.
 
 use super::super::{Kind, check_seeds};
 use super::{HEALING_MAX, Item, World};
@@ -42,8 +43,8 @@ impl World {
         blocks.filter(|block| is_stored(&block.data)).map(|block| block.cid).collect()
     }
 
-    /// The good blocks that other peers must keep, by their own pinset. Any other copy can be given up for a check that was made
-    /// before the damage.
+    /// The good blocks that other peers must keep, by their own pinset. Any other copy can be given up for a check that
+    /// was made before the damage.
     fn kept_elsewhere(&self, number: usize) -> BTreeSet<Cid> {
         let mut kept = BTreeSet::new();
         for other in self.running().into_iter().filter(|other| *other != number && !self.leaving.contains(other)) {
