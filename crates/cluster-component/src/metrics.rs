@@ -1,4 +1,4 @@
-//! What the components of a peer count and measure as they work: one registry for Prometheus. `cluster-http` serves it,
+//! What the components of a peer count and measure as they work: one registry for Prometheus. `cluster-api` serves it,
 //! and adds the values that are read at that moment.
 //!
 //! (The metrics that peers exchange, such as free space, are separate: `cluster_types::Metric`.)

@@ -66,7 +66,7 @@ impl Place {
 
 /// Its old log lists it as a member, but no running peer does, so with that log it would never find a leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_leaves_when_it_stops_keeps_its_pinset_as_a_backup_and_can_start_again() {
+async fn a_peer_that_leaves_when_it_stops_keeps_its_pinset_as_a_backup_and_starts_again_only_to_join() {
     let mut ports = FreePorts::default();
     let first = Place::new(&mut ports, None);
     let mut second = Place::new(&mut ports, Some(&first));
@@ -85,7 +85,10 @@ async fn a_peer_that_leaves_when_it_stops_keeps_its_pinset_as_a_backup_and_can_s
 
     let kept = std::fs::read_to_string(second.folder.path().join("raft.old.0.json")).expect("a backup");
     assert!(kept.contains("some name"), "{kept}");
-    second.configuration = alone;
+    let Err(refusal) = Node::start(alone, second.identity.clone(), second.folder()).await else {
+        panic!("it has founded a cluster");
+    };
+    assert!(refusal.to_string().contains("--join ADDRESS"), "{refusal}");
     second.start().await.stop().await;
     member.stop().await;
 }
