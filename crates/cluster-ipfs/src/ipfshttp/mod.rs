@@ -222,14 +222,6 @@ impl IpfsHttp {
     }
 }
 
-/// Says what to do if Kubo has aborted a collection because it cannot read a block of a pin.
-fn with_advice(error: String) -> String {
-    match error.contains("could not retrieve links") {
-        true => format!("{error} (a pinned copy is damaged: `ipfs-cluster-ctl verify --all` names and repairs it)"),
-        false => error,
-    }
-}
-
 #[async_trait]
 impl Component for IpfsHttp {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
@@ -304,10 +296,7 @@ impl IpfsConnector for IpfsHttp {
             loop {
                 match lines.next::<GcAnswer>().await {
                     Ok(Some(row)) if rows.len() < GC_ROWS_MAX => {
-                        rows.push(RepoGcKey {
-                            key: row.key.map(|key| key.cid),
-                            error: with_advice(row.error.unwrap_or_default()),
-                        });
+                        rows.push(RepoGcKey { key: row.key.map(|key| key.cid), error: row.error.unwrap_or_default() });
                     }
                     Ok(Some(_)) => {}
                     Ok(None) => return Ok(rows),

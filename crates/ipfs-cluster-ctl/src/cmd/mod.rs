@@ -2,6 +2,7 @@
 
 mod add;
 mod bulk;
+mod gc;
 mod health;
 mod options;
 mod peers;
@@ -91,7 +92,7 @@ async fn command(context: &Context, command: Command) -> Result<(), Failure> {
         Command::State { command: None } => health::state(client).await?.show(*encoding),
         Command::State { command: Some(State::Digest) } => client.state_digest().await?.show(*encoding),
         Command::Completions { .. } | Command::Commands | Command::H { .. } | Command::Man { .. } => {} // Done by `run`: they need no peer.
-        Command::Ipfs(Ipfs::Gc { local }) => client.repo_gc(local).await?.show(*encoding),
+        Command::Ipfs(Ipfs::Gc { local }) => gc::run(context, local).await?,
     }
     Ok(())
 }
