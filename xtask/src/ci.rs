@@ -9,8 +9,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Seeds for each simulation of replicas and of whole clusters, in `ci`. Planted faults are found within far fewer.
-const SEEDS: &str = "200";
+/// The variables with the numbers of seeds, and their values in `check` and in `ci`. In a debug build, a seed of a whole
+/// cluster takes up to two seconds.
+const SEEDS: [(&str, &str, &str); 4] = [
+    ("CLUSTER_SIM_SEEDS", "50", "300"),
+    ("CLUSTER_SIM_CLUSTERS", "8", "100"),
+    ("CLUSTER_SIM_CONTENTS", "4", "40"),
+    ("CLUSTER_SIM_DAMAGES", "4", "20"),
+];
 
 /// The names of the tests that start our programs contain this.
 const PROCESSES: &str = "proc_";
@@ -46,7 +52,8 @@ pub(crate) fn check() -> Result<()> {
     let (mut steps, mut tally) = (Steps::default(), Tally::new()?);
     lint(&mut steps)?;
     steps.run("build", build)?;
-    steps.run("test", || tally.run(&["--tests", "--", "--skip", PROCESSES], &[]))?;
+    let seeds = SEEDS.map(|(variable, few, _)| (variable, few));
+    steps.run("test", || tally.run(&["--tests", "--", "--skip", PROCESSES], &seeds))?;
     steps.print();
     tally.print()
 }
@@ -56,7 +63,7 @@ pub(crate) fn ci() -> Result<()> {
     let (mut steps, mut tally) = (Steps::default(), Tally::new()?);
     lint(&mut steps)?;
     steps.run("build", build)?;
-    let seeds = [("CLUSTER_SIM_SEEDS", SEEDS), ("CLUSTER_SIM_CLUSTERS", SEEDS)];
+    let seeds = SEEDS.map(|(variable, _, many)| (variable, many));
     steps.run("test", || tally.run(&["--", "--skip", PROCESSES], &seeds))?;
     steps.run("documentation", || {
         cargo(&["doc", "--workspace", "--no-deps", "--locked"], &[("RUSTDOCFLAGS", "-D warnings")])
