@@ -50,8 +50,10 @@ pub(super) fn repair(store: &Path) -> String {
 
 /// Translates an error of the operating system, and adds the path.
 pub(super) fn from_io(error: &io::Error, path: &str) -> StoreError {
-    if let Some(damage @ StoreError::Corrupt(_)) = error.get_ref().and_then(|inner| inner.downcast_ref()) {
-        return damage.clone();
+    if let Some(own) = error.get_ref().and_then(|inner| inner.downcast_ref::<StoreError>())
+        && matches!(own, StoreError::Corrupt(_) | StoreError::Closed(_))
+    {
+        return own.clone();
     }
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {

@@ -8,6 +8,7 @@ use super::folder::sync_folder;
 use super::inventory::{self, Inventory, LIST_OF_TABLES, table_folder, tables_folder};
 use super::journal;
 use super::listing::{CURRENT, FOLDERS, Fault, Listing};
+use super::lock::Lock;
 use cluster_types::store::StoreError;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -32,15 +33,13 @@ pub(super) enum Occasion {
 /// [`StoreError::Corrupt`] if anything else is not whole. Nothing was changed then.
 pub(super) fn inspect(store: &Path, damage: &Damage, occasion: Occasion) -> Result<bool, StoreError> {
     let io = |error| from_io(&error, &store.display().to_string());
-    // If another process uses the store, the engine reports that.
-    let _lock = match journal::lock(store) {
-        Ok(None) => return Ok(false),
+    let _lock = match Lock::wait_for(store) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io(error)),
         lock => lock.ok(),
     };
     let inventory = Inventory::read(store).map_err(io)?;
     let broken = Inspection { store, damage, occasion, inventory }.broken_tables()?;
-    journal::create_lock(store).map_err(io)?;
+    Lock::create_file(store).map_err(io)?;
     for (id, name, fault) in &broken {
         let reason = fault.as_ref().map_or_else(|| format!("table {name} was damaged"), |f| describe(f, Some(name)));
         tracing::warn!("{reason}: rebuilding this table of the datastore. Check the disk");

@@ -12,6 +12,7 @@
 use super::batches::{self, BUFFER_BYTES, Contents, INVENTORIED, NewItem, Reader};
 use super::error::{from_io, repair};
 use super::folder::sync_folder;
+use super::lock::Lock;
 use cluster_types::store::StoreError;
 use fjall::SeqNo;
 use std::collections::BTreeMap;
@@ -21,9 +22,6 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// The file that the engine locks to keep other processes out.
-const ENGINE_LOCK: &str = "lock";
 
 /// The file with the last end of a journal that was cut.
 const CUT: &str = "journal.cut";
@@ -53,9 +51,9 @@ pub(super) struct End {
 }
 
 impl Left {
-    /// Returns `None` if the store was closed properly. Also if another process is using it: the engine reports that.
+    /// Returns `None` if the store was closed properly.
     pub(super) fn find(store: &Path) -> io::Result<Option<Self>> {
-        let Some(_lock) = lock(store)? else { return Ok(None) };
+        let _lock = Lock::wait_for(store)?;
         show(store)?;
         let (mut journals, mut bytes, mut next) = (Vec::new(), 0, None);
         for (number, path) in list(store, JOURNAL)? {
@@ -221,7 +219,7 @@ pub(super) fn remove_before(store: &Path, number: u64) -> io::Result<()> {
 
 /// Empties the journals. Call this when everything in them was written to files, and the engine is closed.
 pub(super) fn empty(store: &Path) -> io::Result<()> {
-    let Some(_lock) = lock(store)? else { return Ok(()) };
+    let Some(_lock) = Lock::if_free(store)? else { return Ok(()) };
     // The oldest first: replayed without a later one, it could bring back rows that were deleted.
     list(store, JOURNAL)?.values().try_for_each(|path| cut(path, 0))
 }
@@ -266,17 +264,6 @@ fn written_bytes(file: &File, from: u64) -> u64 {
 fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(bytes).and_then(|()| file.sync_data()).inspect_err(|_| drop(fs::remove_file(path)))
-}
-
-/// Locks the folder as the engine does. `None`: another process uses it.
-pub(super) fn lock(store: &Path) -> io::Result<Option<File>> {
-    let lock = OpenOptions::new().read(true).write(true).open(store.join(ENGINE_LOCK))?;
-    Ok(lock.try_lock().is_ok().then_some(lock))
-}
-
-/// Creates the empty file that the engine locks, if a backup has left it out.
-pub(super) fn create_lock(store: &Path) -> io::Result<()> {
-    OpenOptions::new().append(true).create(true).open(store.join(ENGINE_LOCK)).map(drop)
 }
 
 fn cut(journal: &Path, length: u64) -> io::Result<()> {

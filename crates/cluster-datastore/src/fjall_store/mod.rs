@@ -16,6 +16,7 @@ mod internals;
 mod inventory;
 mod journal;
 mod listing;
+mod lock;
 mod options;
 mod recovery;
 mod tables;

@@ -61,6 +61,28 @@ fn a_flipped_bit_loses_no_synced_row_without_an_error_that_names_the_file() {
 }
 
 #[test]
+fn a_store_that_another_process_releases_during_the_start_is_not_opened_unchecked() {
+    let folder = killed_with(3);
+    let path = journal(folder.path());
+    let mut damaged = fs::read(&path).expect("read");
+    damaged[0] ^= 0x40;
+    fs::write(&path, &damaged).expect("write");
+    let other = fs::File::open(folder.path().join("lock")).expect("open");
+    other.lock().expect("lock");
+
+    let opened = std::thread::scope(|scope| {
+        let opening = scope.spawn(|| open(folder.path()).map(|store| rows(&store)));
+        // Between two attempts to lock. At any other moment, the start must fail too.
+        std::thread::sleep(Duration::from_millis(50));
+        other.unlock().expect("unlock");
+        opening.join().expect("no panic")
+    });
+
+    assert!(opened.is_err(), "{opened:?}");
+    assert_eq!(fs::read(&path).expect("read"), damaged);
+}
+
+#[test]
 fn an_end_that_was_never_synced_is_cut_and_kept_as_a_copy() {
     let folder = killed_with(3);
     let path = journal(folder.path());
