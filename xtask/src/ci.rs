@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// The variables with the numbers of seeds, and their values in `check` and in `ci`. In a debug build, a seed of a whole
-/// cluster takes up to two seconds.
+/// The variables with the numbers of seeds, and their values in `check` and in `ci`. In a debug build, a seed of a
+/// whole cluster takes up to two seconds.
 const SEEDS: [(&str, &str, &str); 4] = [
     ("CLUSTER_SIM_SEEDS", "50", "300"),
     ("CLUSTER_SIM_CLUSTERS", "8", "100"),

@@ -25,7 +25,7 @@ const MERGING_THREADS: usize = 2;
 /// The threads leave the processor and the disk to the start of the peer for this long, unless somebody waits for them.
 const BEGIN_AFTER: Duration = Duration::from_millis(100);
 
-/// The threads. Dropping this waits until each has completed its file or its merge.
+/// The threads. Dropping this ends them.
 pub(super) struct Background {
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -122,6 +122,12 @@ impl Background {
         self.shared.fail(error);
     }
 
+    /// Waits until each thread has completed its file or its merge.
+    pub(super) fn end(&self) {
+        self.shared.update(|state| state.has_ended = true);
+        self.threads.lock().drain(..).for_each(|thread| drop(thread.join()));
+    }
+
     fn spawn(&self, name: &str, work: fn(&Shared) -> lsm_tree::Result<()>) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
         self.threads.lock().push(thread::Builder::new().name(name.into()).spawn(move || shared.run(work))?);
@@ -131,8 +137,7 @@ impl Background {
 
 impl Drop for Background {
     fn drop(&mut self) {
-        self.shared.update(|state| state.has_ended = true);
-        self.threads.get_mut().drain(..).for_each(|thread| drop(thread.join()));
+        self.end();
     }
 }
 

@@ -110,9 +110,16 @@ impl Engine {
         if Inventory::read(store)?.is_some_and(|recorded| recorded.covers(&now)) {
             return Ok(());
         }
-        // A process may have ended before its last list of files was durable.
-        now.tables.keys().try_for_each(|id| sync_folder(&table_folder(store, *id)))?;
-        now.write(store)
+        write_durable(&now, store)
+    }
+
+    /// Ends the threads, and records the merges since the last checkpoint. A start would take those for the work of a
+    /// version that keeps no inventory, and so accept a missing journal.
+    pub(super) fn finish(&self, store: &Path) -> io::Result<()> {
+        self.background.end();
+        let Some(recorded) = Inventory::read(store)? else { return Ok(()) };
+        let now = Inventory::of(store, &self.tables, recorded.first_journal)?;
+        if now == recorded { Ok(()) } else { self.guarded(|| write_durable(&now, store)) }
     }
 
     pub(super) fn table(&self, table: Table) -> &Keyspace {
@@ -192,6 +199,12 @@ impl Engine {
         self.background.check()?;
         work().inspect_err(|error| self.background.fail(error))
     }
+}
+
+/// Syncs the tables first: a process may have ended before its last list of files was durable.
+fn write_durable(inventory: &Inventory, store: &Path) -> io::Result<()> {
+    inventory.tables.keys().try_for_each(|id| sync_folder(&table_folder(store, *id)))?;
+    inventory.write(store)
 }
 
 /// Returns for each change whether it is the last one of its row; only these are written. If fjall replays a journal

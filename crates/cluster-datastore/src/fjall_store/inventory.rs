@@ -1,5 +1,5 @@
-//! The file `TABLES` records what a store consisted of at its last checkpoint. The engine takes a table or a journal
-//! that is absent for a new one, and cannot tell files of different times apart.
+//! The file `TABLES` records what a store consisted of at its last checkpoint or stop. The engine takes a table or a
+//! journal that is absent for a new one, and cannot tell files of different times apart.
 //!
 //! ```text
 //! journal 7            the first journal that is needed

@@ -151,7 +151,12 @@ impl FjallStore {
         if writing.is_closed {
             return Ok(());
         }
-        let written = self.write_files(&mut writing, CLOSE_WAIT_MAX);
+        let written = self.write_files(&mut writing, CLOSE_WAIT_MAX).and_then(|is_whole| {
+            if is_whole {
+                self.engine()?.finish(&self.path).map_err(|e| self.io(&e))?;
+            }
+            Ok(is_whole)
+        });
         writing.is_closed = true;
         *self.engine.write() = Slot::Closed;
         // Only marks are left in it.
