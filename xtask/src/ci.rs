@@ -22,7 +22,7 @@ const SEEDS: [(&str, &str, &str); 4] = [
 const PROCESSES: &str = "proc_";
 
 /// How many of those run at a time. They wait most of the time.
-const PROCESSES_AT_ONCE: &str = "--test-threads=3";
+const PROCESSES_AT_ONCE: &str = "--test-threads=4";
 
 /// The tests that play recordings of the reference. These contain timeouts and lifetimes, so no other test runs next to
 /// them.
@@ -52,10 +52,18 @@ pub(crate) fn check() -> Result<()> {
     let (mut steps, mut tally) = (Steps::default(), Tally::new()?);
     lint(&mut steps)?;
     steps.run("build", build)?;
-    let seeds = SEEDS.map(|(variable, few, _)| (variable, few));
-    steps.run("test", || tally.run(&["--tests", "--", "--skip", PROCESSES], &seeds))?;
+    let mut variables = SEEDS.map(|(variable, few, _)| (variable, few)).to_vec();
+    variables.extend(folder_in_memory().map(|folder| ("TMPDIR", folder)));
+    steps.run("test", || tally.run(&["--tests", "--", "--skip", PROCESSES], &variables))?;
     steps.print();
     tally.print()
+}
+
+/// A place for temporary files where syncs take no time, unless the user has chosen one. Tests load libraries from it.
+fn folder_in_memory() -> Option<&'static str> {
+    let (folder, mounts) = ("/dev/shm", std::fs::read_to_string("/proc/mounts").ok()?);
+    let mount = mounts.lines().rfind(|line| line.split(' ').nth(1) == Some(folder))?;
+    (std::env::var_os("TMPDIR").is_none() && !mount.contains("noexec")).then_some(folder)
 }
 
 /// Runs every check.
