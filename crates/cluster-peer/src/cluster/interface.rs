@@ -56,6 +56,10 @@ impl Component for MainCluster {
     }
 
     async fn shutdown(&self) {
+        // Those that have arrived since the last look must be missed after the next start too.
+        if let Err(error) = self.roster.remember().await {
+            tracing::warn!(%error, "cannot store the members");
+        }
         self.leave().await;
     }
 }

@@ -91,6 +91,24 @@ fn a_member_is_missing_after_restarts_until_it_is_removed() {
 }
 
 #[test]
+fn a_peer_that_stops_right_after_it_has_met_a_member_misses_it_at_its_next_start() {
+    let mut cluster = Cluster::of(1, &setup(-1, -1));
+    cluster.add_peer(setup(-1, -1));
+    let has_met = |_| {
+        cluster.scheduler.run_for(Duration::from_millis(10));
+        cluster.members(1).len() == 2
+    };
+    assert!((0..10_000).any(has_met));
+
+    cluster.crash(0);
+    cluster.change(1, Peer::stop);
+    cluster.change(1, Peer::start);
+    cluster.run(100);
+
+    assert_eq!(cluster.health_at(1).peers.iter().filter(|member| member.state == Presence::Missing).count(), 1);
+}
+
+#[test]
 fn followers_that_have_gone_are_neither_missed_nor_needed_for_a_majority() {
     let follower = Setup { follows: true, ..setup(-1, -1) };
     let mut cluster = Cluster::with(vec![setup(-1, -1), follower.clone(), follower]);
