@@ -129,11 +129,7 @@ impl BlockAdder {
         for line in lines {
             told.send(Ok(line)).await.map_err(|_| gone())?;
         }
-        for pin in pins {
-            shards.pin(pin).await?;
-        }
-        shards.keep();
-        Ok(())
+        shards.keep(pins).await
     }
 
     /// Returns the peers that will hold the content.

@@ -103,13 +103,10 @@ impl Shards {
         Self { rpc, tasks, options, no_pin, limit, seen, open: None, done, pinned }
     }
 
-    /// Pins a shard or the root, unless the client wants nothing to be pinned.
-    ///
-    /// # Errors
-    /// If it could not be pinned.
-    pub(super) async fn pin(&mut self, pin: Pin) -> Result<(), ClusterError> {
+    /// Pins a shard or the root, unless the client wants nothing to be pinned. Returns the pin as it was logged.
+    async fn pin(&mut self, pin: Pin) -> Result<Pin, ClusterError> {
         if self.no_pin {
-            return Ok(());
+            return Ok(pin);
         }
         let (cid, before) = (pin.cid, pinned(&self.rpc, pin.cid).await?);
         let is_ours = before.is_none() || before.as_ref() == self.pinned.get(&cid);
@@ -122,12 +119,27 @@ impl Shards {
         if is_ours && let Some(pin) = pinned(&self.rpc, cid).await? {
             self.pinned.insert(cid, pin);
         }
-        pin_at_one(&self.rpc, &made, &stored, Blocks::All).await
+        pin_at_one(&self.rpc, &made, &stored, Blocks::All).await?;
+        Ok(made)
     }
 
-    /// Keeps all pins, because the root is pinned now.
-    pub(super) fn keep(mut self) {
+    /// Makes the pins of [`finish`](Self::finish), and keeps them.
+    ///
+    /// # Errors
+    /// If one could not be made.
+    pub(super) async fn keep(mut self, pins: Vec<Pin>) -> Result<(), ClusterError> {
+        let mut made = Vec::new();
+        for pin in pins {
+            made.push(self.pin(pin).await?);
+        }
         self.pinned.clear();
+        // Shards that existed have kept their copies. Those that only this root has now follow it.
+        if let Some(root) = made.pop()
+            && made.iter().any(|part| part.kind == PinType::Shard && sharded::has_fewer_copies(&root, part))
+        {
+            self.rpc.call::<ClusterRpc::PinSharded>(Target::Local, (root, Default::default())).await?;
+        }
+        Ok(())
     }
 
     /// The peers of the current shard.

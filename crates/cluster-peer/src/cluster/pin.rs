@@ -23,6 +23,9 @@ impl MainCluster {
             // In a box, because it is rare and large.
             return Ok(Box::pin(self.log_sharded(root, &BTreeMap::new())).await?.0);
         }
+        if let Some(existing) = existing.as_ref().filter(|existing| existing.kind != PinType::Data) {
+            return Box::pin(self.log_uploaded_part(pin, existing, now)).await;
+        }
         let pin = self.prepared(pin, existing, now).await?;
         self.pin_log.commit(&pin, now).await?;
         tracing::debug!(cid = %pin.cid, allocations = pin.allocations.len(), "pinned");

@@ -4,7 +4,7 @@ use super::MainCluster;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_core::pinset::sharded;
-use cluster_types::{Cid, Pin, PinType};
+use cluster_types::{Cid, Pin, PinType, Timestamp};
 use futures::StreamExt;
 use futures::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +36,28 @@ impl MainCluster {
         try_join_all(parts.iter().map(|part| self.pin_log.commit(part, now))).await?;
         self.pin_log.commit(&root, now).await?;
         Ok((root, shards.into_iter().chain([top]).collect()))
+    }
+
+    /// Logs a pin of an upload in place of an existing one. A shard keeps its copies, because other content can need
+    /// them. A root that was cut into other shards before releases those.
+    pub(super) async fn log_uploaded_part(
+        &self,
+        pin: Pin,
+        existing: &Pin,
+        now: Timestamp,
+    ) -> Result<Pin, ClusterError> {
+        let mut pin = self.prepared(pin, Some(existing.clone()), now).await?;
+        if pin.kind == PinType::Shard && sharded::has_fewer_copies(&pin, existing) {
+            pin = Pin { timestamp: now, ..existing.clone() };
+        }
+        self.pin_log.commit(&pin, now).await?;
+        if let Some(top) = existing.reference.filter(|top| pin.kind == PinType::Meta && pin.reference != Some(*top))
+            && let Err(error) = self.unpin_shards(top).await
+        {
+            // After an error, the upload would unpin the new shards, which the root needs now.
+            tracing::warn!(cid = %pin.cid, %error, "cannot unpin the earlier shards of content that was added again");
+        }
+        Ok(pin)
     }
 
     async fn shards_to_pin(&self, top: &Cid) -> Result<Vec<Cid>, ClusterError> {

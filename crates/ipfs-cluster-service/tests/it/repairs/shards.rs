@@ -39,20 +39,44 @@ fn proc_sharded_content_gets_more_copies_or_stays_as_it_is() {
     assert!(get(cluster.peer(1), &format!("/ipfs/{root}")) == content);
 }
 
+/// The number of copies of each shard, in ascending order.
+fn copies(cluster: &Cluster) -> Vec<usize> {
+    let shards = pinset(cluster).into_iter().filter(|pin| pin.kind == PinType::Shard);
+    let mut copies: Vec<usize> = shards.map(|pin| pin.allocations.len()).collect();
+    copies.sort_unstable();
+    copies
+}
+
 #[test]
 fn proc_shards_that_other_content_shares_keep_their_copies() {
     let (mut cluster, content) = (Cluster::empty("crdt", 2), tree::bytes(5, 1_000_000));
-    let [long, short] =
-        [&content[..], &content[..700_000]].map(|bytes| add_sharded(&cluster, bytes, &["--replication=2"]));
+    let short = add_sharded(&cluster, &content[..700_000], &["--replication=2"]);
 
-    cluster.ctl(0, &["pin", "add", "--replication=1", &long]);
+    let long = add_sharded(&cluster, &content, &["--replication=1"]);
+    assert_eq!(copies(&cluster), [1, 1, 2, 2, 2]);
+    for (asked, expected) in [("--replication=2", [2; 5]), ("--replication=1", [1, 1, 2, 2, 2])] {
+        cluster.ctl(0, &["pin", "add", asked, &long]);
+        assert_eq!(copies(&cluster), expected);
+    }
 
-    let shards = pinset(&cluster).into_iter().filter(|pin| pin.kind == PinType::Shard);
-    let mut copies: Vec<usize> = shards.map(|pin| pin.allocations.len()).collect();
-    copies.sort_unstable();
-    assert_eq!(copies, [1, 1, 2, 2, 2]);
     cluster.kill(0);
     assert!(get(cluster.peer(1), &format!("/ipfs/{short}")) == content[..700_000]);
+}
+
+#[test]
+fn proc_sharded_content_that_is_added_again_has_only_its_new_shards_and_copies() {
+    let (cluster, content) = (Cluster::empty("crdt", 2), tree::bytes(5, 1_000_000));
+    let root = add_sharded(&cluster, &content, &["--replication=2"]);
+
+    add_sharded(&cluster, &content, &["--replication=1"]);
+    assert_eq!(copies(&cluster), [1; 4]);
+    add_sharded(&cluster, &content, &["--replication=1", "--shard-size=600000"]);
+    assert_eq!(copies(&cluster), [1; 2]);
+
+    cluster.ctl(0, &["ipfs", "gc"]);
+    assert!(get(cluster.peer(1), &format!("/ipfs/{root}")) == content);
+    cluster.ctl(0, &["pin", "rm", &root]);
+    assert_eq!(pinset(&cluster), []);
 }
 
 #[test]
