@@ -154,6 +154,14 @@ impl RealKubo {
     pub fn api(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("api")).expect("a running daemon").trim().to_owned()
     }
+
+    /// The file in which it stores a block.
+    #[must_use]
+    pub fn file_of(&self, cid: &str) -> PathBuf {
+        let key = self.ask(&["cid", "format", "-f", "%M", "-b", "base32upper", cid]);
+        let name = key.trim_start_matches('B');
+        self.folder().join("blocks").join(&name[name.len() - 3..name.len() - 1]).join(format!("{name}.data"))
+    }
 }
 
 impl Drop for RealKubo {

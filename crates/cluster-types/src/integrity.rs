@@ -41,7 +41,7 @@ pub struct Confirmation {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ScrubProgress {
-    /// Whether the peer scrubs: it is configured to, and its connector can read blocks.
+    /// Whether the peer is configured to scrub.
     pub is_enabled: bool,
     /// When the last full pass ended. `None` before the first one.
     pub last_pass_at: Option<Timestamp>,

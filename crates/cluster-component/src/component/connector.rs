@@ -129,7 +129,7 @@ pub trait IpfsConnector: Component {
     /// If the copy is not whole, [`pin_ls_cid`](Self::pin_ls_cid) returns `Unknown` from then on, and the next
     /// [`pin`](Self::pin) fetches what is missing or damaged. The good blocks stay, and are served to other peers.
     ///
-    /// `None`: this connector cannot read its blocks, which is the default.
+    /// `None`: this connector cannot check this copy, which is the default.
     ///
     /// # Errors
     /// When the daemon cannot be asked. That says nothing about the copy.

@@ -33,4 +33,6 @@ pub enum Damage {
     Pin(Cid),
     /// Any pin can be affected, for example because the daemon was replaced: compare all of them with the daemon.
     Unknown,
+    /// Blocks are damaged, and the connector cannot name all pins that need them: check all copies.
+    Untraced,
 }

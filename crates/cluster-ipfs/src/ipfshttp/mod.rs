@@ -80,6 +80,8 @@ pub struct IpfsHttp {
     /// How often the daemon was restarted.
     restarts: Sender<u64>,
     damaged: repair::Damaged,
+    /// How often damaged blocks were found. Kubo has no index of the pins that need a block.
+    findings: Sender<u64>,
     /// Held while the daemon scans its repository. `true`: it is too old to remove corrupt blocks.
     scanning: Mutex<bool>,
     /// Held exclusively during a garbage collection, and shared by unpins: what is unpinned after the spared roots were
@@ -160,6 +162,7 @@ impl IpfsHttp {
             ready: Sender::new(false),
             restarts: Sender::new(0),
             damaged: repair::Damaged::default(),
+            findings: Sender::new(0),
             scanning: Mutex::default(),
             collecting: RwLock::default(),
             turns: turns::Turns::default(),
@@ -316,6 +319,9 @@ impl IpfsConnector for IpfsHttp {
         };
         let late = || Err(ConnectorError::Unavailable("repo/gc: context deadline exceeded".into()));
         let collected = in_time(&*self.clock, self.config.repogc_timeout.get(), collect).await.unwrap_or_else(late);
+        if collected.iter().flatten().any(|row| row.error.starts_with("could not retrieve links")) {
+            self.report_damaged_blocks();
+        }
         self.count_trigger();
         collected
     }
@@ -364,7 +370,7 @@ impl IpfsConnector for IpfsHttp {
     }
 
     fn damage(&self) -> BoxStream<'static, Damage> {
-        self.restarts()
+        self.reports()
     }
 
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {

@@ -24,11 +24,10 @@ const DAMAGED_MAX: usize = 1 << 20;
 pub(super) struct Damaged(Mutex<HashSet<u128>>);
 
 impl Damaged {
-    pub(super) fn insert(&self, root: &Cid) {
+    /// Returns whether the root was added.
+    pub(super) fn insert(&self, root: &Cid) -> bool {
         let mut roots = self.0.lock();
-        if roots.len() < DAMAGED_MAX {
-            roots.insert(short(root));
-        }
+        roots.len() < DAMAGED_MAX && roots.insert(short(root))
     }
 
     pub(super) fn remove(&self, root: &Cid) {
@@ -79,6 +78,10 @@ impl IpfsHttp {
             tracing::warn!(block = %cid, "the IPFS daemon has a damaged block: scanning its repository to remove it");
             *cannot_drop = self.drop_corrupt().await?;
             stored = self.stored(cid).await?;
+            // The scan can have removed blocks of other pins too.
+            if matches!(stored, Stored::Missing) {
+                self.report_damaged_blocks();
+            }
         }
         let advice = match stored {
             Stored::Corrupt if *cannot_drop => {

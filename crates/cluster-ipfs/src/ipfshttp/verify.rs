@@ -60,8 +60,8 @@ impl IpfsHttp {
             Some(found) if found.is_whole() => self.damaged.remove(&pin.cid),
             // Content that is neither stored nor pinned needs no repair: an ordinary pin fetches it faster.
             Some(found) if found.blocks == 0 && self.is_absent(pin).await? => {}
-            Some(_) => self.damaged.insert(&pin.cid),
-            None => {}
+            Some(_) if self.damaged.insert(&pin.cid) => self.report_damaged_blocks(),
+            _ => {}
         }
         Ok(verified)
     }

@@ -8,6 +8,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch::Sender;
 
 /// How often the daemon is asked for its ID.
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
@@ -89,13 +90,19 @@ impl IpfsHttp {
         }
     }
 
-    /// An item for all restarts since the item before.
-    pub(super) fn restarts(&self) -> BoxStream<'static, Damage> {
-        let next = |(mut restarts, seen): (tokio::sync::watch::Receiver<u64>, u64)| async move {
-            let count = *restarts.wait_for(|count| *count > seen).await.ok()?;
-            Some((Damage::Unknown, (restarts, count)))
+    pub(super) fn report_damaged_blocks(&self) {
+        self.findings.send_modify(|count| *count += 1);
+    }
+
+    /// An item stands for all restarts, or for all findings of damaged blocks, since the one before.
+    pub(super) fn reports(&self) -> BoxStream<'static, Damage> {
+        let rises = |counter: &Sender<u64>, damage: Damage| {
+            futures::stream::unfold((counter.subscribe(), 0), move |(mut counter, seen)| async move {
+                let count = *counter.wait_for(|count| *count > seen).await.ok()?;
+                Some((damage, (counter, count)))
+            })
         };
-        futures::stream::unfold((self.restarts.subscribe(), 0), next).boxed()
+        futures::stream::select(rises(&self.restarts, Damage::Unknown), rises(&self.findings, Damage::Untraced)).boxed()
     }
 
     pub(super) async fn run(self: Arc<Self>) {

@@ -27,21 +27,15 @@ fn stored(kubo: &RealKubo) -> BTreeSet<Vec<u8>> {
 
 /// Deletes the file of a block, as a damaged disk would.
 fn lose(kubo: &RealKubo, cid: &str) {
-    std::fs::remove_file(file_of(kubo, cid)).expect("the file of a block");
+    std::fs::remove_file(kubo.file_of(cid)).expect("the file of a block");
 }
 
 /// Changes one byte in the file of a block.
 fn flip(kubo: &RealKubo, cid: &str) {
-    let path = file_of(kubo, cid);
+    let path = kubo.file_of(cid);
     let mut bytes = std::fs::read(&path).expect("the file of a block");
     bytes[10] ^= 1;
     std::fs::write(path, bytes).expect("written");
-}
-
-fn file_of(kubo: &RealKubo, cid: &str) -> std::path::PathBuf {
-    let key = kubo.ask(&["cid", "format", "-f", "%M", "-b", "base32upper", cid]);
-    let name = key.trim_start_matches('B');
-    kubo.folder().join("blocks").join(&name[name.len() - 3..name.len() - 1]).join(format!("{name}.data"))
 }
 
 /// If the Kubo were asked to pin the CID, it would remove the pin, and then look for the lost block without end.
@@ -140,6 +134,6 @@ async fn storing_blocks_again_replaces_damaged_and_lost_ones() {
     store(&*connector, &blocks).await;
 
     for block in blocks {
-        assert_eq!(std::fs::read(file_of(&kubo, &block.cid.to_string())).expect("a file"), block.data);
+        assert_eq!(std::fs::read(kubo.file_of(&block.cid.to_string())).expect("a file"), block.data);
     }
 }

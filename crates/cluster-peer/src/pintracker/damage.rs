@@ -98,10 +98,11 @@ impl TrackerShell {
         Ok(())
     }
 
-    /// Has the other members check their copies, once the fetch of a pin has stalled. A Kubo sends corrupt blocks
-    /// without noticing, so the fetch would otherwise fail until a scrub finds them. This never returns.
+    /// Has the other members check their copies, once the fetch of a pin has stalled or failed. A Kubo sends corrupt
+    /// blocks without noticing, so the fetch would otherwise fail until a scrub finds them. This never returns.
     pub(super) async fn doubt_sources(&self, cid: Cid) -> Infallible {
-        while self.progress.idle(&cid).is_none_or(|idle| idle.span < STALLED_AFTER) {
+        let has_failed = matches!(read(&self.driven().rows, &cid), Ok(Some(row)) if row.has_failed());
+        while !has_failed && self.progress.idle(&cid).is_none_or(|idle| idle.span < STALLED_AFTER) {
             sleep(&*self.parts.clock, STALLED_AFTER / 2).await;
         }
         let mut others = self.parts.consensus.peers().await.unwrap_or_default();
@@ -181,6 +182,10 @@ impl TrackerShell {
         while let Some(reports) = reports.next().await {
             let cid = |report: &Damage| if let Damage::Pin(cid) = report { Some(*cid) } else { None };
             self.note_damage(&reports.iter().filter_map(cid).collect::<Vec<_>>(), NOTICED);
+            if reports.contains(&Damage::Untraced) {
+                self.checks.forget_all();
+                self.scrub.untraced.notify_one();
+            }
             if reports.contains(&Damage::Unknown) {
                 self.checks.forget_all();
                 self.doubts_daemon.notify_one();

@@ -15,8 +15,9 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// The row of the table `Peer`.
 const KEY: &[u8] = b"scrub";
@@ -39,13 +40,16 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// A pass that was slower than its rate makes up for at most this time.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
+/// The search for the pins of damaged blocks reads as fast as a scrub with this interval.
+const TRACING_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+
 /// The state of the scrub.
 #[derive(Debug, Default)]
 pub(super) struct Scrub {
     /// `None` until it was read.
     stored: Mutex<Option<Stored>>,
-    /// Whether the connector has said that it cannot read its blocks.
-    is_unsupported: AtomicBool,
+    /// Notified when the connector has found damaged blocks, but not all of their pins.
+    pub(super) untraced: Notify,
 }
 
 /// What survives a restart, as JSON.
@@ -89,8 +93,7 @@ fn paced(clock: Arc<dyn Clock>, bytes_per_second: u64) -> Pace {
 impl TrackerShell {
     pub(super) fn scrub_progress(&self) -> ScrubProgress {
         let mut progress = ScrubProgress::default();
-        progress.is_enabled =
-            !self.parts.scrub_interval.is_zero() && !self.scrub.is_unsupported.load(Ordering::Relaxed);
+        progress.is_enabled = !self.parts.scrub_interval.is_zero();
         let Some(stored) = *self.scrub.stored.lock() else { return progress };
         progress.last_pass_at = stored.last.map(|(_, ended)| ended);
         progress.running_since = stored.current.map(|pass| pass.began_at);
@@ -102,12 +105,40 @@ impl TrackerShell {
 
     /// Runs a pass whenever one is due.
     pub(super) async fn keep_scrubbing(self: Arc<Self>) {
-        while !self.scrub.is_unsupported.load(Ordering::Relaxed) {
+        loop {
             let wait = self.scrub_if_due().await.unwrap_or_else(|error| {
                 tracing::warn!(%error, "the scrub cannot read the datastore: will retry");
                 RETRY_AFTER
             });
             sleep(&*self.parts.clock, wait.min(WAIT_MAX)).await;
+        }
+    }
+
+    /// Checks all copies out of turn, whenever the connector cannot name the pins of damaged blocks.
+    pub(super) async fn keep_tracing_damage(self: Arc<Self>) {
+        loop {
+            self.scrub.untraced.notified().await;
+            // What is found together needs only one pass.
+            sleep(&*self.parts.clock, RETRY_AFTER).await;
+            self.scrub.untraced.notified().now_or_never();
+            tracing::info!("the IPFS daemon has damaged blocks: checking all copies of this peer");
+            if let Err(error) = self.trace_damage().await {
+                tracing::warn!(%error, "the check of all copies cannot read the datastore: will retry");
+                self.scrub.untraced.notify_one();
+            }
+        }
+    }
+
+    async fn trace_damage(self: &Arc<Self>) -> Result<(), TrackerError> {
+        let (pace, mut after) = (self.pace_of_pass(&self.load_scrub()?, TRACING_INTERVAL).await?, None);
+        loop {
+            let pins = blocking(|| self.state.page(after.as_ref(), PAGE_MAX))?;
+            let Some(last) = pins.last() else { return Ok(()) };
+            after = Some(last.cid);
+            for pin in &pins {
+                self.scrub_pin(pin, &pace).await?;
+            }
+            pace(COPY_BYTES).await;
         }
     }
 
@@ -151,7 +182,8 @@ impl TrackerShell {
     async fn scrub_pass(self: &Arc<Self>, stored: Stored) -> Result<(), TrackerError> {
         let mut pass = stored.current.unwrap_or(Pass { began_at: self.now(), after: None, pins: 0, bytes: 0 });
         self.save_scrub(Stored { current: Some(pass), ..stored });
-        let (pace, mut saved_at) = (self.pace_of_pass(&stored).await?, self.parts.clock.now().mono);
+        let (pace, mut saved_at) =
+            (self.pace_of_pass(&stored, self.parts.scrub_interval).await?, self.parts.clock.now().mono);
         loop {
             let pins = blocking(|| self.state.page(pass.after.as_ref(), PAGE_MAX))?;
             if pins.is_empty() {
@@ -160,10 +192,6 @@ impl TrackerShell {
             for pin in pins {
                 if let Some(bytes) = self.scrub_pin(&pin, &pace).await? {
                     (pass.pins, pass.bytes) = (pass.pins + 1, pass.bytes + bytes);
-                }
-                if self.scrub.is_unsupported.load(Ordering::Relaxed) {
-                    self.save_scrub(Stored { current: None, ..stored });
-                    return Ok(());
                 }
                 pass.after = Some(pin.cid);
                 *self.scrub.stored.lock() = Some(Stored { current: Some(pass), ..stored });
@@ -179,11 +207,11 @@ impl TrackerShell {
         Ok(())
     }
 
-    async fn pace_of_pass(&self, stored: &Stored) -> Result<Pace, TrackerError> {
+    async fn pace_of_pass(&self, stored: &Stored, interval: Duration) -> Result<Pace, TrackerError> {
         let size = self.parts.connector.repo_stat().await.map_or(0, |stat| stat.repo_size);
         // Blocks that several pins share are read for each of them.
         let bytes = stored.last.map_or(0, |(pass, _)| pass.bytes).max(size);
-        let rate = stored.schedule(self.parts.scrub_interval).bytes_per_second(bytes, self.state.len()?);
+        let rate = stored.schedule(interval).bytes_per_second(bytes, self.state.len()?);
         Ok(paced(Arc::clone(&self.parts.clock), rate))
     }
 
@@ -198,10 +226,7 @@ impl TrackerShell {
         // A page can take days, so the pin is read again.
         while let Some(pin) = self.pin_with_copy(&listed.cid).await? {
             let error = match self.check(&pin, Some(Arc::clone(pace))).await {
-                Ok(verified) => {
-                    self.scrub.is_unsupported.store(verified.is_none(), Ordering::Relaxed);
-                    return Ok(verified.map(|verified| verified.bytes));
-                }
+                Ok(verified) => return Ok(verified.map(|verified| verified.bytes)),
                 Err(error) => error,
             };
             attempts += u32::from(self.parts.connector.id().await.is_ok());

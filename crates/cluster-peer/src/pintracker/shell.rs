@@ -513,6 +513,7 @@ impl TrackerShell {
         tasks.spawn_until_stopped("tracker-changes", Arc::clone(&self).follow_changes());
         tasks.spawn_until_stopped("tracker-tick", Arc::clone(&self).tick());
         tasks.spawn_until_stopped("tracker-confirm", Arc::clone(&self).keep_confirming());
+        tasks.spawn_until_stopped("tracker-trace", Arc::clone(&self).keep_tracing_damage());
         tasks.spawn_until_stopped("tracker-doubt", Arc::clone(&self).compare_on_doubt());
         for _ in 0..CHECKS_AT_ONCE {
             tasks.spawn_until_stopped("tracker-check", Arc::clone(&self).keep_checking());

@@ -4,6 +4,7 @@
 mod backups;
 mod collecting;
 mod datastore;
+mod kubo;
 mod machines;
 mod manual;
 mod raft;

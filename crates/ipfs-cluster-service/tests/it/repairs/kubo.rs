@@ -1,0 +1,71 @@
+//! docs/integrity.md: damage at a real Kubo shows at every pin that it affects.
+
+use crate::crdt_cluster::until;
+use crate::peer::Peer;
+use crate::place::Place;
+use crate::tree;
+use cluster_testkit::RealKubo;
+use serde_json::json;
+use std::fs;
+
+fn peer_of(kubo: &RealKubo, scrub_interval: &str) -> (Place, Peer) {
+    let place = Place::new(&[], "127.0.0.1");
+    place.configure(&[], |file| {
+        file["cluster"]["scrub_interval"] = json!(scrub_interval);
+        file["ipfs_connector"]["ipfshttp"]["node_multiaddress"] = json!(kubo.api());
+        file["ipfs_connector"]["ipfshttp"]["pin_timeout"] = json!("2s");
+    });
+    let peer = place.start();
+    (place, peer)
+}
+
+fn pin(peer: &Peer, kubo: &RealKubo, options: &[&str], content: &[u8]) -> String {
+    let cid = kubo.add(options, content).to_string();
+    let run = peer.ctl(&["pin", "add", "--wait", &cid]);
+    assert_eq!(run.code, 0, "{run:?}");
+    cid
+}
+
+fn until_damaged(peer: &Peer, cid: &str) {
+    until(peer, &["status", cid], |status| status.contains("PIN_ERROR: the copy is damaged"));
+}
+
+#[test]
+fn proc_a_damaged_block_of_a_kubo_shows_at_all_pins_that_share_it() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let ((_place, peer), content) = (peer_of(&kubo, "720h"), tree::bytes(1, 600_000));
+    let [checked, other] = [&content[..], &content[..300_000]].map(|bytes| pin(&peer, &kubo, &[], bytes));
+    fs::write(kubo.file_of(kubo.ask(&["refs", &checked]).lines().next().expect("a leaf")), "rot").expect("written");
+
+    assert_eq!(peer.ctl(&["verify", &checked]).code, 3);
+
+    until_damaged(&peer, &other);
+}
+
+#[test]
+fn proc_damage_that_aborts_the_collection_of_a_kubo_shows_in_the_status() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (_place, peer) = peer_of(&kubo, "720h");
+    let cid = pin(&peer, &kubo, &[], &tree::bytes(1, 600_000));
+    fs::remove_file(kubo.file_of(&cid)).expect("removed");
+
+    let run = peer.ctl(&["ipfs", "gc"]);
+
+    assert!(run.stderr.contains("verify --all"), "{run:?}");
+    until_damaged(&peer, &cid);
+}
+
+#[test]
+fn proc_the_scrub_continues_after_a_copy_at_a_kubo_that_it_cannot_hash() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let (_place, peer) = peer_of(&kubo, "1s");
+    pin(&peer, &kubo, &["--hash=sha1"], b"unchecked");
+    let cid = pin(&peer, &kubo, &[], b"checked");
+    peer.said_since();
+    // The second of these passes has met both.
+    (0..2).for_each(|_| drop(peer.hear("the scrub has checked all copies")));
+
+    fs::write(kubo.file_of(&cid), "rot").expect("written");
+
+    until_damaged(&peer, &cid);
+}
