@@ -3,11 +3,13 @@
 
 use cluster_component::ports::{Clock, in_time};
 use cluster_component::rpc::{Components, PinTracker as TrackerRpc, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::tasks::blocking;
 use cluster_core::pinset::leaving::Report;
 use cluster_types::integrity::ConfirmRequest;
 use cluster_types::{Cid, Holding, PeerId, PinProgress, TrackerStatus};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,8 +25,8 @@ const DAEMON_MAX: Duration = Duration::from_secs(5);
 /// The bytes of the CIDs in one request. Requests that any peer can send are limited to 4 KiB.
 const QUESTION_BYTES_MAX: usize = 3_500;
 
-/// The bytes that a CID needs in a request in addition to its text.
-const CID_HEAD_BYTES: usize = 3;
+/// The bytes that a CID needs in a request in addition to its text: its length, and the version of its pin.
+const CID_HEAD_BYTES: usize = 8;
 
 /// Asks the other peers to confirm their copies: [`Report::Holds`] means that the peer has read and hashed its copy for
 /// this question, and that its daemon is neither this peer's nor that of another holder that counts. Peers of the
@@ -43,8 +45,9 @@ pub(crate) fn ask_on_occasion(rpc: Rpc, clock: Arc<dyn Clock>, occasion: u64) ->
         async move {
             let (mut reports, mut daemon) = (Vec::with_capacity(cids.len()), None);
             for cids in questions(cids.clone()) {
+                let versions = blocking(|| cids.iter().map(|cid| version_of(&rpc, cid)).collect());
                 let (answers, named) =
-                    confirm(&rpc, &*clock, peer, ConfirmRequest { by: rpc.me(), occasion, cids }).await;
+                    confirm(&rpc, &*clock, peer, ConfirmRequest { by: rpc.me(), occasion, cids, versions }).await;
                 reports.extend(answers);
                 daemon = named.or(daemon);
             }
@@ -74,6 +77,14 @@ pub fn ask_status_by_rpc(rpc: Rpc, clock: Arc<dyn Clock>) -> AskPeer {
         }
         .boxed()
     })
+}
+
+/// A number that changes when this peer learns that a pin was moved or made again.
+fn version_of(rpc: &Rpc, cid: &Cid) -> u32 {
+    let pin = rpc.local().ok().and_then(|local| local.consensus.state().get(cid).ok()?);
+    let mut hasher = DefaultHasher::new();
+    pin.map(|pin| (pin.timestamp.unix_nanos(), pin.allocations)).hash(&mut hasher);
+    hasher.finish() as u32
 }
 
 /// Returns the reports of a peer, and the ID of its daemon if it has named it.
@@ -201,7 +212,12 @@ mod tests {
 
         assert_eq!(groups.concat(), cids);
         assert!(groups.len() < 25, "{}", groups.len());
-        let request = |cids: &Vec<Cid>| ConfirmRequest { by: PeerId::random(), occasion: u64::MAX, cids: cids.clone() };
+        let request = |cids: &Vec<Cid>| ConfirmRequest {
+            by: PeerId::random(),
+            occasion: u64::MAX,
+            cids: cids.clone(),
+            versions: vec![u32::MAX; cids.len()],
+        };
         assert!(groups.iter().all(|group| request(group).to_msgpack().len() < 4_000 && !group.is_empty()));
     }
 }

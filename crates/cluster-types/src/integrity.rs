@@ -22,6 +22,10 @@ pub struct ConfirmRequest {
     pub occasion: u64,
     /// The pins.
     pub cids: Vec<Cid>,
+    /// For each CID, a fingerprint of its pin at the peer that asks. A check that was made for another one does not
+    /// count, even if the peer that answers has not received the change yet.
+    #[serde(default)]
+    pub versions: Vec<u32>,
 }
 
 /// The answer to a [`ConfirmRequest`].

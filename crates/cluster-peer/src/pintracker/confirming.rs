@@ -38,8 +38,8 @@ const VALID_MIN: Duration = Duration::from_secs(60 * 60);
 const ERROR_VALID_MIN: Duration = Duration::from_secs(5);
 const VALID_TIMES: u32 = 10;
 
-/// Who asks, and on which occasion.
-type Asker = (PeerId, u64);
+/// Who asks, on which occasion, and about which version of the pin.
+type Asker = (PeerId, u64, Option<u32>);
 
 #[derive(Debug, Clone)]
 enum Check {
@@ -153,18 +153,20 @@ impl Checks {
 impl TrackerShell {
     /// Answers a request, given the statuses of its pins.
     pub(super) async fn confirm(self: &Arc<Self>, request: ConfirmRequest, copies: Vec<Holding>) -> Confirmation {
-        let (asker, clock) = ((request.by, request.occasion), &*self.parts.clock);
+        let versions: BTreeMap<Cid, u32> = request.cids.into_iter().zip(request.versions).collect();
+        let (asker, clock) =
+            (|cid: &Cid| (request.by, request.occasion, versions.get(cid).copied()), &*self.parts.clock);
         // A copy that is only kept confirms nothing, but the peer that asks may be fetching from it.
         let is_stored = |copy: &&Holding| copy.status == TrackerStatus::PINNED || is_kept(copy.status, &copy.error);
         let pinned = copies.iter().filter(is_stored).map(|copy| copy.cid);
-        let begun: Vec<Cid> = pinned.filter(|cid| self.checks.request(*cid, asker, clock.now().mono)).collect();
+        let begun: Vec<Cid> = pinned.filter(|cid| self.checks.request(*cid, asker(cid), clock.now().mono)).collect();
         let mut ended = self.checks.ended.subscribe();
-        let is_pending = |cid: &Cid| matches!(self.checks.get(cid, &asker), Some(Check::Pending));
+        let is_pending = |cid: &Cid| matches!(self.checks.get(cid, &asker(cid)), Some(Check::Pending));
         let _late = in_time(clock, WAIT_MAX, ended.wait_for(|()| !begun.iter().any(is_pending)).map(drop)).await;
         let daemon = in_time(clock, ID_MAX, self.parts.connector.id()).await.and_then(|id| id.ok()?.id);
         let mut confirmation = Confirmation { daemon, copies, checking: Vec::new() };
         for copy in confirmation.copies.iter_mut().filter(|copy| copy.status == TrackerStatus::PINNED) {
-            match self.checks.get(&copy.cid, &asker) {
+            match self.checks.get(&copy.cid, &asker(&copy.cid)) {
                 Some(Check::Done { error: None, .. }) => {}
                 Some(Check::Done { error: Some(error), .. }) => {
                     (copy.status, copy.error) = (TrackerStatus::CLUSTER_ERROR, error);

@@ -33,7 +33,7 @@ fn reads(world: &World) -> usize {
 
 /// Asks about pin 0 as another peer does, and returns its status and whether it is being checked.
 async fn confirm(world: &World, tracker: &Arc<dyn PinTracker>, occasion: u64) -> (TrackerStatus, bool) {
-    let asking = tracker.confirm(ConfirmRequest { by: world.me, occasion, cids: vec![cid(0)] });
+    let asking = tracker.confirm(ConfirmRequest { by: world.me, occasion, cids: vec![cid(0)], versions: vec![0] });
     let (answer, ()) = tokio::join!(asking, pass(world, 2));
     assert_eq!(answer.daemon, Some(world.daemon.world().id));
     (answer.copies[0].status, answer.checking == [cid(0)])
@@ -53,6 +53,19 @@ async fn a_copy_is_read_once_for_each_question_and_again_after_its_pin_has_chang
     pass(&world, 1).await;
     assert_eq!(confirm(&world, &tracker, 2).await, (TrackerStatus::PINNED, false));
     assert_eq!(reads(&world), 3);
+}
+
+#[tokio::test]
+async fn a_copy_is_read_again_after_a_change_that_only_the_asking_peer_has_received() {
+    let (world, _) = holding(1).await;
+    let (tracker, _tasks) = world.start(on_disk).await;
+    pass(&world, 1).await;
+    confirm(&world, &tracker, 1).await;
+
+    let moved = ConfirmRequest { by: world.me, occasion: 1, cids: vec![cid(0)], versions: vec![1] };
+    tokio::join!(tracker.confirm(moved), pass(&world, 2));
+
+    assert_eq!(reads(&world), 2);
 }
 
 #[tokio::test]
