@@ -138,7 +138,7 @@ impl Node {
     pub(crate) async fn watch_for_damage(self: Arc<Self>) {
         loop {
             let begun = self.clock.now().mono;
-            let looked = self.blocking(|node| node.store.check_segments()).await;
+            let looked = self.blocking(|node| node.store.check_segments().and(node.store.retry_unindexed())).await;
             if let Err(error) = looked.and(self.trace().await) {
                 tracing::warn!(%error, "cannot check the blocks of the embedded IPFS node; retrying");
             }

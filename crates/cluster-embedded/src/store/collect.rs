@@ -67,6 +67,7 @@ impl Blockstore {
         let _one_at_a_time = self.collecting.try_lock().ok_or_else(busy)?;
         let _lease = self.leases.begin_with_all(self.end());
         self.check_segments()?;
+        self.index_unindexed()?;
         let (mut collected, live_bytes) = self.remove_garbage(&mut roots, |live, swept| self.sweep(live, swept))?;
         let before = self.bytes();
         if let Err(error) = self.compact(&live_bytes, &mut collected.failures) {
@@ -155,8 +156,8 @@ impl Blockstore {
         Ok(stay)
     }
 
-    /// Puts back the row of a block that was swept. Its record is still in the segment.
-    fn put_back(&self, row: (Key, Location)) -> Result<(), BlockError> {
+    /// Writes the row of a block whose record is still in its segment, such as one that was swept.
+    pub(super) fn put_back(&self, row: (Key, Location)) -> Result<(), BlockError> {
         self.index.put(&[row])?;
         self.report_arrival([&row.0]);
         Ok(())
@@ -206,21 +207,17 @@ impl Blockstore {
         let lease = self.lease();
         let mut scan = Scan::open(&path).map_err(refused)?;
         let mut copy = Copy::default();
-        loop {
-            let offset = scan.offset();
-            let Some(record) = scan.next().map_err(refused)? else { break };
-            let here = |row: &Location| row.segment == number && u64::from(row.offset) == offset;
-            if self.row(&record.key)?.filter(here).is_some_and(|row| !row.is_damaged() || record.matches_hash()) {
+        while let Some(record) = scan.next_good().map_err(refused)? {
+            let offset = scan.offset() - record.bytes.len() as u64;
+            if self.is_needed(&record, number, offset)? {
                 copy.take(self, record)?;
             }
         }
         copy.write(self)?;
-        // The scan ends at a damaged record, but there may be good ones behind it.
+        // Behind a record whose length is damaged, only the index finds the good ones.
         let length = std::fs::metadata(&path).map_err(refused)?.len().max(self.index.length(number)?);
-        let damaged = match length > scan.offset() {
-            true => self.rescue(number, scan.offset(), &mut copy)?,
-            false => 0,
-        };
+        let damage_at = scan.skipped.unwrap_or(scan.offset());
+        let damaged = if length > damage_at { self.rescue(number, damage_at, &mut copy)? } else { 0 };
         if copy.copied {
             self.commit(&lease)?;
             self.index.sync()?;
@@ -228,6 +225,16 @@ impl Blockstore {
         self.remove_segment(number, &path)?;
         let text = "blocks that are still needed are damaged and now count as missing: check the disk";
         Ok((damaged > 0).then(|| format!("{}: {damaged} {text}", path.display())))
+    }
+
+    /// Whether a record is the one that the index names, or can replace that one because it is damaged. A failed write
+    /// of the index leaves such a second record.
+    fn is_needed(&self, record: &Record, number: u32, offset: u64) -> Result<bool, BlockError> {
+        let Some(row) = self.row(&record.key)? else { return Ok(false) };
+        if (row.segment, u64::from(row.offset)) == (number, offset) {
+            return Ok(!row.is_damaged() || record.matches_hash());
+        }
+        Ok(self.checker().get(&Cid::new_v1(dag::RAW, record.key))?.is_none() && record.matches_hash())
     }
 
     /// Copies the blocks from this offset on that the index knows. Returns how many of them cannot be read.

@@ -17,6 +17,7 @@ mod open;
 mod records;
 mod room;
 mod segment;
+mod unindexed;
 
 pub use collect::{Collected, Root};
 pub use error::BlockError;
@@ -60,6 +61,8 @@ pub struct Blockstore {
     end: Mutex<Position>,
     /// The blocks that have no row in the index yet.
     fresh: RwLock<HashMap<Key, Location>>,
+    /// Blocks that were synced, but whose rows the index has refused. They count as missing until they get them.
+    unindexed: Mutex<Vec<(Key, Location)>>,
     files: Files,
     leases: Leases,
     group: Group,
@@ -266,8 +269,12 @@ impl Blockstore {
         for (number, file) in &unsynced.files {
             file.sync_data().map_err(|e| BlockError::io(&segment::path(&self.folder, *number), &e))?;
         }
-        self.index.put_synced(&unsynced.fresh)?;
-        unsynced.checkpoint.map_or(Ok(()), |segment| Ok(self.index.set_checkpoint(segment)?))
+        self.index.put_synced(&unsynced.fresh).inspect_err(|_| self.note_unindexed(&unsynced.fresh))?;
+        // A start finds blocks without rows only from the checkpoint on.
+        unsynced
+            .checkpoint
+            .filter(|_| self.unindexed.lock().is_empty())
+            .map_or(Ok(()), |segment| Ok(self.index.set_checkpoint(segment)?))
     }
 
     /// Returns what is known about a block if it is stored. Under a lease it is then protected. Blocks that are

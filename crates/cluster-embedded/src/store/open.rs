@@ -59,6 +59,7 @@ impl Blockstore {
             end: Mutex::new(log.end()),
             log: Mutex::new(log),
             fresh: RwLock::new(HashMap::new()),
+            unindexed: Mutex::default(),
             files: Files::new(folder.to_path_buf()),
             leases: Leases::default(),
             group: Group::default(),
@@ -82,6 +83,7 @@ impl Blockstore {
     /// When the device reports an error.
     pub fn close(&self) -> Result<(), BlockError> {
         self.sync()?;
+        self.retry_unindexed()?;
         let last = lock(&self.log).sizes().last_key_value().map_or(0, |(number, _)| *number);
         Ok(self.index.set_checkpoint(last)?)
     }

@@ -118,10 +118,10 @@ mod tests {
 
         let mut scan = Scan::open(&path).expect("a segment");
         for data in &data {
-            let record = scan.next().expect("read").expect("a record");
+            let record = scan.next_good().expect("read").expect("a record");
             assert!(record.key == key(data) && record.bytes[record.data_at..] == data[..]);
         }
-        assert!(scan.next().expect("read").is_none());
+        assert!(scan.next_good().expect("read").is_none());
         assert_eq!(scan.offset(), bytes + MAGIC.len() as u64);
     }
 }

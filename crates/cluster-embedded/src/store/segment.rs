@@ -172,14 +172,7 @@ impl<R: Read> Scan<R> {
         self.offset
     }
 
-    /// Reads the next record. Returns `None` at the end, or if the next record is damaged.
-    pub(super) fn next(&mut self) -> io::Result<Option<Record>> {
-        let record = self.next_bytes()?.and_then(Record::parse);
-        self.offset += record.as_ref().map_or(0, |record| record.bytes.len() as u64);
-        Ok(record)
-    }
-
-    /// As [`next`](Self::next), but goes on behind damaged records whose lengths are intact.
+    /// Reads the next whole record, also behind damaged ones. Returns `None` at the end, or at a damaged length.
     pub(super) fn next_good(&mut self) -> io::Result<Option<Record>> {
         let mut at = self.offset;
         while let Some(bytes) = self.next_bytes()? {

@@ -220,6 +220,38 @@ fn a_collection_keeps_the_blocks_after_a_damaged_one() {
     }
 }
 
+#[test]
+fn a_collection_keeps_a_second_record_of_a_block_whose_first_is_damaged() {
+    let folder = tempfile::tempdir().expect("temp folder");
+    let (store, (root, all)) = (open(folder.path(), &Arc::new(MemoryStore::new())), blocks(5, 900));
+    put(&store, &all);
+    turn_bit(folder.path(), 500);
+    assert_eq!(store.get(&root), Ok(None));
+    put(&store, &all);
+    // Now the record that the index names is damaged, and the other one is whole.
+    turn_bit(folder.path(), 500);
+    turn_bit(folder.path(), 1_400);
+
+    store.collect(|tell| tell(Root::Single(root))).expect("collected");
+
+    assert!(!first_segment(folder.path()).exists() && has_all(&store, &all));
+}
+
+#[test]
+fn blocks_whose_rows_were_refused_get_them_before_a_collection() {
+    let (folder, index) = (tempfile::tempdir().expect("temp folder"), Arc::new(MemoryStore::new()));
+    let (store, (root, all)) = (open(folder.path(), &index), blocks(5, 3_000));
+    let lease = store.lease();
+    index.break_writes(Some(cluster_types::store::StoreError::Full("no space left".into())));
+    store.put(&all).and_then(|_| store.commit(&lease)).expect_err("refused");
+    index.break_writes(None);
+    drop(lease);
+
+    store.collect(|tell| tell(Root::Wanted(root, None))).expect("collected");
+
+    assert!(has_all(&store, &all));
+}
+
 /// A block that is in the index was synced, so a crash cannot have left it incomplete.
 #[test]
 fn the_last_segment_is_not_truncated_at_a_damaged_block_followed_by_others() {

@@ -23,13 +23,8 @@ pub fn check(bytes: &[u8]) {
 }
 
 fn scan(segment: &[u8]) {
-    scan_by(segment, Scan::next);
-    scan_by(segment, Scan::next_good);
-}
-
-fn scan_by<'a>(segment: &'a [u8], next: fn(&mut Scan<&'a [u8]>) -> std::io::Result<Option<Record>>) {
     let Ok(mut scan) = Scan::new(segment) else { return };
-    while let Some(record) = next(&mut scan).expect("memory can be read") {
+    while let Some(record) = scan.next_good().expect("memory can be read") {
         assert!(segment[..scan.offset() as usize].ends_with(&record.bytes), "the offset is not the end of the record");
         let block = record.entry();
         let again = Record::parse(written(&block.key.to_bytes(), block.flags, block.data)).expect("a copy can be read");
