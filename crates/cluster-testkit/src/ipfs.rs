@@ -238,6 +238,10 @@ impl FakeConnector {
             }
             if source(cid) {
                 let mut world = self.called(format!("fetched {cid}"))?;
+                // Such as a full daemon, which cannot store the content either.
+                if let Some(error) = world.unpinnable.get(cid) {
+                    return Err(ConnectorError::Refused(error.clone()));
+                }
                 world.blocks.insert(*cid, Bytes::new());
                 world.damaged.remove(cid);
                 world.noticed.remove(cid);
