@@ -2,6 +2,7 @@
 
 use crate::config::EmbeddedConfig;
 use crate::delivered::Delivered;
+use crate::grace::{Grace, UPLOAD_GRACE};
 use crate::identity;
 use crate::listing;
 use crate::marker;
@@ -178,6 +179,7 @@ impl Embedded {
     pub(crate) async fn collect(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
         let spared = self.spared().await?;
         let collected = self.node.blocking(move |node| {
+            node.end_grace(Grace::Uploaded, UPLOAD_GRACE)?;
             let collected = node.store.collect(|root| {
                 node.roots(root)?;
                 // After the pins, since a root gets its grace before it loses its pin.
@@ -304,7 +306,11 @@ impl IpfsConnector for Embedded {
         }
         self.delivered.release(cid);
         let cid = *cid;
-        let remove = move |node: &Node| node.begin_grace(&cid).and_then(|()| Ok(node.pins.remove(&cid)?));
+        let remove = move |node: &Node| {
+            node.begin_grace(&cid)?;
+            node.release_upload(&cid)?;
+            Ok::<_, BlockError>(node.pins.remove(&cid)?)
+        };
         let was_pinned = self.node.blocking(remove).await?;
         self.metrics.ipfs_pins.add(-i64::from(was_pinned));
         self.unpins.fetch_add(1, Ordering::Relaxed);
@@ -345,7 +351,7 @@ impl IpfsConnector for Embedded {
 
     async fn repo_gc(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
         self.check_pinset_is_back().await?;
-        self.node.blocking(|node| node.end_grace(Duration::ZERO)).await?;
+        self.node.blocking(|node| node.end_grace(Grace::Unpinned, Duration::ZERO)).await?;
         self.collect().await
     }
 
@@ -375,6 +381,11 @@ impl IpfsConnector for Embedded {
             self.delivered.keep(last.cid, lease, self.node.clock.now().mono);
         }
         Ok(())
+    }
+
+    async fn pin_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
+        let root = pin.cid;
+        self.node.blocking(move |node| node.keep_upload(&root)).await
     }
 
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {

@@ -1,5 +1,4 @@
-//! Automatic garbage collection spares unpinned content for a while, so that a mistake can be undone. A collection on
-//! request frees it.
+//! Content that garbage collection spares for a while, although neither the node nor its pinset has a pin for it.
 
 use crate::node::Node;
 use crate::store::BlockError;
@@ -8,11 +7,33 @@ use cluster_types::store::{Batch, DatastoreReadExt, Table};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-/// The key of a row in [`Table::BlockMeta`] is this, and an unpinned root. The row has the time of the unpin.
-const UNPINNED: &[u8] = b"unpinned/";
+/// How long an upload waits for its pin. That can take as long as a partition, or the repair of a disk.
+pub(crate) const UPLOAD_GRACE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// The most rows that are removed with one write.
 const REMOVED_AT_ONCE: usize = 1_000;
+
+/// Why a root is spared. Its row in [`Table::BlockMeta`] has the time when that began.
+#[derive(Clone, Copy)]
+pub(crate) enum Grace {
+    /// It was unpinned, perhaps by mistake. A collection on request frees it.
+    Unpinned,
+    /// It was uploaded through another peer, whose pin had not arrived here yet.
+    Uploaded,
+}
+
+impl Grace {
+    fn prefix(self) -> &'static [u8] {
+        match self {
+            Self::Unpinned => b"unpinned/",
+            Self::Uploaded => b"uploaded/",
+        }
+    }
+
+    fn key(self, root: &Cid) -> Vec<u8> {
+        [self.prefix(), &root.to_bytes()].concat()
+    }
+}
 
 impl Node {
     fn stamp(&self) -> Vec<u8> {
@@ -36,26 +57,50 @@ impl Node {
             return Ok(());
         }
         let mut batch = Batch::new();
-        batch.put(Table::BlockMeta, [UNPINNED, &root.to_bytes()].concat(), self.stamp());
+        batch.put(Table::BlockMeta, Grace::Unpinned.key(root), self.stamp());
         Ok(self.own.datastore.write(batch)?)
     }
 
-    /// The roots whose grace has not been ended.
+    /// Protects an upload durably, unless the pinset at this peer does that already.
+    pub(crate) fn keep_upload(&self, root: &Cid) -> Result<(), BlockError> {
+        let Some(wanted) = &self.own.wanted else { return Ok(()) };
+        if wanted.pinset.get(root).ok().flatten().is_some_and(|pin| !pin.is_remote_to(&wanted.rpc.me())) {
+            return Ok(());
+        }
+        let mut batch = Batch::new();
+        batch.put(Table::BlockMeta, Grace::Uploaded.key(root), self.stamp());
+        self.own.datastore.write(batch)?;
+        Ok(self.own.datastore.sync()?)
+    }
+
+    /// Call this when a pin is removed.
+    pub(crate) fn release_upload(&self, root: &Cid) -> Result<(), BlockError> {
+        let (key, mut batch) = (Grace::Uploaded.key(root), Batch::new());
+        if self.own.datastore.get(Table::BlockMeta, &key)?.is_some() {
+            batch.delete(Table::BlockMeta, key);
+            self.own.datastore.write(batch)?;
+        }
+        Ok(())
+    }
+
+    /// The roots whose grace has not been ended. An unpin turns the first kind into the second.
     pub(crate) fn in_grace(&self) -> Result<Vec<Cid>, BlockError> {
         let mut roots = Vec::new();
-        self.own.datastore.scan_prefix(Table::BlockMeta, UNPINNED, &mut |key, _| {
-            roots.extend(Cid::from_bytes(&key[UNPINNED.len()..]).ok());
-            ControlFlow::Continue(())
-        })?;
+        for prefix in [Grace::Uploaded, Grace::Unpinned].map(Grace::prefix) {
+            self.own.datastore.scan_prefix(Table::BlockMeta, prefix, &mut |key, _| {
+                roots.extend(Cid::from_bytes(&key[prefix.len()..]).ok());
+                ControlFlow::Continue(())
+            })?;
+        }
         Ok(roots)
     }
 
-    /// Ends the grace of what was unpinned at least so long ago. Returns whether there was anything.
-    pub(crate) fn end_grace(&self, age: Duration) -> Result<bool, BlockError> {
+    /// Ends each grace of a kind that began at least so long ago. Returns whether there was any.
+    pub(crate) fn end_grace(&self, kind: Grace, age: Duration) -> Result<bool, BlockError> {
         let mut has_ended = false;
         loop {
             let mut batch = Batch::new();
-            self.own.datastore.scan_prefix(Table::BlockMeta, UNPINNED, &mut |key, stamp| {
+            self.own.datastore.scan_prefix(Table::BlockMeta, kind.prefix(), &mut |key, stamp| {
                 if self.is_older(stamp, age) {
                     batch.delete(Table::BlockMeta, key.to_vec());
                 }

@@ -2,6 +2,7 @@
 //! unpin removes them.
 
 use crate::connector::Embedded;
+use crate::grace::Grace;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::sleep;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ impl Embedded {
             sleep(&*self.node.clock, wait).await;
             if self.node.clock.now().mono >= look_at {
                 look_at = self.node.clock.now().mono + GRACE_LOOK_EVERY;
-                match self.node.blocking(|node| node.end_grace(node.config.unpin_grace.get())).await {
+                match self.node.blocking(|node| node.end_grace(Grace::Unpinned, node.config.unpin_grace.get())).await {
                     Ok(true) => self.count_unpin(),
                     Ok(false) => {}
                     Err(error) => tracing::warn!(%error, "cannot end the grace of unpinned content; retrying"),

@@ -105,7 +105,7 @@ pub trait IpfsConnector: Component {
     }
 
     /// Protects what an add has just stored from garbage collection, until the tracker pins it. The pin is in the
-    /// pinset, and allocated to this peer. The default does nothing, for connectors whose collection knows the pinset.
+    /// pinset, and allocated to this peer, but may not have arrived here yet. The default does nothing.
     ///
     /// # Errors
     /// When blocks may be lost.

@@ -578,6 +578,20 @@ async fn nothing_is_collected_after_the_loss_of_the_pins_until_the_operator_allo
     tasks.stop().await;
 }
 
+#[tokio::test]
+async fn an_upload_whose_pin_has_not_arrived_outlives_a_crash_and_a_collection_until_it_is_unpinned() {
+    let pinset = Arc::new(Pinset(|_: Option<&Cid>| Ok(Vec::new())));
+    let made = node_with(EmbeddedConfig::default(), None, Some(Wanted { pinset, rpc: Rpc::new(PeerId::random()) }));
+    let (root, blocks) = file(&bytes(31, 10_000));
+    put(&made.node, &blocks).await;
+    made.node.pin_stored(&recursive(root)).await.expect("protected");
+    let made = reopen_with(EmbeddedConfig::default(), made.folder, Arc::new(made.store.crash()));
+
+    assert_eq!(made.node.repo_gc().await, Ok(Vec::new()));
+    made.node.unpin(&root).await.expect("unpinned");
+    assert_eq!(made.node.repo_gc().await.expect("collected").len(), blocks.len());
+}
+
 async fn hours_until_empty(
     node: &cluster_embedded::Embedded,
     clock: &cluster_testkit::ManualClock,

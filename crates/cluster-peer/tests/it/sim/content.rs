@@ -146,7 +146,7 @@ impl World {
         let pin = Pin { allocations, ..Pin::new(cid, PinOptions::default()) };
         let pinned = self.cluster.ask(by, move |c| async move { c.pin_object(pin).await });
         self.note(format!("{by} adds content {number}: {:?}", pinned.as_ref().map(|pin| &pin.allocations)));
-        if pinned.is_ok() {
+        if pinned.is_ok_and(|pin| stored.iter().any(|peer| self.protect(peer, pin.clone()))) {
             let needed = usize::try_from(self.setup.factor_min).unwrap_or(1);
             self.items.push(Item { cid, needed, is_complete: false, blocks, nodes: BTreeSet::new() });
         }
@@ -161,6 +161,17 @@ impl World {
         };
         let put = async move { node.block_put(futures::stream::iter(blocks).map(Ok).boxed()).await };
         self.cluster.scheduler.complete(HEALING_MAX, put).expect("it ends").is_ok()
+    }
+
+    /// The last step of an upload, which must succeed at one peer. Fake daemons collect no garbage.
+    fn protect(&self, at: &PeerId, pin: Pin) -> bool {
+        let peer = self.cluster.peers.iter().find(|peer| peer.id == *at).expect("a peer of this world");
+        let Some(node) = peer.node.as_ref().and_then(|node| node.running.clone()) else { return true };
+        self.cluster
+            .scheduler
+            .complete(HEALING_MAX, async move { node.pin_stored(&pin).await })
+            .expect("it ends")
+            .is_ok()
     }
 
     fn copies(&self, item: &Item) -> usize {

@@ -176,7 +176,8 @@ impl World {
 }
 
 fn position(bytes: &[u8], data: &[u8]) -> Option<usize> {
-    bytes.windows(data.len()).position(|window| window == data)
+    // Comparing the first byte saves most calls of `memcmp`, which would take a quarter of the time.
+    bytes.windows(data.len()).position(|window| window[0] == data[0] && window == data)
 }
 
 #[test]
