@@ -77,7 +77,9 @@ async fn a_peer_that_leaves_when_it_stops_keeps_its_pinset_as_a_backup_and_start
     drop(state);
     let member = first.start().await;
     let bootstrap = vec![first.address().parse().expect("an address")];
-    let alone = second.configuration.clone();
+    let mut alone = second.configuration.clone();
+    // The port of a refused start is not free at once, unless the process ends.
+    alone.cluster.listen_multiaddress = Strings(vec!["/ip4/127.0.0.1/tcp/0".into()]);
     second.configuration.join(bootstrap, false);
     let leaves = second.start().await;
 
