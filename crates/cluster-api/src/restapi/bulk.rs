@@ -43,9 +43,9 @@ pub(super) async fn change(api: &RestApi, request: ApiRequest, body: RequestBody
     }
     let permit = Arc::clone(&api.lists).acquire_owned().await;
     let read = |list: &[u8]| {
-        let sharded = if unpins { Vec::new() } else { pin_list::read_sharded(list)? };
+        let (lines, sharded) = pin_list::read_with_sharded(list, !unpins)?;
         let sharded = sharded.into_iter().filter_map(|line| pin_of(line, &request.query, now).ok()).collect();
-        Ok::<_, String>((pin_list::read(list, !unpins)?, sharded))
+        Ok::<_, String>((lines, sharded))
     };
     let (lines, sharded) = match receive(body).await.and_then(|list| blocking(|| read(&list)).map_err(bad_request)) {
         Ok(read) => read,

@@ -39,17 +39,18 @@ type Lines = Box<dyn Iterator<Item = Line> + Send>;
 /// # Errors
 /// When the list as a whole cannot be used.
 pub fn read(list: &[u8], has_options: bool) -> Result<Lines, String> {
-    lines_of(decode(list)?, has_options)
+    Ok(read_with_sharded(list, has_options)?.0)
 }
 
-/// Returns only the lines about sharded content. These also have `type`, `reference` and `shard-size`.
-pub(super) fn read_sharded(list: &[u8]) -> Result<Vec<Line>, String> {
-    let text = decode(list)?;
-    if !text.contains(PinType::Meta.as_str()) {
-        return Ok(Vec::new());
+/// As [`read`], and also returns the lines about sharded content by themselves. These have `type`, `reference` and
+/// `shard-size` too.
+pub(super) fn read_with_sharded(list: &[u8], has_options: bool) -> Result<(Lines, Vec<Line>), String> {
+    let (text, mut sharded) = (decode(list)?, Vec::new());
+    if has_options && text.contains(PinType::Meta.as_str()) {
+        let has_type = |line: &Line| line.fields.iter().flat_map(|(_, pairs)| pairs).any(|(name, _)| name == "type");
+        sharded.extend(lines_of(text.clone(), true)?.filter(has_type));
     }
-    let has_type = |line: &Line| line.fields.iter().flat_map(|(_, pairs)| pairs).any(|(name, _)| name == "type");
-    Ok(lines_of(text, true)?.filter(has_type).collect())
+    Ok((lines_of(text, has_options)?, sharded))
 }
 
 fn lines_of(text: String, has_options: bool) -> Result<Lines, String> {
