@@ -81,3 +81,11 @@ pub struct RepoGcKey {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
 }
+
+impl RepoGcKey {
+    /// Whether this is the error with which Kubo aborts a collection because it cannot read a block of a pin.
+    #[must_use]
+    pub fn reports_damage(&self) -> bool {
+        self.error.starts_with("could not retrieve links")
+    }
+}

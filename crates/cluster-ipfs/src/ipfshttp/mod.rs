@@ -319,7 +319,7 @@ impl IpfsConnector for IpfsHttp {
         };
         let late = || Err(ConnectorError::Unavailable("repo/gc: context deadline exceeded".into()));
         let collected = in_time(&*self.clock, self.config.repogc_timeout.get(), collect).await.unwrap_or_else(late);
-        if collected.iter().flatten().any(|row| row.error.starts_with("could not retrieve links")) {
+        if collected.iter().flatten().any(RepoGcKey::reports_damage) {
             self.report_damaged_blocks();
         }
         self.count_trigger();
