@@ -102,7 +102,7 @@ impl fmt::Debug for Listed<'_> {
 
 impl Listed<'_> {
     /// Returns the next pin; `None` at the end. A shard, which is pinned without what is below its blocks, is
-    /// `Indirect`. Pins whose CIDs are not supported here are left out, with a warning.
+    /// `Indirect`. Pins with unsupported CIDs are skipped, with a warning.
     ///
     /// # Errors
     /// If the daemon fails, or if it sends nothing for two minutes.

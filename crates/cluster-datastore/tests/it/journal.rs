@@ -72,7 +72,8 @@ fn a_store_that_another_process_releases_during_the_start_is_not_opened_unchecke
 
     let opened = std::thread::scope(|scope| {
         let opening = scope.spawn(|| open(folder.path()).map(|store| rows(&store)));
-        // Between two attempts to lock. At any other moment, the start must fail too.
+        // This aims the release between two attempts to lock, which cannot be observed. The assertions hold for a
+        // release at any time.
         std::thread::sleep(Duration::from_millis(50));
         other.unlock().expect("unlock");
         opening.join().expect("no panic")

@@ -56,7 +56,7 @@ impl Component for MainCluster {
     }
 
     async fn shutdown(&self) {
-        // Those that have arrived since the last look must be missed after the next start too.
+        // Members that joined since the last periodic write must count as missing after a restart too.
         if let Err(error) = self.roster.remember().await {
             tracing::warn!(%error, "cannot store the members");
         }

@@ -264,8 +264,8 @@ impl Repairs<'_> {
         }
         self.next_failures = self.now() + planner.config.state_sync_interval.get();
         self.round += 1;
-        // Most failures are of content that nobody has, and are nobody's work. So pins of others are not counted, but
-        // taken in some rounds.
+        // Most failed pins have no provider, so no peer can move them. This peer therefore does not track whether the
+        // responsible peer acts: every few rounds, it handles all failed pins itself.
         let actors = if self.round.is_multiple_of(LEFT_TO_OTHERS_MAX as usize) { &None } else { actors };
         let up: Vec<PeerId> = pass.choice.facts.up().filter(|peer| planner.roster.is_steady(peer)).copied().collect();
         let asked = up.iter().cycle().skip(self.round * ASKED_FOR_FAILURES % up.len().max(1));
