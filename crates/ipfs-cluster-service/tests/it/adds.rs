@@ -2,7 +2,7 @@
 //! removed.
 
 use crate::embedded::{disk_bytes, get, init, init_where};
-use crate::peer::{DEADLINE, Peer, READY, look_again, run_by, service};
+use crate::peer::{DEADLINE, Peer, READY, look_again, run_by, service, use_own_ports};
 use crate::tree;
 use cluster_testkit::kubo::{FakeKubo, Scripted};
 use std::io::{Read, Write};
@@ -188,6 +188,7 @@ fn proc_a_daemon_that_dies_during_an_add_is_reported_and_nothing_is_pinned() {
     command.arg("--config").arg(home.path()).args(["init", "--randomports"]);
     let output = command.env("CLUSTER_IPFSHTTP_NODEMULTIADDRESS", &address).output().expect("init runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    use_own_ports(home.path());
     let peer = Peer::start(home.path());
     let whole = form(&[part("large", &tree::bytes(55, LENGTH))]);
 

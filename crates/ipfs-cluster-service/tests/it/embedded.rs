@@ -1,7 +1,7 @@
 //! A peer with an embedded IPFS node: content is added with the command-line tool and read through the gateway. It
 //! survives a kill, and its space is freed after an unpin.
 
-use crate::peer::{DEADLINE, Peer, READY, ctl, free_port, look_again, service};
+use crate::peer::{DEADLINE, Peer, READY, ctl, free_port, look_again, service, use_own_ports};
 use crate::tree;
 use http_body_util::{BodyExt, Empty};
 use std::net::TcpStream;
@@ -29,6 +29,7 @@ pub(crate) fn init_where(folder: &Path, keys: &[(&str, &str)]) {
     command.envs(keys.iter().map(|(key, value)| (format!("CLUSTER_EMBEDDED_{key}"), value)));
     let output = command.output().expect("init runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    use_own_ports(folder);
 }
 
 /// Reads a path through the gateway.

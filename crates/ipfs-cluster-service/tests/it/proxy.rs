@@ -1,7 +1,7 @@
 //! The IPFS proxy with the embedded node: the peer answers Kubo's commands itself. The answers are those of Kubo 0.44
 //! for the same content.
 
-use crate::peer::{Peer, service};
+use crate::peer::Peer;
 use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
@@ -26,10 +26,7 @@ fn tree(folder: &Path) {
 
 /// Starts a peer with an embedded node. Returns it with the port of its proxy.
 fn start(folder: &Path) -> (Peer, u16) {
-    let mut command = service();
-    command.arg("--config").arg(folder).args(["init", "--embedded", "--randomports"]);
-    let output = command.output().expect("init runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    crate::embedded::init_where(folder, &[]);
     let text = std::fs::read_to_string(folder.join("service.json")).expect("a configuration");
     let config: Value = serde_json::from_str(&text).expect("JSON");
     let listen = config["api"]["ipfsproxy"]["listen_multiaddress"].as_str().expect("an address");
