@@ -270,11 +270,7 @@ impl Blockstore {
             file.sync_data().map_err(|e| BlockError::io(&segment::path(&self.folder, *number), &e))?;
         }
         self.index.put_synced(&unsynced.fresh).inspect_err(|_| self.note_unindexed(&unsynced.fresh))?;
-        // A start finds blocks without rows only from the checkpoint on.
-        unsynced
-            .checkpoint
-            .filter(|_| self.unindexed.lock().is_empty())
-            .map_or(Ok(()), |segment| Ok(self.index.set_checkpoint(segment)?))
+        unsynced.checkpoint.map_or(Ok(()), |segment| self.advance_checkpoint(segment))
     }
 
     /// Returns what is known about a block if it is stored. Under a lease it is then protected. Blocks that are

@@ -85,7 +85,7 @@ impl Blockstore {
         self.sync()?;
         self.retry_unindexed()?;
         let last = lock(&self.log).sizes().last_key_value().map_or(0, |(number, _)| *number);
-        Ok(self.index.set_checkpoint(last)?)
+        self.advance_checkpoint(last)
     }
 }
 

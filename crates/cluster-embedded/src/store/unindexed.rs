@@ -14,6 +14,14 @@ impl Blockstore {
         unindexed.extend(rows.iter().take(room));
     }
 
+    /// Moves the checkpoint, unless blocks wait for their rows: a start finds those only from the checkpoint on.
+    pub(super) fn advance_checkpoint(&self, segment: u32) -> Result<(), BlockError> {
+        if self.unindexed.lock().is_empty() {
+            self.index.set_checkpoint(segment)?;
+        }
+        Ok(())
+    }
+
     /// Retries the rows, unless a collection is running.
     pub(crate) fn retry_unindexed(&self) -> Result<(), BlockError> {
         if self.unindexed.lock().is_empty() {
@@ -28,7 +36,10 @@ impl Blockstore {
         let (rows, mut checker) = (self.unindexed.lock().clone(), self.checker());
         for (key, location) in &rows {
             let is_missing = checker.get(&Cid::new_v1(dag::RAW, *key))?.is_none();
-            if is_missing && matches!(checker.read(key, *location), Ok(Some(_))) {
+            // As at a start, the later of two good records counts.
+            let is_later =
+                self.row(key)?.is_some_and(|row| (row.segment, row.offset) < (location.segment, location.offset));
+            if (is_missing || is_later) && matches!(checker.read(key, *location), Ok(Some(_))) {
                 self.put_back((*key, *location))?;
             }
         }

@@ -252,6 +252,28 @@ fn blocks_whose_rows_were_refused_get_them_before_a_collection() {
     assert!(has_all(&store, &all));
 }
 
+#[test]
+fn the_copies_of_a_collection_that_could_not_index_them_count_later() {
+    let (folder, index) = (tempfile::tempdir().expect("temp folder"), Arc::new(MemoryStore::new()));
+    let (store, (root, all)) = (open(folder.path(), &index), blocks(5, 3_000));
+    put(&store, &all);
+    put(&store, &blocks(6, 3_000).1);
+    // The second call for the roots comes after the sweep, and before the copying.
+    let mut errors = [None, Some(StoreError::Full("no space left".into()))].into_iter();
+    let collected = store.collect(|tell| {
+        index.break_writes(errors.next().flatten());
+        tell(Root::Pinned(root, None))
+    });
+    assert_eq!(collected.expect("collected").failures.len(), 1);
+    index.break_writes(None);
+    store.close().expect("indexed");
+
+    std::fs::remove_file(first_segment(folder.path())).expect("removed");
+    store.check_segments().expect("checked");
+
+    assert!(has_all(&store, &all));
+}
+
 /// A block that is in the index was synced, so a crash cannot have left it incomplete.
 #[test]
 fn the_last_segment_is_not_truncated_at_a_damaged_block_followed_by_others() {
