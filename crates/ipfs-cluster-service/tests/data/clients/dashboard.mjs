@@ -75,7 +75,12 @@ async function pinsAListAndSearches() {
   await page.getByLabel("Name or CID").fill("bold");
   await page.getByRole("button", { name: MARKUP }).press("Enter");
   await heading(MARKUP);
+  const details = page.getByRole("dialog"), cid = await details.locator("code").first().textContent();
+  await see("not yet", details);
+  const verified = await fetch(`${url}pins/${cid}/verify`, { method: "POST", headers: { authorization: `Basic ${btoa("ada:secret")}` } });
+  assert.equal(verified.status, 200, await verified.text());
   await press("Retry");
+  await see(/\d:\d\d:\d\d/, details.getByRole("table"));
   await shoot("details");
   await press("Unpin");
   await heading(`Unpin ${MARKUP}?`);
