@@ -388,6 +388,11 @@ impl IpfsConnector for Embedded {
         self.node.blocking(move |node| node.keep_upload(&root)).await
     }
 
+    async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {
+        let cid = **cid;
+        Ok(self.node.blocking(move |node| node.store.look_up(&cid)).await?.is_some())
+    }
+
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
         self.node.read_block(*cid).await
     }

@@ -127,6 +127,10 @@ impl IpfsConnector for Metered {
         self.inner.pin_stored(pin).await
     }
 
+    async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {
+        self.inner.has_block(cid).await
+    }
+
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
         self.inner.block_get(cid).await
     }

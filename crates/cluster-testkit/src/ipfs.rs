@@ -418,6 +418,10 @@ impl IpfsConnector for FakeConnector {
         Ok(())
     }
 
+    async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {
+        Ok(self.called(format!("has_block {cid}"))?.blocks.contains_key(cid))
+    }
+
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
         let world = self.called(format!("block_get {cid}"))?;
         world.blocks.get(cid).cloned().ok_or_else(|| ConnectorError::NotFound(format!("block {cid} was not found")))

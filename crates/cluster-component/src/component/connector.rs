@@ -119,6 +119,14 @@ pub trait IpfsConnector: Component {
     /// When it can do neither.
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError>;
 
+    /// Whether the daemon stores this block, pinned or not. Nothing is fetched. The default knows of no blocks.
+    ///
+    /// # Errors
+    /// When the daemon cannot be asked.
+    async fn has_block(&self, _cid: &Cid) -> Result<bool, ConnectorError> {
+        Ok(false)
+    }
+
     /// Until the lease is dropped, garbage collection spares blocks that are stored from now on. Daemons that collect
     /// garbage only on request need no lease.
     fn lease(&self) -> BlockLease {

@@ -76,6 +76,17 @@ async fn a_waiting_pin_continues_when_its_blocks_are_stored() {
     assert_eq!(read(&node, root).await, bytes(2, 20_000));
 }
 
+#[tokio::test]
+async fn a_node_has_a_block_once_it_is_stored() {
+    let Made { node, folder: _folder, .. } = node();
+    let (root, blocks) = file(&bytes(2, 20_000));
+    assert_eq!(node.has_block(&root).await, Ok(false));
+
+    put(&node, &blocks).await;
+
+    assert_eq!(node.has_block(&root).await, Ok(true));
+}
+
 /// A network with one peer, which has these blocks.
 struct Peer(BTreeMap<Cid, Block>);
 

@@ -373,9 +373,22 @@ impl IpfsConnector for IpfsHttp {
         self.reports()
     }
 
+    async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {
+        match self.daemon.call(&stat_call(cid), self.timeout()).await {
+            Ok(_) => Ok(true),
+            Err(ConnectorError::Refused(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
         self.daemon.call(&format!("block/get?arg={cid}"), self.timeout()).await
     }
+}
+
+/// The call that looks up a block without the network.
+fn stat_call(cid: &Cid) -> String {
+    format!("block/stat?arg={cid}&offline=true")
 }
 
 #[cfg(test)]

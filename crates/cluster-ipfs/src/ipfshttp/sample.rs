@@ -39,7 +39,7 @@ impl IpfsHttp {
     /// Fails if the daemon has lost a block of the sample.
     pub(super) async fn check_sample(&self, sample: Sample) -> Result<(), ConnectorError> {
         let check = |cid: Cid| async move {
-            match self.daemon.call(&format!("block/stat?arg={cid}&offline=true"), self.timeout()).await {
+            match self.daemon.call(&super::stat_call(&cid), self.timeout()).await {
                 Err(ConnectorError::Refused(text)) if is_not_found(&text) => Err(ConnectorError::Refused(format!(
                     "the IPFS daemon removed the block {cid} during the add, probably in a garbage collection: add it again"
                 ))),

@@ -2,8 +2,9 @@
 //! every stored block that can be reached from its mutable file system, also of incomplete DAGs, and fetches none for
 //! that. It copies only UnixFS roots there, so the content is linked from a directory.
 
-use super::{COLLECT, IpfsHttp};
+use super::{COLLECT, IpfsHttp, stat_call};
 use cluster_component::PageStream;
+use cluster_component::component::IpfsConnector;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Block;
 use cluster_types::Cid;
@@ -51,12 +52,12 @@ impl IpfsHttp {
 
     /// Other roots protect nothing, and one whose hash function Kubo refuses would fail the collection.
     async fn if_stored(&self, cid: Cid) -> Result<Option<Cid>, ConnectorError> {
-        let call = format!("block/stat?arg={cid}&offline=true");
-        match self.daemon.call(&call, self.timeout()).await {
-            Ok(_) => Ok(Some(cid)),
-            Err(ConnectorError::Refused(_)) => Ok(None),
+        match self.has_block(&cid).await {
+            Ok(is_stored) => Ok(is_stored.then_some(cid)),
             // As in the reference, the error for a daemon that is down names the collection.
-            Err(ConnectorError::Unavailable(text)) => Err(ConnectorError::Unavailable(text.replace(&call, COLLECT))),
+            Err(ConnectorError::Unavailable(text)) => {
+                Err(ConnectorError::Unavailable(text.replace(&stat_call(&cid), COLLECT)))
+            }
             Err(error) => Err(error),
         }
     }

@@ -3,7 +3,7 @@
 use super::MainCluster;
 use crate::holders::{AskPeer, ask_on_occasion};
 use cluster_component::PageStream;
-use cluster_component::component::{PinsetChange, StateRead};
+use cluster_component::component::{IpfsConnector, PinsetChange, StateRead};
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_core::pinset::leaving::Report;
 use cluster_types::drain::count_waiting;
@@ -105,30 +105,24 @@ impl CommonPins {
         }
         let cids: Vec<Cid> = self.unconfirmed.iter().copied().collect();
         let own = cluster.parts.rpc.local()?.tracker.holds(cids).await;
-        // Content that this peer is still pinning may exist nowhere else: a client may have stored the blocks only
-        // here.
-        let is_held = TrackerStatus::PINNED | TrackerStatus::PINNING | TrackerStatus::PIN_QUEUED;
-        // The others can need the good blocks of a damaged copy.
-        let is_held = |own: &&Holding| own.status.intersects(is_held) || own.error.starts_with(DAMAGED);
-        let held: Vec<Cid> = own.iter().filter(is_held).map(|own| own.cid).collect();
-        self.unconfirmed.clear();
-        // An error of its own daemon says nothing.
-        for silent in own.iter().filter(|own| own.status == TrackerStatus::CLUSTER_ERROR) {
-            count_waiting(
-                &mut waiting,
-                &format!("cannot get their status from this peer's IPFS daemon: {}", silent.error),
-                silent.cid,
-            );
-            self.unconfirmed.insert(silent.cid);
-        }
         let draining = cluster.roster.draining();
         let mut others: Vec<PeerId> = cluster.roster.present().await?.into_iter().collect();
         others.retain(|peer| !draining.contains(peer));
+        let mut held = Vec::new();
+        for own in &own {
+            match may_hold(&*cluster.parts.connector, own).await {
+                Ok(true) => held.push(own.cid),
+                Ok(false) => drop(self.unconfirmed.remove(&own.cid)),
+                Err(error) => {
+                    let reason = format!("cannot get their status from this peer's IPFS daemon: {error}");
+                    count_waiting(&mut waiting, &reason, own.cid);
+                }
+            }
+        }
         if others.is_empty() {
             for cid in &held {
                 count_waiting(&mut waiting, "there is no other peer that could take them: add one", *cid);
             }
-            self.unconfirmed.extend(held);
             return Ok(waiting);
         }
         let reports = join_all(others.iter().map(|peer| (self.ask)(*peer, held.clone()))).await;
@@ -151,11 +145,26 @@ impl CommonPins {
                     }
                 }
             });
-            if let Some(reason) = missing {
-                count_waiting(&mut waiting, &reason, cid);
-                self.unconfirmed.insert(cid);
+            match missing {
+                Some(reason) => count_waiting(&mut waiting, &reason, cid),
+                None => drop(self.unconfirmed.remove(&cid)),
             }
         }
         Ok(waiting)
+    }
+}
+
+/// Whether this peer can have blocks of a pin that the others need. An error of its daemon says nothing.
+async fn may_hold(connector: &dyn IpfsConnector, own: &Holding) -> Result<bool, String> {
+    match own.status {
+        // A client may have stored the blocks only here.
+        TrackerStatus::PINNED | TrackerStatus::PINNING | TrackerStatus::PIN_QUEUED => Ok(true),
+        TrackerStatus::CLUSTER_ERROR => Err(own.error.clone()),
+        _ if own.error.starts_with(DAMAGED) => Ok(true),
+        // Content that nobody has must not block the drain, but a pin also fails if the daemon is down or full.
+        TrackerStatus::PIN_ERROR | TrackerStatus::UNEXPECTEDLY_UNPINNED => {
+            connector.has_block(&own.cid).await.map_err(|error| error.to_string())
+        }
+        _ => Ok(false),
     }
 }

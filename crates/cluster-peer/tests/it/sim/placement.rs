@@ -167,6 +167,26 @@ fn a_pin_leaves_a_peer_at_which_it_keeps_failing_unless_it_fails_everywhere() {
 }
 
 #[test]
+fn a_removal_waits_for_a_failed_pin_only_if_the_peer_has_blocks_of_it() {
+    for has_blocks in [false, true] {
+        let cluster = Cluster::of(3, &setup(-1, -1));
+        cluster.peers.iter().for_each(|peer| drop(peer.daemon.world().unpinnable.insert(cid(1), "no room".into())));
+        cluster.peers[2].daemon.world().blocks.extend(has_blocks.then(|| (cid(1), Default::default())));
+        cluster.pin(0, 1);
+        cluster.run(5);
+
+        let leaving = cluster.id(2);
+        cluster.ask(0, move |c| async move { c.peer_remove(leaving).await }).expect("draining");
+        cluster.run(60);
+        assert_eq!(cluster.is_removed(2), !has_blocks);
+
+        cluster.peers[..2].iter().for_each(|peer| peer.daemon.world().unpinnable.clear());
+        cluster.run(900);
+        assert!(cluster.is_removed(2));
+    }
+}
+
+#[test]
 fn a_pin_whose_last_present_peer_never_had_it_is_critical() {
     let mut cluster = Cluster::of(3, &setup(2, 2));
     cluster.peers[1].daemon.world().unpinnable.insert(cid(1), "no room is left".into());
