@@ -121,7 +121,7 @@ pub(crate) fn man(folder: &str) -> Result<()> {
 
 /// Writes the output of one of our programs to a file.
 fn page(path: &str, program: &[&str]) -> Result<()> {
-    let made = Command::new("cargo").args(["run", "--quiet", "--locked", "--package"]).args(program).output();
+    let made = cargo_command(&["run", "--quiet", "--locked", "--package"], &[]).args(program).output();
     let made = made.with_context(|| format!("cannot generate {path}"))?;
     if !made.status.success() {
         bail!("cannot generate {path}:\n{}", String::from_utf8_lossy(&made.stderr));
@@ -162,6 +162,13 @@ pub(crate) fn target_folder() -> PathBuf {
 
 pub(crate) fn cargo_command(args: &[&str], variables: &[(&str, &str)]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // `cargo run` has set these for xtask. The build script of `ring` watches them, so most of the workspace would be
+    // rebuilt after each change between xtask and plain cargo.
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+            command.env_remove(name);
+        }
+    }
     command.args(args).envs(variables.iter().copied());
     command
 }
