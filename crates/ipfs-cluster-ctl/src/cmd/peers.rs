@@ -203,7 +203,7 @@ pub(super) fn so_far(progress: &DrainProgress) -> String {
         text += &format!(", about {} to go", human::span(seconds));
     }
     for waiting in &progress.waiting {
-        text += &format!("; {}: {}", human::count(waiting.pins, "pin"), waiting.reason);
+        text += &format!("; {} (such as {}): {}", human::count(waiting.pins, "pin"), waiting.example, waiting.reason);
     }
     text
 }
