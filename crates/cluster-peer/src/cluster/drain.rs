@@ -16,7 +16,7 @@ use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
 use cluster_core::pinset::handover::{Left, Pace};
 use cluster_types::drain::REASONS_MAX;
 use cluster_types::store::{Batch, StoreError, Table};
-use cluster_types::{DrainOrder, DrainProgress, DrainRequest, DrainState, PeerId, Placement, Timestamp, Waiting};
+use cluster_types::{DrainOrder, DrainProgress, DrainRequest, DrainState, PeerId, Timestamp, Waiting};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -282,23 +282,11 @@ impl MainCluster {
     /// What is known about a peer that has left, or does not answer.
     async fn progress_of_gone(&self, peer: PeerId) -> Result<DrainProgress, ClusterError> {
         let has_left = self.roster.has_left(&peer).await?;
-        let mut others = self.roster.present().await?;
-        others.remove(&peer);
-        let is_only_copy = |placement: &Placement| {
-            placement.peers.contains(&peer) && !placement.peers.iter().any(|p| others.contains(p))
-        };
-        let only_copies = self
-            .state
-            .placements()?
-            .iter()
-            .filter(|(placement, _)| is_only_copy(placement))
-            .map(|(_, pins)| pins)
-            .sum();
         let state = if has_left { DrainState::Drained } else { DrainState::None };
         let (peername, removes) = (self.roster.name_of(&peer), has_left);
         let has_pinged = self.parts.monitor.latest_for("ping", &peer).is_some();
         let unknown = !has_left && !has_pinged && self.parts.network.addresses_of(&peer).is_empty();
-        let peer = Some(peer);
+        let (only_copies, peer) = (self.only_copies_at(peer, !has_left && !unknown).await?, Some(peer));
         Ok(DrainProgress { peer, peername, only_copies, unknown, state, removes, ..DrainProgress::default() })
     }
 

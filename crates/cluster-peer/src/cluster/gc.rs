@@ -4,8 +4,7 @@ use super::MainCluster;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
-use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcErrorKind, Target};
-use cluster_component::tasks::blocking;
+use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
 use cluster_types::health::PinsetState;
 use cluster_types::{Cid, GlobalRepoGc, PeerId, Pin, Placement, RepoGc, Timestamp, TrackerStatus};
 use futures::stream::FuturesUnordered;
@@ -18,18 +17,6 @@ use std::time::Duration;
 /// How long a collection waits for unpins. One takes milliseconds; a long queue is left to the next collection.
 const UNPINNED_WITHIN: Duration = Duration::from_secs(2);
 const LOOKED_FOR_EVERY: Duration = Duration::from_millis(10);
-
-/// How long a collection waits for each page of another peer's statuses.
-const LISTED_WITHIN: Duration = Duration::from_secs(10);
-
-/// The statuses of a peer that should have a copy, and may have none.
-const LACKING: TrackerStatus = TrackerStatus(
-    TrackerStatus::PIN_QUEUED.0
-        | TrackerStatus::PINNING.0
-        | TrackerStatus::PIN_ERROR.0
-        | TrackerStatus::UNEXPECTEDLY_UNPINNED.0
-        | TrackerStatus::CLUSTER_ERROR.0,
-);
 
 impl MainCluster {
     pub(super) async fn gc_everywhere(&self) -> Result<GlobalRepoGc, ClusterError> {
@@ -76,31 +63,12 @@ impl MainCluster {
             let peers: BTreeSet<PeerId> = facts.up().copied().chain([self.parts.rpc.me()]).collect();
             let is_short = move |at: &Placement| facts.is_short(at) || facts.holders(at).len() < at.peers.len();
             let short = self.planner.placed(Arc::new(is_short)).err_into();
-            let lacking = stream::iter(peers).flat_map(move |peer| Arc::clone(&self).lacking_at(peer));
+            let lacking = stream::iter(peers).flat_map(move |peer| Arc::clone(&self.planner).lacking_at(peer));
             Ok::<_, ClusterError>(short.chain(lacking))
         };
         let with_replaced =
             |pins: Vec<Pin>| pins.iter().flat_map(|pin| [Some(pin.cid), pin.options.pin_update]).flatten().collect();
         stream::once(lists).try_flatten().map_ok(with_replaced).boxed()
-    }
-
-    /// The pins of which a peer has no copy yet. If another peer does not list them in time, all its pins count.
-    fn lacking_at(self: Arc<Self>, peer: PeerId) -> PageStream<Pin, ClusterError> {
-        let statuses = self.parts.rpc.stream::<TrackerRpc::StatusAll>(Target::Peer(peer), LACKING);
-        let pages = stream::unfold(Some((self, statuses)), move |list| async move {
-            let (this, mut statuses) = list?;
-            let is_own = peer == this.parts.rpc.me();
-            let page = match in_time(&*this.parts.clock, (!is_own).then_some(LISTED_WITHIN), statuses.next()).await {
-                Some(None) => return None,
-                Some(Some(Ok(page))) => page,
-                Some(Some(Err(error))) if is_own => return Some((stream::iter([Err(error.into())]).boxed(), None)),
-                _ => return Some((this.planner.pins_of(peer).err_into().boxed(), None)),
-            };
-            let pins: Result<Vec<Pin>, _> =
-                blocking(|| page.iter().filter_map(|info| this.state.get(&info.cid).transpose()).collect());
-            Some((stream::iter([pins]).err_into::<ClusterError>().boxed(), Some((this, statuses))))
-        });
-        pages.flatten().boxed()
     }
 
     /// Whether the pinset is the one from before a loss, and complete. A pin from before that time shows the former: a

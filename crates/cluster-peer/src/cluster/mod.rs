@@ -20,6 +20,7 @@ mod interface;
 mod members;
 mod membership;
 mod merge;
+mod only_copies;
 mod pin;
 mod presence;
 mod replacing;

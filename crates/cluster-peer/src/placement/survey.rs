@@ -2,13 +2,17 @@
 //! they guide plans and reports, but never allow a peer to give up a copy.
 
 use super::Planner;
+use cluster_component::PageStream;
+use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcError, RpcErrorKind, Target};
+use cluster_component::tasks::blocking;
 use cluster_core::pinset::leaving::is_kept;
 use cluster_types::integrity::KEPT_DAMAGED;
-use cluster_types::{Cid, PeerId, PinInfo, PinInfoShort, TrackerStatus};
+use cluster_types::{Cid, PeerId, Pin, PinInfo, PinInfoShort, TrackerStatus};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a peer can take to answer a call, before it counts as silent.
@@ -19,6 +23,15 @@ const PINS_AT_ONCE: usize = 256;
 
 /// How many calls run at the same time.
 const CALLS_AT_ONCE: usize = 16;
+
+/// The statuses of a peer that should have a copy, and may have none.
+const LACKING: TrackerStatus = TrackerStatus(
+    TrackerStatus::PIN_QUEUED.0
+        | TrackerStatus::PINNING.0
+        | TrackerStatus::PIN_ERROR.0
+        | TrackerStatus::UNEXPECTEDLY_UNPINNED.0
+        | TrackerStatus::CLUSTER_ERROR.0,
+);
 
 /// The statuses of pins, by CID and by peer.
 #[derive(Debug, Default)]
@@ -82,6 +95,25 @@ impl Planner {
         answer.map_or_else(|error| (error.kind != RpcErrorKind::Unreachable).then(Vec::new), Some)
     }
 
+    /// The pins of which a peer has no copy yet. If another peer does not list them in time, all its pins count.
+    pub(crate) fn lacking_at(self: Arc<Self>, peer: PeerId) -> PageStream<Pin, ClusterError> {
+        let statuses = self.rpc.stream::<TrackerRpc::StatusAll>(Target::Peer(peer), LACKING);
+        let pages = stream::unfold(Some((self, statuses)), move |list| async move {
+            let (this, mut statuses) = list?;
+            let is_own = peer == this.rpc.me();
+            let page = match in_time(&*this.clock, (!is_own).then_some(CALL_TIMEOUT), statuses.next()).await {
+                Some(None) => return None,
+                Some(Some(Ok(page))) => page,
+                Some(Some(Err(error))) if is_own => return Some((stream::iter([Err(error.into())]).boxed(), None)),
+                _ => return Some((this.pins_of(peer).err_into().boxed(), None)),
+            };
+            let pins: Result<Vec<Pin>, _> =
+                blocking(|| page.iter().filter_map(|info| this.state.get(&info.cid).transpose()).collect());
+            Some((stream::iter([pins]).err_into::<ClusterError>().boxed(), Some((this, statuses))))
+        });
+        pages.flatten().boxed()
+    }
+
     /// Whether a peer answers a call. Refusing the call counts as an answer.
     pub(crate) async fn answers(&self, peer: &PeerId) -> bool {
         let asking = self.rpc.call::<ClusterRpc::Version>(Target::Peer(*peer), ());
@@ -93,7 +125,7 @@ impl Planner {
     }
 
     /// Those of these peers that answer a call.
-    pub(super) async fn answering(&self, peers: BTreeSet<PeerId>) -> BTreeSet<PeerId> {
+    pub(crate) async fn answering(&self, peers: BTreeSet<PeerId>) -> BTreeSet<PeerId> {
         let ask = |peer: PeerId| async move { self.answers(&peer).await.then_some(peer) };
         stream::iter(peers).map(ask).buffered(CALLS_AT_ONCE).filter_map(std::future::ready).collect().await
     }

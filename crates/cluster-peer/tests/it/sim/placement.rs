@@ -187,6 +187,29 @@ fn a_removal_waits_for_a_failed_pin_only_if_the_peer_has_blocks_of_it() {
 }
 
 #[test]
+fn the_only_copies_of_a_stopped_peer_include_pins_that_the_others_should_have_but_lack() {
+    for copies in [-1, 3] {
+        let mut cluster = Cluster::of(3, &setup(copies, copies));
+        for (item, number) in [(1, 0), (1, 1), (2, 0), (3, 1)] {
+            cluster.peers[number].daemon.world().unpinnable.insert(cid(item), "no room is left".into());
+        }
+        (1..5).for_each(|item| drop(cluster.pin(0, item)));
+        cluster.run(5);
+        let stopped = cluster.id(2);
+        let only_copies = |cluster: &Cluster| {
+            cluster.ask(0, move |c| async move { c.peer_drain(stopped, None).await }).expect("progress").only_copies
+        };
+
+        cluster.crash(2);
+        assert_eq!(only_copies(&cluster), 1);
+        cluster.run(100);
+        assert_eq!(only_copies(&cluster), 1);
+        cluster.crash(1);
+        assert_eq!(only_copies(&cluster), 2);
+    }
+}
+
+#[test]
 fn a_pin_whose_last_present_peer_never_had_it_is_critical() {
     let mut cluster = Cluster::of(3, &setup(2, 2));
     cluster.peers[1].daemon.world().unpinnable.insert(cid(1), "no room is left".into());

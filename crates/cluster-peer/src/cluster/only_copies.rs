@@ -1,0 +1,35 @@
+//! Counts the pins that have no copy without a certain peer, so that an operator knows what its removal costs.
+
+use super::MainCluster;
+use cluster_component::errors::ClusterError;
+use cluster_types::{Cid, PeerId, Pin, Placement};
+use futures::TryStreamExt;
+use std::sync::Arc;
+
+impl MainCluster {
+    /// How many pins of a peer no other peer holds. `is_member`: its pins include those for every peer.
+    pub(super) async fn only_copies_at(&self, peer: PeerId, is_member: bool) -> Result<u64, ClusterError> {
+        let is_its = |at: &Placement| at.peers.contains(&peer) || is_member && at.is_everywhere();
+        let placements: Vec<_> = self.state.placements()?.into_iter().filter(|(at, _)| is_its(at)).collect();
+        if placements.is_empty() {
+            return Ok(0);
+        }
+        let mut facts = self.roster.facts_of_present().await?;
+        let mut others = self.planner.answering(facts.up().copied().filter(|other| *other != peer).collect()).await;
+        facts.members.retain(|member, _| others.contains(member));
+        let mut count = placements.iter().filter(|(at, _)| facts.copies(at) == 0).map(|(_, pins)| pins).sum();
+        for other in others.clone() {
+            // A pin without a copy is lacking at all its peers, and is counted at the first of them.
+            let is_counted_here = |pin: &&Pin| {
+                Placement::of(pin).is_some_and(|at| is_its(&at) && facts.holders(&at).first() == Some(&other))
+            };
+            let mut pages = Arc::clone(&self.planner).lacking_at(other);
+            while let Some(page) = pages.try_next().await? {
+                let cids: Vec<Cid> = page.iter().filter(is_counted_here).map(|pin| pin.cid).collect();
+                let survey = self.planner.survey(&mut others, &cids).await;
+                count += cids.iter().filter(|cid| survey.holders(cid).next().is_none()).count() as u64;
+            }
+        }
+        Ok(count)
+    }
+}
