@@ -39,6 +39,7 @@ pub mod pin_query;
 pub mod placement;
 pub mod protobuf;
 pub mod rebalance;
+pub mod request;
 pub mod search;
 pub mod state;
 pub mod status;
@@ -66,6 +67,7 @@ pub use self::peer::{
 };
 pub use self::pin::{Pin, PinMode, PinOptions, PinType};
 pub use self::placement::Placement;
+pub use self::request::{Edit, Owner, Requests};
 pub use self::state::{CompactionStage, CompactionWait, HistoryInfo, StateInfo, WaitReason};
 pub use self::status::{GlobalPinInfo, PinInfo, PinInfoShort, PinProgress, TrackerStatus};
 pub use self::time::{Time, Timestamp};

@@ -4,7 +4,7 @@ use super::{Component, StateRead};
 use crate::errors::{ConsensusError, TAKES_NO_MESSAGES};
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_types::{Cid, PeerId, Pin};
+use cluster_types::{Cid, Edit, PeerId, Pin};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use std::collections::BTreeSet;
@@ -62,7 +62,7 @@ pub trait Consensus: Component {
     /// When that will not happen.
     async fn ready(&self) -> Result<(), ConsensusError>;
 
-    /// Adds a pin to the pinset, or replaces the one with the same CID. When this returns, the change is durable.
+    /// Sets the shared request for a CID, and its placement. When this returns, the change is durable.
     ///
     /// *Cancel safety:* if it is dropped before it returns, the change may or may not have been made.
     ///
@@ -76,6 +76,28 @@ pub trait Consensus: Component {
     /// # Errors
     /// As [`log_pin`](Self::log_pin).
     async fn log_unpin(&self, cid: &Cid) -> Result<(), ConsensusError>;
+
+    /// Applies edits in order. Those of one CID take effect together. When this returns, they are durable.
+    ///
+    /// The default is for a consensus that stores one pin per CID: it logs the pin that results. The pin then counts as
+    /// a shared request.
+    ///
+    /// # Errors
+    /// As [`log_pin`](Self::log_pin).
+    async fn log_edits(&self, edits: Vec<Edit>) -> Result<(), ConsensusError> {
+        for edit in edits {
+            let no_records = || ConsensusError::Unsupported(format!("the consensus {} has no records", self.key()));
+            let cid = edit.cid().ok_or_else(no_records)?;
+            let stored = self.state().requests(&cid);
+            let mut requests = stored.map_err(|error| ConsensusError::Unsupported(error.to_string()))?;
+            requests.apply(edit);
+            match requests.pin() {
+                Some(pin) => self.log_pin(pin).await?,
+                None => self.log_unpin(&cid).await?,
+            }
+        }
+        Ok(())
+    }
 
     /// The pinset, for reading.
     fn state(&self) -> Arc<dyn StateRead>;
@@ -178,6 +200,14 @@ pub trait Consensus: Component {
     /// # Errors
     /// When the message cannot be read, or this kind of consensus has no messages.
     async fn message(&self, _message: Bytes) -> Result<Bytes, ConsensusError> {
+        Err(ConsensusError::Unsupported(format!("the consensus here is {}, which {TAKES_NO_MESSAGES}", self.key())))
+    }
+
+    /// As [`message`](Self::message), for a peer that may be untrusted, such as a follower that fetches the pinset.
+    ///
+    /// # Errors
+    /// When the message cannot be read, or this kind of consensus has no such messages.
+    async fn public_message(&self, _message: Bytes) -> Result<Bytes, ConsensusError> {
         Err(ConsensusError::Unsupported(format!("the consensus here is {}, which {TAKES_NO_MESSAGES}", self.key())))
     }
 

@@ -5,7 +5,7 @@ use crate::errors::StateError;
 use crate::{PAGE_MAX, PageStream};
 use bytes::Bytes;
 use cluster_types::store::Datastore;
-use cluster_types::{Cid, Pin, PinsetDigest, Placement};
+use cluster_types::{Cid, Pin, PinsetDigest, Placement, Requests};
 use futures::StreamExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +17,30 @@ pub trait StateRead: Send + Sync + 'static {
     /// # Errors
     /// When the store or the stored pin is damaged.
     fn get(&self, cid: &Cid) -> Result<Option<Pin>, StateError>;
+
+    /// The requests for a CID; none if it is not pinned. By default, its pin is a shared request.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    fn requests(&self, cid: &Cid) -> Result<Requests, StateError> {
+        Ok(self.get(cid)?.map(Requests::shared).unwrap_or_default())
+    }
+
+    /// As [`page`](Self::page), with the requests for each CID.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn requests_page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Requests>, StateError> {
+        Ok(self.page(after, limit)?.into_iter().map(Requests::shared).collect())
+    }
+
+    /// The records of the cluster whose keys begin with `prefix`. By default there are none.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn records(&self, _prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, StateError> {
+        Ok(BTreeMap::new())
+    }
 
     /// Whether a CID is pinned.
     ///

@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 /// The next pins of a table, at most `limit`. `pin` reads a row, or returns `None` if it is not a pin. Damaged pins are
 /// left out.
-pub(super) fn page(
+pub(super) fn page<T>(
     store: &dyn Datastore,
     table: Table,
     from: Bound<Vec<u8>>,
     limit: usize,
-    pin: impl Fn(&[u8], &[u8]) -> Option<Result<Pin, StateError>>,
-) -> Result<Vec<Pin>, StateError> {
+    pin: impl Fn(&[u8], &[u8]) -> Option<Result<T, StateError>>,
+) -> Result<Vec<T>, StateError> {
     let mut pins = Vec::with_capacity(limit.min(PAGE_MAX));
     if limit == 0 {
         return Ok(pins);

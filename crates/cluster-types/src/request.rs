@@ -1,0 +1,202 @@
+//! Who wants a CID, and where its copies are. Clients see both as one [`Pin`].
+//!
+//! A *request* is the wish of one owner, with a name, metadata, copies and an expiry. The *placement* lists the peers
+//! that hold the content. It never creates or changes a request.
+
+use crate::pin_proto::PinProtoError;
+use crate::protobuf::{Reader, Value, Writer};
+use crate::{Cid, PeerId, Pin, PinMode, Timestamp};
+use std::collections::BTreeMap;
+
+/// The field of a stored pin that has one request: 1 owner │ 2 pin. It is far from those that the reference uses.
+const REQUEST: u64 = 1_000;
+
+/// The most bytes of the key of a record, and of its value. Every member keeps all records.
+pub const RECORD_KEY_BYTES_MAX: usize = 1 << 10;
+/// See [`RECORD_KEY_BYTES_MAX`].
+pub const RECORD_BYTES_MAX: usize = 64 << 10;
+
+/// Whose request it is. An owner has at most one request for a CID.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct Owner(String);
+
+impl Owner {
+    /// The owner of pins that belong to nobody in particular, such as those of the reference and of earlier versions.
+    pub const SHARED: Self = Self(String::new());
+
+    /// A user of an API.
+    #[must_use]
+    pub fn user(name: &str) -> Self {
+        Self(format!("user:{name}"))
+    }
+
+    /// The owner with this stored form.
+    #[must_use]
+    pub fn from_text(text: impl Into<String>) -> Self {
+        Self(text.into())
+    }
+
+    /// The stored form. That of the shared owner is empty.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+/// A change of the pinset, or of the records of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant)] // Most edits are requests.
+pub enum Edit {
+    /// Sets the request of this owner. The allocations of the pin become the placement of its CID.
+    Request(Owner, Pin),
+    /// Removes the request of this owner. The placement stays, unless no request is left.
+    Withdraw(Cid, Owner),
+    /// Removes all requests for a CID.
+    Unpin(Cid),
+    /// Sets the placement. It has no effect on a CID without requests.
+    Place(Cid, Vec<PeerId>),
+    /// Sets the record with this key, or removes it.
+    Record(String, Option<Vec<u8>>),
+}
+
+impl Edit {
+    /// The CID that is changed. `None` for a record.
+    #[must_use]
+    pub fn cid(&self) -> Option<Cid> {
+        match self {
+            Self::Request(_, pin) => Some(pin.cid),
+            Self::Withdraw(cid, _) | Self::Unpin(cid) | Self::Place(cid, _) => Some(*cid),
+            Self::Record(..) => None,
+        }
+    }
+
+    /// Checks the limits of a record.
+    ///
+    /// # Errors
+    /// When it is too large. The text names the limits.
+    pub fn check(&self) -> Result<(), String> {
+        match self {
+            Self::Record(key, value)
+                if key.len() > RECORD_KEY_BYTES_MAX || value.as_ref().is_some_and(|v| v.len() > RECORD_BYTES_MAX) =>
+            {
+                Err(format!(
+                    "a record can have a key of {RECORD_KEY_BYTES_MAX} and a value of {RECORD_BYTES_MAX} bytes"
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The requests for one CID, and its placement. Without requests, the CID is not pinned.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Requests {
+    /// Each request is a pin without allocations.
+    pub by_owner: BTreeMap<Owner, Pin>,
+    /// The peers that hold the content. Ignored while a request wants it at every peer.
+    pub allocations: Vec<PeerId>,
+}
+
+impl Requests {
+    /// A pin as the only request, of the shared owner.
+    #[must_use]
+    pub fn shared(mut pin: Pin) -> Self {
+        let allocations = std::mem::take(&mut pin.allocations);
+        Self { by_owner: BTreeMap::from([(Owner::SHARED, pin)]), allocations }
+    }
+
+    /// Whether the pin says everything: no owner but the shared one has a request.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        self.by_owner.keys().all(|owner| *owner == Owner::SHARED)
+    }
+
+    /// Applies an edit of this CID.
+    pub fn apply(&mut self, edit: Edit) {
+        match edit {
+            Edit::Request(owner, mut pin) => {
+                self.allocations = std::mem::take(&mut pin.allocations);
+                self.by_owner.insert(owner, pin);
+            }
+            Edit::Withdraw(_, owner) => drop(self.by_owner.remove(&owner)),
+            Edit::Unpin(_) => self.by_owner.clear(),
+            Edit::Place(_, peers) => self.allocations = peers,
+            Edit::Record(..) => {}
+        }
+        if self.by_owner.is_empty() {
+            self.allocations.clear();
+        }
+    }
+
+    /// The pin that clients see: it has the most copies, the latest expiry and the greatest depth that any request
+    /// asks. The rest is from the shared request, or else from the oldest one.
+    #[must_use]
+    pub fn pin(&self) -> Option<Pin> {
+        let (_, first) = self.by_owner.iter().min_by_key(|(owner, pin)| (**owner != Owner::SHARED, pin.timestamp))?;
+        let mut pin = Pin { allocations: self.allocations.clone(), ..first.clone() };
+        if self.by_owner.len() > 1 {
+            self.by_owner.values().for_each(|request| satisfy(&mut pin, request));
+        }
+        Some(pin)
+    }
+
+    /// The stored form: that of the [pin](Self::pin), and the requests in a field that readers of pins ignore. `None`
+    /// without requests.
+    #[must_use]
+    pub fn to_proto(&self) -> Option<Vec<u8>> {
+        let mut out = Writer(self.pin()?.to_proto());
+        if !self.is_plain() {
+            for (owner, pin) in &self.by_owner {
+                let mut request = Writer::default();
+                request.bytes(1, owner.as_str().as_bytes());
+                request.bytes(2, &pin.to_proto());
+                out.bytes(REQUEST, &request.0);
+            }
+        }
+        Some(out.0)
+    }
+
+    /// Reads the stored form, or that of a pin, which is a shared request. `key` is as in [`Pin::from_proto`].
+    ///
+    /// # Errors
+    /// When the bytes are neither.
+    pub fn from_proto(bytes: &[u8], key: Option<Cid>) -> Result<Self, PinProtoError> {
+        let (pin, mut by_owner, mut fields) = (Pin::from_proto(bytes, key)?, BTreeMap::new(), Reader(bytes));
+        while let Some(field) = fields.field()? {
+            if let (REQUEST, Value::Bytes(request)) = field {
+                by_owner.extend([read_request(request, pin.cid)?]);
+            }
+        }
+        Ok(if by_owner.is_empty() { Self::shared(pin) } else { Self { by_owner, allocations: pin.allocations } })
+    }
+}
+
+/// Raises a pin to what a request asks.
+fn satisfy(pin: &mut Pin, request: &Pin) {
+    let (options, asked) = (&mut pin.options, &request.options);
+    let most = |a: i32, b: i32| if a == -1 || b == -1 { -1 } else { a.max(b) };
+    options.replication_factor_min = most(options.replication_factor_min, asked.replication_factor_min);
+    options.replication_factor_max = most(options.replication_factor_max, asked.replication_factor_max);
+    let is_permanent = options.expire_at.is_zero() || asked.expire_at.is_zero();
+    options.expire_at = if is_permanent { Timestamp::ZERO } else { options.expire_at.max(asked.expire_at) };
+    if request.kind == pin.kind {
+        pin.max_depth = most(pin.max_depth, request.max_depth);
+        options.mode = PinMode::from_max_depth(pin.max_depth);
+    }
+    if pin.is_everywhere() {
+        pin.allocations.clear();
+    }
+}
+
+fn read_request(bytes: &[u8], cid: Cid) -> Result<(Owner, Pin), PinProtoError> {
+    let (mut owner, mut pin, mut fields) = (&[][..], &[][..], Reader(bytes));
+    while let Some(field) = fields.field()? {
+        match field {
+            (1, Value::Bytes(bytes)) => owner = bytes,
+            (2, Value::Bytes(bytes)) => pin = bytes,
+            _ => {}
+        }
+    }
+    let owner = str::from_utf8(owner).map_err(|e| PinProtoError::Field { field: "owner", reason: e.to_string() })?;
+    Ok((Owner::from_text(owner), Pin { allocations: Vec::new(), ..Pin::from_proto(pin, Some(cid))? }))
+}
