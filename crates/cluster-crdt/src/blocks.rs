@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use cluster_component::ports::{Below, Block, LocalBlocks};
-use cluster_core::crdt::blocks;
-use cluster_core::crdt::delta::links_of;
+use cluster_core::crdt::bridge::blocks;
+use cluster_core::crdt::bridge::delta::links_of;
 use cluster_types::Cid;
 use cluster_types::store::Datastore;
 use std::collections::{BTreeSet, VecDeque};
@@ -52,24 +52,20 @@ impl LocalBlocks for ReplicaBlocks {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use cluster_core::crdt::{Effect, Event, LocalChange, Replica};
+    use cluster_core::crdt::bridge::delta::{Node, cid_of};
     use cluster_datastore::MemoryStore;
+    use cluster_types::store::{Batch, Table};
 
     fn written(count: u8) -> (Arc<MemoryStore>, Vec<Cid>) {
         let store = Arc::new(MemoryStore::default());
-        let (mut replica, mut heads) = (Replica::load(&*store).expect("empty"), Vec::new());
+        let (mut batch, mut heads) = (Batch::new(), Vec::<Cid>::new());
         for number in 0..count {
-            let pin = cluster_core::crdt::delta::cid_of(&[number]);
-            let mut effects = Vec::new();
-            let change = Event::Local(vec![LocalChange::Put(pin, vec![number])]);
-            replica.step(change, &*store, &mut effects).expect("stepped");
-            for effect in effects {
-                if let Effect::Write(batch) = effect {
-                    store.write(batch).expect("written");
-                }
-            }
-            heads.extend(replica.heads().keys().copied());
+            let block = Node { links: heads.last().copied().into_iter().collect(), ..Node::default() }.encode();
+            heads.push(cid_of(&block));
+            batch.put(Table::CrdtIndex, cid_of(&block).hash().to_bytes(), vec![number; 8]);
+            batch.put(Table::CrdtBlocks, vec![number; 8], block);
         }
+        store.write(batch).expect("written");
         heads.reverse();
         (store, heads)
     }
@@ -88,7 +84,7 @@ mod tests {
         assert_eq!(names(&blocks.get_below(&heads[2], &below(100, &heads[5..6]), 1 << 20)), heads[2..5]);
         assert_eq!(names(&blocks.get_below(&heads[2], &below(3, &[]), 1 << 20)), heads[2..5]);
         assert_eq!(names(&blocks.get_below(&heads[0], &below(100, &heads[..1]), 1)), heads[..1]);
-        let unknown = cluster_core::crdt::delta::cid_of(b"unknown");
+        let unknown = cid_of(b"unknown");
         assert_eq!(blocks.get_below(&unknown, &below(9, &[]), 1 << 20), []);
         assert!(blocks.has(&heads[8]) && !blocks.has(&unknown));
         assert_eq!(blocks.get(&unknown), None::<Bytes>);

@@ -1,7 +1,7 @@
 //! Section `consensus.crdt`.
 
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
-use cluster_core::crdt::agreement::Settings;
+use cluster_core::crdt::Settings;
 use cluster_types::{GoDuration, PeerId, peer_id};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -22,16 +22,16 @@ pub struct CrdtConfig {
     pub trusted_peers: Vec<String>,
     /// How changes are batched.
     pub batching: Batching,
-    /// How often missing blocks of the pinset's history are searched for; 0: never. Default `1h`.
+    /// How often missing blocks of the bridge's DAG are searched for; 0: never. Default `1h`.
     pub repair_interval: GoDuration,
     /// How often the latest changes are announced again, for peers that missed them. Default `1m`.
     #[serde(skip_serializing_if = "is_default_rebroadcast")]
     pub rebroadcast_interval: GoDuration,
-    /// The history is compacted when its superfluous entries reach this number, and a quarter of the number of pins; 0:
-    /// never, at any member. Default 100000.
+    /// The log of changes keeps this many entries, or a quarter of the number of pins if that is more; 0: this peer never
+    /// trims it. Default 100000.
     #[serde(skip_serializing_if = "is_default_compact_after")]
     pub compact_after: u64,
-    /// How long compaction waits for an absent member. Default `720h`, 30 days.
+    /// The greatest age of the log, and how long the bridge waits for an absent peer that needs it. Default `720h`, 30 days.
     #[serde(skip_serializing_if = "is_default_retention")]
     pub history_retention: GoDuration,
     /// The metric by which a peer counts as a member of the cluster. Default `ping`.
@@ -118,12 +118,21 @@ pub enum Trust {
     These(BTreeSet<PeerId>),
 }
 
+impl Trust {
+    pub(crate) fn includes(&self, peer: &PeerId) -> bool {
+        match self {
+            Self::All => true,
+            Self::These(peers) => peers.contains(peer),
+        }
+    }
+}
+
 impl CrdtConfig {
     /// A new peer becomes known by its pings, of which one may be lost.
-    pub(crate) fn compaction(&self, ping_interval: Duration) -> Settings {
+    pub(crate) fn settings(&self, me: PeerId, is_follower: bool, ping_interval: Duration) -> Settings {
         let (retention, patience) =
             (self.history_retention.get(), self.rebroadcast_interval.get().max(2 * ping_interval));
-        Settings { retention, patience, entries_min: self.compact_after }
+        Settings { me, is_follower, log_entries: self.compact_after, retention, patience, ..Settings::default() }
     }
 
     /// Returns which peers' changes are accepted.

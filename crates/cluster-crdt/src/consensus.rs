@@ -1,25 +1,30 @@
 //! The CRDT component. It takes changes of the pinset, acknowledges them once they are durable, and publishes all
 //! changes, also those of other peers.
 
-use crate::announcing::Announcements;
 use crate::blocks::ReplicaBlocks;
-use crate::compaction;
+use crate::calling::{Call, Caller, read_request};
 use crate::config::{CrdtConfig, Trust};
 use crate::fetching::{Fetching, Want};
 use crate::members::Notes;
-use crate::writer::{Answer, Compacting, Grouping, Order, Orders, Outbound, Writer, WriterParts};
+use crate::reports::Reports;
+use crate::shared::Shared;
+use crate::writer::{Answer, Grouping, Order, Orders, Outbound, Writer, WriterParts};
 use async_trait::async_trait;
+use bytes::Bytes;
 use cluster_component::burst::{Rarely, log_changes};
 use cluster_component::component::{Component, Consensus, Leadership, PinsetChange, StateRead};
-use cluster_component::errors::{ConsensusError, StartError};
+use cluster_component::errors::{ConsensusError, StartError, TAKES_NO_MESSAGES};
 use cluster_component::metrics::Metrics;
-use cluster_component::ports::{BlockExchange, Clock, PubSub, Topic, in_time, sleep};
+use cluster_component::ports::{Accepts, BlockExchange, Clock, Entropy, PubSub, Topic, in_time, sleep};
+use cluster_component::rpc::Rpc;
 use cluster_component::tasks::TaskScope;
-use cluster_core::crdt::agreement::Peers;
-use cluster_core::crdt::delta::decode_heads;
-use cluster_core::crdt::{Event, LocalChange};
+use cluster_core::crdt::bridge::delta::decode_heads;
+use cluster_core::crdt::bridge::roster::Peers;
+use cluster_core::crdt::set::Space;
+use cluster_core::crdt::set::message::{Announcement, Message};
+use cluster_core::crdt::{Event, Settings};
 use cluster_types::store::Datastore;
-use cluster_types::{Cid, HistoryInfo, PeerId, Pin};
+use cluster_types::{Cid, Edit, HistoryInfo, Owner, PeerId, Pin};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use md5::{Digest, Md5};
@@ -29,7 +34,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{Notify, broadcast, mpsc, oneshot};
+use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 
 /// How many changes a subscriber can be behind. A slower one gets a `Resync` instead of the changes that it missed. The
 /// memory for all of them is allocated at once, about 150 bytes each.
@@ -40,6 +45,9 @@ const QUEUE_MAX: usize = 1_000_000;
 
 /// How long a stopping peer keeps serving its last changes.
 const HANDING_OVER: Duration = Duration::from_secs(1);
+
+/// The most requests of other peers in one turn of the writer. An edit waits for at most that many pages.
+const SERVED_AT_ONCE: usize = 8;
 
 /// The most untrusted peers that are logged. A public cluster has many followers.
 const UNTRUSTED_LOGGED_MAX: usize = 256;
@@ -58,6 +66,12 @@ pub struct Parts {
     pub state: Arc<dyn StateRead>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// Makes the names of this peer's changes.
+    pub entropy: Arc<dyn Entropy>,
+    /// Fetches the changes of other peers.
+    pub rpc: Rpc,
+    /// Whether this peer only follows the pinset.
+    pub is_follower: bool,
     /// Carries the announcements.
     pub pubsub: Arc<dyn PubSub>,
     /// Fetches blocks from other peers.
@@ -70,16 +84,19 @@ pub struct Parts {
     pub metrics: Arc<Metrics>,
 }
 
-/// Consensus by Merkle-CRDT.
+/// Consensus by CRDT.
 pub struct CrdtConsensus {
     config: CrdtConfig,
     parts: Parts,
     trust: Arc<RwLock<Trust>>,
     notes: Arc<Notes>,
-    /// Notified when there are new peers, which need the notes.
-    greeted: Arc<Notify>,
+    /// Notified when there are new peers, which need the notes and a report.
+    greeted: watch::Sender<()>,
     changes: broadcast::Sender<PinsetChange>,
-    compaction: Arc<compaction::Shared>,
+    shared: Arc<Shared>,
+    /// For the requests of other peers, which a stopping peer still answers.
+    serving: Mutex<Option<Orders>>,
+    slots: Semaphore,
     running: Mutex<Option<Running>>,
 }
 
@@ -87,7 +104,7 @@ struct Running {
     orders: Orders,
     /// Receives a message when the writer has stopped cleanly.
     end: oneshot::Receiver<()>,
-    announcements: Arc<Announcements>,
+    outbound: Outbound,
 }
 
 impl fmt::Debug for CrdtConsensus {
@@ -105,7 +122,7 @@ impl CrdtConsensus {
         let trust = config.trust().map_err(|e| StartError { component: "crdt", reason: e.message })?;
         let (changes, _) = broadcast::channel(CHANGES_BEHIND_MAX);
         let notes = Arc::new(Notes::new(Arc::clone(&parts.store)));
-        let (trust, greeted) = (Arc::new(RwLock::new(trust)), Arc::default());
+        let (trust, greeted) = (Arc::new(RwLock::new(trust)), watch::Sender::default());
         Ok(Self {
             config,
             parts,
@@ -113,7 +130,9 @@ impl CrdtConsensus {
             notes,
             greeted,
             changes,
-            compaction: Arc::default(),
+            shared: Arc::default(),
+            serving: Mutex::new(None),
+            slots: Semaphore::new(SERVED_AT_ONCE),
             running: Mutex::new(None),
         })
     }
@@ -137,14 +156,27 @@ impl CrdtConsensus {
         answered.await.unwrap_or(Err(ConsensusError::NotRunning))
     }
 
+    async fn serve(&self, space: Space, message: &[u8]) -> Result<Bytes, ConsensusError> {
+        let foreign = || format!("the consensus here is crdt, which {TAKES_NO_MESSAGES} of this kind");
+        let request = read_request(message).ok_or_else(|| ConsensusError::Unsupported(foreign()))?;
+        let orders = self.serving.lock().clone().ok_or(ConsensusError::NotRunning)?;
+        let (_slot, (reply, replied)) = (self.slots.acquire().await, oneshot::channel());
+        orders.send(Order::Serve(space, Box::new(request), reply)).await;
+        Ok(replied.await.map_err(|_| ConsensusError::NotRunning)??.encode_to_vec().into())
+    }
+
+    fn settings(&self) -> Settings {
+        self.config.settings(self.parts.me, self.parts.is_follower, self.parts.ping_interval)
+    }
+
     fn grouping(&self) -> Option<Grouping> {
         let batching = &self.config.batching;
         let size = usize::try_from(batching.max_batch_size).ok().filter(|size| *size > 0)?;
         (batching.max_batch_age.0 > 0).then(|| Grouping { size, age: batching.max_batch_age.get() })
     }
 
-    fn topic(&self) -> Topic {
-        topic_of(&self.config.cluster_name)
+    fn caller(&self) -> Caller {
+        Caller { rpc: self.parts.rpc.clone(), clock: Arc::clone(&self.parts.clock) }
     }
 
     fn notes_topic(&self) -> Topic {
@@ -156,7 +188,7 @@ impl CrdtConsensus {
     fn start_notes(&self, tasks: &TaskScope) {
         let (pubsub, topic) = (Arc::clone(&self.parts.pubsub), self.notes_topic());
         let (trust, me) = (Arc::clone(&self.trust), self.parts.me);
-        let mut messages = pubsub.subscribe(&topic, Arc::new(move |peer| *peer == me || trusts(&trust, peer)));
+        let mut messages = pubsub.subscribe(&topic, Arc::new(move |peer| *peer == me || trust.read().includes(peer)));
         let notes = Arc::clone(&self.notes);
         tasks.spawn_until_stopped("crdt-members", async move {
             let mut complaint = Rarely::default();
@@ -169,11 +201,11 @@ impl CrdtConsensus {
             }
         });
         let (notes, clock) = (Arc::clone(&self.notes), Arc::clone(&self.parts.clock));
-        let (interval, greeted) = (self.config.rebroadcast_interval.get(), Arc::clone(&self.greeted));
+        let (interval, mut greeted) = (self.config.rebroadcast_interval.get(), self.greeted.subscribe());
         tasks.spawn_until_stopped("crdt-members-again", async move {
             loop {
                 // `None`: the interval is over.
-                let _either_way = in_time(&*clock, interval, greeted.notified()).await;
+                let _either_way = in_time(&*clock, interval, greeted.changed()).await;
                 notes.publish(&*pubsub, &topic).await;
             }
         });
@@ -183,13 +215,13 @@ impl CrdtConsensus {
         self.notes.publish(&*self.parts.pubsub, &self.notes_topic()).await;
     }
 
-    /// Starts the tasks that announce heads again and look for missing blocks, each at its own interval.
+    /// Starts the tasks that repeat the announcements and look for missing blocks, each at its own interval.
     fn start_upkeep(&self, orders: &Orders, tasks: &TaskScope) {
-        let upkeep = [
-            (self.config.rebroadcast_interval.get(), Event::Rebroadcast),
-            (self.config.repair_interval.get(), Event::Repair),
+        let upkeep: [(_, fn() -> Order); 2] = [
+            (self.config.rebroadcast_interval.get(), || Order::Announce { is_greeting: false }),
+            (self.config.repair_interval.get(), || Order::event(Event::Repair)),
         ];
-        for (interval, event) in upkeep {
+        for (interval, order) in upkeep {
             let (clock, orders) = (Arc::clone(&self.parts.clock), orders.clone());
             if interval.is_zero() {
                 continue;
@@ -198,13 +230,13 @@ impl CrdtConsensus {
                 loop {
                     sleep(&*clock, interval).await;
                     // If the queue is full, the writer is busy, and the next round is early enough.
-                    let _later = orders.try_send(Order::Event(event.clone()));
+                    let _later = orders.try_send(order());
                 }
             });
         }
     }
 
-    fn start_compaction(&self, orders: &Orders, tasks: &TaskScope) {
+    fn start_reports(&self, orders: &Orders, tasks: &TaskScope) {
         let (members, trust, notes) =
             (Arc::clone(&self.parts.members), Arc::clone(&self.trust), Arc::clone(&self.notes));
         let peers = move || {
@@ -214,60 +246,70 @@ impl CrdtConsensus {
             };
             Peers { present: members(), trusted, removed: notes.removed() }
         };
-        let compaction = compaction::Tasks {
-            shared: Arc::clone(&self.compaction),
-            store: Arc::clone(&self.parts.store),
-            clock: Arc::clone(&self.parts.clock),
+        let reports = Reports {
+            settings: self.settings(),
+            caller: self.caller(),
             pubsub: Arc::clone(&self.parts.pubsub),
             topic: Topic(format!("{}.history", self.config.cluster_name)),
             orders: orders.clone(),
-            patience: self.config.compaction(self.parts.ping_interval).patience,
+            greeted: self.greeted.subscribe(),
         };
-        compaction.start(peers, tasks);
+        reports.start(peers, tasks);
     }
 
-    fn start_network(
-        &self,
-        orders: &Orders,
-        announcements: Arc<Announcements>,
-        wants: mpsc::UnboundedReceiver<Want>,
-        tasks: &TaskScope,
-    ) {
-        let (pubsub, exchange) = (Arc::clone(&self.parts.pubsub), Arc::clone(&self.parts.exchange));
-        let (trust, me) = (Arc::clone(&self.trust), self.parts.me);
-        let told = Mutex::new(BTreeSet::new());
-        let accepts = move |peer: &PeerId| {
-            let accepted = *peer == me || trusts(&trust, peer);
+    fn start_announcements(&self, orders: &Orders, outbound: &Outbound, tasks: &TaskScope) {
+        let (trust, me, name, told) =
+            (Arc::clone(&self.trust), self.parts.me, &self.config.cluster_name, Mutex::default());
+        let accepts: Accepts = Arc::new(move |peer| {
+            let accepted = *peer == me || trust.read().includes(peer);
             if !accepted {
                 log_untrusted(&mut told.lock(), peer);
             }
             accepted
-        };
-        let mut messages = pubsub.subscribe(&self.topic(), Arc::new(accepts));
-        let inbound = orders.clone();
-        tasks.spawn_until_stopped("crdt-inbound", async move {
-            let mut complaint = Rarely::default();
-            while let Some(message) = messages.next().await {
-                if message.from == me {
-                    continue;
-                }
-                match decode_heads(&message.data) {
-                    // If the queue is full, this is dropped: heads are announced again later.
-                    Ok(heads) => drop(inbound.try_send(Order::Event(Event::Heads(heads)))),
-                    Err(error) if complaint.may_log() => {
-                        tracing::warn!(peer = %message.from, %error, "ignoring an invalid announcement");
-                    }
-                    Err(_) => {}
-                }
-            }
         });
-        let publishing = announcements.keep_publishing(pubsub, self.topic(), Arc::clone(&self.parts.clock));
-        tasks.spawn_until_stopped("crdt-announce", publishing);
+        let progress: Read = |from, data| Some(Event::Announced(from, Announcement::decode(data).ok()?));
+        let heads: Read = |from, data| Some(Event::Heads(from, decode_heads(data).ok()?));
+        let topics = [
+            (Topic(format!("{name}.progress")), &outbound.progress, progress),
+            (topic_of(name), &outbound.heads, heads),
+        ];
+        for (topic, own, read) in topics {
+            let (pubsub, clock) = (Arc::clone(&self.parts.pubsub), Arc::clone(&self.parts.clock));
+            let (mut messages, inbound) = (pubsub.subscribe(&topic, Arc::clone(&accepts)), orders.clone());
+            tasks.spawn_until_stopped("crdt-announce", Arc::clone(own).keep_publishing(pubsub, topic, clock));
+            tasks.spawn_until_stopped("crdt-inbound", async move {
+                let mut complaint = Rarely::default();
+                while let Some(message) = messages.next().await {
+                    match read(message.from, &message.data) {
+                        _ if message.from == me => {}
+                        // If the queue is full, this is dropped: it is announced again later.
+                        Some(event) => drop(inbound.try_send(Order::event(event))),
+                        None if complaint.may_log() => {
+                            tracing::warn!(peer = %message.from, "ignoring an invalid announcement")
+                        }
+                        None => {}
+                    }
+                }
+            });
+        }
+    }
+
+    fn start_fetching(
+        &self,
+        orders: &Orders,
+        calls: mpsc::UnboundedReceiver<Call>,
+        wants: mpsc::UnboundedReceiver<Want>,
+        tasks: &TaskScope,
+    ) {
+        tasks.spawn_until_stopped("crdt-call", self.caller().run(calls, Arc::clone(&self.trust), orders.clone()));
         let (clock, blocks) = (Arc::clone(&self.parts.clock), ReplicaBlocks(Arc::clone(&self.parts.store)));
-        let fetching = Fetching { exchange, clock, orders: orders.clone(), blocks };
+        let fetching = Fetching { exchange: Arc::clone(&self.parts.exchange), clock, orders: orders.clone(), blocks };
         tasks.spawn_until_stopped("crdt-fetch", fetching.run(wants));
     }
 }
+
+/// Reads the announcement of a peer.
+type Read = fn(PeerId, &[u8]) -> Option<Event>;
 
 /// The topic on which the peers of a cluster announce their heads.
 ///
@@ -286,13 +328,6 @@ fn log_untrusted(told: &mut BTreeSet<PeerId>, peer: &PeerId) {
     }
 }
 
-fn trusts(trust: &RwLock<Trust>, peer: &PeerId) -> bool {
-    match &*trust.read() {
-        Trust::All => true,
-        Trust::These(peers) => peers.contains(peer),
-    }
-}
-
 #[async_trait]
 impl Component for CrdtConsensus {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
@@ -301,22 +336,17 @@ impl Component for CrdtConsensus {
         let queue = queue.min(QUEUE_MAX);
         self.notes.load().map_err(|e| failed(e.to_string()))?;
         let (queue, receiver) = mpsc::channel(queue);
-        let announcements = Arc::<Announcements>::default();
-        let (fetch, wants) = mpsc::unbounded_channel();
-        let shared = Arc::clone(&self.compaction);
-        let compacting = Compacting::load(
-            &*self.parts.store,
-            self.parts.me,
-            self.config.compaction(self.parts.ping_interval),
-            shared,
-        );
+        let ((fetch, wants), (calls, called)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let outbound = Outbound { progress: Arc::default(), heads: Arc::default(), calls, fetch };
         let writer = Writer::open(WriterParts {
-            compacting: compacting.map_err(|e| failed(e.to_string()))?,
+            settings: self.settings(),
+            entropy: Arc::clone(&self.parts.entropy),
+            shared: Arc::clone(&self.shared),
             store: Arc::clone(&self.parts.store),
             clock: Arc::clone(&self.parts.clock),
             orders: receiver,
             changes: self.changes.clone(),
-            outbound: Outbound { announce: Arc::clone(&announcements), fetch },
+            outbound: outbound.clone(),
             grouping: self.grouping(),
             metrics: Arc::clone(&self.parts.metrics),
         });
@@ -338,10 +368,15 @@ impl Component for CrdtConsensus {
             .map_err(|e| failed(format!("cannot start the writer thread: {e}")))?;
         let orders = Orders { queue, metrics: Arc::clone(&self.parts.metrics) };
         self.start_upkeep(&orders, tasks);
-        self.start_network(&orders, Arc::clone(&announcements), wants, tasks);
+        self.start_announcements(&orders, &outbound, tasks);
+        self.start_fetching(&orders, called, wants, tasks);
         self.start_notes(tasks);
-        self.start_compaction(&orders, tasks);
-        *self.running.lock() = Some(Running { orders, end, announcements });
+        self.start_reports(&orders, tasks);
+        let (store, clock) = (Arc::clone(&self.parts.store), Arc::clone(&self.parts.clock));
+        tasks
+            .spawn_until_stopped("crdt-reclaim", Arc::clone(&self.shared).keep_reclaiming(store, clock, tasks.clone()));
+        *self.serving.lock() = Some(orders.clone());
+        *self.running.lock() = Some(Running { orders, end, outbound });
         Ok(())
     }
 
@@ -350,12 +385,16 @@ impl Component for CrdtConsensus {
     async fn shutdown(&self) {
         let running = self.running.lock().take();
         let Some(running) = running else { return };
-        let _ended_already = running.orders.queue.send(Order::Stop).await;
+        let (closer, closed) = oneshot::channel();
+        running.orders.send(Order::Close(closer)).await;
+        let _the_writer_logs_a_failure = closed.await;
+        let Outbound { progress, heads, .. } = &running.outbound;
+        if (progress.are_fresh() || heads.are_fresh()) && !(self.parts.members)().is_empty() {
+            sleep(&*self.parts.clock, HANDING_OVER).await;
+        }
+        running.orders.send(Order::Stop).await;
         if running.end.await.is_err() {
             tracing::error!("the pinset writer did not stop cleanly");
-        }
-        if running.announcements.are_fresh() && !(self.parts.members)().is_empty() {
-            sleep(&*self.parts.clock, HANDING_OVER).await;
         }
     }
 }
@@ -371,11 +410,16 @@ impl Consensus for CrdtConsensus {
     }
 
     async fn log_pin(&self, pin: Pin) -> Result<(), ConsensusError> {
-        self.order(|answer| Order::Change(LocalChange::Put(pin.cid, pin.to_proto()), answer)).await
+        self.log_edits(vec![Edit::Request(Owner::SHARED, pin)]).await
     }
 
     async fn log_unpin(&self, cid: &Cid) -> Result<(), ConsensusError> {
-        self.order(|answer| Order::Change(LocalChange::Remove(*cid), answer)).await
+        self.log_edits(vec![Edit::Unpin(*cid)]).await
+    }
+
+    async fn log_edits(&self, edits: Vec<Edit>) -> Result<(), ConsensusError> {
+        edits.iter().try_for_each(Edit::check).map_err(ConsensusError::Unsupported)?;
+        self.order(|answer| Order::Edit(edits, answer)).await
     }
 
     fn state(&self) -> Arc<dyn StateRead> {
@@ -400,10 +444,10 @@ impl Consensus for CrdtConsensus {
     }
 
     fn greet(&self) {
-        self.greeted.notify_one();
+        self.greeted.send_replace(());
         if let Ok(orders) = self.orders() {
-            // If the queue is full, this is dropped: heads are announced again later.
-            let _later = orders.try_send(Order::Event(Event::Greet));
+            // If the queue is full, this is dropped: it is announced again later.
+            let _later = orders.try_send(Order::Announce { is_greeting: true });
         }
     }
 
@@ -438,7 +482,7 @@ impl Consensus for CrdtConsensus {
     }
 
     fn trusts(&self, peer: &PeerId) -> bool {
-        *peer == self.parts.me || trusts(&self.trust, peer)
+        *peer == self.parts.me || self.trust.read().includes(peer)
     }
 
     fn trust(&self, peer: PeerId) {
@@ -471,7 +515,20 @@ impl Consensus for CrdtConsensus {
     }
 
     fn history(&self) -> Option<HistoryInfo> {
-        Some(self.compaction.info.lock().clone())
+        Some(self.shared.history.lock().clone())
+    }
+
+    async fn message(&self, message: Bytes) -> Result<Bytes, ConsensusError> {
+        self.serve(Space::Records, &message).await
+    }
+
+    async fn public_message(&self, message: Bytes) -> Result<Bytes, ConsensusError> {
+        self.serve(Space::Pins, &message).await
+    }
+
+    async fn broken(&self) -> String {
+        let mut halted = self.shared.halted.subscribe();
+        halted.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()).unwrap_or_default()
     }
 
     async fn clean(&self) -> Result<(), ConsensusError> {

@@ -4,7 +4,8 @@
 use crate::blocks::ReplicaBlocks;
 use crate::writer::{Order, Orders};
 use cluster_component::ports::{Below, BlockExchange, Clock, sleep};
-use cluster_core::crdt::{Event, Wanted};
+use cluster_core::crdt::Event;
+use cluster_core::crdt::bridge::Wanted;
 use cluster_types::Cid;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -12,7 +13,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::sync::mpsc::error::TrySendError;
 
 /// The most blocks that are requested at a time, not counting requests that are older than [`PATIENCE`].
 const AT_ONCE: usize = 50;
@@ -125,26 +125,17 @@ impl Fetching {
         match self.exchange.get_below(cid, &below).await {
             Ok(blocks) => {
                 let blocks = blocks.into_iter().map(|block| (block.cid, block.data)).collect();
-                self.report(Event::Blocks(blocks)).await;
+                self.orders.send(Order::event(Event::Blocks(blocks))).await;
                 Ok(())
             }
             Err(_) if want.tries >= TRIES_MAX => {
-                self.report(Event::Missing(*cid)).await;
+                self.orders.send(Order::event(Event::Missing(*cid))).await;
                 Ok(())
             }
             Err(error) => {
                 tracing::debug!(%cid, %error, "pinset block not found; retrying");
                 Err(want)
             }
-        }
-    }
-
-    async fn report(&self, event: Event) {
-        let mut order = Order::Event(event);
-        // If the queue is full, local work goes first.
-        while let Err(TrySendError::Full(back)) = self.orders.try_send(order) {
-            order = back;
-            sleep(&*self.clock, Duration::from_millis(10)).await;
         }
     }
 
@@ -161,7 +152,7 @@ mod tests {
     use bytes::Bytes;
     use cluster_component::errors::NetError;
     use cluster_component::ports::Block;
-    use cluster_core::crdt::delta::cid_of;
+    use cluster_core::crdt::bridge::delta::cid_of;
     use cluster_datastore::MemoryStore;
     use cluster_testkit::ManualClock;
     use tokio::sync::mpsc::channel;
@@ -262,7 +253,7 @@ mod tests {
         tokio::select! {
             () = fetching.run(wants) => unreachable!("more may be wanted"),
             came = came => match came.expect("in time") {
-                Some(Order::Event(Event::Blocks(blocks))) => assert_eq!(blocks, [(cid_of(&there), there)]),
+                Some(Order::Event(event)) => assert_eq!(*event, Event::Blocks(vec![(cid_of(&there), there)])),
                 _ => panic!("the block did not arrive"),
             },
         }

@@ -1,9 +1,11 @@
-//! The DAG of a replica that is not running: returns a summary, draws the DAG, and sets the mark that blocks may be
+//! The bridge's DAG at a stopped peer: returns a summary, draws the DAG, and sets the mark that blocks may be
 //! missing (`dirty`).
 
-use cluster_core::crdt::blocks;
+use cluster_core::crdt::bridge::Walks;
+use cluster_core::crdt::bridge::blocks;
+use cluster_core::crdt::bridge::delta::{self, Node};
 use cluster_core::crdt::keys::KEY_DIRTY;
-use cluster_core::crdt::{Node, Replica, ReplicaError, delta};
+use cluster_core::crdt::{ReplicaError, migration};
 use cluster_types::Cid;
 use cluster_types::store::{Batch, Datastore, DatastoreRead, StoreError, Table};
 use std::collections::{BTreeSet, VecDeque};
@@ -42,10 +44,11 @@ pub struct Info {
 /// # Errors
 /// When the store cannot be read.
 pub fn info(store: &dyn DatastoreRead) -> Result<Info, GraphError> {
-    let replica = Replica::load(store)?;
+    let _heads_are_the_same_in_all_layouts = migration::is_needed(store)?;
+    let walks = Walks::load(store, std::time::Duration::ZERO)?;
     Ok(Info {
-        heads: replica.heads().keys().copied().collect(),
-        max_height: replica.heads().values().copied().max().unwrap_or(0),
+        heads: walks.heads().keys().copied().collect(),
+        max_height: walks.heads().values().copied().max().unwrap_or(0),
         dirty: is_dirty(store)?,
     })
 }

@@ -1,15 +1,15 @@
-//! Consensus by Merkle-CRDT. It runs the replica of `cluster-core`, which decides how changes are merged, and connects
-//! it to the datastore and the network.
+//! Consensus by CRDT. It runs the replica of `cluster-core`, which decides how changes are merged, and connects it to
+//! the datastore and the network.
 //!
 //! Reading order: [`config`] (section `consensus.crdt`), [`consensus`] (the component), `writer` (the thread that owns
-//! the replica: it groups changes, syncs them and acknowledges them), `promised` (changes that are acknowledged before
-//! their group closes), `announcing` (announces our heads to other peers), `fetching` (fetches the blocks of other
-//! peers), `following` (measures how far this peer is behind), `members` (which peers were removed), `compaction` (what
-//! the members report to each other about it), [`offline`] and [`graph`] (the replica of a peer that is not running).
+//! the replica: it groups edits, syncs them and acknowledges them), `promised` (edits that are acknowledged before their
+//! group closes), `announcing` and `calling` (what is said to other peers), `following` (how far this peer is behind),
+//! `members` (which peers were removed), [`offline`] (the replica of a peer that is not running). For the bridge:
+//! `reports`, `fetching`, `blocks` and [`graph`].
 
 mod announcing;
 mod blocks;
-mod compaction;
+mod calling;
 pub mod config;
 pub mod consensus;
 mod fetching;
@@ -20,6 +20,8 @@ pub mod graph;
 mod members;
 pub mod offline;
 mod promised;
+mod reports;
+mod shared;
 mod writer;
 
 pub use blocks::ReplicaBlocks;

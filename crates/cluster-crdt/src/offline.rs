@@ -1,23 +1,29 @@
-//! Works on the replica of a peer that is not running: completes, replaces or removes it.
+//! Works on the replica of a peer that is not running: converts, completes, replaces or removes it.
 
 use crate::promised::Promised;
-use cluster_core::crdt::keys::{KEY_VERSION, VERSION_REMOVING};
-use cluster_core::crdt::{Builder, Effect, Event, Replica, ReplicaError};
+use crate::writer::new_author;
+use cluster_component::ports::{Clock, Entropy};
+use cluster_core::crdt::import::{Import, PINS_AT_ONCE};
+use cluster_core::crdt::keys::{BRIDGE_TABLES, KEY_VERSION, VERSION_REMOVING};
+use cluster_core::crdt::migration::Migration;
+use cluster_core::crdt::{Event, Replica, ReplicaError, Settings};
 use cluster_types::Cid;
 use cluster_types::store::{Batch, Change, Datastore, DatastoreExt, Row, StoreError, Table};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::panic::resume_unwind;
 use std::sync::mpsc;
 use std::thread;
 
-/// All tables of the replica but `CrdtMeta`, which has the version.
-const TABLES: [Table; 5] =
-    [Table::CrdtNodes, Table::CrdtIndex, Table::CrdtBlocks, Table::CrdtElements, Table::CrdtTombs];
+/// The tables of the replica, apart from those of the bridge and `CrdtMeta`, which has the version.
+const TABLES: [Table; 3] = [Table::CrdtPins, Table::CrdtLog, Table::CrdtElements];
+/// A conversion logs its progress in steps of this many percent.
+const LOGGED_PERCENT: u64 = 5;
 
-/// The maximum number of nodes whose rows are queued for each writer thread.
+/// The maximum number of batches that are queued for the writer thread.
 const WRITES_AHEAD: usize = 1;
 
-/// Replaces the whole replica by these pins, given in their stored form. They are written as large deltas. Returns the
+/// Replaces the whole replica by these pins, given in the stored form of their requests. Returns the
 /// number of pins. No CID may come twice. If the pins are not `sorted` by their sort keys, their rows are kept in
 /// memory until the end. Durable when this returns.
 ///
@@ -33,18 +39,12 @@ pub fn import<E: From<StoreError>>(
 ) -> Result<u64, E> {
     remove_all_but_mark(store)?;
     let (made, loaded) = thread::scope(|scope| {
-        let (to_blocks, blocks) = mpsc::sync_channel(WRITES_AHEAD);
-        let (to_elements, elements) = mpsc::sync_channel(WRITES_AHEAD);
-        let writers = [
-            scope.spawn(move || store.load(Table::CrdtBlocks, &mut blocks.into_iter().flatten())),
-            scope.spawn(move || load_elements(store, elements, sorted)),
-        ];
-        let made = make_nodes(pins, [to_blocks, to_elements]);
-        let join = |writer: thread::ScopedJoinHandle<'_, _>| writer.join().unwrap_or_else(|panic| resume_unwind(panic));
-        (made, writers.map(join))
+        let (to_writer, rows) = mpsc::sync_channel(WRITES_AHEAD);
+        let writer = scope.spawn(move || load_pins(store, rows, sorted));
+        (make_rows(store, pins, to_writer), writer.join().unwrap_or_else(|panic| resume_unwind(panic)))
     });
-    // If a writer has failed, `make_nodes` has only stopped, so its error goes first.
-    loaded.into_iter().collect::<Result<(), _>>()?;
+    // If the writer has failed, `make_rows` has only stopped, so its error goes first.
+    loaded?;
     let (end, count) = made?;
     // Sync the pins before the version is written: it says that nothing is missing.
     store.sync()?;
@@ -55,67 +55,89 @@ pub fn import<E: From<StoreError>>(
 
 type Rows = Vec<Row>;
 
-fn load_elements(store: &dyn Datastore, rows: mpsc::Receiver<Rows>, sorted: bool) -> Result<(), StoreError> {
+fn load_pins(store: &dyn Datastore, rows: mpsc::Receiver<Rows>, sorted: bool) -> Result<(), StoreError> {
     let mut rows = rows.into_iter().flatten();
     if sorted {
-        return store.load(Table::CrdtElements, &mut rows);
+        return store.load(Table::CrdtPins, &mut rows);
     }
     let mut rows: Rows = rows.collect();
     rows.sort_unstable();
-    store.load(Table::CrdtElements, &mut rows.into_iter())
+    store.load(Table::CrdtPins, &mut rows.into_iter())
 }
 
-/// Sends the rows of the blocks and of the elements to their writers. Returns all other rows, and the number of pins.
-fn make_nodes<E>(
+/// Sends the rows of the pins to their writer. Returns all other rows, and the number of pins.
+fn make_rows<E: From<StoreError>>(
+    store: &dyn Datastore,
     mut pins: impl Iterator<Item = Result<(Cid, Vec<u8>), E>>,
-    [to_blocks, to_elements]: [mpsc::SyncSender<Rows>; 2],
+    to_writer: mpsc::SyncSender<Rows>,
 ) -> Result<(Batch, u64), E> {
-    let (mut builder, mut others) = (Builder::default(), Batch::new());
-    let mut send = |batch: Batch| {
-        let (mut blocks, mut elements) = (Rows::new(), Rows::with_capacity(batch.len()));
-        for change in batch.changes {
+    // Most of the other rows are written again and again.
+    let (mut import, mut others) = (Import::begin(store)?, BTreeMap::new());
+    loop {
+        let (next, mut rows) = (pins.by_ref().take(PINS_AT_ONCE).collect::<Result<Vec<_>, E>>()?, Rows::new());
+        if next.is_empty() {
+            break;
+        }
+        for change in import.add(store, &next)?.changes {
             match change {
-                Change::Put { table: Table::CrdtBlocks, key, value } => blocks.push((key, value)),
-                Change::Put { table: Table::CrdtElements, key, value } => elements.push((key, value)),
-                other => others.changes.push(other),
+                Change::Put { table: Table::CrdtPins, key, value } => rows.push((key, value)),
+                Change::Put { ref key, .. } | Change::Delete { ref key, .. } => {
+                    drop(others.insert(key.clone(), change))
+                }
             }
         }
-        to_blocks.send(blocks).is_ok() && to_elements.send(elements).is_ok()
-    };
-    while let Some(pin) = pins.next().transpose()? {
-        if !builder.put(pin.0, pin.1).is_none_or(&mut send) {
-            break; // A writer has failed, and says why.
+        if to_writer.send(rows).is_err() {
+            break; // The writer has failed, and says why.
         }
     }
-    let (end, count) = builder.finish();
-    send(end);
-    Ok((others, count))
+    let (end, count) = import.finish(store);
+    Ok((Batch { changes: others.into_values().chain(end.changes).collect() }, count))
+}
+
+/// Converts a replica of an earlier layout, or continues with that. `check_room` fails unless the disk has this many
+/// free bytes. Durable when this returns.
+///
+/// # Errors
+/// When the store fails, has too little room, or the replica is incomplete.
+pub fn convert(store: &dyn Datastore, check_room: impl Fn(u64) -> Result<(), StoreError>) -> Result<(), ReplicaError> {
+    let Some(mut migration) = Migration::open(store, Settings::default())? else { return Ok(()) };
+    tracing::info!("the pinset has an earlier storage layout: checking it before its conversion");
+    check_room(migration.check(store)?)?;
+    let mut logged = None;
+    while let Some(batch) = migration.next(store)? {
+        store.write(batch)?;
+        let percent = migration.percent();
+        if logged.replace(percent / LOGGED_PERCENT) != Some(percent / LOGGED_PERCENT) {
+            store.sync()?;
+            tracing::info!(percent, "converting the pinset");
+        }
+    }
+    store.sync()?;
+    if let Err(error) = store.reclaim(Table::CrdtElements) {
+        tracing::warn!(%error, "cannot free the space of the earlier layout now");
+    }
+    tracing::info!("converted the pinset; earlier versions cannot open it any more");
+    Ok(())
 }
 
 /// Merges changes into the pinset that were acknowledged, and that a crash kept out of it. A start does the same.
 ///
 /// # Errors
 /// When the store fails, or the replica is incomplete.
-pub fn catch_up(store: &dyn Datastore) -> Result<(), ReplicaError> {
-    let mut replica = Replica::load(store)?;
-    let (mut promised, changes) = Promised::load(store)?;
-    if changes.is_empty() {
+pub fn catch_up(store: &dyn Datastore, entropy: &dyn Entropy, clock: &dyn Clock) -> Result<(), ReplicaError> {
+    let mut replica = Replica::load(store, Settings::default(), new_author(entropy, clock), clock.now())?;
+    let (promised, edits) = Promised::load(store)?;
+    if edits.is_empty() {
         return Ok(());
     }
-    replica.start_stamping(format!("{changes:?}").as_bytes());
-    let mut effects = Vec::new();
-    replica.step(Event::Local(changes), store, &mut effects)?;
-    for effect in effects {
-        if let Effect::Write(batch) = effect {
-            store.write(batch)?;
-        }
-    }
-    promised.kept(store)?;
+    let (mut batch, _) = replica.step(Event::Local(edits), clock.now(), store)?;
+    promised.remove(&mut batch);
+    store.write(batch)?;
     Ok(store.sync()?)
 }
 
 /// Removes the whole replica, durably. If this is interrupted, the peer refuses what is left until this or [`import`]
-/// is done again. Otherwise the index, for example, could list nodes as known whose pins are gone.
+/// is done again. Otherwise pins that are gone could still be in the context, and count as removed.
 ///
 /// # Errors
 /// When the store fails.
@@ -134,14 +156,23 @@ fn remove_all_but_mark(store: &dyn Datastore) -> Result<(), StoreError> {
     store.write(begin)?;
     store.remove_range(Table::CrdtMeta, Bound::Unbounded, Bound::Excluded(KEY_VERSION))?;
     store.remove_range(Table::CrdtMeta, Bound::Excluded(KEY_VERSION), Bound::Unbounded)?;
-    TABLES.into_iter().try_for_each(|table| store.remove_range(table, Bound::Unbounded, Bound::Unbounded))
+    TABLES
+        .into_iter()
+        .chain(BRIDGE_TABLES)
+        .try_for_each(|table| store.remove_range(table, Bound::Unbounded, Bound::Unbounded))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_core::crdt::delta::cid_of;
+    use cluster_core::crdt::bridge::delta::cid_of;
     use cluster_datastore::MemoryStore;
+
+    /// The number of pins, and whether there are any rows or any context.
+    fn load(store: &MemoryStore) -> Result<(u64, bool), ReplicaError> {
+        let replica = Replica::load(store, Settings::default(), Default::default(), Default::default())?;
+        Ok((replica.pin_count(), replica.announcement().is_some()))
+    }
 
     /// A partial pinset must not be accepted as complete, since nothing would repair it.
     #[test]
@@ -149,7 +180,7 @@ mod tests {
         let memory = MemoryStore::new();
         let pins = [b"one", b"two"].map(|item| Ok::<_, ReplicaError>((cid_of(item), Vec::new())));
         import(&memory, pins.into_iter(), false).expect("imported");
-        let before = Replica::load(&memory);
+        let before = load(&memory);
         memory.break_syncs(Some(StoreError::Io("interrupted".into())));
         assert!(clean(&memory).is_err());
 
@@ -158,13 +189,13 @@ mod tests {
             let store = memory.crash_keeping(kept);
             let expected = match kept {
                 0 => before.clone(),
-                _ if kept == batches => Ok(Replica::default()),
+                _ if kept == batches => Ok((0, false)),
                 _ => Err(ReplicaError::Removing),
             };
-            assert_eq!(Replica::load(&store), expected, "{kept} of {batches} batches");
+            assert_eq!(load(&store), expected, "{kept} of {batches} batches");
 
             clean(&store).expect("removed");
-            assert_eq!(Replica::load(&store), Ok(Replica::default()));
+            assert_eq!(load(&store), Ok((0, false)));
         }
     }
 
@@ -174,17 +205,17 @@ mod tests {
         let memory = MemoryStore::new();
         let pins = |items: [&[u8]; 2]| items.map(|item| Ok::<_, ReplicaError>((cid_of(item), Vec::new()))).into_iter();
         import(&memory, pins([b"one", b"two"]), false).expect("imported");
-        let before = Replica::load(&memory);
+        let before = load(&memory);
         memory.break_syncs(Some(StoreError::Io("interrupted".into())));
         assert!(import(&memory, pins([b"three", b"four"]), false).is_err());
 
         for kept in 0..=memory.unsynced() {
             let store = memory.crash_keeping(kept);
             let expected = if kept == 0 { before.clone() } else { Err(ReplicaError::Removing) };
-            assert_eq!(Replica::load(&store), expected, "{kept} batches");
+            assert_eq!(load(&store), expected, "{kept} batches");
 
             import(&store, pins([b"three", b"four"]), false).expect("imported");
-            assert_eq!(Replica::load(&store).map(|replica| replica.pin_count()), Ok(2));
+            assert_eq!(load(&store), Ok((2, true)));
         }
     }
 }

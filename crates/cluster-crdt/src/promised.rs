@@ -2,10 +2,9 @@
 //! them is durable in a row of its own. The writer merges them into the pinset with the group, or at the next start
 //! after a crash.
 
-use cluster_core::crdt::LocalChange;
 use cluster_core::crdt::keys::PREFIX_PROMISED;
-use cluster_types::Cid;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
+use cluster_types::{Cid, Edit, Owner, Pin};
 use std::ops::ControlFlow;
 
 /// The changes that are stored in this way.
@@ -19,7 +18,7 @@ pub(crate) struct Promised {
 
 impl Promised {
     /// Loads the changes that are stored. Returns them in their order.
-    pub(crate) fn load(store: &dyn Datastore) -> Result<(Self, Vec<LocalChange>), StoreError> {
+    pub(crate) fn load(store: &dyn Datastore) -> Result<(Self, Vec<Edit>), StoreError> {
         let (mut this, mut changes) = (Self::default(), Vec::new());
         store.scan_prefix(Table::CrdtMeta, PREFIX_PROMISED, &mut |key, row| {
             this.keys.push(key.to_vec());
@@ -32,11 +31,17 @@ impl Promised {
         Ok((this, changes))
     }
 
-    /// Adds the row of a change to the batch.
-    pub(crate) fn add(&mut self, change: &LocalChange, batch: &mut Batch) {
-        let (cid, row) = match change {
-            LocalChange::Put(cid, pin) => (cid, [&[1], &pin[..]].concat()),
-            LocalChange::Remove(cid) => (cid, vec![0]),
+    /// Whether these edits have such a row. All others close their group.
+    pub(crate) fn takes(edits: &[Edit]) -> bool {
+        matches!(edits, [Edit::Unpin(_)]) || matches!(edits, [Edit::Request(owner, _)] if *owner == Owner::SHARED)
+    }
+
+    /// Adds the row of edits that it [takes](Self::takes) to the batch.
+    pub(crate) fn add(&mut self, edits: &[Edit], batch: &mut Batch) {
+        let (cid, row) = match edits {
+            [Edit::Request(_, pin)] => (pin.cid, [vec![1], pin.to_proto()].concat()),
+            [Edit::Unpin(cid)] => (*cid, vec![0]),
+            _ => unreachable!("other edits close their group"),
         };
         let key = [PREFIX_PROMISED, &self.next.to_be_bytes(), &cid.to_bytes()].concat();
         self.next += 1;
@@ -44,25 +49,23 @@ impl Promised {
         self.keys.push(key);
     }
 
-    /// Removes all rows. Call this when the changes are in the pinset.
-    pub(crate) fn kept(&mut self, store: &dyn Datastore) -> Result<(), StoreError> {
-        if self.keys.is_empty() {
-            return Ok(());
-        }
-        let mut batch = Batch::new();
+    /// Removes all rows, in the batch that applies their changes.
+    pub(crate) fn remove(&self, batch: &mut Batch) {
         self.keys.iter().for_each(|key| batch.delete(Table::CrdtMeta, key.clone()));
-        store.write(batch)?;
+    }
+
+    /// Call this when that batch is written.
+    pub(crate) fn note_removed(&mut self) {
         self.keys.clear();
-        Ok(())
     }
 }
 
-pub(crate) fn decode(key: &[u8], row: &[u8]) -> Option<(u64, LocalChange)> {
+pub(crate) fn decode(key: &[u8], row: &[u8]) -> Option<(u64, Edit)> {
     let (number, cid) = key.strip_prefix(PREFIX_PROMISED)?.split_first_chunk()?;
     let cid = Cid::from_bytes(cid).ok()?;
     let change = match row.split_first()? {
-        (1, pin) => LocalChange::Put(cid, pin.to_vec()),
-        _ => LocalChange::Remove(cid),
+        (1, pin) => Edit::Request(Owner::SHARED, Pin::from_proto(pin, Some(cid)).ok()?),
+        _ => Edit::Unpin(cid),
     };
     Some((u64::from_be_bytes(*number), change))
 }

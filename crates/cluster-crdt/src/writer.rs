@@ -1,26 +1,28 @@
-//! The thread that owns the replica. It combines all local changes that wait, a group, into one delta, writes and syncs
+//! The thread that owns the replica. It combines all local changes that wait, a group, into one update, writes and syncs
 //! it once, and only then acknowledges the changes. While one sync is under way, the next group collects changes: so a
-//! busy peer writes large deltas, and an idle one answers at once. With the section `batching` a group stays open for
+//! busy peer writes large updates, and an idle one answers at once. With the section `batching` a group stays open for
 //! longer, and its changes are acknowledged before it closes (`promised`).
 
-mod compacting;
+mod stepping;
 
-pub(crate) use self::compacting::Compacting;
-
+pub(crate) use self::stepping::new_author;
 use crate::announcing::Announcements;
+use crate::calling::Call;
 use crate::fetching::Want;
 use crate::following::Following;
 use crate::graph;
 use crate::promised::Promised;
+use crate::shared::Shared;
 use cluster_component::burst::Rarely;
 use cluster_component::component::PinsetChange;
 use cluster_component::errors::ConsensusError;
 use cluster_component::metrics::Metrics;
-use cluster_component::ports::{Clock, in_time};
-use cluster_core::crdt::agreement::{Peers, Report};
-use cluster_core::crdt::{Change, Effect, Event, LocalChange, Replica, ReplicaError};
+use cluster_component::ports::{Clock, Entropy, in_time};
+use cluster_core::crdt::set::Space;
+use cluster_core::crdt::set::message::{Reply, Request};
+use cluster_core::crdt::{Event, Halt, Replica, ReplicaError, Settings};
 use cluster_types::store::{Batch, Datastore, StoreError};
-use cluster_types::{PeerId, Pin};
+use cluster_types::{Cid, Edit, Time};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
@@ -29,7 +31,7 @@ use tokio::sync::{broadcast, mpsc, oneshot};
 /// The most changes in one group.
 const GROUP_MAX: usize = 10_000;
 
-/// While blocks of other peers are being fetched, their changes are synced after this time, all at once. They can wait,
+/// While this peer is behind others, their changes are synced after this time, all at once. They can wait,
 /// because they are not acknowledged to anybody.
 const SETTLE_AFTER: Duration = Duration::from_millis(50);
 
@@ -44,20 +46,29 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Sends the result of an order to its caller.
 pub(crate) type Answer = oneshot::Sender<Result<(), ConsensusError>>;
 
+/// Sends the reply to the request of another peer.
+type ReplyTo = oneshot::Sender<Result<Reply, StoreError>>;
+
 /// A request to the writer.
 pub(crate) enum Order {
-    /// Make this change, and answer once it is durable.
-    Change(LocalChange, Answer),
+    /// Make these edits, and answer once they are durable.
+    Edit(Vec<Edit>, Answer),
     /// Pass this event, which comes from another peer or from the clock, to the replica.
-    Event(Event),
-    /// Take note of another peer's report on its history.
-    Report(PeerId, Box<Report>),
-    /// These are the other peers now: decide about compaction, and publish a report.
-    Round(Box<Peers>),
+    Event(Box<Event>),
+    /// Answer the request of another peer.
+    Serve(Space, Box<Request>, ReplyTo),
+    /// Announce what this peer has: to new peers, or at the regular time.
+    Announce { is_greeting: bool },
     /// Close the group now, and answer once everything that was acknowledged is in the pinset.
     Close(Answer),
     /// Close the open group, and end.
     Stop,
+}
+
+impl Order {
+    pub(crate) fn event(event: Event) -> Self {
+        Self::Event(Box::new(event))
+    }
 }
 
 /// Sends orders to the writer. Cheap to clone.
@@ -69,6 +80,14 @@ pub(crate) struct Orders {
 }
 
 impl Orders {
+    /// Sends an order when the queue has room. It is dropped if the writer has ended.
+    pub(crate) async fn send(&self, order: Order) {
+        if let Ok(room) = self.queue.reserve().await {
+            self.metrics.writer_queue.add(1);
+            room.send(order);
+        }
+    }
+
     /// Sends an order. If the queue is full, the order is returned in the error.
     pub(crate) fn try_send(&self, order: Order) -> Result<(), TrySendError<Order>> {
         // Count the order before the writer can take it, so that the count is never negative.
@@ -80,8 +99,11 @@ impl Orders {
 /// The writer's outputs to the network.
 #[derive(Clone)]
 pub(crate) struct Outbound {
-    /// Heads to announce.
-    pub(crate) announce: Arc<Announcements>,
+    /// The announcements of the progress, and of the bridge's heads.
+    pub(crate) progress: Arc<Announcements>,
+    pub(crate) heads: Arc<Announcements>,
+    /// The requests for other peers: at most two for each at a time.
+    pub(crate) calls: mpsc::UnboundedSender<Call>,
     /// The blocks to fetch. The channel has no limit of its own, but the replica wants only so many at a time.
     pub(crate) fetch: mpsc::UnboundedSender<Want>,
 }
@@ -104,34 +126,36 @@ pub(crate) struct Writer {
     changes: broadcast::Sender<PinsetChange>,
     outbound: Outbound,
     grouping: Option<Grouping>,
-    /// Local changes that become one delta when the group closes. Those that are acknowledged already come first.
+    /// Local changes that become one update when the group closes. Those that are acknowledged already come first.
     group: Vec<Waiting>,
     /// The rows of the changes that are acknowledged already.
     promised: Promised,
     /// Callers who want the group to be closed now.
     closers: Vec<Answer>,
+    /// The requests of other peers in this turn.
+    requests: Vec<(Space, Request, ReplyTo)>,
     /// Since when the store has something that is written but not synced.
     unsynced_since: Option<Duration>,
     /// The changes of the pinset that are not synced yet. They are published after the sync: daemons act on them, and a
     /// crash of this peer does not undo what a daemon has done.
-    unsynced_changes: Vec<Change>,
-    /// The heads of a compaction that are announced after the next sync.
-    unsynced_heads: Vec<Effect>,
+    unsynced_changes: Vec<(Cid, Option<Vec<u8>>)>,
     /// When a failed store is retried, unless a local change tries it earlier; `None` if it works. Until it works
-    /// again, events of other peers are ignored, and the replica in memory may be ahead of the store.
+    /// again, events of other peers are ignored.
     retry_at: Option<Duration>,
     /// The wait after the next failure.
     retry_wait: Duration,
     /// Measures how far this peer is behind the others.
     following: Following,
-    /// Limits the log lines about heads that nobody has.
-    missing_log: Rarely,
-    /// Limits the log lines about invalid blocks.
-    refused_log: Rarely,
+    /// Limits the log lines about what other peers have sent.
+    complaint: Rarely,
+    /// Whether the replica must be loaded again before it is used, and when it was last used.
+    is_stale: bool,
+    last_used: Time,
     /// Whether the store is marked dirty: blocks may be missing below the heads. The mark is removed once none is
     /// missing.
     dirty: bool,
-    compacting: Compacting,
+    entropy: Arc<dyn Entropy>,
+    shared: Arc<Shared>,
 }
 
 /// What a [`Writer`] needs to run.
@@ -143,21 +167,26 @@ pub(crate) struct WriterParts {
     pub(crate) outbound: Outbound,
     pub(crate) grouping: Option<Grouping>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) compacting: Compacting,
+    pub(crate) settings: Settings,
+    pub(crate) entropy: Arc<dyn Entropy>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 impl Writer {
     /// Loads the replica from the store. Requests the blocks again that it still wanted when the peer stopped.
     pub(crate) fn open(parts: WriterParts) -> Result<Self, ReplicaError> {
-        let WriterParts { store, clock, orders, changes, outbound, grouping, metrics, compacting } = parts;
+        let WriterParts { store, clock, orders, changes, outbound, grouping, metrics, settings, entropy, shared } =
+            parts;
         let since = clock.now().mono;
-        let replica = Replica::load(&*store)?;
-        for wanted in replica.wanted() {
+        Halt::check(&*store)?;
+        let replica = Replica::load(&*store, settings, new_author(&*entropy, &*clock), clock.now())?;
+        for wanted in replica.walks().wanted() {
             let _peer_is_alone = outbound.fetch.send(Want::new(wanted, Vec::new()));
         }
         let (promised, acknowledged) = Promised::load(&*store)?;
-        let mut writer = Self {
-            compacting,
+        Ok(Self {
+            entropy,
+            shared,
             dirty: graph::is_dirty(&*store)?,
             store,
             replica,
@@ -165,21 +194,20 @@ impl Writer {
             changes,
             outbound,
             grouping,
-            group: acknowledged.into_iter().map(|change| Waiting { since, change, answer: None }).collect(),
+            group: acknowledged.into_iter().map(|edit| Waiting { since, edits: vec![edit], answer: None }).collect(),
             promised,
             closers: Vec::new(),
+            requests: Vec::new(),
             unsynced_since: None,
             unsynced_changes: Vec::new(),
-            unsynced_heads: Vec::new(),
             retry_at: None,
             retry_wait: RETRY_MIN,
-            following: Following::new(metrics, Arc::clone(&clock)),
+            following: Following::new(metrics),
+            complaint: Rarely::default(),
+            is_stale: false,
+            last_used: clock.now(),
             clock,
-            missing_log: Rarely::default(),
-            refused_log: Rarely::default(),
-        };
-        writer.start_stamping();
-        Ok(writer)
+        })
     }
 
     /// Runs until it gets [`Order::Stop`], or until all [`Orders`] are dropped.
@@ -200,9 +228,9 @@ impl Writer {
 
     /// Waits for the next order. Returns `None` if something else is due first.
     async fn next_order(&mut self) -> Option<Order> {
-        let due = self.group_closes_at().into_iter().chain(self.settles_at()).chain(self.compacts_at()).min();
+        let due = self.group_closes_at().into_iter().chain(self.settles_at()).chain(self.works_at()).min();
         // A timer takes up to a millisecond, even if its time has come.
-        if self.is_repairing() || self.is_due(due) {
+        if self.is_due(due) {
             return self.orders.try_recv().ok();
         }
         let wait = due.map(|due| due.saturating_sub(self.now()));
@@ -224,13 +252,20 @@ impl Writer {
     /// When the open group closes; `None` if it is empty.
     fn group_closes_at(&self) -> Option<Duration> {
         let first = self.group.first()?;
+        let mut new = self.group.iter().rev().take_while(|waiting| waiting.answer.is_some());
         let closes = match self.grouping {
-            Some(grouping) if !self.is_full() => first.since + grouping.age,
+            Some(grouping) if !self.is_full() && new.all(|waiting| Promised::takes(&waiting.edits)) => {
+                first.since + grouping.age
+            }
             _ => first.since,
         };
         // When the store has failed, a caller who waits for an answer is to get the error at once. Changes that are
         // acknowledged already wait until the store is retried.
-        Some(self.retry_at.filter(|_| first.answer.is_none()).map_or(closes, |retry_at| closes.max(retry_at)))
+        Some(
+            self.retry_at
+                .filter(|_| self.group.last().is_some_and(|last| last.answer.is_none()))
+                .map_or(closes, |retry_at| closes.max(retry_at)),
+        )
     }
 
     fn is_full(&self) -> bool {
@@ -242,9 +277,9 @@ impl Writer {
         self.retry_at.or_else(|| self.unsynced_since.map(|since| since + SETTLE_AFTER))
     }
 
-    /// Whether a repair is under way. Its steps are made between orders.
-    fn is_repairing(&self) -> bool {
-        self.retry_at.is_none() && self.replica.is_repairing()
+    /// When the replica has something to do. It does that page by page, between orders.
+    fn works_at(&self) -> Option<Duration> {
+        self.replica.due_at().filter(|_| self.retry_at.is_none())
     }
 
     /// Looks for missing blocks if the store is marked dirty.
@@ -254,10 +289,7 @@ impl Writer {
         }
         tracing::info!("the pinset is marked dirty: checking for missing blocks");
         match self.step(Event::Repair) {
-            Ok(effects) => {
-                self.carry_out(effects);
-                self.mark_clean_if_whole();
-            }
+            Ok(()) => self.mark_clean_if_whole(),
             Err(error) => tracing::error!(%error, "cannot check the pinset for missing blocks"),
         }
     }
@@ -265,7 +297,8 @@ impl Writer {
     /// Removes the mark once no block is missing. If a crash comes first, the next start looks for missing blocks
     /// again.
     fn mark_clean_if_whole(&mut self) {
-        if !self.dirty || self.retry_at.is_some() || self.replica.is_repairing() || self.replica.is_walking() {
+        let walks = self.replica.walks();
+        if !self.dirty || self.retry_at.is_some() || walks.is_repairing() || walks.is_walking() {
             return;
         }
         match self.sync().and_then(|()| graph::mark(&*self.store, false)) {
@@ -288,20 +321,22 @@ impl Writer {
         } else {
             self.promise();
         }
+        for (space, request, reply) in std::mem::take(&mut self.requests) {
+            let _gave_up = reply.send(self.answer(space, request));
+        }
         for event in events {
             self.apply(event);
         }
-        if self.is_repairing() {
-            self.apply(Event::Repair);
+        if !stop && self.is_due(self.works_at()) {
+            self.apply(Event::Work);
         }
-        let much = !self.replica.is_walking() || self.unsynced_changes.len() >= PENDING_MAX;
-        if stop || (much && self.retry_at.is_none()) {
+        // Rows that change no pin share the next sync, so that an edit need not wait for two.
+        let pending = self.unsynced_changes.len();
+        let is_enough = pending >= PENDING_MAX || pending > 0 && self.replica.behind_since().is_none();
+        if stop || self.retry_at.is_none() && (is_enough || self.unsynced_since.is_none()) {
             self.settle();
         }
-        // This comes after the sync: its rows share the next one, so that a change need not wait for two.
-        if !stop {
-            self.compact();
-        }
+        *self.shared.history.lock() = self.replica.history(self.clock.now().wall);
         self.mark_clean_if_whole();
         stop
     }
@@ -313,9 +348,7 @@ impl Writer {
             self.note_failure();
             return;
         }
-        let replica = &self.replica;
-        self.following.look(|| replica.roots());
-        self.following.report(replica.pin_count());
+        self.following.report(self.replica.behind_since(), self.replica.pin_count(), self.now());
     }
 
     /// Takes all orders that wait, up to a limit. Adds the changes to the group. Returns the events, and whether to
@@ -323,14 +356,12 @@ impl Writer {
     fn gather(&mut self, first: Option<Order>) -> (Vec<Event>, bool) {
         let (mut events, mut next, since) = (Vec::new(), first, self.now());
         while let Some(order) = next {
-            if !matches!(order, Order::Stop) {
-                self.following.metrics().writer_queue.add(-1); // `Stop` is not counted.
-            }
+            self.following.metrics().writer_queue.add(-1);
             match order {
-                Order::Change(change, answer) => self.group.push(Waiting { since, change, answer: Some(answer) }),
-                Order::Event(event) => events.push(event),
-                Order::Report(from, report) => self.hear(from, *report),
-                Order::Round(peers) => self.compacting.note_round(*peers),
+                Order::Edit(edits, answer) => self.group.push(Waiting { since, edits, answer: Some(answer) }),
+                Order::Event(event) => events.push(*event),
+                Order::Serve(space, request, reply) => self.requests.push((space, *request, reply)),
+                Order::Announce { is_greeting } => self.announce(is_greeting),
                 Order::Close(closer) => self.closers.push(closer),
                 Order::Stop => return (events, true),
             }
@@ -346,20 +377,20 @@ impl Writer {
     fn commit(&mut self) {
         let cause = self.cause();
         let waiting = std::mem::take(&mut self.group);
-        let promised: Vec<_> = waiting.iter().filter(|w| w.answer.is_none()).map(|w| w.change.clone()).collect();
-        let (changes, answers): (Vec<_>, Vec<_>) = waiting.into_iter().map(|w| (w.change, w.answer)).unzip();
+        let promised: Vec<_> = waiting.iter().filter(|w| w.answer.is_none()).map(|w| w.edits.clone()).collect();
+        let (changes, answers): (Vec<_>, Vec<_>) = waiting.into_iter().map(|w| (w.edits, w.answer)).unzip();
         let count = changes.len();
-        let done = if changes.is_empty() { Ok(Vec::new()) } else { self.step(Event::Local(changes)) };
+        let done =
+            if changes.is_empty() { Ok(()) } else { self.step(Event::Local(changes.into_iter().flatten().collect())) };
         if let Err(error) = &done {
             tracing::error!(%error, pins = answers.len(), "cannot persist pinset changes");
             let since = self.now();
-            self.group = promised.into_iter().map(|change| Waiting { since, change, answer: None }).collect();
+            self.group = promised.into_iter().map(|edits| Waiting { since, edits, answer: None }).collect();
         } else if self.grouping.is_some() && count > 0 {
             tracing::info!("batch commit ({cause}): {count} items");
         }
-        let result = done.as_ref().map(|_| ()).map_err(|error| ConsensusError::from(error.clone()));
+        let result = done.map_err(ConsensusError::from);
         answer_all(answers.into_iter().flatten().chain(self.closers.drain(..)), &result);
-        self.carry_out(done.unwrap_or_default());
     }
 
     /// Why the group closes, as the reference calls it.
@@ -380,7 +411,7 @@ impl Writer {
             return;
         }
         let mut batch = Batch::new();
-        self.group[new..].iter().for_each(|waiting| self.promised.add(&waiting.change, &mut batch));
+        self.group[new..].iter().for_each(|waiting| self.promised.add(&waiting.edits, &mut batch));
         let written = self.reload_after_failure().and_then(|()| {
             self.note_unsynced();
             self.store.write(batch)?;
@@ -394,144 +425,12 @@ impl Writer {
         }
         answer_all(answers, &written.map_err(ConsensusError::from));
     }
-
-    /// Passes an event from another peer or from the clock to the replica.
-    fn apply(&mut self, event: Event) {
-        // The other peers will still have their blocks later, so a failed store is not retried for each of them.
-        if self.retry_at.is_some_and(|retry_at| retry_at > self.now()) {
-            return;
-        }
-        let (heard, missing) = match &event {
-            Event::Heads(heads) => (heads.clone(), None),
-            Event::Missing(cid) => (Vec::new(), Some(*cid)),
-            _ => (Vec::new(), None),
-        };
-        let has_blocks = matches!(event, Event::Blocks(_));
-        match self.step(event) {
-            Ok(effects) => {
-                self.following.heard(&heard, |head| self.replica.wants(head));
-                if has_blocks {
-                    self.following.received();
-                }
-                if let Some(head) = missing.filter(|cid| !self.replica.wants(cid)) {
-                    if self.missing_log.may_log() {
-                        tracing::warn!(%head, "giving up on an announced head that no peer provides");
-                    }
-                    self.following.forget(&head);
-                }
-                self.carry_out(effects);
-            }
-            Err(error) => tracing::error!(%error, "cannot merge a change from another peer"),
-        }
-    }
-
-    /// Passes an event to the replica, and writes what follows from it. Returns the effects that concern other peers.
-    /// The heads that they announce are durable by then.
-    fn step(&mut self, event: Event) -> Result<Vec<Effect>, StoreError> {
-        let mut effects = Vec::new();
-        let done = self.reload_after_failure().and_then(|()| self.try_step(event, &mut effects));
-        if done.is_err() {
-            self.note_failure();
-        }
-        done.map(|()| effects)
-    }
-
-    /// Notes that the store failed, and when to retry it.
-    fn note_failure(&mut self) {
-        self.retry_at = Some(self.now() + self.retry_wait);
-        self.retry_wait = (self.retry_wait * 2).min(RETRY_MAX);
-    }
-
-    /// After a failure of the store: loads the replica again, and requests all blocks again that it wants, since some
-    /// may have arrived and been lost.
-    fn reload_after_failure(&mut self) -> Result<(), StoreError> {
-        if self.retry_at.is_none() {
-            return Ok(());
-        }
-        self.note_unsynced(); // Forces a sync, which reopens a closed store.
-        self.sync()?;
-        self.replica = Replica::load(&*self.store).map_err(store_error)?;
-        self.start_stamping();
-        self.reload_agreement()?;
-        self.retry_at = None;
-        self.dirty = false; // The repair was interrupted: the mark stays for the next start.
-        for wanted in self.replica.wanted() {
-            let _peer_is_alone = self.outbound.fetch.send(Want::again(wanted));
-        }
-        Ok(())
-    }
-
-    fn try_step(&mut self, event: Event, effects: &mut Vec<Effect>) -> Result<(), StoreError> {
-        let (is_ours, has_blocks) = (matches!(event, Event::Local(_)), matches!(event, Event::Blocks(_)));
-        let is_compaction = matches!(event, Event::Compact);
-        self.replica.step(event, &*self.store, effects).map_err(store_error)?;
-        for effect in effects.iter_mut() {
-            match effect {
-                Effect::Write(batch) => {
-                    self.note_unsynced();
-                    self.store.write(std::mem::take(batch))?;
-                }
-                Effect::Changed(changes) => self.unsynced_changes.append(changes),
-                _ => {}
-            }
-        }
-        if is_ours || has_blocks {
-            self.compacting.note_change(self.now());
-        }
-        if is_ours {
-            self.promised.kept(&*self.store)?;
-        }
-        // A disk that is nearly full may take small writes and refuse large ones. So while blocks are wanted, the wait
-        // is reset only when blocks could be stored; otherwise they would be requested again too soon.
-        if has_blocks || !self.replica.is_walking() {
-            self.retry_wait = RETRY_MIN;
-        }
-        // The nodes of a compaction share the next sync, so that a change need not wait for two.
-        self.unsynced_heads
-            .extend(effects.extract_if(.., |effect| is_compaction && matches!(effect, Effect::Announce(_))));
-        // Heads must be durable before they are announced: if a power cut removed one, no peer could ever fetch it. The
-        // sync also covers what an earlier, failed sync left behind.
-        if is_ours || effects.iter().any(|effect| matches!(effect, Effect::Announce(_))) { self.sync() } else { Ok(()) }
-    }
-
-    fn sync(&mut self) -> Result<(), StoreError> {
-        if self.unsynced_since.is_some() {
-            self.store.sync()?;
-            self.unsynced_since = None;
-        }
-        for change in self.unsynced_changes.drain(..).filter_map(pinset_change) {
-            let _nobody_listens = self.changes.send(change); // Changes are hints; the state is the truth.
-        }
-        let heads = std::mem::take(&mut self.unsynced_heads);
-        self.carry_out(heads);
-        Ok(())
-    }
-
-    /// Passes on the effects that concern other peers.
-    fn carry_out(&mut self, effects: Vec<Effect>) {
-        for effect in effects {
-            match effect {
-                Effect::Announce(heads) => {
-                    self.outbound.announce.add(heads, |head| self.replica.heads().contains_key(head));
-                }
-                Effect::Fetch(wanted) => {
-                    let known = self.replica.heads().keys().copied().collect();
-                    let _peer_is_alone = self.outbound.fetch.send(Want::new(wanted, known));
-                }
-                Effect::Refused(cid, reason) if self.refused_log.may_log() => {
-                    tracing::warn!(%cid, reason, "ignoring an invalid pinset block");
-                }
-                Effect::Compacted => self.compacting.note_end(self.replica.progress().entries),
-                Effect::Write(_) | Effect::Changed(_) | Effect::Refused(..) => {}
-            }
-        }
-    }
 }
 
 /// A change in the open group.
 struct Waiting {
     since: Duration,
-    change: LocalChange,
+    edits: Vec<Edit>,
     /// Where to send the result; `None`: the change is acknowledged already.
     answer: Option<Answer>,
 }
@@ -539,26 +438,6 @@ struct Waiting {
 fn answer_all(answers: impl IntoIterator<Item = Answer>, result: &Result<(), ConsensusError>) {
     for answer in answers {
         let _gave_up = answer.send(result.clone()); // The caller may be gone.
-    }
-}
-
-fn store_error(error: ReplicaError) -> StoreError {
-    match error {
-        ReplicaError::Store(error) => error,
-        other => StoreError::Corrupt(other.to_string()),
-    }
-}
-
-fn pinset_change(change: Change) -> Option<PinsetChange> {
-    match change {
-        Change::Removed(cid) => Some(PinsetChange::Unpinned(cid)),
-        Change::Put(cid, value) => match Pin::from_proto(&value, Some(cid)) {
-            Ok(pin) => Some(PinsetChange::Pinned(Arc::new(pin))),
-            Err(error) => {
-                tracing::warn!(%cid, %error, "skipping an invalid pin");
-                None
-            }
-        },
     }
 }
 

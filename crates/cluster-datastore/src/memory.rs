@@ -104,6 +104,12 @@ impl MemoryStore {
         self.crash_keeping(usize::MAX)
     }
 
+    /// Returns a store with the same rows, all durable, like a copy of the folder. This one stays in use.
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        Self::holding(self.write_lock().visible.clone())
+    }
+
     /// Makes all further reads fail with this error; `None` makes them work again.
     pub fn break_reads(&self, error: Option<StoreError>) {
         self.write_lock().faults.read = error;

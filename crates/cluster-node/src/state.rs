@@ -4,6 +4,7 @@ use crate::config::Configuration;
 use crate::datastore::{self, Store};
 use crate::folder::Folder;
 use crate::import::Checked;
+use crate::ports::{SystemClock, SystemEntropy};
 use cluster_component::component::State;
 use cluster_component::errors::StateError;
 use cluster_core::crdt::ReplicaError;
@@ -169,7 +170,9 @@ impl Offline {
     fn pinset(&self) -> Result<Pinset, OfflineError> {
         match &self.raft {
             None => {
-                offline::catch_up(&*self.store)?; // Fails if an interrupted import has left something.
+                // Fails if an interrupted import has left something.
+                offline::convert(&*self.store, |bytes| self.store.check_room(bytes))?;
+                offline::catch_up(&*self.store, &SystemEntropy::new(), &SystemClock::new())?;
                 Ok(Pinset::stored(Arc::new(ReplicaState::new(self.store()))))
             }
             Some(raft) => Ok(Pinset::with_whole_log(&self.store(), &raft.state)?),

@@ -87,6 +87,10 @@ impl Base {
         protect_trusted(configuration, &*host);
         let engine = datastore::open(configuration, folder).map_err(|e| failed("datastore", e))?;
         let consensus = if configuration.raft.is_some() { Table::RaftMeta } else { Table::CrdtMeta };
+        if configuration.raft.is_none() {
+            cluster_crdt::offline::convert(&*engine, |bytes| engine.check_room(bytes))
+                .map_err(|e| failed("crdt", e))?;
+        }
         keep_only_statuses_of(consensus, &*engine).map_err(|e| failed("datastore", e))?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let traces = traces(configuration, me)?;
@@ -272,6 +276,9 @@ fn consensus(
         state: Arc::new(ReplicaState::new(Arc::clone(&base.store))) as Arc<dyn StateRead>,
         clock: Arc::clone(&base.clock),
         pubsub: Arc::clone(&base.host) as Arc<dyn PubSub>,
+        entropy: Arc::new(SystemEntropy::new()),
+        rpc: base.rpc.clone(),
+        is_follower: configuration.cluster.follower_mode,
         exchange: Arc::clone(&base.exchange) as Arc<dyn BlockExchange>,
         members: Arc::new(move || monitor.senders(&metric).into_iter().filter(|peer| *peer != me).collect()),
         ping_interval: configuration.cluster.monitor_ping_interval.get(),

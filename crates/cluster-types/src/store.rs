@@ -21,7 +21,7 @@ pub enum Table {
     CrdtIndex,
     /// CRDT: number of a DAG node → its block.
     CrdtBlocks,
-    /// CRDT: key of an element → winning value, priority and the nodes that added it.
+    /// CRDT, until layout 3: key of an element → winning value, priority and the nodes that added it.
     CrdtElements,
     /// CRDT: tombstones.
     CrdtTombs,
@@ -49,6 +49,12 @@ pub enum Table {
     Search,
     /// The change feed, and the state of the rows that are derived from pins.
     Feed,
+    /// CRDT: sort key of a CID → its requests and its placement.
+    CrdtPins,
+    /// CRDT: the latest updates.
+    CrdtLog,
+    /// CRDT: sort key of a CID → its elements in the DAG.
+    CrdtShown,
 }
 
 impl Table {
@@ -72,6 +78,9 @@ impl Table {
         Table::Failed,
         Table::Search,
         Table::Feed,
+        Table::CrdtPins,
+        Table::CrdtLog,
+        Table::CrdtShown,
     ];
 
     /// The name on disk. It must never change.
@@ -96,6 +105,9 @@ impl Table {
             Table::Failed => "failed",
             Table::Search => "search",
             Table::Feed => "feed",
+            Table::CrdtPins => "crdt_pins",
+            Table::CrdtLog => "crdt_log",
+            Table::CrdtShown => "crdt_shown",
         }
     }
 }

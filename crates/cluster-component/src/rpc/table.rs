@@ -329,6 +329,8 @@ rpc_table! {
         Closed unary Peers (()) -> std::collections::BTreeSet<PeerId> = |c, ()| c.consensus.peers();
         /// Answers a message from another member in the format of this kind of consensus (Raft's own messages).
         Trusted kept Message (bytes::Bytes) -> bytes::Bytes = |c, message| c.consensus.message(message);
+        /// The same for any peer, such as a follower that fetches the pinset.
+        Open kept PublicMessage (bytes::Bytes) -> bytes::Bytes = |c, message| c.consensus.public_message(message);
     }
     /// The metrics of all peers.
     PeerMonitor {

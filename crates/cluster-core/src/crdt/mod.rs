@@ -1,20 +1,16 @@
-//! The CRDT replica: a set of pins in which additions win over removals, stored in a DAG of deltas, as in go-ds-crdt
-//! 0.6.8. Unlike there, old parts of the DAG are replaced and removed: `docs/compaction.md` has the rules.
+//! The CRDT replica: an observed-remove set whose additions have permanent names. `docs/replication.md` has the rules.
 //!
-//! Reading order: [`delta`] (the messages), [`keys`] and [`blocks`] (our layout on disk), [`set`] (how deltas are
-//! merged), [`replica`] (the state machine: local changes, announced heads, blocks that arrive). For compaction:
-//! [`stamp`] (what our nodes say about themselves), [`seen`] (which nodes were removed), [`agreement`] (when the
-//! members allow it).
+//! Reading order: [`set`] (the set, its log and its merge), [`replica`] (the state machine that a peer runs), [`keys`]
+//! (the layout on disk). [`bridge`] shows the set to peers of the reference and of earlier versions, as their Merkle
+//! DAG. [`import`] and [`migration`] fill the store of a peer that is not running.
 
-pub mod agreement;
-pub mod blocks;
-pub mod delta;
+pub mod bridge;
+mod draft;
+pub mod import;
 pub mod keys;
+pub mod migration;
 pub mod replica;
-pub mod seen;
 pub mod set;
-pub mod stamp;
+pub mod stored;
 
-pub use delta::{Delta, DeltaError, Element, Node};
-pub use keys::element_value;
-pub use replica::{Builder, Change, Effect, Event, LocalChange, Replica, ReplicaError, Wanted};
+pub use replica::{Effect, Event, Halt, Replica, ReplicaError, Settings};

@@ -1,7 +1,7 @@
 //! The rows that the hook derives: a search always equals a scan, and the feed has every change, in order.
 
-use cluster_core::crdt::replica::LocalChange;
-use cluster_core::crdt::{Effect, Event, Replica};
+use crate::replication::peer::author;
+use cluster_core::crdt::{Event, Replica, Settings, stored};
 use cluster_core::feed::{Log, outbox};
 use cluster_core::pinset::derived;
 use cluster_core::search::{Build, Count, Pins, PinsOfPeer, Search, index};
@@ -11,7 +11,9 @@ use cluster_types::event::EventKind;
 use cluster_types::pin::PinTypeFilter;
 use cluster_types::search::{PinOrder, PinQuery};
 use cluster_types::store::{Batch, Datastore, DatastoreRead, DatastoreReadExt, StoreError, Table};
-use cluster_types::{Cid, NameFilter, PeerId, Pin, PinOptions, PinType, Placement, Timestamp, pin_query};
+use cluster_types::{
+    Cid, Edit, NameFilter, Owner, PeerId, Pin, PinOptions, PinType, Placement, Time, Timestamp, pin_query,
+};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -46,25 +48,21 @@ impl Pins for World {
 
 impl World {
     fn open(&self, has_indexes: bool) {
-        let digest = Replica::load(&self.store).expect("loaded").pin_digest();
+        let digest = stored::pin_digest(&self.store).expect("read");
         self.store.write(derived::open(&self.store, digest, has_indexes, None).expect("opened")).expect("written");
     }
 
     fn apply(&self, changes: impl IntoIterator<Item = (Cid, Option<Pin>)>) {
-        let (mut pins, mut effects) = (self.pins.borrow_mut(), Vec::new());
+        let mut pins = self.pins.borrow_mut();
         let local = changes.into_iter().map(|(cid, pin)| {
             pins.remove(&cid.sort_key());
-            let Some(stored) = pin.map(|pin| pin.to_proto()) else { return LocalChange::Remove(cid) };
-            pins.insert(cid.sort_key(), Pin::from_proto(&stored, None).expect("a pin"));
-            LocalChange::Put(cid, stored)
+            let Some(pin) = pin else { return Edit::Unpin(cid) };
+            pins.insert(cid.sort_key(), Pin::from_proto(&pin.to_proto(), None).expect("a pin"));
+            Edit::Request(Owner::SHARED, pin)
         });
-        Replica::load(&self.store)
-            .expect("loaded")
-            .step(Event::Local(local.collect()), &self.store, &mut effects)
-            .expect("done");
-        if let Some(Effect::Write(batch)) = effects.into_iter().next() {
-            self.store.write(batch).expect("written");
-        }
+        let mut replica = Replica::load(&self.store, Settings::default(), author(), Time::default()).expect("loaded");
+        let (batch, _) = replica.step(Event::Local(local.collect()), Time::default(), &self.store).expect("done");
+        self.store.write(batch).expect("written");
     }
 
     fn churn(&self, chance: &Chance, changes: u64, cids: u64) {

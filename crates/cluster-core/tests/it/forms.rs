@@ -1,20 +1,19 @@
 //! Tests what the replica and the tracker store and send: it can be read back, and invalid bytes cause no panic.
 
-use cluster_core::crdt::blocks;
-use cluster_core::crdt::delta::{Delta, Element, Node, decode_heads, encode_heads, links_of};
-use cluster_core::crdt::keys;
+use cluster_core::crdt::bridge::blocks;
+use cluster_core::crdt::bridge::delta::{self, Delta, Element, Node, decode_heads, encode_heads, links_of};
 use cluster_core::tracker::row::{Class, Row, attention_key, read_attention_key};
 use cluster_types::{Cid, PinProgress, Timestamp, TrackerStatus};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 fn cid() -> impl Strategy<Value = Cid> {
-    any::<[u8; 8]>().prop_map(|seed| cluster_core::crdt::delta::cid_of(&seed))
+    any::<[u8; 8]>().prop_map(|seed| delta::cid_of(&seed))
 }
 
 fn element() -> impl Strategy<Value = Element> {
-    (".{0,12}", ".{0,12}", vec(any::<u8>(), 0..40), prop_oneof![Just(0), any::<u64>()])
-        .prop_map(|(key, id, value, change_height)| Element { key, id, value, change_height })
+    (".{0,12}", ".{0,12}", vec(any::<u8>(), 0..40), vec(any::<u8>(), 0..9))
+        .prop_map(|(key, id, value, carried)| Element { key, id, value, carried })
 }
 
 fn node() -> impl Strategy<Value = Node> {
@@ -63,9 +62,9 @@ fn keys_match_the_reference() {
         ),
     ] {
         let cid: Cid = cid.parse().expect("a CID");
-        assert_eq!(keys::key_of_cid(&cid), key);
-        assert_eq!(keys::cid_of_key(key), Some(cid));
-        assert_eq!(keys::block_key(&cid.hash().to_bytes()), block_key);
+        assert_eq!(delta::key_of_cid(&cid), key);
+        assert_eq!(delta::cid_of_key(key), Some(cid));
+        assert_eq!(delta::block_key(&cid.hash().to_bytes()), block_key);
     }
 }
 
@@ -80,15 +79,12 @@ proptest! {
     }
 
     #[test]
-    fn rows_and_their_keys_are_read_back(row in row(), cid in cid(), element in keys_row(), due in any::<u64>()) {
+    fn rows_and_their_keys_are_read_back(row in row(), cid in cid(), due in any::<u64>()) {
         prop_assert_eq!(Row::decode(&row.encode()), Some(row));
         for class in Class::ALL {
             let key = attention_key(class, due, &cid.sort_key());
             prop_assert_eq!(read_attention_key(&key), Some((class, due, cid)));
         }
-        let (key, bytes) = (cid.sort_key(), element.encode(&cid.sort_key()));
-        prop_assert_eq!(keys::element_value(&bytes), Some(&element.value[..]));
-        prop_assert_eq!(keys::Row::decode(&key, &bytes), Some(element));
     }
 
     /// Keys follow each other, are cut off, have a wrong length, lower case, or bits left over.
@@ -99,27 +95,22 @@ proptest! {
     }
 
     #[test]
-    fn keys_of_elements_are_read_back(cid in cid(), text in "[A-Z2-7/a-z]{0,20}") {
-        prop_assert_eq!(keys::cid_of_key(&keys::key_of_cid(&cid)), Some(cid));
-        let row = keys::row_key(&keys::key_of_cid(&cid));
-        prop_assert_eq!(keys::cid_of_row_key(&row), Some(cid));
-        prop_assert_eq!(keys::key_text(&row), Some(keys::key_of_cid(&cid)));
-        prop_assert_eq!(keys::key_text(&keys::row_key(&text)), Some(text));
+    fn keys_of_elements_are_read_back(cid in cid()) {
+        prop_assert_eq!(delta::cid_of_key(&delta::key_of_cid(&cid)), Some(cid));
         let hash = cid.hash().to_bytes();
-        prop_assert_eq!(keys::multihash_of_block_key(&keys::block_key(&hash)), Some(hash));
+        prop_assert_eq!(delta::multihash_of_block_key(&delta::block_key(&hash)), Some(hash));
     }
 
     #[test]
     fn arbitrary_bytes_cause_no_panic(bytes in vec(any::<u8>(), 0..200), text in ".{0,20}") {
-        let _either = (Node::decode(&bytes), decode_heads(&bytes), Row::decode(&bytes), keys::Row::decode(&[], &bytes));
-        let _either = (keys::element_value(&bytes), keys::key_text(&bytes), read_attention_key(&bytes));
-        let _either = (keys::cid_of_row_key(&bytes), keys::cid_of_key(&text), keys::multihash_of_block_key(&text));
+        let _either = (Node::decode(&bytes), decode_heads(&bytes), Row::decode(&bytes), read_attention_key(&bytes));
+        let _either = (delta::cid_of_key(&text), delta::multihash_of_block_key(&text));
     }
 
     /// One byte of a valid value is changed, or the end is missing.
     #[test]
     fn almost_valid_bytes_cause_no_panic(
-        node in node(), row in row(), element in keys_row(), at in any::<usize>(), byte in any::<u8>(), cut in any::<bool>(),
+        node in node(), row in row(), at in any::<usize>(), byte in any::<u8>(), cut in any::<bool>(),
     ) {
         let spoil = |mut bytes: Vec<u8>| {
             let at = at % bytes.len().max(1);
@@ -130,14 +121,5 @@ proptest! {
             prop_assert_eq!(Node::decode(&read.encode()), Ok(read));
         }
         let _either = (decode_heads(&spoil(encode_heads(&node.links))), Row::decode(&spoil(row.encode())));
-        let _either = keys::Row::decode(&[], &spoil(element.encode(&[])));
     }
-}
-
-fn keys_row() -> impl Strategy<Value = keys::Row> {
-    (any::<u64>(), vec(any::<u64>(), 1..4), vec(any::<u8>(), 0..40)).prop_map(|(priority, adders, value)| keys::Row {
-        priority,
-        adders,
-        value,
-    })
 }

@@ -1,10 +1,9 @@
 //! Tests the state machines with recorded histories and in simulations.
 
-mod compaction;
 mod derived;
 mod forms;
 mod fuzz;
-mod replicas;
+mod replication;
 mod trace;
 mod tracker;
 

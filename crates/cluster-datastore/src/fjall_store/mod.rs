@@ -94,6 +94,14 @@ enum Slot {
 }
 
 impl FjallStore {
+    /// Checks that the device has room for this many bytes of new rows.
+    ///
+    /// # Errors
+    /// [`StoreError::Full`], which says how much space is needed.
+    pub fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
+        folder::probe(&self.path, bytes)
+    }
+
     /// Opens the store in the folder `path`. Creates it if nothing is there.
     ///
     /// # Errors

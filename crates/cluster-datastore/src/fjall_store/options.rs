@@ -54,7 +54,7 @@ pub(super) fn of_table(table: Table) -> KeyspaceCreateOptions {
     match table {
         // Keys of CIDs have only their first bytes in common, and larger blocks compress better. Both save a few bytes
         // of each row.
-        Table::CrdtElements | Table::Status | Table::Pins => compressed
+        Table::CrdtPins | Table::CrdtShown | Table::Status | Table::Pins => compressed
             .data_block_size_policy(BlockSizePolicy::all(8 << 10))
             .data_block_restart_interval_policy(RestartIntervalPolicy::all(32))
             // Rows that come in order stay in their first files. Each lookup would read 180 kB of index and filter.
@@ -62,9 +62,9 @@ pub(super) fn of_table(table: Table) -> KeyspaceCreateOptions {
             .filter_block_partitioning_policy(PartitioningPolicy::all(true))
             // New files would get twice as many bits, and keep them when they are moved.
             .filter_policy(FilterPolicy::all(FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(10.0)))),
-        // Blocks, and pieces of snapshots, have up to 1 MiB and are written only once. Their bytes are stored
+        // Blocks, updates and pieces of snapshots have up to 1 MiB and are written only once. Their bytes are stored
         // separately, so that compaction moves only the references to them.
-        Table::CrdtBlocks | Table::RaftLog | Table::RaftMeta => {
+        Table::CrdtBlocks | Table::CrdtLog | Table::RaftLog | Table::RaftMeta => {
             compressed.with_kv_separation(Some(KvSeparationOptions::default().separation_threshold(4096)))
         }
         Table::Feed => compressed,

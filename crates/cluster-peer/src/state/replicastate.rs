@@ -3,12 +3,13 @@
 
 use super::listing;
 use cluster_component::PageStream;
-use cluster_component::component::{StateRead, count_placements};
+use cluster_component::component::StateRead;
 use cluster_component::errors::StateError;
-use cluster_core::crdt::keys::cid_of_row_key;
-use cluster_core::crdt::{element_value, replica};
+use cluster_core::crdt::set::Row;
+use cluster_core::crdt::stored;
+use cluster_types::pin_proto::PinProtoError;
 use cluster_types::store::{Datastore, Table};
-use cluster_types::{Cid, Pin, PinsetDigest, Placement};
+use cluster_types::{Cid, Pin, PinsetDigest, Placement, Requests};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Bound;
@@ -31,30 +32,57 @@ impl ReplicaState {
     pub fn new(store: Arc<dyn Datastore>) -> Self {
         Self { store }
     }
+
+    fn read<T>(&self, cid: Cid, read: Read<T>) -> Result<Option<T>, StateError> {
+        let row = self.store.get(Table::CrdtPins, &cid.sort_key())?;
+        row.map_or(Ok(None), |row| read(&row, cid).map_err(|error| damaged(cid, &error)))
+    }
+
+    fn read_page<T>(&self, after: Option<&Cid>, limit: usize, read: Read<T>) -> Result<Vec<T>, StateError> {
+        let from = after.map_or(Bound::Unbounded, |cid| Bound::Excluded(cid.sort_key()));
+        listing::page(&*self.store, Table::CrdtPins, from, limit, |key, row| {
+            let cid = Cid::from_sort_key(key).ok()?;
+            read(row, cid).map_err(|error| damaged(cid, &error)).transpose()
+        })
+    }
 }
 
-fn pin(cid: Cid, row: &[u8]) -> Result<Pin, StateError> {
-    let damaged = |reason: String| StateError::Damaged { cid: cid.to_string(), reason };
-    let value = element_value(row).ok_or_else(|| damaged("its row is truncated".into()))?;
-    Pin::from_proto(value, Some(cid)).map_err(|e| damaged(e.to_string()))
+/// Reads a row. `None` if it has no request.
+type Read<T> = fn(&[u8], Cid) -> Result<Option<T>, PinProtoError>;
+
+fn requests_in(row: &[u8], cid: Cid) -> Result<Option<Requests>, PinProtoError> {
+    Ok(Some(Row::requests_in(row, cid)?).filter(|requests| !requests.by_owner.is_empty()))
+}
+
+fn damaged(cid: Cid, error: &PinProtoError) -> StateError {
+    StateError::Damaged { cid: cid.to_string(), reason: error.to_string() }
 }
 
 impl StateRead for ReplicaState {
     fn get(&self, cid: &Cid) -> Result<Option<Pin>, StateError> {
-        let row = self.store.get(Table::CrdtElements, &cid.sort_key())?;
-        row.map(|row| pin(*cid, &row)).transpose()
+        self.read(*cid, Row::pin_in)
     }
 
+    fn requests(&self, cid: &Cid) -> Result<Requests, StateError> {
+        Ok(self.read(*cid, requests_in)?.unwrap_or_default())
+    }
+
+    /// A damaged pin counts, so that its content stays.
     fn contains(&self, cid: &Cid) -> Result<bool, StateError> {
-        Ok(self.store.get(Table::CrdtElements, &cid.sort_key())?.is_some())
+        let row = self.store.get(Table::CrdtPins, &cid.sort_key())?;
+        Ok(row.is_some_and(|row| Row::decode(&row).is_none_or(|row| row.has_request())))
     }
 
     fn page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Pin>, StateError> {
-        let from = after.map_or(Bound::Unbounded, |cid| Bound::Excluded(cid.sort_key()));
-        listing::page(&*self.store, Table::CrdtElements, from, limit, |key, row| {
-            // Skip rows in the table that are not pins: they belong to other users of the replica.
-            cid_of_row_key(key).map(|cid| pin(cid, row))
-        })
+        self.read_page(after, limit, Row::pin_in)
+    }
+
+    fn requests_page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Requests>, StateError> {
+        self.read_page(after, limit, requests_in)
+    }
+
+    fn records(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, StateError> {
+        Ok(stored::records(&*self.store, prefix)?)
     }
 
     fn list(self: Arc<Self>) -> PageStream<Pin, StateError> {
@@ -62,18 +90,15 @@ impl StateRead for ReplicaState {
     }
 
     fn len(&self) -> Result<u64, StateError> {
-        Ok(replica::pin_count(&*self.store)?)
+        Ok(stored::pin_count(&*self.store)?)
     }
 
     fn digest(&self) -> Result<PinsetDigest, StateError> {
-        Ok(replica::pin_digest(&*self.store)?)
+        Ok(stored::pin_digest(&*self.store)?)
     }
 
     fn placements(&self) -> Result<BTreeMap<Placement, u64>, StateError> {
-        match replica::placements(&*self.store)? {
-            Some(placements) => Ok(placements),
-            None => count_placements(self),
-        }
+        Ok(stored::placements(&*self.store)?)
     }
 
     fn store(&self) -> Option<Arc<dyn Datastore>> {

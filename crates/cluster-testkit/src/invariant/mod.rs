@@ -14,9 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The present state of one peer.
 #[derive(Debug, Clone, Default)]
 pub struct PeerView {
-    /// The heads of its replica; `None` with raft.
-    pub heads: Option<BTreeSet<Cid>>,
-    /// Whether its replica still wants blocks.
+    /// Whether it lacks changes that it has heard of.
     pub is_behind: bool,
     /// Its pinset.
     pub pins: BTreeMap<Cid, Pin>,
@@ -71,13 +69,8 @@ impl WorldView {
     /// # Errors
     /// A description of what does not hold.
     pub fn check_safety(&self) -> Result<(), String> {
-        let checks = [
-            pinset::same_heads_same_pins,
-            pinset::digests_distinguish_pinsets,
-            acknowledged::at_its_peer,
-            allocations::at_most,
-            queue::counters,
-        ];
+        let checks =
+            [pinset::digests_distinguish_pinsets, acknowledged::at_its_peer, allocations::at_most, queue::counters];
         checks.iter().chain([&(trust::nothing_for_strangers as fn(&Self) -> _)]).try_for_each(|check| check(self))
     }
 
@@ -114,7 +107,6 @@ mod tests {
         let (one, other) = (PeerId::random(), PeerId::random());
         let pin = pin(1, 2, 2, &[one, other]);
         let view = PeerView {
-            heads: Some([cid(9)].into()),
             pins: [(pin.cid, pin.clone())].into(),
             held: [(pin.cid, IpfsPinStatus::Recursive)].into(),
             ..PeerView::default()

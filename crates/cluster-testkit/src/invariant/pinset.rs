@@ -1,24 +1,7 @@
-//! Replicas with the same heads have the same pinset. Once healed, all replicas have the same one.
+//! Digests tell pinsets apart. Once healed, all replicas have the same pinset.
 
 use super::WorldView;
-use cluster_types::{Cid, Pin};
-use std::collections::{BTreeMap, BTreeSet};
-
-/// At any time: peers with the same heads, and no missing blocks below them, have the same pins.
-///
-/// # Errors
-/// Which peers differ.
-pub fn same_heads_same_pins(world: &WorldView) -> Result<(), String> {
-    let mut by_heads: BTreeMap<&BTreeSet<Cid>, (_, &BTreeMap<Cid, Pin>)> = BTreeMap::new();
-    for (peer, view) in world.peers.iter().filter(|(_, view)| !view.is_behind) {
-        let Some(heads) = &view.heads else { continue };
-        let (first, pins) = *by_heads.entry(heads).or_insert((peer, &view.pins));
-        if *pins != view.pins {
-            return Err(format!("{first} and {peer} have the same heads but different pins"));
-        }
-    }
-    Ok(())
-}
+use cluster_types::Cid;
 
 /// At any time: two peers have the same digest if and only if they have the same pins.
 ///
@@ -44,7 +27,7 @@ pub fn same_everywhere(world: &WorldView) -> Result<(), String> {
     let mut peers = world.peers.iter();
     let Some((first, expected)) = peers.next() else { return Ok(()) };
     if let Some((peer, _)) = world.peers.iter().find(|(_, view)| view.is_behind && !world.one_is_lost) {
-        return Err(format!("{peer} still wants blocks"));
+        return Err(format!("{peer} is still behind"));
     }
     match peers.find(|(_, view)| view.pins != expected.pins) {
         Some((other, view)) => {
@@ -59,18 +42,13 @@ pub fn same_everywhere(world: &WorldView) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariant::tests::{cid, healthy, pin};
+    use crate::invariant::tests::healthy;
     use cluster_types::PinsetDigest;
 
     #[test]
-    fn different_pins_under_the_same_heads_are_detected() {
+    fn a_peer_that_stays_behind_is_detected() {
         let (mut world, _, other) = healthy();
-        world.peers.entry(other).or_default().pins.insert(cid(2), pin(2, -1, -1, &[]));
-        assert!(same_heads_same_pins(&world).is_err());
-
-        // This is allowed while blocks are missing, but not once everything is healed.
         world.peers.entry(other).or_default().is_behind = true;
-        assert_eq!(same_heads_same_pins(&world), Ok(()));
         assert!(same_everywhere(&world).is_err());
     }
 
@@ -92,9 +70,7 @@ mod tests {
     fn peers_that_do_not_converge_are_detected() {
         let (mut world, _, other) = healthy();
         let view = world.peers.entry(other).or_default();
-        view.heads = Some([cid(8)].into());
         view.pins.clear();
-        assert_eq!(same_heads_same_pins(&world), Ok(()));
         assert!(same_everywhere(&world).is_err());
     }
 }

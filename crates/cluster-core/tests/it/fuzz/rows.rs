@@ -1,7 +1,8 @@
 //! Checks that hold for the readers of stored pins, exported pins, statuses, keys and packed rows. The programs in
 //! `fuzz/` use this file too.
 
-use cluster_core::crdt::{blocks, keys};
+use cluster_core::crdt::bridge::{blocks, delta};
+use cluster_core::crdt::set;
 use cluster_core::feed::Entry;
 use cluster_core::feed::copies::Watch;
 use cluster_core::feed::members::Member;
@@ -32,10 +33,15 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
         checked: Some(since),
         error: "refused".into(),
     };
-    let element = keys::Row { priority: 1, adders: vec![keys::first_number(1)], value: pin.to_proto() };
-    let key = format!("\n8{}", keys::key_of_cid(&cid)).into_bytes();
+    let element = set::Row(vec![set::Addition {
+        dot: set::Dot::default(),
+        height: 1,
+        owner: Some(cluster_types::Owner::user("ann")),
+        value: pin.to_proto().into(),
+    }]);
+    let key = format!("\n8{}", delta::key_of_cid(&cid)).into_bytes();
     vec![
-        element.encode(&cid.sort_key()),
+        element.encode(),
         blocks::pack(&key),
         key,
         pin.to_proto(),
@@ -59,9 +65,13 @@ pub(crate) fn check(bytes: &[u8]) {
     if let Some((class, due, cid)) = read_attention_key(bytes) {
         assert_eq!(read_attention_key(&attention_key(class, due, &cid.sort_key())), Some((class, due, cid)));
     }
-    let key = CID.parse::<Cid>().expect("a CID").sort_key();
-    if let Some(row) = keys::Row::decode(&key, bytes).filter(|row| !row.adders.is_empty()) {
-        assert_eq!(keys::Row::decode(&key, &row.encode(&key)), Some(row));
+    let cid = CID.parse().expect("a CID");
+    assert_eq!(
+        set::Row::pin_in(bytes, cid).ok(),
+        set::Row::requests_in(bytes, cid).ok().map(|requests| requests.pin())
+    );
+    if let Some(row) = set::Row::decode(&bytes.to_vec().into()) {
+        assert_eq!(set::Row::decode(&row.encode().into()), Some(row));
     }
     assert_eq!(blocks::unpack(blocks::pack(bytes).into()).as_deref(), Ok(bytes));
     assert!(blocks::unpack(bytes.to_vec().into()).unwrap_or_default().len() <= 2 * bytes.len());

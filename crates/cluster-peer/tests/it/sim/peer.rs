@@ -9,7 +9,6 @@ use cluster_component::ports::{BlockExchange, Clock, LocalBlocks, Network, PubSu
 use cluster_component::rpc::{Components, MethodInfo, Others, Rpc, RpcError, RpcErrorKind};
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
-use cluster_core::crdt::Replica;
 use cluster_core::pinset::leaving::Report;
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
 use cluster_crdt::{CrdtConfig, CrdtConsensus, ReplicaBlocks};
@@ -244,7 +243,7 @@ impl Peer {
         let monitor = Arc::new(PubsubMonitor::new(PubsubmonConfig::default(), parts));
         let consensus = match &self.setup.raft {
             Some(config) => self.raft(config, &rpc, ground),
-            None => self.crdt(&port, Arc::clone(&monitor)),
+            None => self.crdt(&port, Arc::clone(&monitor), &rpc, ground),
         };
         let node = self.node.as_mut().map(|node| {
             let (store, spawn) = (Arc::clone(&self.store), ground.scheduler.spawner(group));
@@ -350,7 +349,13 @@ impl Peer {
         }
     }
 
-    fn crdt(&self, port: &Arc<Port>, monitor: Arc<PubsubMonitor>) -> Arc<dyn Consensus> {
+    fn crdt(
+        &self,
+        port: &Arc<Port>,
+        monitor: Arc<PubsubMonitor>,
+        rpc: &Rpc,
+        ground: &Ground<'_>,
+    ) -> Arc<dyn Consensus> {
         let mut config = CrdtConfig {
             trusted_peers: self.setup.trusted.clone(),
             rebroadcast_interval: self.setup.rebroadcast_interval,
@@ -371,6 +376,9 @@ impl Peer {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             pubsub: Arc::clone(port) as Arc<dyn PubSub>,
             exchange: Arc::clone(port) as Arc<dyn BlockExchange>,
+            entropy: Arc::new(Chance::new(ground.chance.next())),
+            rpc: rpc.clone(),
+            is_follower: false,
             members: Arc::new(move || monitor.senders("ping")),
             ping_interval: self.setup.ping_interval.get(),
             metrics: Arc::default(),
@@ -471,7 +479,6 @@ impl Peer {
     /// What the invariants check.
     pub(super) fn view(&self, directory: &Directory) -> Option<PeerView> {
         let running = self.running.as_ref()?;
-        let replica = Replica::load(&*self.store).ok()?;
         let pins = running.consensus.state().page(None, 10_000).ok()?;
         let (mut rows, mut index) = (BTreeSet::new(), Vec::new());
         let mut pins_in_index = 0;
@@ -490,8 +497,7 @@ impl Peer {
         });
         read.and(listed).ok()?;
         Some(PeerView {
-            heads: self.setup.raft.is_none().then(|| replica.heads().keys().copied().collect()),
-            is_behind: !replica.wanted().is_empty(),
+            is_behind: self.setup.raft.is_none() && !running.consensus.behind().is_zero(),
             pins: pins.into_iter().map(|pin| (pin.cid, pin)).collect(),
             digest: running.consensus.state().digest().ok()?,
             held: self.daemon.world().pins.clone(),

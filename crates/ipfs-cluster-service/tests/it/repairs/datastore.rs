@@ -14,7 +14,7 @@ fn folder_of(peer: &Path, table: Table) -> PathBuf {
 
 /// Removes a file of the pinset of a stopped peer, whose start must then name it.
 pub(super) fn lose_a_file(cluster: &Cluster, at: usize) {
-    let table = if cluster.consensus == "raft" { Table::Pins } else { Table::CrdtElements };
+    let table = if cluster.consensus == "raft" { Table::Pins } else { Table::CrdtPins };
     let file = folder_of(cluster.folder(at), table).join("current");
     fs::remove_file(&file).expect("removed");
     let error = cluster.refusal(at);

@@ -1,0 +1,201 @@
+//! Knows which peers need the bridge. Each peer publishes a report at regular intervals. One that sends the report of an
+//! earlier version, does not know the calls of the set, or is present without reports, needs it.
+//!
+//! ```text
+//! "r" + peer ID → when it was last seen, in seconds since 1970, 8 bytes big-endian
+//! "r"           → the same for the beginning of the roster (0: the next round), and the byte 2 if the pinset is older
+//! ```
+
+use crate::crdt::Settings;
+use crate::crdt::draft::{all, number};
+use crate::crdt::keys::PREFIX_ROSTER;
+use cluster_types::store::{Batch, DatastoreRead, StoreError, Table};
+use cluster_types::{CompactionWait, PeerId, Time, Timestamp, WaitReason};
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How many reports a peer publishes in each [`Settings::patience`].
+pub const REPORTS: u32 = 4;
+/// The most peers of each kind. A public cluster has many followers.
+const ROSTER_MAX: usize = 10_000;
+/// The time at which a peer was last seen is stored in steps of this part of the retention.
+const STORED_STEPS: u32 = 100;
+/// How long a peer whose pinset is older than its roster keeps the DAG for members that it has not seen yet.
+const GETTING_TO_KNOW: Duration = Duration::from_secs(24 * 3_600);
+const IS_OLDER: u8 = 2;
+/// The most bridges that get a turn before this one.
+const RANK_MAX: usize = 15;
+
+/// What this peer knows about others from elsewhere.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Peers {
+    /// Those whose pings arrive.
+    pub present: BTreeSet<PeerId>,
+    /// Those whose changes are accepted. `None`: all.
+    pub trusted: Option<BTreeSet<PeerId>>,
+    /// Those that were removed from the cluster, or have left it.
+    pub removed: BTreeSet<PeerId>,
+}
+
+/// What a peer reports to the others. The default stands for a peer that needs the bridge.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Report {
+    #[prost(uint64, tag = "1")]
+    valid_ms: u64,
+    /// Keeps earlier versions from compacting the DAG.
+    #[prost(bool, tag = "4")]
+    waits: bool,
+    #[prost(bool, tag = "5")]
+    has_set: bool,
+    #[prost(bool, tag = "6")]
+    is_follower: bool,
+}
+
+impl Report {
+    /// The report of a peer with these settings.
+    #[must_use]
+    pub fn of(settings: &Settings) -> Self {
+        let valid_ms = settings.patience.as_millis().try_into().unwrap_or(u64::MAX);
+        Self { valid_ms, waits: true, has_set: true, is_follower: settings.is_follower }
+    }
+}
+
+/// This peer's view of the others.
+#[derive(Debug, Clone)]
+pub(in crate::crdt) struct Roster {
+    settings: Settings,
+    /// Of the last round.
+    peers: Peers,
+    /// Those that need the bridge: when each was last seen, and what its row says.
+    earlier: BTreeMap<PeerId, (Timestamp, Timestamp)>,
+    /// Those that do not: the last report of each, and when it expires.
+    current: BTreeMap<PeerId, (Report, Duration)>,
+    /// Since when each of the others is present.
+    silent: BTreeMap<PeerId, Duration>,
+    /// When the roster began, while there may be members that it lacks.
+    incomplete_since: Option<Timestamp>,
+}
+
+impl Roster {
+    pub(super) fn load(store: &dyn DatastoreRead, settings: Settings) -> Result<Self, StoreError> {
+        let time = |row: &[u8]| Timestamp::from_unix(number(row).cast_signed(), 0);
+        let rows = all(store, PREFIX_ROSTER)?.into_iter();
+        let own = store.get(Table::CrdtMeta, PREFIX_ROSTER)?.filter(|row| row.get(8) == Some(&IS_OLDER));
+        Ok(Self {
+            settings,
+            peers: Peers::default(),
+            earlier: rows
+                .filter_map(|(id, row)| Some((PeerId::from_bytes(&id).ok()?, (time(&row), time(&row)))))
+                .collect(),
+            current: BTreeMap::new(),
+            silent: BTreeMap::new(),
+            incomplete_since: own.map(|row| time(&row)),
+        })
+    }
+
+    /// The row of a roster that begins with the next round, for a pinset that has none.
+    pub(in crate::crdt) fn put_incomplete(since_secs: i64, batch: &mut Batch) {
+        batch.put(Table::CrdtMeta, PREFIX_ROSTER, [&since_secs.to_be_bytes()[..], &[IS_OLDER]].concat());
+    }
+
+    pub(super) fn needs_bridge(&self) -> bool {
+        !self.earlier.is_empty() || self.incomplete_since.is_some()
+    }
+
+    /// The peers that need the bridge, the one that was seen the longest ago first.
+    pub(super) fn waits_for(&self, now: Timestamp) -> Vec<CompactionWait> {
+        let earlier = self.earlier.iter().map(|(&peer, &(last_seen, _))| {
+            let until =
+                (!self.peers.present.contains(&peer)).then(|| last_seen.saturating_add(self.settings.retention));
+            CompactionWait { peer, reason: WaitReason::EarlierVersion, last_seen, until }
+        });
+        let own = CompactionWait {
+            peer: self.settings.me,
+            reason: WaitReason::Upgraded,
+            last_seen: now,
+            until: self.complete_at(),
+        };
+        let mut waits: Vec<_> = earlier.chain(own.until.map(|_| own)).collect();
+        waits.sort_by_key(|wait| wait.last_seen);
+        waits
+    }
+
+    /// How many peers with lower IDs can write the DAG.
+    pub(super) fn rank(&self) -> u32 {
+        let writers =
+            self.current.range(..self.settings.me).filter(|(id, (report, _))| !report.is_follower && self.trusts(id));
+        writers.take(RANK_MAX).fold(0, |rank, _| rank + 1)
+    }
+
+    pub(super) fn hear(&mut self, from: PeerId, report: Report, now: Time, batch: &mut Batch) {
+        self.current.remove(&from);
+        if !report.has_set {
+            return self.note_earlier(from, now.wall, batch);
+        }
+        if self.current.len() < ROSTER_MAX {
+            self.current.insert(from, (report, now.mono.saturating_add(Duration::from_millis(report.valid_ms))));
+        }
+        if self.earlier.remove(&from).is_some() {
+            batch.delete(Table::CrdtMeta, key(&from));
+        }
+    }
+
+    /// Takes a peer for an earlier one, unless it has reported otherwise. A follower only reads the DAG, so for it
+    /// only trusted peers count.
+    pub(super) fn note_earlier(&mut self, peer: PeerId, now: Timestamp, batch: &mut Batch) {
+        let is_full = self.earlier.len() >= ROSTER_MAX && !self.earlier.contains_key(&peer);
+        if is_full || peer == self.settings.me || self.current.contains_key(&peer) || !self.counts(&peer) {
+            return;
+        }
+        let (seen, stored) = self.earlier.entry(peer).or_default();
+        *seen = now;
+        if now.saturating_since(*stored) > self.settings.retention / STORED_STEPS {
+            *stored = now;
+            batch.put(Table::CrdtMeta, key(&peer), now.unix_secs().to_be_bytes().to_vec());
+        }
+    }
+
+    pub(super) fn round(&mut self, peers: Peers, now: Time, batch: &mut Batch) {
+        self.peers = peers;
+        self.current.retain(|_, (_, until)| now.mono < *until);
+        let unreported = self.peers.present.iter().filter(|peer| !self.current.contains_key(peer));
+        self.silent = unreported.map(|peer| (*peer, self.silent.get(peer).copied().unwrap_or(now.mono))).collect();
+        for (peer, since) in self.silent.clone() {
+            if self.earlier.contains_key(&peer) || now.mono >= since + self.settings.patience {
+                self.note_earlier(peer, now.wall, batch);
+            }
+        }
+        for (peer, (seen, _)) in self.earlier.clone() {
+            let limit = if self.peers.removed.contains(&peer) { Duration::ZERO } else { self.settings.retention };
+            if now.wall.saturating_since(seen) > limit || !self.counts(&peer) {
+                self.earlier.remove(&peer);
+                batch.delete(Table::CrdtMeta, key(&peer));
+            }
+        }
+        if let Some(since) = self.incomplete_since.as_mut().filter(|since| since.unix_secs() == 0) {
+            *since = now.wall.trunc_secs();
+            Self::put_incomplete(since.unix_secs(), batch);
+        }
+        if self.complete_at().is_some_and(|at| at <= now.wall) {
+            self.incomplete_since = None;
+            batch.delete(Table::CrdtMeta, PREFIX_ROSTER);
+        }
+    }
+
+    fn complete_at(&self) -> Option<Timestamp> {
+        Some(self.incomplete_since?.saturating_add(GETTING_TO_KNOW.min(self.settings.retention)))
+    }
+
+    fn counts(&self, peer: &PeerId) -> bool {
+        !self.settings.is_follower || self.trusts(peer)
+    }
+
+    fn trusts(&self, peer: &PeerId) -> bool {
+        self.peers.trusted.as_ref().is_none_or(|trusted| trusted.contains(peer))
+    }
+}
+
+fn key(peer: &PeerId) -> Vec<u8> {
+    [PREFIX_ROSTER, &peer.to_bytes()].concat()
+}

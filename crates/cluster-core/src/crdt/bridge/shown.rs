@@ -1,0 +1,119 @@
+//! What the DAG shows of a CID: its living elements, and the additions that each stands for.
+//!
+//! An element of the reference or of an earlier version is a shared request, named after its node. An element of a
+//! bridge has the combined pin as its value, and carries the whole row with its dots. So it is no new addition.
+
+use super::Step;
+use super::delta::{Element, key_of_cid};
+use crate::crdt::draft::{PAGE_BYTES, decode};
+use crate::crdt::set::{Dot, Row, value_of};
+use bytes::Bytes;
+use cluster_types::Cid;
+use cluster_types::store::{StoreError, Table};
+use prost::Message;
+use std::collections::BTreeSet;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The most removals that an element carries: about 250 kB. The next one has the rest.
+const REMOVED_MAX: usize = 10_000;
+
+/// The living elements of a CID.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Shown {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) elements: Vec<Living>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Living {
+    #[prost(uint64, tag = "1")]
+    pub(super) node: u64,
+    #[prost(uint64, tag = "2")]
+    pub(super) height: u64,
+    /// `None` without a stamp.
+    #[prost(uint32, optional, tag = "3")]
+    pub(super) generation: Option<u32>,
+    #[prost(fixed64, tag = "4")]
+    pub(super) value_hash: u64,
+    /// Without those whose removal another element carries.
+    #[prost(message, repeated, tag = "5")]
+    pub(super) dots: Vec<Dot>,
+}
+
+/// What an element of a bridge carries.
+#[derive(Message)]
+struct Carried {
+    #[prost(bytes = "bytes", tag = "1")]
+    row: Bytes,
+    /// The position of an addition whose value is left out, because it is that of the element.
+    #[prost(uint64, optional, tag = "2")]
+    same: Option<u64>,
+    /// Additions of earlier elements. With these, bridges agree even if only the DAG connects them.
+    #[prost(message, repeated, tag = "3")]
+    removed: Vec<Dot>,
+}
+
+impl Shown {
+    /// Whether a reader of the DAG has this pin, and would remove all additions of the row by unpinning it. Earlier
+    /// versions ignore the generations below `floor`.
+    pub(super) fn shows(&self, row: &Row, pin: Option<&[u8]>, floor: u32) -> bool {
+        let Some(hash) = pin.map(xxh3_64) else { return self.elements.is_empty() };
+        let current = self.elements.iter().filter(|living| living.generation.is_none_or(|of| of >= floor));
+        let top = current.clone().map(|living| living.height).max();
+        let dots: BTreeSet<&Dot> = current.flat_map(|living| &living.dots).collect();
+        self.elements.iter().all(|living| Some(living.height) < top || living.value_hash == hash)
+            && row.dots().all(|dot| dots.contains(&dot))
+    }
+
+    /// The elements that show a row: one, unless the row is too large for a block.
+    pub(super) fn elements_for(&self, cid: Cid, row: &Row, pin: &[u8]) -> Vec<Element> {
+        let gone = self.elements.iter().flat_map(|living| &living.dots).filter(|dot| !row.contains(**dot));
+        let removed: BTreeSet<Dot> = gone.copied().take(REMOVED_MAX).collect();
+        let (mut parts, mut bytes) = (Vec::<Row>::new(), 0);
+        for addition in &row.0 {
+            let size = addition.value.len() + addition.owner.as_ref().map_or(0, |owner| owner.as_str().len()) + 32;
+            bytes += size;
+            match parts.last_mut() {
+                Some(part) if bytes <= PAGE_BYTES => part.0.push(addition.clone()),
+                _ => {
+                    parts.push(Row(vec![addition.clone()]));
+                    bytes = size;
+                }
+            }
+        }
+        let value = value_of(cid, pin);
+        let element = |mut part: Row| {
+            let same = part.0.iter().position(|addition| addition.value == value);
+            same.into_iter().for_each(|at| part.0[at].value = Bytes::new());
+            let removed = removed.iter().copied().filter(|_| part.has_request()).collect();
+            let carried = Carried { row: part.encode().into(), same: same.map(|at| at as u64), removed };
+            Element { carried: carried.encode_to_vec(), ..Element::addition(key_of_cid(&cid), pin.to_vec()) }
+        };
+        parts.into_iter().map(element).collect()
+    }
+}
+
+/// The additions and the removals that an element carries, if it has valid ones.
+pub(super) fn carried(cid: Cid, element: &Element) -> Option<(Row, Vec<Dot>)> {
+    let Carried { row, same, removed } = Carried::decode(&element.carried[..]).ok()?;
+    let mut row = Row::decode(&row).filter(|row| !row.0.is_empty())?;
+    if let Some(at) = same {
+        row.0.get_mut(usize::try_from(at).ok()?)?.value = value_of(cid, &element.value);
+    }
+    Some((row, removed))
+}
+
+impl Step<'_, '_> {
+    pub(super) fn shown(&mut self, key: &[u8]) -> Result<Shown, StoreError> {
+        decode(self.pins.draft.get(Table::CrdtShown, key)?.unwrap_or_default())
+    }
+
+    /// The number of living elements of a sort key.
+    pub(in crate::crdt) fn shown_elements(&mut self, key: &[u8]) -> Result<usize, StoreError> {
+        Ok(self.shown(key)?.elements.len())
+    }
+
+    pub(super) fn put_shown(&mut self, key: &[u8], shown: &Shown) {
+        self.pins.draft.set(Table::CrdtShown, key, (!shown.elements.is_empty()).then(|| shown.encode_to_vec()));
+    }
+}

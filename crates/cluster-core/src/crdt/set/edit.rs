@@ -1,0 +1,85 @@
+//! Turns edits into changes. An edit removes exactly the additions that this peer has at that moment.
+//!
+//! A change lists all additions that are left in its row. So whoever learns that one request is gone also learns of the
+//! others, and no pin vanishes for a moment, in whatever order updates arrive.
+
+use super::message::Change;
+use super::{Addition, Changes, Dots, HEIGHT_MAX, Row, Step, value_of};
+use bytes::Bytes;
+use cluster_types::store::StoreError;
+use cluster_types::{Cid, Edit, Owner, PeerId, Pin, PinOptions};
+
+impl Step<'_> {
+    /// Applies edits of this set, and logs them.
+    pub(in crate::crdt) fn edit(&mut self, edits: Vec<Edit>) -> Result<(), StoreError> {
+        let (mut changes, first) = (Changes::default(), self.set.next);
+        for edit in edits {
+            let key = Bytes::from(match &edit {
+                Edit::Record(key, _) => [key.as_bytes(), &[0]].concat(),
+                edit => edit.cid().as_ref().map(Cid::sort_key).unwrap_or_default(),
+            });
+            let (change, is_new) = changes.of(&key);
+            if is_new {
+                change.added = self.row(&key)?;
+                change.removed = change.added.dots().collect();
+            }
+            self.edit_row(&mut change.added, edit);
+        }
+        changes.list.retain_mut(|Change { added, removed, .. }| {
+            let is_changed = !added.dots().eq(removed.iter().copied());
+            removed.retain(|dot| !added.contains(*dot));
+            is_changed
+        });
+        let next = self.set.next;
+        let seen = (next != first).then(|| Dots::range(first.author, first.counter, next.counter - 1));
+        self.write(changes.list, seen.into_iter().collect())
+    }
+
+    /// Removes the placements whose last request was removed concurrently.
+    pub(in crate::crdt) fn remove_orphans(&mut self) -> Result<(), StoreError> {
+        let mut edits = Vec::new();
+        for key in std::mem::take(&mut self.orphans) {
+            if !self.set.settings.is_follower && !self.row(&key)?.has_request() {
+                edits.extend(Cid::from_sort_key(&key).map(Edit::Unpin));
+            }
+        }
+        self.edit(edits)
+    }
+
+    fn edit_row(&mut self, row: &mut Row, edit: Edit) {
+        let higher = (self.set.head.height.max(row.height()) + 1).min(HEIGHT_MAX);
+        match edit {
+            Edit::Request(owner, pin) => {
+                row.0.retain(|addition| addition.owner.is_some());
+                self.replace(row, Some(owner), higher, value_of(pin.cid, &pin.to_proto()));
+            }
+            Edit::Withdraw(cid, owner) => {
+                let peers = |row: &Row| row.requests(cid).unwrap_or_default().allocations;
+                let before = peers(row);
+                row.0.retain(|addition| addition.owner.as_ref() != Some(&owner));
+                if peers(row) != before {
+                    self.place(row, cid, before);
+                }
+            }
+            Edit::Place(cid, peers) => self.place(row, cid, peers),
+            Edit::Record(_, Some(value)) => self.replace(row, Some(Owner::SHARED), higher, value.into()),
+            Edit::Unpin(_) | Edit::Record(_, None) => row.0.clear(),
+        }
+        if !row.has_request() {
+            row.0.clear();
+        }
+    }
+
+    fn place(&mut self, row: &mut Row, cid: Cid, allocations: Vec<PeerId>) {
+        if row.has_request() {
+            let pin = Pin { allocations, ..Pin::new(cid, PinOptions::default()) };
+            self.replace(row, None, row.height(), value_of(cid, &pin.to_proto()));
+        }
+    }
+
+    fn replace(&mut self, row: &mut Row, owner: Option<Owner>, height: u64, value: Bytes) {
+        row.0.retain(|addition| addition.owner != owner);
+        row.insert(Addition { dot: self.set.next, height, owner, value });
+        self.set.next.counter += 1;
+    }
+}

@@ -1,0 +1,151 @@
+//! Chosen cases of the bridge: what peers of the reference see, the limits of nodes, and walks.
+
+use super::peer::{Peer, id, pin, put, unpin};
+use super::plain::Plain;
+use bytes::Bytes;
+use cluster_core::crdt::bridge::delta::{Delta, Element, Node, cid_of, key_of_cid};
+use cluster_core::crdt::bridge::roster::Peers;
+use cluster_core::crdt::keys::BRIDGE_TABLES;
+use cluster_core::crdt::{Effect, Event};
+use cluster_core::pinset::PIN_BYTES_MAX;
+use cluster_testkit::chance::numbered_cid;
+use cluster_types::store::{Batch, Datastore, DatastoreRead, Table};
+use cluster_types::{Cid, Edit, Owner};
+use std::time::Duration;
+
+fn node(priority: u64, links: Vec<Cid>) -> (Cid, Bytes) {
+    let block = Node { delta: Delta { priority, ..Delta::default() }, links }.encode();
+    (cid_of(&block), block.into())
+}
+
+#[test]
+fn a_later_change_at_the_reference_wins_and_its_unpin_removes_all_requests() {
+    let (mut peer, mut plain) = (Peer::new(1), Plain::default());
+    (0..20).for_each(|_| peer.edit([put(0, "ours"), Edit::Request(Owner::user("ann"), pin(0, "hers"))]));
+    plain.meet(&mut peer);
+    plain.change(numbered_cid(0), Some(pin(0, "later").to_proto()));
+    plain.meet(&mut peer);
+    assert_eq!((peer.names(), peer.requests(numbered_cid(0)).by_owner.len()), (vec!["later".into()], 2));
+    plain.change(numbered_cid(0), None);
+    peer.edit([Edit::Place(numbered_cid(0), vec![id(1)])]);
+    plain.meet(&mut peer);
+    assert!(peer.pinset().is_empty() && plain.pinset().is_empty());
+}
+
+#[test]
+fn bridges_agree_although_only_the_dag_connects_them() {
+    let (mut peers, mut plain) = ([1, 2].map(Peer::bridging), Plain::default());
+    let hers = Edit::Request(Owner::user("ann"), pin(0, "hers"));
+    for edit in [put(0, "shared"), hers, Edit::Withdraw(numbered_cid(0), Owner::SHARED)] {
+        peers[0].edit([edit]);
+        peers.iter_mut().for_each(|peer| plain.meet(peer));
+    }
+    assert_eq!((peers[1].names(), plain.nodes.len(), plain.unpinned.len()), (vec!["hers".into()], 3, 0));
+}
+
+#[test]
+fn the_dag_is_dropped_when_its_last_peer_is_removed_and_built_again_for_the_next() {
+    let mut peer = Peer::bridging(1);
+    peer.edit((0..50).map(|number| put(number, "")));
+    peer.now += Duration::from_secs(1);
+    peer.step(Event::Round(Peers::default()));
+    assert_eq!(peer.heads().len(), 1, "it is only absent");
+    peer.step(Event::Round(Peers { removed: [id(99)].into(), ..Peers::default() }));
+    peer.rest();
+    assert!(peer.heads().is_empty() && BRIDGE_TABLES.into_iter().all(|table| peer.store.last(table) == Ok(None)));
+    let mut plain = Plain::default();
+    plain.meet(&mut peer);
+    assert_eq!((plain.pinset(), plain.pinset().len()), (peer.pinset(), 50));
+}
+
+/// `Plain` checks the size of each block.
+#[test]
+fn large_pins_and_rows_fit_into_blocks() {
+    let (mut peer, mut plain, mut other) = (Peer::bridging(1), Plain::default(), Peer::new(2));
+    let large =
+        |user: u8| Edit::Request(Owner::user(&user.to_string()), pin(0, &user.to_string().repeat(PIN_BYTES_MAX)));
+    peer.edit((0..6).map(large).chain([1, 2].map(|number| put(number, &"x".repeat(3 * PIN_BYTES_MAX)))));
+    plain.meet(&mut peer);
+    plain.meet(&mut other);
+    assert!(plain.pinset() == peer.pinset() && other.requests(numbered_cid(0)) == peer.requests(numbered_cid(0)));
+    peer.edit([unpin(0)]);
+    plain.meet(&mut peer);
+    assert_eq!(plain.pinset().len(), 2);
+}
+
+/// A change that arrives while an earlier one is being fetched must not leave an extra head behind.
+#[test]
+fn a_node_below_another_head_is_not_a_head() {
+    for (order, writes) in [([1, 2, 0], false), ([2, 1, 0], false), ([1, 2, 0], true), ([2, 1, 0], true)] {
+        let mut peer = Peer::bridging(1);
+        peer.edit([put(0, "")]);
+        let mut nodes = vec![node(3, peer.heads())];
+        (0..2).for_each(|below| nodes.push(node(4 + below as u64, vec![nodes[below].0])));
+        peer.step(Event::Heads(id(99), vec![nodes[1].0, nodes[2].0]));
+        for at in order {
+            peer.edit((writes && at == 0).then(|| put(1, "")));
+            assert!(peer.replica.behind_since().is_some());
+            peer.step(Event::Blocks(vec![nodes[at].clone()]));
+        }
+        assert_eq!((peer.wanted().len(), peer.heads().len(), peer.heads().contains(&nodes[2].0)), (0, 1, !writes));
+        assert_eq!(peer.restarted().heads(), peer.heads());
+    }
+}
+
+/// A head that was lost in a crash must not keep every peer behind forever, and what was fetched of a lost peer's
+/// changes must reach the others.
+#[test]
+fn unavailable_heads_are_dropped_but_missing_blocks_below_heads_stay_wanted() {
+    let (mut peer, lost, below) = (Peer::bridging(1), cid_of(b"lost"), cid_of(b"below"));
+    peer.edit([put(0, "")]);
+    let (head, block) = node(9, vec![below]);
+    peer.walk(vec![lost, head], |cid| (*cid == head).then(|| block.clone()));
+    peer.step(Event::Missing(lost));
+    assert!(peer.step(Event::Missing(below)).contains(&Effect::AnnounceHeads) && peer.heads().contains(&head));
+    assert_eq!((peer.restarted().wanted(), peer.replica.behind_since()), (vec![below], None));
+}
+
+#[test]
+fn a_repair_runs_in_steps_and_finds_a_missing_block_at_the_bottom() {
+    let (mut peer, mut batch) = (Peer::bridging(1), Batch::new());
+    peer.edit([put(0, "")]);
+    let bottom = peer.heads();
+    (1..15).for_each(|number| peer.edit([put(number, "")]));
+    batch.delete(Table::CrdtIndex, bottom[0].hash().to_bytes());
+    peer.store.write(batch).expect("lost");
+    peer.step(Event::Repair);
+    assert!(peer.replica.walks().is_repairing() && peer.wanted().is_empty());
+    peer.rest();
+    assert_eq!(peer.wanted(), bottom);
+}
+
+/// Otherwise no later change of a pin could be higher.
+#[test]
+fn a_node_of_excessive_height_is_refused() {
+    let (mut peer, (absurd, block)) = (Peer::bridging(1), node(u64::MAX, Vec::new()));
+    peer.step(Event::Heads(id(99), vec![absurd]));
+    assert!(matches!(peer.step(Event::Blocks(vec![(absurd, block)]))[0], Effect::Refused(..)));
+    peer.edit([put(0, "")]);
+    assert_eq!(Vec::from_iter(peer.replica.walks().heads().values()), [&2]);
+}
+
+#[test]
+fn foreign_keys_are_skipped_and_of_two_elements_of_a_pin_the_later_counts() {
+    let (mut peer, long) = (Peer::new(1), "k".repeat(usize::from(u16::MAX)));
+    let element = |name| Element::addition(key_of_cid(&numbered_cid(0)), pin(0, name).to_proto());
+    let elements = vec![Element::addition(long.clone(), Vec::new()), element("z"), element("a")];
+    let tombstones = vec![Element::tombstone(&long, &numbered_cid(0).hash().to_bytes())];
+    let block = Node { delta: Delta { elements, tombstones, priority: 1, stamp: None }, links: Vec::new() }.encode();
+    peer.walk(vec![cid_of(&block)], |_| Some(block.clone().into()));
+    assert_eq!(peer.names(), ["a"]);
+}
+
+/// Otherwise one message would keep all others from being heard.
+#[test]
+fn the_number_of_unknown_heads_that_are_followed_is_limited() {
+    let (mut peer, heads) = (Peer::new(1), Vec::from_iter((0..20_000).map(numbered_cid)));
+    for followed in [1_000, 2_000] {
+        peer.step(Event::Heads(id(99), heads.clone()));
+        assert_eq!(peer.wanted().len(), followed);
+    }
+}

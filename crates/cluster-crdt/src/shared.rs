@@ -1,0 +1,48 @@
+//! What the writer says to the rest of the component, and the task that gives the space of deleted rows back.
+
+use cluster_component::ports::{Clock, sleep};
+use cluster_component::tasks::TaskScope;
+use cluster_types::HistoryInfo;
+use cluster_types::store::{Datastore, Table};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+
+/// Freeing space rewrites a table, and a busy peer trims its log every few seconds.
+const RECLAIMS_APART: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default)]
+pub(crate) struct Shared {
+    /// For the operator.
+    pub(crate) history: Mutex<HistoryInfo>,
+    /// Why the replica has stopped for good.
+    pub(crate) halted: watch::Sender<Option<String>>,
+    emptied: Mutex<BTreeSet<Table>>,
+    has_emptied: Notify,
+}
+
+impl Shared {
+    pub(crate) fn reclaim(&self, tables: &[Table]) {
+        self.emptied.lock().extend(tables);
+        self.has_emptied.notify_one();
+    }
+
+    pub(crate) async fn keep_reclaiming(
+        self: Arc<Self>,
+        store: Arc<dyn Datastore>,
+        clock: Arc<dyn Clock>,
+        tasks: TaskScope,
+    ) {
+        loop {
+            self.has_emptied.notified().await;
+            let (tables, store) = (std::mem::take(&mut *self.emptied.lock()), Arc::clone(&store));
+            let reclaim = move || tables.into_iter().try_for_each(|table| store.reclaim(table));
+            if let Some(Err(error)) = tasks.run_blocking(reclaim).await {
+                tracing::warn!(%error, "cannot free the space of the old history now");
+            }
+            sleep(&*clock, RECLAIMS_APART).await;
+        }
+    }
+}
