@@ -124,8 +124,14 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
             *column = measure(contestant, &tools, options.pins)?;
         }
     }
-    if options.wants("crdt") {
-        columns[0].extend(cluster::measure(&contestants[0], &tools, options.pins)?);
+    // These parts need routes that Go IPFS Cluster lacks. On their own, they can compare two builds of this program.
+    for (contestant, column) in contestants.iter().zip(&mut columns).take(if options.only.is_some() { 2 } else { 1 }) {
+        if options.wants("crdt") {
+            column.extend(cluster::measure(contestant, &tools, options.pins)?);
+        }
+        if options.wants("scale") {
+            column.extend(scale::measure(contestant, &tools, options.pins, options.changes)?);
+        }
     }
     if options.wants("raft") {
         columns[0].extend(raft::measure(&contestants[0], &tools)?);
@@ -138,9 +144,6 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     }
     if options.wants("drain") {
         columns[0].extend(drain::measure(&contestants[0], &tools, options.pins)?);
-    }
-    if options.wants("scale") {
-        columns[0].extend(scale::measure(&contestants[0], &tools, options.pins, options.changes)?);
     }
     if options.wants("snapshots") {
         columns[0].extend(scale::with_raft(&contestants[0], &tools, options.pins, options.changes)?);

@@ -322,7 +322,7 @@ impl Client {
         self.list(Ask::post(cid.map_or("/health/verify".into(), |cid| format!("/pins/{cid}/verify")))).await
     }
 
-    /// Returns the size of the peer's pinset, and how far the compaction of its history is.
+    /// Returns the size of the peer's pinset and of its history.
     ///
     /// # Errors
     /// See [`ClientError`].

@@ -88,6 +88,8 @@ pub struct World {
     pub connects: Vec<String>,
     /// The number of requests so far.
     pub requests: u64,
+    /// The first 10,000 CIDs that it was asked to unpin. A benchmark unpins millions.
+    pub unpinned: Vec<String>,
 }
 
 /// A response that a test has defined.
@@ -433,6 +435,7 @@ fn with_late_error(body: &'static str, message: &str) -> Response<Body> {
 }
 
 fn pin_rm(cid: &str, world: &mut World) -> Response<Body> {
+    world.unpinned.extend((world.unpinned.len() < 10_000).then(|| cid.to_owned()));
     let removed = world.recursive.remove(cid) | world.direct.remove(cid);
     if removed { plain(format!("{{\"Pins\":[\"{cid}\"]}}\n")) } else { error("not pinned or pinned indirectly") }
 }

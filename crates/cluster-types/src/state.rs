@@ -1,4 +1,4 @@
-//! How much space the pinset takes at a peer, and how far the compaction of its history is.
+//! How much space the pinset and its history take at a peer.
 
 use crate::{PeerId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -15,25 +15,25 @@ pub struct StateInfo {
     pub history: Option<HistoryInfo>,
 }
 
-/// The history of the pinset at one peer.
+/// The history of the pinset at one peer: its log, and the DAG of its bridge to earlier versions.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HistoryInfo {
     /// What is kept: each addition, each removal, and each group of them counts as one entry.
     pub entries: u64,
-    /// With this many entries, a compaction is due.
+    /// With this many entries, the log is trimmed.
     pub compacts_at: u64,
-    /// The oldest generation that is kept. It is 0 until the first compaction, and rises with each.
+    /// How often the log was trimmed.
     pub generation: u32,
     /// What this peer does.
     pub stage: CompactionStage,
-    /// How many pins this peer has worked through in this stage.
+    /// How many pins this peer has worked through in this stage; 0 if it does not count them.
     pub pins_done: u64,
-    /// What holds compaction back. The peer that was seen the longest ago comes first.
+    /// The peers that need the bridge. The peer that was seen the longest ago comes first.
     pub waits_for: Vec<CompactionWait>,
 }
 
-/// A stage of a compaction.
+/// The work of a peer on its history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -41,15 +41,15 @@ pub enum CompactionStage {
     /// None is under way.
     #[default]
     Idle,
-    /// The members make sure that they have the same history.
+    /// It merges another peer's pinset.
     Comparing,
-    /// One member copies the pins to a new generation.
+    /// Its bridge checks all pins, and copies those that the DAG lacks.
     Copying,
-    /// This peer removes the earlier generations.
+    /// It trims its log, or removes the DAG.
     Removing,
 }
 
-/// A peer that holds compaction back.
+/// A peer for which the DAG is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompactionWait {
     /// Its ID.
@@ -62,12 +62,12 @@ pub struct CompactionWait {
     pub until: Option<Timestamp>,
 }
 
-/// Why a peer holds compaction back.
+/// Why the DAG is kept. All reasons but `EarlierVersion` and `Upgraded` come only from earlier versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum WaitReason {
-    /// It runs the reference, or a version without compaction.
+    /// It runs the reference, or an earlier version.
     EarlierVersion,
     /// It is absent, for less than `history_retention` so far.
     Absent,

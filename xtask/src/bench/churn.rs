@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 /// Changes per second during a measurement.
 const RATE: u64 = 1_000;
 
-/// The stage of compaction is read after each window of this many changes, and the size of the disk this often.
+/// The state of the log is read after each window of this many changes, and the size of the disk this often.
 const WINDOW_CHANGES: u64 = 2 * RATE;
 const DISK_EVERY: Duration = Duration::from_millis(250);
 
-/// This many compactions are measured, each with the time before it. With raft, the windows of about ten snapshots.
-const COMPACTIONS: u64 = 2;
+/// This many trims are measured, each with the time before it. With raft, the windows of about ten snapshots.
+const TRIMS: u64 = 2;
 const RAFT_WINDOWS: usize = 50;
 
 /// The pins of a list, for the changes before a measurement.
@@ -50,20 +50,16 @@ impl<'a> Churn<'a> {
         Ok(())
     }
 
-    pub(super) fn measure_compactions(mut self, note: &mut impl FnMut(&str, String)) -> Result<()> {
-        // The first compaction removes the history of the import or of the lists.
-        self.until_compacted(&mut Default::default())?;
-        self.note_disk("until the next compaction has ended", note);
+    pub(super) fn measure_trims(mut self, note: &mut impl FnMut(&str, String)) -> Result<()> {
+        // The log first grows to its usual size.
+        self.until_trimmed(&mut Default::default())?;
+        self.note_disk("until the next trim has ended", note);
         let mut times = Default::default();
-        (0..COMPACTIONS).try_for_each(|_| self.until_compacted(&mut times))?;
-        self.note_disk(&format!("through {COMPACTIONS} more"), note);
-        note("time of a compaction", format!("{} s", times[1].len() as u64 / RATE / COMPACTIONS));
+        (0..TRIMS).try_for_each(|_| self.until_trimmed(&mut times))?;
+        self.note_disk(&format!("through {TRIMS} more"), note);
         for (when, mut times) in ["between", "during"].into_iter().zip(times) {
             let [p50, p99, worst] = quantiles(&mut times, [500, 990, 1_000]).map(|micros| micros as f64 / 1_000.0);
-            note(
-                &format!("changes {when} compactions"),
-                format!("p50 {p50:.1} ms, p99 {p99:.1} ms, worst {worst:.0} ms"),
-            );
+            note(&format!("changes {when} trims"), format!("p50 {p50:.1} ms, p99 {p99:.1} ms, worst {worst:.0} ms"));
         }
         Ok(())
     }
@@ -76,12 +72,12 @@ impl<'a> Churn<'a> {
         Ok(())
     }
 
-    /// Adds the latencies before the next compaction, and those during it.
-    fn until_compacted(&mut self, [usual, during]: &mut [Vec<u64>; 2]) -> Result<()> {
-        let ((first, _), begun) = (self.compactions()?, Instant::now());
+    /// Adds the latencies before the next trim, and those during it.
+    fn until_trimmed(&mut self, [usual, during]: &mut [Vec<u64>; 2]) -> Result<()> {
+        let ((first, _), begun) = (self.trims()?, Instant::now());
         while begun.elapsed() < TRACK_MAX {
             let times = self.window()?;
-            match self.compactions()? {
+            match self.trims()? {
                 (ended, true) if ended == first => usual.extend(times),
                 (ended, false) if ended == first => during.extend(times),
                 _ => {
@@ -91,14 +87,14 @@ impl<'a> Churn<'a> {
                 }
             }
         }
-        bail!("the history was not compacted in {} s", TRACK_MAX.as_secs())
+        bail!("the history was not trimmed in {} s", TRACK_MAX.as_secs())
     }
 
-    /// Returns how many compactions have ended, and whether none is under way.
-    fn compactions(&self) -> Result<(u64, bool)> {
+    /// Returns how many trims have ended, and whether none is under way.
+    fn trims(&self) -> Result<(u64, bool)> {
         let history = self.peer.json("/state")?["history"].take();
         let generation = history["generation"].as_u64().context("the state has no generation")?;
-        Ok((generation - u64::from(history["stage"] == "removing"), history["stage"] == "idle"))
+        Ok((generation, history["stage"] == "idle"))
     }
 
     /// Returns the latency of each change of the next window, in microseconds.

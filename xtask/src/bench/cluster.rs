@@ -33,17 +33,30 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64) -> Resu
     let text = format!("listed after {:.1} s, pinned after {:.1} s", listed.as_secs_f64(), pinned.as_secs_f64());
     note(&format!("a new peer joins {pins} pins"), format!("{text}, {memory}"));
 
+    note("its disk", format!("{} bytes per pin", peers[1].disk_bytes()? / pins.max(1)));
+    note("GET /allocations there", tools.load(&[&peers[1].api, "list", "/allocations"])?);
+
+    let before = received_bytes(&peers[1])?;
     let text = tools.load(&[&peers[0].api, "pin", BURST, "64", &pins.to_string()])?;
     let begun = Instant::now();
     in_step(&peers)?;
     peers[1].wait_until_tracked()?;
     let behind = begun.elapsed().as_secs_f64();
     note(&format!("{BURST} pins at one of two peers"), format!("{text}; pinned at the other {behind:.2} s later"));
+    note(
+        "traffic to the other",
+        format!("{} bytes per pin", (received_bytes(&peers[1])? - before) / BURST.parse::<u64>()?),
+    );
 
     let text =
         tools.load(&[&peers[0].api, "pin", SINGLE, "1", &(pins + 2 * BURST.parse::<u64>()?).to_string(), "2"])?;
     note("sequential pins, each awaited at both peers", text);
     Ok(figures)
+}
+
+fn received_bytes(peer: &Peer) -> Result<u64> {
+    let protocols = peer.json("/health/bandwidth")?;
+    Ok(protocols.as_object().into_iter().flatten().filter_map(|(_, traffic)| traffic["total_in"].as_u64()).sum())
 }
 
 /// Waits until both peers report the same pinset.

@@ -29,7 +29,7 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64, changes
         [Peer::init(contestant, &kubo.address, &[])?, Peer::init(contestant, &newcomers_kubo.address, &[])?];
     introduce(&peers)?;
     for peer in &mut peers {
-        peer.variables.extend([WITHOUT_INDEXES, ("CLUSTER_CRDT_HISTORYRETENTION", "1s")]);
+        peer.variables.push(WITHOUT_INDEXES);
         peer.variables.extend((held > 0).then_some(WITHOUT_RECOVERY));
     }
     let peer = &mut peers[0];
@@ -52,7 +52,7 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64, changes
     if pins <= CHANGED_PINS_MAX {
         let mut churn = Churn::new(peer, tools, pins, fresh);
         churn.age(changes, || disk_of_copy(peer, (contestant, &[]), tools, &mut note))?;
-        churn.measure_compactions(&mut note)?;
+        churn.measure_trims(&mut note)?;
         note("memory after that", peer.resident()?);
     }
     if pins > JOINED_PINS_MAX {
@@ -63,6 +63,11 @@ pub(super) fn measure(contestant: &Contestant, tools: &Tools, pins: u64, changes
     in_step(&peers)?;
     let (took, entries) = (begun.elapsed().as_secs_f64(), peers[1].json("/state")?["history"]["entries"].take());
     note("a new peer joins then", format!("listed after {took:.1} s, from {entries} entries of history"));
+    peers[1].process = None;
+    note(
+        "10000 more pins, 64 connections",
+        tools.load(&[&peers[0].api, "pin", "10000", "64", &(u64::MAX / 2).to_string()])?,
+    );
     Ok(figures)
 }
 

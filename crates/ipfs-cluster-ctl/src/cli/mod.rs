@@ -150,7 +150,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: Option<Health>,
     },
-    /// Show the size of the contacted peer's pinset, and the state of compaction
+    /// Show the size of the contacted peer's pinset and of its history
     State {
         #[command(subcommand)]
         command: Option<State>,

@@ -44,9 +44,9 @@ fn stage(history: &HistoryInfo, pins: u64) -> String {
         done => format!(" ({done} of {})", human::count(pins, "pin")),
     };
     match history.stage {
-        CompactionStage::Comparing => "comparing the history with the other members".into(),
+        CompactionStage::Comparing => "comparing the pinset with another member".into(),
         CompactionStage::Copying if done.is_empty() => {
-            "one member copies the pins to a new generation, and waits for new peers to appear".into()
+            "copying the pins for Go IPFS Cluster and earlier versions".into()
         }
         CompactionStage::Copying => format!("copying the pins to a new generation{done}"),
         CompactionStage::Removing => format!("removing the old history{done}"),
@@ -55,6 +55,7 @@ fn stage(history: &HistoryInfo, pins: u64) -> String {
     }
 }
 
+/// Only earlier versions wait for absent members and for reports.
 fn reason(wait: &CompactionWait) -> String {
     let (seen, until) = (wait.last_seen.trunc_secs(), wait.until.unwrap_or_default().trunc_secs());
     match wait.reason {

@@ -81,7 +81,6 @@ pub(crate) fn lists(peer: &Peer, count: usize) {
 #[test]
 fn proc_removing_a_peer_that_nothing_lists_fails_only_if_it_was_never_known() {
     let _alone = ALONE.blocking_lock();
-    // Compaction waits for an absent peer only if that is trusted.
     let places = places(2, |file| {
         hasty(file);
         file["consensus"]["crdt"]["trusted_peers"] = json!([]);

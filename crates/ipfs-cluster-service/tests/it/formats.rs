@@ -2,10 +2,10 @@
 //! layouts and each consensus: a peer with an embedded node, two files, and a pin whose content was never found. Most
 //! CRDT peers were killed. `pins.json` in each is the list that the earlier version returned.
 
-use crate::compaction::{churn, eager, history_is, is_compact};
 use crate::embedded::get;
 use crate::peer::{Peer, use_own_ports};
 use crate::place::read;
+use crate::replication::{churn, eager, history_is, is_compact};
 use serde_json::Value;
 use std::path::Path;
 
@@ -75,23 +75,23 @@ fn proc_a_crdt_folder_of_version_3_opens_without_loss() {
 }
 
 #[test]
-fn proc_a_crdt_folder_of_version_1_is_compacted_without_loss() {
-    is_compacted_whole("1-crdt.tar.gz", 0);
+fn proc_a_crdt_folder_of_version_1_drops_its_dag_without_loss() {
+    is_whole_without_dag("1-crdt.tar.gz", 0);
 }
 
 #[test]
-fn proc_a_crdt_folder_of_version_2_is_compacted_without_loss() {
-    is_compacted_whole("2-crdt.tar.gz", 1);
+fn proc_a_crdt_folder_of_version_2_drops_its_dag_without_loss() {
+    is_whole_without_dag("2-crdt.tar.gz", 1);
 }
 
-fn is_compacted_whole(name: &str, generation: u32) {
+fn is_whole_without_dag(name: &str, generation: u32) {
     let home = tempfile::tempdir().expect("home");
     unpack(name, home.path());
     let mut file = read(home.path().join("service.json"));
     eager(&mut file);
     std::fs::write(home.path().join("service.json"), file.to_string()).expect("written");
     let mut peer = Peer::start(home.path());
-    assert_eq!(history_is(&peer, |history| history.entries > 0).generation, generation);
+    assert_eq!(history_is(&peer, |history| history.compacts_at > 0).generation, generation);
 
     churn(&peer);
     history_is(&peer, |history| is_compact(history) && history.generation > generation);

@@ -2,7 +2,6 @@
 
 mod adds;
 mod clients;
-mod compaction;
 mod content;
 mod crash;
 mod crdt_cluster;
@@ -43,6 +42,7 @@ mod raft_histories;
 mod raft_trouble;
 mod reference;
 mod repairs;
+mod replication;
 mod restarts;
 mod reverse_proxies;
 mod same_identity;
@@ -51,4 +51,5 @@ mod state;
 mod together;
 mod traces;
 mod tree;
+mod upgrade;
 mod view;

@@ -146,7 +146,7 @@ fn row(route: Route) -> Row {
         Route::ApiPage => ("Show the interactive API documentation", &[], Page),
         Route::Explain => ("Explain the status of a pin, and suggest what to do", &[], One("Explanation")),
         Route::Shards => ("List the shards of sharded content", &[], Lines("Pin")),
-        Route::State => ("Get the size of this peer's pinset, and the state of compaction", &[], One("StateInfo")),
+        Route::State => ("Get the size of this peer's pinset and of its history", &[], One("StateInfo")),
         Route::StateDigest => ("Get the digest of this peer's pinset", &[], One("StateDigest")),
         Route::OpenApi => ("Get this OpenAPI document", &[], One("OpenAPI")),
     };

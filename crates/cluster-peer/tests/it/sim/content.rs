@@ -104,7 +104,7 @@ impl World {
         let rebroadcast_interval = cluster_crdt::CrdtConfig::default().rebroadcast_interval;
         let (repins, embeds) = (chance.below(2) == 0, seed % EMBEDDED_EVERY == 1);
         let mut setup =
-            Setup { raft, rebroadcast_interval, compacts: seed.is_multiple_of(3), repins, embeds, ..setup(min, max) };
+            Setup { raft, rebroadcast_interval, trims: seed.is_multiple_of(3), repins, embeds, ..setup(min, max) };
         change(&mut setup);
         let cluster = Cluster::from_seed(seed, vec![setup.clone(); count]);
         let shelves = Shelves::default();

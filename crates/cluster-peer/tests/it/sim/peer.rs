@@ -49,8 +49,8 @@ pub(super) struct Setup {
     pub(super) join: Vec<PeerId>,
     /// Whether crdt collects changes for a while.
     pub(super) batches: bool,
-    /// Whether crdt compacts its history after a few changes.
-    pub(super) compacts: bool,
+    /// Whether crdt trims its log after a few changes.
+    pub(super) trims: bool,
     /// Whether the peer has an embedded node instead of a daemon.
     pub(super) embeds: bool,
     pub(super) factor_min: i32,
@@ -79,7 +79,7 @@ pub(super) fn setup(factor_min: i32, factor_max: i32) -> Setup {
         raft: None,
         join: Vec::new(),
         batches: false,
-        compacts: false,
+        trims: false,
         embeds: false,
         factor_min,
         factor_max,
@@ -362,7 +362,7 @@ impl Peer {
             repair_interval: GoDuration::from_secs(60),
             ..CrdtConfig::default()
         };
-        if self.setup.compacts {
+        if self.setup.trims {
             config.compact_after = 4;
         }
         if self.setup.batches {

@@ -61,7 +61,7 @@ impl World {
                 raft,
                 repins,
                 batches: chance.one_in(5),
-                compacts: seed.is_multiple_of(2),
+                trims: seed.is_multiple_of(2),
                 ..setup(factor_min, factor_max)
             };
             count

@@ -1,19 +1,18 @@
-//! The history of real peers is compacted while they run: with a member that is away for too long, and with peers of
-//! the reference.
+//! Real peers trim their logs while a member is away, and keep the bridge for peers of the reference.
 
 use crate::crdt_cluster::{ALONE, all_see, places, talkative, until};
 use crate::peer::{Peer, READY};
 use crate::pins::cid;
 use crate::place::Place;
 use crate::reference::{program, programs};
-use cluster_types::{HistoryInfo, StateInfo};
+use cluster_types::{Cid, HistoryInfo, StateInfo};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Compacts after a few changes, and waits only a few seconds for absent members.
+/// Trims the log after a few changes, and waits only a few seconds for absent peers.
 pub(crate) fn eager(file: &mut Value) {
     talkative(file);
-    file["consensus"]["crdt"]["compact_after"] = json!(30);
+    file["consensus"]["crdt"]["compact_after"] = json!(10);
     file["consensus"]["crdt"]["history_retention"] = json!("8s");
     file["cluster"]["monitor_ping_interval"] = json!("1s");
 }
@@ -25,10 +24,14 @@ pub(crate) fn history_is(peer: &Peer, right: impl Fn(&HistoryInfo) -> bool) -> H
         .expect("right")
 }
 
+/// Whether the log was trimmed, and there is no bridge.
 pub(crate) fn is_compact(history: &HistoryInfo) -> bool {
-    history.generation > 0
-        && history.stage == cluster_types::CompactionStage::Idle
-        && history.entries < history.compacts_at
+    history.generation > 0 && history.stage == cluster_types::CompactionStage::Idle && history.compacts_at == 16
+}
+
+/// The CIDs for which the daemon of a peer has got `pin/rm`.
+pub(crate) fn unpinned_at(place: &Place) -> Vec<Cid> {
+    place.kubo.world().unpinned.iter().map(|cid| cid.parse().expect("a CID")).collect()
 }
 
 fn pin(peer: &Peer, number: u8, name: &str) {
@@ -41,7 +44,7 @@ fn unpin(peer: &Peer, number: u8) {
     assert_eq!(unpinned.code, 0, "{unpinned:?}");
 }
 
-/// Makes a compaction due, and leaves the pinset as it was.
+/// Makes a trim due, and leaves the pinset as it was.
 pub(crate) fn churn(peer: &Peer) {
     for _ in 0..10 {
         pin(peer, 255, "passing");
@@ -51,8 +54,11 @@ pub(crate) fn churn(peer: &Peer) {
 
 /// Waits until a peer has exactly the pins with these numbers and names.
 fn has(peer: &Peer, expected: &[(u8, &str)]) {
-    let expected: BTreeMap<_, _> =
-        expected.iter().map(|(number, name)| (json!(cid(*number)).to_string(), json!(name))).collect();
+    has_exactly(peer, &expected.iter().map(|(number, name)| (cid(*number), (*name).to_owned())).collect());
+}
+
+pub(crate) fn has_exactly(peer: &Peer, names: &BTreeMap<Cid, String>) {
+    let expected: BTreeMap<_, _> = names.iter().map(|(cid, name)| (json!(cid).to_string(), json!(name))).collect();
     until(peer, &["--enc=json", "pin", "ls"], |answer| {
         let pins = serde_json::Deserializer::from_str(answer).into_iter::<Value>().flatten();
         pins.map(|pin| (pin["cid"].to_string(), pin["name"].clone())).collect::<BTreeMap<_, _>>() == expected
@@ -60,7 +66,7 @@ fn has(peer: &Peer, expected: &[(u8, &str)]) {
 }
 
 #[test]
-fn proc_a_member_that_misses_a_compaction_merges_its_changes_and_brings_nothing_back() {
+fn proc_a_member_that_misses_a_trim_merges_its_changes_and_brings_nothing_back() {
     let _alone = ALONE.blocking_lock();
     let places = places(4, eager);
     let mut peers: Vec<Peer> = places[..3].iter().map(Place::start).collect();
@@ -70,7 +76,7 @@ fn proc_a_member_that_misses_a_compaction_merges_its_changes_and_brings_nothing_
     peers[..2].iter_mut().for_each(Peer::kill);
     unpin(&peers[2], 1);
     pin(&peers[2], 2, "changed alone");
-    pin(&peers[2], 3, "changed alone");
+    unpin(&peers[2], 3);
     pin(&peers[2], 6, "added alone");
     peers[2].kill();
 
@@ -78,81 +84,52 @@ fn proc_a_member_that_misses_a_compaction_merges_its_changes_and_brings_nothing_
     pin(&peers[1], 3, "changed by the others");
     unpin(&peers[1], 4);
     churn(&peers[0]);
-    history_is(&peers[0], is_compact);
+    peers[..2].iter().for_each(|peer| drop(history_is(peer, is_compact)));
     peers[1].kill();
     (peers[1], peers[2]) = (places[1].start(), places[2].start());
     peers.push(places[3].start());
 
     for peer in &peers {
         has(peer, &[(2, "changed alone"), (3, "changed by the others"), (5, "old"), (6, "added alone")]);
-        history_is(peer, is_compact);
     }
     peers.iter_mut().for_each(|peer| assert!(peer.stop().success()));
 }
 
+/// The first peer of the reference joins after a trim. The second joins after the bridge was closed, and then the first
+/// returns with its old DAG.
 #[test]
-fn proc_state_names_the_absent_member_and_its_removal_lets_compaction_begin() {
-    let _alone = ALONE.blocking_lock();
-    let places = places(2, |file| {
-        eager(file);
-        file["consensus"]["crdt"]["history_retention"] = json!("720h");
-    });
-    let mut peers: Vec<Peer> = places.iter().map(Place::start).collect();
-    all_see(&peers, 1);
-    history_is(&peers[0], |history| history.waits_for.is_empty());
-    peers[1].kill();
-    until(&peers[0], &["state"], |answer| {
-        answer.contains(&format!("Waits for:   peer2 ({}) is absent since", places[1].id))
-    });
-
-    churn(&peers[0]);
-    until(&peers[0], &["state"], |answer| answer.contains("Compaction:  due"));
-    assert_eq!(peers[0].ctl(&["peers", "rm", &places[1].id]).code, 0);
-
-    assert!(history_is(&peers[0], is_compact).entries < 5);
-    assert!(peers[0].stop().success());
-}
-
-/// One peer of the reference is a member before the first compaction, one joins while the pins are copied, and one
-/// after the end.
-#[test]
-fn proc_peers_of_the_reference_can_join_before_during_and_after_a_compaction() {
+fn proc_peers_of_the_reference_can_join_at_any_time_and_never_unpin_a_living_pin() {
     let Some(programs) = programs() else { return };
     let _alone = ALONE.blocking_lock();
-    let places = places(2, |file| {
-        eager(file);
-        file["consensus"]["crdt"]["rebroadcast_interval"] = json!("8s");
-    });
+    let places = places(2, eager);
     let ours: Vec<Peer> = places.iter().map(Place::start).collect();
-    let theirs = [3, 4, 5].map(|number| {
+    let theirs = [3, 4].map(|number| {
         let place = Place::made_by(program(&programs, "ipfs-cluster-service"), &[], &format!("127.0.0.{number}"));
         place.configure(&[places[0].address.clone(), places[1].address.clone()], eager);
         place
     });
-    (1..=2).for_each(|number| pin(&ours[0], number, "old"));
-    for (place, number) in theirs.iter().zip(2..) {
-        match number {
-            2 => {}
-            3 => drop(history_is(&ours[0], |history| history.stage == cluster_types::CompactionStage::Copying)),
-            _ => ours.iter().for_each(|peer| drop(history_is(peer, is_compact))),
-        }
-        let mut peer = Peer::start_by(program(&programs, "ipfs-cluster-service"), place.path(), &[], READY);
-        has(&peer, &[(1, "old"), (number, "old")]);
+    pin(&ours[0], 10, "old");
+    for (place, number) in [&theirs[0], &theirs[1], &theirs[0]].into_iter().zip(10..) {
+        pin(&ours[0], 1, "living");
+        pin(&ours[0], number + 10, "old");
         churn(&ours[1]);
+        history_is(&ours[1], is_compact);
+        let mut peer = Peer::start_by(program(&programs, "ipfs-cluster-service"), place.path(), &[], READY);
+        has(&peer, &[(1, "living"), (number, "old"), (number + 10, "old")]);
         let is_named = |line: &str| line.contains(&place.id) && line.contains("runs Go IPFS Cluster");
         until(&ours[0], &["state"], |answer| answer.lines().any(is_named));
+        until(&peer, &["status", "--local"], |answer| answer.matches(": PINNED").count() == 3);
 
-        // Removals reach it, whatever it has merged, and so do its own.
         unpin(&ours[0], number);
+        unpin(&peer, number + 10);
         pin(&peer, number + 1, "old");
-        unpin(&peer, 1);
-        ours.iter().chain([&peer]).for_each(|peer| has(peer, &[(number + 1, "old")]));
-        pin(&peer, 1, "old");
-        ours.iter().for_each(|peer| has(peer, &[(1, "old"), (number + 1, "old")]));
-        assert_eq!(history_is(&ours[0], |_| true).generation > 0, number == 4);
+        for (at, name) in [(&ours[1], "ours"), (&peer, "theirs"), (&ours[0], "ours again")] {
+            pin(at, 1, name);
+            ours.iter().chain([&peer]).for_each(|peer| has(peer, &[(1, name), (number + 1, "old")]));
+        }
+        let unpinned = unpinned_at(place);
+        assert!(unpinned.contains(&cid(number)) && !unpinned.contains(&cid(1)), "{unpinned:?}");
         assert!(peer.stop().success());
-        assert_eq!(ours[0].ctl(&["peers", "rm", &place.id]).code, 0);
+        ours.iter().for_each(|peer| drop(history_is(peer, is_compact)));
     }
-    ours.iter().for_each(|peer| drop(history_is(peer, is_compact)));
-    ours.iter().for_each(|peer| has(peer, &[(1, "old"), (5, "old")]));
 }
