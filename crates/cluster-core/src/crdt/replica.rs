@@ -72,7 +72,7 @@ pub enum Effect {
     Changed(Vec<(Cid, Option<Vec<u8>>)>),
     /// Publish the [announcement](Replica::announcement).
     Announce,
-    /// Announce the heads of the DAG.
+    /// Announce [the heads](Replica::heads_to_announce) of the DAG.
     AnnounceHeads,
     /// Send a request to a peer, whose replica [answers](Replica::answer) it.
     Ask(PeerId, Space, Request),
@@ -204,6 +204,12 @@ impl Replica {
         &self.bridge.walks
     }
 
+    /// The heads of the bridge, as long as a peer needs it.
+    #[must_use]
+    pub fn heads_to_announce(&self) -> Vec<Cid> {
+        self.bridge.heads_to_announce()
+    }
+
     /// What this peer has, for the others. `None` while it has nothing.
     #[must_use]
     pub fn announcement(&self) -> Option<Announcement> {
@@ -288,11 +294,12 @@ fn handle<'a>(event: Event, bridge: &mut bridge::Step<'a, '_>, records: &mut Ste
         Event::Repair => bridge.repair()?,
         Event::Report(peer, report) => bridge.report(peer, report)?,
         Event::Round(peers) => {
-            bridge.round(peers)?;
             for step in [&mut *bridge.pins, records] {
                 step.set.expire_audit();
+                step.set.forget_absent_sources(&peers.present);
                 step.check_log()?;
             }
+            bridge.round(peers)?;
         }
         Event::Work => {
             for step in [&mut *bridge.pins, records] {

@@ -172,8 +172,10 @@ impl Writer {
     }
 
     fn announce_heads(&self, is_news: bool) {
-        let heads: Vec<Cid> = self.replica.walks().heads().keys().copied().collect();
-        self.outbound.heads.set(encode_heads(&heads).into(), is_news);
+        let heads = self.replica.heads_to_announce();
+        if !heads.is_empty() {
+            self.outbound.heads.set(encode_heads(&heads).into(), is_news);
+        }
     }
 
     /// Also stops the replica, if the error calls for that.

@@ -101,7 +101,11 @@ fn proc_a_member_that_misses_a_trim_merges_its_changes_and_brings_nothing_back()
 fn proc_peers_of_the_reference_can_join_at_any_time_and_never_unpin_a_living_pin() {
     let Some(programs) = programs() else { return };
     let _alone = ALONE.blocking_lock();
-    let places = places(2, eager);
+    // The bridge must stay for as long as pubsub offers its old announcements.
+    let places = places(2, |file| {
+        eager(file);
+        file["cluster"]["pubsub"]["heartbeat_interval"] = json!("500ms");
+    });
     let ours: Vec<Peer> = places.iter().map(Place::start).collect();
     let theirs = [3, 4].map(|number| {
         let place = Place::made_by(program(&programs, "ipfs-cluster-service"), &[], &format!("127.0.0.{number}"));

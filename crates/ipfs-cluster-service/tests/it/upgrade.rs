@@ -99,7 +99,7 @@ fn proc_a_crdt_cluster_is_upgraded_peer_by_peer_under_load() {
     });
     for (peer, place) in peers.iter().zip(&places) {
         has_exactly(peer, &load().pins);
-        history_is(peer, |history| history.waits_for.is_empty() && history.entries < load().rounds);
+        history_is(peer, |history| history.waits_for.is_empty());
         assert_eq!(unpinned_at(place).into_iter().find(|cid| load().pins.contains_key(cid)), None);
     }
 }

@@ -4,7 +4,7 @@
 //! Two bridges that write the same only waste space. So each waits the longer, the more peers have a lower ID.
 
 use super::delta::Node;
-use super::stamp::sealed_dots;
+use super::stamp::{Stamp, sealed_dots};
 use super::{Bridge, News, Step, blocks};
 use crate::crdt::draft::{decode, page};
 use crate::crdt::keys::PREFIX_SEAL;
@@ -127,9 +127,10 @@ impl Step<'_, '_> {
         for (seal, is_applied) in seals.iter_mut().filter(|(_, is_applied)| !**is_applied) {
             *is_applied = true;
             let block = blocks::by_hash(self.pins.draft.store, &seal.hash().to_bytes())?.unwrap_or_default();
-            let Some(stamp) = Node::decode(&block).ok().and_then(|node| node.delta.stamp) else { continue };
-            state.floor = state.floor.max(stamp.generation);
-            for dots in sealed_dots(&stamp.seal.unwrap_or_default()) {
+            let stamp = Node::decode(&block).ok().and_then(|node| node.delta.stamp);
+            let Some(Stamp { generation, seal: Some(listed), .. }) = stamp else { continue };
+            state.floor = state.floor.max(generation);
+            for dots in sealed_dots(&listed) {
                 self.pins.see(&dots)?;
                 sealed.entry(dots.author).or_insert_with(|| Dots::none(dots.author)).extend(&dots);
             }

@@ -31,6 +31,10 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::time::Duration;
 
+/// How long the DAG stays when nobody needs it any more. Pubsub offers old announcements to newcomers for up to a
+/// minute, and a new peer of the reference waits without end for a head that nobody has (`crdt.go`, `handleNext`).
+const LINGER: Duration = Duration::from_secs(120);
+
 /// What the bridge remembers between steps.
 #[derive(Debug, Clone)]
 pub(super) struct Bridge {
@@ -39,8 +43,10 @@ pub(super) struct Bridge {
     roster: Roster,
     /// That of the next own node.
     stamp: Stamp,
-    /// The heads that were announced last while the bridge was closed.
-    last_heads: Vec<Cid>,
+    /// The heads that were announced last while the bridge was closed, and when.
+    last_heads: (Vec<Cid>, Duration),
+    /// Since when it is open although nobody needs it.
+    unneeded_since: Option<Duration>,
     /// The seals that have arrived, and whether the sweep applies them; and the dots of those that it does.
     seals: BTreeMap<Cid, bool>,
     sealed: BTreeMap<Author, Dots>,
@@ -96,7 +102,8 @@ impl Bridge {
             walks: Walks::load(store, now)?,
             roster: Roster::load(store, settings)?,
             stamp: Stamp { author: author.low, ..Stamp::default() },
-            last_heads: Vec::new(),
+            last_heads: Default::default(),
+            unneeded_since: None,
             seals: seals.map(|seal| (seal, false)).collect(),
             sealed: BTreeMap::new(),
             ripe: (0, now),
@@ -114,6 +121,10 @@ impl Bridge {
             Mode::Open if pins.is_audited() && !self.walks.is_repairing() => self.catches_up_at(),
             _ => Some(Duration::ZERO),
         }
+    }
+
+    pub(super) fn heads_to_announce(&self) -> Vec<Cid> {
+        self.walks.heads.keys().copied().filter(|_| self.roster.needs_bridge()).collect()
     }
 
     pub(super) fn history(&self, pins: &Set, now: Timestamp) -> HistoryInfo {
@@ -134,13 +145,22 @@ pub(super) struct Step<'a, 'b> {
     pub(super) bridge: &'b mut Bridge,
     pub(super) pins: &'b mut set::Step<'a>,
     before: State,
+    /// The rows of `crdt_shown` that this step changes. A pin can get thousands of elements in it.
+    changed: BTreeMap<Bytes, shown::Shown>,
     fetch: Vec<Wanted>,
     has_new_head: bool,
 }
 
 impl<'a, 'b> Step<'a, 'b> {
     pub(super) fn begin(bridge: &'b mut Bridge, pins: &'b mut set::Step<'a>) -> Self {
-        Self { before: bridge.state.clone(), bridge, pins, fetch: Vec::new(), has_new_head: false }
+        Self {
+            before: bridge.state.clone(),
+            bridge,
+            pins,
+            changed: BTreeMap::new(),
+            fetch: Vec::new(),
+            has_new_head: false,
+        }
     }
 
     pub(super) fn heads(&mut self, from: PeerId, heads: Vec<Cid>) -> Result<(), StoreError> {
@@ -149,7 +169,7 @@ impl<'a, 'b> Step<'a, 'b> {
         if self.bridge.state.mode() == Mode::Open {
             return self.follow_heads(&heads);
         }
-        self.bridge.last_heads = heads;
+        self.bridge.last_heads = (heads, self.pins.now.mono);
         Ok(())
     }
 
@@ -160,11 +180,11 @@ impl<'a, 'b> Step<'a, 'b> {
 
     /// The bridge closes only when it has read what it can.
     pub(super) fn round(&mut self, peers: Peers) -> Result<(), StoreError> {
-        let bridge = &mut *self.bridge;
+        let (linger, now, bridge) = (self.linger(), self.pins.now.mono, &mut *self.bridge);
         bridge.roster.round(peers, self.pins.now, &mut self.pins.draft.batch);
-        let is_reading =
-            bridge.is_fetching(self.pins.now.mono) || bridge.has_seal_to_apply() || !bridge.sealed.is_empty();
-        if bridge.state.mode() == Mode::Open && !bridge.roster.needs_bridge() && !is_reading {
+        let is_reading = bridge.is_fetching(now) || bridge.has_seal_to_apply() || !bridge.sealed.is_empty();
+        let is_unneeded = bridge.state.mode() == Mode::Open && !bridge.roster.needs_bridge();
+        if is_unneeded && now >= *bridge.unneeded_since.get_or_insert(now) + linger && !is_reading {
             self.close();
         }
         self.open_if_needed()
@@ -188,6 +208,9 @@ impl<'a, 'b> Step<'a, 'b> {
         if self.bridge.state.mode() == Mode::Open && !self.pins.set.settings.is_follower {
             self.follow(are_own)?;
         }
+        for (key, shown) in self.changed {
+            self.pins.draft.set(Table::CrdtShown, &key, (!shown.elements.is_empty()).then(|| shown.encode_to_vec()));
+        }
         if self.bridge.state != self.before {
             self.pins.draft.batch.put(Table::CrdtMeta, KEY_BRIDGE, self.bridge.state.encode_to_vec());
         }
@@ -197,14 +220,19 @@ impl<'a, 'b> Step<'a, 'b> {
     }
 
     fn open_if_needed(&mut self) -> Result<(), StoreError> {
+        self.has_new_head |= self.bridge.roster.needs_bridge() && self.bridge.unneeded_since.take().is_some();
         if self.bridge.state.mode() != Mode::Closed || !self.bridge.roster.needs_bridge() {
             return Ok(());
         }
         self.bridge.state.set_mode(Mode::Open);
         self.bridge.state.sweep = Some(Bytes::new());
         self.bridge.give_way(self.pins.now.mono, 1);
-        let heads = std::mem::take(&mut self.bridge.last_heads);
-        self.follow_heads(&heads)
+        let (heads, heard_at) = std::mem::take(&mut self.bridge.last_heads);
+        if self.pins.now.mono < heard_at + self.linger() { self.follow_heads(&heads) } else { Ok(()) }
+    }
+
+    fn linger(&self) -> Duration {
+        LINGER.min(self.pins.set.settings.retention)
     }
 
     fn close(&mut self) {

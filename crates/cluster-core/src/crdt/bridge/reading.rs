@@ -128,14 +128,16 @@ impl Step<'_, '_> {
 
     fn note_living(
         &mut self,
-        key: &[u8],
+        key: &Bytes,
         node: &Stored<'_>,
         element: &Element,
         row: &Row,
         removed: &[Dot],
     ) -> Result<(), StoreError> {
-        let (mut shown, removed) = (self.shown(key)?, BTreeSet::from_iter(removed));
-        shown.elements.iter_mut().for_each(|living| living.dots.retain(|dot| !removed.contains(dot)));
+        let (shown, removed) = (self.shown_mut(key)?, BTreeSet::from_iter(removed));
+        if !removed.is_empty() {
+            shown.elements.iter_mut().for_each(|living| living.dots.retain(|dot| !removed.contains(dot)));
+        }
         shown.elements.push(Living {
             node: node.number,
             height: node.delta.priority,
@@ -143,7 +145,6 @@ impl Step<'_, '_> {
             value_hash: xxh3_64(&element.value),
             dots: row.dots().collect(),
         });
-        self.put_shown(key, &shown);
         Ok(())
     }
 
@@ -157,8 +158,10 @@ impl Step<'_, '_> {
                 None => self.pins.draft.set(Table::CrdtTombs, &[&multihash, &key[..]].concat(), Some(Vec::new())),
             }
         }
-        let (mut shown, row) = (self.shown(&key)?, self.pins.row(&key)?);
-        for Living { dots, .. } in shown.elements.extract_if(.., |living| nodes.contains(&living.node)) {
+        let row = self.pins.row(&key)?;
+        let ended: Vec<_> =
+            self.shown_mut(&key)?.elements.extract_if(.., |living| nodes.contains(&living.node)).collect();
+        for Living { dots, .. } in ended {
             for &dot in dots.iter().filter(|_| !is_logged) {
                 if row.contains(dot) || !self.pins.has_seen(&key, dot)? {
                     news.unlogged.insert(key.clone());
@@ -166,7 +169,6 @@ impl Step<'_, '_> {
             }
             news.changes.of(&key).0.removed.extend(dots);
         }
-        self.put_shown(&key, &shown);
         Ok(())
     }
 }

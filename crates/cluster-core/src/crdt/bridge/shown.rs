@@ -105,7 +105,10 @@ pub(super) fn carried(cid: Cid, element: &Element) -> Option<(Row, Vec<Dot>)> {
 
 impl Step<'_, '_> {
     pub(super) fn shown(&mut self, key: &[u8]) -> Result<Shown, StoreError> {
-        decode(self.pins.draft.get(Table::CrdtShown, key)?.unwrap_or_default())
+        match self.changed.get(key) {
+            Some(changed) => Ok(changed.clone()),
+            None => decode(self.pins.draft.get(Table::CrdtShown, key)?.unwrap_or_default()),
+        }
     }
 
     /// The number of living elements of a sort key.
@@ -113,7 +116,8 @@ impl Step<'_, '_> {
         Ok(self.shown(key)?.elements.len())
     }
 
-    pub(super) fn put_shown(&mut self, key: &[u8], shown: &Shown) {
-        self.pins.draft.set(Table::CrdtShown, key, (!shown.elements.is_empty()).then(|| shown.encode_to_vec()));
+    pub(super) fn shown_mut(&mut self, key: &Bytes) -> Result<&mut Shown, StoreError> {
+        let stored = if self.changed.contains_key(key) { Shown::default() } else { self.shown(key)? };
+        Ok(self.changed.entry(key.clone()).or_insert(stored))
     }
 }

@@ -40,7 +40,10 @@ impl Set {
     /// The update after this one, if it is in the log.
     pub(super) fn update_after(&self, store: &dyn DatastoreRead, tip: &Tip) -> Result<Option<Bytes>, StoreError> {
         let Some(row) = store.get(Table::CrdtLog, &self.key_after(tip))? else { return Ok(None) };
-        Ok(self.logged(store, number(&row))?.map(|logged| logged.update))
+        match self.logged(store, number(&row)) {
+            Err(StoreError::Corrupt(_)) => Ok(None), // The other peer can merge instead.
+            logged => Ok(logged?.map(|logged| logged.update)),
+        }
     }
 
     /// Whether this peer knows another update with this author and number.

@@ -8,7 +8,7 @@ use super::message::{LogQuestion, Message, Progress, Question, Reply, Request, T
 use super::{Author, Set, Step};
 use crate::crdt::{Effect, Halt, ReplicaError};
 use cluster_types::PeerId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The most authors in a request. Untrusted peers can send 4 KiB.
@@ -86,6 +86,16 @@ impl Set {
     pub(in crate::crdt) fn due_at(&self) -> Option<Duration> {
         let has_work = self.is_trimming || self.merge.as_ref().is_some_and(|merge| merge.source().is_none());
         if has_work { Some(Duration::ZERO) } else { self.next_source().map(|(at, _)| at) }
+    }
+
+    /// Forgets the sources that are absent and have nothing for this peer.
+    pub(in crate::crdt) fn forget_absent_sources(&mut self, present: &BTreeSet<PeerId>) {
+        let merging = self.merge_source();
+        self.sources.retain(|peer, source| {
+            let is_busy =
+                source.is_asked || source.is_confirmed || source.poll_at.is_some() || !source.ahead.is_empty();
+            is_busy || present.contains(peer) || merging == Some(*peer)
+        });
     }
 
     /// Takes over the sources and the authors of the set that was loaded before this one.

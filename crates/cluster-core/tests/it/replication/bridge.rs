@@ -51,6 +51,9 @@ fn the_dag_is_dropped_when_its_last_peer_is_removed_and_built_again_for_the_next
     peer.step(Event::Round(Peers::default()));
     assert_eq!(peer.heads().len(), 1, "it is only absent");
     peer.step(Event::Round(Peers { removed: [id(99)].into(), ..Peers::default() }));
+    assert_eq!((peer.heads().len(), peer.replica.heads_to_announce().len()), (1, 0), "a newcomer can have heard of it");
+    peer.now += Duration::from_secs(120);
+    peer.step(Event::Round(Peers::default()));
     peer.rest();
     assert!(peer.heads().is_empty() && BRIDGE_TABLES.into_iter().all(|table| peer.store.last(table) == Ok(None)));
     let mut plain = Plain::default();
@@ -71,6 +74,24 @@ fn large_pins_and_rows_fit_into_blocks() {
     peer.edit([unpin(0)]);
     plain.meet(&mut peer);
     assert_eq!(plain.pinset().len(), 2);
+}
+
+#[test]
+fn a_pin_that_the_reference_has_renewed_thousands_of_times_is_read_and_removed() {
+    let (mut peer, mut plain, mut blocks) = (Peer::bridging(1), Plain::default(), Vec::<(Cid, Bytes)>::new());
+    for priority in 1..=6_000 {
+        let elements = vec![Element::addition(key_of_cid(&numbered_cid(0)), pin(0, &priority.to_string()).to_proto())];
+        let links = blocks.last().map(|(cid, _)| *cid).into_iter().collect();
+        let block = Node { delta: Delta { elements, priority, ..Delta::default() }, links }.encode();
+        blocks.push((cid_of(&block), block.into()));
+    }
+    blocks.reverse();
+    peer.step(Event::Heads(id(99), vec![blocks[0].0]));
+    peer.step(Event::Blocks(blocks));
+    assert_eq!(peer.names(), ["6000"]);
+    peer.edit([unpin(0)]);
+    plain.meet(&mut peer);
+    assert_eq!((plain.pinset().len(), plain.nodes.len()), (0, 6_002));
 }
 
 /// A change that arrives while an earlier one is being fetched must not leave an extra head behind.

@@ -9,7 +9,7 @@ use cluster_core::crdt::{Effect, Event, Replica, ReplicaError, Settings, stored}
 use cluster_core::pinset::totals::Totals;
 use cluster_datastore::MemoryStore;
 use cluster_testkit::chance::numbered_cid;
-use cluster_types::store::{Datastore, DatastoreRead, DatastoreReadExt, Table};
+use cluster_types::store::{Batch, Datastore, DatastoreRead, DatastoreReadExt, Table};
 use cluster_types::{Cid, Edit, Owner, PeerId, Pin, PinOptions, Requests, Time, Timestamp};
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -79,12 +79,11 @@ impl Peer {
         Self::open(self.store.copy(), self.settings, self.now)
     }
 
-    /// Syncs when a real peer must. Returns the effects, and whether anything was written.
-    pub(crate) fn try_step(&mut self, event: Event) -> Result<(Vec<Effect>, bool), ReplicaError> {
+    /// Syncs when a real peer must. Returns the effects, and the batch.
+    pub(crate) fn try_step(&mut self, event: Event) -> Result<(Vec<Effect>, Batch), ReplicaError> {
         let (batch, effects) = self.replica.step(event, time(self.now), &self.store)?;
-        let has_written = !batch.is_empty();
-        if has_written {
-            self.store.write(batch)?;
+        if !batch.is_empty() {
+            self.store.write(batch.clone())?;
         }
         for effect in &effects {
             match effect {
@@ -93,7 +92,7 @@ impl Peer {
                 _ => {}
             }
         }
-        Ok((effects, has_written))
+        Ok((effects, batch))
     }
 
     pub(crate) fn step(&mut self, event: Event) -> Vec<Effect> {

@@ -11,7 +11,7 @@ use cluster_core::crdt::set::Space;
 use cluster_core::crdt::{Effect, Event, Halt, Settings};
 use cluster_datastore::MemoryStore;
 use cluster_testkit::chance::{Chance, numbered_cid};
-use cluster_types::store::{Batch, Datastore, Table};
+use cluster_types::store::{Batch, Change, Datastore, Table};
 use cluster_types::{Cid, Edit, Owner, PeerId, Pin};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -114,19 +114,18 @@ impl World {
         let (member, edits) =
             (&mut self.members[at], if let Event::Local(edits) = &event { Some(edits.clone()) } else { None });
         member.peer.now = self.now;
-        let (effects, has_written) = match member.peer.try_step(event) {
+        let (effects, batch) = match member.peer.try_step(event) {
             Err(error) if member.is_damaged && error == Halt::Damaged.into() => {
                 return self.replace(at, MemoryStore::new());
             }
             stepped => stepped.expect("stepped"),
         };
         assert!(!effects.iter().any(|effect| matches!(effect, Effect::Forked(_))));
-        if !has_written && edits.is_none() {
-            return;
+        if edits.is_some() || batch.changes.iter().any(is_of_row) {
+            let before = std::mem::replace(&mut member.has, additions(&member.peer));
+            edits.into_iter().for_each(|edits| self.oracle.edited(&edits, &before, &member.has));
+            self.oracle.check_step(&before, &member.has, &mut member.gone);
         }
-        let before = std::mem::replace(&mut member.has, additions(&member.peer));
-        edits.into_iter().for_each(|edits| self.oracle.edited(&edits, &before, &member.has));
-        self.oracle.check_step(&before, &member.has, &mut member.gone);
         for effect in &effects {
             match effect {
                 Effect::AnnounceHeads => self.oracle.bridged(&member.peer, &member.has),
@@ -134,10 +133,10 @@ impl World {
                 _ => {}
             }
         }
-        if member.peer.store.unsynced() == 0 {
+        if member.gone.len() > member.gone_durably.len() && member.peer.store.unsynced() == 0 {
             member.gone_durably.clone_from(&member.gone);
         }
-        self.writes += 1;
+        self.writes += u64::from(!batch.is_empty());
     }
 
     /// There are few values, so many additions are equal.
@@ -247,7 +246,11 @@ impl World {
         match kind {
             0..4 => self.cross(self.id(at)),
             4 => self.now += peer.settings.retention,
-            5 => self.round(at, true),
+            5 => {
+                self.round(at, true);
+                self.now += Duration::from_secs(120);
+                self.round(at, true);
+            }
             6 | 7 if !is_damaged => self.backups.push(peer.store.copy()),
             8 if self.replaced.len() < 2 => {
                 self.replaced.push(peer.store.copy());
@@ -322,7 +325,10 @@ impl World {
             return;
         }
         self.log(|| format!("{to} walks from {from}"));
-        let heads = self.members.get(from).map_or_else(|| self.plains[from - ours].1.heads(), |m| m.peer.heads());
+        let heads = self
+            .members
+            .get(from)
+            .map_or_else(|| self.plains[from - ours].1.heads(), |m| m.peer.replica.heads_to_announce());
         match () {
             () if heads.is_empty() => {}
             () if to < ours => self.step(to, Event::Heads(source, heads)),
@@ -413,4 +419,8 @@ impl World {
         }
         panic!("the peers never stop working");
     }
+}
+
+fn is_of_row((Change::Put { table, key, .. } | Change::Delete { table, key }): &Change) -> bool {
+    [Space::Pins, Space::Records].map(Space::rows).iter().any(|rows| *table == rows.0 && key.starts_with(rows.1))
 }
