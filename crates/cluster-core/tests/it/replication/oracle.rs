@@ -89,6 +89,14 @@ impl Oracle {
         self.added.extend(new);
     }
 
+    /// What a plain peer knows to be removed: all that stands behind its elements with tombstones.
+    pub(super) fn dropped_at(&self, plain: &Plain) -> BTreeSet<Name> {
+        let elements =
+            plain.nodes.keys().flat_map(|node| self.elements[node].iter().map(move |element| (node, element)));
+        let dead = elements.filter(|(node, (pin, _))| plain.living(**pin).all(|(.., living)| living != *node));
+        dead.flat_map(|(_, (_, names))| names.clone()).collect()
+    }
+
     /// Checks a step of a peer. `gone` has what that peer has ever dropped.
     pub(super) fn check_step(&self, before: &Additions, after: &Additions, gone: &mut BTreeSet<Name>) {
         for (name, addition) in before.iter().filter(|(name, _)| !after.contains_key(name)) {

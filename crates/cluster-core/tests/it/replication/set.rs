@@ -69,6 +69,20 @@ fn a_merge_goes_on_after_a_restart_and_skips_equal_pages() {
 }
 
 #[test]
+fn an_update_during_a_merge_does_not_bring_back_what_the_source_has_removed() {
+    let ((mut source, mut stale), mut joining) = (pair(200), Peer::new(3));
+    let first = (0..200).map(numbered_cid).min_by_key(|cid| cid.sort_key()).expect("a pin");
+    source.edit([Edit::Unpin(first)]);
+    stale.edit([Edit::Place(first, vec![id(2)]), put(200, "stale")]);
+    joining.try_pull(&mut source, 5).expect("fetched");
+    joining.edit([put(201, "own")]);
+    joining.try_pull(&mut stale, 2).expect("fetched");
+    assert!(joining.names().contains(&"stale".into()) && joining.replica.pin_count() < 100);
+    joining.pull(&mut source);
+    assert_eq!((joining.requests(first).pin(), joining.replica.pin_count()), (None, 201));
+}
+
+#[test]
 fn the_updates_of_hundreds_of_starts_are_fetched() {
     let (mut one, mut other) = pair(1);
     for number in 1..300 {

@@ -299,7 +299,10 @@ impl World {
                 self.log(|| format!("plain {which} is upgraded"));
                 let (me, plain) = self.plains.remove(which);
                 let store = converted(plain.folder(), |_| self.chance.one_in(4));
-                self.members.push(self.member(store, Settings { me, page_rows: 2, ..settings(0) }));
+                let mut member = self.member(store, Settings { me, page_rows: 2, ..settings(0) });
+                member.gone = self.oracle.dropped_at(&plain);
+                self.oracle.check_step(&Additions::new(), &member.has, &mut member.gone);
+                self.members.push(member);
             }
             3..11 => {
                 let number = self.chance.below(PINS);
