@@ -10,7 +10,8 @@ use cluster_types::integrity::{CheckedExplanation, CopyCheck};
 use cluster_types::rebalance::Rebalance;
 use cluster_types::{
     AddParams, Added, Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainProgress, Explanation,
-    GlobalPinInfo, GlobalRepoGc, Metric, PeerId, PeerInfo, Pin, PinOptions, StateDigest, StateInfo, Version, pin_query,
+    GlobalPinInfo, GlobalRepoGc, Metric, PeerId, PeerInfo, Pin, PinOptions, StateDigest, StateEntry, StateInfo,
+    Version, pin_query,
 };
 use futures::StreamExt;
 use http::Method;
@@ -219,6 +220,14 @@ impl Client {
     /// See [`ClientError`].
     pub async fn allocations(&self, filter: &str) -> Result<Values<Pin>, ClientError> {
         self.list(Ask::get(format!("/allocations?filter={}", escape(filter)))).await
+    }
+
+    /// Returns all pins with their requests. From a peer of the reference or of an earlier version, all are plain.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn export(&self) -> Result<Values<StateEntry>, ClientError> {
+        self.list(Ask::get("/allocations?requests=true".to_owned())).await
     }
 
     /// As [`allocations`](Self::allocations), but only pins with this name. For `how`, see

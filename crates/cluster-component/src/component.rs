@@ -17,7 +17,7 @@ pub use self::cluster::Cluster;
 pub use self::connector::{BlockLease, Blocks, IpfsConnector, PinProgress, ProgressSink};
 pub use self::consensus::{Consensus, Leadership, PinsetChange};
 pub use self::placement::{AllocationRequest, Informer, PeerMonitor, PinAllocator};
-pub use self::state::{State, StateRead, VisitPin, WantedPlacement, count_placements};
+pub use self::state::{State, StateRead, VisitEntry, VisitPin, WantedPlacement, count_placements, edited};
 pub use self::tracker::PinTracker;
 pub use self::verify::{Damage, Pace, Verified};
 

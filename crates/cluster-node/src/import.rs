@@ -10,7 +10,7 @@ pub(crate) mod reader;
 use self::reader::PinReader;
 use crate::state::{OfflineError, Overrides};
 use cluster_types::cid::CidError;
-use cluster_types::{Cid, Pin};
+use cluster_types::{Cid, StateEntry};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::fs::File;
@@ -36,6 +36,8 @@ pub(crate) struct Checked {
     ends: Vec<u64>,
     /// How many pins were read, including several pins of the same CID.
     pub(crate) count: u64,
+    /// The records, which only a backup of raft has.
+    pub(crate) records: Vec<StateEntry>,
 }
 
 impl Checked {
@@ -45,17 +47,20 @@ impl Checked {
         std::thread::scope(|scope| {
             let (read, pins) = mpsc::sync_channel(PARTS_AHEAD);
             let writing = scope.spawn(move || write_runs(pins, overrides));
-            let mut more = true;
+            let (mut more, mut records) = (true, Vec::new());
             while more {
                 let mut part = Vec::new();
-                more = values.next_pins(&mut |pin| part.push(pin))?;
+                more = values.next_pins(&mut |entry| match entry {
+                    StateEntry::Record(..) => records.push(entry),
+                    pin => part.push(pin),
+                })?;
                 if read.send(part).is_err() {
                     break; // It could not be written. The result says why.
                 }
             }
             drop(read);
             let written = writing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-            written.map(|(file, ends)| Self { file, ends, count: values.pins() })
+            written.map(|(file, ends)| Self { file, ends, count: values.pins(), records })
         })
     }
 
@@ -100,7 +105,7 @@ impl Checked {
 }
 
 /// Sorts the pins into runs, and writes these to a temporary file. Returns the file, and where each run ends.
-fn write_runs(parts: mpsc::Receiver<Vec<Pin>>, overrides: &Overrides) -> Result<(File, Vec<u64>), OfflineError> {
+fn write_runs(parts: mpsc::Receiver<Vec<StateEntry>>, overrides: &Overrides) -> Result<(File, Vec<u64>), OfflineError> {
     let (mut rows, mut bytes) = (Vec::new(), 0);
     let (mut out, mut ends) = (BufWriter::with_capacity(256 << 10, tempfile::tempfile()?), Vec::new());
     for mut pin in parts.into_iter().flatten() {
@@ -110,7 +115,8 @@ fn write_runs(parts: mpsc::Receiver<Vec<Pin>>, overrides: &Overrides) -> Result<
             bytes = 0;
         }
         overrides.apply(&mut pin);
-        let row = (pin.cid.sort_key(), pin.to_proto());
+        let Some(cid) = pin.cid() else { continue };
+        let row = (cid.sort_key(), pin.to_proto());
         bytes += row.0.len() + row.1.len() + size_of_val(&row);
         rows.push(row);
     }
@@ -235,7 +241,7 @@ impl Iterator for Merged {
 mod tests {
     use super::reader::{INPUT_BYTES, PIN_BYTES_MAX};
     use super::*;
-    use cluster_types::{PinMode, PinOptions, Timestamp};
+    use cluster_types::{Pin, PinMode, PinOptions, Timestamp};
     use proptest::prelude::*;
 
     fn rows(input: &(impl AsRef<[u8]> + ?Sized)) -> Result<Vec<(Cid, Pin)>, OfflineError> {

@@ -15,7 +15,7 @@ use cluster_crdt::offline;
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_raft::offline::Pinset;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreRead, StoreError, Table};
-use cluster_types::{PeerId, Pin, peer_id};
+use cluster_types::{PeerId, Pin, StateEntry, peer_id};
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::ops::Bound;
@@ -81,15 +81,27 @@ impl Overrides {
         }
     }
 
-    pub(crate) fn apply(&self, pin: &mut Pin) {
+    pub(crate) fn apply(&self, entry: &mut StateEntry) {
+        let allocations = match entry {
+            StateEntry::Pin(pin) => {
+                self.set_factors(pin);
+                &mut pin.allocations
+            }
+            StateEntry::Requests(requests) => {
+                requests.by_owner.values_mut().for_each(|pin| self.set_factors(pin));
+                &mut requests.allocations
+            }
+            StateEntry::Record(..) => return,
+        };
+        self.allocations.iter().for_each(|peers| allocations.clone_from(peers));
+    }
+
+    fn set_factors(&self, pin: &mut Pin) {
         if let Some(min) = self.min {
             pin.options.replication_factor_min = min;
         }
         if let Some(max) = self.max {
             pin.options.replication_factor_max = max;
-        }
-        if let Some(peers) = &self.allocations {
-            pin.allocations.clone_from(peers);
         }
     }
 }
@@ -184,17 +196,13 @@ impl Offline {
     /// # Errors
     /// When the store cannot be read, or the output cannot be written.
     pub fn export(&self, out: &mut impl Write) -> Result<u64, OfflineError> {
-        let (mut count, mut line, mut written) = (0, Vec::new(), Ok(()));
-        self.each(&mut |pin| {
+        let (mut count, mut line) = (0, Vec::new());
+        for entry in self.pinset()?.entries() {
             line.clear();
-            pin.write_json(&mut line);
-            line.push(b'\n');
+            entry?.write_line(&mut line);
+            out.write_all(&line)?;
             count += 1;
-            if written.is_ok() {
-                written = out.write_all(&line);
-            }
-        })?;
-        written?;
+        }
         Ok(count)
     }
 
@@ -223,7 +231,11 @@ impl Offline {
         members: &BTreeSet<PeerId>,
         written: &mut dyn FnMut(u64, u64),
     ) -> Result<u64, OfflineError> {
-        let checked = Checked::read(input, overrides)?;
+        let mut checked = Checked::read(input, overrides)?;
+        let records = std::mem::take(&mut checked.records);
+        if self.raft.is_none() && !records.is_empty() {
+            tracing::warn!(records = records.len(), "skipping the records of a raft backup: only raft imports them");
+        }
         // An export that failed leaves an empty file. It may have failed because this pinset cannot be read.
         if checked.count == 0 && !self.pinset().is_ok_and(|pinset| pinset.is_empty() == Ok(true)) {
             return Err(OfflineError::Empty);
@@ -242,11 +254,16 @@ impl Offline {
             Some(raft) => {
                 self.back_up_best_effort(raft);
                 let damaged = |reason: String| StateError::Damaged { cid: "(import)".into(), reason };
-                let mut pins = pins.map(|row| {
+                let pins = pins.map(|row| {
                     let (_, pin) = row.map_err(|e| damaged(e.to_string()))?;
-                    Pin::from_proto(&pin, None).map_err(|e| damaged(e.to_string()))
+                    StateEntry::from_proto(&pin).map_err(|e| damaged(e.to_string()))
                 });
-                cluster_raft::offline::import(&self.store(), &raft.state, members, &mut pins)?
+                cluster_raft::offline::import(
+                    &self.store(),
+                    &raft.state,
+                    members,
+                    &mut records.into_iter().map(Ok).chain(pins),
+                )?
             }
         };
         self.store.close()?;
@@ -434,6 +451,19 @@ mod tests {
         let refused = import("").expect_err("nothing is left");
         assert!(matches!(refused, OfflineError::Empty), "{refused}");
         assert!(has_statuses(&state), "nothing was changed");
+    }
+
+    #[test]
+    fn an_import_restores_the_records_of_a_raft_backup() {
+        let temp = tempfile::tempdir().expect("temp folder");
+        let raft = Configuration { raft: Some(cluster_raft::RaftConfig::default()), ..Configuration::new() };
+        let open = || Offline::open(&raft, &Folder::new(temp.path())).expect("opened");
+        let mut backup = &br#"{"record":"key","value":"AQ=="} {"cid":"bafkqaaa"}"#[..];
+
+        let pins = open().import(&mut backup, &Overrides::default(), &[PeerId::random()].into(), &mut |_, _| {});
+
+        assert_eq!(pins.expect("imported"), 1);
+        assert_eq!(open().pinset().expect("read").records(), Ok(vec![StateEntry::Record("key".into(), vec![1])]));
     }
 
     /// A peer that is asked to join another cluster must not discard the last copy of its pinset.

@@ -10,7 +10,7 @@ use cluster_component::ports::{Clock, sleep};
 use cluster_component::rpc::{Cluster, Rpc, Target};
 use cluster_core::pinset::follow::{self, Copies};
 use cluster_types::follow::{Followed, followed_path};
-use cluster_types::{Cid, Pin, PinOptions, PinType, TrackerStatus};
+use cluster_types::{Cid, Edit, Owner, Pin, PinOptions, PinType, Purpose, TrackerStatus};
 use futures::StreamExt;
 use parking_lot::Mutex;
 use std::cmp::Reverse;
@@ -76,18 +76,23 @@ impl FollowedNames {
     pub(crate) async fn resolve_and_pin(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
         self.pin_log.refuse_if_follower()?;
         let mut pin = Pin::new(self.connector.resolve(path).await?, options);
-        if let Some((path, asked)) =
-            followed_path(path).and_then(|path| Followed::of(&pin.options, &path).map(|asked| (path, asked)))
-        {
-            let existing = self.state.get(&pin.cid)?;
-            if pin.options.name.is_empty() {
-                pin.options.name.clone_from(existing.as_ref().map_or(&path, |existing| &existing.options.name));
-            }
-            follow::share(&mut pin, existing.as_ref());
-            self.after(self.versions(&path)?.first().map(|(_, latest)| *latest), asked.keep)
-                .set(&mut pin.options, &path);
+        let asked = followed_path(path).and_then(|path| Followed::of(&pin.options, &path).map(|asked| (path, asked)));
+        let Some((path, asked)) = asked else {
+            return Ok(self.rpc.call::<Cluster::Pin>(Target::Local, pin).await.inspect(|pin| self.note(pin))?);
+        };
+        if pin.options.name.is_empty() {
+            pin.options.name = self.state.get(&pin.cid)?.map_or_else(|| path.clone(), |existing| existing.options.name);
         }
-        Ok(self.rpc.call::<Cluster::Pin>(Target::Local, pin).await.inspect(|pin| self.note(pin))?)
+        self.after(self.versions(&path)?.first().map(|(_, latest)| *latest), asked.keep).set(&mut pin.options, &path);
+        // An update would copy all metadata from another pin, and so lose the name.
+        pin.options.pin_update = None;
+        self.request(&path, pin, Purpose::Pin).await
+    }
+
+    async fn request(&self, path: &str, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
+        let logged = self.rpc.call::<Cluster::Request>(Target::Local, (Owner::followed(path), pin, purpose)).await?;
+        self.note(&logged);
+        Ok(logged)
     }
 
     /// Unpins the content of a path. A followed name is not followed any more, and all its versions are unpinned.
@@ -151,10 +156,7 @@ impl FollowedNames {
             return Err(ClusterError::Invalid(format!("it resolves to {cid}, which is pinned in shards")));
         }
         let (next, now) = (self.after(Some(*followed), followed.keep), self.clock.now().wall);
-        let pin = follow::next_version(template, cid, existing, path, next, now);
-        self.pin_log.check_writable()?;
-        self.pin_log.commit(&pin, now).await?;
-        self.note(&pin);
+        self.request(path, follow::next_version(template, cid, path, next, now), Purpose::Verbatim).await?;
         tracing::info!(path, %cid, version = next.version, "a followed name resolves to new content");
         Ok(self.consensus.wait_for_sync().await?)
     }
@@ -193,13 +195,17 @@ impl FollowedNames {
         })
     }
 
-    /// Unpins a version, or only removes its entry for this name if something else needs it.
+    /// Withdraws a version. A request that also stands for something else only loses its entry for this name.
     async fn release(&self, cid: Cid, path: &str) -> Result<(), ClusterError> {
         self.pin_log.check_writable()?;
-        match self.state.get(&cid)?.and_then(|pin| follow::released(pin, path)) {
-            Some(rest) => self.pin_log.commit(&rest, rest.timestamp).await,
-            None => self.unpin(cid).await.map(drop),
+        let (requests, mut owners) = (self.state.requests(&cid)?, Vec::new());
+        for (owner, _) in requests.by_owner.iter().filter(|(_, pin)| Followed::of(&pin.options, path).is_some()) {
+            match requests.of(owner).and_then(|pin| follow::released(pin, path)) {
+                Some(rest) => self.consensus.log_edits(vec![Edit::Request(owner.clone(), rest)]).await?,
+                None => owners.push(owner.clone()),
+            }
         }
+        Ok(self.rpc.call::<Cluster::Withdraw>(Target::Local, (cid, owners)).await?)
     }
 
     async fn unpin(&self, cid: Cid) -> Result<Pin, ClusterError> {
@@ -217,9 +223,7 @@ impl FollowedNames {
         let Some(name) = names.get_mut(path) else { return Ok(Vec::new()) };
         let mut versions = Vec::new();
         for cid in &name.cids {
-            versions.extend(
-                self.state.get(cid)?.and_then(|pin| Followed::of(&pin.options, path).map(|followed| (pin, followed))),
-            );
+            versions.extend(follow::version(&self.state.requests(cid)?, path));
         }
         name.cids = versions.iter().map(|(pin, _)| pin.cid).collect();
         if versions.is_empty() {

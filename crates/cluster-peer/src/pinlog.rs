@@ -2,10 +2,10 @@
 
 use crate::cluster::{ClusterConfig, Parts, REMOVED};
 use cluster_component::component::Consensus;
-use cluster_component::errors::ClusterError;
+use cluster_component::errors::{ClusterError, ConsensusError};
 use cluster_component::ports::Network;
 use cluster_component::trace::{self, SpanKind, TraceId, Tracer, Value};
-use cluster_types::{PeerId, Pin, PinType, Timestamp};
+use cluster_types::{Edit, PeerId, Pin, PinType, Timestamp};
 use std::sync::Arc;
 
 #[derive(Clone)]
@@ -51,13 +51,27 @@ impl PinLog {
     /// Logs a pin in the consensus, and reports spans about it. The trace ID follows from the pin's timestamp, so the
     /// span of the whole operation, which began earlier, is created only here.
     pub(crate) async fn commit(&self, pin: &Pin, begun: Timestamp) -> Result<(), ClusterError> {
+        self.traced(pin, begun, self.consensus.log_pin(pin.clone())).await
+    }
+
+    /// As [`commit`](Self::commit), for the edits that result in this pin.
+    pub(crate) async fn commit_edits(&self, pin: &Pin, edits: Vec<Edit>, begun: Timestamp) -> Result<(), ClusterError> {
+        self.traced(pin, begun, self.consensus.log_edits(edits)).await
+    }
+
+    async fn traced(
+        &self,
+        pin: &Pin,
+        begun: Timestamp,
+        logging: impl Future<Output = Result<(), ConsensusError>>,
+    ) -> Result<(), ClusterError> {
         let trace = || TraceId::of_pin(pin);
         let root = self.tracer.root(trace, "cluster/Pin").map(|span| {
             let allocations = Value::Number(i64::try_from(pin.allocations.len()).unwrap_or(i64::MAX));
             span.since(begun).with("cid", Value::Text(pin.cid.to_string())).with("allocations", allocations)
         });
         let span = self.tracer.begin(trace, "consensus/LogPin", SpanKind::Internal);
-        let logged = self.consensus.log_pin(pin.clone()).await;
+        let logged = logging.await;
         trace::end(span, &logged);
         trace::end(root, &logged);
         logged?;

@@ -7,7 +7,7 @@ use super::{outlast, put};
 use bytes::Bytes;
 use cluster_component::rpc::{Cluster, Rpc, RpcErrorKind, Target};
 use cluster_http::server::RequestBody;
-use cluster_types::{AddFormat, AddParams, Cid, Pin, PinMode, PinOptions};
+use cluster_types::{AddFormat, AddParams, Cid, Owner, Pin, PinMode, PinOptions, Purpose};
 use dag::hash::INLINE_MAX;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
@@ -69,7 +69,12 @@ fn pinned(lines: Lines, rpc: Rpc, roots: Roots, options: PinOptions) -> Lines {
         for root in roots.cids {
             let cid: Cid = root.parse().map_err(|error| format!("cannot pin {root}: {error} (lower inline-limit)"))?;
             put::check_stored(&rpc, cid, PinMode::Recursive).await?;
-            let pin = rpc.call::<Cluster::Pin>(Target::Local, Pin::new(cid, options.clone())).await;
+            let pin = rpc
+                .call::<Cluster::Request>(
+                    Target::Local,
+                    (Owner::SHARED, Pin::new(cid, options.clone()), Purpose::Upload),
+                )
+                .await;
             put::pin_stored(&rpc, pin.map_err(|error| error.message)?).await?;
         }
         Ok(None)

@@ -11,7 +11,7 @@ use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, RpcError, RpcErrorKind
 use cluster_http::server::{RequestBody, buffered};
 use cluster_http::upload::multipart;
 use cluster_types::json::{to_go_json, write_go_json};
-use cluster_types::{Cid, IpfsPath, Pin, PinMode, PinOptions};
+use cluster_types::{Cid, IpfsPath, Owner, Pin, PinMode, PinOptions};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use http::header::TRAILER;
@@ -164,7 +164,11 @@ async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: Strin
     let pinned = proxy.rpc.call::<Cluster::PinSuccessor>(Target::Local, (from, Pin::new(to, options))).await?;
     // If a pin is updated to itself, it must not be removed.
     if pinned.cid != from {
-        proxy.rpc.call::<Cluster::Unpin>(Target::Local, from).await?;
+        let owners = proxy.rpc.call::<Cluster::Requests>(Target::Local, from).await?.by_owner.into_keys();
+        proxy
+            .rpc
+            .call::<Cluster::Withdraw>(Target::Local, (from, owners.filter(Owner::is_replaceable).collect()))
+            .await?;
     }
     Ok(vec![from, pinned.cid])
 }

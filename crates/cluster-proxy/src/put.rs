@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, Target};
 use cluster_http::query;
 use cluster_http::server::{RequestBody, ahead_of_client, chunked};
-use cluster_types::{Cid, Pin, PinMode, PinOptions};
+use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, Purpose};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use http::header::{CONNECTION, TE, TRAILER};
@@ -78,7 +78,10 @@ pub(super) async fn pin_imported(rpc: &Rpc, cid: Cid, complete: Result<(), Strin
 /// Pins new content in the cluster. This peer is preferred for the allocation, because no other peer has the blocks.
 pub(super) async fn pin_here(rpc: &Rpc, cid: Cid) -> Result<(), String> {
     let options = PinOptions { user_allocations: Some(vec![rpc.me()]), ..PinOptions::default() };
-    rpc.call::<Cluster::Pin>(Target::Local, Pin::new(cid, options)).await.map(drop).map_err(|error| error.message)
+    rpc.call::<Cluster::Request>(Target::Local, (Owner::SHARED, Pin::new(cid, options), Purpose::Upload))
+        .await
+        .map(drop)
+        .map_err(|error| error.message)
 }
 
 /// Fails unless the daemon can read what it has just stored: it keeps a damaged block in place of a new one, and can
@@ -232,7 +235,9 @@ fn pinned(objects: Objects, rpc: Rpc, what: Put) -> Objects {
 async fn pin(rpc: &Rpc, object: &[u8], what: Put) -> Result<(), String> {
     let cid = what.made(object)?;
     check_stored(rpc, cid, PinMode::Direct).await?;
-    let pin = rpc.call::<Cluster::Pin>(Target::Local, Pin::new(cid, PinOptions::default())).await;
+    let pin = rpc
+        .call::<Cluster::Request>(Target::Local, (Owner::SHARED, Pin::new(cid, PinOptions::default()), Purpose::Upload))
+        .await;
     let pin = pin.map_err(|error| error.message)?;
     // The daemon has pinned a block itself. A node can link to content that the trackers must fetch first.
     if what == Put::Dag && check_stored(rpc, cid, PinMode::Recursive).await.is_ok() {

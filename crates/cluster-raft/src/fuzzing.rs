@@ -1,10 +1,10 @@
 //! Checks that hold for the readers of raft's messages, log entries and snapshots, whatever bytes they read.
 
-use crate::snapshot::pins_of;
+use crate::snapshot::entries_of;
 use crate::types::{Change, FORMAT, Group, LogId, Member, Proposal, TypeConfig, decode, encode};
 use crate::wire::{Answer, Hello, Message};
 use bytes::BytesMut;
-use cluster_types::{Cid, PeerId, Pin, PinOptions};
+use cluster_types::{Cid, Edit, Owner, PeerId, Pin, PinOptions};
 use openraft::raft::AppendEntriesResponse;
 use openraft::{CommittedLeaderId, Entry, EntryPayload, Membership, SnapshotMeta, Vote};
 use serde::Serialize;
@@ -21,7 +21,17 @@ pub fn samples() -> Vec<Vec<u8>> {
     let pin = Pin::new(cid, PinOptions { name: "name".into(), ..PinOptions::default() }).to_proto();
     let piece = [&(pin.len() as u32).to_be_bytes()[..], &pin].concat();
     let mut changes = BytesMut::new();
-    [Change::Put(pin), Change::Remove(cid)].iter().for_each(|change| Group::write(&mut changes, change));
+    let edits = vec![
+        Edit::Request(Owner::user("ann"), Pin::new(cid, PinOptions::default())),
+        Edit::Withdraw(cid, Owner::SHARED),
+        Edit::Unpin(cid),
+        Edit::Place(cid, me.peer().into_iter().collect()),
+        Edit::Record("key".into(), Some(vec![1])),
+        Edit::Record("key".into(), None),
+    ];
+    [Change::Put(pin), Change::Remove(cid), Change::Edits(edits)]
+        .iter()
+        .for_each(|change| Group::write(&mut changes, change));
     let (vote, log_id) = (Vote::new(3, me), LogId::new(CommittedLeaderId::new(3, me), 5));
     let groups = vec![Group { from: me, number: 7, changes: changes.clone().freeze() }];
     let entries: Vec<Entry<TypeConfig>> = vec![
@@ -51,10 +61,11 @@ pub fn check(bytes: &[u8]) {
     again::<Message>(&sealed).as_ref().map(Message::sender);
     again::<Answer>(&sealed);
     again::<Entry<TypeConfig>>(&sealed);
-    assert!(
-        Group { from: Member::default(), number: 1, changes: bytes.to_vec().into() }.read().len() <= bytes.len() / 5
-    );
-    assert!(pins_of(bytes, 1, 2).len() <= bytes.len() / 4);
+    let mut edits = Vec::new();
+    Group { from: Member::default(), number: 1, changes: bytes.to_vec().into() }.read(&mut edits);
+    assert!(edits.len() <= bytes.len() / 4);
+    assert_eq!(crate::edits::read(&crate::edits::write(&edits)), Some(edits));
+    assert!(entries_of(bytes, 1, 2).len() <= bytes.len() / 4);
 }
 
 fn again<T: Serialize + DeserializeOwned>(sealed: &[u8]) -> Option<T> {

@@ -1,8 +1,8 @@
 //! Consensus by Raft, on top of the library openraft. One peer, the leader, decides the order of all changes. A change
 //! is acknowledged once a majority of the members has it in its log, on disk.
 //!
-//! Reading order: [`config`] (section `consensus.raft`), `types` (members, proposals and their encoding), `log` and
-//! `snapshot` (rows of the datastore), `disk` (waits while it fails),
+//! Reading order: [`config`] (section `consensus.raft`), `types` and `edits` (members, proposals and their encoding),
+//! `log` and `snapshot` (rows of the datastore), `disk` (waits while it fails),
 //! `machine` (applies log entries to the pinset), [`wire`] (messages between
 //! members, and the interface that carries them), `identity` (tells clusters apart), `proposer` (combines many changes
 //! into one log entry, at the leader), `members` (adds and removes members), `founding` (decides whether a peer can
@@ -14,6 +14,7 @@
 pub mod config;
 pub mod consensus;
 mod disk;
+mod edits;
 mod founding;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

@@ -11,7 +11,9 @@
 use crate::disk::{Disk, FromStore};
 use crate::identity::ClusterId;
 use crate::trimming::Sizes;
-use crate::types::{FormError, LogId, Member, StorageError, TypeConfig, check_form, decode, encode};
+use crate::types::{
+    FormError, LogId, Member, StorageError, TypeConfig, check_form, decode, encode, encode_as, entry_has_edits,
+};
 use bytes::Bytes;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, StoreError, Table};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
@@ -250,7 +252,8 @@ impl LogStore {
         for entry in entries {
             let index = entry.get_log_id().index;
             let what = || format!("entry {index}");
-            let row = encode(entry).map_err(|error| LogError::Damaged { what: what(), error })?;
+            let row =
+                encode_as(entry, entry_has_edits(entry)).map_err(|error| LogError::Damaged { what: what(), error })?;
             self.sizes.lock().insert(index, row.len() as u64);
             batch.put(Table::RaftLog, key(index).to_vec(), row);
         }

@@ -5,11 +5,12 @@ use crate::disk::{Disk, FromStore};
 use crate::identity::ClusterId;
 use crate::log::{Backing, LogError, LogStore};
 use crate::snapshot::{SnapshotError, SnapshotFile, Snapshots};
-use crate::types::{FormError, LogId, Member, Membership, StorageError, TypeConfig, decode, encode};
+use crate::types::{FormError, LogId, Member, Membership, StorageError, TypeConfig, decode, encode_as, has_edits};
 use bytes::Bytes;
 use cluster_component::component::{PinsetChange, State};
 use cluster_component::errors::StateError;
 use cluster_component::tasks::blocking;
+use cluster_types::Edit;
 use cluster_types::store::{Datastore, StoreError};
 use openraft::storage::RaftStateMachine;
 use openraft::{
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::ready;
+use std::ops::Not;
 use std::sync::Arc;
 use tokio::sync::{broadcast, watch};
 
@@ -31,11 +33,18 @@ pub(crate) struct Mark {
     /// The number of the last group that was applied, for each peer that was ever a member. A group whose number is not
     /// higher is a duplicate. For nobody: the identity of the cluster.
     pub(crate) groups: BTreeMap<Member, u64>,
+    /// Whether the cluster has switched to format 2.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) has_edits: bool,
 }
 
 impl Mark {
+    pub(crate) fn encode(&self) -> Result<Bytes, FormError> {
+        encode_as(self, self.has_edits)
+    }
+
     /// Moves the mark past these entries. Returns their changes, without those that took effect before.
-    fn pass(&mut self, entries: impl IntoIterator<Item = Entry<TypeConfig>>) -> Vec<PinsetChange> {
+    fn pass(&mut self, entries: impl IntoIterator<Item = Entry<TypeConfig>>) -> Vec<Edit> {
         let mut changes = Vec::new();
         for entry in entries {
             self.applied = Some(entry.log_id);
@@ -49,7 +58,8 @@ impl Mark {
                         let is_new = if group.from == Member::default() { *last == 0 } else { group.number > *last };
                         if is_new {
                             *last = group.number;
-                            changes.extend(group.read());
+                            self.has_edits = self.has_edits || has_edits(&group.changes);
+                            group.read(&mut changes);
                         }
                     }
                 }
@@ -135,6 +145,16 @@ impl Machine {
         ClusterId::of(&self.mark.lock().groups)
     }
 
+    /// Whether the cluster has switched to format 2.
+    pub(crate) fn has_edits(&self) -> bool {
+        self.mark.lock().has_edits
+    }
+
+    /// Whether the state of this peer can apply format 2.
+    pub(crate) fn reads_edits(&self) -> bool {
+        self.state.has_requests()
+    }
+
     pub(crate) fn snapshots(&self) -> &Snapshots {
         &self.snapshots
     }
@@ -155,7 +175,7 @@ impl Machine {
     }
 
     /// Returns the changes of the entries that are not applied, and the mark after them.
-    pub(crate) fn rest(&self, log: &LogStore) -> Result<(Mark, Vec<PinsetChange>), MachineError> {
+    pub(crate) fn rest(&self, log: &LogStore) -> Result<(Mark, Vec<Edit>), MachineError> {
         let mut mark = self.mark();
         let next = mark.applied.map_or(0, |id| id.index + 1);
         let changes = mark.pass(log.entries(next.., usize::MAX)?);
@@ -165,7 +185,7 @@ impl Machine {
     fn apply(&self, entries: impl IntoIterator<Item = Entry<TypeConfig>>) -> Result<usize, MachineError> {
         let (mut mark, mut count) = (self.mark(), 0);
         let changes = mark.pass(entries.into_iter().inspect(|_| count += 1));
-        self.state.apply(&changes, encode(&mark)?)?;
+        let changes = self.state.edit(changes, mark.encode()?)?;
         *self.mark.lock() = mark;
         for change in changes {
             let _nobody_listens = self.changes.send(change); // Changes are hints; the state is the truth.
@@ -226,12 +246,19 @@ fn stored_mark(state: &dyn State) -> Result<Mark, MachineError> {
 struct SnapshotName {
     number: u64,
     groups: BTreeMap<Member, u64>,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    has_edits: bool,
+}
+
+/// Whether a snapshot needs format 2.
+pub(crate) fn snapshot_has_edits(meta: &SnapshotMeta<Member, ()>) -> bool {
+    serde_json::from_str(&meta.snapshot_id).is_ok_and(|name: SnapshotName| name.has_edits)
 }
 
 fn describe(number: u64, mark: Option<Bytes>) -> Result<SnapshotMeta<Member, ()>, SnapshotError> {
     let damaged = |error| SnapshotError::Damaged { number, what: "the mark".into(), error };
     let mark: Mark = mark.map(|bytes| decode(&bytes)).transpose().map_err(damaged)?.unwrap_or_default();
-    let name = serde_json::to_string(&SnapshotName { number, groups: mark.groups });
+    let name = serde_json::to_string(&SnapshotName { number, groups: mark.groups, has_edits: mark.has_edits });
     let snapshot_id = name.map_err(|error| damaged(FormError::Unwritable(error.to_string())))?;
     Ok(SnapshotMeta { last_log_id: mark.applied, last_membership: mark.membership, snapshot_id })
 }
@@ -240,8 +267,13 @@ fn describe(number: u64, mark: Option<Bytes>) -> Result<SnapshotMeta<Member, ()>
 fn restore(state: &dyn State, meta: &SnapshotMeta<Member, ()>, file: &SnapshotFile) -> Result<Mark, MachineError> {
     let name: SnapshotName =
         serde_json::from_str(&meta.snapshot_id).map_err(|error| FormError::Unreadable(error.to_string()))?;
-    let mark = Mark { applied: meta.last_log_id, membership: meta.last_membership.clone(), groups: name.groups };
-    state.replace(&mut file.pins(), Some(encode(&mark)?))?;
+    let mark = Mark {
+        applied: meta.last_log_id,
+        membership: meta.last_membership.clone(),
+        groups: name.groups,
+        has_edits: name.has_edits,
+    };
+    state.replace_entries(&mut file.entries(), Some(mark.encode()?))?;
     Ok(mark)
 }
 

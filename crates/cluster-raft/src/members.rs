@@ -42,6 +42,8 @@ pub(crate) enum MemberError {
     Lost(Member, Box<MemberError>),
     #[error("cannot add {0}: it stopped making progress while catching up")]
     Stuck(Member),
+    #[error("cannot add {0}: its version cannot read format 2 of the raft log, which this cluster uses: upgrade it")]
+    Outdated(Member),
     #[error("cannot remove {0}: it is the last member of the cluster")]
     Last(Member),
     #[error("cannot change the membership: {0}")]
@@ -119,6 +121,9 @@ impl Members {
     }
 
     async fn welcome(&self, member: Member, hello: &Hello) -> Result<(), MemberError> {
+        if self.machine.has_edits() && !hello.reads_edits {
+            return Err(MemberError::Outdated(member));
+        }
         let cluster = if hello.reads_welcome_to { self.identity().await } else { None };
         let welcome = cluster.map_or(Message::Welcome, Message::WelcomeTo);
         match ask(&*self.courier, member, &welcome, self.patience.network).await {

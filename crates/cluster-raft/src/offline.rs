@@ -3,12 +3,12 @@
 use crate::identity::ClusterId;
 use crate::log::{self, LogStore};
 use crate::machine::{Machine, Mark};
-use crate::types::{LogId, Member, Membership, encode};
+use crate::types::{LogId, Member, Membership};
 use cluster_component::PAGE_MAX;
-use cluster_component::component::{PinsetChange, State, StateRead};
+use cluster_component::component::{State, StateRead, edited};
 use cluster_component::errors::StateError;
 use cluster_types::store::{Datastore, StoreError};
-use cluster_types::{PeerId, Pin};
+use cluster_types::{Edit, PeerId, Pin, StateEntry};
 use openraft::CommittedLeaderId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
@@ -76,7 +76,9 @@ fn damaged(error: impl std::error::Error) -> OfflineError {
 pub struct Pinset {
     state: Arc<dyn StateRead>,
     /// What changes after that, by the sort keys of the CIDs. `None`: the pin is removed.
-    later: BTreeMap<Vec<u8>, Option<Arc<Pin>>>,
+    later: BTreeMap<Vec<u8>, Option<StateEntry>>,
+    /// The same for records.
+    later_records: BTreeMap<String, Option<Vec<u8>>>,
     cluster: Cluster,
 }
 
@@ -84,7 +86,7 @@ impl Pinset {
     /// Returns the pinset as it is stored.
     #[must_use]
     pub fn stored(state: Arc<dyn StateRead>) -> Self {
-        Self { state, later: BTreeMap::new(), cluster: Cluster::default() }
+        Self { state, later: BTreeMap::new(), later_records: BTreeMap::new(), cluster: Cluster::default() }
     }
 
     /// Returns the pinset with all changes that are in the log. Only the other members know whether the last of them
@@ -95,12 +97,15 @@ impl Pinset {
     pub fn with_whole_log(store: &Arc<dyn Datastore>, state: &Arc<dyn State>) -> Result<Self, OfflineError> {
         let (machine, log) = catch_up(store, Arc::clone(state))?;
         let (mark, changes) = machine.rest(&log).map_err(damaged)?;
-        let later = changes.into_iter().filter_map(|change| match change {
-            PinsetChange::Pinned(pin) => Some((pin.cid.sort_key(), Some(pin))),
-            PinsetChange::Unpinned(cid) => Some((cid.sort_key(), None)),
-            PinsetChange::Resync => None,
+        let records = changes.iter().filter_map(|edit| match edit {
+            Edit::Record(key, value) => Some((key.clone(), value.clone())),
+            _ => None,
         });
-        Ok(Self { state: Arc::clone(state) as _, later: later.collect(), cluster: Cluster::of(&mark) })
+        let later_records = records.collect();
+        let later = edited(&**state, changes)?.into_iter();
+        let later =
+            later.map(|(cid, requests)| (cid.sort_key(), (!requests.by_owner.is_empty()).then(|| requests.into())));
+        Ok(Self { state: Arc::clone(state) as _, later: later.collect(), later_records, cluster: Cluster::of(&mark) })
     }
 
     /// The cluster of this peer, according to the whole log.
@@ -111,11 +116,27 @@ impl Pinset {
 
     /// The pins, in the listing order. After an error, the iteration must end.
     pub fn pins(&self) -> impl Iterator<Item = Result<Pin, StateError>> + '_ {
+        self.entries().filter_map(|entry| entry.map(StateEntry::into_pin).transpose())
+    }
+
+    /// The records, in the order of their keys.
+    ///
+    /// # Errors
+    /// When the state cannot be read.
+    pub fn records(&self) -> Result<Vec<StateEntry>, StateError> {
+        let mut all: BTreeMap<_, _> =
+            self.state.records("")?.into_iter().map(|(key, value)| (key, Some(value))).collect();
+        all.extend(self.later_records.clone());
+        Ok(all.into_iter().filter_map(|(key, value)| Some(StateEntry::Record(key, value?))).collect())
+    }
+
+    /// As [`pins`](Self::pins), with their requests.
+    pub fn entries(&self) -> impl Iterator<Item = Result<StateEntry, StateError>> + '_ {
         let mut after = None;
-        let pages = std::iter::from_fn(move || match self.state.page(after.as_ref(), PAGE_MAX) {
+        let pages = std::iter::from_fn(move || match self.state.requests_page(after.as_ref(), PAGE_MAX) {
             Ok(pins) => {
-                after = Some(pins.last()?.cid);
-                Some(pins.into_iter().map(Ok).collect())
+                after = Some(pins.last()?.pin()?.cid);
+                Some(pins.into_iter().map(StateEntry::from).map(Ok).collect())
             }
             Err(error) => Some(vec![Err(error)]),
         });
@@ -123,7 +144,7 @@ impl Pinset {
         std::iter::from_fn(move || {
             loop {
                 let next = match stored.peek() {
-                    Some(Ok(pin)) => Some(pin.cid.sort_key()),
+                    Some(Ok(pin)) => pin.cid().map(|cid| cid.sort_key()),
                     Some(Err(_)) => return stored.next(),
                     None => None,
                 };
@@ -133,7 +154,7 @@ impl Pinset {
                     stored.next();
                 }
                 if let Some(pin) = new {
-                    return Some(Ok(Pin::clone(pin)));
+                    return Some(Ok(pin.clone()));
                 }
             }
         })
@@ -165,7 +186,7 @@ pub fn import(
     store: &Arc<dyn Datastore>,
     state: &Arc<dyn State>,
     members: &BTreeSet<PeerId>,
-    pins: &mut dyn Iterator<Item = Result<Pin, StateError>>,
+    pins: &mut impl Iterator<Item = Result<impl Into<StateEntry>, StateError>>,
 ) -> Result<u64, OfflineError> {
     let log = LogStore::new(Arc::clone(store));
     // Unreadable data is being replaced anyway.
@@ -175,9 +196,13 @@ pub fn import(
     let id = LogId::new(CommittedLeaderId::new(term, Member::default()), 1);
     let voters: BTreeSet<Member> = members.iter().copied().map(Member::new).collect();
     let membership = Membership::new(Some(id), openraft::Membership::new(vec![voters], None));
-    let mark = Mark { applied: Some(id), membership, groups: BTreeMap::new() };
-    let mark = encode(&mark).map_err(damaged)?;
-    state.replace(pins, Some(mark))?;
+    let mut mark = Mark { applied: Some(id), membership, ..Mark::default() };
+    let entries = pins.map(|entry| entry.map(Into::into));
+    state.replace_entries(
+        &mut entries.inspect(|entry| mark.has_edits |= !matches!(entry, Ok(StateEntry::Pin(_)))),
+        None,
+    )?;
+    state.apply(&[], mark.encode().map_err(damaged)?)?;
     let (changes, _) = broadcast::channel(1);
     let machine = Machine::open(store, Arc::clone(state), changes).map_err(damaged)?;
     machine.snapshot().map_err(damaged)?;
@@ -201,7 +226,7 @@ fn backup_path(folder: &Path, number: usize) -> PathBuf {
     folder.join(format!("raft.old.{number}.json"))
 }
 
-/// Writes the pinset to `raft.old.0.json`, in the format of `state export`, and returns the path of this file. The
+/// Writes the records and the pinset to `raft.old.0.json`, for `state import`, and returns the path of this file. The
 /// numbers of older backups rise by one, and only the latest `keep` backups stay. An empty pinset needs no backup: then
 /// it returns `None`.
 ///
@@ -209,7 +234,7 @@ fn backup_path(folder: &Path, number: usize) -> PathBuf {
 /// When the backup cannot be written; then the older ones are unchanged. Or when an older one cannot be renamed or
 /// removed.
 pub fn backup(pinset: &Pinset, folder: &Path, keep: usize) -> Result<Option<PathBuf>, OfflineError> {
-    if pinset.is_empty()? {
+    if pinset.is_empty()? && pinset.records()?.is_empty() {
         return Ok(None);
     }
     let new = folder.join("raft.old.new");
@@ -236,10 +261,9 @@ pub fn backup(pinset: &Pinset, folder: &Path, keep: usize) -> Result<Option<Path
 fn write_pins(pinset: &Pinset, path: &Path) -> Result<(), OfflineError> {
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     let (mut out, mut line) = (BufWriter::with_capacity(1 << 20, file), Vec::new());
-    for pin in pinset.pins() {
+    for entry in pinset.records()?.into_iter().map(Ok).chain(pinset.entries()) {
         line.clear();
-        pin?.write_json(&mut line);
-        line.push(b'\n');
+        entry?.write_line(&mut line);
         out.write_all(&line)?;
     }
     Ok(out.into_inner().map_err(|e| e.into_error())?.sync_all()?)
@@ -258,7 +282,7 @@ mod tests {
         state.replace(&mut [1, 3, 5, 7].map(|number| Ok(pin(number, "old"))).into_iter(), None).expect("written");
         let mut pinset = Pinset::stored(state);
         for number in [0, 2, 3, 8] {
-            pinset.later.insert(cid(number).sort_key(), Some(Arc::new(pin(number, "new"))));
+            pinset.later.insert(cid(number).sort_key(), Some(pin(number, "new").into()));
         }
         for number in [4, 5, 9] {
             pinset.later.insert(cid(number).sort_key(), None);
@@ -281,7 +305,7 @@ mod tests {
         log.begin_behind(LogId::new(CommittedLeaderId::new(70, Member::default()), 9)).expect("written");
         let term_after = |members: &[PeerId]| {
             let members = members.iter().copied().collect();
-            import(&store, &state, &members, &mut std::iter::empty()).expect("imported");
+            import(&store, &state, &members, &mut std::iter::empty::<Result<Pin, _>>()).expect("imported");
             log.last_term().expect("read")
         };
         let (me, other) = (PeerId::random(), PeerId::random());

@@ -3,17 +3,18 @@
 //!
 //! ```text
 //! raft_meta  "snapshot"                                  → which snapshot is the current one
-//!            "s" │ number, 8 bytes │ piece, 4 bytes      → checksum, 4 bytes │ pins, each with its length before it
+//!            "s" │ number, 8 bytes │ piece, 4 bytes      → checksum, 4 bytes │ entries, each after its length
 //! ```
 //!
 //! A large snapshot can lack all its pieces, while the next one is written: see [`Snapshots::make_room`].
 
-use crate::types::{FormError, LogId, Member, TypeConfig, decode, encode};
+use crate::machine::snapshot_has_edits;
+use crate::types::{FormError, LogId, Member, TypeConfig, decode, encode_as};
 use bytes::{BufMut, Bytes, BytesMut};
 use cluster_component::component::State;
 use cluster_component::errors::StateError;
 use cluster_component::tasks::lock_blocking;
-use cluster_types::Pin;
+use cluster_types::StateEntry;
 use cluster_types::store::{Batch, Datastore, StoreError, Table};
 use openraft::SnapshotMeta;
 use parking_lot::Mutex;
@@ -98,10 +99,10 @@ impl SnapshotFile {
         Ok(())
     }
 
-    /// Adds all pins of a state, and returns its mark.
+    /// Adds all entries of a state, and returns its mark.
     fn fill(&mut self, state: &dyn State) -> Result<Option<Bytes>, SnapshotError> {
         let mut piece = BytesMut::with_capacity(PIECE_BYTES + 4_096);
-        let mark = state.freeze(&mut |_, stored| {
+        let mark = state.freeze_entries(&mut |stored| {
             piece.put_u32(u32::try_from(stored.len()).unwrap_or(u32::MAX));
             piece.put_slice(stored);
             if piece.len() >= PIECE_BYTES {
@@ -157,14 +158,14 @@ impl SnapshotFile {
         }
     }
 
-    /// The pins. Only one piece is read at a time.
-    pub(crate) fn pins(&self) -> impl Iterator<Item = Result<Pin, StateError>> + '_ {
-        let mut ahead: VecDeque<Result<Pin, StateError>> = VecDeque::new();
+    /// The records and the pins. Only one piece is read at a time.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = Result<StateEntry, StateError>> + '_ {
+        let mut ahead: VecDeque<Result<StateEntry, StateError>> = VecDeque::new();
         let mut piece = 0;
         std::iter::from_fn(move || {
             while ahead.is_empty() && piece < self.pieces {
                 match self.piece(piece) {
-                    Ok(data) => ahead.extend(pins_of(&data, self.number, piece)),
+                    Ok(data) => ahead.extend(entries_of(&data, self.number, piece)),
                     Err(error) => ahead.push_back(Err(unreadable(self.number, piece, &error.to_string()))),
                 }
                 piece += 1;
@@ -197,17 +198,17 @@ fn unreadable(number: u64, piece: u32, reason: &str) -> StateError {
     StateError::Damaged { cid: format!("(raft snapshot {number}, piece {piece})"), reason: reason.to_owned() }
 }
 
-pub(crate) fn pins_of(data: &[u8], number: u64, piece: u32) -> Vec<Result<Pin, StateError>> {
-    let (mut rest, mut pins) = (data, Vec::new());
+pub(crate) fn entries_of(data: &[u8], number: u64, piece: u32) -> Vec<Result<StateEntry, StateError>> {
+    let (mut rest, mut entries) = (data, Vec::new());
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         let Some((bytes, after)) = after.split_at_checked(u32::from_be_bytes(*length) as usize) else {
-            pins.push(Err(unreadable(number, piece, "it is truncated")));
+            entries.push(Err(unreadable(number, piece, "it is truncated")));
             break;
         };
-        pins.push(Pin::from_proto(bytes, None).map_err(|e| unreadable(number, piece, &e.to_string())));
+        entries.push(StateEntry::from_proto(bytes).map_err(|e| unreadable(number, piece, &e.to_string())));
         rest = after;
     }
-    pins
+    entries
 }
 
 /// The snapshots of a peer: the current one, and those that are being created or received.
@@ -350,7 +351,8 @@ impl Snapshots {
         }
         let last = meta.last_log_id;
         let pointer = Pointer { number: file.number, pieces: file.pieces, meta };
-        let row = encode(&pointer).map_err(|error| damaged(file.number, "the pointer", error))?;
+        let row = encode_as(&pointer, snapshot_has_edits(&pointer.meta))
+            .map_err(|error| damaged(file.number, "the pointer", error))?;
         let mut batch = Batch::new();
         batch.put(Table::RaftMeta, POINTER, row);
         self.store.write(batch)?;

@@ -1,11 +1,9 @@
 //! The types for openraft: members, proposals, and how they are encoded.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use cluster_component::component::PinsetChange;
-use cluster_types::{Cid, PeerId, Pin, peer_id};
+use cluster_types::{Cid, Edit, Owner, PeerId, Pin, peer_id};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
-use std::sync::Arc;
 
 openraft::declare_raft_types!(
     /// The types that openraft is configured with.
@@ -99,10 +97,12 @@ impl From<u64> for Member {
 /// One change of the pinset, as it is written in a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// Add or replace this pin. It is encoded as protobuf, as it is stored.
+    /// Set the shared request and the placement. The pin is encoded as protobuf, as it is stored.
     Put(Vec<u8>),
     /// Remove the pin of this CID.
     Remove(Cid),
+    /// Any edits, in format 2. Without edits, it only switches the cluster to that format.
+    Edits(Vec<Edit>),
 }
 
 /// Changes that one peer proposed together. The number rises with each group of the same peer. So a group that was
@@ -117,6 +117,7 @@ pub(crate) struct Group {
 
 const PUT: u8 = 1;
 const REMOVE: u8 = 2;
+const EDITS: u8 = 3;
 
 impl Group {
     /// Appends a change to the encoded changes of a group.
@@ -124,28 +125,41 @@ impl Group {
         let (kind, bytes) = match change {
             Change::Put(bytes) => (PUT, bytes.clone()),
             Change::Remove(cid) => (REMOVE, cid.to_bytes()),
+            Change::Edits(edits) => (EDITS, crate::edits::write(edits)),
         };
         out.put_u8(kind);
         out.put_u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
         out.put_slice(&bytes);
     }
 
-    /// Decodes the changes. Invalid ones are skipped, by every peer alike, and logged.
-    pub(crate) fn read(&self) -> Vec<PinsetChange> {
-        let (mut rest, mut changes) = (&self.changes[..], Vec::new());
+    /// Appends the decoded changes to `edits`. Invalid ones are skipped, by every peer alike, and logged.
+    pub(crate) fn read(&self, edits: &mut Vec<Edit>) {
+        let mut rest = &self.changes[..];
         while let Some((kind, bytes)) = next(&mut rest) {
-            let change = match kind {
-                PUT => Pin::from_proto(bytes, None).map(|pin| PinsetChange::Pinned(Arc::new(pin))).map_err(text),
-                REMOVE => Cid::from_bytes(bytes).map(PinsetChange::Unpinned).map_err(text),
+            let read = match kind {
+                PUT => {
+                    Pin::from_proto(bytes, None).map(|pin| edits.push(Edit::Request(Owner::SHARED, pin))).map_err(text)
+                }
+                REMOVE => Cid::from_bytes(bytes).map(|cid| edits.push(Edit::Unpin(cid))).map_err(text),
+                EDITS => crate::edits::read(bytes).map(|read| edits.extend(read)).ok_or_else(|| text("invalid edits")),
                 other => Err(format!("kind {other}")),
             };
-            match change {
-                Ok(change) => changes.push(change),
-                Err(error) => tracing::warn!(from = %self.from, error, "skipping an invalid change"),
+            if let Err(error) = read {
+                tracing::warn!(from = %self.from, error, "skipping an invalid change");
             }
         }
-        changes
     }
+}
+
+/// Whether the changes of a group need format 2.
+pub(crate) fn has_edits(mut changes: &[u8]) -> bool {
+    std::iter::from_fn(|| next(&mut changes)).any(|(kind, _)| kind == EDITS)
+}
+
+/// Whether a log entry needs format 2.
+pub(crate) fn entry_has_edits(entry: &openraft::Entry<TypeConfig>) -> bool {
+    let openraft::EntryPayload::Normal(proposal) = &entry.payload else { return false };
+    proposal.groups.iter().any(|group| has_edits(&group.changes))
 }
 
 fn text(error: impl fmt::Display) -> String {
@@ -166,12 +180,18 @@ pub(crate) struct Proposal {
     pub(crate) groups: Vec<Group>,
 }
 
-/// The version of the format in which everything is stored and sent.
-pub(crate) const FORMAT: u8 = 1;
+/// The latest format. Only values that contain edits, or describe a state that can, are written in it: a program that
+/// knows only format 1 would skip the edits, so it must refuse these values.
+pub(crate) const FORMAT: u8 = 2;
 
 /// Encodes a value, to be stored or sent: the version (1 byte), a checksum (4 bytes), and DAG-CBOR.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, FormError> {
-    let mut out = vec![FORMAT, 0, 0, 0, 0];
+    encode_as(value, false)
+}
+
+/// As [`encode`], in the format that the value needs.
+pub(crate) fn encode_as<T: Serialize>(value: &T, has_edits: bool) -> Result<Bytes, FormError> {
+    let mut out = vec![if has_edits { FORMAT } else { 1 }, 0, 0, 0, 0];
     serde_ipld_dagcbor::to_writer(&mut out, value).map_err(|e| FormError::Unwritable(e.to_string()))?;
     let sum = crc32fast::hash(&out[5..]).to_be_bytes();
     out[1..5].copy_from_slice(&sum);
@@ -190,7 +210,7 @@ pub(crate) fn check_form(bytes: &[u8]) -> Result<(), FormError> {
 
 fn body_of(bytes: &[u8]) -> Result<&[u8], FormError> {
     let (version, rest) = bytes.split_first().ok_or(FormError::Cut)?;
-    if *version != FORMAT {
+    if !(1..=FORMAT).contains(version) {
         return Err(FormError::Version(*version));
     }
     let (sum, body) = rest.split_first_chunk::<4>().ok_or(FormError::Cut)?;
@@ -204,7 +224,7 @@ fn body_of(bytes: &[u8]) -> Result<&[u8], FormError> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FormError {
     #[error(
-        "it has format {0}, but this version reads format {FORMAT}: export the pinset with the version that \
+        "it has format {0}, but this version reads formats 1 to {FORMAT}: export the pinset with the version that \
          wrote it"
     )]
     Version(u8),
@@ -237,9 +257,10 @@ mod tests {
 
         let bytes = encode(&proposal).expect("written");
         assert_eq!(decode::<Proposal>(&bytes), Ok(proposal));
-        let read = group.read();
-        assert!(matches!(&read[0], PinsetChange::Pinned(pin) if pin.options.name == "one"));
-        assert_eq!(read[1], PinsetChange::Unpinned(cid(2)));
+        let mut read = Vec::new();
+        group.read(&mut read);
+        assert!(matches!(&read[0], Edit::Request(_, pin) if pin.options.name == "one"));
+        assert_eq!(read[1], Edit::Unpin(cid(2)));
 
         let mut damaged = bytes.to_vec();
         *damaged.last_mut().expect("not empty") ^= 1;
@@ -281,11 +302,13 @@ mod tests {
             prop_assert_eq!(decode::<Proposal>(&bytes), Ok(proposal.clone()));
             for (group, changes) in proposal.groups.iter().zip(changes) {
                 let again = |change| match change {
-                    PinsetChange::Pinned(pin) => Change::Put(pin.to_proto()),
-                    PinsetChange::Unpinned(cid) => Change::Remove(cid),
-                    PinsetChange::Resync => unreachable!("no group asks for it"),
+                    Edit::Request(_, pin) => Change::Put(pin.to_proto()),
+                    Edit::Unpin(cid) => Change::Remove(cid),
+                    other => Change::Edits(vec![other]),
                 };
-                prop_assert_eq!(group.read().into_iter().map(again).collect::<Vec<_>>(), changes);
+                let mut read = Vec::new();
+                group.read(&mut read);
+                prop_assert_eq!(read.into_iter().map(again).collect::<Vec<_>>(), changes);
             }
             let mut turned = bytes.to_vec();
             let bit = bit % (turned.len() * 8);

@@ -2,8 +2,9 @@
 //! travel in a single row of the RPC table.
 
 use crate::identity::ClusterId;
+use crate::machine::snapshot_has_edits;
 use crate::runtime::in_time;
-use crate::types::{FormError, LogId, Member, TypeConfig, decode, encode};
+use crate::types::{FormError, LogId, Member, TypeConfig, decode, encode_as, entry_has_edits, has_edits};
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::errors::{NetError, OTHER_CONSENSUS, TAKES_NO_MESSAGES};
@@ -110,6 +111,16 @@ pub(crate) enum Message {
 }
 
 impl Message {
+    /// Whether it needs format 2. The pieces of a snapshot do not: they have no effect without `Install`.
+    fn has_edits(&self) -> bool {
+        match self {
+            Self::Append { entries, .. } => entries.iter().any(entry_has_edits),
+            Self::Propose { changes, .. } => has_edits(changes),
+            Self::Install { meta, .. } => snapshot_has_edits(meta),
+            _ => false,
+        }
+    }
+
     /// The peer that sends this message, and the identity of its cluster, as far as the message has them.
     pub(crate) fn sender(&self) -> (Option<Member>, Option<ClusterId>) {
         match self {
@@ -162,6 +173,9 @@ pub(crate) struct Hello {
     /// Whether it can read [`Message::WelcomeTo`].
     #[serde(default)]
     pub(crate) reads_welcome_to: bool,
+    /// Whether it can read and apply format 2.
+    #[serde(default)]
+    pub(crate) reads_edits: bool,
 }
 
 /// Why a member could not be asked.
@@ -207,7 +221,7 @@ pub(crate) async fn ask(
     within: std::time::Duration,
 ) -> Result<Answer, AskError> {
     let peer = member.peer().ok_or(AskError::Nobody(member))?;
-    let bytes = encode(message).map_err(|error| AskError::Form(member, error))?;
+    let bytes = encode_as(message, message.has_edits()).map_err(|error| AskError::Form(member, error))?;
     let answer = in_time(within, courier.ask(&peer, bytes)).await.ok_or(AskError::Late(member))?;
     let answer = answer.map_err(|error| AskError::of(member, error))?;
     match decode(&answer).map_err(|error| AskError::Form(member, error))? {
@@ -219,7 +233,7 @@ pub(crate) async fn ask(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Group, Proposal};
+    use crate::types::{Group, Proposal, encode};
     use openraft::raft::{AppendEntriesRequest, VoteRequest};
     use openraft::{CommittedLeaderId, EntryPayload};
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use cluster_component::component::{Component, Consensus, Leadership, PinsetChange, State, StateRead};
 use cluster_component::errors::{ConsensusError, StartError, StateError};
 use cluster_component::tasks::TaskScope;
-use cluster_types::{Cid, PeerId, Pin};
+use cluster_types::{Cid, Edit, Owner, PeerId, Pin};
 use futures::stream::BoxStream;
 use parking_lot::RwLock;
 use std::collections::BTreeSet;
@@ -84,11 +84,20 @@ impl<S: State> Consensus for FakeConsensus<S> {
     }
 
     async fn log_pin(&self, pin: Pin) -> Result<(), ConsensusError> {
-        self.change(PinsetChange::Pinned(Arc::new(pin)))
+        self.log_edits(vec![Edit::Request(Owner::SHARED, pin)]).await
     }
 
     async fn log_unpin(&self, cid: &Cid) -> Result<(), ConsensusError> {
         self.change(PinsetChange::Unpinned(*cid))
+    }
+
+    async fn log_edits(&self, edits: Vec<Edit>) -> Result<(), ConsensusError> {
+        self.running()?;
+        edits.iter().try_for_each(Edit::check).map_err(ConsensusError::Unsupported)?;
+        for change in self.state.edit(edits, Bytes::new()).map_err(|error| ConsensusError::Busy(error.to_string()))? {
+            let _nobody_listens = self.changes.send(change);
+        }
+        Ok(())
     }
 
     fn state(&self) -> Arc<dyn StateRead> {

@@ -1,6 +1,6 @@
 //! Followed names: pins that are replaced when an IPNS name or a DNSLink domain resolves to other content.
 //!
-//! Each version is an ordinary pin, with an entry in its metadata such as `follow:/ipns/example.org` =
+//! Each version is a request of its name, with an entry in its metadata such as `follow:/ipns/example.org` =
 //! `keep=2 version=7 by=12D3…`. So following is replicated and exported with the pinset, and peers that do not know it
 //! keep it.
 

@@ -3,13 +3,17 @@
 //! A *request* is the wish of one owner, with a name, metadata, copies and an expiry. The *placement* lists the peers
 //! that hold the content. It never creates or changes a request.
 
+use crate::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
 use crate::pin_proto::PinProtoError;
 use crate::protobuf::{Reader, Value, Writer};
 use crate::{Cid, PeerId, Pin, PinMode, Timestamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The field of a stored pin that has one request: 1 owner │ 2 pin. It is far from those that the reference uses.
 const REQUEST: u64 = 1_000;
+
+const USER: &str = "user:";
+const UPLOADER: &str = "upload:";
 
 /// The most bytes of the key of a record, and of its value. Every member keeps all records.
 pub const RECORD_KEY_BYTES_MAX: usize = 1 << 10;
@@ -24,10 +28,40 @@ impl Owner {
     /// The owner of pins that belong to nobody in particular, such as those of the reference and of earlier versions.
     pub const SHARED: Self = Self(String::new());
 
-    /// A user of an API.
+    /// A user of the Pinning Service API.
     #[must_use]
     pub fn user(name: &str) -> Self {
-        Self(format!("user:{name}"))
+        Self(format!("{USER}{name}"))
+    }
+
+    /// A user of the REST API who has uploaded the content.
+    #[must_use]
+    pub fn uploader(name: &str) -> Self {
+        Self(format!("{UPLOADER}{name}"))
+    }
+
+    /// The followed name with this path.
+    #[must_use]
+    pub fn followed(path: &str) -> Self {
+        Self(format!("{KEY_PREFIX}{path}"))
+    }
+
+    /// Whether it is a [user](Self::user).
+    #[must_use]
+    pub fn is_user(&self) -> bool {
+        self.0.starts_with(USER)
+    }
+
+    /// Whether it is a [followed name](Self::followed).
+    #[must_use]
+    pub fn is_followed(&self) -> bool {
+        self.0.starts_with(KEY_PREFIX)
+    }
+
+    /// Whether pinning the CID again replaces its request: that of the shared owner, and those of uploaders.
+    #[must_use]
+    pub fn is_replaceable(&self) -> bool {
+        self.0.is_empty() || self.0.starts_with(UPLOADER)
     }
 
     /// The owner with this stored form.
@@ -41,6 +75,20 @@ impl Owner {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+/// How a new request relates to existing ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Purpose {
+    /// It replaces the request of its owner.
+    Pin,
+    /// The same, and the caller is about to give up this CID, whose blocks are spared until the new pin is complete.
+    Successor(Cid),
+    /// It extends the request of its owner, and never shortens its life.
+    Upload,
+    /// It replaces the request of its owner, and keeps its timestamp and its `pin_update`.
+    Verbatim,
 }
 
 /// A change of the pinset, or of the records of the cluster.
@@ -128,16 +176,49 @@ impl Requests {
         }
     }
 
+    /// The request of an owner, with the allocations of the CID.
+    #[must_use]
+    pub fn of(&self, owner: &Owner) -> Option<Pin> {
+        self.by_owner.get(owner).map(|pin| Pin { allocations: self.allocations.clone(), ..pin.clone() })
+    }
+
+    /// The owner whose request names the pin: the shared one, or else the oldest. Followed names come last.
+    #[must_use]
+    pub fn first_owner(&self) -> Option<&Owner> {
+        let rank = |(owner, pin): &(&Owner, &Pin)| (**owner != Owner::SHARED, owner.is_followed(), pin.timestamp);
+        self.by_owner.iter().min_by_key(rank).map(|(owner, _)| owner)
+    }
+
     /// The pin that clients see: it has the most copies, the latest expiry and the greatest depth that any request
-    /// asks. The rest is from the shared request, or else from the oldest one.
+    /// asks, and the origins and followed names of all. The rest is from the [first owner](Self::first_owner).
     #[must_use]
     pub fn pin(&self) -> Option<Pin> {
-        let (_, first) = self.by_owner.iter().min_by_key(|(owner, pin)| (**owner != Owner::SHARED, pin.timestamp))?;
-        let mut pin = Pin { allocations: self.allocations.clone(), ..first.clone() };
+        let mut pin = self.of(self.first_owner()?)?;
         if self.by_owner.len() > 1 {
             self.by_owner.values().for_each(|request| satisfy(&mut pin, request));
+            self.add_origins(&mut pin);
+            self.add_names(&mut pin);
         }
         Some(pin)
+    }
+
+    fn add_origins(&self, pin: &mut Pin) {
+        let mut known: BTreeSet<_> = pin.options.origins.iter().flatten().cloned().collect();
+        for origin in self.by_owner.values().flat_map(|request| request.options.origins.iter().flatten()) {
+            if known.insert(origin.clone()) {
+                pin.options.origins.get_or_insert_default().push(origin.clone());
+            }
+        }
+    }
+
+    /// Adds the metadata of followed names, so that following also works for a peer that has only the pin.
+    fn add_names(&self, pin: &mut Pin) {
+        let mut names: Vec<_> = self.by_owner.values().flat_map(|request| Followed::all(&request.options)).collect();
+        names.sort_by_key(|(_, followed)| followed.version);
+        names.iter().for_each(|(path, followed)| followed.set(&mut pin.options, path));
+        if !names.is_empty() && self.by_owner.values().any(|request| Followed::all(&request.options).next().is_none()) {
+            pin.options.metadata.get_or_insert_default().insert(KEY_PINNED_BEFORE.into(), "true".into());
+        }
     }
 
     /// The stored form: that of the [pin](Self::pin), and the requests in a field that readers of pins ignore. `None`
@@ -171,6 +252,20 @@ impl Requests {
     }
 }
 
+/// The beginning of what [`Requests::to_proto`] has returned: the stored form of the pin, without the requests.
+#[must_use]
+pub fn pin_part(stored: &[u8]) -> &[u8] {
+    let mut fields = Reader(stored);
+    loop {
+        let read = stored.len() - fields.0.len();
+        match fields.field() {
+            Ok(Some((REQUEST, _))) => return &stored[..read],
+            Ok(Some(_)) => {}
+            Ok(None) | Err(_) => return stored,
+        }
+    }
+}
+
 /// Raises a pin to what a request asks.
 fn satisfy(pin: &mut Pin, request: &Pin) {
     let (options, asked) = (&mut pin.options, &request.options);
@@ -179,6 +274,7 @@ fn satisfy(pin: &mut Pin, request: &Pin) {
     options.replication_factor_max = most(options.replication_factor_max, asked.replication_factor_max);
     let is_permanent = options.expire_at.is_zero() || asked.expire_at.is_zero();
     options.expire_at = if is_permanent { Timestamp::ZERO } else { options.expire_at.max(asked.expire_at) };
+    options.pin_update = options.pin_update.or(asked.pin_update);
     if request.kind == pin.kind {
         pin.max_depth = most(pin.max_depth, request.max_depth);
         options.mode = PinMode::from_max_depth(pin.max_depth);

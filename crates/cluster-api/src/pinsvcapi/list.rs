@@ -1,5 +1,7 @@
 //! Lists pins, with the search indexes. Only the pins of the requested page are kept in memory.
 //!
+//! Each CID is listed once: as the caller's request, or else as its combined pin.
+//!
 //! The newest pins come first. To get the next page, a client sends the oldest time of this page as `before=`. It may
 //! have cut that time to milliseconds, as a `Date` of JavaScript does. So a page does not end between pins of the same
 //! millisecond, if this can be avoided.
@@ -11,7 +13,7 @@ use cluster_component::PageStream;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
 use cluster_http::query::Pairs;
 use cluster_types::search::{PinOrder, seconds};
-use cluster_types::{Cid, GlobalPinInfo, Pin, Timestamp, TrackerStatus};
+use cluster_types::{Cid, GlobalPinInfo, Owner, Pin, Timestamp, TrackerStatus};
 use futures::{StreamExt, TryStreamExt};
 use http::StatusCode;
 use serde::Serialize;
@@ -29,28 +31,33 @@ struct PinResults {
     results: Vec<PinStatus>,
 }
 
-pub(super) async fn list(rpc: &Rpc, pairs: &Pairs) -> Answer {
+pub(super) async fn list(rpc: &Rpc, caller: &Owner, pairs: &Pairs) -> Answer {
     let query = match Query::read(pairs) {
         Ok(query) => query,
         Err(wrong) => return answer::bad_request(wrong),
     };
-    match results(rpc, &query).await {
+    match results(rpc, caller, &query).await {
         Ok(results) => answer::object(StatusCode::OK, &results),
         Err(failed) => answer::failure(&failed),
     }
 }
 
-async fn results(rpc: &Rpc, query: &Query) -> Result<PinResults, RpcError> {
-    let page = if !query.cids.is_empty() {
-        pick(rpc, query, query.cids.iter().copied().collect()).await?
+async fn results(rpc: &Rpc, caller: &Owner, query: &Query) -> Result<PinResults, RpcError> {
+    let mut page = Page::new(query);
+    if query.cids.is_empty() {
+        // The indexes do not have these requests.
+        pick(rpc, caller, &mut page, rpc.call::<Cluster::Overlaps>(Target::Local, caller.clone()).await?).await?;
+    }
+    if !query.cids.is_empty() {
+        pick(rpc, caller, &mut page, query.cids.iter().copied().collect()).await?;
     } else if query.statuses.is_empty() {
-        newest(rpc, query).await?
+        newest(rpc, &mut page).await?;
     } else if rpc.call::<Cluster::Count>(Target::Local, query.search()).await? <= PICKED_MAX {
         let pins: Vec<Pin> = rpc.stream::<Cluster::Search>(Target::Local, query.search()).try_concat().await?;
-        pick(rpc, query, pins.iter().map(|pin| pin.cid).collect()).await?
+        pick(rpc, caller, &mut page, pins.iter().map(|pin| pin.cid).collect()).await?;
     } else {
-        scan(rpc, query).await?
-    };
+        scan(rpc, &mut page).await?;
+    }
     let count = page.count;
     let asked = futures::stream::iter(page.end()).map(|(pin, info)| async move {
         let info = match info {
@@ -63,37 +70,41 @@ async fn results(rpc: &Rpc, query: &Query) -> Result<PinResults, RpcError> {
     Ok(PinResults { count, results: results.into_iter().collect::<Result<_, _>>()? })
 }
 
-/// Returns the pins of these CIDs. CIDs that are not pinned are left out.
-async fn pick<'a>(rpc: &Rpc, query: &'a Query, cids: Vec<Cid>) -> Result<Page<'a>, RpcError> {
+/// Offers the pins of these CIDs. CIDs that are not pinned are left out.
+async fn pick(rpc: &Rpc, caller: &Owner, page: &mut Page<'_>, cids: Vec<Cid>) -> Result<(), RpcError> {
+    let query = page.query;
     let found = futures::stream::iter(cids).map(|cid| async move {
-        match rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
-            Ok(pin) if query.time_of(&pin).is_none() => Ok(None),
-            Ok(pin) => Ok(Some((pin, rpc.call::<Cluster::Status>(Target::Local, cid).await?))),
-            Err(error) if answer::is_not_found(&error) => Ok(None),
-            Err(error) => Err(error),
-        }
+        let requests = rpc.call::<Cluster::Requests>(Target::Local, cid).await?;
+        let Some(combined) = requests.pin() else { return Ok(None) };
+        let indexed_at = query.time_of(&combined).map(seconds);
+        let pin = requests.of(caller).unwrap_or(combined);
+        let info = match !query.statuses.is_empty() && query.time_of(&pin).is_some() {
+            true => Some(rpc.call::<Cluster::Status>(Target::Local, cid).await?),
+            false => None,
+        };
+        Ok::<_, RpcError>(Some((pin, info, indexed_at)))
     });
-    let found: Vec<Result<Option<(Pin, GlobalPinInfo)>, RpcError>> = found.buffered(AT_ONCE).collect().await;
-    let mut page = Page::new(query);
-    for item in found {
-        if let Some((pin, info)) = item? {
-            page.offer(pin, Some(info));
-        }
+    let mut found = found.buffered(AT_ONCE);
+    while let Some(next) = found.try_next().await? {
+        let Some((pin, info, indexed_at)) = next else { continue };
+        let cid = pin.cid;
+        page.offer(pin, info);
+        page.picked.insert(cid, indexed_at);
     }
-    Ok(page)
+    Ok(())
 }
 
 /// Reads the newest pins until the page is full, and counts the others. The indexes only know whole seconds, so the
 /// last second of the page and the second of `after` are read completely.
-async fn newest<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
-    let (mut page, mut search) = (Page::new(query), query.search());
+async fn newest(rpc: &Rpc, page: &mut Page<'_>) -> Result<(), RpcError> {
+    let (limit, picked, mut search) = (page.query.limit as u64, page.count, page.query.search());
     search.order = PinOrder::Newest;
     let (mut found, first, mut last) =
         (rpc.stream::<Cluster::Search>(Target::Local, search.clone()), search.created.start, 0);
     'page: loop {
-        let Some(pins) = found.try_next().await? else { return Ok(page) };
+        let Some(pins) = found.try_next().await? else { return Ok(()) };
         for pin in pins {
-            if page.newest.len() > query.limit && seconds(pin.timestamp) < last {
+            if page.count - picked > limit && seconds(pin.timestamp) < last {
                 break 'page;
             }
             last = seconds(pin.timestamp);
@@ -101,18 +112,19 @@ async fn newest<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
         }
     }
     search.created = first + 1..last;
-    page.count += rpc.call::<Cluster::Count>(Target::Local, search.clone()).await?;
+    let twice = page.picked.values().flatten().filter(|at| search.created.contains(at)).count() as u64;
+    page.count += rpc.call::<Cluster::Count>(Target::Local, search.clone()).await?.saturating_sub(twice);
     search.created = first..first + 1;
     let mut oldest = rpc.stream::<Cluster::Search>(Target::Local, search);
     while let Some(pins) = oldest.try_next().await? {
         pins.into_iter().for_each(|pin| page.offer(pin, None));
     }
-    Ok(page)
+    Ok(())
 }
 
 /// Reads the matching pins next to the statuses of all pins: both streams are in the listing order.
-async fn scan<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
-    let (mut page, mut found) = (Page::new(query), rpc.stream::<Cluster::Search>(Target::Local, query.search()));
+async fn scan(rpc: &Rpc, page: &mut Page<'_>) -> Result<(), RpcError> {
+    let mut found = rpc.stream::<Cluster::Search>(Target::Local, page.query.search());
     let mut states = States::new(rpc.stream::<Cluster::StatusAll>(Target::Local, TrackerStatus::UNDEFINED));
     while let Some(pins) = found.try_next().await? {
         for pin in pins {
@@ -120,7 +132,7 @@ async fn scan<'a>(rpc: &Rpc, query: &'a Query) -> Result<Page<'a>, RpcError> {
             page.offer(pin, Some(info));
         }
     }
-    Ok(page)
+    Ok(())
 }
 
 /// A stream of statuses, which is read up to the requested pin. Pins must be requested in the listing order.
@@ -156,18 +168,20 @@ impl States {
 struct Page<'a> {
     query: &'a Query,
     count: u64,
+    /// The CIDs that were offered one by one, each with the second at which the search finds it too, if it does.
+    picked: BTreeMap<Cid, Option<u64>>,
     /// There is one pin more than the page can have, to know what follows the page.
     newest: BTreeMap<(Timestamp, Cid), (Pin, Option<GlobalPinInfo>)>,
 }
 
 impl<'a> Page<'a> {
     fn new(query: &'a Query) -> Self {
-        Self { query, count: 0, newest: BTreeMap::new() }
+        Self { query, count: 0, picked: BTreeMap::new(), newest: BTreeMap::new() }
     }
 
     /// Adds a pin if it matches the query. `info` is its status, if that was read already.
     fn offer(&mut self, pin: Pin, info: Option<GlobalPinInfo>) {
-        let Some(created) = self.query.time_of(&pin) else { return };
+        let Some(created) = self.query.time_of(&pin).filter(|_| !self.picked.contains_key(&pin.cid)) else { return };
         let statuses = &self.query.statuses;
         if !statuses.is_empty() && !statuses.contains(&Status::of(info.as_ref())) {
             return;

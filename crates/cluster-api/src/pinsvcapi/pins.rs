@@ -4,7 +4,7 @@ use super::answer::{self, Answer};
 use super::model::{PinStatus, RequestId, Wanted};
 use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
 use cluster_http::server::RequestBody;
-use cluster_types::{Pin, PinOptions, PinType};
+use cluster_types::{Owner, Pin, PinOptions, PinType, Purpose, Requests};
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use http_body_util::{BodyExt, Limited};
@@ -12,14 +12,17 @@ use http_body_util::{BodyExt, Limited};
 /// The maximum size of a body. It has room for all the metadata and origins that are allowed.
 const BODY_MAX: usize = 1 << 20;
 
-pub(super) async fn add(rpc: &Rpc, body: RequestBody) -> Answer {
+pub(super) async fn add(rpc: &Rpc, caller: &Owner, body: RequestBody) -> Answer {
     let wanted = match read(body).await {
         Ok(wanted) => wanted,
         Err(refusal) => return refusal,
     };
     let mut options = PinOptions::default();
     wanted.apply(&mut options);
-    match rpc.call::<Cluster::Pin>(Target::Local, Pin::new(wanted.cid, options)).await {
+    match rpc
+        .call::<Cluster::Request>(Target::Local, (caller.clone(), Pin::new(wanted.cid, options), Purpose::Pin))
+        .await
+    {
         Ok(pin) => taken(rpc, &pin).await,
         Err(failed) => answer::failure(&failed),
     }
@@ -41,24 +44,36 @@ async fn taken(rpc: &Rpc, pin: &Pin) -> Answer {
     }
 }
 
-/// Returns the pin with this request ID. If there is none, the error has the text `when_gone`.
-async fn find(rpc: &Rpc, id: &str, when_gone: &str) -> Result<Pin, Answer> {
+/// Returns the request with this ID, and its owners. If there is none, the error has the text `when_gone`.
+async fn find(rpc: &Rpc, caller: &Owner, id: &str, when_gone: &str) -> Result<(Pin, Vec<Owner>), Answer> {
     let id = RequestId::read(id).map_err(answer::bad_request)?;
     let gone = || answer::error(StatusCode::NOT_FOUND, when_gone);
-    match rpc.call::<Cluster::PinGet>(Target::Local, id.cid).await {
-        Ok(pin) if pin.kind == PinType::Data && id.means(&pin) => Ok(pin),
-        Ok(_) => Err(gone()),
-        Err(failed) if answer::is_not_found(&failed) => Err(gone()),
-        Err(failed) => Err(answer::failure(&failed)),
-    }
+    let requests =
+        rpc.call::<Cluster::Requests>(Target::Local, id.cid).await.map_err(|failed| answer::failure(&failed))?;
+    choose(&requests, caller, &id).filter(|(pin, _)| pin.kind == PinType::Data).ok_or_else(gone)
+}
+
+/// The request that an ID means; the caller's own comes first. The combined pin, which lists show to other users,
+/// stands for the request that names it.
+fn choose(requests: &Requests, caller: &Owner, id: &RequestId) -> Option<(Pin, Vec<Owner>)> {
+    let first = requests.first_owner()?;
+    let all = [caller, first]
+        .into_iter()
+        .chain(requests.by_owner.keys())
+        .filter_map(|owner| Some((owner, requests.of(owner)?)));
+    let (owner, pin) = all.chain(requests.pin().map(|pin| (first, pin))).find(|(_, pin)| id.means(pin))?;
+    // When a peer of an earlier version moves copies, it repeats the request as the shared one, with the same ID.
+    let is_repeated =
+        *owner != Owner::SHARED && requests.of(&Owner::SHARED).is_some_and(|shared| RequestId::of(&pin).means(&shared));
+    Some((pin, [owner.clone()].into_iter().chain(is_repeated.then_some(Owner::SHARED)).collect()))
 }
 
 /// The error when a client changes a pin that does not exist. The text is that of the reference.
 const NOT_IN_PINSET: &str = "pin is not part of the pinset";
 
-pub(super) async fn get(rpc: &Rpc, id: &str) -> Answer {
-    let pin = match find(rpc, id, "pin not found").await {
-        Ok(pin) => pin,
+pub(super) async fn get(rpc: &Rpc, caller: &Owner, id: &str) -> Answer {
+    let pin = match find(rpc, caller, id, "pin not found").await {
+        Ok((pin, _)) => pin,
         Err(refusal) => return refusal,
     };
     match rpc.call::<Cluster::Status>(Target::Local, pin.cid).await {
@@ -68,27 +83,37 @@ pub(super) async fn get(rpc: &Rpc, id: &str) -> Answer {
 }
 
 /// Replaces a pin with another. Fields that the body omits are copied from the old pin.
-pub(super) async fn replace(rpc: &Rpc, id: &str, body: RequestBody) -> Answer {
+pub(super) async fn replace(rpc: &Rpc, caller: &Owner, id: &str, body: RequestBody) -> Answer {
     let wanted = match read(body).await {
         Ok(wanted) => wanted,
         Err(refusal) => return refusal,
     };
-    let old = match find(rpc, id, NOT_IN_PINSET).await {
-        Ok(old) => old,
+    let (old, owners) = match find(rpc, caller, id, NOT_IN_PINSET).await {
+        Ok(found) => found,
         Err(refusal) => return refusal,
     };
-    match put_in_place(rpc, &old, &wanted).await {
+    match put_in_place(rpc, caller, &old, owners, &wanted).await {
         Ok(pin) => taken(rpc, &pin).await,
         Err(failed) => answer::failure(&failed),
     }
 }
 
-async fn put_in_place(rpc: &Rpc, old: &Pin, wanted: &Wanted) -> Result<Pin, RpcError> {
-    let pin = rpc.call::<Cluster::PinSuccessor>(Target::Local, (old.cid, successor(old, wanted))).await?;
-    if wanted.cid != old.cid {
+async fn put_in_place(
+    rpc: &Rpc,
+    caller: &Owner,
+    old: &Pin,
+    mut owners: Vec<Owner>,
+    wanted: &Wanted,
+) -> Result<Pin, RpcError> {
+    // For the same CID, the request is changed in place.
+    let owner = if wanted.cid == old.cid { owners.remove(0) } else { caller.clone() };
+    let pin = rpc
+        .call::<Cluster::Request>(Target::Local, (owner, successor(old, wanted), Purpose::Successor(old.cid)))
+        .await?;
+    if !owners.is_empty() {
         // The new pin is safe now. If this fails, both pins exist, and the client gets an error.
-        match rpc.call::<Cluster::Unpin>(Target::Local, old.cid).await {
-            Ok(_) => {}
+        match rpc.call::<Cluster::Withdraw>(Target::Local, (old.cid, owners)).await {
+            Ok(()) => {}
             Err(error) if answer::is_not_found(&error) => {}
             Err(error) => return Err(error),
         }
@@ -113,13 +138,13 @@ pub(super) fn successor(old: &Pin, wanted: &Wanted) -> Pin {
     Pin { allocations: old.allocations.clone(), ..Pin::new(wanted.cid, options) }
 }
 
-pub(super) async fn remove(rpc: &Rpc, id: &str) -> Answer {
-    let pin = match find(rpc, id, NOT_IN_PINSET).await {
-        Ok(pin) => pin,
+pub(super) async fn remove(rpc: &Rpc, caller: &Owner, id: &str) -> Answer {
+    let (pin, owners) = match find(rpc, caller, id, NOT_IN_PINSET).await {
+        Ok(found) => found,
         Err(refusal) => return refusal,
     };
-    match rpc.call::<Cluster::Unpin>(Target::Local, pin.cid).await {
-        Ok(_) => {
+    match rpc.call::<Cluster::Withdraw>(Target::Local, (pin.cid, owners)).await {
+        Ok(()) => {
             let mut response = answer::bare(StatusCode::ACCEPTED);
             response.headers_mut().insert(CONTENT_TYPE, crate::common::answer::JSON);
             response

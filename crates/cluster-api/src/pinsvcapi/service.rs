@@ -13,6 +13,7 @@ use async_trait::async_trait;
 use cluster_component::errors::StartError;
 use cluster_component::rpc::Rpc;
 use cluster_http::server::RequestBody;
+use cluster_types::Owner;
 use cluster_types::access::Role;
 use http::{Method, StatusCode};
 use std::path::Path;
@@ -58,14 +59,15 @@ impl Routes for PinningService {
 
     async fn answer(&self, access: &Access, path: &str, request: ApiRequest, body: RequestBody) -> Answer {
         let refuse = |(status, text): (_, String)| self.refusal(status, &text);
+        let caller = request.user.as_ref().map_or(Owner::SHARED, |user| Owner::user(&user.name));
         match table::find(ROUTES, &request.method, path) {
             Found::Nothing => answer::error(StatusCode::NOT_FOUND, "not found"),
             Found::MethodNotAllowed => answer::bare(StatusCode::METHOD_NOT_ALLOWED),
-            Found::Route(Route::ListPins, _) => list::list(&self.rpc, &request.query).await,
-            Found::Route(Route::AddPin, _) => pins::add(&self.rpc, body).await,
-            Found::Route(Route::GetPin, id) => pins::get(&self.rpc, id).await,
-            Found::Route(Route::ReplacePin, id) => pins::replace(&self.rpc, id, body).await,
-            Found::Route(Route::RemovePin, id) => pins::remove(&self.rpc, id).await,
+            Found::Route(Route::ListPins, _) => list::list(&self.rpc, &caller, &request.query).await,
+            Found::Route(Route::AddPin, _) => pins::add(&self.rpc, &caller, body).await,
+            Found::Route(Route::GetPin, id) => pins::get(&self.rpc, &caller, id).await,
+            Found::Route(Route::ReplacePin, id) => pins::replace(&self.rpc, &caller, id, body).await,
+            Found::Route(Route::RemovePin, id) => pins::remove(&self.rpc, &caller, id).await,
             Found::Route(Route::Token, _) => token_routes::sign(access, &request).unwrap_or_else(refuse),
             Found::Route(Route::TokenCreate, _) => token_routes::create(access, &request).unwrap_or_else(refuse),
             Found::Route(Route::Tokens, _) => token_routes::list(access, &request).unwrap_or_else(refuse),

@@ -7,7 +7,7 @@ use cluster_component::errors::ClusterError;
 use cluster_http::server::{Ending, RequestBody, is_proxied};
 use cluster_http::upload::answer::{as_array, as_lines, later};
 use cluster_http::upload::multipart;
-use cluster_types::{Added, pin_query};
+use cluster_types::{Added, Owner, pin_query};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE};
@@ -32,7 +32,8 @@ pub(super) async fn add(api: &RestApi, request: ApiRequest, body: RequestBody) -
     };
     let streamed = params.stream_channels;
     let body = multipart::begun(body, &request.headers).await;
-    let added = Arc::clone(&api.adder).add(turn, params, multipart::parts(body, boundary));
+    let own = request.user.as_ref().and_then(|user| api.adder.with_owner(Owner::uploader(&user.name)));
+    let added = own.unwrap_or_else(|| Arc::clone(&api.adder)).add(turn, params, multipart::parts(body, boundary));
     let failure = |failed: ClusterError| answer::failure(&failed.into());
     let mut response = if streamed {
         let added =

@@ -2,7 +2,7 @@
 //! arrived.
 
 use super::answer::{self, Answer};
-use super::pin_list::{self, Line};
+use super::pin_list::{self, Line, REQUESTS};
 use super::query::{Pairs, bad_request, first};
 use super::service::{ApiRequest, RestApi};
 use cluster_component::PAGE_MAX;
@@ -10,7 +10,7 @@ use cluster_component::rpc::{Cluster, Rpc, Target};
 use cluster_component::tasks::blocking;
 use cluster_http::server::RequestBody;
 use cluster_types::bulk::LineResult;
-use cluster_types::{Cid, Pin, PinType, Timestamp, pin_query};
+use cluster_types::{Cid, Pin, PinType, Purpose, Requests, StateEntry, Timestamp, pin_query};
 use futures::{StreamExt, stream};
 use http::{Method, StatusCode};
 use http_body::Body;
@@ -56,7 +56,7 @@ pub(super) async fn change(api: &RestApi, request: ApiRequest, body: RequestBody
         let _until_the_end = &permit;
         let result =
             LineResult { line: line.number, cid: line.fields.as_ref().ok().map(|(cid, _)| *cid), error: String::new() };
-        apply(rpc.clone(), pin_of(line, &request.query, now), unpins, Arc::clone(&sharded), result)
+        apply(rpc.clone(), entry_of(line, &request.query, now), unpins, Arc::clone(&sharded), result)
     });
     let pages = changes.buffered(LINES_AT_ONCE).ready_chunks(PAGE_MAX).map(Ok).boxed();
     answer::stream(pages, request.takes_trailers, |result, out| out.extend(answer::line(result))).await
@@ -77,6 +77,28 @@ async fn receive(body: RequestBody) -> Result<bytes::Bytes, Answer> {
         Err(error) if error.is::<LengthLimitError>() => Err(too_large()),
         Err(error) => Err(bad_request(format!("cannot read the list: {error} (nothing was changed)"))),
     }
+}
+
+/// The pin of a line, and its requests that have not expired, if it has any.
+fn entry_of(line: Line, defaults: &Pairs, now: Timestamp) -> Result<(Pin, Option<Requests>), String> {
+    let text = line.fields.as_ref().ok().map(|(_, pairs)| first(pairs, REQUESTS)).filter(|text| !text.is_empty());
+    let entry = text.map(serde_json::from_str).transpose().map_err(|error| format!("invalid requests: {error}"))?;
+    let pin = pin_of(line, defaults, now)?;
+    let Some(StateEntry::Requests(mut requests)) = entry else { return Ok((pin, None)) };
+    requests.by_owner.retain(|_, request| !request.is_expired(now));
+    Ok((pin, Some(requests).filter(|requests| !requests.by_owner.is_empty())))
+}
+
+/// Sets the requests of an exported pin. They keep their times, and so their IDs.
+async fn restore(rpc: &Rpc, pin: &Pin, requests: Requests) -> Result<(), String> {
+    for (owner, mut request) in requests.by_owner {
+        request.options.user_allocations.clone_from(&pin.options.user_allocations);
+        let request = Pin { timestamp: request.timestamp, ..Pin::new(pin.cid, request.options) };
+        rpc.call::<Cluster::Request>(Target::Local, (owner, request, Purpose::Verbatim))
+            .await
+            .map_err(|error| error.message)?;
+    }
+    Ok(())
 }
 
 /// The options of a line replace those of the request.
@@ -122,11 +144,21 @@ async fn restore_sharded(rpc: &Rpc, pins: Vec<Pin>) -> Outcomes {
 
 async fn apply(
     rpc: Rpc,
-    pin: Result<Pin, String>,
+    entry: Result<(Pin, Option<Requests>), String>,
     unpins: bool,
     sharded: Arc<Outcomes>,
     result: LineResult,
 ) -> LineResult {
+    let pin = match entry {
+        // In a box, because it is rare and large.
+        Ok((pin, Some(requests))) if pin.kind == PinType::Data => {
+            return LineResult {
+                error: Box::pin(restore(&rpc, &pin, requests)).await.err().unwrap_or_default(),
+                ..result
+            };
+        }
+        entry => entry.map(|(pin, _)| pin),
+    };
     let changed = match pin {
         Ok(pin) if unpins => rpc.call::<Cluster::Unpin>(Target::Local, pin.cid).await,
         Ok(pin) if pin.kind != PinType::Data => {

@@ -22,6 +22,9 @@ const OPTIONS: [&str; 9] = [
 const IGNORED: [&str; 8] =
     ["allocations", "max-depth", "reference", "timestamp", "pin-update", "shard-size", "type", ""];
 
+/// The field of an export with the requests for a CID. As an option, its value is the whole line.
+pub(super) const REQUESTS: &str = "requests";
+
 /// A line with a CID.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Line {
@@ -145,6 +148,7 @@ fn from_json(line: &str, has_options: bool) -> Result<(Cid, Pairs), String> {
             ("metadata" | "meta", Value::Object(inner)) => {
                 pairs.extend(inner.iter().map(|(key, value)| (format!("meta-{key}"), text_of(value))))
             }
+            (REQUESTS, _) => pairs.push((REQUESTS.to_owned(), line.to_owned())),
             (name, value) => pairs.push((name.to_owned(), text_of(value))),
         }
     }
@@ -170,6 +174,7 @@ fn fields(pairs: Pairs, has_options: bool) -> Result<(Cid, Pairs), String> {
             "type" | "reference" | "shard-size" if is_sharded => options.push((name, value)),
             // Where an export says that the content was. Other programs can mean something else by this column.
             "allocations" if value.split(',').all(|peer| peer.parse::<PeerId>().is_ok()) => options.push((name, value)),
+            REQUESTS => options.push((name, value)),
             "mode" => options.push((name, value.to_ascii_lowercase())),
             _ => options.extend(is_option(&name)?.then_some((name, value))),
         }

@@ -9,7 +9,7 @@ use super::service::{ApiRequest, RestApi};
 use cluster_component::PageStream;
 use cluster_component::rpc::{Cluster, PinTracker, Rpc, RpcError, Target};
 use cluster_types::integrity::{CheckedExplanation, CopyCheck};
-use cluster_types::{Cid, GlobalPinInfo, IpfsPath, Pin, PinInfo, PinOptions, TrackerStatus, pin_query};
+use cluster_types::{Cid, GlobalPinInfo, IpfsPath, Pin, PinInfo, PinOptions, StateEntry, TrackerStatus, pin_query};
 use futures::StreamExt;
 use futures::future::join_all;
 
@@ -23,6 +23,13 @@ pub(super) async fn allocations(api: &RestApi, request: &ApiRequest) -> Answer {
     let Ok(filter) = cluster_types::pin::PinTypeFilter::parse(query::first(&request.query, "filter")) else {
         return bad_request("invalid filter value");
     };
+    if query::first(&request.query, "requests") == "true" {
+        if !filter.is_all() || search::is_asked(&request.query) {
+            return bad_request("requests=true lists the whole pinset: remove the other parameters");
+        }
+        let entries = api.rpc.stream::<Cluster::Export>(Target::Local, ());
+        return answer::stream(entries, request.takes_trailers, StateEntry::write_line).await;
+    }
     if search::is_asked(&request.query) {
         return search::pins(api, request, filter).await;
     }

@@ -3,7 +3,7 @@
 use crate::errors::ClusterError;
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_types::{AddParams, Added, Timestamp};
+use cluster_types::{AddParams, Added, Owner, Timestamp};
 use futures::stream::BoxStream;
 use std::sync::Arc;
 
@@ -88,6 +88,11 @@ pub trait Adder: Send + Sync + 'static {
 
     /// The same adder with another rule for large directories. `None` if it has only one.
     fn with_sharding(&self, _sharding: DirectorySharding) -> Option<Arc<dyn Adder>> {
+        None
+    }
+
+    /// The same adder, whose pins are requests of this owner. `None` if it knows no owners.
+    fn with_owner(&self, _owner: Owner) -> Option<Arc<dyn Adder>> {
         None
     }
 }

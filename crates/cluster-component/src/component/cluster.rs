@@ -11,7 +11,8 @@ use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::{
     Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress, GlobalPinInfo,
-    GlobalRepoGc, IpfsId, Multiaddr, PeerId, PeerInfo, Pin, PinInfo, PinOptions, RepoGc, Timestamp, TrackerStatus,
+    GlobalRepoGc, IpfsId, Multiaddr, Owner, PeerId, PeerInfo, Pin, PinInfo, PinOptions, Purpose, RepoGc, Requests,
+    StateEntry, Timestamp, TrackerStatus,
 };
 use futures::StreamExt;
 use std::collections::BTreeMap;
@@ -73,6 +74,47 @@ pub trait Cluster: Component {
 
     /// All pins in the listing order.
     fn pins(self: Arc<Self>) -> PageStream<Pin, ClusterError>;
+
+    /// Sets the request of one owner, and returns it with the allocations of its CID. By default, it replaces the pin.
+    ///
+    /// # Errors
+    /// As [`pin`](Self::pin).
+    async fn request(&self, _owner: Owner, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
+        match purpose {
+            Purpose::Successor(old) => self.pin_successor(old, pin).await,
+            _ => self.pin_object(pin).await,
+        }
+    }
+
+    /// Removes the requests of these owners. By default, it removes the pin.
+    ///
+    /// # Errors
+    /// As [`unpin`](Self::unpin).
+    async fn withdraw(&self, cid: Cid, _owners: Vec<Owner>) -> Result<(), ClusterError> {
+        self.unpin(&cid).await.map(drop)
+    }
+
+    /// The requests for a CID; none if it is not pinned.
+    ///
+    /// # Errors
+    /// When the pinset cannot be read.
+    async fn requests(&self, cid: Cid) -> Result<Requests, ClusterError> {
+        match self.pin_get(&cid).await {
+            Err(ClusterError::NotPinned) => Ok(Requests::default()),
+            pin => pin.map(Requests::shared),
+        }
+    }
+
+    /// The CIDs that both this user and another owner have requested, or recently had. A search finds them only by
+    /// their combined pin.
+    fn overlaps(&self, _user: &Owner) -> Vec<Cid> {
+        Vec::new()
+    }
+
+    /// All pins with their requests, in the listing order.
+    fn export(self: Arc<Self>) -> PageStream<StateEntry, ClusterError> {
+        self.pins().map(|page| Ok(page?.into_iter().map(StateEntry::Pin).collect())).boxed()
+    }
 
     /// The pins that match a query, in its order.
     fn search(self: Arc<Self>, _query: PinQuery) -> PageStream<Pin, ClusterError> {

@@ -1,10 +1,10 @@
 //! The consensus: it keeps the pinset, and knows the members.
 
-use super::{Component, StateRead};
+use super::{Component, StateRead, edited};
 use crate::errors::{ConsensusError, TAKES_NO_MESSAGES};
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_types::{Cid, Edit, PeerId, Pin};
+use cluster_types::{Cid, Edit, PeerId, Pin, Requests};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use std::collections::BTreeSet;
@@ -24,6 +24,12 @@ pub enum PinsetChange {
 }
 
 impl PinsetChange {
+    /// The change after which a CID has these requests.
+    #[must_use]
+    pub fn to(cid: Cid, requests: &Requests) -> Self {
+        requests.pin().map_or(Self::Unpinned(cid), |pin| Self::Pinned(Arc::new(pin)))
+    }
+
     /// A stream of the changes that are published from now on. A reader that is too slow gets a
     /// [`Resync`](Self::Resync) for those that it missed.
     #[must_use]
@@ -85,18 +91,15 @@ pub trait Consensus: Component {
     /// # Errors
     /// As [`log_pin`](Self::log_pin).
     async fn log_edits(&self, edits: Vec<Edit>) -> Result<(), ConsensusError> {
-        for edit in edits {
-            let no_records = || ConsensusError::Unsupported(format!("the consensus {} has no records", self.key()));
-            let cid = edit.cid().ok_or_else(no_records)?;
-            let stored = self.state().requests(&cid);
-            let mut requests = stored.map_err(|error| ConsensusError::Unsupported(error.to_string()))?;
-            requests.apply(edit);
-            match requests.pin() {
-                Some(pin) => self.log_pin(pin).await?,
-                None => self.log_unpin(&cid).await?,
-            }
+        if edits.iter().any(|edit| edit.cid().is_none()) {
+            return Err(ConsensusError::Unsupported(format!("the consensus {} has no records", self.key())));
         }
-        Ok(())
+        let all = edited(&*self.state(), edits).map_err(|error| ConsensusError::Busy(error.to_string()))?;
+        let logged = all.iter().map(|(cid, requests)| match requests.pin() {
+            Some(pin) => self.log_pin(pin),
+            None => self.log_unpin(cid),
+        });
+        futures::future::try_join_all(logged).await.map(drop)
     }
 
     /// The pinset, for reading.

@@ -5,9 +5,10 @@ use crate::errors::StateError;
 use crate::{PAGE_MAX, PageStream};
 use bytes::Bytes;
 use cluster_types::store::Datastore;
-use cluster_types::{Cid, Pin, PinsetDigest, Placement, Requests};
+use cluster_types::{Cid, Edit, Pin, PinsetDigest, Placement, Requests, StateEntry};
 use futures::StreamExt;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 /// Reading the pinset.
@@ -124,11 +125,30 @@ pub fn count_placements<S: StateRead + ?Sized>(state: &S) -> Result<BTreeMap<Pla
     }
 }
 
+/// The requests that each edited CID would have after these edits. Edits of records are ignored.
+///
+/// # Errors
+/// When the state cannot be read.
+pub fn edited<S: StateRead + ?Sized>(state: &S, edits: Vec<Edit>) -> Result<BTreeMap<Cid, Requests>, StateError> {
+    let mut all = BTreeMap::<Cid, Requests>::new();
+    for edit in edits {
+        let Some(cid) = edit.cid() else { continue };
+        match all.entry(cid) {
+            Entry::Occupied(known) => known.into_mut().apply(edit),
+            Entry::Vacant(new) => new.insert(state.requests(&cid)?).apply(edit),
+        }
+    }
+    Ok(all)
+}
+
 /// Chooses placements.
 pub type WantedPlacement = Arc<dyn Fn(&Placement) -> bool + Send + Sync>;
 
 /// The visitor of [`State::freeze`]. It receives the CID and the stored form of each pin.
 pub type VisitPin<'a> = dyn FnMut(&Cid, &[u8]) -> Result<(), StateError> + 'a;
+
+/// The visitor of [`State::freeze_entries`]. It receives the stored form of each [`StateEntry`].
+pub type VisitEntry<'a> = dyn FnMut(&[u8]) -> Result<(), StateError> + 'a;
 
 /// Where a consensus that does not store the pinset itself (Raft) keeps it.
 ///
@@ -169,4 +189,40 @@ pub trait State: StateRead {
     /// # Errors
     /// When the store cannot be read, a stored pin is damaged, or the visitor returns an error.
     fn freeze(&self, visit: &mut VisitPin<'_>) -> Result<Option<Bytes>, StateError>;
+
+    /// Whether it stores requests and records. If so, it must implement the methods below, whose defaults keep one pin
+    /// per CID and no records.
+    fn has_requests(&self) -> bool {
+        false
+    }
+
+    /// As [`apply`](Self::apply), for edits. Returns what has become of the pins.
+    ///
+    /// # Errors
+    /// As [`apply`](Self::apply).
+    fn edit(&self, edits: Vec<Edit>, mark: Bytes) -> Result<Vec<PinsetChange>, StateError> {
+        let changes: Vec<_> =
+            edited(self, edits)?.iter().map(|(cid, requests)| PinsetChange::to(*cid, requests)).collect();
+        self.apply(&changes, mark).map(|()| changes)
+    }
+
+    /// As [`replace`](Self::replace), with requests and records. In the listing order, records come first.
+    ///
+    /// # Errors
+    /// As [`replace`](Self::replace).
+    fn replace_entries(
+        &self,
+        entries: &mut dyn Iterator<Item = Result<StateEntry, StateError>>,
+        mark: Option<Bytes>,
+    ) -> Result<(), StateError> {
+        self.replace(&mut entries.filter_map(|entry| entry.map(StateEntry::into_pin).transpose()), mark)
+    }
+
+    /// As [`freeze`](Self::freeze), with requests and records.
+    ///
+    /// # Errors
+    /// As [`freeze`](Self::freeze).
+    fn freeze_entries(&self, visit: &mut VisitEntry<'_>) -> Result<Option<Bytes>, StateError> {
+        self.freeze(&mut |_, stored| visit(stored))
+    }
 }

@@ -25,9 +25,9 @@ use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::{
     Alert, BandwidthByProtocol as Traffic, Cid as CidOf, ClusterHealth, ConnectGraph as ConnectGraphOf, DrainOrder,
     DrainProgress, DrainRequest, Explanation, GlobalPinInfo, GlobalRepoGc, Holding, IpfsId, IpfsPin, IpfsPinStatus,
-    Metric, MetricName, Multiaddr, PeerId, PeerInfo, Pin as PinOf, PinInfo, PinOptions, PinsetReport,
-    RepoGc as RepoGcOf, RepoStat as RepoStatOf, StateDigest as StateDigestOf, StateInfo as StateInfoOf, TrackerStatus,
-    Version as VersionOf,
+    Metric, MetricName, Multiaddr, Owner, PeerId, PeerInfo, Pin as PinOf, PinInfo, PinOptions, PinsetReport, Purpose,
+    RepoGc as RepoGcOf, RepoStat as RepoStatOf, Requests as RequestsOf, StateDigest as StateDigestOf, StateEntry,
+    StateInfo as StateInfoOf, TrackerStatus, Version as VersionOf,
 };
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -212,6 +212,16 @@ rpc_table! {
         Closed unary PinGet (CidOf) -> PinOf = |c, cid| c.cluster.pin_get(&cid);
         /// All pins.
         Closed stream Pins (()) -> PinOf = |c, ()| Arc::clone(&c.cluster).pins();
+        /// Sets the request of one owner.
+        Closed unary Request ((Owner, PinOf, Purpose)) -> PinOf = |c, (owner, pin, purpose)| c.cluster.request(owner, pin, purpose);
+        /// Removes the requests of some owners.
+        Closed unary Withdraw ((CidOf, Vec<Owner>)) -> () = |c, (cid, owners)| c.cluster.withdraw(cid, owners);
+        /// The requests for a CID.
+        Closed unary Requests (CidOf) -> RequestsOf = |c, cid| c.cluster.requests(cid);
+        /// The CIDs that both this user and another owner have requested.
+        Closed unary Overlaps (Owner) -> Vec<CidOf> = |c, user| value(c.cluster.overlaps(&user));
+        /// All pins with their requests.
+        Closed stream Export (()) -> StateEntry = |c, ()| Arc::clone(&c.cluster).export();
         /// The pins that match a query.
         Closed stream Search (PinQuery) -> PinOf = |c, query| Arc::clone(&c.cluster).search(query);
         /// The number of pins that match a query.

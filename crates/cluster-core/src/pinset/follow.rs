@@ -1,7 +1,7 @@
 //! The versions of a followed name: which pin a new one gets, and when an old one goes.
 
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
-use cluster_types::{Cid, Pin, PinMode, Timestamp};
+use cluster_types::{Cid, Owner, Pin, Requests, Timestamp};
 
 /// A version that nobody has fetched is given up when it has this many successors.
 const UNFETCHED_MAX: usize = 3;
@@ -30,43 +30,46 @@ pub fn superseded(versions: &[Copies], keep: usize) -> Vec<bool> {
     versions.iter().enumerate().map(decide).collect()
 }
 
-/// The pin of the next version. It has the options and the peers of `template`, so that these fetch only what has
-/// changed. If the CID has a pin already, that one keeps its options.
+/// The request for the next version. It has the options and the peers of `template`, so that these fetch only what has
+/// changed.
 #[must_use]
-pub fn next_version(
-    template: &Pin,
-    cid: Cid,
-    existing: Option<Pin>,
-    path: &str,
-    followed: Followed,
-    now: Timestamp,
-) -> Pin {
-    let mut pin = existing.clone().unwrap_or_else(|| {
-        let mut pin = Pin { cid, ..template.clone() };
-        pin.options.pin_update = Some(template.cid);
-        pin.options.metadata.iter_mut().for_each(|metadata| metadata.retain(|key, _| !is_about_following(key)));
-        pin
-    });
-    if template.options.mode == PinMode::Recursive {
-        (pin.options.mode, pin.max_depth) = (PinMode::Recursive, -1);
-    }
-    pin.timestamp = now;
-    share(&mut pin, existing.as_ref());
+pub fn next_version(template: &Pin, cid: Cid, path: &str, followed: Followed, now: Timestamp) -> Pin {
+    let mut pin = Pin { cid, timestamp: now, ..unfollowed(template.clone()) };
+    pin.options.pin_update = Some(template.cid);
     followed.set(&mut pin.options, path);
     pin
 }
 
-/// Makes a pin that replaces another one keep what that one was needed for: other names, or a user.
-pub fn share(pin: &mut Pin, existing: Option<&Pin>) {
-    let Some(existing) = existing else { return };
-    let (metadata, theirs) = (pin.options.metadata.get_or_insert_default(), existing.options.metadata.iter().flatten());
-    metadata.extend(theirs.filter(|(key, _)| is_about_following(key)).map(|(key, value)| (key.clone(), value.clone())));
-    if Followed::all(&existing.options).next().is_none() {
-        metadata.insert(KEY_PINNED_BEFORE.into(), "true".into());
-    }
+/// The request that makes a CID a version of this name, with its allocations. Any owner can have it.
+#[must_use]
+pub fn version(requests: &Requests, path: &str) -> Option<(Pin, Followed)> {
+    let all = requests.by_owner.iter().filter_map(|(owner, pin)| Some((owner, Followed::of(&pin.options, path)?)));
+    let (owner, followed) = all.max_by_key(|(owner, followed)| (followed.version, owner.is_followed()))?;
+    Some((requests.of(owner)?, followed))
 }
 
-/// What remains of a pin when it is not a version of this name any more. `None`: it is unpinned.
+/// Gives each name in the shared request a request of its own. Peers that know no requests keep names there.
+pub fn separate(requests: &mut Requests) {
+    let Some(shared) = requests.by_owner.remove(&Owner::SHARED) else { return };
+    let mut rest = Some(shared.clone());
+    for (path, followed) in Followed::all(&shared.options) {
+        let own = requests.by_owner.entry(Owner::followed(path)).or_insert_with(|| unfollowed(shared.clone()));
+        if Followed::of(&own.options, path).is_none_or(|known| known.version < followed.version) {
+            followed.set(&mut own.options, path);
+        }
+        rest = rest.and_then(|rest| released(rest, path));
+    }
+    requests.by_owner.extend(rest.map(|rest| (Owner::SHARED, rest)));
+}
+
+/// A pin without its metadata about followed names.
+#[must_use]
+pub fn unfollowed(mut pin: Pin) -> Pin {
+    pin.options.metadata.iter_mut().for_each(|metadata| metadata.retain(|key, _| !is_about_following(key)));
+    pin
+}
+
+/// What remains of a request when it is not a version of this name any more. `None`: nothing.
 #[must_use]
 pub fn released(mut pin: Pin, path: &str) -> Option<Pin> {
     pin.options.metadata.as_mut()?.remove(&format!("{KEY_PREFIX}{path}"));
@@ -104,16 +107,20 @@ mod tests {
     }
 
     #[test]
-    fn a_pin_stays_while_a_user_or_another_name_needs_it() {
-        let followed = Followed { keep: 1, version: 2, by: None };
-        let next =
-            |existing, path| next_version(&pin(1, "site"), cid(2), existing, path, followed, pin(2, "").timestamp);
-        let (of_a, users) = (next(None, "/ipns/a.test"), Pin { max_depth: -1, ..pin(2, "mine") });
+    fn a_combined_pin_stays_while_a_user_or_another_name_needs_it() {
+        let (followed, users) = (Followed { keep: 1, version: 2, by: None }, pin(2, "mine"));
+        let of = |path| (Owner::followed(path), next_version(&pin(1, "site"), cid(2), path, followed, users.timestamp));
+        let mut requests = Requests { by_owner: [of("/ipns/a"), of("/ipns/b")].into(), ..Requests::default() };
+        let without_both =
+            |requests: &Requests| released(released(requests.pin().unwrap(), "/ipns/a").unwrap(), "/ipns/b");
 
-        assert_eq!((of_a.options.name.as_str(), Followed::of(&of_a.options, "/ipns/a.test")), ("site", Some(followed)));
-        assert_eq!(released(of_a.clone(), "/ipns/a.test"), None);
-        assert_eq!(released(next(Some(of_a.clone()), "/ipns/b.test"), "/ipns/b.test"), Some(of_a));
-        let left = released(next(Some(users), "/ipns/a.test"), "/ipns/a.test").unwrap();
+        let mut rewritten = Requests::shared(requests.pin().unwrap());
+        separate(&mut rewritten);
+        assert_eq!(rewritten, requests);
+        assert_eq!(without_both(&requests), None);
+
+        requests.by_owner.insert(Owner::user("ann"), users);
+        let left = without_both(&requests).unwrap();
         assert_eq!((left.options.name.as_str(), left.options.metadata.unwrap().len()), ("mine", 0));
     }
 }

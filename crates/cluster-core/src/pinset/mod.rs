@@ -9,6 +9,8 @@ pub mod expiry;
 pub mod follow;
 pub mod handover;
 pub mod leaving;
+pub mod overlaps;
+pub mod requests;
 pub mod sharded;
 pub mod share;
 pub mod totals;

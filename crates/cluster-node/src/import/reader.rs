@@ -5,7 +5,7 @@ pub mod fuzzing;
 
 use crate::state::OfflineError;
 use cluster_component::text::{json_problem, newlines, utf8_or_windows};
-use cluster_types::Pin;
+use cluster_types::{Pin, StateEntry};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::io::Read;
 
@@ -54,7 +54,7 @@ impl<R: Read> PinReader<R> {
     }
 
     /// Reads more input, and calls `each` for every complete pin. Returns `false` at the end.
-    pub(super) fn next_pins(&mut self, each: &mut dyn FnMut(Pin)) -> Result<bool, OfflineError> {
+    pub(super) fn next_pins(&mut self, each: &mut dyn FnMut(StateEntry)) -> Result<bool, OfflineError> {
         let has_more = self.input.by_ref().take(self.step_bytes).read_to_end(&mut self.buffer)? > 0;
         let mut at = 0;
         loop {
@@ -70,7 +70,7 @@ impl<R: Read> PinReader<R> {
                 (Place::Comma, Some(b']')) => return Err(self.invalid(at, "trailing comma: remove it")),
                 (place, _) => {
                     let Some((pin, length)) = self.pin_at(at, has_more)? else { break };
-                    self.pins += 1;
+                    self.pins += u64::from(!matches!(pin, StateEntry::Record(..)));
                     each(pin);
                     (if place == Place::OutsideArray { place } else { Place::PinInArray }, length)
                 }
@@ -83,17 +83,22 @@ impl<R: Read> PinReader<R> {
     }
 
     /// Returns the pin that begins here, and its length. `None`: its end is not read yet.
-    fn pin_at(&self, at: usize, has_more: bool) -> Result<Option<(Pin, usize)>, OfflineError> {
+    fn pin_at(&self, at: usize, has_more: bool) -> Result<Option<(StateEntry, usize)>, OfflineError> {
         let mut text = &self.buffer[at..];
         // The parser takes a number that is cut off, such as `-` or `1.`, for an invalid one.
         while let ([rest @ .., b'-' | b'+' | b'.' | b'e' | b'E'], true) = (text, has_more) {
             text = rest;
         }
-        let read = first(text).or_else(|_| {
-            // Skipping a value does not check its encoding.
-            let (IgnoredAny, length) = first(text)?;
-            Ok((serde_json::from_str(&utf8_or_windows(&text[..length]))?, length))
-        });
+        let read =
+            first(text).and_then(|(pin, length)| Ok((with_requests(pin, &text[..length])?, length))).or_else(|_| {
+                // Skipping a value does not check its encoding.
+                let (IgnoredAny, length) = first(text)?;
+                let text = &text[..length];
+                match StateEntry::record_from_json(text) {
+                    Some(record) => Ok((record, length)),
+                    None => Ok((with_requests(serde_json::from_str(&utf8_or_windows(text))?, text)?, length)),
+                }
+            });
         match read.map_err(|error: serde_json::Error| (error.is_eof() && has_more, error)) {
             Ok(read) => Ok(Some(read)),
             Err((true, _)) if self.buffer.len() - at <= PIN_BYTES_MAX => Ok(None),
@@ -119,6 +124,12 @@ impl<R: Read> PinReader<R> {
     }
 }
 
+/// Reads the text of a pin again if it can have requests. Few have any, and their reader is slower.
+fn with_requests(pin: Pin, text: &[u8]) -> serde_json::Result<StateEntry> {
+    let text = utf8_or_windows(text);
+    if text.contains("\"requests\"") { serde_json::from_str(&text) } else { Ok(pin.into()) }
+}
+
 /// Returns the first value of a text, and its length.
 fn first<T: DeserializeOwned>(text: &[u8]) -> serde_json::Result<(T, usize)> {
     let mut values = serde_json::Deserializer::from_slice(text).into_iter();
@@ -137,7 +148,7 @@ mod tests {
         for input in [utf8.chars().map(|c| u8::try_from(c).unwrap()).collect(), utf8.into_bytes()] {
             for step_bytes in 1..100 {
                 let (mut reader, mut names) = (PinReader { step_bytes, ..PinReader::new(&input[..]) }, Vec::new());
-                while reader.next_pins(&mut |pin| names.push(pin.options.name)).unwrap() {}
+                while reader.next_pins(&mut |pin| names.push(pin.into_pin().unwrap().options.name)).unwrap() {}
                 assert_eq!(names, ["Köln ä"; 3], "{step_bytes}");
             }
         }

@@ -18,7 +18,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, in_time};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
 use cluster_component::tasks::TaskScope;
-use cluster_types::{AddBeyond, AddFormat, AddLayout, AddParams, Added, Cid, PeerId, Pin, PinOptions};
+use cluster_types::{AddBeyond, AddFormat, AddLayout, AddParams, Added, Cid, Owner, PeerId, Pin, PinOptions, Purpose};
 use dag::file::Options;
 use dag::hash::{HashFunction, INLINE_MAX, Naming};
 use dag::options::{Chunker, Layout};
@@ -56,6 +56,7 @@ pub struct BlockAdder {
     clock: Arc<dyn Clock>,
     turns: Arc<Semaphore>,
     threshold: Threshold,
+    owner: Owner,
 }
 
 impl fmt::Debug for BlockAdder {
@@ -71,7 +72,7 @@ impl BlockAdder {
     #[must_use]
     pub fn new(rpc: Rpc, connector: Arc<dyn IpfsConnector>, tasks: TaskScope, clock: Arc<dyn Clock>) -> Self {
         let turns = Arc::new(Semaphore::new(ADDS_AT_ONCE));
-        Self { rpc, connector, tasks, clock, turns, threshold: Threshold::default() }
+        Self { rpc, connector, tasks, clock, turns, threshold: Threshold::default(), owner: Owner::SHARED }
     }
 
     async fn run(
@@ -120,7 +121,7 @@ impl BlockAdder {
         told: &mpsc::Sender<Result<Added, ClusterError>>,
     ) -> Result<(), ClusterError> {
         let _lease = self.connector.lease();
-        let mut shards = Shards::new(self.rpc.clone(), self.tasks.clone(), params);
+        let mut shards = Shards::new(self.rpc.clone(), self.tasks.clone(), self.owner.clone(), params);
         let roots = Entries::new(params, options, Sink::Sharded(&mut shards), told).read(parts).await?;
         let [root] = roots[..] else {
             return Err(ClusterError::Body("there is nothing to shard".into()));
@@ -143,7 +144,7 @@ impl BlockAdder {
         pin.options.mode = cluster_types::PinMode::Recursive;
         pin.max_depth = -1;
         pin.allocations = allocations.to_vec();
-        Ok(self.rpc.call::<ClusterRpc::Pin>(Target::Local, pin).await?)
+        Ok(self.rpc.call::<ClusterRpc::Request>(Target::Local, (self.owner.clone(), pin, Purpose::Upload)).await?)
     }
 }
 
@@ -177,6 +178,10 @@ impl Adder for BlockAdder {
             let form = form(&params, options.naming, self.threshold)?;
             Entries::new(&params, (options, form), Sink::Nowhere, &told).read(parts).await.map(drop)
         })
+    }
+
+    fn with_owner(&self, owner: Owner) -> Option<Arc<dyn Adder>> {
+        Some(Arc::new(Self { owner, ..self.clone() }))
     }
 
     fn with_sharding(&self, sharding: DirectorySharding) -> Option<Arc<dyn Adder>> {

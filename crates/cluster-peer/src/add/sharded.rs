@@ -12,7 +12,7 @@ use cluster_component::ports::Block;
 use cluster_component::rpc::{Cluster as ClusterRpc, Consensus as ConsensusRpc, Rpc, RpcErrorKind, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_core::pinset::sharded;
-use cluster_types::{AddParams, Added, Cid, PeerId, Pin, PinMode, PinOptions, PinType};
+use cluster_types::{AddParams, Added, Cid, Owner, PeerId, Pin, PinMode, PinOptions, PinType, Purpose};
 use dag::shard::LINKS_MAX;
 use futures::future::join_all;
 use std::collections::{BTreeMap, HashSet};
@@ -31,6 +31,7 @@ pub(super) struct Shards {
     rpc: Rpc,
     /// Runs the unpinning after the add has ended.
     tasks: TaskScope,
+    owner: Owner,
     options: PinOptions,
     no_pin: bool,
     limit: u64,
@@ -96,11 +97,11 @@ async fn ended(stored: &mut JoinSet<Outcome>) -> Outcome {
 }
 
 impl Shards {
-    pub(super) fn new(rpc: Rpc, tasks: TaskScope, params: &AddParams) -> Self {
+    pub(super) fn new(rpc: Rpc, tasks: TaskScope, owner: Owner, params: &AddParams) -> Self {
         let options = PinOptions { mode: PinMode::Recursive, ..params.pin.clone() };
         let limit = if options.shard_size == 0 { SHARD_SIZE } else { options.shard_size };
         let (no_pin, seen, done, pinned) = (params.no_pin, HashSet::new(), Vec::new(), BTreeMap::new());
-        Self { rpc, tasks, options, no_pin, limit, seen, open: None, done, pinned }
+        Self { rpc, tasks, owner, options, no_pin, limit, seen, open: None, done, pinned }
     }
 
     /// Pins a shard or the root, unless the client wants nothing to be pinned. Returns the pin as it was logged.
@@ -115,7 +116,8 @@ impl Shards {
             PinType::ClusterDag => vec![self.rpc.me()],
             _ => Vec::new(),
         };
-        let made = self.rpc.call::<ClusterRpc::Pin>(Target::Local, pin).await?;
+        let made =
+            self.rpc.call::<ClusterRpc::Request>(Target::Local, (self.owner.clone(), pin, Purpose::Upload)).await?;
         if is_ours && let Some(pin) = pinned(&self.rpc, cid).await? {
             self.pinned.insert(cid, pin);
         }
@@ -133,9 +135,12 @@ impl Shards {
             made.push(self.pin(pin).await?);
         }
         self.pinned.clear();
-        // Shards that existed have kept their copies. Those that only this root has now follow it.
+        // Pins that existed can have kept their copies. The shards that only this root has now follow it.
         if let Some(root) = made.pop()
-            && made.iter().any(|part| part.kind == PinType::Shard && sharded::has_fewer_copies(&root, part))
+            && made.iter().any(|part| {
+                part.kind == PinType::Shard
+                    && (sharded::has_fewer_copies(&root, part) || sharded::has_fewer_copies(part, &root))
+            })
         {
             self.rpc.call::<ClusterRpc::PinSharded>(Target::Local, (root, Default::default())).await?;
         }

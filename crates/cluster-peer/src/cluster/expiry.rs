@@ -1,11 +1,13 @@
-//! Unpins CIDs when they expire.
+//! Removes requests when they expire.
 
 use super::MainCluster;
 use cluster_component::component::{Leadership, PinsetChange};
 use cluster_component::ports::sleep;
+use cluster_component::tasks::blocking;
 use cluster_core::allocate::closest::is_closest;
 use cluster_core::pinset::expiry::Expiries;
-use cluster_types::{Cid, PeerId, Pin, PinType, Timestamp};
+use cluster_core::pinset::requests::next_expiry;
+use cluster_types::{Cid, PeerId, Pin, PinType, Requests, StateEntry, Timestamp};
 use futures::StreamExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
@@ -34,6 +36,11 @@ const READ_AFTER_MISSED: Duration = Duration::from_secs(5);
 /// The maximum number of changes that are handled together. After each group, all pins that are due are handled.
 const CHANGES_AT_ONCE: usize = 256;
 
+/// A change has only the combined pin. Its requests are read after this time, for at most so many CIDs, so that a burst
+/// of pins costs no further reads. The requests of the other CIDs are found when the whole pinset is read.
+const EXAMINED_AFTER: Duration = Duration::from_millis(250);
+const EXAMINED_MAX: usize = 250;
+
 impl MainCluster {
     /// Notes when a pin expires; shards expire with their meta pin. Followed names are noted here too, so that the
     /// pinset is not read a second time for them.
@@ -41,6 +48,29 @@ impl MainCluster {
         let is_whole = matches!(pin.kind, PinType::Data | PinType::Meta);
         expiries.note(pin.cid, if is_whole { pin.options.expire_at } else { Timestamp::ZERO });
         self.followed.note(pin);
+    }
+
+    fn note_requests(&self, expiries: &mut Expiries, cid: Cid, requests: &Requests) {
+        expiries.note(cid, next_expiry(requests));
+        requests.by_owner.values().for_each(|request| self.followed.note(request));
+        self.overlaps.lock().note(cid, requests);
+    }
+
+    fn note_entry(&self, expiries: &mut Expiries, entry: &StateEntry) {
+        match (entry, entry.cid()) {
+            (StateEntry::Pin(pin), _) => self.note(expiries, pin),
+            (StateEntry::Requests(requests), Some(cid)) => self.note_requests(expiries, cid, requests),
+            _ => {}
+        }
+    }
+
+    /// Reads the requests for these CIDs, and notes them.
+    fn examine(&self, expiries: &mut Expiries, cids: &[Cid]) {
+        blocking(|| {
+            for cid in cids {
+                self.note_requests(expiries, *cid, &self.state.requests(cid).unwrap_or_default());
+            }
+        });
     }
 
     /// Waits for the next pin that expires, and removes it. New expiry times come from the changes of the pinset; at
@@ -56,7 +86,12 @@ impl MainCluster {
         let (mut knows_others, mut wall_at_0, mut is_set) = (now() + pings_heard, self.wall_at_0(), false);
         self.read_expiries(&mut expiries).await;
         let mut read_next = now() + interval;
+        let (mut changed, mut examine_at) = (Vec::new(), Duration::MAX);
         loop {
+            if now() >= examine_at {
+                self.examine(&mut expiries, &std::mem::take(&mut changed));
+                examine_at = Duration::MAX;
+            }
             if u128::from(self.wall_at_0().abs_diff(wall_at_0)) > CLOCK_SET.as_nanos() {
                 tracing::warn!(
                     "the system clock was changed: expired pins are removed once other peers confirm the time"
@@ -72,7 +107,7 @@ impl MainCluster {
                 self.read_expiries(&mut expiries).await;
                 read_next = now() + interval;
             }
-            let wait = self.until_next(&expiries, left).min(read_next.saturating_sub(now()));
+            let wait = self.until_next(&expiries, left).min(read_next.min(examine_at).saturating_sub(now()));
             // If both are ready, changes are handled first, since they can change what is due.
             let new = tokio::select! {
                 biased;
@@ -84,8 +119,18 @@ impl MainCluster {
             };
             for change in new {
                 match change {
-                    PinsetChange::Pinned(pin) => self.note(&mut expiries, &pin),
-                    PinsetChange::Unpinned(cid) => expiries.forget(&cid),
+                    PinsetChange::Pinned(pin) => {
+                        self.note(&mut expiries, &pin);
+                        self.planner.note(&pin);
+                        if changed.is_empty() {
+                            examine_at = now() + EXAMINED_AFTER;
+                        }
+                        changed.extend((changed.len() < EXAMINED_MAX).then_some(pin.cid));
+                    }
+                    PinsetChange::Unpinned(cid) => {
+                        expiries.forget(&cid);
+                        self.overlaps.lock().forget(&cid);
+                    }
                     PinsetChange::Resync => read_next = read_next.min(now() + READ_AFTER_MISSED),
                 }
             }
@@ -116,10 +161,10 @@ impl MainCluster {
 
     async fn read_expiries(&self, expiries: &mut Expiries) {
         expiries.clear();
-        let mut pages = Arc::clone(&self.state).list();
+        let mut pages = self.list_entries();
         while let Some(page) = pages.next().await {
             match page {
-                Ok(pins) => pins.iter().for_each(|pin| self.note(expiries, pin)),
+                Ok(entries) => entries.iter().for_each(|entry| self.note_entry(expiries, entry)),
                 Err(error) => tracing::warn!(%error, "cannot list the expiring pins"),
             }
             tokio::task::yield_now().await;
@@ -145,7 +190,7 @@ impl MainCluster {
             match self.is_mine_to_expire(&cid, &actors, now, ahead) {
                 Some(true) => mine.push(cid),
                 Some(false) => left = true,
-                None => expiries.forget(&cid),
+                None => self.examine(expiries, &[cid]),
             }
         }
         if mine.is_empty() {
@@ -187,8 +232,7 @@ impl MainCluster {
         now: Timestamp,
         ahead: Option<Duration>,
     ) -> Option<bool> {
-        let pin = self.state.get(cid).ok().flatten().filter(|pin| pin.is_expired(now))?;
-        let late = now.saturating_since(pin.options.expire_at);
+        let late = self.overdue(cid, now)?;
         Some(match ahead {
             Some(ahead) if late > GRACE + ahead => true,
             // The other peers' clocks say that it has not expired yet.
@@ -200,14 +244,22 @@ impl MainCluster {
         })
     }
 
-    /// Removes one expired pin. Returns whether it is done; false means that it must be retried.
+    /// For how long the first request for a CID has been expired, if it is.
+    fn overdue(&self, cid: &Cid, now: Timestamp) -> Option<Duration> {
+        let at = next_expiry(&self.state.requests(cid).ok()?);
+        (!at.is_zero() && at < now).then(|| now.saturating_since(at))
+    }
+
+    /// Removes the request that has expired first: the clocks of other peers may not confirm the next one yet. Returns
+    /// whether it is done; false means that it must be retried.
     async fn expire_one(&self, cid: &Cid, now: Timestamp) -> bool {
-        if !matches!(self.state.get(cid), Ok(Some(pin)) if pin.is_expired(now)) {
-            return true;
-        }
+        let Some(late) = self.overdue(cid, now) else { return true };
         tracing::info!(%cid, "a pin has expired");
-        match self.log_unpin(cid).await {
-            Ok(_) => true,
+        match self
+            .log_withdrawal(*cid, |_, pin| pin.is_expired(now) && now.saturating_since(pin.options.expire_at) >= late)
+            .await
+        {
+            Ok(()) => true,
             Err(error) => {
                 tracing::warn!(%cid, %error, "an expired pin could not be removed");
                 false

@@ -15,7 +15,8 @@ use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::{
     Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress, Explanation,
-    GlobalPinInfo, GlobalRepoGc, IpfsId, Multiaddr, PeerId, PeerInfo, Pin, PinInfo, PinOptions, RepoGc, TrackerStatus,
+    GlobalPinInfo, GlobalRepoGc, IpfsId, Multiaddr, Owner, PeerId, PeerInfo, Pin, PinInfo, PinOptions, Purpose, RepoGc,
+    Requests, StateEntry, TrackerStatus,
 };
 use futures::StreamExt;
 use std::collections::BTreeMap;
@@ -128,6 +129,26 @@ impl Cluster for MainCluster {
         Arc::clone(&self.state).list().map(|page| Ok(page?)).boxed()
     }
 
+    async fn request(&self, owner: Owner, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
+        self.log_request(&owner, pin, purpose).await
+    }
+
+    async fn withdraw(&self, cid: Cid, owners: Vec<Owner>) -> Result<(), ClusterError> {
+        self.log_withdrawal(cid, |owner, _| owners.contains(owner)).await
+    }
+
+    async fn requests(&self, cid: Cid) -> Result<Requests, ClusterError> {
+        self.stored_requests(cid).await
+    }
+
+    fn overlaps(&self, user: &Owner) -> Vec<Cid> {
+        self.overlaps.lock().of(user)
+    }
+
+    fn export(self: Arc<Self>) -> PageStream<StateEntry, ClusterError> {
+        self.list_entries()
+    }
+
     fn search(self: Arc<Self>, query: PinQuery) -> PageStream<Pin, ClusterError> {
         self.find_pins(query)
     }
@@ -193,7 +214,7 @@ impl Cluster for MainCluster {
     }
 
     async fn pin_successor(&self, old: Cid, pin: Pin) -> Result<Pin, ClusterError> {
-        self.log_successor(old, pin).await
+        self.log_replacement(pin, Purpose::Successor(old)).await
     }
 
     async fn repo_gc(&self) -> Result<GlobalRepoGc, ClusterError> {

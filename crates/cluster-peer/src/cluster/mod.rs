@@ -5,7 +5,7 @@
 //! (who they are), `membership` (adding and removing peers, joining, leaving), `presence` and `alerts`
 //! (peers that come and go), `drain` with `common` (this peer moves its content to others),
 //! `replacing` (removing peers that cannot do that), `search`, `sharded`, `expiry`, `explain`, `gc`, `verify`, `graph`,
-//! and `upkeep` (periodic work).
+//! `requests` (those of single owners), and `upkeep` (periodic work).
 
 mod alerts;
 mod allocation;
@@ -24,6 +24,7 @@ mod only_copies;
 mod pin;
 mod presence;
 mod replacing;
+mod requests;
 mod search;
 mod sharded;
 mod source;
@@ -44,6 +45,7 @@ use cluster_component::ports::{Clock, Entropy, Network};
 use cluster_component::rpc::{Rpc, RpcError, RpcErrorKind};
 use cluster_component::tasks::{SharedBlocking, TaskScope};
 use cluster_component::trace::Tracer;
+use cluster_core::pinset::overlaps::Overlaps;
 use cluster_types::store::Datastore;
 use cluster_types::{Alert, PeerId};
 use drain::OwnDrain;
@@ -123,6 +125,7 @@ pub struct MainCluster {
     /// How far the build of the search indexes is.
     pins_indexed: Mutex<u64>,
     reads: SharedBlocking,
+    overlaps: Mutex<Overlaps>,
     /// Removals of peers that cannot drain themselves.
     replaced_peers: Mutex<Replaced>,
     /// Notified when there is a new one.
@@ -175,6 +178,7 @@ impl MainCluster {
             joined: Notify::new(),
             own_drain,
             reads: SharedBlocking::default(),
+            overlaps: Mutex::default(),
             pins_indexed: Mutex::default(),
             replaced_peers: Mutex::default(),
             replaces: Notify::new(),

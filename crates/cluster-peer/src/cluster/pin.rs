@@ -5,12 +5,13 @@ use super::MainCluster;
 use cluster_component::component::Cluster;
 use cluster_component::errors::ClusterError;
 use cluster_component::trace::{self, SpanKind, TraceId, Value};
-use cluster_core::pinset::{self, Refusal, sharded};
-use cluster_types::{Cid, PeerId, Pin, PinType, Timestamp, TrackerStatus};
+use cluster_core::pinset::{self, Refusal, follow, sharded};
+use cluster_types::follow::Followed;
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Timestamp, TrackerStatus};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-fn invalid(refusal: Refusal) -> ClusterError {
+pub(super) fn invalid(refusal: Refusal) -> ClusterError {
     ClusterError::Invalid(refusal.0)
 }
 
@@ -18,7 +19,8 @@ impl MainCluster {
     /// Logs a pin. Returns it as it was logged: with the defaults filled in, and with the peers that were chosen.
     pub(super) async fn log_pin(&self, pin: Pin) -> Result<Pin, ClusterError> {
         let now = self.parts.clock.now().wall;
-        let existing = self.stored_pin(pin.cid).await?;
+        let requests = self.stored_requests(pin.cid).await?;
+        let existing = requests.pin();
         if let Some(root) = existing.as_ref().and_then(|existing| sharded::with_other_copies(existing, &pin)) {
             // In a box, because it is rare and large.
             return Ok(Box::pin(self.log_sharded(root, &BTreeMap::new())).await?.0);
@@ -26,27 +28,17 @@ impl MainCluster {
         if let Some(existing) = existing.as_ref().filter(|existing| existing.kind != PinType::Data) {
             return Box::pin(self.log_uploaded_part(pin, existing, now)).await;
         }
+        if !requests.is_plain() || existing.iter().any(|pin| Followed::all(&pin.options).next().is_some()) {
+            return Box::pin(self.log_replacement(pin, Purpose::Pin)).await;
+        }
         let pin = self.prepared(pin, existing, now).await?;
         self.pin_log.commit(&pin, now).await?;
         tracing::debug!(cid = %pin.cid, allocations = pin.allocations.len(), "pinned");
         Ok(pin)
     }
 
-    /// As [`log_pin`](Self::log_pin), for a pin that replaces `old`. Its `pin_update` names the version that
-    /// collections spare.
-    pub(super) async fn log_successor(&self, old: Cid, pin: Pin) -> Result<Pin, ClusterError> {
-        let now = self.parts.clock.now().wall;
-        let existing = self.stored_pin(pin.cid).await?;
-        let mut pin = self.prepared(pin, existing, now).await?;
-        if pin.cid != old {
-            pin.options.pin_update = Some(self.stored_version(old).await?);
-        }
-        self.pin_log.commit(&pin, now).await?;
-        Ok(pin)
-    }
-
     /// This CID, or if no peer has all of its content yet, the version that it was to replace.
-    async fn stored_version(&self, cid: Cid) -> Result<Cid, ClusterError> {
+    pub(super) async fn stored_version(&self, cid: Cid) -> Result<Cid, ClusterError> {
         let Some(earlier) = self.stored_pin(cid).await?.and_then(|pin| pin.options.pin_update) else { return Ok(cid) };
         let may_hold = TrackerStatus::PINNED | TrackerStatus::CLUSTER_ERROR;
         let statuses = Cluster::status(self, &cid).await?.peer_map;
@@ -55,21 +47,37 @@ impl MainCluster {
 
     /// Checks a pin, fills in its defaults, and chooses its peers. `existing` is the pin that its CID has now.
     pub(super) async fn prepared(&self, pin: Pin, existing: Option<Pin>, now: Timestamp) -> Result<Pin, ClusterError> {
-        self.pin_log.check_writable()?;
-        if let Some(from) = pin.options.pin_update {
-            match self.pinned(&from).await {
-                Ok(existing) => return pinset::update(&existing, pin.cid, &pin.options, now).map_err(invalid),
-                // As in the reference: a CID that is not pinned can be updated to itself. This pins it.
-                Err(ClusterError::NotPinned) if from == pin.cid => {}
-                Err(error) => return Err(error),
-            }
-        }
-        let mut pin = pinset::prepare(pin, existing.as_ref(), self.config.default_factors(), now).map_err(invalid)?;
+        let mut pin = self.checked(&Owner::SHARED, pin, existing.as_ref(), now).await?;
         // A pin that every peer holds has no allocations, so the metrics are not needed.
         if pin.kind != PinType::Meta && pin.allocations.is_empty() && !pin.is_everywhere() {
             pin.allocations = self.allocate(&pin, existing).await?;
         }
         Ok(pin)
+    }
+
+    /// Checks a pin, and fills in its defaults. With `pin_update`, it is a copy of the owner's request for that CID, or
+    /// else of its pin.
+    pub(super) async fn checked(
+        &self,
+        owner: &Owner,
+        pin: Pin,
+        existing: Option<&Pin>,
+        now: Timestamp,
+    ) -> Result<Pin, ClusterError> {
+        self.pin_log.check_writable()?;
+        if let Some(from) = pin.options.pin_update {
+            match self.pinned(&from).await {
+                Ok(combined) => {
+                    let own = self.state.requests(&from)?.of(owner).filter(|_| !owner.is_replaceable());
+                    let source = follow::unfollowed(own.unwrap_or(combined));
+                    return pinset::update(&source, pin.cid, &pin.options, now).map_err(invalid);
+                }
+                // As in the reference: a CID that is not pinned can be updated to itself. This pins it.
+                Err(ClusterError::NotPinned) if from == pin.cid => {}
+                Err(error) => return Err(error),
+            }
+        }
+        pinset::prepare(pin, existing, self.config.default_factors(), now).map_err(invalid)
     }
 
     /// Reads a pin, together with those of other requests.
@@ -80,7 +88,7 @@ impl MainCluster {
 
     /// Returns the pin of a CID. If it is missing, this waits for the pinset first, since the pin may have been
     /// acknowledged a moment ago.
-    async fn pinned(&self, cid: &Cid) -> Result<Pin, ClusterError> {
+    pub(super) async fn pinned(&self, cid: &Cid) -> Result<Pin, ClusterError> {
         if let Some(pin) = self.stored_pin(*cid).await? {
             return Ok(pin);
         }

@@ -25,7 +25,7 @@ use cluster_component::errors::StateError;
 use cluster_component::ports::Clock;
 use cluster_component::rpc::Rpc;
 use cluster_types::rebalance::Rebalance;
-use cluster_types::{PeerId, Pin, Placement};
+use cluster_types::{PeerId, Pin, PinType, Placement};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,6 +43,8 @@ pub(crate) struct Planner {
     clock: Arc<dyn Clock>,
     /// Whether the search indexes are complete.
     is_indexed: AtomicBool,
+    /// Whether a pin with too few allocations has arrived since the last pass.
+    has_unplaced: AtomicBool,
     /// What new pins have taken since each peer reported its free space.
     assigned: Mutex<choice::Assigned>,
     /// The last plan to move copies to peers with more free space.
@@ -61,6 +63,7 @@ impl Planner {
             allocator: Arc::clone(&parts.allocator),
             clock: Arc::clone(&parts.clock),
             is_indexed: AtomicBool::new(false),
+            has_unplaced: AtomicBool::new(false),
             assigned: Mutex::default(),
             rebalance: Mutex::default(),
         }
@@ -69,6 +72,13 @@ impl Planner {
     /// Call this when the search indexes are complete. They find the pins of a peer without reading the pinset.
     pub(crate) fn use_indexes(&self) {
         self.is_indexed.store(true, Ordering::Release);
+    }
+
+    /// Call this for a changed pin. Concurrent edits can leave it with fewer allocations than its minimum.
+    pub(crate) fn note(&self, pin: &Pin) {
+        if pin.kind != PinType::Meta && is_unplaced(pin.options.replication_factor_min, &pin.allocations) {
+            self.has_unplaced.store(true, Ordering::Relaxed);
+        }
     }
 
     /// The pins with these placements, in any order.
@@ -89,4 +99,8 @@ impl Planner {
         let placements = self.state.placements()?.into_iter();
         Ok(placements.filter(|(at, _)| at.peers.iter().any(|peer| peers.contains(peer))).map(|(_, pins)| pins).sum())
     }
+}
+
+fn is_unplaced(minimum: i32, allocations: &[PeerId]) -> bool {
+    usize::try_from(minimum).is_ok_and(|minimum| allocations.len() < minimum)
 }

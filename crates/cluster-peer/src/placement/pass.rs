@@ -7,9 +7,8 @@ use cluster_component::tasks::blocking;
 use cluster_core::allocate::facts::{Facts, Reach};
 use cluster_core::allocate::plan::{Case, Goal, Held, Plan, plan};
 use cluster_core::allocate::room::Room;
-use cluster_types::{Cid, PeerId, Pin, PinInfoShort, TrackerStatus};
+use cluster_types::{Cid, Edit, PeerId, Pin, PinInfoShort, TrackerStatus};
 use futures::StreamExt;
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,12 +25,14 @@ pub(super) struct Pass<'a> {
     pub(super) room: Room,
     /// The peers that are up, less those that did not answer. A peer that has just stopped still has valid metrics.
     answering: BTreeSet<PeerId>,
+    /// Whether pins are skipped unless a peer that answers has their content.
+    pub(super) needs_source: bool,
 }
 
 impl<'a> Pass<'a> {
     pub(super) fn new(planner: &'a Planner, facts: Facts) -> Self {
         let answering = facts.up().copied().collect();
-        Self { planner, choice: planner.choice(facts), room: planner.room(), answering }
+        Self { planner, choice: planner.choice(facts), room: planner.room(), answering, needs_source: false }
     }
 
     /// Plans one pin without asking anybody, and without counting it.
@@ -45,6 +46,9 @@ impl<'a> Pass<'a> {
         let survey = self.planner.survey(&mut self.answering, &cids).await;
         let mut plans = Vec::with_capacity(pins.len());
         for pin in pins {
+            if self.needs_source && survey.holders(&pin.cid).next().is_none() {
+                continue;
+            }
             let bytes = survey.bytes(&pin.cid);
             let plan = self.plan(&pin, goal, bytes, &self.copies(&survey, &pin.cid))?;
             self.room.assign(&pin.allocations, &plan.allocations, bytes);
@@ -99,32 +103,33 @@ impl Planner {
         Ok(facts)
     }
 
-    /// Logs pins with new allocations, together, so that they share a sync. Returns how many. A pin that was changed or
+    /// Logs the new placements, together, so that they share a sync. Returns how many. A pin that was changed or
     /// unpinned since it was read stays as it is.
     pub(super) async fn log_all(&self, moves: Vec<Move>) -> Result<usize, ClusterError> {
         if moves.is_empty() {
             return Ok(0);
         }
         self.consensus.wait_for_sync().await?; // So that all acknowledged changes are visible.
-        let mut pins = Vec::new();
+        let mut edits = Vec::new();
         blocking(|| {
             for (pin, allocations) in moves {
                 if self.state.get(&pin.cid)?.as_ref() == Some(&pin) {
                     tracing::info!(cid = %pin.cid, ?allocations, "reallocating a pin");
-                    pins.push(Pin { allocations, ..pin });
+                    edits.push(Edit::Place(pin.cid, allocations));
                 }
             }
             Ok::<_, ClusterError>(())
         })?;
-        let moved = pins.len();
-        let logged = join_all(pins.into_iter().map(|pin| self.consensus.log_pin(pin))).await;
-        logged.into_iter().collect::<Result<(), _>>()?;
+        let moved = edits.len();
+        if moved > 0 {
+            self.consensus.log_edits(edits).await?;
+        }
         Ok(moved)
     }
 
-    /// As [`log_all`](Self::log_all), for moves that no client has just asked for. A move writes the whole pin, and
-    /// would undo what clients do at peers out of reach. Pings stay valid for a while after a partition, so the members
-    /// are called.
+    /// As [`log_all`](Self::log_all), for moves that no client has just asked for. Peers that know no requests get
+    /// a move as a whole pin, which would undo what clients do out of reach. Pings stay valid for a while after a
+    /// partition, so the members are called.
     pub(super) async fn log_with_majority(&self, moves: Vec<Move>) -> Result<usize, ClusterError> {
         if moves.is_empty() {
             return Ok(0);

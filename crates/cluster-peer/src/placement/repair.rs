@@ -3,9 +3,9 @@
 //!
 //! Which peer moves a pin is decided without communication: it is the member whose ID is closest to the CID.
 
-use super::Planner;
 use super::pass::{Pass, keeps_failing};
 use super::survey::CALL_TIMEOUT;
+use super::{Planner, is_unplaced};
 use cluster_component::component::WantedPlacement;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
@@ -18,6 +18,7 @@ use cluster_types::{Cid, PeerId, Pin, Placement, TrackerStatus};
 use futures::StreamExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How often the members are looked at. It is also the wait after the first pass that leaves work. That wait doubles,
@@ -120,7 +121,8 @@ impl Repairs<'_> {
         roster.note_times(&present);
         let seen = Seen { present, lost: roster.lost(), draining_pins: self.planner.allocated_to(&roster.draining())? };
         let is_new = (&seen.present, seen.lost) != (&self.seen.present, self.seen.lost);
-        if is_new || seen.draining_pins > self.seen.draining_pins {
+        let has_unplaced = self.planner.has_unplaced.swap(false, Ordering::Relaxed);
+        if is_new || has_unplaced || seen.draining_pins > self.seen.draining_pins {
             (self.next_pass, self.backoff) = (Duration::ZERO, LOOKED_EVERY);
         }
         self.seen = seen;
@@ -137,7 +139,7 @@ impl Repairs<'_> {
             // The peers that could take the pins may not have published their metrics yet.
             _ => self.back_off(),
         }
-        if !config.disable_repinning {
+        if !config.disable_repinning && self.majority.is_some() {
             self.next_pass = self.next_pass.min(self.next_failures);
         }
         if self.seen.draining_pins > 0 {
@@ -151,14 +153,15 @@ impl Repairs<'_> {
         self.backoff = (self.backoff * 2).min(self.planner.config.state_sync_interval.get());
     }
 
-    /// A move writes the whole pin. So a peer that may lack changes of the others moves nothing: it would undo them.
+    /// A peer that may lack changes of the others moves nothing, unless it can [repair alone](super::roster::Quorum).
     async fn may_move(&mut self) -> Result<bool, ClusterError> {
         let (planner, now) = (self.planner, self.now());
-        if let Some(problem) = planner.roster.quorum().await?.problem() {
+        let quorum = planner.roster.quorum().await?;
+        if let Some(problem) = quorum.problem() {
             if self.majority.take().is_some() {
                 tracing::warn!("{problem}");
             }
-            return Ok(false);
+            return Ok(quorum.repairs_alone && !planner.consensus.is_catching_up());
         }
         let (since, is_current) = self.majority.get_or_insert_with(|| {
             planner.roster.wait_again();
@@ -178,9 +181,12 @@ impl Repairs<'_> {
             facts = planner.probed(facts).await?;
             let known = facts.clone();
             let wanted = Arc::new(move |placement: &Placement| needs_peers(&known, placement, repins));
-            self.move_placed(&mut Pass::new(planner, facts.clone()), &actors, wanted, Goal::Copies, &mut done).await?;
+            let mut pass = Pass::new(planner, facts.clone());
+            // Otherwise a peer that is cut off would allocate every pin to itself.
+            pass.needs_source = self.majority.is_none();
+            self.move_placed(&mut pass, &actors, wanted, Goal::Copies, &mut done).await?;
         }
-        if repins {
+        if repins && self.majority.is_some() {
             let mut pass = Pass::new(planner, facts);
             self.restore_sites(&mut pass, &actors, &mut done).await?;
             self.leave_failing(&mut pass, &actors, &mut done).await?;
@@ -220,7 +226,11 @@ impl Repairs<'_> {
                     movable.push(pin);
                 }
             }
-            let moved = self.planner.log_with_majority(pass.moves(movable, goal).await?).await?;
+            let moves = pass.moves(movable, goal).await?;
+            let moved = match self.majority {
+                Some(_) => self.planner.log_with_majority(moves).await?,
+                None => self.planner.log_all(moves).await?,
+            };
             (done.moved, done.stuck) = (done.moved + moved, done.stuck + count - moved);
         }
         Ok(())
@@ -283,9 +293,11 @@ impl Repairs<'_> {
     }
 }
 
-/// Whether the pins of a placement have a draining holder, or too few that are up or may return soon.
+/// Whether the pins of a placement have a draining holder, too few holders, or too few that are up or may return soon.
 fn needs_peers(facts: &Facts, placement: &Placement, repins: bool) -> bool {
     let counted = placement.peers.iter().filter(|peer| facts.of(peer).reach != Reach::Lost);
     let is_short = repins && !placement.is_everywhere() && facts.stores(counted) < needed(placement);
-    is_short || placement.peers.iter().any(|peer| facts.of(peer).fate == Fate::Drains)
+    is_short
+        || is_unplaced(placement.minimum, &placement.peers)
+        || placement.peers.iter().any(|peer| facts.of(peer).fate == Fate::Drains)
 }

@@ -75,6 +75,9 @@ enum Since {
 pub(crate) struct Quorum {
     pub(crate) present: BTreeSet<PeerId>,
     pub(crate) members: usize,
+    /// Whether lost copies can be replaced without a majority. That needs crdt without its bridge: the peers behind it
+    /// get a move as a whole pin, and can unpin before the new copy exists.
+    pub(crate) repairs_alone: bool,
 }
 
 impl Quorum {
@@ -87,10 +90,11 @@ impl Quorum {
     pub(crate) fn problem(&self) -> Option<String> {
         (!self.is_reached_by(self.present.len())).then(|| {
             format!(
-                "only {} of {} members are present, so this peer moves no copies: start the others, or remove them with \
-                 `ipfs-cluster-ctl peers rm`",
+                "only {} of {} members are present, so this peer moves no copies{}: start the others, or remove them \
+                 with `ipfs-cluster-ctl peers rm`",
                 self.present.len(),
-                self.members
+                self.members,
+                if self.repairs_alone { " except for repairs" } else { "" }
             )
         })
     }
@@ -215,7 +219,9 @@ impl Roster {
 
     pub(crate) async fn quorum(&self) -> Result<Quorum, ClusterError> {
         let (voters, present) = (self.voters().await?, self.present().await?);
-        Ok(Quorum { present: &voters & &present, members: voters.len() })
+        let repairs_alone = self.consensus.key() == "crdt"
+            && self.consensus.history().is_some_and(|history| history.waits_for.is_empty());
+        Ok(Quorum { present: &voters & &present, members: voters.len(), repairs_alone })
     }
 
     /// Whether a peer was removed, or has left. Where every peer can change the pinset, one that is silent for a while

@@ -1,21 +1,23 @@
 //! The state `dsstate` for a consensus that does not store pins itself.
 //!
-//! The table `Pins` has one row for each pin. The mark of the consensus is in a row that sorts before all pins, so that
-//! a single scan reads both at the same moment. Only what is derived from all pins is kept in memory.
+//! The table `Pins` has one row for each CID. The mark of the consensus and the records are in rows that sort before
+//! these, so that a single scan reads all at the same moment. Only what is derived from all pins is kept in memory.
 
 use super::listing;
 use bytes::Bytes;
 use cluster_component::PageStream;
-use cluster_component::component::{PinsetChange, State, StateRead, VisitPin};
+use cluster_component::component::{PinsetChange, State, StateRead, VisitEntry, VisitPin};
 use cluster_component::config::{ComponentConfig, ConfigError, Section};
 use cluster_component::errors::StateError;
 use cluster_component::tasks::lock_blocking;
 use cluster_core::pinset::derived::Hook;
 use cluster_core::pinset::totals::Totals;
-use cluster_types::store::{Batch, Datastore, StoreError, Table};
-use cluster_types::{Cid, Pin, PinsetDigest, Placement};
+use cluster_types::request::pin_part;
+use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
+use cluster_types::{Cid, Edit, Owner, Pin, PinsetDigest, Placement, Requests, StateEntry};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
@@ -37,14 +39,23 @@ impl ComponentConfig for DsStateConfig {
 /// The key of the mark's row. No sort key of a CID begins with a zero byte.
 const MARK: &[u8] = b"\0mark";
 
+/// What comes before the key of a record. It sorts between the mark and the pins.
+const RECORDS: &[u8] = b"\0record/";
+
 /// The smallest key that a pin can have.
 const PINS: &[u8] = b"\x01";
 
 /// The number of rows that are written or removed with one batch.
 const STEP: usize = 5_000;
 
-/// New stored forms by sort key; `None` removes the pin.
-type Rows = BTreeMap<Bytes, Option<Vec<u8>>>;
+/// Changed rows by their keys.
+type Rows = BTreeMap<Bytes, Row>;
+
+/// The stored forms before and after a batch. `None`: there is no such row.
+struct Row {
+    before: Option<Bytes>,
+    after: Option<Bytes>,
+}
 
 /// The pinset in the table `Pins`.
 pub struct DsState {
@@ -80,10 +91,11 @@ impl DsState {
     /// Writes pins with their derived rows and, if there is one, the mark. The caller holds the lock of writers.
     fn write(&self, rows: Rows, mark: Option<Bytes>) -> Result<(), StoreError> {
         let (mut batch, mut hook) = (Batch::new(), Hook::begin(&*self.store)?);
-        for (key, row) in rows {
-            let before = self.store.get(Table::Pins, &key)?;
-            hook.changed(&key, before.as_deref(), row.as_deref(), &mut batch);
-            match row {
+        for (key, Row { before, after }) in rows {
+            if !key.starts_with(RECORDS) {
+                hook.changed(&key, before.as_deref().map(pin_part), after.as_deref().map(pin_part), &mut batch);
+            }
+            match after {
                 Some(row) => batch.put(Table::Pins, key, row),
                 None => batch.delete(Table::Pins, key),
             }
@@ -95,6 +107,60 @@ impl DsState {
         Ok(())
     }
 
+    /// The value that a row will have, for changing it. Each row of a batch is read only once.
+    fn row<'a>(&self, rows: &'a mut Rows, key: Bytes) -> Result<&'a mut Option<Bytes>, StoreError> {
+        Ok(match rows.entry(key) {
+            Entry::Occupied(known) => &mut known.into_mut().after,
+            Entry::Vacant(new) => {
+                let before = self.store.get(Table::Pins, new.key())?;
+                &mut new.insert(Row { after: before.clone(), before }).after
+            }
+        })
+    }
+
+    /// Adds an edit to a batch, and its effect on the pin to `changes`.
+    fn edit_row(&self, rows: &mut Rows, edit: Edit, changes: &mut Vec<PinsetChange>) -> Result<(), StoreError> {
+        if let Edit::Record(key, value) = edit {
+            let row = self.row(rows, record_key(&key))?;
+            *row = value.map(|value| StateEntry::Record(key, value).to_proto().into());
+        } else if let Some(cid) = edit.cid() {
+            let change = edit_pin(cid, self.row(rows, cid.sort_key().into())?, edit);
+            // Edits of one CID take effect together, so nobody must act on the pin between them.
+            changes.pop_if(|last| change.is_some() && matches!(last, PinsetChange::Pinned(pin) if pin.cid == cid));
+            changes.extend(change);
+        }
+        Ok(())
+    }
+
+    fn page_of<T>(
+        &self,
+        after: Option<&Cid>,
+        limit: usize,
+        read: impl Fn(Cid, &[u8]) -> Result<T, StateError>,
+    ) -> Result<Vec<T>, StateError> {
+        let from = after.map_or_else(|| Bound::Included(PINS.to_vec()), |cid| Bound::Excluded(cid.sort_key()));
+        listing::page(&*self.store, Table::Pins, from, limit, |key, row| {
+            Some(cid_of(key).and_then(|cid| read(cid, row)))
+        })
+    }
+
+    /// Visits the rows of one moment, and returns their mark. Records have no CID.
+    fn freeze_rows(
+        &self,
+        mut visit: impl FnMut(Option<Cid>, &[u8]) -> Result<(), StateError>,
+    ) -> Result<Option<Bytes>, StateError> {
+        let (mut mark, mut visited) = (None, Ok(()));
+        self.store.scan(Table::Pins, Bound::Unbounded, Bound::Unbounded, &mut |key, row| {
+            match key {
+                MARK => mark = Some(Bytes::copy_from_slice(row)),
+                _ if key.starts_with(RECORDS) => visited = visit(None, row),
+                _ => visited = cid_of(key).and_then(|cid| visit(Some(cid), row)),
+            }
+            if visited.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        visited.map(|()| mark)
+    }
+
     fn totals(&self) -> MutexGuard<'_, Totals> {
         self.totals.lock()
     }
@@ -103,24 +169,31 @@ impl DsState {
         lock_blocking(&self.writing)
     }
 
-    /// Writes these pins, and removes all others. As long as the pins come in the order of their keys, a pin that is in
+    /// Writes these entries, and removes all others. As long as they come in the order of their keys, a pin that is in
     /// both the old and the new pinset can be read all the time.
-    fn replace_pins(&self, pins: &mut dyn Iterator<Item = Result<Pin, StateError>>) -> Result<(), StateError> {
+    fn replace_rows(
+        &self,
+        entries: &mut dyn Iterator<Item = Result<StateEntry, StateError>>,
+    ) -> Result<(), StateError> {
         let (mut batch, mut last) = (Rows::new(), Bytes::from_static(MARK));
         let mut before = Some(Before { store: &*self.store, ahead: VecDeque::new(), from: last.clone(), ended: false });
-        for pin in pins {
-            let pin = pin?;
-            let key = Bytes::from(pin.cid.sort_key());
+        for entry in entries {
+            let entry = entry?;
+            let key = match (&entry, entry.cid()) {
+                (StateEntry::Record(key, _), _) => record_key(key),
+                (_, Some(cid)) => cid.sort_key().into(),
+                (_, None) => continue,
+            };
             if key <= last {
                 self.remove_rest(before.take(), &mut batch)?;
             }
             if let Some(before) = &mut before {
                 while let Some(gone) = before.next_up_to(&key)?.filter(|gone| *gone != key) {
-                    batch.insert(gone, None);
+                    *self.row(&mut batch, gone)? = None;
                     self.write_if_large(&mut batch)?;
                 }
             }
-            batch.insert(key.clone(), Some(pin.to_proto()));
+            *self.row(&mut batch, key.clone())? = Some(entry.to_proto().into());
             self.write_if_large(&mut batch)?;
             last = key;
         }
@@ -131,7 +204,7 @@ impl DsState {
     fn remove_rest(&self, before: Option<Before<'_>>, batch: &mut Rows) -> Result<(), StoreError> {
         let Some(mut before) = before else { return Ok(()) };
         while let Some(gone) = before.next()? {
-            batch.insert(gone, None);
+            *self.row(batch, gone)? = None;
             self.write_if_large(batch)?;
         }
         Ok(())
@@ -142,10 +215,35 @@ impl DsState {
     }
 }
 
+/// Applies an edit to the row of its CID. Returns `None` if there is nothing to edit.
+fn edit_pin(cid: Cid, row: &mut Option<Bytes>, edit: Edit) -> Option<PinsetChange> {
+    let is_plain = row.as_ref().is_none_or(|row| pin_part(row).len() == row.len());
+    let requests = match edit {
+        Edit::Request(owner, pin) if is_plain && owner == Owner::SHARED => {
+            *row = Some(pin.to_proto().into());
+            return Some(PinsetChange::Pinned(Arc::new(pin)));
+        }
+        Edit::Unpin(_) => Requests::default(),
+        edit => {
+            // Only a request creates a row, or replaces a damaged one.
+            let stored = row.as_ref().and_then(|row| requests(cid, row).ok());
+            let mut requests = stored.or_else(|| matches!(edit, Edit::Request(..)).then(Requests::default))?;
+            requests.apply(edit);
+            requests
+        }
+    };
+    *row = requests.to_proto().map(Bytes::from);
+    Some(PinsetChange::to(cid, &requests))
+}
+
+fn record_key(key: &str) -> Bytes {
+    [RECORDS, key.as_bytes()].concat().into()
+}
+
 fn totals_of(store: &dyn Datastore) -> Result<Totals, StoreError> {
     let mut totals = Totals::default();
     store.scan(Table::Pins, Bound::Included(PINS), Bound::Unbounded, &mut |key, stored| {
-        totals.add(key, stored);
+        totals.add(key, pin_part(stored));
         ControlFlow::Continue(())
     })?;
     Ok(totals)
@@ -201,6 +299,14 @@ fn pin(cid: Cid, row: &[u8]) -> Result<Pin, StateError> {
     Pin::from_proto(row, Some(cid)).map_err(|e| damaged(cid, e))
 }
 
+fn requests(cid: Cid, row: &[u8]) -> Result<Requests, StateError> {
+    Requests::from_proto(row, Some(cid)).map_err(|e| damaged(cid, e))
+}
+
+fn cid_of(key: &[u8]) -> Result<Cid, StateError> {
+    Cid::from_sort_key(key).map_err(|e| damaged(hex::encode(key), e))
+}
+
 impl StateRead for DsState {
     fn get(&self, cid: &Cid) -> Result<Option<Pin>, StateError> {
         let row = self.store.get(Table::Pins, &cid.sort_key())?;
@@ -212,10 +318,29 @@ impl StateRead for DsState {
     }
 
     fn page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Pin>, StateError> {
-        let from = after.map_or_else(|| Bound::Included(PINS.to_vec()), |cid| Bound::Excluded(cid.sort_key()));
-        listing::page(&*self.store, Table::Pins, from, limit, |key, row| {
-            Some(Cid::from_sort_key(key).map_err(|e| damaged(hex::encode(key), e)).and_then(|cid| pin(cid, row)))
-        })
+        self.page_of(after, limit, pin)
+    }
+
+    fn requests(&self, cid: &Cid) -> Result<Requests, StateError> {
+        self.store
+            .get(Table::Pins, &cid.sort_key())?
+            .map_or_else(|| Ok(Requests::default()), |row| requests(*cid, &row))
+    }
+
+    fn requests_page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Requests>, StateError> {
+        self.page_of(after, limit, requests)
+    }
+
+    fn records(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, StateError> {
+        let mut records = Vec::new();
+        self.store.scan_prefix(Table::Pins, &record_key(prefix), &mut |key, row| {
+            records.push(match StateEntry::from_proto(row) {
+                Ok(StateEntry::Record(key, value)) => Ok((key, value)),
+                _ => Err(damaged(key.escape_ascii(), "invalid record")),
+            });
+            ControlFlow::Continue(())
+        })?;
+        records.into_iter().collect()
     }
 
     fn list(self: Arc<Self>) -> PageStream<Pin, StateError> {
@@ -240,18 +365,25 @@ impl StateRead for DsState {
 }
 
 impl State for DsState {
+    fn has_requests(&self) -> bool {
+        true
+    }
+
     fn apply(&self, changes: &[PinsetChange], mark: Bytes) -> Result<(), StateError> {
+        let edits = changes.iter().filter_map(|change| match change {
+            PinsetChange::Pinned(pin) => Some(Edit::Request(Owner::SHARED, Pin::clone(pin))),
+            PinsetChange::Unpinned(cid) => Some(Edit::Unpin(*cid)),
+            PinsetChange::Resync => None,
+        });
+        self.edit(edits.collect(), mark).map(drop)
+    }
+
+    fn edit(&self, edits: Vec<Edit>, mark: Bytes) -> Result<Vec<PinsetChange>, StateError> {
         let _alone = self.write_alone();
-        // If a pin changes twice, only the last change counts. So each row is read only once.
-        let mut last = Rows::new();
-        for change in changes {
-            match change {
-                PinsetChange::Pinned(pin) => drop(last.insert(pin.cid.sort_key().into(), Some(pin.to_proto()))),
-                PinsetChange::Unpinned(cid) => drop(last.insert(cid.sort_key().into(), None)),
-                PinsetChange::Resync => {}
-            }
-        }
-        Ok(self.write(last, Some(mark))?)
+        let (mut rows, mut changes) = (Rows::new(), Vec::with_capacity(edits.len()));
+        edits.into_iter().try_for_each(|edit| self.edit_row(&mut rows, edit, &mut changes))?;
+        self.write(rows, Some(mark))?;
+        Ok(changes)
     }
 
     fn mark(&self) -> Result<Option<Bytes>, StateError> {
@@ -263,13 +395,21 @@ impl State for DsState {
         pins: &mut dyn Iterator<Item = Result<Pin, StateError>>,
         mark: Option<Bytes>,
     ) -> Result<(), StateError> {
+        self.replace_entries(&mut pins.map(|pin| pin.map(StateEntry::Pin)), mark)
+    }
+
+    fn replace_entries(
+        &self,
+        entries: &mut dyn Iterator<Item = Result<StateEntry, StateError>>,
+        mark: Option<Bytes>,
+    ) -> Result<(), StateError> {
         let _alone = self.write_alone();
         let mut unmarked = Batch::new();
         unmarked.delete(Table::Pins, MARK);
         self.store.write(unmarked)?;
         // While the mark is missing, it is known that the pinset is incomplete.
         self.store.sync()?;
-        self.replace_pins(pins)?;
+        self.replace_rows(entries)?;
         // Raft's import and cleanup empty the table directly, before they call this.
         let totals = totals_of(&*self.store)?;
         *self.totals() = totals;
@@ -284,21 +424,10 @@ impl State for DsState {
     }
 
     fn freeze(&self, visit: &mut VisitPin<'_>) -> Result<Option<Bytes>, StateError> {
-        let (mut mark, mut failed) = (None, None);
-        self.store.scan(Table::Pins, Bound::Unbounded, Bound::Unbounded, &mut |key, row| {
-            if key == MARK {
-                mark = Some(Bytes::copy_from_slice(row));
-                return ControlFlow::Continue(());
-            }
-            let visited = Cid::from_sort_key(key).map_err(|e| damaged(hex::encode(key), e));
-            match visited.and_then(|cid| visit(&cid, row)) {
-                Ok(()) => ControlFlow::Continue(()),
-                Err(error) => {
-                    failed = Some(error);
-                    ControlFlow::Break(())
-                }
-            }
-        })?;
-        failed.map_or(Ok(mark), Err)
+        self.freeze_rows(|cid, row| cid.map_or(Ok(()), |cid| visit(&cid, pin_part(row))))
+    }
+
+    fn freeze_entries(&self, visit: &mut VisitEntry<'_>) -> Result<Option<Bytes>, StateError> {
+        self.freeze_rows(|_, row| visit(row))
     }
 }

@@ -243,7 +243,14 @@ fn hello(running: &Running) -> Hello {
     let metrics = running.engine.metrics().borrow().clone();
     let members = metrics.membership_config.nodes().map(|(member, ())| *member).collect();
     let begun = metrics.last_log_index.is_some_and(|last| last > 0);
-    Hello { members, progress: running.progress(), begun, cluster: running.machine.cluster(), reads_welcome_to: true }
+    Hello {
+        members,
+        progress: running.progress(),
+        begun,
+        cluster: running.machine.cluster(),
+        reads_welcome_to: true,
+        reads_edits: running.machine.reads_edits(),
+    }
 }
 
 #[cfg(test)]

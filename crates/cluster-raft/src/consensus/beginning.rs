@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
 /// A peer that takes longer to answer `Hello` counts as silent.
-const HELLO_MAX: Duration = Duration::from_secs(2);
+pub(super) const HELLO_MAX: Duration = Duration::from_secs(2);
 
 impl RaftConsensus {
     /// Founds a cluster with the other members in the configuration, or gets this peer into the one that they are in

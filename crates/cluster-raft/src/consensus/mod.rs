@@ -4,6 +4,7 @@
 mod answering;
 mod asking;
 mod beginning;
+mod editing;
 mod starting;
 
 use self::answering::{Foreign, Receiving};
@@ -15,7 +16,7 @@ use crate::machine::Machine;
 use crate::members::{ChangeOfMembers, MemberChange};
 use crate::offline;
 use crate::proposer::{Order, Patience, QUEUE_MAX, wait_for_leader};
-use crate::runtime::{Runtime, in_time, sleep};
+use crate::runtime::{Instant, Runtime, in_time, sleep};
 use crate::types::{Change, Engine, LogId, Member, decode, encode};
 use crate::wire::Courier;
 use async_trait::async_trait;
@@ -25,7 +26,7 @@ use cluster_component::errors::{ConsensusError, StartError};
 use cluster_component::ports::{Clock, Entropy};
 use cluster_component::tasks::TaskScope;
 use cluster_types::store::Datastore;
-use cluster_types::{Cid, PeerId, Pin};
+use cluster_types::{Cid, Edit, PeerId, Pin};
 use futures::stream::BoxStream;
 use openraft::LogIdOptionExt;
 use openraft::error::Fatal;
@@ -92,6 +93,8 @@ pub struct RaftConsensus {
     /// The same, if their cluster has another identity.
     logged: LoggedPeers,
     receiving: tokio::sync::Mutex<Option<Receiving>>,
+    /// When the members were last asked whether all of them read format 2, and the result.
+    formats: tokio::sync::Mutex<Option<(Instant, bool)>>,
 }
 
 #[derive(Clone)]
@@ -153,6 +156,7 @@ impl RaftConsensus {
             foreign: Mutex::default(),
             logged: LoggedPeers::default(),
             receiving: tokio::sync::Mutex::new(None),
+            formats: tokio::sync::Mutex::new(None),
         }
     }
 
@@ -368,6 +372,11 @@ impl Consensus for RaftConsensus {
 
     async fn log_unpin(&self, cid: &Cid) -> Result<(), ConsensusError> {
         self.change(Change::Remove(*cid)).await
+    }
+
+    async fn log_edits(&self, edits: Vec<Edit>) -> Result<(), ConsensusError> {
+        let running = self.running()?;
+        running.runtime.enter(self.propose_edits(&running, edits)).await
     }
 
     fn state(&self) -> Arc<dyn StateRead> {

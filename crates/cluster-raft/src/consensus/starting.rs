@@ -102,6 +102,7 @@ impl RaftConsensus {
         let running = Running { runtime, engine, log, machine, orders, changes_of_members, restored };
         *self.running.lock() = Some(running);
         spawn("raft-put-out", Arc::clone(&self).notify_if_removed());
+        spawn("raft-format", Arc::clone(&self).switch_format());
         spawn("raft-identity", Arc::clone(&self).give_identity());
         if !founded && founds {
             spawn("raft-founding", self.found_with(others.into_iter().collect()));

@@ -4,7 +4,7 @@ mod files;
 mod room;
 
 use super::*;
-use crate::types::{Change, Group, Proposal};
+use crate::types::{Change, Group, Proposal, encode};
 use bytes::BytesMut;
 use cluster_component::component::StateRead;
 use cluster_datastore::{Access, MemoryStore, WatchedStore};
@@ -124,7 +124,7 @@ fn each_checked_or_installed_piece_counts_as_progress() {
 
     file.check().expect("whole");
     assert_eq!(handled(), 2 * pieces);
-    let mut pins = file.pins();
+    let mut pins = file.entries();
     pins.next().expect("a pin").expect("whole");
     assert_eq!(handled(), 2 * pieces + 1, "progress is reported per piece, not at the end");
     assert_eq!(pins.count(), 399);

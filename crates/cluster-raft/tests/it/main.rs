@@ -3,6 +3,7 @@
 
 mod cluster;
 mod damage;
+mod formats;
 mod histories;
 mod identities;
 mod offline;

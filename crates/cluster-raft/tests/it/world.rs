@@ -37,6 +37,8 @@ pub(crate) struct Lan {
     pub(crate) piece_travels: Mutex<Duration>,
     /// The peer that gets no log entries and heartbeats from the leader.
     pub(crate) deaf: Mutex<Option<PeerId>>,
+    /// The peer that behaves like a version that reads only format 1.
+    pub(crate) outdated: Mutex<Option<PeerId>>,
     /// Requests for votes that are held back until two peers want to lead in the same term.
     pub(crate) split: SplitVote,
     /// Holds back the second step of a membership change.
@@ -152,6 +154,13 @@ fn piece_number(message: &[u8]) -> Option<u32> {
     of_piece.map(|piece| piece.expect("a piece")["Piece"].piece)
 }
 
+fn outdated_hello(answer: &[u8]) -> Bytes {
+    let mut body: serde_json::Value = serde_ipld_dagcbor::from_slice(&answer[HEAD..]).expect("a hello");
+    body["Hello"].as_object_mut().expect("fields").remove("reads_edits");
+    let body = serde_ipld_dagcbor::to_vec(&body).expect("written");
+    [&[1][..], &crc32fast::hash(&body).to_be_bytes(), &body].concat().into()
+}
+
 struct Post {
     from: PeerId,
     lan: Arc<Lan>,
@@ -190,6 +199,10 @@ impl Courier for Post {
         let to = self.lan.there.lock().get(peer).cloned();
         let refused = |reason: String| NetError::Unreachable { peer: *peer, reason };
         let to = to.ok_or_else(|| refused("connection refused".into()))?;
+        let is_outdated = *self.lan.outdated.lock() == Some(*peer);
+        if is_outdated && message[0] != 1 {
+            return Err(refused("unknown format".into()));
+        }
         // A message that has arrived is handled to its end, even if the sender stops waiting.
         let answer = tokio::spawn(async move { to.message(message).await });
         let answer = answer.await.map_err(|e| refused(e.to_string()))?.map_err(|e| refused(e.to_string()))?;
@@ -197,7 +210,7 @@ impl Courier for Post {
             return Err(refused("the connection broke".into()));
         }
         self.lan.travel(*peer, self.from).await;
-        Ok(answer)
+        Ok(if is_outdated && is(&answer, "Hello") { outdated_hello(&answer) } else { answer })
     }
 }
 
@@ -239,6 +252,7 @@ impl World {
             pieces: Mutex::default(),
             lost_piece: Mutex::default(),
             piece_travels: Mutex::default(),
+            outdated: Mutex::default(),
             deaf: Mutex::default(),
             split: SplitVote::default(),
             half_change: HalfChange::default(),

@@ -1,11 +1,12 @@
 //! What every [`Consensus`] must do at one peer; what several peers must agree on is tested by each component's own
 //! simulation.
 
-use super::{cid, pin};
+use super::{check_edited, cid, edits, pin};
 use crate::eventually;
 use cluster_component::component::{Consensus, Leadership, PinsetChange};
 use cluster_component::errors::ConsensusError;
-use cluster_types::PeerId;
+use cluster_types::request::RECORD_BYTES_MAX;
+use cluster_types::{Edit, PeerId};
 use futures::{FutureExt, StreamExt};
 use std::sync::Arc;
 
@@ -36,6 +37,13 @@ pub async fn run(subject: &Subject) {
 
     trust_can_change(&**consensus);
     changes_are_visible_and_published(&**consensus).await;
+    // The default of `log_edits` has neither records nor owners.
+    if !matches!(
+        consensus.log_edits(vec![Edit::Record(String::new(), None)]).await,
+        Err(ConsensusError::Unsupported(_))
+    ) {
+        run_edits(&**consensus).await;
+    }
     many_at_once_are_all_there(consensus).await;
     consensus.wait_for_sync().await.expect("in sync");
 
@@ -43,6 +51,22 @@ pub async fn run(subject: &Subject) {
     consensus.shutdown().await;
     assert_eq!(consensus.log_pin(pin(1, "late")).await, Err(ConsensusError::NotRunning));
     assert_eq!(consensus.log_unpin(&cid(1)).await, Err(ConsensusError::NotRunning));
+}
+
+/// Runs the part of the suite for a consensus with requests and records. Its pinset must be empty.
+///
+/// # Panics
+/// When the component violates the contract.
+pub async fn run_edits(consensus: &dyn Consensus) {
+    let steps = edits();
+    for (step, edits) in steps.iter().enumerate() {
+        consensus.log_edits(edits.clone()).await.expect("logged");
+        consensus.wait_for_sync().await.expect("in sync");
+        check_edited(&*consensus.state(), &steps[..=step]);
+    }
+    let too_large = Edit::Record("a/3".into(), Some(vec![0; RECORD_BYTES_MAX + 1]));
+    consensus.log_edits([&steps[1][..], &[too_large]].concat()).await.expect_err("a record is too large");
+    check_edited(&*consensus.state(), &steps);
 }
 
 fn trust_can_change(consensus: &dyn Consensus) {

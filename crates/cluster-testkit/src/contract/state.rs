@@ -1,10 +1,10 @@
 //! What every [`State`] must do.
 
-use super::{cid, pin, summary};
+use super::{check_edited, cid, edits, pin, summary};
 use bytes::Bytes;
 use cluster_component::component::{PinsetChange, State, StateRead};
 use cluster_component::errors::StateError;
-use cluster_types::{Cid, Pin, PinsetDigest};
+use cluster_types::{Cid, Pin, PinsetDigest, StateEntry};
 use futures::StreamExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +23,9 @@ pub async fn run<S: State>(make: &mut dyn FnMut() -> Arc<S>) {
     what_stays_is_there_while_a_pinset_is_replaced(&*make());
     replacing_cut_short_leaves_no_mark(&*make());
     agrees_with_a_map(&*make());
+    if make().has_requests() {
+        edits_take_effect_and_are_in_snapshots(&*make(), &*make(), &*make());
+    }
 }
 
 fn put(number: u64, name: &str) -> PinsetChange {
@@ -53,6 +56,25 @@ fn changes_take_effect_in_order(state: &dyn State) {
     assert_eq!((state.len(), state.mark()), (Ok(1), Ok(Some(mark("second")))));
     state.apply(&[PinsetChange::Unpinned(cid(1))], mark("third")).expect("applied");
     assert_eq!((state.len(), state.is_empty()), (Ok(0), Ok(true)));
+}
+
+fn edits_take_effect_and_are_in_snapshots(state: &dyn State, copy: &dyn State, plain: &dyn State) {
+    let steps = edits();
+    for (step, edits) in steps.iter().enumerate() {
+        let changes = state.edit(edits.clone(), mark("m")).expect("applied");
+        check_edited(state, &steps[..=step]);
+
+        let mut entries = Vec::new();
+        let frozen = state.freeze_entries(&mut |stored| {
+            entries.push(StateEntry::from_proto(stored).expect("an entry"));
+            Ok(())
+        });
+        copy.replace_entries(&mut entries.into_iter().map(Ok), frozen.expect("frozen")).expect("replaced");
+        check_edited(copy, &steps[..=step]);
+
+        plain.apply(&changes, mark("m")).expect("applied");
+        assert_eq!((copy.digest(), plain.digest()), (state.digest(), state.digest()), "a digest is of combined pins");
+    }
 }
 
 fn pages_are_in_the_listing_order(state: &dyn State) {

@@ -18,14 +18,13 @@ pub(super) fn export(folder: &Folder, file: Option<&Path>) -> Result<(), Failure
     let client = client(configuration.restapi.as_ref()).doing(doing)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().doing(doing)?;
     runtime.block_on(async {
-        let mut pins = client.allocations("").await.map_err(describe_failure).doing(doing)?;
+        let mut pins = client.export().await.map_err(describe_failure).doing(doing)?;
         let (mut out, progress) = (Output::open(file)?, export_bar(file));
         let written = async {
             let (mut out, mut line) = (progress.watch(&mut out), Vec::new());
             while let Some(pin) = pins.try_next().await.map_err(io::Error::other)? {
                 line.clear();
-                pin.write_json(&mut line);
-                line.push(b'\n');
+                pin.write_line(&mut line);
                 out.write_all(&line)?;
             }
             out.flush()

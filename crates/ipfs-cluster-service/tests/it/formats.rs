@@ -62,6 +62,16 @@ fn proc_a_raft_folder_of_version_1_opens_without_loss() {
     opens_whole("1-raft.tar.gz");
 }
 
+/// It was killed. Its snapshot and its log have requests of users, and `export.json` is its export.
+#[test]
+fn proc_a_raft_folder_of_version_2_opens_without_loss() {
+    let home = tempfile::tempdir().expect("home");
+    unpack("2-raft.tar.gz", home.path());
+    let export = crate::peer::CtlRun::of(crate::peer::service().arg("-c").arg(home.path()).args(["state", "export"]));
+    assert_eq!(export.stdout, std::fs::read_to_string(home.path().join("export.json")).expect("there"));
+    is_whole(&home);
+}
+
 /// It was killed after a compaction, while the next generation was open.
 #[test]
 fn proc_a_crdt_folder_of_version_2_opens_without_loss() {

@@ -43,6 +43,7 @@ mod raft_trouble;
 mod reference;
 mod repairs;
 mod replication;
+mod requests;
 mod restarts;
 mod reverse_proxies;
 mod same_identity;

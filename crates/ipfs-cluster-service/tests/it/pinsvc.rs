@@ -13,7 +13,7 @@ use std::net::TcpStream;
 use std::path::Path;
 
 /// Reads the port of the API from the configuration.
-fn port(folder: &Path) -> u16 {
+pub(crate) fn port(folder: &Path) -> u16 {
     let text = std::fs::read_to_string(folder.join("service.json")).expect("a configuration");
     let config: Value = serde_json::from_str(&text).expect("JSON");
     let listen = config["api"]["pinsvcapi"]["http_listen_multiaddress"].as_str().expect("an address");
@@ -22,10 +22,16 @@ fn port(folder: &Path) -> u16 {
 
 /// Sends a request. Returns the status and the body of the answer.
 fn ask(port: u16, method: &str, target: &str, body: &Value) -> (u16, Value) {
+    ask_with("", port, method, target, body)
+}
+
+/// The same with further headers, each of which ends with CR LF.
+pub(crate) fn ask_with(headers: &str, port: u16, method: &str, target: &str, body: &Value) -> (u16, Value) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let length = body.len();
-    let head =
-        format!("{method} {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n");
+    let head = format!(
+        "{method} {target} HTTP/1.1\r\nHost: x\r\n{headers}Connection: close\r\nContent-Length: {length}\r\n\r\n"
+    );
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
     stream.write_all((head + &body).as_bytes()).expect("sent");
     let mut answer = String::new();
@@ -35,7 +41,7 @@ fn ask(port: u16, method: &str, target: &str, body: &Value) -> (u16, Value) {
     (status, serde_json::from_str(body).unwrap_or_default())
 }
 
-fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
+pub(crate) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
     value.pointer(pointer).and_then(Value::as_str).unwrap_or("")
 }
 

@@ -217,7 +217,7 @@ async fn proc_a_raft_peer_with_a_damaged_log_fails_and_rejoins_while_the_others_
     // An older or newer version could have written the entry in this format.
     assert_eq!(spoil(&places[2], Table::RaftLog, |key| key == last, |row| row[0] += 6), 1);
     let said = ends(damaged, &["daemon"]);
-    assert!(said.contains("it has format 7, but this version reads format 1"), "{said}");
+    assert!(said.contains("it has format 7, but this version reads formats 1 to 2"), "{said}");
     assert!(said.contains("export the pinset with the version that wrote it"), "{said}");
 
     spoil(&places[2], Table::RaftLog, |key| key == last, |row| row[0] -= 6);

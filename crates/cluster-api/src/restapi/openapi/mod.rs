@@ -98,7 +98,7 @@ fn row(route: Route) -> Row {
         Route::DrainCancel => ("Stop draining a peer", &[], One("DrainProgress")),
         Route::DrainProgress => ("Get the progress of a draining peer", &[], One("DrainProgress")),
         Route::Add => ("Add files and pin them", ADD, Lines("AddedOutput")),
-        Route::Allocations => ("List the pinset", &["filter", "local"], Lines("Pin")),
+        Route::Allocations => ("List the pinset", &["filter", "local", "requests"], Lines("Pin")),
         Route::Allocation => ("Get a pin", &[], One("Pin")),
         Route::StatusAll => ("List the status of all pins", &["local", "filter", "cids"], Lines("GlobalPinInfo")),
         Route::Recover => ("Retry a failed pin", &["local"], One("GlobalPinInfo")),

@@ -32,6 +32,7 @@ pub(super) fn parameter(name: &str) -> Value {
     }
     let (schema, description) = match name {
         "local" => (json!({"type": "boolean"}), "Run only on this peer"),
+        "requests" => (json!({"type": "boolean"}), "List all pins as in an export, with the field `requests`"),
         "dry-run" => (json!({"type": "boolean"}), "Only report what would be moved"),
         "stop" => (json!({"type": "boolean"}), "Stop once the moves in progress have finished"),
         "filter" => (json!({"type": "string"}), "Comma-separated pin types or statuses"),

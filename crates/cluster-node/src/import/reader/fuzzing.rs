@@ -8,7 +8,9 @@ use cluster_component::text::utf8_reader;
 pub fn samples() -> Vec<Vec<u8>> {
     let pin = r#"{"name":"Köln \u00e4","max_depth":-1,"type":"pin","metadata":{"k":"v"},"x":[-1.5e+3,true,null],"cid":"bafkqaaa"}"#;
     let utf16 = format!("\u{feff}{pin}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    vec![format!("{pin}\n{pin}\n").into_bytes(), format!("[{pin},\r\n{pin}]").into_bytes(), utf16]
+    let backup =
+        format!(r#"{{"record":"k","value":"AQ=="}} {{"cid":"bafkqaaa","requests":[{{"owner":"o","pin":{pin}}}]}}"#);
+    vec![backup.into_bytes(), format!("{pin}\n{pin}\n").into_bytes(), format!("[{pin},\r\n{pin}]").into_bytes(), utf16]
 }
 
 /// # Panics

@@ -16,6 +16,7 @@ mod log;
 mod peer;
 mod placement;
 mod raft;
+mod requests;
 mod scenarios;
 mod waits;
 mod world;

@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, setup};
 use cluster_component::component::Cluster as _;
-use cluster_component::ports::Clock;
+use cluster_component::ports::{Clock, PubSub, Topic};
 use cluster_types::health::Presence;
 use cluster_types::rebalance::RebalanceOrder;
 use cluster_types::{ClusterHealth, Condition, PinOptions};
@@ -35,17 +35,19 @@ impl Cluster {
         (0..self.peers.len()).filter(|number| allocations.contains(&self.id(*number))).collect()
     }
 
-    fn expiring_in(&self, secs: u64) -> PinOptions {
+    pub(super) fn expiring_in(&self, secs: u64) -> PinOptions {
         let expire_at = self.peers[0].clock.now().wall.saturating_add(Duration::from_secs(secs));
         PinOptions { expire_at, ..PinOptions::default() }
     }
 }
 
 #[test]
-fn peers_without_a_majority_move_nothing_and_undo_no_change() {
+fn peers_without_a_majority_repair_what_they_hold_and_undo_no_change() {
     for (count, near) in [(5, 3), (4, 2)] {
         let cluster = Cluster::of(count, &repinning(2));
-        (0..16).for_each(|item| cluster.pin_with(item, &[0, 1], cluster.expiring_in(900)));
+        (0..16).for_each(|item| {
+            cluster.pin_with(item, &[0, if item % 2 == 0 { 1 } else { near }], cluster.expiring_in(900))
+        });
         cluster.run(5);
         let ids: Vec<_> = (0..count).map(|number| cluster.id(number)).collect();
         cluster.net.partition(&[&ids[..near], &ids[near..]]);
@@ -53,7 +55,9 @@ fn peers_without_a_majority_move_nothing_and_undo_no_change() {
         (0..8).for_each(|item| cluster.pin_with(item, &[], PinOptions::default()));
         (8..16).for_each(|item| drop(cluster.ask(0, move |c| async move { c.unpin(&cid(item)).await })));
         cluster.run(300);
-        assert!(cluster.reports(near, "moves no copies"));
+        assert!(cluster.reports(near, "moves no copies except for repairs"));
+        let repaired = (0..16).filter(|item| cluster.peers[near + 1].daemon.holds(&cid(*item)).is_some());
+        assert_eq!(Vec::from_iter(repaired), Vec::from_iter((1..16).step_by(2)));
         let refused = cluster.ask(near, |c| c.rebalance(RebalanceOrder::Start));
         assert!(refused.is_err_and(|error| error.to_string().contains("members are present")));
         cluster.net.heal();
@@ -64,6 +68,21 @@ fn peers_without_a_majority_move_nothing_and_undo_no_change() {
             assert_eq!(left, Vec::from_iter(0..8), "at {number} of {count}");
         }
     }
+}
+
+#[test]
+fn peers_without_a_majority_move_nothing_while_a_peer_of_an_earlier_version_is_known() {
+    let mut cluster = Cluster::of(4, &repinning(2));
+    cluster.pin_with(1, &[0, 3], PinOptions::default());
+    // An empty report is that of an earlier version.
+    let (earlier, topic) = (cluster.net.join(super::peer::name_of(9)), Topic("ipfs-cluster.history".into()));
+    cluster.ask(0, |_| async move { earlier.publish(&topic, Default::default()).await }).expect("published");
+    cluster.run(5);
+
+    (2..4).for_each(|number| cluster.crash(number));
+    cluster.run(900);
+
+    assert_eq!(cluster.allocated(1), [0, 3]);
 }
 
 #[test]

@@ -43,7 +43,7 @@ fn a_flipped_bit_in_a_snapshot_stops_no_start_and_is_repaired_when_it_is_sent() 
     drop(sent);
     let rebuilt = machine.current_snapshot().expect("rebuilt").expect("a snapshot").snapshot;
 
-    assert_eq!(rebuilt.pins().flatten().count() as u64, PINS);
+    assert_eq!(rebuilt.entries().flatten().count() as u64, PINS);
     assert_eq!(store.check_intact(), Ok(()));
 }
 

@@ -60,7 +60,7 @@ fn only_one_snapshot_is_on_the_disk_and_an_interrupted_one_is_rebuilt() {
         let machine = open(&store, Arc::new(DsState::open(Arc::clone(&store)).expect("opened")));
         let file = machine.current_snapshot().expect("rebuilt").expect("a snapshot").snapshot;
 
-        assert_eq!((file.pins().flatten().count(), pieces(&*store)), (PINS, PINS), "after {writes} writes");
+        assert_eq!((file.entries().flatten().count(), pieces(&*store)), (PINS, PINS), "after {writes} writes");
     }
 }
 

@@ -1,0 +1,97 @@
+//! How a new request changes those that its CID has, and which edits record that.
+
+use super::{Refusal, refuse, sharded};
+use cluster_types::{Cid, Edit, Owner, Pin, PinType, Requests, StateEntry, Timestamp};
+use std::collections::BTreeSet;
+
+/// The most bytes of the requests for one CID, as a line of an export. Their stored form is smaller. Each change of
+/// the CID reads all of them.
+pub const REQUESTS_BYTES_MAX: usize = 4 << 20;
+
+/// Makes an upload keep what the earlier request of its owner asked for: the longer life, the name unless it has one,
+/// the other metadata, and the copies unless it `can_lower` them.
+pub fn extend(upload: &mut Pin, earlier: &Pin, can_lower: bool) {
+    if !can_lower && sharded::has_fewer_copies(upload, earlier) {
+        copy_factors(upload, earlier);
+    }
+    let (options, earlier) = (&mut upload.options, &earlier.options);
+    if earlier.expire_at.is_zero() || !options.expire_at.is_zero() && options.expire_at < earlier.expire_at {
+        options.expire_at = earlier.expire_at;
+    }
+    if options.name.is_empty() {
+        options.name.clone_from(&earlier.name);
+    }
+    for (key, value) in earlier.metadata.iter().flatten() {
+        options.metadata.get_or_insert_default().entry(key.clone()).or_insert_with(|| value.clone());
+    }
+}
+
+/// Removes the requests that pinning a CID again replaces. If the client `names_copies`, these also apply to the users
+/// of the Pinning Service API, who cannot choose any.
+pub fn replace(requests: &mut Requests, pin: &Pin, names_copies: bool) {
+    requests.by_owner.retain(|owner, _| !owner.is_replaceable());
+    for (_, request) in requests.by_owner.iter_mut().filter(|(owner, _)| names_copies && owner.is_user()) {
+        copy_factors(request, pin);
+    }
+}
+
+/// The time of a new request: in the first second from `now` that no other owner has. Times are stored in seconds, and
+/// they decide which request is the oldest, and tell the IDs of equal requests apart.
+#[must_use]
+pub fn free_time(requests: &Requests, owner: &Owner, now: Timestamp) -> Timestamp {
+    let others = requests.by_owner.iter().filter(|(other, _)| *other != owner);
+    let taken: BTreeSet<i64> = others.map(|(_, pin)| pin.timestamp.unix_secs()).collect();
+    (now.unix_secs()..)
+        .find(|secs| !taken.contains(secs))
+        .map_or(now, |secs| Timestamp::from_unix(secs, now.subsec_nanos()))
+}
+
+/// Checks the size of all requests for a CID, and of the pin that they combine to.
+///
+/// # Errors
+/// When one of the two is too large.
+pub fn check_size(requests: &Requests) -> Result<(), Refusal> {
+    requests.pin().map_or(Ok(()), |pin| super::check_size(&pin.options))?;
+    let mut line = Vec::new();
+    StateEntry::from(requests.clone()).write_line(&mut line);
+    if line.len() <= REQUESTS_BYTES_MAX {
+        return Ok(());
+    }
+    refuse(format!(
+        "the {} requests for this CID would have {} bytes, and the limit is {REQUESTS_BYTES_MAX}: use less metadata, \
+         or remove other requests",
+        requests.by_owner.len(),
+        line.len()
+    ))
+}
+
+/// The edits that lead from one state of a CID to another. The request of `renewed` is written even if it is the same,
+/// so that it outlives a concurrent removal.
+#[must_use]
+pub fn edits(cid: Cid, before: &Requests, after: &Requests, renewed: Option<&Owner>) -> Vec<Edit> {
+    let new =
+        after.by_owner.iter().filter(|(owner, pin)| Some(*owner) == renewed || before.by_owner.get(owner) != Some(pin));
+    let mut edits: Vec<Edit> =
+        new.filter_map(|(owner, _)| Some(Edit::Request(owner.clone(), after.of(owner)?))).collect();
+    let moves = edits.is_empty() && !after.by_owner.is_empty() && after.allocations != before.allocations;
+    let gone = before.by_owner.keys().filter(|owner| !after.by_owner.contains_key(owner));
+    edits.extend(gone.map(|owner| Edit::Withdraw(cid, owner.clone())));
+    edits.extend(moves.then(|| Edit::Place(cid, after.allocations.clone())));
+    edits
+}
+
+/// When the next request expires; zero if none does. Sharded content expires as a whole, with its meta pin.
+#[must_use]
+pub fn next_expiry(requests: &Requests) -> Timestamp {
+    let all = requests.by_owner.values();
+    let next = match all.clone().all(|pin| pin.kind == PinType::Data) {
+        true => all.map(|pin| pin.options.expire_at).filter(|at| !at.is_zero()).min(),
+        false => requests.pin().filter(|pin| pin.kind == PinType::Meta).map(|pin| pin.options.expire_at),
+    };
+    next.unwrap_or(Timestamp::ZERO)
+}
+
+fn copy_factors(pin: &mut Pin, from: &Pin) {
+    pin.options.replication_factor_min = from.options.replication_factor_min;
+    pin.options.replication_factor_max = from.options.replication_factor_max;
+}

@@ -1,0 +1,196 @@
+//! Sets and removes the requests of single owners, and keeps the allocations in step with their combined pin. The
+//! rules are in `cluster_core::pinset::requests`.
+
+use super::MainCluster;
+use super::pin::invalid;
+use cluster_component::errors::ClusterError;
+use cluster_component::trace::{self, SpanKind, TraceId, Value};
+use cluster_component::{PAGE_MAX, PageStream};
+use cluster_core::pinset::{follow, requests};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, StateEntry};
+use futures::{StreamExt, stream};
+use std::sync::Arc;
+
+impl MainCluster {
+    /// Reads the requests for a CID, together with the reads of other clients.
+    pub(super) async fn stored_requests(&self, cid: Cid) -> Result<Requests, ClusterError> {
+        let state = Arc::clone(&self.state);
+        Ok(self.reads.run(move || state.requests(&cid)).await.ok_or(ClusterError::Shutdown)??)
+    }
+
+    /// All pins with their requests.
+    pub(super) fn list_entries(&self) -> PageStream<StateEntry, ClusterError> {
+        let pages = stream::try_unfold((Arc::clone(&self.state), None), |(state, after)| async move {
+            let page: Vec<StateEntry> =
+                state.requests_page(after.as_ref(), PAGE_MAX)?.into_iter().map(Into::into).collect();
+            Ok(page.last().map(StateEntry::cid).map(|last| (page, (state, last))))
+        });
+        pages.boxed()
+    }
+
+    /// Sets the shared request in place of those that it replaces. Returns the combined pin.
+    pub(super) async fn log_replacement(&self, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
+        self.set_request(&Owner::SHARED, pin, purpose, true).await?.pin().ok_or(ClusterError::NotPinned)
+    }
+
+    /// Sets the request of one owner, and returns it.
+    pub(super) async fn log_request(&self, owner: &Owner, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
+        if pin.kind != PinType::Data {
+            return Box::pin(self.log_part(owner, pin)).await;
+        }
+        let (cid, logged) = (pin.cid, self.set_request(owner, pin, purpose, false).await?);
+        // A consensus without requests has stored only the combined pin. The user needs the ID of that.
+        if owner.is_user() && logged.by_owner.len() > 1 {
+            self.parts.consensus.wait_for_sync().await?;
+            if let StateEntry::Pin(combined) = self.stored_requests(cid).await?.into() {
+                return Ok(combined);
+            }
+        }
+        logged.of(owner).ok_or(ClusterError::NotPinned)
+    }
+
+    /// Sharded content has only the shared request. So an upload by a user cannot lower its copies.
+    async fn log_part(&self, owner: &Owner, mut pin: Pin) -> Result<Pin, ClusterError> {
+        if pin.kind == PinType::Meta
+            && let Some(earlier) = self.stored_pin(pin.cid).await?
+        {
+            let can_lower = *owner == Owner::SHARED && names_copies(&pin);
+            pin = self.checked(owner, pin, Some(&earlier), self.parts.clock.now().wall).await?;
+            requests::extend(&mut pin, &earlier, can_lower);
+        }
+        self.log_pin(pin).await
+    }
+
+    async fn set_request(
+        &self,
+        owner: &Owner,
+        pin: Pin,
+        purpose: Purpose,
+        replaces: bool,
+    ) -> Result<Requests, ClusterError> {
+        let (cid, now, names_copies) = (pin.cid, self.parts.clock.now().wall, names_copies(&pin));
+        let before = self.stored_requests(cid).await?;
+        let mut after = before.clone();
+        follow::separate(&mut after);
+        let existing =
+            before.pin().filter(|existing| replaces || existing.kind != PinType::Data).or_else(|| after.of(owner));
+        let mut pin = self.completed(owner, pin, purpose, existing.as_ref()).await?;
+        if replaces {
+            requests::replace(&mut after, &pin, names_copies);
+        }
+        if purpose != Purpose::Verbatim {
+            pin.timestamp = requests::free_time(&after, owner, now);
+        }
+        after.by_owner.insert(owner.clone(), Pin { allocations: Vec::new(), ..pin.clone() });
+        requests::check_size(&after).map_err(invalid)?;
+        after.allocations = self.allocate_with(&pin, &before, &after).await?;
+        let combined = after.pin().ok_or(ClusterError::NotPinned)?;
+        match before.is_plain() && after.is_plain() {
+            true => self.pin_log.commit(&combined, now).await?,
+            false => {
+                self.pin_log.commit_edits(&combined, requests::edits(cid, &before, &after, Some(owner)), now).await?
+            }
+        }
+        self.overlaps.lock().note(cid, &after);
+        Ok(after)
+    }
+
+    /// Checks a request, and completes it for its purpose.
+    async fn completed(
+        &self,
+        owner: &Owner,
+        mut pin: Pin,
+        purpose: Purpose,
+        existing: Option<&Pin>,
+    ) -> Result<Pin, ClusterError> {
+        let (timestamp, can_lower) = (pin.timestamp, names_copies(&pin));
+        // An update is not checked against the existing pin, and must not land on sharded content.
+        let is_sharded = existing.is_some_and(|existing| existing.kind != PinType::Data);
+        let update = pin.options.pin_update.take_if(|_| purpose == Purpose::Verbatim || is_sharded);
+        let mut pin = self.checked(owner, pin, existing, self.parts.clock.now().wall).await?;
+        match (purpose, existing) {
+            (Purpose::Verbatim, _) => (pin.timestamp, pin.options.pin_update) = (timestamp, update),
+            (Purpose::Upload, Some(earlier)) => requests::extend(&mut pin, earlier, can_lower),
+            (Purpose::Successor(old), _) if old != pin.cid => {
+                pin.options.pin_update = Some(self.stored_version(old).await?)
+            }
+            _ => {}
+        }
+        Ok(pin)
+    }
+
+    /// The allocations of a CID after a new request. Those of the request itself are where its blocks are.
+    async fn allocate_with(
+        &self,
+        request: &Pin,
+        before: &Requests,
+        after: &Requests,
+    ) -> Result<Vec<PeerId>, ClusterError> {
+        let Some(mut combined) = after.pin().filter(|pin| !pin.is_everywhere()) else { return Ok(Vec::new()) };
+        let (given, (min, max)) = (&request.allocations, copies(&combined));
+        if after.by_owner.len() == 1 && (min..=max).contains(&given.len()) {
+            return Ok(given.clone());
+        }
+        let preferred = given.iter().chain(request.options.user_allocations.iter().flatten());
+        combined.options.user_allocations = Some(preferred.copied().collect());
+        // Too few peers for what was asked earlier do not fail this request. The planner adds them later.
+        let mut own = match self.allocate(&combined, before.pin()).await {
+            Err(ClusterError::Allocation(_)) if !given.is_empty() => given.clone(),
+            Err(ClusterError::Allocation(_)) if copies(request).0 < min => self.allocate(request, before.pin()).await?,
+            chosen => return chosen,
+        };
+        let stored: Vec<PeerId> = before.allocations.iter().filter(|peer| !own.contains(peer)).copied().collect();
+        own.extend(stored);
+        own.truncate(max);
+        Ok(own)
+    }
+
+    /// Removes the requests that `goes` chooses. Sharded content is unpinned as a whole.
+    pub(super) async fn log_withdrawal(
+        &self,
+        cid: Cid,
+        goes: impl Fn(&Owner, &Pin) -> bool,
+    ) -> Result<(), ClusterError> {
+        self.pin_log.check_writable()?;
+        let (pin, before) = (self.pinned(&cid).await?, self.stored_requests(cid).await?);
+        let mut after = before.clone();
+        after.by_owner.retain(|owner, request| !goes(owner, request));
+        match after.pin() {
+            _ if after == before => return Ok(()),
+            None if pin.kind != PinType::Data => return self.log_unpin(&cid).await.map(drop),
+            Some(rest) if copies(&rest) != copies(&pin) => after.allocations = self.allocate_rest(&rest, pin).await?,
+            _ => {}
+        }
+        let trace = || TraceId::of_unpin(&cid);
+        let root =
+            self.parts.tracer.root(trace, "cluster/Unpin").map(|span| span.with("cid", Value::Text(cid.to_string())));
+        let span = self.parts.tracer.begin(trace, "consensus/LogUnpin", SpanKind::Internal);
+        let logged = self.parts.consensus.log_edits(requests::edits(cid, &before, &after, None)).await;
+        trace::end(span, &logged);
+        trace::end(root, &logged);
+        Ok(logged?)
+    }
+
+    /// The allocations for the requests that are left. If too few peers are up, the holders stay.
+    async fn allocate_rest(&self, rest: &Pin, before: Pin) -> Result<Vec<PeerId>, ClusterError> {
+        match self.allocate(rest, Some(before.clone())).await {
+            Err(ClusterError::Allocation(_)) if before.is_everywhere() => {
+                let (present, missing) = (self.roster.present().await?, self.roster.missing().await?);
+                Ok(present.into_iter().chain(missing).take(copies(rest).1).collect())
+            }
+            Err(ClusterError::Allocation(_)) => Ok(before.allocations),
+            chosen => chosen,
+        }
+    }
+}
+
+/// Whether a client has chosen the copies, and not left them to the defaults.
+fn names_copies(pin: &Pin) -> bool {
+    (pin.options.replication_factor_min, pin.options.replication_factor_max) != (0, 0)
+}
+
+/// The minimum and the maximum of a pin's copies.
+fn copies(pin: &Pin) -> (usize, usize) {
+    let count = |factor: i32| usize::try_from(factor).unwrap_or(usize::MAX);
+    (count(pin.options.replication_factor_min), count(pin.options.replication_factor_max))
+}

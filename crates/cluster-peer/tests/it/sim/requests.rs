@@ -1,0 +1,183 @@
+//! Several owners want one CID, with raft and with crdt.
+
+use super::cluster::{Cluster, cid};
+use super::peer::{Setup, setup};
+use super::raft::founded_by;
+use cluster_component::component::Cluster as _;
+use cluster_component::errors::ClusterError;
+use cluster_types::follow::Followed;
+use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose};
+
+const PATH: &str = "/ipns/example.test";
+
+fn clusters() -> impl Iterator<Item = Cluster> {
+    [Some(founded_by(3)), None].into_iter().map(|raft| {
+        println!("raft: {}", raft.is_some());
+        Cluster::of(3, &Setup { raft, repins: false, ..setup(1, 1) })
+    })
+}
+
+fn copies(count: i32) -> PinOptions {
+    PinOptions { replication_factor_min: count, replication_factor_max: count, ..PinOptions::default() }
+}
+
+impl Cluster {
+    fn request(&self, owner: Owner, item: u8, options: PinOptions) -> Result<Pin, ClusterError> {
+        let purpose = if owner.is_user() { Purpose::Pin } else { Purpose::Upload };
+        self.ask(0, move |c| async move { c.request(owner, Pin::new(cid(item), options), purpose).await })
+    }
+
+    fn edit(&self, edits: Vec<Edit>) {
+        let consensus = self.peers[0].consensus();
+        self.ask(0, |_| async move { consensus.log_edits(edits).await }).expect("logged");
+    }
+
+    /// How many daemons have a CID after this time.
+    fn copies_after(&self, secs: u64, item: u8) -> usize {
+        self.run(secs);
+        self.peers.iter().filter(|peer| peer.daemon.holds(&cid(item)).is_some()).count()
+    }
+
+    fn publish(&self, item: u8) {
+        self.peers[0].daemon.world().paths.insert(PATH.into(), cid(item));
+    }
+
+    /// Follows the name with two copies, from CID 1.
+    fn follow(&self) {
+        let mut options = copies(2);
+        self.publish(1);
+        Followed::default().set(&mut options, PATH);
+        self.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    }
+}
+
+#[test]
+fn a_member_keeps_the_contract_for_edits() {
+    for cluster in clusters() {
+        let consensus = cluster.peers[1].consensus();
+        cluster.ask(1, |_| async move { cluster_testkit::contract::consensus::run_edits(&*consensus).await });
+    }
+}
+
+#[test]
+fn each_request_expires_by_itself_and_the_copies_follow() {
+    for cluster in clusters() {
+        for (user, count, secs) in [("ann", 1, 120), ("ben", -1, 20), ("cy", 2, 70)] {
+            let options = PinOptions { expire_at: cluster.expiring_in(secs).expire_at, ..copies(count) };
+            cluster.request(Owner::uploader(user), 1, options).expect("pinned");
+        }
+
+        assert_eq!([10, 50, 50, 50].map(|secs| cluster.copies_after(secs, 1)), [3, 2, 1, 0]);
+    }
+}
+
+#[test]
+fn an_upload_neither_shortens_the_life_of_a_pin_nor_lowers_its_copies() {
+    for cluster in clusters() {
+        let options =
+            PinOptions { name: "kept".into(), metadata: Some([("k".into(), "v".into())].into()), ..copies(3) };
+        let (ann, ben) = (Owner::uploader("ann"), Owner::uploader("ben"));
+        for (item, (first, second)) in (1..).zip([(&Owner::SHARED, &Owner::SHARED), (&ann, &ann), (&ben, &ann)]) {
+            cluster.request(first.clone(), item, options.clone()).expect("pinned");
+            let before = cluster.stored(0, item).expect("pinned").options;
+
+            cluster.request(second.clone(), item, cluster.expiring_in(3)).expect("pinned");
+
+            assert_eq!(cluster.stored(0, item).expect("pinned").options, before);
+            assert_eq!(cluster.copies_after(30, item), 3);
+        }
+    }
+}
+
+#[test]
+fn pinning_again_replaces_uploads_and_sets_the_copies_of_users_and_unpinning_removes_all() {
+    for cluster in clusters() {
+        for owner in [Owner::uploader("ann"), Owner::user("ben")] {
+            cluster.request(owner, 1, copies(3)).expect("pinned");
+        }
+
+        cluster.ask(0, |c| async move { c.pin(cid(1), copies(2)).await }).expect("pinned");
+
+        let requests = cluster.ask(0, |c| async move { c.requests(cid(1)).await }).expect("read");
+        assert_eq!(Vec::from_iter(requests.by_owner.into_keys()), [Owner::SHARED, Owner::user("ben")]);
+        assert_eq!(cluster.copies_after(30, 1), 2);
+        cluster.ask(1, |c| async move { c.unpin(&cid(1)).await }).expect("unpinned");
+        assert_eq!(cluster.copies_after(10, 1), 0);
+    }
+}
+
+#[test]
+fn a_request_needs_only_the_peers_for_its_own_copies() {
+    for mut cluster in clusters() {
+        let before = cluster.request(Owner::user("ann"), 1, copies(3)).expect("pinned");
+        cluster.crash(2);
+        cluster.run(100);
+
+        let after = cluster.request(Owner::user("ben"), 1, copies(1)).expect("pinned");
+
+        assert!(before.allocations.iter().all(|peer| after.allocations.contains(peer)));
+    }
+}
+
+#[test]
+fn a_pin_with_too_few_allocations_gets_more_even_without_repinning() {
+    for cluster in clusters() {
+        let pin = |item, allocations| Pin { allocations, ..Pin::new(cid(item), copies(2)) };
+        cluster.edit(
+            [pin(1, vec![]), pin(2, vec![cluster.id(1)])].map(|pin| Edit::Request(Owner::user("ann"), pin)).into(),
+        );
+
+        assert_eq!([1, 2].map(|item| cluster.copies_after(10, item)), [2, 2]);
+        assert!(!cluster.ask(0, |c| async move { c.requests(cid(1)).await }).expect("read").is_plain());
+    }
+}
+
+#[test]
+fn the_requests_for_one_cid_are_limited() {
+    for cluster in clusters() {
+        let large = PinOptions { name: "n".repeat(500_000), ..PinOptions::default() };
+        let mut results = (0..9).map(|user| cluster.request(Owner::user(&user.to_string()), 1, large.clone()));
+
+        let refusal = results.find_map(Result::err).expect("refused").to_string();
+
+        assert!(refusal.contains("the 8 requests for this CID"), "{refusal}");
+    }
+}
+
+#[test]
+fn a_followed_name_keeps_its_own_options_at_content_that_expires() {
+    for cluster in clusters() {
+        cluster.follow();
+        cluster.request(Owner::SHARED, 2, cluster.expiring_in(100)).expect("pinned");
+
+        cluster.publish(2);
+        assert_eq!(cluster.copies_after(200, 2), 2);
+
+        cluster.publish(3);
+        cluster.run(180);
+        assert_eq!([1, 2, 3].map(|item| cluster.copies_after(0, item)), [0, 0, 2]);
+    }
+}
+
+#[test]
+fn following_and_pinning_do_not_undo_each_other_also_with_the_pins_of_earlier_versions() {
+    let ways: [fn(&Cluster); 3] =
+        [|_| (), |cluster| drop(cluster.pin(0, 1)), |cluster| drop(cluster.request(Owner::SHARED, 1, copies(1)))];
+    for (way, written_by) in (0..3).flat_map(|way| ["this", "both", "earlier"].map(|by| (way, by))) {
+        for cluster in clusters() {
+            cluster.follow();
+            let whole = Edit::Request(Owner::SHARED, cluster.stored(0, 1).expect("pinned"));
+            match written_by {
+                "both" => cluster.edit(vec![whole]),
+                "earlier" => cluster.edit(vec![whole, Edit::Withdraw(cid(1), Owner::followed(PATH))]),
+                _ => {}
+            }
+
+            ways[way](&cluster);
+            cluster.publish(2);
+
+            let found = [cluster.copies_after(180, 1), cluster.copies_after(0, 2)];
+            assert_eq!(found, [usize::from(way > 0), 2], "way {way}, written by {written_by}");
+        }
+    }
+}
