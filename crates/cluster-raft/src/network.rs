@@ -27,6 +27,10 @@ use std::time::Duration;
 /// The longest time that a member can take to install a large snapshot.
 const INSTALL_MAX: Duration = Duration::from_secs(600);
 
+/// If a member makes no progress for this long, the order to install a snapshot, or its answer, counts as lost. The
+/// member gets no entries and heartbeats until then.
+const INSTALL_IDLE_MAX: Duration = Duration::from_secs(30);
+
 /// The wait before a piece that was not answered is sent again.
 const PIECE_AGAIN: Duration = Duration::from_millis(200);
 
@@ -148,10 +152,29 @@ impl Link {
         }
         let cluster = self.cluster();
         let install = Message::Install { snapshot: number, pieces: file.pieces, vote, meta, cluster };
-        match self.ask(install, INSTALL_MAX).await.map_err(unreachable)? {
+        // Order: an answer counts, however long the member was idle.
+        let answer = tokio::select! {
+            biased;
+            answer = self.ask(install, INSTALL_MAX) => answer,
+            () = self.until_idle(within) => Err(AskError::Late(self.target)),
+        };
+        match answer.map_err(unreachable)? {
             Answer::Installed(Ok(response)) => Ok(response),
             Answer::Installed(Err(fatal)) => Err(RemoteError::new(self.target, fatal).into()),
             other => Err(self.odd(&other).into()),
+        }
+    }
+
+    /// Returns when the member has reported no progress for [`INSTALL_IDLE_MAX`].
+    async fn until_idle(&self, within: Duration) {
+        let (mut progress, mut since) = (None, Instant::now());
+        while Instant::now() - since < INSTALL_IDLE_MAX {
+            sleep(INSTALL_IDLE_MAX / 10).await;
+            if let Ok(Answer::Hello(hello)) = self.ask(Message::Hello, within).await
+                && progress.replace(hello.progress) != Some(hello.progress)
+            {
+                since = Instant::now();
+            }
         }
     }
 

@@ -650,3 +650,23 @@ async fn a_new_cluster_waits_for_initial_members_and_reports_the_missing_ones() 
     pin_all(&world, 1, 0..10).await;
     world.stop_all().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_whose_answer_to_a_snapshot_is_lost_has_a_leader_within_a_minute() {
+    let mut world = World::new(1, 3, Kind::Disk);
+    (world.config.snapshot_threshold, world.config.trailing_logs) = (4, 1);
+    world.start_all().await;
+    world.at(2).ready().await.expect("ready");
+    world.stop(2).await;
+    for number in 0..30 {
+        world.at(0).log_pin(pin(number, "p")).await.expect("pinned");
+    }
+    tokio::time::sleep(Duration::from_secs(10)).await;
+
+    *world.lan.lost_install.lock() = Some(peer(3));
+    world.start(2).await.expect("started");
+    tokio::time::sleep(Duration::from_secs(10)).await;
+
+    assert_eq!(*world.lan.lost_install.lock(), None, "the answer was lost");
+    world.leader().await;
+}

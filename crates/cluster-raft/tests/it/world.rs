@@ -33,6 +33,8 @@ pub(crate) struct Lan {
     pub(crate) pieces: Mutex<Vec<u32>>,
     /// The piece whose answer is lost once.
     pub(crate) lost_piece: Mutex<Option<u32>>,
+    /// The peer whose next answer to `Install` is lost without an error.
+    pub(crate) lost_install: Mutex<Option<PeerId>>,
     /// How much longer a piece of a snapshot takes than other messages.
     pub(crate) piece_travels: Mutex<Duration>,
     /// The peer that gets no log entries and heartbeats from the leader.
@@ -209,6 +211,9 @@ impl Courier for Post {
         if piece.is_some() && self.lan.lost_piece.lock().take_if(|lost| Some(*lost) == piece).is_some() {
             return Err(refused("the connection broke".into()));
         }
+        if is(&answer, "Installed") && self.lan.lost_install.lock().take_if(|lost| lost == peer).is_some() {
+            std::future::pending::<()>().await;
+        }
         self.lan.travel(*peer, self.from).await;
         Ok(if is_outdated && is(&answer, "Hello") { outdated_hello(&answer) } else { answer })
     }
@@ -250,6 +255,7 @@ impl World {
             cut: Mutex::default(),
             loss: AtomicU64::default(),
             pieces: Mutex::default(),
+            lost_install: Mutex::default(),
             lost_piece: Mutex::default(),
             piece_travels: Mutex::default(),
             outdated: Mutex::default(),
