@@ -1,15 +1,20 @@
 //! The bridge's DAG at a stopped peer: returns a summary, draws the DAG, and sets the mark that blocks may be
 //! missing (`dirty`).
+//!
+//! Without a bridge, the DAG is computed from the pins. So equal heads still mean equal pinsets.
 
 use cluster_core::crdt::bridge::Walks;
 use cluster_core::crdt::bridge::blocks;
-use cluster_core::crdt::bridge::delta::{self, Node};
+use cluster_core::crdt::bridge::delta::{self, Delta, Element, Node};
+use cluster_core::crdt::import::PINS_AT_ONCE;
 use cluster_core::crdt::keys::KEY_DIRTY;
+use cluster_core::crdt::set::{Dot, Row};
 use cluster_core::crdt::{ReplicaError, migration};
 use cluster_types::Cid;
-use cluster_types::store::{Batch, Datastore, DatastoreRead, StoreError, Table};
-use std::collections::{BTreeSet, VecDeque};
+use cluster_types::store::{Batch, Datastore, DatastoreRead, DatastoreReadExt, StoreError, Table};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Write};
+use std::ops::Bound;
 
 /// Why the DAG could not be drawn.
 #[derive(Debug, thiserror::Error)]
@@ -44,13 +49,9 @@ pub struct Info {
 /// # Errors
 /// When the store cannot be read.
 pub fn info(store: &dyn DatastoreRead) -> Result<Info, GraphError> {
-    let _heads_are_the_same_in_all_layouts = migration::is_needed(store)?;
-    let walks = Walks::load(store, std::time::Duration::ZERO)?;
-    Ok(Info {
-        heads: walks.heads().keys().copied().collect(),
-        max_height: walks.heads().values().copied().max().unwrap_or(0),
-        dirty: is_dirty(store)?,
-    })
+    let Dag { heads, .. } = Dag::load(store)?;
+    let max_height = heads.values().copied().max().unwrap_or(0);
+    Ok(Info { heads: heads.into_keys().collect(), max_height, dirty: is_dirty(store)? })
 }
 
 /// Whether blocks may be missing below the heads.
@@ -78,7 +79,8 @@ pub fn mark(store: &dyn Datastore, dirty: bool) -> Result<(), StoreError> {
 /// # Errors
 /// When the store cannot be read, a block is missing, or `out` cannot be written.
 pub fn draw(store: &dyn DatastoreRead, out: &mut impl Write) -> Result<(), GraphError> {
-    let heads = info(store)?.heads;
+    let Dag { heads, mut computed } = Dag::load(store)?;
+    let heads: Vec<Cid> = heads.into_keys().collect();
     writeln!(out, "digraph CRDTDAG {{\nsubgraph heads {{")?;
     for head in &heads {
         writeln!(out, "{head}")?;
@@ -87,7 +89,7 @@ pub fn draw(store: &dyn DatastoreRead, out: &mut impl Write) -> Result<(), Graph
     let mut seen: BTreeSet<Cid> = heads.iter().copied().collect();
     let mut waiting: VecDeque<Cid> = heads.into();
     while let Some(cid) = waiting.pop_front() {
-        let node = node(store, &cid)?;
+        let node = computed.remove(&cid).map_or_else(|| node(store, &cid).map(Outline::of), Ok)?;
         draw_node(&cid, &node, out)?;
         waiting.extend(node.links.into_iter().filter(|link| seen.insert(*link)));
     }
@@ -95,11 +97,66 @@ pub fn draw(store: &dyn DatastoreRead, out: &mut impl Write) -> Result<(), Graph
     Ok(())
 }
 
-fn draw_node(cid: &Cid, node: &Node, out: &mut impl Write) -> io::Result<()> {
-    let (delta, text) = (&node.delta, cid.to_string());
+/// The heads with their heights, and the nodes that are not stored.
+struct Dag {
+    heads: BTreeMap<Cid, u64>,
+    computed: BTreeMap<Cid, Outline>,
+}
+
+/// What a drawing shows of a node.
+struct Outline {
+    height: u64,
+    added: usize,
+    removed: usize,
+    links: Vec<Cid>,
+}
+
+impl Outline {
+    fn of(Node { delta, links }: Node) -> Self {
+        Self { height: delta.priority, added: delta.elements.len(), removed: delta.tombstones.len(), links }
+    }
+}
+
+impl Dag {
+    fn load(store: &dyn DatastoreRead) -> Result<Self, GraphError> {
+        let _heads_are_the_same_in_all_layouts = migration::is_needed(store)?;
+        let mut dag =
+            Self { heads: Walks::load(store, std::time::Duration::ZERO)?.heads().clone(), computed: BTreeMap::new() };
+        let mut rows = if dag.heads.is_empty() {
+            store.page(Table::CrdtPins, Bound::Unbounded, PINS_AT_ONCE)?
+        } else {
+            Vec::new()
+        };
+        while let Some((last, _)) = rows.last() {
+            // In the order of their additions, as in the node that the reference makes of an import.
+            dag.add(BTreeMap::from_iter(rows.iter().filter_map(element)).into_values().collect());
+            rows = store.page(Table::CrdtPins, Bound::Excluded(last), PINS_AT_ONCE)?;
+        }
+        Ok(dag)
+    }
+
+    fn add(&mut self, elements: Vec<Element>) {
+        let delta = Delta { elements, priority: self.computed.len() as u64 + 1, ..Delta::default() };
+        let node = Node { delta, links: self.heads.keys().copied().collect() };
+        let head = delta::cid_of(&node.encode());
+        self.heads = [(head, node.delta.priority)].into();
+        self.computed.insert(head, Outline::of(node));
+    }
+}
+
+fn element((key, row): &cluster_types::store::Row) -> Option<(Dot, Element)> {
+    let (cid, row) = (Cid::from_sort_key(key).ok()?, Row::decode(row)?);
+    Some((row.0.first()?.dot, Element::addition(delta::key_of_cid(&cid), row.stored_pin(cid)?)))
+}
+
+fn draw_node(
+    cid: &Cid,
+    node @ Outline { height, added, removed, .. }: &Outline,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    let text = cid.to_string();
     let short = text.get(text.len().saturating_sub(4)..).unwrap_or(&text);
-    let (added, removed) = (delta.elements.len(), delta.tombstones.len());
-    writeln!(out, "{cid} [label=\"{} | {short}: +{added} -{removed}\"]", delta.priority)?;
+    writeln!(out, "{cid} [label=\"{height} | {short}: +{added} -{removed}\"]")?;
     let links: String = node.links.iter().map(|link| format!("{link} ")).collect();
     writeln!(out, "{cid} -> {{{links}}}\nsubgraph sg_{cid} {{")?;
     for link in &node.links {

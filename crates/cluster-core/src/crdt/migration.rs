@@ -121,7 +121,10 @@ impl Migration {
     /// How much of the work is done, from 0 to 100.
     #[must_use]
     pub fn percent(&self) -> u64 {
-        self.at.as_ref().map_or(0, |at| ((75 * self.set.totals.pins + 25 * at.deleted) / at.pins.max(1)).min(100))
+        let without_position = if self.is_done { 100 } else { 0 };
+        self.at
+            .as_ref()
+            .map_or(without_position, |at| ((75 * self.set.totals.pins + 25 * at.deleted) / at.pins.max(1)).min(100))
     }
 
     /// Returns the next batch, which must be written before the next call. `None`: the conversion is complete.

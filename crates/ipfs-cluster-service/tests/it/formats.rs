@@ -65,8 +65,18 @@ fn proc_a_raft_folder_of_version_1_opens_without_loss() {
 /// It was killed. Its snapshot and its log have requests of users, and `export.json` is its export.
 #[test]
 fn proc_a_raft_folder_of_version_2_opens_without_loss() {
+    opens_with_requests("2-raft.tar.gz");
+}
+
+/// It was converted from version 3, got the request of a user, and was killed while it still had its DAG.
+#[test]
+fn proc_a_crdt_folder_of_version_4_opens_without_loss() {
+    opens_with_requests("4-crdt.tar.gz");
+}
+
+fn opens_with_requests(name: &str) {
     let home = tempfile::tempdir().expect("home");
-    unpack("2-raft.tar.gz", home.path());
+    unpack(name, home.path());
     let export = crate::peer::CtlRun::of(crate::peer::service().arg("-c").arg(home.path()).args(["state", "export"]));
     assert_eq!(export.stdout, std::fs::read_to_string(home.path().join("export.json")).expect("there"));
     is_whole(&home);
