@@ -102,7 +102,13 @@ fn make_rows<E: From<StoreError>>(
 pub fn convert(store: &dyn Datastore, check_room: impl Fn(u64) -> Result<(), StoreError>) -> Result<(), ReplicaError> {
     let Some(mut migration) = Migration::open(store, Settings::default())? else { return Ok(()) };
     tracing::info!("the pinset has an earlier storage layout: checking it before its conversion");
-    check_room(migration.check(store)?)?;
+    check_room(migration.check(store)?).map_err(|error| match error {
+        StoreError::Full(text) => {
+            StoreError::Full(format!("{text} in total, to convert the pinset (nothing was changed)"))
+        }
+        other => other,
+    })?;
+    tracing::info!("from now on, earlier versions cannot open this datastore");
     let mut logged = None;
     while let Some(batch) = migration.next(store)? {
         store.write(batch)?;
@@ -116,7 +122,7 @@ pub fn convert(store: &dyn Datastore, check_room: impl Fn(u64) -> Result<(), Sto
     if let Err(error) = store.reclaim(Table::CrdtElements) {
         tracing::warn!(%error, "cannot free the space of the earlier layout now");
     }
-    tracing::info!("converted the pinset; earlier versions cannot open it any more");
+    tracing::info!("converted the pinset");
     Ok(())
 }
 

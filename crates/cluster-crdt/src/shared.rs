@@ -24,6 +24,15 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    pub(crate) fn set_history(&self, history: HistoryInfo) {
+        let first = history.waits_for.first().map(|wait| wait.peer);
+        match (std::mem::replace(&mut *self.history.lock(), history).waits_for.is_empty(), first) {
+            (true, Some(peer)) => tracing::info!(%peer, "keeping the bridge for Go IPFS Cluster and earlier versions"),
+            (false, None) => tracing::info!("no peer needs the bridge any more; its DAG will be removed"),
+            _ => {}
+        }
+    }
+
     pub(crate) fn reclaim(&self, tables: &[Table]) {
         self.emptied.lock().extend(tables);
         self.has_emptied.notify_one();

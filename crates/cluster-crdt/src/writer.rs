@@ -336,7 +336,7 @@ impl Writer {
         if stop || self.retry_at.is_none() && (is_enough || self.unsynced_since.is_none()) {
             self.settle();
         }
-        *self.shared.history.lock() = self.replica.history(self.clock.now().wall);
+        self.shared.set_history(self.replica.history(self.clock.now().wall));
         self.mark_clean_if_whole();
         stop
     }

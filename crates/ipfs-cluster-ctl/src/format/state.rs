@@ -61,7 +61,8 @@ fn reason(wait: &CompactionWait) -> String {
     match wait.reason {
         WaitReason::EarlierVersion => {
             format!(
-                "runs Go IPFS Cluster or an earlier version (last seen {seen}): upgrade it, or remove it with `peers rm`"
+                "runs Go IPFS Cluster or an earlier version (last seen {seen}), and needs the whole history until it is \
+                 upgraded, or stopped and removed with `peers rm`"
             )
         }
         WaitReason::Absent if wait.until.is_some() => {
