@@ -68,6 +68,7 @@ fn proc_a_peer_of_the_reference_is_removed_after_others_have_its_content() {
     let peers = places.each_ref().map(|place| Peer::start(place.path()));
     until(&peers[0], &["peers", "ls"], |answer| answer.matches("Sees 2 other peers").count() == 3);
     peers.iter().for_each(|peer| can_choose(peer, 3));
+    until(&peers[0], &["state"], |answer| answer.contains(&first.id)); // The bridge is open.
     let items: Vec<String> = (1..=20).map(|number| cid(number).to_string()).collect();
     for item in &items {
         let added = peers[0].ctl(&["pin", "add", "--replication", "1", "--allocations", &first.id, item]);
