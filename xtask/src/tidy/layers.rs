@@ -21,7 +21,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("cluster-otlp", &["cluster-types", "cluster-component", "cluster-transport"]),
     ("cluster-webhooks", &["cluster-types", "cluster-component", "cluster-transport"]),
     ("cluster-http", &["cluster-types", "cluster-component", "cluster-transport"]),
-    ("cluster-api", &["cluster-types", "cluster-component", "cluster-http"]),
+    ("cluster-api", &["cluster-types", "cluster-component", "cluster-http", "dag"]),
     ("cluster-proxy", &["cluster-types", "cluster-component", "cluster-http", "cluster-transport", "dag"]),
     ("cluster-gateway", &["cluster-types", "cluster-component", "cluster-http", "dag"]),
     ("cluster-client", &["cluster-types", "cluster-transport"]),

@@ -9,6 +9,7 @@ mod answer;
 mod bulk;
 mod changes;
 pub mod config;
+mod content;
 mod dashboard;
 pub mod openapi;
 mod peers;

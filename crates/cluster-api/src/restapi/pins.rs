@@ -7,17 +7,23 @@ use super::query::{self, bad_request};
 use super::search;
 use super::service::{ApiRequest, RestApi};
 use cluster_component::PageStream;
-use cluster_component::rpc::{Cluster, PinTracker, Rpc, RpcError, Target};
+use cluster_component::rpc::{Cluster, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_types::integrity::{CheckedExplanation, CopyCheck};
 use cluster_types::{Cid, GlobalPinInfo, IpfsPath, Pin, PinInfo, PinOptions, StateEntry, TrackerStatus, pin_query};
 use futures::StreamExt;
 use futures::future::join_all;
+use http::HeaderValue;
+use http::header::WARNING;
 
 /// For how many CIDs in `cids=` the status is requested at a time.
 const STATUS_AT_ONCE: usize = 32;
 
 /// The maximum number of CIDs in `cids=`.
 const STATUS_CIDS_MAX: usize = 100_000;
+
+/// For how many of them the other form is looked up, and how many warnings about that fit in the headers.
+const FORMS_MAX: usize = 64;
+const WARNINGS_MAX: usize = 8;
 
 pub(super) async fn allocations(api: &RestApi, request: &ApiRequest) -> Answer {
     let Ok(filter) = cluster_types::pin::PinTypeFilter::parse(query::first(&request.query, "filter")) else {
@@ -49,7 +55,10 @@ fn only<T: Send + 'static>(
 
 pub(super) async fn allocation(api: &RestApi, hash: &str) -> Answer {
     match query::cid(hash) {
-        Ok(cid) => answer::written(api.rpc.call::<Cluster::PinGet>(Target::Local, cid).await, write_pin),
+        Ok(cid) => {
+            let pin = api.rpc.call::<Cluster::PinGet>(Target::Local, cid).await;
+            answer::written(naming_pinned_form(api, cid, pin).await, write_pin)
+        }
         Err(refusal) => refusal,
     }
 }
@@ -63,7 +72,7 @@ pub(super) async fn shards(api: &RestApi, hash: &str, request: &ApiRequest) -> A
         Ok(shards) => {
             answer::stream(futures::stream::iter([Ok(shards)]).boxed(), request.takes_trailers, write_pin).await
         }
-        failed => answer::object(failed),
+        failed => answer::object(naming_pinned_form(api, root, failed).await),
     }
 }
 
@@ -97,14 +106,15 @@ async fn status_of(api: &RestApi, request: &ApiRequest, cids: &str, local: bool)
         Ok(cids) => cids,
         Err(refusal) => return refusal,
     };
-    let rpc = api.rpc.clone();
+    let (rpc, first) = (api.rpc.clone(), cids[..cids.len().min(FORMS_MAX)].to_vec());
     let items = futures::stream::iter(cids)
         .map(move |cid| {
             let rpc = rpc.clone();
             async move { status_one(&rpc, cid, local).await.map(|item| vec![item]) }
         })
         .buffer_unordered(STATUS_AT_ONCE);
-    answer::stream(items.boxed(), request.takes_trailers, write_global).await
+    warning_of_pinned_forms(api, &first, answer::stream(items.boxed(), request.takes_trailers, write_global).await)
+        .await
 }
 
 pub(super) async fn status_one(rpc: &Rpc, cid: Cid, local: bool) -> Result<GlobalPinInfo, RpcError> {
@@ -137,14 +147,17 @@ fn write_local(item: &PinInfo, out: &mut Vec<u8>) {
 
 pub(super) async fn status(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {
     match query::cid(hash) {
-        Ok(cid) => answer::object(status_one(&api.rpc, cid, query::is_local(&request.query)).await),
+        Ok(cid) => {
+            let status = status_one(&api.rpc, cid, query::is_local(&request.query)).await;
+            warning_of_pinned_forms(api, &[cid], answer::object(status)).await
+        }
         Err(refusal) => refusal,
     }
 }
 
 pub(super) async fn explain(api: &RestApi, hash: &str) -> Answer {
     match query::cid(hash) {
-        Ok(cid) => answer::object(explain_with_checks(&api.rpc, cid).await),
+        Ok(cid) => warning_of_pinned_forms(api, &[cid], answer::object(explain_with_checks(&api.rpc, cid).await)).await,
         Err(refusal) => refusal,
     }
 }
@@ -168,7 +181,7 @@ pub(super) async fn verify(api: &RestApi, hash: Option<&str>, request: &ApiReque
     if let Some(cid) = cid
         && let missing @ Err(_) = api.rpc.call::<Cluster::PinGet>(Target::Local, cid).await
     {
-        return answer::object(missing);
+        return answer::object(naming_pinned_form(api, cid, missing).await);
     }
     let write = |report: &CopyCheck, out: &mut Vec<u8>| out.extend(answer::line(report));
     answer::stream(api.rpc.stream::<Cluster::Verify>(Target::Local, cid), request.takes_trailers, write).await
@@ -179,11 +192,12 @@ pub(super) async fn recover(api: &RestApi, hash: &str, request: &ApiRequest) -> 
         Ok(cid) => cid,
         Err(refusal) => return refusal,
     };
-    if query::is_local(&request.query) {
-        let info = api.rpc.call::<Cluster::RecoverLocal>(Target::Local, cid).await;
-        return answer::object(info.map(global));
-    }
-    answer::object(api.rpc.call::<Cluster::Recover>(Target::Local, cid).await)
+    let info = if query::is_local(&request.query) {
+        api.rpc.call::<Cluster::RecoverLocal>(Target::Local, cid).await.map(global)
+    } else {
+        api.rpc.call::<Cluster::Recover>(Target::Local, cid).await
+    };
+    warning_of_pinned_forms(api, &[cid], answer::object(info)).await
 }
 
 pub(super) async fn recover_all(api: &RestApi, request: &ApiRequest) -> Answer {
@@ -209,7 +223,7 @@ pub(super) async fn pin(api: &RestApi, hash: &str, request: &ApiRequest) -> Answ
 }
 
 pub(super) async fn pin_path(api: &RestApi, path: &str, request: &ApiRequest) -> Answer {
-    let order = check_path(path).and_then(|()| options(api, request));
+    let order = check_path(path).and_then(|_| options(api, request));
     match order {
         Ok(options) => answer::written(
             api.rpc.call::<Cluster::PinPath>(Target::Local, (path.to_owned(), options)).await,
@@ -221,19 +235,59 @@ pub(super) async fn pin_path(api: &RestApi, path: &str, request: &ApiRequest) ->
 
 pub(super) async fn unpin(api: &RestApi, hash: &str) -> Answer {
     match query::cid(hash) {
-        Ok(cid) => answer::written(api.rpc.call::<Cluster::Unpin>(Target::Local, cid).await, write_pin),
+        Ok(cid) => {
+            let pin = api.rpc.call::<Cluster::Unpin>(Target::Local, cid).await;
+            answer::written(naming_pinned_form(api, cid, pin).await, write_pin)
+        }
         Err(refusal) => refusal,
     }
 }
 
 pub(super) async fn unpin_path(api: &RestApi, path: &str) -> Answer {
     match check_path(path) {
-        Ok(()) => answer::written(api.rpc.call::<Cluster::UnpinPath>(Target::Local, path.to_owned()).await, write_pin),
+        Ok(parsed) => {
+            let mut pin = api.rpc.call::<Cluster::UnpinPath>(Target::Local, path.to_owned()).await;
+            if let Some(cid) = parsed.bare_cid() {
+                pin = naming_pinned_form(api, cid, pin).await;
+            }
+            answer::written(pin, write_pin)
+        }
         Err(refusal) => refusal,
     }
 }
 
 /// Checks the syntax of a path before it is resolved.
-fn check_path(path: &str) -> Result<(), Answer> {
-    path.parse::<IpfsPath>().map(drop).map_err(|e| bad_request(format!("error parsing path: {e}")))
+fn check_path(path: &str) -> Result<IpfsPath, Answer> {
+    path.parse::<IpfsPath>().map_err(|e| bad_request(format!("error parsing path: {e}")))
+}
+
+/// If a call failed because the CID is not pinned, but its other form is, adds that form to the error.
+pub(super) async fn naming_pinned_form<T>(api: &RestApi, cid: Cid, result: Result<T, RpcError>) -> Result<T, RpcError> {
+    match result {
+        Err(error) if error.is_not_pinned() => Err(match pinned_form_advice(api, cid).await {
+            Some(advice) => RpcError::new(RpcErrorKind::NotFound, format!("{error}: {advice}")),
+            None => error,
+        }),
+        result => result,
+    }
+}
+
+/// The same for statuses, where a missing pin is not an error.
+async fn warning_of_pinned_forms(api: &RestApi, cids: &[Cid], mut response: Answer) -> Answer {
+    let all = join_all(cids.iter().map(|cid| pinned_form_advice(api, *cid))).await;
+    for advice in all.into_iter().flatten().take(WARNINGS_MAX) {
+        let value = HeaderValue::try_from(format!("299 - \"{advice}\"")).expect("CIDs are ASCII");
+        response.headers_mut().append(WARNING, value);
+    }
+    response
+}
+
+/// `Qm…` and `bafy…` can name the same content, but are different pins. Returns advice if only the other is pinned.
+async fn pinned_form_advice(api: &RestApi, cid: Cid) -> Option<String> {
+    let version_1 = Cid(cid.0.into_v1().ok().filter(|cid| cid.codec() == dag::DAG_PB)?);
+    // A CID of version 0 is a bare multihash.
+    let other = if cid == version_1 { Cid::from_bytes(&cid.hash().to_bytes()).ok()? } else { version_1 };
+    let get = |cid| api.rpc.call::<Cluster::PinGet>(Target::Local, cid);
+    let is_only_form = get(other).await.is_ok() && get(cid).await.is_err_and(|error| error.is_not_pinned());
+    is_only_form.then(|| format!("the content of {cid} is pinned as {other}: use that CID"))
 }

@@ -11,6 +11,8 @@ use http::Method;
 // decides between 404 and 405.
 table::routes! {
     Changes: GET [Is("changes")] READ,
+    Content: GET [Is("content"), Namespace, Rest] READ,
+    Ls: GET [Is("ls"), Namespace, Rest] READ,
     PinList: POST [Is("pins")] PIN,
     UnpinList: DELETE [Is("pins")] PIN,
     Verify: POST [Is("pins"), Any, Is("verify")] PIN,

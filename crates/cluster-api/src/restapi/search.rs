@@ -65,9 +65,9 @@ struct Search {
 }
 
 pub(super) fn is_asked(pairs: &Pairs) -> bool {
-    pairs
-        .iter()
-        .any(|(name, value)| name.starts_with("meta-") || (!value.is_empty() && PARAMETERS.contains(&name.as_str())))
+    pairs.iter().any(|(name, value)| {
+        name == "name" || name.starts_with("meta-") || (!value.is_empty() && PARAMETERS.contains(&name.as_str()))
+    })
 }
 
 pub(super) async fn pins(api: &RestApi, request: &ApiRequest, types: PinTypeFilter) -> Answer {
@@ -92,6 +92,10 @@ pub(super) async fn statuses(api: &RestApi, request: &ApiRequest, filter: Tracke
 
 impl Search {
     fn read(api: &RestApi, pairs: &Pairs) -> Result<Self, String> {
+        // An empty variable in a script must not select every pin.
+        if pairs.iter().any(|(name, value)| name == "name" && value.is_empty()) {
+            return Err("invalid name value: it is empty (give a name, or leave the parameter out for all pins)".into());
+        }
         let number = |name: &str, allowed: RangeInclusive<u64>| match first(pairs, name) {
             "" => Ok(None),
             text => text.parse().ok().filter(|number| allowed.contains(number)).map(Some).ok_or_else(|| {

@@ -3,7 +3,7 @@
 use super::answer::{self, Answer};
 use super::config::RestApiConfig;
 use super::route::{self, Found, Route};
-use super::{add, bulk, changes, dashboard, openapi, peers, pins};
+use super::{add, bulk, changes, content, dashboard, openapi, peers, pins};
 pub(super) use crate::common::http_api::ApiRequest;
 use crate::common::http_api::{Access, HttpApi, Parts, Routes};
 use crate::common::token_routes;
@@ -134,6 +134,8 @@ impl RestApi {
             Route::PinList | Route::UnpinList => bulk::change(self, request, body).await,
             Route::ApiPage => answer::page(openapi::PAGE),
             Route::OpenApi => answer::object(Ok(openapi::document())),
+            Route::Content => content::download(self, argument, &request).await.unwrap_or_else(|refusal| refusal),
+            Route::Ls => content::list(self, argument, &request).await.unwrap_or_else(|refusal| refusal),
             Route::Explain => pins::explain(self, argument).await,
             Route::Shards => pins::shards(self, argument, &request).await,
             Route::State => peers::state(self).await,

@@ -37,6 +37,8 @@ enum Answer {
     Nothing,
     /// An HTML page.
     Page,
+    /// A download.
+    File,
 }
 
 /// The options of a pin, as query parameters.
@@ -85,7 +87,7 @@ const ADD: &[&str] = &[
 ];
 
 fn row(route: Route) -> Row {
-    use Answer::{Array, Lines, Nothing, One, Page};
+    use Answer::{Array, File, Lines, Nothing, One, Page};
     let (summary, query, answer): (_, &'static [&'static str], _) = match route {
         Route::Id => ("Get this peer's identity", &[], One("ID")),
         Route::Version => ("Get this peer's version", &[], One("Version")),
@@ -144,6 +146,10 @@ fn row(route: Route) -> Row {
         Route::Page | Route::WebUi => ("Show the dashboard", &[], Page),
         Route::DashboardFile => ("Get a file of the dashboard", &[], Page),
         Route::ApiPage => ("Show the interactive API documentation", &[], Page),
+        Route::Content => {
+            ("Download a file or directory: ipfs/CID/NAME…, where CID is a pin", &["format", "filename"], File)
+        }
+        Route::Ls => ("List a directory: ipfs/CID/NAME…, where CID is a pin", &[], Lines("DirectoryEntry")),
         Route::Explain => ("Explain the status of a pin, and suggest what to do", &[], One("Explanation")),
         Route::Shards => ("List the shards of sharded content", &[], Lines("Pin")),
         Route::State => ("Get the size of this peer's pinset and of its history", &[], One("StateInfo")),
@@ -247,6 +253,11 @@ fn operation(route: Route, path: &str) -> Value {
         Answer::Lines(name) => {
             good("200", &format!("One {name} per line"), Some(content("application/json", schema(name))));
             good("204", "The list is empty", None);
+        }
+        Answer::File => {
+            let bytes = content("application/octet-stream", json!({"type": "string", "format": "binary"}));
+            good("200", "The content. If reading fails later, the connection is cut", Some(bytes.clone()));
+            good("206", "The part of a file that the header `Range` names", Some(bytes));
         }
         Answer::Nothing => good("204", "Done", None),
         Answer::Page => good("200", "An HTML page", Some(content("text/html", json!({"type": "string"})))),

@@ -8,10 +8,16 @@ pub(super) fn special(route: Route, name: &str) -> Option<Value> {
     let (schema, description) = match (route, name) {
         (Route::TokenCreate, "name") => (json!({"type": "string"}), "What the token is for"),
         (Route::Changes, "cursor") => (json!({"type": "string"}), "Continue after the event with this cursor"),
-        (_, "name") if is_search(route) => (json!({"type": "string"}), "Only pins with this name; see `match`"),
+        (_, "name") if is_search(route) => {
+            (json!({"type": "string", "minLength": 1}), "Only pins with this name; see `match`")
+        }
         (Route::Graph, "format") => {
             (json!({"type": "string", "enum": ["json", "svg"], "default": "json"}), "Output format")
         }
+        (Route::Content, "format") => {
+            (json!({"type": "string", "enum": ["tar"]}), "Pack the content; required for a directory")
+        }
+        (Route::Content, "filename") => (json!({"type": "string"}), "The name under which browsers save the download"),
         (Route::Add, "mode") => {
             (json!({"type": "string"}), "The permissions of all entries, such as `0644`; the pin is always recursive")
         }

@@ -42,6 +42,10 @@ pub(super) fn schemas() -> Value {
             "type": text(), "id": text(), "timestamp": text(), "cursor": text(), "cid": text(), "peer": text(),
             "name": text(), "detail": text(),
         })),
+        "DirectoryEntry": object(json!({
+            "name": text(), "cid": text(), "type": {"enum": ["file", "directory", "symlink", "data"]},
+            "size": {"type": "integer"},
+        })),
         "LineResult": object(json!({"line": {"type": "integer"}, "cid": text(), "error": text()})),
         "TokenInfo": object(json!({
             "id": text(), "name": text(), "user": text(), "role": text(), "created_at": text(),

@@ -1,0 +1,167 @@
+//! Routes that read pinned content: downloads, and lists of directories.
+//!
+//! `blocks` gets blocks from the IPFS connector, `reader` makes files and directories of them, `headers` has the HTTP
+//! details of a download, and `slot` limits how many run at a time.
+
+mod blocks;
+mod headers;
+mod reader;
+mod slot;
+
+use self::reader::Reader;
+use self::slot::Slot;
+use super::answer::{self, Answer};
+use super::pins;
+use super::query::{bad_request, first};
+use super::service::{ApiRequest, RestApi};
+use bytes::Bytes;
+use cluster_component::PAGE_MAX;
+use cluster_component::content::{Content, ContentEntry, ContentKind};
+use cluster_component::errors::ConnectorError;
+use cluster_component::rpc::{Cluster, RpcError, Target};
+use cluster_http::archive;
+use cluster_http::server::{Ending, chunked};
+use cluster_types::{Cid, IpfsPath};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
+use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, ETAG, RETRY_AFTER};
+use http::{Response, StatusCode};
+use serde::Serialize;
+use std::sync::Arc;
+
+/// For how many entries of a directory the root block is read at a time.
+const ENTRIES_AT_ONCE: usize = 4;
+
+/// Responds with the bytes of a file, or with a tar file.
+pub(super) async fn download(api: &RestApi, path: &str, request: &ApiRequest) -> Result<Answer, Answer> {
+    let is_tar = match first(&request.query, "format") {
+        "" => false,
+        "tar" => true,
+        _ => return Err(bad_request("invalid format value: use tar, or leave it out for the bytes of a file")),
+    };
+    let Opened { reader, name, cid, kind } = open(api, path, request).await?;
+    let (mut response, name) = match kind {
+        ContentKind::Data => return Err(bad_request(format!("{path} is not a file or a directory"))),
+        _ if is_tar => {
+            let packed = archive::pack(&(reader as Arc<dyn Content>), name.clone(), cid).await;
+            (cut_on_error(packed.map_err(|text| answer::refusal(StatusCode::BAD_GATEWAY, text))?), name + ".tar")
+        }
+        ContentKind::File(size) => (file(reader, cid, size, request).await?, name),
+        ContentKind::Directory | ContentKind::Symlink(_) => {
+            let kind = type_name(&kind);
+            return Err(bad_request(format!("{path} is a {kind}: use format=tar, or `ipfs-cluster-ctl get`")));
+        }
+    };
+    let chosen = first(&request.query, "filename");
+    headers::make_attachment(&mut response, if chosen.is_empty() { &name } else { chosen });
+    Ok(response)
+}
+
+/// Responds with the entries of a directory. Anything else is listed as its only entry.
+pub(super) async fn list(api: &RestApi, path: &str, request: &ApiRequest) -> Result<Answer, Answer> {
+    let Opened { reader, name, cid, kind } = open(api, path, request).await?;
+    let lines = if kind == ContentKind::Directory {
+        let entries = Arc::clone(&reader).entries(cid);
+        entries.map_ok(move |entry| describe(Arc::clone(&reader), entry)).try_buffered(ENTRIES_AT_ONCE).boxed()
+    } else {
+        stream::iter([Ok(Line::new(ContentEntry { name, cid, size: 0 }, &kind))]).boxed()
+    };
+    let pages = lines.map_err(RpcError::from).ready_chunks(PAGE_MAX).map(Result::from_iter).boxed();
+    Ok(answer::stream(pages, request.takes_trailers, |line: &Line, out| out.extend(answer::line(line))).await)
+}
+
+/// The content at the end of a path.
+struct Opened {
+    reader: Arc<Reader>,
+    /// The last segment of the path.
+    name: String,
+    cid: Cid,
+    kind: ContentKind,
+}
+
+/// Resolves a path whose root is in the pinset.
+async fn open(api: &RestApi, path: &str, request: &ApiRequest) -> Result<Opened, Answer> {
+    let path: IpfsPath = path.parse().map_err(|error| bad_request(format!("error parsing path: {error}")))?;
+    let root = path.root().ok_or_else(|| bad_request("the path must begin with /ipfs/ and the CID of a pin"))?;
+    let pin = api.rpc.call::<Cluster::PinGet>(Target::Local, root).await;
+    pins::naming_pinned_form(api, root, pin).await.map_err(|error| answer::failure(&error))?;
+    let slot = Slot::take(request.user.as_ref().map(|user| user.name.clone())).map_err(|text| {
+        let mut refusal = answer::refusal(StatusCode::TOO_MANY_REQUESTS, text);
+        headers::set(&mut refusal, RETRY_AFTER, "5");
+        refusal
+    })?;
+    let reader = Arc::new(Reader::new(api.rpc.clone(), slot));
+    let names: Vec<&str> = path.segments().skip(2).collect();
+    let cid = reader.resolve(&root, &names.join("/")).await.map_err(refusal)?.cid;
+    let kind = reader.kind(&cid).await.map_err(refusal)?;
+    Ok(Opened { reader, name: path.segments().last().unwrap_or_default().to_owned(), cid, kind })
+}
+
+async fn file(reader: Arc<Reader>, cid: Cid, size: u64, request: &ApiRequest) -> Result<Answer, Answer> {
+    let tag = format!("\"{cid}\"");
+    let part = headers::range(&request.headers, &tag, size);
+    if part.as_ref().is_some_and(|part| part.is_empty()) {
+        let text = format!("the range is outside the file, which has {size} bytes");
+        let mut refusal = answer::error(StatusCode::RANGE_NOT_SATISFIABLE, text);
+        headers::set(&mut refusal, CONTENT_RANGE, &format!("bytes */{size}"));
+        return Err(refusal);
+    }
+    let range = part.clone().unwrap_or(0..size);
+    let mut bytes = reader.read(cid, range.clone()).fuse();
+    // An error before the first byte gets a status and a message.
+    let head = bytes.try_next().await.map_err(refusal)?;
+    let mut response = cut_on_error(stream::iter(head.map(Ok)).chain(bytes.map_err(|error| error.to_string())));
+    headers::set(&mut response, CONTENT_LENGTH, &(range.end - range.start).to_string());
+    headers::set(&mut response, ACCEPT_RANGES, "bytes");
+    headers::set(&mut response, ETAG, &tag);
+    if part.is_some() {
+        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+        headers::set(&mut response, CONTENT_RANGE, &format!("bytes {}-{}/{size}", range.start, range.end - 1));
+    }
+    Ok(response)
+}
+
+/// An error cuts the connection, and is never a trailer: browsers accept trailers, but ignore them.
+fn cut_on_error(bytes: impl Stream<Item = Result<Bytes, String>> + Send + 'static) -> Answer {
+    Response::new(chunked(bytes, Ending { takes_trailers: false, empty_trailer: false, last_line: None }))
+}
+
+fn refusal(error: ConnectorError) -> Answer {
+    match error {
+        ConnectorError::NotFound(text) => answer::error(StatusCode::NOT_FOUND, text),
+        ConnectorError::Invalid(text) => bad_request(text),
+        ConnectorError::Stalled(text) => answer::refusal(StatusCode::GATEWAY_TIMEOUT, text),
+        other => answer::refusal(StatusCode::BAD_GATEWAY, other.to_string()),
+    }
+}
+
+/// A line of a list.
+#[derive(Serialize)]
+struct Line {
+    name: String,
+    cid: Cid,
+    r#type: &'static str,
+    /// The bytes of a file. For other types, the bytes of all blocks, as the directory declares them.
+    size: u64,
+}
+
+impl Line {
+    fn new(ContentEntry { name, cid, size }: ContentEntry, kind: &ContentKind) -> Self {
+        Self { name, cid, r#type: type_name(kind), size: if let ContentKind::File(size) = kind { *size } else { size } }
+    }
+}
+
+async fn describe(reader: Arc<Reader>, entry: ContentEntry) -> Result<Line, ConnectorError> {
+    // The link to a raw block has its size, so the block is not fetched.
+    let is_known = entry.cid.codec() == dag::RAW && entry.size > 0;
+    let kind = if is_known { ContentKind::File(entry.size) } else { reader.kind(&entry.cid).await? };
+    Ok(Line::new(entry, &kind))
+}
+
+fn type_name(kind: &ContentKind) -> &'static str {
+    match kind {
+        ContentKind::File(_) => "file",
+        ContentKind::Directory => "directory",
+        ContentKind::Symlink(_) => "symlink",
+        ContentKind::Data => "data",
+    }
+}
