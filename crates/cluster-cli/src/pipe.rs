@@ -4,7 +4,7 @@
 use std::io::Write;
 
 /// The exit code that a shell reports for a program that `SIGPIPE` has ended: 128 plus the number of the signal.
-const ENDED_BY_PIPE: i32 = 141;
+pub const ENDED_BY_PIPE: u8 = 141;
 
 /// After this call, printing to a reader that has gone ends the program quietly, instead of with a panic. The signal
 /// itself stays ignored, because it would also end programs that write to a connection which the other side has closed.
@@ -17,7 +17,7 @@ pub fn end_without_readers() {
         // other.
         if text.starts_with("failed printing to std") {
             if text.contains("Broken pipe") {
-                std::process::exit(ENDED_BY_PIPE);
+                std::process::exit(ENDED_BY_PIPE.into());
             }
             let _nothing_more_can_be_said = writeln!(std::io::stderr(), "{text}");
             std::process::exit(1);

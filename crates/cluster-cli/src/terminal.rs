@@ -20,7 +20,14 @@ pub fn read_hidden_line() -> std::io::Result<String> {
 /// Shows control characters as `�`, because names come from other people and could contain commands for the terminal.
 #[must_use]
 pub fn harmless(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
+    text.chars().map(|c| if is_control(c) { '\u{fffd}' } else { c }).collect()
+}
+
+/// Whether a character can end a line, command a terminal, or change the direction of the text around it.
+#[must_use]
+pub fn is_control(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Cuts the text to at most this number of columns, and makes it [`harmless`]. A text that was cut ends in `…`.

@@ -28,10 +28,14 @@ pub(crate) fn escape(text: &str) -> String {
     utf8_percent_encode(text, QUERY).to_string()
 }
 
-/// The API's route for a path. A slash at the end is removed, because the API would answer with a redirect, which this
+/// Escapes a path for a route. A slash at the end is removed, because the API would answer with a redirect, which this
 /// client does not follow.
+pub(crate) fn escape_path(path: &str) -> String {
+    utf8_percent_encode(path.trim_end_matches('/'), PATH).to_string()
+}
+
 fn pins(path: &str) -> String {
-    format!("/pins{}", utf8_percent_encode(path.trim_end_matches('/'), PATH))
+    format!("/pins{}", escape_path(path))
 }
 
 impl Client {

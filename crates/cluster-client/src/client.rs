@@ -9,23 +9,28 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use cluster_types::ErrorBody;
 use futures::future::BoxFuture;
-use http::header::{AUTHORIZATION, LOCATION, TE};
+use http::header::{AUTHORIZATION, LOCATION, TE, WARNING};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Empty, Full, Limited};
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 use std::fmt;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The maximum size of a response that is read as a whole.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
+type OnWarning = Arc<dyn Fn(&str) + Send + Sync>;
+
 /// A client of one or several peers. Cheap to clone.
 #[derive(Clone)]
 pub struct Client {
-    hosts: Vec<Host>,
+    /// Each with the prefix of its routes.
+    hosts: Vec<(Host, String)>,
+    on_warning: Option<OnWarning>,
     transport: Transport,
     authorization: Option<HeaderValue>,
     timeout: Option<Duration>,
@@ -40,7 +45,8 @@ impl fmt::Debug for Client {
 /// Builds a [`Client`].
 #[derive(Clone, Default)]
 pub struct ClientBuilder {
-    hosts: Vec<Host>,
+    hosts: Vec<(Host, String)>,
+    on_warning: Option<OnWarning>,
     /// The value of the `Authorization` header.
     credentials: Option<String>,
     timeout: Option<Duration>,
@@ -58,7 +64,23 @@ impl ClientBuilder {
     /// Adds a host. Hosts are tried in the order in which they were added.
     #[must_use]
     pub fn host(mut self, host: Host) -> Self {
-        self.hosts.push(host);
+        self.hosts.push((host, String::new()));
+        self
+    }
+
+    /// Adds a host by its URL. A path, as in `https://example.org/cluster`, is put before every route.
+    ///
+    /// # Errors
+    /// When it is not an HTTP or HTTPS URL, or has a login or a query.
+    pub fn url(mut self, url: &str) -> Result<Self, ClientError> {
+        self.hosts.push(Host::of_url(url).map_err(|why| ClientError::Local(format!("invalid URL: {why}")))?);
+        Ok(self)
+    }
+
+    /// Calls `report` with the text of each `Warning` header in a response.
+    #[must_use]
+    pub fn on_warning(mut self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        self.on_warning = Some(Arc::new(report));
         self
     }
 
@@ -110,6 +132,7 @@ impl ClientBuilder {
         };
         Ok(Client {
             hosts: self.hosts,
+            on_warning: self.on_warning,
             transport: Transport::new(!self.any_certificate, self.secret),
             authorization: self.credentials.map(header).transpose()?,
             timeout: self.timeout,
@@ -169,7 +192,8 @@ impl Client {
     /// ends the search.
     pub(crate) async fn send(&self, ask: &Ask, body: MakeBody<'_>) -> Result<Response<Incoming>, ClientError> {
         let mut last = ClientError::Local("no API host is configured".into());
-        for host in &self.hosts {
+        for (host, prefix) in &self.hosts {
+            let ask = &Ask { target: format!("{prefix}{}", ask.target), ..ask.clone() };
             let body = body().await.map_err(|error| match (&last, error) {
                 (ClientError::Transport(why), ClientError::Local(text)) => {
                     ClientError::Local(format!("{text} ({why})"))
@@ -193,6 +217,9 @@ impl Client {
                 }
                 Ok(response) => {
                     tracing::debug!(status = %response.status(), headers = ?response.headers(), "answered");
+                    if let Some(report) = &self.on_warning {
+                        response.headers().get_all(WARNING).iter().for_each(|value| report(&warning_text(value)));
+                    }
                     return not_elsewhere(host, response);
                 }
                 Err(other) => return Err(other),
@@ -257,6 +284,13 @@ fn not_elsewhere(host: &Host, response: Response<Incoming>) -> Result<Response<I
             Err(ClientError::Local(format!("{host} redirects to {to}: use that host, with --https if it requires TLS")))
         }
     }
+}
+
+/// The text in a header such as `299 - "text"`.
+fn warning_text(value: &HeaderValue) -> String {
+    let value = String::from_utf8_lossy(value.as_bytes());
+    let quoted = value.split_once('"').and_then(|(_, rest)| rest.strip_suffix('"'));
+    quoted.unwrap_or(&value).replace("\\\"", "\"")
 }
 
 pub(crate) fn no_body() -> RequestBody {

@@ -1,4 +1,4 @@
-//! The address of a peer's API. Users write it as a multiaddr.
+//! The address of a peer's API. Users write it as a multiaddr or a URL.
 
 use cluster_types::{Multiaddr, PeerId};
 use multiaddr::Protocol;
@@ -57,6 +57,24 @@ impl Host {
             return Self::over_libp2p(address);
         }
         Self::from_multiaddr(&address, tls).ok_or(HostError::Unsupported(address))
+    }
+
+    /// Parses a URL, and also returns its path, without a slash at the end. An error does not repeat the URL, which can
+    /// contain a password.
+    pub(crate) fn of_url(text: &str) -> Result<(Self, String), String> {
+        let url = url::Url::parse(text).map_err(|error| error.to_string())?;
+        if !matches!(url.scheme(), "http" | "https") {
+            return Err("it must begin with http:// or https://".into());
+        }
+        if !url.username().is_empty() || url.password().is_some() {
+            return Err("it contains a login: pass that with --basic-auth".into());
+        }
+        if url.query().is_some() {
+            return Err("it has a query: remove the part from `?` on".into());
+        }
+        let name = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+        let host = Self::Tcp { name, port: url.port(), tls: url.scheme() == "https" };
+        Ok((host, url.path().trim_end_matches('/').to_owned()))
     }
 
     /// There is no option for TLS here: libp2p encrypts its connections itself.
@@ -161,5 +179,13 @@ mod tests {
         for text in [format!("/ip4/1.2.3.4/udp/9096/quic-v1/p2p/{id}"), format!("/ip4/1.2.3.4/p2p/{id}")] {
             assert!(matches!(Host::parse(&text, false), Err(HostError::Unsupported(_))), "{text}");
         }
+    }
+
+    #[test]
+    fn a_url_gives_a_host_and_a_prefix() {
+        let read = |text| Host::of_url(text).ok().map(|(host, prefix)| format!("{host} {prefix}"));
+        assert_eq!(read("HTTPS://Example.org/a/b/#pins").as_deref(), Some("https://example.org /a/b"));
+        assert_eq!(read("http://[::1]:9094").as_deref(), Some("http://[::1]:9094 "));
+        assert_eq!(["ftp://a", "http://u:p@a", "http://a/?b", "http://"].map(read), [None, None, None, None]);
     }
 }

@@ -9,6 +9,7 @@
 
 mod calls;
 mod client;
+mod content;
 pub mod error;
 mod file_chunks;
 pub mod host;
@@ -22,6 +23,7 @@ mod wait;
 mod web;
 
 pub use client::{Client, ClientBuilder};
+pub use content::DirectoryEntry;
 pub use error::ClientError;
 pub use host::Host;
 pub use search::Page;

@@ -105,7 +105,7 @@ fn go_method(method: &http::Method) -> String {
 /// The innermost reason of an error, in the words of the reference if it has any.
 fn reason(host: &Host, error: &(dyn Error + 'static)) -> String {
     let target = match host {
-        Host::Tcp { name, port: Some(port), .. } => Some((name.as_str(), *port)),
+        Host::Tcp { name, port, tls } => Some((name.as_str(), port.unwrap_or(if *tls { 443 } else { 80 }))),
         _ => None,
     };
     bottom_reason(target, error)
@@ -126,6 +126,11 @@ pub(crate) fn bottom_reason(target: Option<(&str, u16)>, error: &(dyn Error + 's
     if within.downcast_ref() == Some(&no_tls) {
         return "http: server gave HTTP response to HTTPS client (for plain HTTP with --basic-auth, add --force-http)"
             .into();
+    }
+    // rustls has no variant of its own for this error of webpki.
+    if within.to_string().contains("CaUsedAsEndEntity") {
+        return "invalid peer certificate: it is self-signed and marked as an authority (create it with `openssl req -addext \
+                basicConstraints=CA:FALSE`, and name its file in SSL_CERT_FILE)".into();
     }
     let kind = bottom.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
     match (kind, target) {

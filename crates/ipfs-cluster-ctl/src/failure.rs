@@ -10,6 +10,8 @@ use std::io::IsTerminal;
 pub(crate) enum Failure {
     /// The request to the peer failed. As in the reference, this is printed on standard output, in the chosen encoding.
     Request(ClientError),
+    /// The same, where standard output is for content. This is printed on standard error.
+    Download(ClientError),
     /// Something on this side failed. This is printed on standard error as `error <doing>: <reason>`.
     Local { doing: &'static str, reason: String },
     /// The timeout has expired.
@@ -30,12 +32,12 @@ impl Failure {
     pub(crate) fn report(&self, encoding: Encoding) -> u8 {
         match self {
             Self::Request(ClientError::Local(reason)) => {
-                eprintln!("error : {reason}");
+                eprintln!("error : {}", one_line(reason));
                 advise(reason);
                 1
             }
             Self::Request(error @ ClientError::Answer(_)) => {
-                eprintln!("error : {error}");
+                eprintln!("error : {}", one_line(error));
                 1
             }
             Self::Request(error @ ClientError::Transport(text)) if let Some(address) = address_without_peer(text) => {
@@ -50,8 +52,12 @@ impl Failure {
                 advise(&error.to_string());
                 if matches!(error, ClientError::Api { .. }) { 2 } else { 1 }
             }
+            Self::Download(error) => {
+                let code = Self::local("downloading", error).report(encoding);
+                if matches!(error, ClientError::Api { .. }) { 2 } else { code }
+            }
             Self::Local { doing, reason } => {
-                eprintln!("error {doing}: {reason}");
+                eprintln!("error {doing}: {}", one_line(reason));
                 advise(reason);
                 1
             }
@@ -63,6 +69,11 @@ impl Failure {
             Self::Shown(code) => *code,
         }
     }
+}
+
+/// A message can quote the names of other users.
+fn one_line(message: &impl fmt::Display) -> String {
+    cluster_cli::terminal::harmless(&message.to_string().trim_end_matches(['\r', '\n']).replace(['\n', '\t'], " "))
 }
 
 /// The address in an error of the client, if nothing listens there.
@@ -79,13 +90,17 @@ fn advise(reason: &str) {
         ("Recursive option", "Use -r to add a directory."),
         ("replication_factor_min", "Pass both --rmin and --rmax, or --replication for an exact number of copies."),
         ("wait timeout", "The peers continue. `ipfs-cluster-ctl explain CID` shows what they wait for."),
-        ("HTTP request to an HTTPS server", "Pass --https."),
+        ("HTTP request to an HTTPS server", "Pass --https, or use an https:// URL."),
+        ("must begin with /", "--host and CLUSTER_HOST take a URL such as http://127.0.0.1:9094, or a multiaddr."),
         (
             "invalid peer certificate",
             "The certificate is not signed by a known authority, or is for another name. Name the authority's file in \
              SSL_CERT_FILE, or pass --no-check-certificate.",
         ),
-        ("invalid cid", "A CID usually begins with Qm or baf. Check that it is complete."),
+        (
+            "invalid cid",
+            "A CID usually begins with Qm or baf. Check that it is complete, or find it with `pin ls --name NAME`.",
+        ),
     ];
     if let Some((_, advice)) = known.iter().find(|(part, _)| reason.contains(part) && std::io::stderr().is_terminal()) {
         eprintln!("{advice}");
@@ -95,7 +110,7 @@ fn advise(reason: &str) {
 fn print_api_error(error: &ClientError, encoding: Encoding) {
     match encoding {
         Encoding::Auto | Encoding::Text => {
-            println!("An error occurred:\n  Code: {}\n  Message: {error}", error.code());
+            println!("An error occurred:\n  Code: {}\n  Message: {}", error.code(), one_line(error));
         }
         Encoding::Json => {
             let value = serde_json::json!({ "code": error.code(), "message": error.to_string() });

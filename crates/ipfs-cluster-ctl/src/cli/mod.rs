@@ -1,7 +1,9 @@
 //! The command line, as users type it: names, aliases and defaults of the reference.
 
+mod content;
 mod search;
 
+pub(crate) use self::content::{Get, Source};
 pub(crate) use self::search::Search;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
@@ -14,6 +16,8 @@ use std::process::ExitCode;
 
 /// The API version that this tool speaks (the reference's), as printed after the program name.
 const VERSION: &str = concat!("version 1.1.6\nrelease ", env!("CARGO_PKG_VERSION"));
+
+const DEFAULT_HOST: &str = "/ip4/127.0.0.1/tcp/9094";
 
 /// Exit code of an unknown command, as the reference.
 const UNKNOWN_COMMAND: u8 = 3;
@@ -38,8 +42,8 @@ const SHARD_BYTES: u64 = 100 << 20;
     arg_required_else_help = true
 )]
 pub(crate) struct Cli {
-    /// Comma-separated API addresses, tried in order
-    #[arg(short = 'l', long, default_value = "/ip4/127.0.0.1/tcp/9094", value_name = "MULTIADDRS")]
+    /// Comma-separated API addresses, tried in order: multiaddrs, or URLs such as https://example.org/cluster
+    #[arg(short = 'l', long, env = "CLUSTER_HOST", hide_env_values = true, default_value = DEFAULT_HOST, value_name = "ADDRESSES")]
     pub(crate) host: String,
 
     /// Cluster secret (64 hexadecimal digits), for libp2p hosts in the cluster's private network
@@ -95,7 +99,15 @@ impl Cli {
         let arguments = cluster_cli::args::as_defined(&command, std::env::args_os());
         let matches = command.try_get_matches_from(arguments)?;
         let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-        Ok(Self { prefers_password: is_flag("basic_auth") && !is_flag("token"), ..Self::from_arg_matches(&matches)? })
+        let mut cli = Self::from_arg_matches(&matches)?;
+        cli.prefers_password = is_flag("basic_auth") && !is_flag("token");
+        if cli.host.is_empty() && !is_flag("host") {
+            cli.host = DEFAULT_HOST.into();
+        }
+        if let (Command::Add(add), Some((_, flags))) = (&mut cli.command, matches.subcommand()) {
+            add.has_name = flags.value_source("name") == Some(ValueSource::CommandLine);
+        }
+        Ok(cli)
     }
 }
 
@@ -118,6 +130,12 @@ pub(crate) enum Command {
     Peers(Peers),
     /// Add files and directories to IPFS and pin them in the cluster
     Add(Add),
+    /// Download a pinned file or directory
+    Get(Get),
+    /// Print a pinned file
+    Cat(Source),
+    /// List a pinned directory
+    Ls(Source),
     /// Add, remove and list pins
     #[command(subcommand, arg_required_else_help = true)]
     Pin(Pin),
@@ -342,6 +360,10 @@ pub(crate) struct Add {
     #[command(flatten)]
     pub(crate) options: Options,
 
+    /// Whether `--name` is given, even if it is empty.
+    #[arg(skip)]
+    pub(crate) has_name: bool,
+
     /// Store the blocks without pinning them
     #[arg(long)]
     pub(crate) no_pin: bool,
@@ -428,7 +450,7 @@ pub(crate) struct PinAdd {
     #[arg(long, default_value = "recursive", value_name = "MODE")]
     pub(crate) mode: String,
 
-    /// Follow a name (/ipns/…): pin its new content whenever it changes. `pin rm` of the name ends this
+    /// Follow an IPNS name or a domain: pin its new content whenever it changes. `pin rm` of the name ends this
     #[arg(long, conflicts_with = "file")]
     pub(crate) follow: bool,
 

@@ -11,6 +11,7 @@ use cluster_client::{Client, Entry, EntryKind, Upload};
 use cluster_types::{AddFormat, AddLayout, AddParams, Added, PinType};
 use futures::StreamExt;
 use std::collections::{HashSet, VecDeque};
+use std::io::IsTerminal;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -20,8 +21,14 @@ const AFTER_SHARDED: usize = 2;
 pub(super) async fn run(context: &Context, mut args: Add) -> Result<(), Failure> {
     super::options::resolve_names(&context.client, &mut args.options).await;
     args.options.set_replication(args.replication);
-    let params = params(&args)?;
-    let upload = Upload::new(entries(&args)?);
+    let (mut params, entries) = (params(&args)?, entries(&args)?);
+    // Scripts get pins without a name, as from the reference: a name shifts the words of the lines that they read.
+    let is_person =
+        context.encoding == Encoding::Auto && !args.quiet && !args.quieter && std::io::stdout().is_terminal();
+    if is_person && !args.has_name && args.paths.len() == 1 {
+        params.pin.name = entries.first().map(|entry| entry.name.clone()).unwrap_or_default();
+    }
+    let upload = Upload::new(entries);
     let wanted = context.encoding != Encoding::Json && !args.quiet && !args.quieter;
     // Standard input, pipes and URLs have no known size.
     let has_size = args

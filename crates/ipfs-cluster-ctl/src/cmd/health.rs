@@ -46,7 +46,8 @@ pub(super) async fn run(context: &Context, command: Health) -> Result<(), Failur
 
 /// As in the reference, the encoding does not matter: the output is always a graph.
 async fn graph(context: &Context, file: Option<&Path>, all_ipfs_peers: bool, svg: bool) -> Result<(), Failure> {
-    let graph = context.client.connect_graph().await?;
+    let mut graph = context.client.connect_graph().await?;
+    graph.id_to_peername.values_mut().for_each(|name| *name = cluster_cli::terminal::harmless(name));
     let is_picture = svg || file.and_then(Path::extension).is_some_and(|extension| extension == "svg");
     let drawn = if is_picture { graph_svg::svg(&graph) } else { dot::dot(&graph, all_ipfs_peers) };
     match file {

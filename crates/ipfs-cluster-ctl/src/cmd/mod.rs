@@ -2,6 +2,7 @@
 
 mod add;
 mod bulk;
+mod content;
 mod gc;
 mod health;
 mod options;
@@ -10,6 +11,7 @@ mod pin;
 mod search;
 mod status;
 mod token;
+mod unpack;
 mod verify;
 mod wait;
 mod watch;
@@ -19,10 +21,12 @@ use crate::failure::{Doing, Failure};
 use crate::format::Show;
 use clap::{CommandFactory, Parser};
 use cluster_cli::terminal;
-use cluster_client::{Client, ClientError, Host};
+use cluster_client::{Client, ClientBuilder, ClientError, Host};
 use futures::Stream;
 use futures::StreamExt;
+use std::collections::HashSet;
 use std::process::ExitCode;
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// The name of this program in the list of commands.
@@ -78,6 +82,9 @@ async fn command(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Version => client.version().await?.show(*encoding),
         Command::Peers(args) => peers::run(context, args).await?,
         Command::Add(args) => add::run(context, args).await?,
+        Command::Get(args) => content::get(context, args).await?,
+        Command::Cat(args) => content::cat(context, args).await?,
+        Command::Ls(args) => content::ls(context, args).await?,
         Command::Pin(args) => pin::run(context, args).await?,
         Command::Status(args) => status::status(context, args).await?,
         Command::Recover(args) => status::recover(context, args).await?,
@@ -125,12 +132,12 @@ fn client(cli: &Cli) -> Result<Client, Failure> {
     let credentials = credentials.filter(|_| token.is_none() || cli.prefers_password);
     // A password is sent only over HTTPS, unless the user allows plain HTTP.
     let tls = cli.https || (credentials.or(token).is_some() && !cli.force_http);
-    let mut builder = Client::builder();
+    let mut builder = Client::builder().on_warning(warning_printer());
     if let Some(text) = cli.secret.as_deref().filter(|text| !text.is_empty()) {
         builder = builder.secret(secret(text)?);
     }
     for text in cli.host.split(',') {
-        builder = builder.host(Host::parse(text, tls).doing("parsing host multiaddress")?);
+        builder = with_host(builder, text, cli.https, tls)?;
     }
     if let Some(text) = credentials {
         let (user, password) = text.split_once(':').unwrap_or((text, ""));
@@ -145,4 +152,26 @@ fn client(cli: &Cli) -> Result<Client, Failure> {
         builder = builder.accept_any_certificate();
     }
     builder.build().doing("creating API client")
+}
+
+/// Adds a multiaddr, for which `tls` decides, or a URL, for which its scheme does.
+fn with_host(builder: ClientBuilder, text: &str, https_flag: bool, tls: bool) -> Result<ClientBuilder, Failure> {
+    let doing = "reading --host or CLUSTER_HOST";
+    match text.trim().split_once("://") {
+        Some((scheme, _)) if https_flag && scheme.eq_ignore_ascii_case("http") => {
+            Err(Failure::local(doing, "an http:// URL contradicts --https: use https://, or remove the flag"))
+        }
+        Some(_) => builder.url(text).doing(doing),
+        None => Ok(builder.host(Host::parse(text, tls).doing("parsing host multiaddress")?)),
+    }
+}
+
+/// Prints each warning of the API once, also if a command polls.
+fn warning_printer() -> impl Fn(&str) + Send + Sync {
+    let printed = Mutex::new(HashSet::new());
+    move |text: &str| {
+        if printed.lock().is_ok_and(|mut printed| printed.insert(text.to_owned())) {
+            eprintln!("warning: {}", terminal::harmless(text));
+        }
+    }
 }

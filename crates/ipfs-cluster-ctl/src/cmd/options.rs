@@ -5,6 +5,7 @@ use crate::cli::Options;
 use crate::failure::{Doing, Failure};
 use cluster_client::Client;
 use cluster_types::{GoDuration, IpfsPath, PeerId, PinOptions, Timestamp};
+use percent_encoding::percent_decode_str;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -68,11 +69,46 @@ pub(super) fn metadata(pairs: &[String]) -> Result<Option<BTreeMap<String, Strin
     Ok((!pairs.is_empty()).then_some(pairs))
 }
 
-/// A path in the form of the API: `/ipfs/…`, `/ipns/…` or `/ipld/…`. For anything else, `/ipfs/` is added.
+/// A path in the form of the API: `/ipfs/…`, `/ipns/…` or `/ipld/…`. It also takes a CID, `ipfs://…` and `ipns://…`.
 pub(super) fn path(text: &str) -> Result<String, Failure> {
-    let path = IpfsPath::parse_lenient(text).doing("")?;
-    Ok(path.as_str().to_owned())
+    let path = match text.split_once("://") {
+        Some((namespace @ ("ipfs" | "ipns"), rest)) => {
+            format!("/{namespace}/{}", percent_decode_str(rest).decode_utf8_lossy()).parse()
+        }
+        _ => IpfsPath::parse_lenient(text),
+    };
+    path.map(|path| path.as_str().to_owned()).map_err(|error| {
+        if text.is_empty() || ["/", "Qm", "baf", "ipfs:", "ipns:"].iter().any(|start| text.starts_with(start)) {
+            return Failure::local("", error);
+        }
+        let advice = "`pin ls --name NAME` shows the CID of a pin; write a domain as /ipns/DOMAIN";
+        Failure::local("reading the argument", format!("{text:?} is not a CID or an IPFS path ({advice})"))
+    })
+}
+
+/// As [`path`], where a name is expected: a domain or a key needs no `/ipns/`.
+pub(super) fn name_path(text: &str) -> Result<String, Failure> {
+    let root = text.split('/').next().unwrap_or_default();
+    // `Qm…` is both a CID and an old form of a key.
+    let is_key = !root.starts_with("Qm") && cluster_types::peer_id::parse(root).is_ok();
+    if is_key || root.trim_matches('.').contains('.') { path(&format!("/ipns/{text}")) } else { path(text) }
 }
 
 /// How often to ask the peer while waiting.
 pub(super) const POLL: Duration = Duration::from_millis(200);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_accepted_in_its_usual_forms() {
+        let key = "k51qzi5uqu5dlvj2baxnqndepeb86cbk3ng7n3i46uzyxzyqj2xjonzllnv0v8";
+        for name in ["example.org", "example.org/docs", key, &PeerId::random().to_string()] {
+            for start in ["", "ipns://", "/ipns/"] {
+                assert_eq!(name_path(&format!("{start}{name}")).ok(), Some(format!("/ipns/{name}")));
+            }
+        }
+        assert!(path("payroll.txt").is_err(), "`pin rm` must not look up the name of a pin as a domain");
+    }
+}

@@ -205,7 +205,7 @@ pub(super) fn so_far(progress: &DrainProgress) -> String {
     for waiting in &progress.waiting {
         text += &format!("; {} (such as {}): {}", human::count(waiting.pins, "pin"), waiting.example, waiting.reason);
     }
-    text
+    cluster_cli::terminal::harmless(&text)
 }
 
 async fn wait_until_drained(

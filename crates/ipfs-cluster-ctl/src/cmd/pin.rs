@@ -1,6 +1,6 @@
 //! `pin`: its commands add, rm, update and ls.
 
-use super::options::{self, BadAllocations, expiry, path};
+use super::options::{self, BadAllocations, expiry, name_path, path};
 use super::wait::{Goal, finish};
 use super::{Context, bulk, search, show_all};
 use crate::cli::{Pin, PinAdd, PinLs, PinRm, PinUpdate};
@@ -29,7 +29,7 @@ async fn add(context: &Context, mut args: PinAdd) -> Result<(), Failure> {
     if let Some(file) = &args.file {
         return bulk::run(context, file, Some(&options)).await;
     }
-    let mut path = path(&args.path)?;
+    let mut path = if args.follow { name_path(&args.path)? } else { path(&args.path)? };
     if args.follow {
         path = followed_path(&path).ok_or("only names can be followed: use /ipns/<name>").doing("reading --follow")?;
         Followed { keep: args.keep.unwrap_or(1), ..Followed::default() }.set(&mut options, &path);
@@ -68,7 +68,7 @@ async fn update(context: &Context, args: PinUpdate) -> Result<(), Failure> {
 }
 
 async fn list(context: &Context, args: PinLs) -> Result<(), Failure> {
-    if let Some(path) = args.cid.as_deref().and_then(followed_path) {
+    if let Some(path) = args.cid.as_deref().and_then(|text| followed_path(&path(text).ok()?)) {
         return list_versions(context, &path).await;
     }
     if let Some(text) = args.cid {
@@ -80,6 +80,7 @@ async fn list(context: &Context, args: PinLs) -> Result<(), Failure> {
     let known = args.filter.split(',').filter(|name| PinTypeFilter::parse(name).is_ok());
     let filter = known.collect::<Vec<_>>().join(",");
     let mut parameters = search::parameters(context, &args.search).await?;
+    search::refuse_empty("status", args.status.as_deref())?;
     parameters.extend(args.status.map(|status| ("status".to_owned(), status)));
     // A search by name alone also works with peers that cannot search.
     if args.search.count || parameters.iter().any(|(name, _)| name != "name" && name != "match") {
@@ -90,7 +91,7 @@ async fn list(context: &Context, args: PinLs) -> Result<(), Failure> {
         return search::show(context, context.client.search(&parameters).await?).await;
     }
     let how = args.search.how.unwrap_or_else(|| "exact".into());
-    let Some(name) = args.search.name.filter(|name| !name.is_empty()) else {
+    let Some(name) = args.search.name else {
         return show_all(context.client.allocations(&filter).await?, context.encoding).await;
     };
     let names = NameFilter::new(&name, &how).doing("reading --match")?;

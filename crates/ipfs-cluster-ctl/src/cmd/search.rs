@@ -21,6 +21,9 @@ pub(super) async fn parameters(context: &Context, args: &Search) -> Result<Vec<(
         ("limit", &args.limit),
         ("cursor", &args.cursor),
     ];
+    for (name, value) in flags.iter().filter(|(name, _)| !matches!(*name, "match" | "sort" | "limit" | "cursor")) {
+        refuse_empty(name, value.as_deref())?;
+    }
     let mut pairs: Vec<_> =
         flags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.clone()?))).collect();
     pairs.extend(
@@ -30,6 +33,16 @@ pub(super) async fn parameters(context: &Context, args: &Search) -> Result<Vec<(
         pairs.push(("peer".into(), peers::find(&context.client, peer).await?.to_string()));
     }
     Ok(pairs)
+}
+
+/// An empty variable in a script must not select every pin.
+pub(super) fn refuse_empty(flag: &str, value: Option<&str>) -> Result<(), Failure> {
+    match value {
+        Some("") => {
+            Err(Failure::local("reading the search", format!("--{flag} is empty: give a value, or leave the flag out")))
+        }
+        _ => Ok(()),
+    }
 }
 
 pub(super) async fn count(context: &Context, parameters: &[(String, String)]) -> Result<(), Failure> {

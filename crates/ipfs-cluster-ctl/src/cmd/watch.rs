@@ -39,7 +39,7 @@ pub(super) async fn run(context: &Context, args: Watch) -> Result<(), Failure> {
 
 fn line(event: &Event, encoding: Encoding) -> String {
     if encoding == Encoding::Json {
-        return serde_json::json!(event).to_string();
+        return crate::format::escape_json(&serde_json::json!(event).to_string(), &[]);
     }
     let (cid, peer) = (event.cid.map(|cid| cid.to_string()), event.peer.map(|peer| peer.to_string()));
     let parts = [cid, Some(event.name.clone()), peer, Some(event.detail.clone())];

@@ -74,6 +74,7 @@ fn draw_daemons(out: &mut String, graph: &ConnectGraph, nodes: &mut Nodes, all: 
 }
 
 fn attributes(name: &str, second: &str, group: &PeerId, color: &str, shape: &str) -> String {
+    let name = name.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     format!(
         "[label=< <B> {name} </B> <BR/> <B> {second} </B> > group=\"{group}\" color=\"{color}\" style=\"filled\" \
          colorscheme=\"x11\" fontcolor=\"black\" fontname=\"Arial\" shape=\"{shape}\" "

@@ -47,19 +47,19 @@ pub(crate) fn json<T: Serialize + ?Sized>(value: &T) -> String {
     let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, PrettyFormatter::with_indent(b"    "));
     // Every value shown here was read from JSON, so it can be written as JSON.
     value.serialize(&mut serializer).expect("a value read as JSON can be written as JSON");
-    let text = String::from_utf8_lossy(&bytes);
-    let mut out = String::with_capacity(text.len() + 1);
-    for character in text.chars() {
-        match character {
-            '<' => out.push_str("\\u003c"),
-            '>' => out.push_str("\\u003e"),
-            '&' => out.push_str("\\u0026"),
-            '\u{2028}' => out.push_str("\\u2028"),
-            '\u{2029}' => out.push_str("\\u2029"),
-            other => out.push(other),
+    escape_json(&String::from_utf8_lossy(&bytes), &['<', '>', '&']) + "\n"
+}
+
+/// Escapes the controls that JSON allows in its strings, and these characters. The values stay the same.
+pub(crate) fn escape_json(json: &str, also: &[char]) -> String {
+    let mut out = String::with_capacity(json.len() + 1);
+    for character in json.chars() {
+        if also.contains(&character) || (character != '\n' && terminal::is_control(character)) {
+            out.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            out.push(character);
         }
     }
-    out.push('\n');
     out
 }
 

@@ -3,7 +3,7 @@
 
 use super::human;
 use super::text::{date, progress, status_word};
-use cluster_cli::terminal::{cell, cut};
+use cluster_cli::terminal::{cell, cut, harmless};
 use cluster_types::{GlobalPinInfo, Pin, PinInfoShort, PinMode, PinType, Timestamp, TrackerStatus};
 
 /// Width of a CID of version 1, in columns.
@@ -100,7 +100,7 @@ pub(super) fn status(info: &GlobalPinInfo, columns: usize) -> String {
         let tried = if info.attempt_count > 1 { format!(", {} attempts", info.attempt_count) } else { String::new() };
         out.push_str(&format!("    > {name}  {word}  {}{tried}{more}\n", date(info.timestamp, "-")));
         if !info.error.is_empty() {
-            out.push_str(&format!("      {}\n", info.error));
+            out.push_str(&format!("      {}\n", harmless(&info.error)));
         }
     }
     out

@@ -2,6 +2,7 @@
 
 use super::{human, table};
 use cluster_cli::terminal::harmless;
+use cluster_client::DirectoryEntry;
 use cluster_types::health::{PinsetState, Presence};
 use cluster_types::integrity::{CheckResult, CheckedExplanation, CopyCheck};
 use cluster_types::rebalance::Rebalance;
@@ -15,19 +16,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A value with a text form.
 pub(crate) trait Text {
-    /// The text form: one or more complete lines.
+    /// The text form: one or more complete lines. Their fields come from others, so each line must be [`harmless`].
     fn text(&self) -> String;
 
-    /// The form for people, at a terminal with this many columns. Names come from others, so nothing in them can reach
-    /// the terminal as a command.
+    /// The form for people, at a terminal with this many columns.
     fn fitted(&self, _columns: usize) -> String {
         self.text()
-            .split_inclusive('\n')
-            .map(|line| match line.strip_suffix('\n') {
-                Some(line) => harmless(line) + "\n",
-                None => harmless(line),
-            })
-            .collect()
     }
 
     /// The form in a list.
@@ -36,9 +30,14 @@ pub(crate) trait Text {
     }
 }
 
-/// Appends a line. Writing to a `String` cannot fail.
+/// Exactly one line, whatever its fields contain.
+fn one_line(text: &str) -> String {
+    harmless(text) + "\n"
+}
+
+/// Appends [`one_line`].
 macro_rules! line {
-    ($out:expr, $($arg:tt)*) => {{ let _cannot_fail = writeln!($out, $($arg)*); }};
+    ($out:expr, $($arg:tt)*) => { $out.push_str(&one_line(&format!($($arg)*))) };
 }
 
 impl Text for PeerInfo {
@@ -120,7 +119,8 @@ pub(super) fn status_word(status: TrackerStatus) -> String {
 
 impl Text for Pin {
     fn text(&self) -> String {
-        let mut out = format!("{} | {} | {}", self.cid, self.options.name, type_word(self.kind).to_uppercase());
+        let mut out =
+            format!("{} | {} | {}", self.cid, harmless(&self.options.name), type_word(self.kind).to_uppercase());
         if self.options.mode == PinMode::Direct {
             out.push_str("-DIRECT");
         }
@@ -165,7 +165,7 @@ pub(super) fn date(moment: Timestamp, none: &str) -> String {
 
 impl Text for Version {
     fn text(&self) -> String {
-        format!("{}\n", self.version)
+        one_line(&self.version)
     }
 }
 
@@ -337,7 +337,18 @@ impl Text for StateDigest {
 
 impl Text for Added {
     fn text(&self) -> String {
-        format!("added {} {}\n", self.cid.map(|cid| cid.to_string()).unwrap_or_default(), self.name)
+        one_line(&format!("added {} {}", self.cid.map(|cid| cid.to_string()).unwrap_or_default(), self.name))
+    }
+}
+
+impl Text for DirectoryEntry {
+    fn text(&self) -> String {
+        one_line(&format!("{} | {} | {} | {}", self.cid, self.kind, self.size, self.name))
+    }
+
+    fn fitted(&self, _columns: usize) -> String {
+        let slash = if self.kind == "directory" { "/" } else { "" };
+        one_line(&format!("{}  {:>7}  {}{slash}", self.cid, human::bytes(self.size), self.name))
     }
 }
 
@@ -349,7 +360,7 @@ impl Text for Vec<Added> {
 
 impl Text for Vec<String> {
     fn text(&self) -> String {
-        self.iter().map(|text| format!("{text}\n")).collect()
+        self.iter().map(|text| one_line(text)).collect()
     }
 }
 
@@ -362,7 +373,7 @@ impl Text for Vec<Metric> {
                 _ => metric.value.clone(),
             };
             let expires = human::relative(metric.expire, now);
-            format!("{} | {}: {value} | Expires in: {expires}\n", metric.peer, metric.name)
+            one_line(&format!("{} | {}: {value} | Expires in: {expires}", metric.peer, metric.name))
         };
         self.iter().map(one).collect()
     }
@@ -374,7 +385,7 @@ impl Text for Vec<Alert> {
         let one = |alert: &Alert| {
             let (expired, triggered) =
                 (human::relative(alert.metric.expire, now), human::relative(alert.triggered_at, now));
-            let (peer, name) = (&alert.metric.peer, &alert.metric.name);
+            let (peer, name) = (&alert.metric.peer, harmless(&alert.metric.name));
             format!("{peer}: {name}. Expired at: {expired}. Triggered at: {triggered}\n")
         };
         self.iter().map(one).collect()
@@ -385,6 +396,7 @@ impl Text for BandwidthByProtocol {
     fn text(&self) -> String {
         let bytes = |count: i64| human::bytes(u64::try_from(count).unwrap_or(0));
         let one = |(protocol, traffic): (&String, &ProtocolBandwidth)| {
+            let protocol = harmless(protocol);
             format!(
                 "{protocol:>25}: In: {:>7}. Out: {:>7}. RateIn: {:.2}B/s. RateOut: {:.2}B/s\n",
                 bytes(traffic.total_in),
@@ -403,6 +415,21 @@ fn now() -> Timestamp {
 }
 
 impl Text for GlobalRepoGc {
+    /// A line for each peer, and one for each error.
+    fn fitted(&self, _columns: usize) -> String {
+        let mut out = String::new();
+        for (peer, gc) in &self.peer_map {
+            let name =
+                human::peer(&peer.to_string(), &gc.peername, self.peer_map.values().map(|gc| gc.peername.as_str()));
+            let removed = gc.keys.iter().filter(|key| key.key.is_some() && key.error.is_empty()).count();
+            line!(out, "{name}: {} removed", human::count(removed as u64, "block"));
+            for error in gc.keys.iter().map(|key| &key.error).chain([&gc.error]).filter(|error| !error.is_empty()) {
+                line!(out, "  > ERROR: {error}");
+            }
+        }
+        out
+    }
+
     fn text(&self) -> String {
         let mut peers: Vec<_> = self.peer_map.iter().map(|(peer, gc)| (peer.to_string(), gc)).collect();
         peers.sort_by(|a, b| a.0.cmp(&b.0));
