@@ -110,7 +110,9 @@ fn advise(reason: &str) {
 fn print_api_error(error: &ClientError, encoding: Encoding) {
     match encoding {
         Encoding::Auto | Encoding::Text => {
-            println!("An error occurred:\n  Code: {}\n  Message: {}", error.code(), one_line(error));
+            // As in the reference, the line end of a plain-text response stays.
+            let end = if error.to_string().ends_with('\n') { "\n" } else { "" };
+            println!("An error occurred:\n  Code: {}\n  Message: {}{end}", error.code(), one_line(error));
         }
         Encoding::Json => {
             let value = serde_json::json!({ "code": error.code(), "message": error.to_string() });

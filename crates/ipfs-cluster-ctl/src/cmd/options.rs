@@ -7,6 +7,7 @@ use cluster_client::Client;
 use cluster_types::{GoDuration, IpfsPath, PeerId, PinOptions, Timestamp};
 use percent_encoding::percent_decode_str;
 use std::collections::BTreeMap;
+use std::io::IsTerminal;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Whether invalid peer IDs in the allocations are an error, or are ignored as in the reference's `add`.
@@ -78,7 +79,9 @@ pub(super) fn path(text: &str) -> Result<String, Failure> {
         _ => IpfsPath::parse_lenient(text),
     };
     path.map(|path| path.as_str().to_owned()).map_err(|error| {
-        if text.is_empty() || ["/", "Qm", "baf", "ipfs:", "ipns:"].iter().any(|start| text.starts_with(start)) {
+        let is_mistyped = ["/", "Qm", "baf", "ipfs:", "ipns:"].iter().any(|start| text.starts_with(start));
+        // Scripts get the text of the reference.
+        if is_mistyped || !std::io::stderr().is_terminal() {
             return Failure::local("", error);
         }
         let advice = "`pin ls --name NAME` shows the CID of a pin; write a domain as /ipns/DOMAIN";
