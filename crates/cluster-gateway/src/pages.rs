@@ -61,6 +61,14 @@ pub(super) fn welcome(as_page: bool) -> Answer {
     response
 }
 
+/// Escapes the text of a user. Controls of the text direction become `�`, because they can show `fdp.exe` as `exe.pdf`.
+fn visible(text: &str) -> String {
+    html(text).replace(
+        |c| matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'),
+        "\u{fffd}",
+    )
+}
+
 /// The path of a request, with a link for each name.
 fn breadcrumbs(ask: &Ask) -> String {
     let mut segments = ask.parsed.segments();
@@ -71,10 +79,10 @@ fn breadcrumbs(ask: &Ask) -> String {
         Site::Subdomain { gateway, .. } => (format!("//{gateway}{at_gateway}"), ""),
         Site::DnsLink { host, .. } => (format!("//{host}"), "/"),
     };
-    let mut out = format!("/{namespace}/<a href=\"{href}{slash}\">{}</a>", html(root));
+    let mut out = format!("/{namespace}/<a href=\"{href}{slash}\">{}</a>", visible(root));
     for name in segments {
         href = format!("{href}/{}", component_escaped(name));
-        out.push_str(&format!("/<a href=\"{href}\">{}</a>", html(name)));
+        out.push_str(&format!("/<a href=\"{href}\">{}</a>", visible(name)));
     }
     out
 }
@@ -103,7 +111,7 @@ pub(super) fn listing(
 ) -> impl Stream<Item = Result<Bytes, String>> + use<> {
     let here = if ask.site == Site::Paths { path_escaped(ask.parsed.as_str()) } else { ask.url_path.clone() };
     let here = format!("{}/", here.trim_end_matches('/'));
-    let mut head = begin(&format!("Index of {}", html(&ask.path)), &format!("Index of {}", breadcrumbs(ask)));
+    let mut head = begin(&format!("Index of {}", visible(&ask.path)), &format!("Index of {}", breadcrumbs(ask)));
     head.push_str(&format!(
         "<p><code>{cid}</code></p>\n<table>\n<tr><th>Name</th><th>CID</th><th class=\"s\">Size</th></tr>\n"
     ));
@@ -136,7 +144,7 @@ impl Rows {
         let (href, link) = (format!("{}{}", self.here, component_escaped(name)), cid_link(&self.site, cid, name));
         format!(
             "<tr><td><a href=\"{href}\">{}</a></td><td>{link}</td><td class=\"s\">{}</td></tr>\n",
-            html(name),
+            visible(name),
             human(*size)
         )
     }
@@ -161,7 +169,7 @@ fn human(bytes: u64) -> String {
 /// The page of a block of dag-json or dag-cbor.
 pub(super) fn preview(ask: &Ask, cid: Cid, block: &[u8]) -> String {
     let codec = if cid.codec() == dag::links::DAG_JSON { "dag-json" } else { "dag-cbor" };
-    let mut page = begin(&html(&ask.path), &breadcrumbs(ask));
+    let mut page = begin(&visible(&ask.path), &breadcrumbs(ask));
     page.push_str(&format!(
         "<p><code>{cid}</code></p>\n<p>{codec}, {}. Download <a href=\"?format={codec}&amp;download=true\">this block</a>, or \
          <a href=\"?format=car\">all linked blocks as a CAR file</a>.</p>\n",
@@ -185,12 +193,12 @@ fn write_value(page: &mut String, site: &Site, value: &Value) {
         return page.push_str(&cid_link(site, &cid, ""));
     }
     let items: Vec<(String, &Value)> = match value {
-        Value::Object(map) => map.iter().map(|(key, value)| (html(key), value)).collect(),
+        Value::Object(map) => map.iter().map(|(key, value)| (visible(key), value)).collect(),
         Value::Array(list) => list.iter().enumerate().map(|(at, value)| (at.to_string(), value)).collect(),
         _ => Vec::new(),
     };
     if items.is_empty() {
-        return page.push_str(&format!("<code>{}</code>", html(&value.to_string())));
+        return page.push_str(&format!("<code>{}</code>", visible(&value.to_string())));
     }
     page.push_str("<ul>");
     for (key, value) in items {
@@ -226,5 +234,10 @@ mod tests {
         assert!(directory.contains(&row) && directory.contains("2 entries</th><th class=\"s\">3.0 kB"), "{directory}");
         assert!(data.contains(&format!("href=\"/ipfs/{CID}\">{CID}</a></li>")), "{data}");
         assert!(!(directory + &data).contains("<script"));
+    }
+
+    #[test]
+    fn a_name_cannot_reverse_its_letters() {
+        assert_eq!(visible("<\u{202e}fdp.exe"), "&lt;\u{fffd}fdp.exe");
     }
 }
