@@ -3,7 +3,9 @@
 
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
+mod variables;
 
+pub use self::variables::unknown_variables;
 use crate::choice::{AllocatorChoice, ConnectorChoice, StateChoice, TrackerChoice, one_of};
 pub use crate::datastore::FjallConfig;
 use crate::datastore::OTHER_STORES;
@@ -79,6 +81,8 @@ pub struct Configuration {
     /// of
     /// the file.
     pub fills_space: bool,
+    /// Warnings from loading: unknown environment variables that look like ours. Not part of the file.
+    pub warnings: Vec<String>,
 }
 
 impl Configuration {
@@ -105,6 +109,7 @@ impl Configuration {
             datastore: FjallConfig::default(),
             bootstrap: Vec::new(),
             fills_space: false,
+            warnings: Vec::new(),
         }
     }
 
@@ -131,6 +136,9 @@ impl Configuration {
         let (configuration, fetched) = Self::load_document(folder, environment)?;
         if configuration.cluster.secret.bytes().is_none() {
             tracing::warn!("cluster.secret: {NO_SECRET}");
+        }
+        for warning in &configuration.warnings {
+            tracing::warn!("{warning}");
         }
         if let Some((url, document)) = fetched {
             source::keep(&url, &document, folder);
@@ -166,7 +174,8 @@ impl Configuration {
             let line = line.map(|line| format!("service.json, line {line}: ")).unwrap_or_default();
             tracing::warn!("{line}{key}: {text}");
         }
-        let configuration = Self::read(&document, environment)?;
+        let configuration =
+            Self { warnings: variables::warnings(&document, environment), ..Self::read(&document, environment)? };
         Ok((configuration, url.map(|url| (url, document))))
     }
 
@@ -198,6 +207,7 @@ impl Configuration {
             datastore: document.load(environment)?.config,
             bootstrap: Vec::new(),
             fills_space: false,
+            warnings: Vec::new(),
         })
     }
 
@@ -206,7 +216,7 @@ impl Configuration {
     /// # Errors
     /// When one of them has an invalid value.
     pub fn apply(&mut self, environment: &Environment) -> Result<(), ConfigError> {
-        *self = Self::read(&self.document(), environment)?;
+        *self = Self { warnings: self.warnings.clone(), ..Self::read(&self.document(), environment)? };
         Ok(())
     }
 

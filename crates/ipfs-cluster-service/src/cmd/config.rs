@@ -40,6 +40,9 @@ fn check(folder: &Folder, environment: &Environment) -> Result<(), String> {
     for finding in &findings {
         println!("{finding}");
     }
+    for warning in cluster_node::config::unknown_variables(folder, environment) {
+        println!("notice: {warning}");
+    }
     match findings.iter().filter(|finding| finding.grade == Grade::Mistake).count() {
         0 => {
             println!("{} is valid", folder.service_json().display());
