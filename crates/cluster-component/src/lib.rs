@@ -14,6 +14,7 @@ pub mod config;
 pub mod content;
 pub mod errors;
 pub mod ipfs_node;
+pub mod memory;
 pub mod metrics;
 pub mod ports;
 pub mod rpc;

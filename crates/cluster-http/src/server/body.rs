@@ -1,11 +1,17 @@
 //! The bodies of requests and answers. A response is a whole body or a stream of lines. If a stream fails, it ends in a
 //! trailer with the error, or without a proper end if the client does not accept trailers.
 
+use super::admission::Admission;
 use super::connection::Limits;
+use super::remote::Direction;
+use super::slots::Busy;
+use crate::spool::Spool;
 use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::metrics::Metrics;
 use cluster_component::rpc::RpcError;
+use cluster_component::tasks::lock_blocking;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -18,7 +24,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -38,6 +44,9 @@ pub struct RequestBody {
     /// The number of bytes so far, and the metrics in which they are counted.
     came: u64,
     counted: Option<Arc<Metrics>>,
+    admission: Admission,
+    /// The wait for a slot. The mutex only makes the body `Sync`.
+    queued: Mutex<Option<BoxFuture<'static, Result<(), Busy>>>>,
 }
 
 /// The bytes of a request's body that are still to come.
@@ -79,13 +88,43 @@ pub enum BodyError {
     /// The response has ended first.
     #[error("the response has ended before the request")]
     Answered,
+    /// The peer is reading too many other bodies.
+    #[error(transparent)]
+    Busy(#[from] Busy),
 }
 
 impl RequestBody {
     /// The timeout for the whole body begins now.
-    pub(super) fn new(body: Arc<Arriving>, limits: &Limits) -> Self {
+    pub(super) fn new(body: Arc<Arriving>, limits: &Limits, admission: Admission) -> Self {
         let (stall, read) = (limits.stall, limits.read);
-        Self { body, stall, read, begun: Instant::now(), late: None, came: 0, counted: None }
+        Self {
+            body,
+            stall,
+            read,
+            begun: Instant::now(),
+            late: None,
+            came: 0,
+            counted: None,
+            admission,
+            queued: Mutex::default(),
+        }
+    }
+
+    /// The slots of this request.
+    #[must_use]
+    pub fn admission(&self) -> Admission {
+        self.admission.clone()
+    }
+
+    /// Waits for the slot that the next bytes need.
+    fn poll_slot(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Busy>> {
+        if self.queued.get_mut().is_none() && !self.is_end_stream() {
+            *self.queued.get_mut() = self.admission.before_read(self.came);
+        }
+        let Some(queued) = self.queued.get_mut() else { return Poll::Ready(Ok(())) };
+        let taken = ready!(queued.as_mut().poll(cx));
+        *self.queued.get_mut() = None;
+        Poll::Ready(taken)
     }
 
     /// The deadline for the whole body, if there is one.
@@ -106,6 +145,8 @@ impl RequestBody {
 impl Drop for RequestBody {
     fn drop(&mut self) {
         self.body.is_read.cancel();
+        self.admission.end_body();
+        self.admission.remote().on_moved(Direction::Request, 0);
         if let Some(metrics) = &self.counted {
             metrics.request_bytes.observe(self.came as f64);
         }
@@ -117,6 +158,7 @@ impl Body for RequestBody {
     type Error = BodyError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        ready!(self.poll_slot(cx))?;
         let polled = self.incoming().as_mut().map(|incoming| Pin::new(incoming).poll_frame(cx));
         let Some(polled) = polled else { return Poll::Ready(Some(Err(BodyError::Answered))) };
         if let Poll::Ready(frame) = polled {
@@ -124,11 +166,12 @@ impl Body for RequestBody {
             if !matches!(frame, Some(Ok(_))) || self.is_end_stream() {
                 self.body.is_read.cancel();
             }
-            if let Some(Ok(frame)) = &frame {
-                self.came += frame.data_ref().map_or(0, |data| data.len() as u64);
-            }
+            let bytes = frame.iter().flatten().find_map(Frame::data_ref).map_or(0, Bytes::len);
+            self.came += bytes as u64;
+            self.admission.remote().on_moved(Direction::Request, bytes);
             return Poll::Ready(frame.map(|frame| frame.map_err(BodyError::Broken)));
         }
+        self.admission.remote().on_wait(Direction::Request);
         let (stall, read, end) = (self.stall, self.read, self.end());
         let next = (!stall.is_zero()).then(|| Instant::now() + stall);
         let Some(until) = [next, end].into_iter().flatten().min() else { return Poll::Pending };
@@ -231,7 +274,7 @@ pub fn lines<T: Send + 'static>(
     chunked(chunks, Ending { takes_trailers, empty_trailer: true, last_line: None })
 }
 
-/// The maximum response bytes buffered for a client that is not reading: about a million lines of an add.
+/// The maximum response bytes spooled for a client that is not reading: about a million lines of an add.
 pub const WAITING_BYTES_MAX: u32 = 256 << 20;
 
 /// Reads chunks in a task of its own, whether or not the client reads them, up to [`WAITING_BYTES_MAX`]. For answers
@@ -241,25 +284,31 @@ pub const WAITING_BYTES_MAX: u32 = 256 << 20;
 pub fn ahead_of_client(
     chunks: impl Stream<Item = Result<Bytes, String>> + Send + 'static,
 ) -> BoxStream<'static, Result<Bytes, String>> {
-    let most = WAITING_BYTES_MAX;
-    // The semaphore limits the channel.
-    let ((sender, receiver), room) = (mpsc::unbounded_channel(), Arc::new(Semaphore::new(most as usize)));
+    let shared = Arc::new((Mutex::new(Spool::default()), Notify::new()));
+    let (own, (on_push, pushed)) = (Arc::clone(&shared), mpsc::channel(1));
     let reading = AbortOnDropHandle::new(tokio::spawn(async move {
-        let mut items = std::pin::pin!(chunks);
-        while let Some(item) = items.next().await {
-            let size = u32::try_from(item.as_ref().map_or(0, Bytes::len)).unwrap_or(most).min(most);
-            let Ok(taken) = Arc::clone(&room).acquire_many_owned(size).await else { return };
-            if sender.send((item, taken)).is_err() {
-                return; // The client is gone.
+        let ((spool, popped), mut chunks) = (&*own, std::pin::pin!(chunks));
+        while let Some(chunk) = chunks.next().await {
+            lock_blocking(spool).push(&chunk?)?;
+            let _already_notified = on_push.try_send(());
+            while lock_blocking(spool).used_bytes() > WAITING_BYTES_MAX as usize {
+                popped.notified().await;
             }
+            tokio::task::consume_budget().await;
         }
+        Ok::<_, String>(())
     }));
-    let items = futures::stream::unfold((receiver, Some(reading)), move |(mut receiver, mut reading)| async move {
-        let item = match receiver.recv().await {
-            Some((item, _taken)) => item,
-            None => Err(reading.take()?.await.err()?.to_string()),
+    let items = futures::stream::unfold((shared, pushed, Some(reading)), |(shared, mut pushed, mut reading)| async {
+        let item = loop {
+            if let Some(item) = lock_blocking(&shared.0).pop() {
+                shared.1.notify_one();
+                break item;
+            }
+            if pushed.recv().await.is_none() {
+                break Err(reading.take()?.await.unwrap_or_else(|panic| Err(panic.to_string())).err()?);
+            }
         };
-        Some((item, (receiver, reading)))
+        Some((item, (shared, pushed, reading)))
     });
     items.boxed()
 }

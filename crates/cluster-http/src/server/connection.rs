@@ -1,14 +1,18 @@
 //! Connections: accepts a limited number of them, serves them with hyper, and closes them when they stall.
 
+use super::admission::{self, Admission};
 use super::body::{Arriving, Guarded, RequestBody, ResponseBody, skip_over};
-use super::holding::{hold, may_be_proxied, too_long};
+use super::holding::{hold, may_be_proxied, not_held};
 use super::listener::{BoundListener, Connection};
+use super::remote::{Direction, Remote};
+use super::slots::Slots;
 use super::target::Target;
 use super::tls::{Replayed, Tls};
 use super::watch::{LastIsSent, Phase, Watch, Watched};
 use cluster_component::burst::Rarely;
 use cluster_component::ports::Duplex;
 use cluster_component::tasks::TaskScope;
+use futures::FutureExt;
 use http::header::{CONNECTION, EXPECT, TE};
 use http::{HeaderValue, Method, Request, Response, Version};
 use hyper::body::{Body, Incoming};
@@ -22,9 +26,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
-use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 use tokio_util::sync::CancellationToken;
@@ -44,7 +47,7 @@ pub struct Limits {
     pub stall: Duration,
     /// The maximum size of a request's headers, in bytes.
     pub header_bytes: usize,
-    /// The maximum number of connections. Others wait until there is room.
+    /// The maximum number of connections. It is lower in a process with little memory.
     pub connections: usize,
 }
 
@@ -85,6 +88,9 @@ pub const STALL: Duration = Duration::from_secs(300);
 /// The pause after the system refused to accept a connection. The usual reason is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// How many idle or slow connections are closed before that pause.
+const EVICTED_FOR_FILES: usize = 64;
+
 /// How long a client can continue to send a request that the server does not read any more.
 const LINGER: Duration = Duration::from_secs(10);
 
@@ -94,8 +100,7 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Answers requests. `from` is the client: an IP address, `@` for a unix socket, or the ID of a peer over libp2p.
 pub trait Handler: Send + Sync + 'static {
     /// Whether a client still gets its response after half-closing the connection, as `nc -N` does after the request. A
-    /// disconnect is then noticed only on the next write, so use this only for requests that finish quickly even if the
-    /// client is gone.
+    /// disconnect is then noticed only on the next write or keep-alive probe.
     const ANSWERS_HALF_CLOSED: bool = false;
 
     /// Whether a connection goes on with further requests after a successful `CONNECT`. The tunnel ends at this server:
@@ -124,7 +129,7 @@ pub fn serve_tls<H: Handler>(
     tasks: &TaskScope,
 ) {
     let inner = tasks.clone();
-    let manner = Manner { tls, limits };
+    let manner = Manner { tls, limits, slots: admission::connections(limits.connections) };
     tasks.spawn("http-accept", async move { accept_loop(listener, manner, handler, inner).await });
 }
 
@@ -136,7 +141,7 @@ pub(super) async fn serve_stream<H: Handler>(
     handler: Arc<H>,
     stopping: CancellationToken,
 ) {
-    converse(stream.compat(), from, limits, handler, stopping).await;
+    converse(stream.compat(), Remote::from(&*from), limits, handler, stopping).await;
 }
 
 /// How the connections of a listener are served.
@@ -144,26 +149,23 @@ pub(super) async fn serve_stream<H: Handler>(
 struct Manner {
     tls: Option<Arc<Tls>>,
     limits: Limits,
+    slots: Slots,
 }
 
 async fn accept_loop<H: Handler>(listener: BoundListener, manner: Manner, handler: Arc<H>, tasks: TaskScope) {
     let stopping = tasks.stopping();
-    let places = Arc::new(Semaphore::new(manner.limits.connections));
     let mut warned = Rarely::default();
     loop {
-        let accepted = async {
-            let place = Arc::clone(&places).acquire_owned().await;
-            (place, listener.accept().await)
-        };
-        let Some((place, accepted)) = stopping.run_until_cancelled(accepted).await else { return };
+        // Connections wait for their slots after this, because the system's queue is not fair between addresses.
+        let Some(accepted) = stopping.run_until_cancelled(listener.accept()).await else { return };
         match accepted {
             Ok((connection, from)) => {
                 let (handler, stopping, manner) = (Arc::clone(&handler), stopping.clone(), manner.clone());
                 tasks.spawn("http-connection", async move {
-                    let _place = place;
+                    let from = Remote::from(&*from);
                     match connection {
-                        Connection::Tcp(io) => greet(io, from.into(), manner, handler, stopping).await,
-                        Connection::Unix(io) => greet(io, from.into(), manner, handler, stopping).await,
+                        Connection::Tcp(io) => admit(io, from, manner, handler, stopping).await,
+                        Connection::Unix(io) => admit(io, from, manner, handler, stopping).await,
                     }
                 });
             }
@@ -171,6 +173,7 @@ async fn accept_loop<H: Handler>(listener: BoundListener, manner: Manner, handle
                 if warned.may_log() {
                     tracing::warn!(%error, address = %listener.address(), "cannot accept connections");
                 }
+                manner.slots.evict_lagging(EVICTED_FOR_FILES);
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -182,26 +185,65 @@ trait Cut: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     /// Makes the end of the connection look like a failure. The default does nothing, because TLS and libp2p signal a
     /// clean close explicitly.
     fn cut(&self) {}
+
+    /// Whether the system knows that the client is gone.
+    fn is_broken(&self) -> bool {
+        false
+    }
 }
 
 impl Cut for TcpStream {
     fn cut(&self) {
         let _already_gone = self.set_zero_linger();
     }
+
+    fn is_broken(&self) -> bool {
+        self.peer_addr().is_err()
+    }
 }
 
 impl Cut for UnixStream {}
-impl<I: Cut> Cut for TlsStream<Replayed<I>> {}
+impl<I: Cut> Cut for TlsStream<Replayed<I>> {
+    fn is_broken(&self) -> bool {
+        self.get_ref().0.io.is_broken()
+    }
+}
 impl Cut for Compat<Duplex> {}
 
-/// Does the TLS handshake first, if there is a certificate.
-async fn greet<I: Cut, H: Handler>(
-    io: I,
-    from: Arc<str>,
+/// Serves a connection as long as it has a slot.
+async fn admit<I: Cut, H: Handler>(
+    mut io: I,
+    from: Remote,
     manner: Manner,
     handler: Arc<H>,
     stopping: CancellationToken,
 ) {
+    match stopping.run_until_cancelled(manner.slots.take(&from)).await {
+        Some(Ok(_slot)) => {
+            from.on_wait(Direction::Request);
+            // The connection comes first, so that it can mark a response as incomplete. It is in a box, so that those
+            // in the queue are small.
+            tokio::select! {
+                biased;
+                () = Box::pin(greet(io, from.clone(), manner, handler, stopping)) => {}
+                () = from.evicted.cancelled() => {}
+            }
+        }
+        Some(Err(busy)) if manner.tls.is_none() => {
+            let (head, text) =
+                ("HTTP/1.1 503 Service Unavailable\r\nRetry-After: 30\r\nConnection: close", format!("{busy}\n"));
+            let response =
+                format!("{head}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\n\r\n{text}", text.len());
+            // Without a slot, nothing must wait for the client.
+            let _gone = io.write_all(response.as_bytes()).now_or_never();
+            let _still_open = linger(TokioIo::new(io)).now_or_never();
+        }
+        _ => {}
+    }
+}
+
+/// Does the TLS handshake first, if there is a certificate.
+async fn greet<I: Cut, H: Handler>(io: I, from: Remote, manner: Manner, handler: Arc<H>, stopping: CancellationToken) {
     let Some(tls) = manner.tls else {
         return converse(io, from, manner.limits, handler, stopping).await;
     };
@@ -215,14 +257,14 @@ async fn greet<I: Cut, H: Handler>(
 /// Serves one connection to its end.
 async fn converse<I: Cut, H: Handler>(
     io: I,
-    from: Arc<str>,
+    from: Remote,
     limits: Limits,
     handler: Arc<H>,
     stopping: CancellationToken,
 ) {
     let mut next = Some((TokioIo::new(io), Target::default()));
     while let Some((io, target)) = next {
-        next = exchange(io, target, Arc::clone(&from), limits, Arc::clone(&handler), &stopping).await;
+        next = exchange(io, target, from.clone(), limits, Arc::clone(&handler), &stopping).await;
     }
 }
 
@@ -230,12 +272,12 @@ async fn converse<I: Cut, H: Handler>(
 async fn exchange<I: Cut, H: Handler>(
     io: TokioIo<I>,
     target: Target,
-    from: Arc<str>,
+    from: Remote,
     limits: Limits,
     handler: Arc<H>,
     stopping: &CancellationToken,
 ) -> Option<(TokioIo<I>, Target)> {
-    let watch = Arc::new(Watch::new(limits));
+    let watch = Arc::new(Watch::new(limits, from.clone()));
     let answering = Arc::clone(&watch);
     let is_tunnel = Arc::new(AtomicBool::new(false));
     let tunnels = Arc::clone(&is_tunnel);
@@ -243,7 +285,7 @@ async fn exchange<I: Cut, H: Handler>(
     let ends_with_it = Arc::new(AtomicBool::new(false));
     let is_old = Arc::clone(&ends_with_it);
     let service = service_fn(move |request: Request<Incoming>| {
-        let (handler, from, watch) = (Arc::clone(&handler), Arc::clone(&from), Arc::clone(&answering));
+        let (handler, from, watch) = (Arc::clone(&handler), Arc::clone(&from.address), Arc::clone(&answering));
         let (is_old, tunnels) = (Arc::clone(&is_old), Arc::clone(&tunnels));
         async move {
             watch.enter(Phase::Answering);
@@ -254,16 +296,21 @@ async fn exchange<I: Cut, H: Handler>(
                 is_old.store(true, Ordering::Relaxed);
                 parts.headers.remove(TE); // Trailers need chunks.
             }
-            let is_held = !body.is_end_stream() && may_be_proxied(&parts.headers);
+            let (admission, has_body) = (Admission::new(watch.remote.clone()), !body.is_end_stream());
+            // A single change, such as the removal of a peer, is not left half done.
+            watch.ends_with_client.store(has_body || parts.method.is_safe(), Ordering::Relaxed);
+            let is_held = has_body && may_be_proxied(&parts.headers);
             let body = Arc::new(Arriving::new(body));
-            let request = Request::from_parts(parts, RequestBody::new(Arc::clone(&body), &limits));
+            let request = Request::from_parts(parts, RequestBody::new(Arc::clone(&body), &limits, admission.clone()));
             let mut response = handler.handle(from, request).await;
             tunnels.store(connects && response.status().is_success(), Ordering::Relaxed);
             if is_held {
                 let (head, answer) = response.into_parts();
                 response =
-                    hold(answer, &body.is_read).await.map_or_else(too_long, |held| Response::from_parts(head, held));
+                    hold(answer, &body.is_read).await.map_or_else(not_held, |held| Response::from_parts(head, held));
             }
+            // Kubo's clients send an empty form with commands that ignore it.
+            let mut response = admission.respond(response, has_body && Arc::strong_count(&body) > 1).await;
             // If the handler has dropped the body, nobody reads the rest. What a proxy sends after the response has
             // begun can have gaps, so nobody must read that either.
             let is_left = Arc::strong_count(&body) == 1 || (is_held && !body.is_read.is_cancelled());
@@ -272,7 +319,7 @@ async fn exchange<I: Cut, H: Handler>(
             {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            Ok::<_, Infallible>(response.map(|body| Guarded { body, _guard: LastIsSent(watch) }))
+            Ok::<_, Infallible>(response.map(|body| Guarded { body, _guard: (LastIsSent(watch), admission) }))
         }
     });
     let mut connection = hyper::server::conn::http1::Builder::new()
@@ -283,7 +330,10 @@ async fn exchange<I: Cut, H: Handler>(
         .title_case_headers(true)
         .max_header_size(limits.header_bytes + HEADER_SLACK)
         .max_buf_size(BUFFER_BYTES.max(limits.header_bytes + HEADER_SLACK))
-        .serve_connection(Watched { io, watch: Arc::clone(&watch), target }, service);
+        .serve_connection(
+            Watched { io, watch: Arc::clone(&watch), target, is_broken: |io| io.inner().is_broken() },
+            service,
+        );
     // The end of the connection is checked first, so that a connection that has ended is not reported as late.
     // Only a connection that has ended by itself can linger.
     let (is_whole, may_linger) = tokio::select! {
@@ -297,6 +347,7 @@ async fn exchange<I: Cut, H: Handler>(
             tracing::debug!("closed a connection that timed out");
             (false, false)
         }
+        () = watch.remote.evicted.cancelled() => (false, false),
         () = stopping.cancelled() => {
             Pin::new(&mut connection).graceful_shutdown();
             // Late responses are cut with the connection.
@@ -312,6 +363,7 @@ async fn exchange<I: Cut, H: Handler>(
     if !is_whole && ends_with_it.load(Ordering::Relaxed) {
         io.inner().cut();
     } else if may_linger {
+        watch.remote.set_idle(true);
         let lingering = tokio::time::timeout(LINGER, linger(io));
         let _long_enough = stopping.run_until_cancelled(lingering).await;
     }
@@ -352,7 +404,7 @@ mod tests {
     use futures::StreamExt;
     use http_body_util::BodyExt;
     use std::cell::Cell;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::io::AsyncReadExt;
     use tokio::sync::mpsc;
     use tokio::time::Instant;
 
@@ -513,6 +565,36 @@ mod tests {
 
         assert!(answer.ends_with("\r\n\r\ndone"), "{answer}");
         served.await.expect("ended");
+    }
+
+    /// Never answers, and reports when it begins and when it is cancelled.
+    struct Stuck(mpsc::Sender<()>);
+
+    impl Handler for Stuck {
+        const ANSWERS_HALF_CLOSED: bool = true;
+
+        async fn handle(self: Arc<Self>, _: Arc<str>, _: Request<RequestBody>) -> Response<ResponseBody> {
+            let _until_dropped = DropSignal(self.0.clone());
+            self.0.send(()).await.expect("the test waits");
+            std::future::pending().await
+        }
+    }
+
+    #[tokio::test]
+    async fn a_request_that_writes_nothing_ends_when_its_connection_breaks() {
+        let ((sender, mut events), tasks) = (mpsc::channel(2), TaskScope::new(Arc::new(TokioSpawn)));
+        let listener = BoundListener::bind(&"/ip4/127.0.0.1/tcp/0".parse().expect("address")).await.expect("bound");
+        let address = listener.address().to_string().replace("/ip4/", "").replace("/tcp/", ":");
+        serve(listener, Limits::default(), Arc::new(Stuck(sender)), &tasks);
+        let mut stream = TcpStream::connect(&address).await.expect("connected");
+        stream.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("sent");
+        events.recv().await;
+
+        stream.cut();
+        drop(stream);
+
+        tokio::time::timeout(Duration::from_secs(30), events.recv()).await.expect("cancelled");
+        tasks.stop().await;
     }
 
     /// A write timeout of zero means no timeout, even if a read timeout is set.

@@ -5,7 +5,7 @@
 
 use super::body::{Aborted, ResponseBody, WAITING_BYTES_MAX};
 use super::target::FORWARDED;
-use bytes::BytesMut;
+use crate::spool::Spool;
 use futures::StreamExt;
 use http::header::{EXPECT, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName};
@@ -36,20 +36,20 @@ pub fn is_proxied(headers: &HeaderMap) -> bool {
     headers.keys().any(is_forwarding) || has_lost_te
 }
 
-/// Reads a response into memory until the request `is_read`, or the response has ended. Returns the same response, or
-/// `None` if more than [`WAITING_BYTES_MAX`] came before that.
-pub(super) async fn hold(mut body: ResponseBody, is_read: &CancellationToken) -> Option<ResponseBody> {
+/// Spools a response until the request `is_read`, or the response has ended. Returns the same response, or
+/// an error if more than [`WAITING_BYTES_MAX`] came before that.
+pub(super) async fn hold(mut body: ResponseBody, is_read: &CancellationToken) -> Result<ResponseBody, String> {
     if is_read.is_cancelled() {
-        return Some(body);
+        return Ok(body);
     }
-    let mut held = BytesMut::new();
+    let mut held = Spool::default();
     let rest = loop {
         let last: Option<Result<_, Aborted>> = match is_read.run_until_cancelled(body.frame()).await {
             None => break BodyStream::new(body).left_stream(),
             Some(Some(Ok(frame))) if frame.is_data() => {
-                held.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
-                if held.len() > WAITING_BYTES_MAX as usize {
-                    return None;
+                held.push(frame.data_ref().map_or(&[], |data| data))?;
+                if held.used_bytes() > WAITING_BYTES_MAX as usize {
+                    return Err(too_long());
                 }
                 continue;
             }
@@ -64,18 +64,21 @@ pub(super) async fn hold(mut body: ResponseBody, is_read: &CancellationToken) ->
         }
         frame
     });
-    let held = (!held.is_empty()).then(|| Ok(Frame::data(held.freeze())));
-    Some(StreamBody::new(futures::stream::iter(held).chain(rest)).boxed_unsync())
+    let held = held.into_stream().map(|piece| piece.map(Frame::data).map_err(Aborted));
+    Ok(StreamBody::new(held.chain(rest)).boxed_unsync())
+}
+
+fn too_long() -> String {
+    format!(
+        "behind a reverse proxy, the response waits for the end of the upload, and it has exceeded {} MiB: \
+         upload fewer files at a time, turn progress off, or connect to the peer directly",
+        WAITING_BYTES_MAX >> 20
+    )
 }
 
 /// The response in place of one that could not be held.
-pub(super) fn too_long() -> http::Response<ResponseBody> {
-    let text = format!(
-        "behind a reverse proxy, the response waits for the end of the upload, and it has exceeded {} MiB: \
-         upload fewer files at a time, turn progress off, or connect to the peer directly\n",
-        WAITING_BYTES_MAX >> 20
-    );
-    let mut response = http::Response::new(super::buffered(text));
+pub(super) fn not_held(reason: String) -> http::Response<ResponseBody> {
+    let mut response = http::Response::new(super::buffered(reason + "\n"));
     *response.status_mut() = http::StatusCode::INTERNAL_SERVER_ERROR;
     response
 }

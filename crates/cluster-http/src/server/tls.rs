@@ -138,7 +138,7 @@ fn of_file(path: &Path, error: &dyn fmt::Display) -> TlsError {
 /// A connection whose first byte was read already. The first read returns this byte again.
 pub(super) struct Replayed<I> {
     first: Option<u8>,
-    io: I,
+    pub(super) io: I,
 }
 
 impl<I: AsyncRead + Unpin> AsyncRead for Replayed<I> {

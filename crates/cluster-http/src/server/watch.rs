@@ -1,12 +1,14 @@
 //! The timeouts of a connection: closes it when it stalls.
 
 use super::connection::Limits;
+use super::remote::{Direction, Remote};
 use super::target::Target;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use parking_lot::Mutex;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -29,6 +31,11 @@ pub(super) enum Phase {
 /// hyper has a single timeout for the wait between requests and for the headers; the configuration has two.
 pub(super) struct Watch {
     limits: Limits,
+    pub(super) remote: Remote,
+    /// Whether the current request is cancelled when its connection breaks.
+    pub(super) ends_with_client: AtomicBool,
+    /// Whether it is time to check for that.
+    is_check_due: AtomicBool,
     state: Mutex<(Phase, Option<Instant>)>,
     /// The deadline for the client to read more of a response, or to send more of its request. It is set while the
     /// client is not reading.
@@ -36,8 +43,15 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) fn new(limits: Limits) -> Self {
-        let watch = Self { limits, state: Mutex::new((Phase::Idle, None)), blocked: Mutex::new(None) };
+    pub(super) fn new(limits: Limits, remote: Remote) -> Self {
+        let watch = Self {
+            limits,
+            remote,
+            ends_with_client: false.into(),
+            is_check_due: false.into(),
+            state: Mutex::new((Phase::Idle, None)),
+            blocked: Mutex::new(None),
+        };
         watch.enter(Phase::Idle);
         watch
     }
@@ -53,6 +67,10 @@ impl Watch {
             // being sent.
             Phase::Answering => self.limits.write,
         };
+        self.remote.set_idle(phase == Phase::Idle);
+        if phase == Phase::Headers {
+            self.remote.on_wait(Direction::Request);
+        }
         *state = (phase, (!span.is_zero()).then(|| Instant::now() + span));
     }
 
@@ -77,7 +95,11 @@ impl Watch {
     }
 
     /// A write has made progress, or it waits for the client.
-    fn on_write<T>(&self, written: &Poll<T>) {
+    fn on_write<T>(&self, written: &Poll<io::Result<T>>, bytes: fn(&T) -> usize) {
+        match written {
+            Poll::Ready(written) => self.remote.on_moved(Direction::Response, written.as_ref().map_or(0, bytes)),
+            Poll::Pending => self.remote.on_wait(Direction::Response),
+        }
         let mut blocked = self.blocked.lock();
         *blocked = match written {
             Poll::Ready(_) => None,
@@ -103,6 +125,8 @@ impl Watch {
                 Some(until) => tokio::time::sleep_until(until.min(now + LOOK)).await,
                 None => tokio::time::sleep(LOOK).await,
             }
+            let is_due = self.state().0 == Phase::Answering && self.ends_with_client.load(Ordering::Relaxed);
+            self.is_check_due.store(is_due, Ordering::Relaxed);
         }
     }
 }
@@ -122,11 +146,12 @@ pub(super) struct Watched<I> {
     pub(super) io: I,
     pub(super) watch: Arc<Watch>,
     pub(super) target: Target,
+    pub(super) is_broken: fn(&I) -> bool,
 }
 
 impl<I: Read + Unpin> Read for Watched<I> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
-        let Self { io, watch, target } = &mut *self;
+        let Self { io, watch, target, .. } = &mut *self;
         if watch.state().0 == Phase::Idle {
             target.begin();
         }
@@ -141,13 +166,18 @@ impl<I: Read + Unpin> Read for Watched<I> {
 impl<I: Write + Unpin> Write for Watched<I> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.io).poll_write(cx, buf);
-        self.watch.on_write(&written);
+        self.watch.on_write(&written, |bytes| *bytes);
         written
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // hyper does not read while it answers a client that can half-close. But it flushes whenever its task wakes,
+        // which `late` causes every second.
+        if self.watch.is_check_due.swap(false, Ordering::Relaxed) && (self.is_broken)(&self.io) {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
         let flushed = Pin::new(&mut self.io).poll_flush(cx);
-        self.watch.on_write(&flushed);
+        self.watch.on_write(&flushed, |()| 0);
         if flushed.is_ready() {
             // hyper flushes when its own buffer is empty.
             self.watch.on_flushed();
@@ -169,7 +199,7 @@ impl<I: Write + Unpin> Write for Watched<I> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.io).poll_write_vectored(cx, bufs);
-        self.watch.on_write(&written);
+        self.watch.on_write(&written, |bytes| *bytes);
         written
     }
 }

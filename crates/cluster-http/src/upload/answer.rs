@@ -1,13 +1,16 @@
 //! The response to an add: a line for each entry while the content is read, or an array at the end.
 
-use crate::server::{Ending, ResponseBody, WAITING_BYTES_MAX, ahead_of_client, buffered, chunked};
+use crate::server::{Aborted, Ending, ResponseBody, WAITING_BYTES_MAX, ahead_of_client, chunked};
+use crate::spool::Spool;
 use bytes::Bytes;
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{RpcError, RpcErrorKind};
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use http::header::{RETRY_AFTER, TRAILER};
+use http::header::{CONTENT_LENGTH, RETRY_AFTER, TRAILER};
 use http::{HeaderName, HeaderValue, Response};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
 
 /// The maximum number of lines that are sent together.
 const LINES_AT_ONCE: usize = 128;
@@ -36,7 +39,43 @@ pub async fn as_lines<T: Send + 'static>(
         };
     }
     let chunks = added.ready_chunks(LINES_AT_ONCE).flat_map(move |ready| futures::stream::iter(joined(ready, write)));
-    let mut response = Response::new(chunked(ahead_of_client(chunks), ending));
+    streamed(chunked(ahead_of_client(chunks), ending))
+}
+
+/// As [`as_lines`], but waits for the end of the add, so that any error gets a status. Behind a proxy that drops
+/// trailers, the client would otherwise not learn the reason. The lines would wait for the end of the upload anyway.
+pub async fn as_lines_at_end<T>(
+    added: BoxStream<'static, Result<T, ClusterError>>,
+    ending: Ending,
+    write: fn(T) -> Vec<u8>,
+    failure: impl FnOnce(ClusterError) -> Answer,
+) -> Answer {
+    let lines = spooled(added, |_, added| write(added), "upload fewer files at a time, or turn progress off").await;
+    lines.map_or_else(failure, |lines| streamed(chunked(lines.into_stream(), ending)))
+}
+
+/// Writes all entries to a spool. `write` also gets whether its entry is the first.
+async fn spooled<T>(
+    mut added: BoxStream<'static, Result<T, ClusterError>>,
+    write: impl Fn(bool, T) -> Vec<u8>,
+    advice: &str,
+) -> Result<Spool, ClusterError> {
+    let mut spool = Spool::default();
+    while let Some(item) = added.next().await {
+        spool.push(&write(spool.used_bytes() == 0, item?)).map_err(failed)?;
+        if spool.used_bytes() > WAITING_BYTES_MAX as usize {
+            return Err(failed(format!("the response is too long to buffer: {advice}")));
+        }
+    }
+    Ok(spool)
+}
+
+fn failed(text: String) -> ClusterError {
+    ClusterError::Rpc(RpcError::new(RpcErrorKind::Failed, text))
+}
+
+fn streamed(body: ResponseBody) -> Answer {
+    let mut response = Response::new(body);
     let headers = response.headers_mut();
     headers.insert(HeaderName::from_static("x-chunked-output"), HeaderValue::from_static("1"));
     headers.insert(TRAILER, HeaderValue::from_static("X-Stream-Error"));
@@ -64,29 +103,22 @@ fn joined<T>(ready: Vec<Result<T, ClusterError>>, write: fn(T) -> Vec<u8>) -> Ve
 /// Answers when everything is done: with an array, or with an error and its status. If there are no entries, the
 /// response is `null`, as in the reference.
 pub async fn as_array<T>(
-    mut added: BoxStream<'static, Result<T, ClusterError>>,
+    added: BoxStream<'static, Result<T, ClusterError>>,
     write: fn(T) -> Vec<u8>,
     failure: impl FnOnce(ClusterError) -> Answer,
 ) -> Answer {
-    let mut body = Vec::new();
-    while let Some(item) = added.next().await {
-        let text = match item {
-            Ok(added) => write(added),
-            Err(error) => return failure(error),
-        };
-        body.push(if body.is_empty() { b'[' } else { b',' });
-        body.extend_from_slice(&text);
-        if body.len() > WAITING_BYTES_MAX as usize {
-            let text = "the response is too long to buffer: use stream-channels=true";
-            return failure(ClusterError::Rpc(RpcError::new(RpcErrorKind::Failed, text)));
-        }
-    }
-    if body.is_empty() {
-        body.extend_from_slice(b"null\n");
-    } else {
-        body.extend_from_slice(b"]\n");
-    }
-    Response::new(buffered(body))
+    let element = |is_first, added| [vec![if is_first { b'[' } else { b',' }], write(added)].concat();
+    let elements = spooled(added, element, "use stream-channels=true").await;
+    elements.and_then(|elements| closed_array(elements).map_err(failed)).unwrap_or_else(failure)
+}
+
+fn closed_array(mut array: Spool) -> Result<Answer, String> {
+    array.push(if array.used_bytes() == 0 { b"null\n" } else { b"]\n" })?;
+    let length = array.used_bytes();
+    let frames = array.into_stream().map(|piece| piece.map(Frame::data).map_err(Aborted));
+    let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
+    response.headers_mut().insert(CONTENT_LENGTH, length.into());
+    Ok(response)
 }
 
 #[cfg(test)]
@@ -94,7 +126,6 @@ mod tests {
     use super::*;
     use cluster_testkit::eventually;
     use cluster_types::Added;
-    use http_body_util::BodyExt;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
