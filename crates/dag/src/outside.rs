@@ -12,7 +12,7 @@ use std::io;
 use std::sync::Arc;
 
 /// The bytes of a run that are read at a time. A directory of 10 million entries has about 60 runs.
-const READ_BYTES: usize = 64 << 10;
+pub(crate) const READ_BYTES: usize = 64 << 10;
 
 /// Storage that is not memory, such as a temporary file.
 pub trait Scratch: Debug + Send + Sync {

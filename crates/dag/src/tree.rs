@@ -127,7 +127,8 @@ pub struct Directory {
     entries: Entries,
     /// Earlier entries, which were moved out of memory.
     runs: Vec<Run>,
-    directories: BTreeMap<String, Directory>,
+    /// In boxes, because a map with one entry has room for eleven.
+    directories: BTreeMap<String, Box<Directory>>,
     attributes: Attributes,
 }
 
@@ -154,11 +155,28 @@ impl Directory {
         let mut here = self;
         for name in path.split('/').filter(|name| !name.is_empty()) {
             if !here.directories.contains_key(name) {
-                here.directories.insert(name.to_owned(), Self::default());
+                here.directories.insert(name.to_owned(), Box::default());
             }
             here = here.directories.get_mut(name).expect("it was made");
         }
         Ok(here)
+    }
+
+    /// The names of the directories that [`make`](Self::make) would create for this path.
+    pub fn missing<'a>(&'a self, path: &'a str) -> impl Iterator<Item = &'a str> {
+        let mut here = self;
+        let names = path.split('/').filter(|name| !name.is_empty()).take(DEPTH_MAX);
+        names.skip_while(move |name| here.directories.get(*name).map(|below| here = below).is_some())
+    }
+
+    /// The memory that the entries will still need after [`move_out`](Self::move_out), to be found and read again.
+    #[must_use]
+    pub fn bytes_after_move(&self) -> usize {
+        crate::outside::READ_BYTES + self.count_filled() * 2 * size_of::<Run>()
+    }
+
+    fn count_filled(&self) -> usize {
+        usize::from(self.entries.len() > 0) + self.directories.values().map(|below| below.count_filled()).sum::<usize>()
     }
 
     /// Moves the entries of this directory, and of those below it, out of memory. It should be called from time to time

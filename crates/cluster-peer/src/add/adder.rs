@@ -32,10 +32,10 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 
 /// The number of lines that can wait for the client to read them.
-const LINES_AHEAD: usize = 1_024;
+const LINES_AHEAD: usize = 128;
 
 /// The number of adds that run at the same time. With a low limit, a few slow uploads, which can take hours, would
-/// block all others. An add has about 4 MiB of blocks in memory.
+/// block all others. The HTTP server admits fewer if memory is scarce.
 const ADDS_AT_ONCE: usize = 1_000;
 
 /// How long an add waits for a slot. This is less than the minute after which many clients and proxies give up.

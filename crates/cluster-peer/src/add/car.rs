@@ -28,6 +28,7 @@ impl Entries<'_> {
         let mut roots = Vec::new();
         while let Some(part) = parts.next().await {
             let part = part?;
+            super::entries::check_path(&part.path)?;
             let PartKind::File(bytes) = part.kind else {
                 return Err(ClusterError::Body("expected CAR file is not of type file".into()));
             };
@@ -72,6 +73,7 @@ impl Entries<'_> {
         if roots.is_empty() {
             return Err(ClusterError::Body("empty car, no roots".into()));
         }
+        self.count_roots(roots.len())?;
         for root in &roots {
             self.report_cid(name, Cid(*root), bytes, sizes.get(root).copied().unwrap_or(0)).await?;
         }

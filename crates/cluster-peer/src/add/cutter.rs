@@ -1,6 +1,5 @@
 //! Cuts a file into chunks. A few other threads hash the chunks while more of the file is read.
 
-use bytes::Bytes;
 use cluster_component::errors::ClusterError;
 use dag::Block;
 use dag::file::{Chunk, FileBuilder, FileRoot, Leaf, Options};
@@ -10,6 +9,9 @@ use tokio::task::JoinHandle;
 
 /// The number of bytes for which another thread is worthwhile. Less than that is hashed on the thread that reads.
 const WORK_BYTES: usize = 256 << 10;
+
+/// A smaller chunk counts as this many bytes, because its block needs memory too.
+const CHUNK_BYTES_MIN: usize = 4 << 10;
 
 /// The maximum number of threads that hash for one add. Each of them holds its chunks in memory.
 const THREADS_MAX: usize = 8;
@@ -46,11 +48,13 @@ impl Cutter {
         }
     }
 
-    /// Adds bytes of the file. Finished blocks are appended to `made`.
-    pub(super) async fn push(&mut self, piece: &Bytes, made: &mut Vec<Block>) -> Result<(), ClusterError> {
-        let mut rest = &piece[..];
-        while let Some(chunk) = self.builder.cut(&mut rest) {
-            self.bytes += chunk.len();
+    /// Takes bytes of the file from `rest`, until there are finished blocks in `made`. If there are none, it needs more
+    /// bytes.
+    pub(super) async fn push(&mut self, rest: &mut &[u8], made: &mut Vec<Block>) -> Result<(), ClusterError> {
+        while made.is_empty()
+            && let Some(chunk) = self.builder.cut(rest)
+        {
+            self.bytes += chunk.len().max(CHUNK_BYTES_MIN);
             self.chunks.push(chunk);
             if self.bytes >= self.work_bytes {
                 self.start_hashing();

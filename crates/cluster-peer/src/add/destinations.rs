@@ -12,8 +12,11 @@ use futures::StreamExt;
 use futures::future::join_all;
 use tokio::sync::mpsc;
 
-/// The number of blocks that can wait for each peer. With the largest blocks, this is 32 MiB at most.
+/// The number of blocks that can wait for each peer.
 const BLOCKS_AHEAD: usize = 16;
+
+/// A block counts once for each time that it has this size, so that about 4 MiB wait.
+const BLOCK_BYTES: usize = 256 << 10;
 
 /// The peers that have stored all blocks. There is at least one.
 pub(super) type Outcome = Result<Vec<PeerId>, ClusterError>;
@@ -48,13 +51,15 @@ impl Destinations {
     /// # Errors
     /// If no peer accepts blocks. The reason is in the outcome of the streams.
     pub(super) async fn send(&mut self, block: Block) -> Result<(), ClusterError> {
-        let mut at = 0;
+        let most = BLOCKS_AHEAD / (block.data.len() / BLOCK_BYTES).clamp(1, BLOCKS_AHEAD);
+        let (mut at, free) = (0, BLOCKS_AHEAD + 1 - most);
         while let Some((_, sender)) = self.open.get(at) {
-            if sender.send(Ok(block.clone())).await.is_ok() {
+            if let Some(place) = sender.reserve_many(free).await.ok().and_then(|mut places| places.next()) {
+                place.send(Ok(block.clone()));
                 at += 1;
-            } else {
-                self.open.remove(at);
+                continue;
             }
+            self.open.remove(at);
         }
         if self.open.is_empty() {
             return Err(ClusterError::Body("no IPFS daemon accepts more blocks".into()));

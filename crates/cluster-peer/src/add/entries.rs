@@ -1,6 +1,7 @@
 //! Turns uploaded entries into blocks: cuts files, builds directories, sends the blocks to where they are stored, and
 //! sends the client a line for each entry that is done.
 
+use super::allowance::Allowance;
 use super::cutter::{Cutter, threads};
 use super::destinations::Destinations;
 use super::scratch::Room;
@@ -11,6 +12,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_types::{AddFormat, AddParams, Added, Cid, PeerId, Timestamp};
 use dag::file::Options;
+use dag::options::Chunker;
 use dag::pb::Attributes;
 use dag::tree::{Directory, Entry, Form, TreeError, symlink};
 use futures::StreamExt;
@@ -22,6 +24,13 @@ const PROGRESS_BYTES: u64 = 262_144;
 
 /// The number of finished directory blocks that can wait to be sent.
 const DIRECTORIES_AHEAD: usize = 16;
+
+/// The longest path: twice that of Linux. Each directory on it gets a line with its own path.
+const PATH_BYTES_MAX: usize = 8 << 10;
+
+/// With smaller chunks, even a small upload fills the queues of blocks, which then take [`QUEUES_BYTES`].
+const TINY_CHUNK_BYTES: usize = 256;
+const QUEUES_BYTES: usize = 8 << 20;
 
 /// The results of building directories, in order.
 enum Made {
@@ -48,6 +57,7 @@ pub(super) struct Entries<'a> {
     sink: Sink<'a>,
     told: &'a mpsc::Sender<Result<Added, ClusterError>>,
     threads: usize,
+    allowance: Allowance,
 }
 
 impl<'a> Entries<'a> {
@@ -57,7 +67,7 @@ impl<'a> Entries<'a> {
         sink: Sink<'a>,
         told: &'a mpsc::Sender<Result<Added, ClusterError>>,
     ) -> Self {
-        Self { params, options, form, sink, told, threads: threads() }
+        Self { params, options, form, sink, told, threads: threads(), allowance: Allowance::default() }
     }
 
     /// Whether no peer accepts blocks any more.
@@ -93,8 +103,12 @@ impl<'a> Entries<'a> {
     ) -> Result<Vec<Cid>, ClusterError> {
         let (mut tree, mut roots, mut top) = (Directory::default(), Vec::new(), None::<String>);
         let (mut room, mut in_one) = (Room::default(), self.params.wrap);
+        if matches!(self.options.chunker, Chunker::Size(min) | Chunker::Rabin { min, .. } if min < TINY_CHUNK_BYTES) {
+            self.allowance.take(QUEUES_BYTES, "such small chunks", "use larger ones")?;
+        }
         while let Some(part) = parts.next().await {
             let part = part?;
+            check_path(&part.path)?;
             let name = part.path.split('/').next().unwrap_or("").to_owned();
             // A file at the top is a root of its own. The next one can have the same name: browsers call each `blob`.
             let is_whole = part.path == name && !matches!(part.kind, PartKind::Directory);
@@ -104,9 +118,18 @@ impl<'a> Entries<'a> {
             // `add -r ..` sends a directory without a name first. All other entries are in it.
             in_one |= part.path.is_empty() && matches!(part.kind, PartKind::Directory);
             self.check_roots(roots.len() + 1, "add with wrap-with-directory=true")?;
-            top = Some(name);
+            if top.replace(name).is_none() && !in_one {
+                self.count_roots(1)?;
+                room = Room::default();
+            }
+            let is_directory = matches!(part.kind, PartKind::Directory);
+            room.note_directory(
+                if is_directory { &part.path } else { part.path.rsplit_once('/').map_or("", |(parent, _)| parent) },
+                &tree,
+            )?;
             room.note(&part.path, &mut tree).await?;
             if let Some(root) = self.part(part, &mut tree).await? {
+                self.count_roots(usize::from(in_one))?;
                 roots.push(root);
                 top = None;
             }
@@ -120,6 +143,11 @@ impl<'a> Entries<'a> {
         }
         roots.extend(self.finish_entry(&mut tree, top).await?);
         Ok(roots)
+    }
+
+    /// Counts the memory of more roots, which wait for the end of the upload.
+    pub(super) fn count_roots(&mut self, count: usize) -> Result<(), ClusterError> {
+        self.allowance.take(count * size_of::<Cid>(), "more roots", "upload fewer at a time")
     }
 
     /// Refuses a second root in a sharded add, which can have only one. This is checked before the content of the entry
@@ -181,10 +209,12 @@ impl<'a> Entries<'a> {
         while let Some(piece) = bytes.next().await {
             let piece = piece?;
             read += piece.len() as u64;
-            cutter.push(&piece, &mut made).await?;
-            // Free the buffer, so that the next read can use it again.
-            drop(piece);
-            self.send(made.drain(..)).await?;
+            let mut rest = &piece[..];
+            cutter.push(&mut rest, &mut made).await?;
+            while !made.is_empty() {
+                self.send(made.drain(..)).await?;
+                cutter.push(&mut rest, &mut made).await?;
+            }
             if self.params.progress && read - told >= PROGRESS_BYTES {
                 told = read;
                 self.progress(path, read).await?;
@@ -273,6 +303,15 @@ impl<'a> Entries<'a> {
         }
         work.await.map_err(|_| ClusterError::Shutdown)?.map_err(|error| ClusterError::Body(error.to_string()))
     }
+}
+
+pub(super) fn check_path(path: &str) -> Result<(), ClusterError> {
+    if path.len() <= PATH_BYTES_MAX {
+        return Ok(());
+    }
+    // If it is also too deep, that is the more useful error.
+    Directory::default().make(path).map_err(|error| ClusterError::Body(error.to_string()))?;
+    Err(ClusterError::Body(format!("a path is longer than {PATH_BYTES_MAX} bytes: use shorter names")))
 }
 
 /// Converts a mode to Unix permissions. Clients send modes as Go encodes them, where the setuid, setgid and sticky bits

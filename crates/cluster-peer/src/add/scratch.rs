@@ -1,5 +1,6 @@
 //! A temporary file for the entries of directories, if there are too many for memory.
 
+use super::allowance::Allowance;
 use cluster_component::errors::{ClusterError, ConnectorError};
 use dag::tree::{Directory, Outside, Scratch};
 use std::fs::File;
@@ -12,6 +13,11 @@ const HELD_MAX: usize = 8 << 20;
 
 /// The approximate size of an entry in memory, without its name.
 const ENTRY_BYTES: usize = 40;
+
+/// The same for a directory. Directories stay in memory.
+const DIRECTORY_BYTES: usize = 512;
+
+const ADVICE: &str = "upload fewer at a time, or upload a CAR file";
 
 #[derive(Debug)]
 struct Temporary(File);
@@ -34,15 +40,25 @@ pub(super) struct Room {
     held: usize,
     /// The temporary file. It is created when it is needed; the operating system removes it when the last user is gone.
     outside: Option<Outside>,
+    allowance: Allowance,
 }
 
 impl Default for Room {
     fn default() -> Self {
-        Self { held_max: HELD_MAX, held: 0, outside: None }
+        Self { held_max: HELD_MAX, held: 0, outside: None, allowance: Allowance::default() }
     }
 }
 
 impl Room {
+    /// Call this before the directory at this path is used or created.
+    pub(super) fn note_directory(&mut self, path: &str, tree: &Directory) -> Result<(), ClusterError> {
+        self.allowance.take(
+            tree.missing(path).map(|name| DIRECTORY_BYTES + name.len()).sum(),
+            "more directories",
+            ADVICE,
+        )
+    }
+
     /// Call this for each entry that is added to the tree. If too much is in memory, the entries are moved to the
     /// temporary file.
     pub(super) async fn note(&mut self, path: &str, tree: &mut Directory) -> Result<(), ClusterError> {
@@ -51,6 +67,7 @@ impl Room {
             return Ok(());
         }
         self.held = 0;
+        self.allowance.take(tree.bytes_after_move(), "more files", ADVICE)?;
         let (mut moved, outside) = (std::mem::take(tree), self.outside.take());
         let work = tokio::task::spawn_blocking(move || {
             let mut outside = match outside {

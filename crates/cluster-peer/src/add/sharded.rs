@@ -5,6 +5,7 @@
 //! shards, at every peer; and the root, as the meta pin that represents all of this. If the add fails before that, its
 //! pins are removed.
 
+use super::allowance::Allowance;
 use super::destinations::{Destinations, Outcome};
 use super::stored::{Blocks, pin_at_one};
 use cluster_component::errors::ClusterError;
@@ -25,6 +26,9 @@ const SHARD_SIZE: u64 = 100 << 20;
 /// after that may be in two shards.
 const SEEN_MAX: usize = 1 << 20;
 
+/// The memory for one of them. If the peer has none left, fewer are remembered.
+const SEEN_BYTES: usize = 48;
+
 /// The shards of one add. If this is dropped before [`keep`](Self::keep) was called, everything that the add has pinned
 /// is unpinned.
 pub(super) struct Shards {
@@ -37,6 +41,7 @@ pub(super) struct Shards {
     limit: u64,
     /// The first half of the hash of each block, which is enough to distinguish them.
     seen: HashSet<u128>,
+    allowance: Allowance,
     open: Option<Shard>,
     done: Vec<Pin>,
     /// The pins that this add has made and that did not exist before, as they are in the pinset.
@@ -101,7 +106,19 @@ impl Shards {
         let options = PinOptions { mode: PinMode::Recursive, ..params.pin.clone() };
         let limit = if options.shard_size == 0 { SHARD_SIZE } else { options.shard_size };
         let (no_pin, seen, done, pinned) = (params.no_pin, HashSet::new(), Vec::new(), BTreeMap::new());
-        Self { rpc, tasks, owner, options, no_pin, limit, seen, open: None, done, pinned }
+        Self {
+            rpc,
+            tasks,
+            owner,
+            options,
+            no_pin,
+            limit,
+            seen,
+            allowance: Allowance::default(),
+            open: None,
+            done,
+            pinned,
+        }
     }
 
     /// Pins a shard or the root, unless the client wants nothing to be pinned. Returns the pin as it was logged.
@@ -186,10 +203,11 @@ impl Shards {
         let digest = cid.hash().digest();
         let Some(half) = digest.get(..16).and_then(|half| <[u8; 16]>::try_from(half).ok()) else { return true };
         let half = u128::from_le_bytes(half);
-        if self.seen.len() == SEEN_MAX {
-            return !self.seen.contains(&half);
+        let is_new = !self.seen.contains(&half);
+        if is_new && self.seen.len() < SEEN_MAX && self.allowance.try_take(SEEN_BYTES) {
+            self.seen.insert(half);
         }
-        self.seen.insert(half)
+        is_new
     }
 
     async fn close(&mut self, shard: Shard) -> Result<Added, ClusterError> {
