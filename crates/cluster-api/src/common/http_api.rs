@@ -52,6 +52,8 @@ pub(crate) struct ApiRequest {
     pub(crate) query: query::Pairs,
     /// Whether the client accepts trailers.
     pub(crate) takes_trailers: bool,
+    /// The slots that the request holds.
+    pub(crate) admission: server::Admission,
     pub(crate) headers: HeaderMap,
     /// The user who sent it; `None` if the API needs no credentials.
     pub(crate) user: Option<User>,
@@ -241,6 +243,7 @@ impl ApiHandler {
         let request = ApiRequest {
             method: parts.method,
             query: query::parse(parts.uri.query().unwrap_or("")),
+            admission: body.admission(),
             takes_trailers: server::takes_trailers(&parts.headers),
             headers: parts.headers,
             user,

@@ -5,17 +5,12 @@ use super::query::bad_request;
 use super::service::{ApiRequest, RestApi};
 use cluster_component::errors::ClusterError;
 use cluster_http::server::{Ending, RequestBody, is_proxied};
-use cluster_http::upload::answer::{as_array, as_lines, later};
+use cluster_http::upload::answer::{as_array, as_lines, as_lines_at_end, later};
 use cluster_http::upload::multipart;
-use cluster_types::{Added, Owner, pin_query};
-use futures::StreamExt;
-use futures::stream::BoxStream;
+use cluster_types::{Owner, pin_query};
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE};
 use http::{HeaderValue, StatusCode};
 use std::sync::Arc;
-
-/// The most lines that wait for the outcome of an add, in about 20 MB. After more, an error only cuts the response off.
-const LINES_BEFORE_STATUS: usize = 65_536;
 
 pub(super) async fn add(api: &RestApi, request: ApiRequest, body: RequestBody) -> Answer {
     let boundary = match multipart::boundary(&request.headers) {
@@ -26,6 +21,9 @@ pub(super) async fn add(api: &RestApi, request: ApiRequest, body: RequestBody) -
         Ok(params) => params,
         Err(wrong) => return bad_request(wrong.to_string()),
     };
+    if let Err(busy) = request.admission.begin_body().await {
+        return answer::refusal(StatusCode::SERVICE_UNAVAILABLE, busy.to_string());
+    }
     let turn = match api.adder.turn().await {
         Ok(turn) => turn,
         Err(busy) => return later(answer::error(StatusCode::SERVICE_UNAVAILABLE, busy.to_string())),
@@ -36,10 +34,12 @@ pub(super) async fn add(api: &RestApi, request: ApiRequest, body: RequestBody) -
     let added = own.unwrap_or_else(|| Arc::clone(&api.adder)).add(turn, params, multipart::parts(body, boundary));
     let failure = |failed: ClusterError| answer::failure(&failed.into());
     let mut response = if streamed {
-        let added =
-            if !request.takes_trailers && is_proxied(&request.headers) { error_first(added).await } else { added };
         let ending = Ending { takes_trailers: request.takes_trailers, empty_trailer: false, last_line: None };
-        as_lines(added, ending, |added| answer::line(&added), failure).await
+        if !request.takes_trailers && is_proxied(&request.headers) {
+            as_lines_at_end(added, ending, |added| answer::line(&added), failure).await
+        } else {
+            as_lines(added, ending, |added| answer::line(&added), failure).await
+        }
     } else {
         as_array(added, |added| cluster_types::json::to_go_json(&added), failure).await
     };
@@ -49,23 +49,6 @@ pub(super) async fn add(api: &RestApi, request: ApiRequest, body: RequestBody) -
     // As in the reference: if the body was not read to its end, the connection cannot be used again.
     headers.insert(CONNECTION, HeaderValue::from_static("close"));
     response
-}
-
-/// Waits for the end of an add. If it fails, only its error is returned, so that this gets a status: behind a proxy
-/// that drops trailers, the client would otherwise not learn the reason. The lines would wait for the end of the upload
-/// anyway.
-async fn error_first(
-    mut added: BoxStream<'static, Result<Added, ClusterError>>,
-) -> BoxStream<'static, Result<Added, ClusterError>> {
-    let mut lines = Vec::new();
-    while lines.len() < LINES_BEFORE_STATUS {
-        match added.next().await {
-            Some(Ok(line)) => lines.push(Ok(line)),
-            Some(Err(error)) => return futures::stream::iter([Err(error)]).boxed(),
-            None => return futures::stream::iter(lines).boxed(),
-        }
-    }
-    futures::stream::iter(lines).chain(added).boxed()
 }
 
 #[cfg(test)]
@@ -81,7 +64,8 @@ mod tests {
     use cluster_component::trace::Tracer;
     use cluster_testkit::ManualClock;
     use cluster_testkit::tasks::TokioSpawn;
-    use cluster_types::{AddParams, PeerId};
+    use cluster_types::{AddParams, Added, PeerId};
+    use futures::stream::BoxStream;
     use multiaddr::Protocol;
     use std::path::Path;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -4,17 +4,28 @@ use super::answer::{self, Answer, JSON};
 use super::query::{self, bad_request, first};
 use super::service::{ApiRequest, RestApi};
 use crate::common::http_api::Access;
+use cluster_component::memory::scaled;
 use cluster_component::rpc::{Cluster, RpcErrorKind, Target};
-use cluster_http::server::lines;
+use cluster_http::server::{Slots, lines};
 use cluster_types::event::{Event, EventKind, FeedRequest};
 use futures::{StreamExt, TryStreamExt};
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, TRAILER};
 use http::{HeaderValue, Response, StatusCode};
 use std::future::ready;
+use std::time::Duration;
 
 const EVENT_STREAM: &str = "text/event-stream";
 
+/// The slots for streams. They leave most connections to other requests. A stream has no end, so a client waits only
+/// as long as it takes to claim a slot from another address.
+pub(super) fn slots() -> Slots {
+    Slots::new("streams of changes", scaled(128).min(4_096), Duration::from_secs(3))
+}
+
 pub(super) async fn follow(api: &RestApi, access: &Access, request: ApiRequest) -> Answer {
+    if let Err(busy) = request.admission.hold(&api.feeds).await {
+        return answer::refusal(StatusCode::SERVICE_UNAVAILABLE, busy.to_string());
+    }
     let mut pages = match read(&request) {
         Ok(wanted) => api.rpc.stream::<Cluster::Changes>(Target::Local, wanted),
         Err(refusal) => return refusal,

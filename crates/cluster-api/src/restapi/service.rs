@@ -13,7 +13,7 @@ use cluster_component::component::Adder;
 use cluster_component::errors::StartError;
 use cluster_component::ports::Clock;
 use cluster_component::rpc::Rpc;
-use cluster_http::server::RequestBody;
+use cluster_http::server::{RequestBody, Slots};
 use cluster_types::access::Role;
 use cluster_types::{DrainOrder, Multiaddr};
 use http::header::WARNING;
@@ -21,7 +21,6 @@ use http::{HeaderValue, Method, StatusCode};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
 
 /// The parts of a peer that the REST API uses.
 pub(super) struct RestApi {
@@ -30,8 +29,10 @@ pub(super) struct RestApi {
     pub(super) clock: Arc<dyn Clock>,
     /// The URL of the gateway, for links.
     pub(super) gateway_url: String,
-    /// Limits the lists of CIDs that are in memory.
-    pub(super) lists: Arc<Semaphore>,
+    /// Limits the lists of CIDs that are handled at a time.
+    pub(super) lists: bulk::Lists,
+    /// Limits the streams of changes.
+    pub(super) feeds: Slots,
     /// Limits the log lines about unknown parameters.
     warned: Burst,
 }
@@ -50,8 +51,10 @@ pub async fn bind(
     parts: Parts,
 ) -> Result<HttpApi, StartError> {
     let clock = Arc::clone(&parts.clock);
-    let (gateway_url, lists) = (dashboard::gateway_url(config, gateway), Arc::new(Semaphore::new(bulk::LISTS_MAX)));
-    let routes = RestApi { rpc: parts.rpc.clone(), adder, clock, gateway_url, lists, warned: Burst::default() };
+    cluster_http::spool::use_folder(folder);
+    let (gateway_url, lists, feeds) =
+        (dashboard::gateway_url(config, gateway), bulk::Lists::default(), changes::slots());
+    let routes = RestApi { rpc: parts.rpc.clone(), adder, clock, gateway_url, lists, feeds, warned: Burst::default() };
     HttpApi::bind(config, folder, routes, parts).await
 }
 

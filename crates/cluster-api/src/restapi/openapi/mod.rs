@@ -131,11 +131,9 @@ fn row(route: Route) -> Row {
             &["cursor", "last", "events", "cid"],
             Lines("Event"),
         ),
-        Route::PinList => {
-            ("Pin a list: one CID a line, CSV with a header, or JSON lines", OPTIONS, Lines("LineResult"))
-        }
+        Route::PinList => ("Pin a list: one CID a line, CSV with a header, or JSON", OPTIONS, Lines("LineResult")),
         Route::UnpinList => {
-            ("Unpin a list: one CID a line, CSV with a header, or JSON lines", &[], Lines("LineResult"))
+            ("Unpin a list: one CID a line, CSV with a header, or JSON", &["dry-run"], Lines("LineResult"))
         }
         Route::TokenCreate => ("Create a revocable token", &["name", "role", "lifetime"], One("TokenInfo")),
         Route::Tokens => ("List revocable tokens", &[], Array("TokenInfo")),

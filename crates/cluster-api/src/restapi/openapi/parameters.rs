@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 pub(super) fn special(route: Route, name: &str) -> Option<Value> {
     let (schema, description) = match (route, name) {
         (Route::TokenCreate, "name") => (json!({"type": "string"}), "What the token is for"),
+        (Route::UnpinList, "dry-run") => (json!({"type": "boolean"}), "Only report what would be removed"),
         (Route::Changes, "cursor") => (json!({"type": "string"}), "Continue after the event with this cursor"),
         (_, "name") if is_search(route) => {
             (json!({"type": "string", "minLength": 1}), "Only pins with this name; see `match`")

@@ -1,0 +1,154 @@
+//! Carries out the lines of a list.
+
+use super::options::Defaults;
+use crate::restapi::pin_list::{Content, Line, REQUESTS};
+use crate::restapi::query::{Pairs, first};
+use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, Target};
+use cluster_http::server::LARGE_BYTES;
+use cluster_types::bulk::LineResult;
+use cluster_types::{Cid, Pin, PinType, Purpose, Requests, StateEntry};
+use futures::{StreamExt, stream};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio_util::task::AbortOnDropHandle;
+
+/// How long the daemon can search for the blocks on a path. Reverse proxies give up after a minute of silence.
+const RESOLVE_MAX: Duration = Duration::from_secs(45);
+
+/// The longest error of a line. Errors can quote values, and thousands can wait to be sent.
+const ERROR_BYTES_MAX: usize = 1_000;
+
+/// Parsed requests can take ten times the size of their line, so large ones are restored one at a time.
+static LARGE_REQUESTS: Semaphore = Semaphore::const_new(1);
+
+/// For how many roots of sharded content the daemon looks up the shards at a time.
+const ROOTS_AT_ONCE: usize = 64;
+
+const WITHOUT_ROOT: &str =
+    "this part of sharded content is pinned only with its root (type meta-pin), which is not in the list or has failed";
+
+/// The error for each pin of sharded content. It is empty after a success.
+type Outcomes = BTreeMap<Cid, String>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Pin,
+    Unpin,
+    /// Reports what `Unpin` would do.
+    DryRun,
+}
+
+/// What all lines of a list share.
+pub(super) struct Job {
+    pub(super) rpc: Rpc,
+    pub(super) action: Action,
+    pub(super) defaults: Defaults,
+    pub(super) sharded: Outcomes,
+}
+
+impl Job {
+    pub(super) async fn apply(self: Arc<Self>, line: Line) -> LineResult {
+        let mut cid = None;
+        let changed = async {
+            let (content, pairs) = line.fields?;
+            let cid = *cid.insert(match content {
+                Content::Cid(cid) => cid,
+                Content::Path(path) => Box::pin(self.resolve(path)).await?,
+            });
+            // What is rare and large is in a box.
+            match self.action {
+                Action::Pin if first(&pairs, REQUESTS).len() > LARGE_BYTES => {
+                    Box::pin(self.pin_alone(cid, pairs)).await
+                }
+                Action::Pin => self.pin(cid, pairs).await,
+                Action::Unpin => {
+                    self.rpc.call::<Cluster::Unpin>(Target::Local, cid).await.map(drop).map_err(|error| error.message)
+                }
+                Action::DryRun => self.check_unpin(cid).await,
+            }
+        };
+        let error: String = changed.await.err().unwrap_or_default();
+        LineResult { line: line.number, cid, error: error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned() }
+    }
+
+    async fn resolve(&self, path: String) -> Result<Cid, String> {
+        if self.action != Action::Pin && path.starts_with("/ipns/") {
+            return Err(
+                "the name can have changed since it was pinned: list the CID, or use `pin rm` with the name".into()
+            );
+        }
+        let resolving = self.rpc.call::<IPFSConnector::Resolve>(Target::Local, path);
+        let late = |_| format!("the path was not resolved within {} s: list its CID", RESOLVE_MAX.as_secs());
+        tokio::time::timeout(RESOLVE_MAX, resolving).await.map_err(late)?.map_err(|error| error.message)
+    }
+
+    /// This is a task, so that it does not keep its turn while its client is not reading.
+    async fn pin_alone(self: Arc<Self>, cid: Cid, pairs: Pairs) -> Result<(), String> {
+        let task = tokio::spawn(async move {
+            let _turn = LARGE_REQUESTS.acquire().await;
+            self.pin(cid, pairs).await
+        });
+        AbortOnDropHandle::new(task).await.map_err(|error| error.to_string())?
+    }
+
+    async fn pin(&self, cid: Cid, pairs: Pairs) -> Result<(), String> {
+        let (requests, pin) = (self.requests(&pairs)?, self.defaults.pin(cid, pairs)?);
+        if pin.kind != PinType::Data {
+            let error = self.sharded.get(&cid).map_or(WITHOUT_ROOT, String::as_str);
+            return if error.is_empty() { Ok(()) } else { Err(error.to_owned()) };
+        }
+        match requests {
+            Some(requests) => Box::pin(restore(&self.rpc, &pin, requests)).await,
+            None => self.rpc.call::<Cluster::Pin>(Target::Local, pin).await.map(drop).map_err(|error| error.message),
+        }
+    }
+
+    /// The requests of a line that have not expired, if it has any.
+    fn requests(&self, pairs: &Pairs) -> Result<Option<Requests>, String> {
+        let text = Some(first(pairs, REQUESTS)).filter(|text| !text.is_empty());
+        let entry = text.map(serde_json::from_str).transpose().map_err(|error| format!("invalid requests: {error}"))?;
+        let Some(StateEntry::Requests(mut requests)) = entry else { return Ok(None) };
+        requests.by_owner.retain(|_, request| !request.is_expired(self.defaults.now));
+        Ok(Some(requests).filter(|requests| !requests.by_owner.is_empty()))
+    }
+
+    /// The errors are those of the removal.
+    async fn check_unpin(&self, cid: Cid) -> Result<(), String> {
+        let part = match self.rpc.call::<Cluster::PinGet>(Target::Local, cid).await.map_err(|error| error.message)?.kind
+        {
+            PinType::Shard => "a shard",
+            PinType::ClusterDag => "a Cluster DAG",
+            _ => return Ok(()),
+        };
+        Err(format!("cannot unpin {part} directly. Unpin content root CID instead"))
+    }
+}
+
+/// Pins each root together with all its parts, wherever their lines are.
+pub(super) async fn restore_sharded(rpc: &Rpc, pins: Vec<Pin>) -> Outcomes {
+    let (roots, parts): (Vec<Pin>, Vec<Pin>) = pins.into_iter().partition(|pin| pin.kind == PinType::Meta);
+    let parts = &Arc::new(parts.into_iter().map(|pin| (pin.cid, pin)).collect());
+    let restore = |root: Pin| async move {
+        (root.cid, rpc.call::<Cluster::PinSharded>(Target::Local, (root, Arc::clone(parts))).await)
+    };
+    let (mut restored, mut outcomes) = (stream::iter(roots).map(restore).buffered(ROOTS_AT_ONCE), Outcomes::new());
+    while let Some((root, result)) = restored.next().await {
+        outcomes.extend(result.iter().flatten().map(|part| (*part, String::new())));
+        outcomes.insert(root, result.err().map(|error| error.message).unwrap_or_default());
+    }
+    outcomes
+}
+
+/// Sets the requests of an exported pin. They keep their times, and so their IDs.
+async fn restore(rpc: &Rpc, pin: &Pin, requests: Requests) -> Result<(), String> {
+    for (owner, mut request) in requests.by_owner {
+        request.options.user_allocations.clone_from(&pin.options.user_allocations);
+        let request = Pin { timestamp: request.timestamp, ..Pin::new(pin.cid, request.options) };
+        rpc.call::<Cluster::Request>(Target::Local, (owner, request, Purpose::Verbatim))
+            .await
+            .map_err(|error| error.message)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,72 @@
+//! Lists of pins that the programs themselves have printed, paths in lists, and dry runs.
+
+use crate::embedded;
+use crate::limits::{response, send};
+use crate::peer::Peer;
+use crate::pins::cid;
+use cluster_testkit::kubo::FakeKubo;
+use serde_json::Value;
+
+/// The head and the body of the response.
+fn ask(peer: &Peer, request: &str, list: &str) -> (String, String) {
+    let text = response(send(&peer.api, request, list, 0));
+    text.split_once("\r\n\r\n").map(|(head, body)| (head.to_owned(), body.to_owned())).expect("a response")
+}
+
+#[test]
+fn proc_each_output_of_ctl_restores_what_it_shows() {
+    let home = tempfile::tempdir().unwrap();
+    let peer = Peer::with(home.path(), &FakeKubo::start());
+    let sheet = format!(
+        "cid,name,mode,replication,expire-at,meta-k\n{},\"a, b | c\",direct,1,2131-01-02,v\n{}",
+        cid(1),
+        cid(2)
+    );
+    let pins = |fields: &str| -> Vec<Vec<Value>> {
+        let values = |pin: Value| fields.split(' ').map(|name| pin[name].clone()).collect();
+        ask(&peer, "GET /allocations", "").1.lines().map(|line| values(serde_json::from_str(line).unwrap())).collect()
+    };
+    for (command, fields, warns) in [
+        ("--enc json pin ls", "cid name mode replication_factor_max expire_at metadata", false),
+        ("pin ls", "cid name mode replication_factor_max expire_at", true),
+        ("--enc json status", "cid name metadata", true),
+        ("status", "cid name", true),
+    ] {
+        ask(&peer, "POST /pins", &sheet);
+        crate::crdt_cluster::until(&peer, &["status", "--filter", "pinned", "--count"], |count| count == "2\n");
+        let (before, list) = (pins(fields), peer.ctl(&command.split(' ').collect::<Vec<_>>()).stdout);
+        ask(&peer, "DELETE /pins", &list);
+        assert_eq!((before.len(), pins(fields).len()), (2, 0), "{list}");
+
+        let (head, body) = ask(&peer, "POST /pins", &list);
+
+        assert_eq!(
+            (pins(fields), head.contains("Warning: 299"), body.contains("error")),
+            (before, warns, false),
+            "{list}{head}{body}"
+        );
+        ask(&peer, "DELETE /pins", &list);
+    }
+}
+
+#[test]
+fn proc_a_dry_run_answers_as_the_removal_and_changes_nothing() {
+    let (home, files) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    embedded::init(home.path());
+    let (peer, path) = (Peer::start(home.path()), files.path().join("a b"));
+    std::fs::write(&path, "x").unwrap();
+    let root = embedded::add(&peer, &["--shard", files.path().to_str().unwrap()]);
+    let file = embedded::add(&peer, &["--no-pin", path.to_str().unwrap()]);
+    let url = format!("ipfs://{root}/a%20b");
+    assert_eq!(ask(&peer, "POST /pins", &url).1, format!("{{\"line\":1,\"cid\":\"{file}\"}}\n"));
+    let parts = peer.ctl(&["pin", "ls", "--filter", "shard-pin,clusterdag-pin"]).stdout;
+    let (list, before) = (format!("{url}\n{}\nx\n{parts}", cid(1)), ask(&peer, "GET /allocations", "").1);
+
+    let (head, preview) = ask(&peer, "DELETE /pins?dry-run=true", &list);
+
+    assert!(head.contains("X-Dry-Run: true") && !head.contains("Warning"), "{head}");
+    assert!(ask(&peer, "DELETE /pins?dry-run=yes", &list).0.contains(" 400 "));
+    assert_eq!(ask(&peer, "GET /allocations", "").1, before);
+    assert_eq!(preview.lines().map(|line| line.contains("error")).collect::<Vec<_>>(), [false, true, true, true, true]);
+    assert_eq!(ask(&peer, "DELETE /pins", &list).1, preview);
+}
