@@ -3,6 +3,7 @@
 //! Methods are async only where they wait for the network, the disk or the daemon. All traits can be used as `dyn`,
 //! since the configuration chooses which implementation runs.
 
+mod accounts;
 mod adder;
 mod cluster;
 mod connector;
@@ -12,6 +13,7 @@ mod state;
 mod tracker;
 mod verify;
 
+pub use self::accounts::{Accounts, Tenant, Upload};
 pub use self::adder::{AddTurn, Adder, DirectorySharding, Part, PartKind};
 pub use self::cluster::Cluster;
 pub use self::connector::{BlockLease, Blocks, IpfsConnector, PinProgress, ProgressSink};

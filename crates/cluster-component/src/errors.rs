@@ -140,6 +140,12 @@ pub enum AllocationError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterError {
+    /// The quota of a tenant does not allow it. Remove pins, or raise the quota.
+    #[error("{0}")]
+    Quota(String),
+    /// A tenant cannot do this. Use another login.
+    #[error("forbidden: a tenant is limited to their own pins, and cannot {0}")]
+    NotForTenants(&'static str),
     /// The request is invalid: correct it.
     #[error("{0}")]
     Invalid(String),

@@ -3,9 +3,14 @@
 //! after a crash.
 
 use cluster_core::crdt::keys::PREFIX_PROMISED;
+use cluster_types::access::Actor;
+use cluster_types::protobuf::{Reader, Value, Writer};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, Edit, Owner, Pin};
 use std::ops::ControlFlow;
+
+/// The field of a row that names the user. No pin has it.
+const BY: u64 = 1_003;
 
 /// The changes that are stored in this way.
 #[derive(Default)]
@@ -33,16 +38,16 @@ impl Promised {
 
     /// Whether these edits have such a row. All others close their group.
     pub(crate) fn takes(edits: &[Edit]) -> bool {
-        matches!(edits, [Edit::Unpin(_)]) || matches!(edits, [Edit::Request(owner, _)] if *owner == Owner::SHARED)
+        match edits {
+            [Edit::By(_, edit)] => Self::takes(std::slice::from_ref(edit)),
+            [Edit::Request(owner, _)] => *owner == Owner::SHARED,
+            edits => matches!(edits, [Edit::Unpin(_)]),
+        }
     }
 
     /// Adds the row of edits that it [takes](Self::takes) to the batch.
     pub(crate) fn add(&mut self, edits: &[Edit], batch: &mut Batch) {
-        let (cid, row) = match edits {
-            [Edit::Request(_, pin)] => (pin.cid, [vec![1], pin.to_proto()].concat()),
-            [Edit::Unpin(cid)] => (*cid, vec![0]),
-            _ => unreachable!("other edits close their group"),
-        };
+        let (cid, row) = encode(&edits[0]);
         let key = [PREFIX_PROMISED, &self.next.to_be_bytes(), &cid.to_bytes()].concat();
         self.next += 1;
         batch.put(Table::CrdtMeta, key.clone(), row);
@@ -60,6 +65,20 @@ impl Promised {
     }
 }
 
+fn encode(edit: &Edit) -> (Cid, Vec<u8>) {
+    match edit {
+        Edit::Request(_, pin) => (pin.cid, [vec![1], pin.to_proto()].concat()),
+        Edit::Unpin(cid) => (*cid, vec![0]),
+        Edit::By(actor, edit) => {
+            let (cid, row) = encode(edit);
+            let mut row = Writer(row);
+            row.bytes(BY, actor.to_text().as_bytes());
+            (cid, row.0)
+        }
+        _ => unreachable!("other edits close their group"),
+    }
+}
+
 pub(crate) fn decode(key: &[u8], row: &[u8]) -> Option<(u64, Edit)> {
     let (number, cid) = key.strip_prefix(PREFIX_PROMISED)?.split_first_chunk()?;
     let cid = Cid::from_bytes(cid).ok()?;
@@ -67,5 +86,10 @@ pub(crate) fn decode(key: &[u8], row: &[u8]) -> Option<(u64, Edit)> {
         (1, pin) => Edit::Request(Owner::SHARED, Pin::from_proto(pin, Some(cid)).ok()?),
         _ => Edit::Unpin(cid),
     };
-    Some((u64::from_be_bytes(*number), change))
+    let mut fields = Reader(&row[1..]);
+    let actor = match std::iter::from_fn(|| fields.field().ok()?).last() {
+        Some((BY, Value::Bytes(text))) => Actor::from_text(&String::from_utf8_lossy(text)),
+        _ => Actor::default(),
+    };
+    Some((u64::from_be_bytes(*number), change.by(actor)))
 }

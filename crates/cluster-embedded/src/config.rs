@@ -21,6 +21,9 @@ pub struct EmbeddedConfig {
     pub gateway_domains: Vec<String>,
     /// Whether the gateway serves a website for every host name that has a DNSLink record. Default `true`.
     pub gateway_dnslink: bool,
+    /// Whether the gateway needs the login of a user of the cluster or of the REST API. Default `false`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub gateway_login: bool,
     /// How long the gateway waits for a missing block, if `ipfs_request_timeout` is not shorter. Default `25s`.
     pub gateway_timeout: GoDuration,
     /// The DNS servers for DNSLink records, such as `10.0.0.2` or `10.0.0.2:5300`. Empty: those of the system.
@@ -54,6 +57,7 @@ impl Default for EmbeddedConfig {
             gateway_multiaddress: "/ip4/127.0.0.1/tcp/8080".into(),
             gateway_domains: Vec::new(),
             gateway_dnslink: true,
+            gateway_login: false,
             gateway_timeout: GoDuration::from_secs(25),
             dnslink_servers: Vec::new(),
             storage_max: "90%".into(),
@@ -90,7 +94,7 @@ impl ComponentConfig for EmbeddedConfig {
     const SECTION: Section = Section::IpfsConnector;
     const KEY: &'static str = "embedded";
     const HIDDEN: &'static [(&'static str, &'static str)] =
-        &[("gateway_domains", "[]"), ("dnslink_servers", "[]"), ("unpin_disable", "false")];
+        &[("gateway_domains", "[]"), ("gateway_login", "false"), ("dnslink_servers", "[]"), ("unpin_disable", "false")];
     const MAY_BE_EMPTY: &'static [&'static str] = &["gateway_multiaddress"];
 
     fn validate(&self) -> Result<(), ConfigError> {

@@ -24,8 +24,10 @@ use cluster_component::errors::StartError;
 use cluster_component::metrics::Metrics;
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
+use cluster_http::access::{Guard, Need, Refused, User};
 use cluster_http::server::{self, AccessLog, Handler, Limits, Listeners, LogName, Recorder, RequestBody};
 use cluster_types::Multiaddr;
+use http::header::{CACHE_CONTROL, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use site::Route;
 use std::fmt;
@@ -38,13 +40,15 @@ const CONNECTIONS_MAX: usize = 1_024;
 /// The name of the gateway's route in the request metrics.
 const ROUTE: &str = "gateway/ipfs";
 
-/// Which host names the gateway serves as websites.
+/// Which host names the gateway serves as websites, and to whom.
 #[derive(Debug, Clone, Default)]
 pub struct GatewayOptions {
     /// The domains whose paths are redirected to subdomains. The subdomains of `localhost` are always served.
     pub domains: Vec<String>,
     /// Whether other host names are served by their DNSLink records.
     pub dnslink: bool,
+    /// Admits the requests. `None`: anybody can read.
+    pub guard: Option<Guard>,
 }
 
 /// The gateway.
@@ -120,14 +124,28 @@ impl Handler for GatewayHandler {
     const SERVES_TUNNELS: bool = true;
 
     async fn handle(self: Arc<Self>, from: Arc<str>, request: Request<RequestBody>) -> Answer {
-        let answer = async |request| with_cors(self.answer(&request).await.unwrap_or_else(Refusal::answer));
-        self.recorder.follow(from, ROUTE, request, answer).await
+        let answer = async |request| with_cors(self.admit(&from, request).await.unwrap_or_else(refusal));
+        self.recorder.follow(Arc::clone(&from), ROUTE, request, answer).await
     }
 }
 
 impl GatewayHandler {
-    async fn answer(&self, request: &Request<RequestBody>) -> Result<Answer, Refusal> {
-        let (method, uri, headers) = (request.method(), request.uri(), request.headers());
+    async fn admit(&self, from: &str, request: Request<RequestBody>) -> Result<Answer, Refused> {
+        let ((head, _body), guard) = (request.into_parts(), self.options.guard.as_ref());
+        let Some(guard) = guard else { return Ok(self.answer(&head, None).await.unwrap_or_else(Refusal::answer)) };
+        if head.method == Method::OPTIONS {
+            return Ok(Response::new(server::empty()));
+        }
+        let user = guard.admit(from, &head, Need::READ_OWN).await?;
+        let answer = async { self.answer(&head, user.as_ref()).await.unwrap_or_else(Refusal::answer) };
+        let mut answer = guard.until_revoked(user.clone(), answer).await?;
+        // A shared cache must not give it to others.
+        answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
+        Ok(answer)
+    }
+
+    async fn answer(&self, request: &http::request::Parts, user: Option<&User>) -> Result<Answer, Refusal> {
+        let (method, uri, headers) = (&request.method, &request.uri, &request.headers);
         if method == Method::CONNECT {
             // A client uses the gateway as its HTTP proxy. The requests in the tunnel are answered here, too.
             return Ok(Response::new(server::empty()));
@@ -137,11 +155,25 @@ impl GatewayHandler {
             Route::Redirect(to) => return Ok(moved(&to)),
         };
         match ask::read(method, site, uri.path(), uri.query().unwrap_or(""), headers)? {
-            Reading::Ask(ask) => serve::answer(&self.content, &ask).await,
+            Reading::Ask(ask) => {
+                if let Some(guard) = &self.options.guard {
+                    guard
+                        .check_path(user, &ask.path)
+                        .await
+                        .map_err(|refused| Refusal::new(refused.status, refused.message))?;
+                }
+                serve::answer(&self.content, &ask).await
+            }
             Reading::Elsewhere(to) => Ok(moved(&to)),
             Reading::Respelled(to) => Ok(redirect(StatusCode::FOUND, &to)),
             Reading::Preflight => Ok(Response::new(server::empty())),
             Reading::Welcome { as_page } => Ok(pages::welcome(as_page)),
         }
     }
+}
+
+fn refusal(refused: Refused) -> Answer {
+    let mut answer = Refusal::new(refused.status, &refused.message).answer();
+    refused.add_headers(answer.headers_mut());
+    answer
 }

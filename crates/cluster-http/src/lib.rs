@@ -5,6 +5,7 @@
 //! response, and [`archive`] packs a directory for a download. [`path`], [`query`] and [`timeouts`] are read in the
 //! same way by all APIs. [`spool`] keeps long bodies out of memory.
 
+pub mod access;
 pub mod archive;
 pub mod path;
 pub mod query;

@@ -1,6 +1,7 @@
 //! The HTTP APIs of a peer: those whose sections are in the configuration, and the gateway of an embedded IPFS node.
 //! Register new ones here.
 
+use crate::access::Guards;
 use crate::choice::ConnectorChoice;
 use crate::config::Configuration;
 use crate::folder::Folder;
@@ -12,6 +13,7 @@ use cluster_component::component::{Adder, Api, Component};
 use cluster_component::content::Content;
 use cluster_component::errors::StartError;
 use cluster_gateway::{Gateway, GatewayOptions};
+use cluster_http::access::{Login, Users};
 use cluster_http::server::{STREAMS_PROTOCOL, Streams};
 use cluster_net::{ApiHost, ApiHostOptions};
 use cluster_otlp::Traces;
@@ -23,7 +25,7 @@ use std::sync::Arc;
 #[derive(Default)]
 pub(crate) struct Apis {
     pub(crate) list: Vec<Arc<dyn Api>>,
-    /// The libp2p hosts that belong to single APIs.
+    /// The components that they need: the users, and the libp2p hosts of single APIs.
     pub(crate) hosts: Vec<Arc<dyn Component>>,
     /// The address of the gateway, if there is one.
     pub(crate) gateway: Option<Multiaddr>,
@@ -51,12 +53,27 @@ impl Apis {
         let Parts { adder, content, gateway } = parts;
         let (rpc, clock) = (|| base.rpc.clone(), || Arc::clone(&base.clock));
         let (metrics, tracer) = (|| Arc::clone(&base.metrics), || base.tracer.clone());
-        let with =
-            |streams| common::Parts { rpc: rpc(), clock: clock(), metrics: metrics(), tracer: tracer(), streams };
+        let guards =
+            Guards::open(configuration, folder, Users::new(rpc(), clock(), folder, configuration.bootstrap.clone()))?;
+        apis.hosts.push(Arc::clone(&guards.users) as _);
+        let warnings = warnings(configuration, Arc::clone(&guards.users));
+        let with = |guard, streams| common::Parts {
+            rpc: rpc(),
+            clock: clock(),
+            guard,
+            warnings: Arc::clone(&warnings),
+            metrics: metrics(),
+            tracer: tracer(),
+            streams,
+        };
         if let Some((address, content)) = gateway.zip(content.clone())
             && let ConnectorChoice::Embedded(node) = &configuration.connector
         {
-            let options = GatewayOptions { domains: node.gateway_domains.clone(), dnslink: node.gateway_dnslink };
+            let options = GatewayOptions {
+                domains: node.gateway_domains.clone(),
+                dnslink: node.gateway_dnslink,
+                guard: node.gateway_login.then(|| guards.guard(Login::Required, None)),
+            };
             let gateway =
                 Gateway::bind(&address, options, content.within(node.gateway_timeout), metrics(), tracer()).await?;
             apis.gateway = gateway.listen_addrs().pop();
@@ -64,18 +81,37 @@ impl Apis {
         }
         if let Some(config) = &configuration.restapi {
             let streams = apis.bind_host(config).await?.or_else(|| base.streams.clone());
-            let api = restapi::bind(config, folder, Arc::clone(&adder), apis.gateway.as_ref(), with(streams)).await?;
+            let api = restapi::bind(
+                config,
+                folder,
+                Arc::clone(&adder),
+                apis.gateway.as_ref(),
+                with(guards.guard(config.login, guards.of_rest.as_ref()), streams),
+            )
+            .await?;
             apis.list.push(Arc::new(api));
         }
         if let Some(config) = &configuration.ipfsproxy {
             let (rpc, clock, metrics, tracer) = (rpc(), clock(), metrics(), tracer());
             let connector_has_credentials = matches!(&configuration.connector, ConnectorChoice::IpfsHttp(daemon) if !daemon.node_authorization.is_empty());
-            let parts = ipfsproxy::Parts { rpc, adder, clock, content, connector_has_credentials, metrics, tracer };
+            let parts = ipfsproxy::Parts {
+                rpc,
+                guard: guards.guard(config.login, None),
+                adder,
+                clock,
+                content,
+                connector_has_credentials,
+                metrics,
+                tracer,
+            };
             apis.list.push(Arc::new(IpfsProxy::bind(config, folder, parts).await?));
         }
         if let Some(config) = &configuration.pinsvcapi {
             let streams = apis.bind_host(config).await?;
-            apis.list.push(Arc::new(pinsvcapi::bind(config, folder, with(streams)).await?));
+            apis.list.push(Arc::new(
+                pinsvcapi::bind(config, folder, with(guards.guard(config.login, guards.of_pinsvc.as_ref()), streams))
+                    .await?,
+            ));
         }
         if configuration.metrics.enable_stats {
             apis.list.push(Arc::new(MetricsApi::bind(&configuration.metrics, metric_sources(base)).await?));
@@ -100,6 +136,14 @@ impl Apis {
         self.hosts.push(Arc::new(host));
         Ok(Some(streams))
     }
+}
+
+/// Logs the open ports, and returns them together with the unknown variables. The first user of the cluster closes them.
+fn warnings(configuration: &Configuration, users: Arc<Users>) -> common::Warnings {
+    configuration.open_ports(users.exist()).iter().for_each(|warning| tracing::warn!("{warning}"));
+    let lists =
+        [false, true].map(|has_users| [configuration.open_ports(has_users), configuration.warnings.clone()].concat());
+    Arc::new(move || lists[usize::from(users.exist())].clone())
 }
 
 fn metric_sources(base: &Base) -> Sources {

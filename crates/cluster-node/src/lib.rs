@@ -12,6 +12,7 @@
 //! * A peer that is not running: [`state`] (export and import of its pinset), [`repository`] (the blocks and pins of an
 //!   embedded IPFS node), [`probe`] (asks a daemon or other peers something).
 
+mod access;
 #[cfg(feature = "jemalloc")]
 mod allocator;
 mod apis;

@@ -332,6 +332,7 @@ fn tracker(
         store: Arc::clone(&base.store),
         consensus: Arc::clone(consensus),
         connector: Arc::clone(connector),
+        rpc: Some(base.rpc.clone()),
         others: pintracker::ask_by_rpc(base.rpc.clone(), Arc::clone(&base.clock)),
         statuses: pintracker::ask_status_by_rpc(base.rpc.clone(), Arc::clone(&base.clock)),
         scrub_interval: configuration.cluster.scrub_interval.get(),

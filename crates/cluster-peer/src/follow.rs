@@ -201,7 +201,7 @@ impl FollowedNames {
         let (requests, mut owners) = (self.state.requests(&cid)?, Vec::new());
         for (owner, _) in requests.by_owner.iter().filter(|(_, pin)| Followed::of(&pin.options, path).is_some()) {
             match requests.of(owner).and_then(|pin| follow::released(pin, path)) {
-                Some(rest) => self.consensus.log_edits(vec![Edit::Request(owner.clone(), rest)]).await?,
+                Some(rest) => self.pin_log.log(vec![Edit::Request(owner.clone(), rest)]).await?,
                 None => owners.push(owner.clone()),
             }
         }

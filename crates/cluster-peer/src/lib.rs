@@ -7,8 +7,9 @@
 //! [`state`] (the pinset), [`monitor`] (the metrics of all peers), [`allocator`] (chooses peers for a pin),
 //! [`informer`] (measures this peer), [`add`] (stores uploaded content).
 //!
-//! The main component starts four workers, each with only the handles that it needs: `placement` (moves copies),
-//! `health` (reports what is wrong), `follow` (pins that follow a name) and `feed` (events). They reach the main
+//! The main component starts five workers, each with only the handles that it needs: `placement` (moves copies),
+//! `health` (reports what is wrong), `follow` (pins that follow a name), `feed` (events and trash) and
+//! `usage` (quotas). They reach the main
 //! component by RPC, as the APIs do.
 
 pub mod add;
@@ -25,3 +26,4 @@ mod pinlog;
 pub mod pintracker;
 mod placement;
 pub mod state;
+mod usage;

@@ -28,7 +28,7 @@ type Lines = BoxStream<'static, Result<Added, ClusterError>>;
 /// Adds content to the cluster, with those options of Kubo's `add` that make sense in a cluster.
 pub(super) async fn add(proxy: &Proxy, mut request: ProxyRequest, body: RequestBody) -> Answer {
     let params = match (&proxy.backend, params(proxy, &request)) {
-        (Backend::Daemon(daemon), Ok(params)) if delegate::is_needed(&params) => {
+        (Backend::Daemon(daemon), Ok(params)) if delegate::is_needed(&params) && proxy.rpc.tenant().is_none() => {
             return delegate::add(&proxy.rpc, &daemon.0, &request, params, body).await;
         }
         (_, params) => params,

@@ -2,6 +2,7 @@
 
 use super::dial::Dialer;
 use cluster_component::config::{ComponentConfig, ConfigError, Section, Strings, header_value};
+use cluster_http::access::Login;
 use cluster_http::server::check_address;
 use cluster_http::timeouts::{HEADER_BYTES_MIN, Timeouts, default_stall, is_default_stall};
 use cluster_types::{GoDuration, Multiaddr};
@@ -32,6 +33,13 @@ pub struct IpfsProxyConfig {
     /// `pin ls` without a type includes indirect pins, and errors have only Kubo's text. Default `false`.
     #[serde(skip_serializing_if = "is_false")]
     pub like_kubo: bool,
+    /// Which [users](security.md#who-must-log-in) guard the proxy: `section` (none), `cluster`, `any` or `required`.
+    /// Default `cluster`; `up` writes `any`.
+    #[serde(skip_serializing_if = "Login::is_default")]
+    pub login: Login,
+    /// As in `restapi`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub allowed_hosts: Vec<String>,
     /// The access log file, relative to the peer's folder. Empty: requests go to the main log.
     pub log_file: String,
     /// The timeout from the end of a request's headers to the end of its body; 0: none. Default `0s`.
@@ -68,6 +76,8 @@ impl Default for IpfsProxyConfig {
             node_authorization: String::new(),
             node_import_defaults: false,
             like_kubo: false,
+            login: Login::default(),
+            allowed_hosts: Vec::new(),
             log_file: String::new(),
             read_timeout: GoDuration(0),
             read_header_timeout: GoDuration::from_secs(5),
@@ -171,6 +181,8 @@ impl ComponentConfig for IpfsProxyConfig {
         ("node_authorization", "\"\""),
         ("node_import_defaults", "false"),
         ("like_kubo", "false"),
+        ("login", "\"cluster\""),
+        ("allowed_hosts", "[]"),
         ("extract_headers_extra", "[]"),
         ("extract_headers_path", "\"/api/v0/version\""),
         ("extract_headers_ttl", "\"5m0s\""),

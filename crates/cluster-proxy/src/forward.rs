@@ -41,7 +41,7 @@ const HOPS: [HeaderName; 6] = [
 pub(super) struct Upstream {
     authority: String,
     client: Client<Dialer, UpstreamBody>,
-    /// The header `Authorization` of the proxy's own requests. It is never added to those of a client.
+    /// The header `Authorization` of the proxy's own requests. Those of a client get it only after a login.
     pub(super) credentials: Option<HeaderValue>,
 }
 

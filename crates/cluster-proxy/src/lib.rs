@@ -4,7 +4,7 @@
 //!
 //! | modules | job |
 //! |---|---|
-//! | [`config`], `service`, `route`, `request` | the path of a request |
+//! | [`config`], `service`, `route`, `permissions`, `request` | the path of a request |
 //! | `commands`, `options`, `wording` | which options exist, how they are read, and the texts of errors |
 //! | `forward`, `dial`, `headers` | requests to the daemon, and the headers that are copied from it |
 //! | `pins`, `add`, `put`, `repo` | the commands that the cluster answers |
@@ -26,6 +26,7 @@ mod node;
 mod offline;
 mod options;
 mod outlast;
+mod permissions;
 mod pins;
 mod put;
 mod repo;
@@ -36,4 +37,5 @@ mod waiting;
 mod wording;
 
 pub use config::IpfsProxyConfig;
+pub use permissions::permissions;
 pub use service::{IpfsProxy, Parts};

@@ -9,6 +9,7 @@ use super::request::{Answer, LATE, ProxyRequest};
 use super::route::{COMMANDS, Command, Ours, ours};
 use super::wording::Wording;
 use super::{add, node, options, outlast, pins, put, repo, waiting};
+use crate::permissions;
 use async_trait::async_trait;
 use cluster_component::component::{Adder, Api, Component};
 use cluster_component::content::Content;
@@ -18,9 +19,12 @@ use cluster_component::ports::Clock;
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
+use cluster_http::access::{Guard, Refused, User};
 use cluster_http::query;
 use cluster_http::server::{self, AccessLog, Handler, Limits, Listeners, LogName, Recorder, RequestBody};
 use cluster_types::Multiaddr;
+use http::Method;
+use http::header::AUTHORIZATION;
 use http::header::WARNING;
 use http::request::Parts as Head;
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
@@ -54,6 +58,8 @@ impl fmt::Debug for IpfsProxy {
 pub struct Parts {
     /// Calls the components of the peer.
     pub rpc: Rpc,
+    /// Admits the requests.
+    pub guard: Guard,
     /// Adds content to the cluster.
     pub adder: Arc<dyn Adder>,
     /// The clock.
@@ -69,7 +75,10 @@ pub struct Parts {
 }
 
 /// The part of the proxy that answers requests.
+#[derive(Clone)]
 pub(super) struct Proxy {
+    guard: Guard,
+    /// With a login, this and the adder work for its user.
     pub(super) rpc: Rpc,
     pub(super) adder: Arc<dyn Adder>,
     pub(super) clock: Arc<dyn Clock>,
@@ -82,15 +91,16 @@ pub(super) struct Proxy {
     pub(super) imports_as_daemon: bool,
     /// Whether commands about pins behave like Kubo's, where that differs from the reference.
     pub(super) is_like_kubo: bool,
-    recorder: Recorder,
+    recorder: Arc<Recorder>,
     /// The warnings about options that were logged. Each is logged once.
-    logged: Mutex<BTreeSet<String>>,
+    logged: Arc<Mutex<BTreeSet<String>>>,
 }
 
 /// Answers the commands that do not concern pins.
+#[derive(Clone)]
 pub(super) enum Backend {
     /// An IPFS daemon, and the headers that answers copy from it.
-    Daemon(Box<(Upstream, Extracted)>),
+    Daemon(Arc<(Upstream, Extracted)>),
     /// The node in this process.
     Node(Arc<dyn Content>),
 }
@@ -114,7 +124,7 @@ impl Backend {
         let credentials = config.credentials().map_err(|e| e.message)?;
         let is_protected = credentials.is_some() || parts.connector_has_credentials;
         let extracted = Extracted::new(extra, &config.extract_headers_path, config.extract_headers_ttl, is_protected);
-        Ok(Self::Daemon(Box::new((Upstream::new(dialer, credentials), extracted))))
+        Ok(Self::Daemon(Arc::new((Upstream::new(dialer, credentials), extracted))))
     }
 }
 
@@ -133,8 +143,9 @@ impl IpfsProxy {
         let addresses = config.listen_addresses().map_err(|e| failed(e.message))?;
         let listeners = Listeners::bind(&addresses).await.map_err(|e| failed(e.to_string()))?;
         let log = AccessLog::named(LogName::IpfsProxy, folder, &config.log_file).map_err(|e| failed(e.to_string()))?;
+        let guard = parts.guard.clone().listening_at(&addresses, &config.allowed_hosts);
         let Parts { rpc, adder, clock, metrics, tracer, .. } = parts;
-        let recorder = Recorder::new(log, metrics, tracer);
+        let recorder = Arc::new(Recorder::new(log, metrics, tracer));
         let (folder, imports_as_daemon, is_like_kubo) =
             (folder.to_owned(), config.node_import_defaults, config.like_kubo);
         let addresses = listeners.addresses().to_vec();
@@ -152,7 +163,8 @@ impl IpfsProxy {
                 imports_as_daemon,
                 is_like_kubo,
                 recorder,
-                logged: Mutex::default(),
+                logged: Arc::default(),
+                guard,
             }),
         })
     }
@@ -186,11 +198,51 @@ impl Handler for Proxy {
         let ours = ours(request.method(), &path, &pairs);
         let route = ours.as_ref().map_or_else(|| self.backend.route(), Ours::route);
         let client = Arc::clone(&from);
-        self.recorder.follow(from, route, request, |request| self.choose(client, request, path, pairs, ours)).await
+        self.recorder.follow(from, route, request, |request| self.admit(client, request, path, pairs, ours)).await
     }
 }
 
 impl Proxy {
+    async fn admit(
+        self: &Arc<Self>,
+        from: Arc<str>,
+        request: Request<RequestBody>,
+        path: String,
+        pairs: query::Pairs,
+        ours: Option<Ours>,
+    ) -> Answer {
+        let (mut head, body) = request.into_parts();
+        // Browsers send no login with a preflight, and neither backend runs a command for one.
+        let user = match head.method == Method::OPTIONS
+            && path.starts_with(COMMANDS)
+            && head.headers.contains_key(http::header::ACCESS_CONTROL_REQUEST_METHOD)
+        {
+            true => Ok(None),
+            false => permissions::admit(&self.guard, &from, &mut head, (&path, &pairs), ours.as_ref()).await,
+        };
+        match user.and_then(|user| Ok((self.acting_for(user.as_ref(), &mut head.headers)?, user))) {
+            Ok((this, user)) => {
+                let answer = this.choose(from, Request::from_parts(head, body), path, pairs, ours);
+                self.guard.until_revoked(user, answer).await.unwrap_or_else(refusal)
+            }
+            Err(refused) => refusal(refused),
+        }
+    }
+
+    /// The proxy for one user. The daemon gets the proxy's credentials in place of the user's.
+    fn acting_for(self: &Arc<Self>, user: Option<&User>, headers: &mut HeaderMap) -> Result<Arc<Self>, Refused> {
+        if user.is_none() {
+            return Ok(Arc::clone(self));
+        }
+        headers.remove(AUTHORIZATION);
+        if let Backend::Daemon(daemon) = &self.backend {
+            headers.extend(daemon.0.credentials.clone().map(|credentials| (AUTHORIZATION, credentials)));
+        }
+        let rpc = self.guard.rpc_for(user);
+        let adder = Arc::clone(&self.adder).for_caller(&rpc)?;
+        Ok(Arc::new(Self { rpc, adder, ..Self::clone(self) }))
+    }
+
     /// Reads a request. The reference has no embedded node, so no client of one expects the reference's errors.
     fn request(
         &self,
@@ -322,4 +374,11 @@ impl Proxy {
             Command::RepoGc => repo::gc(self, &request).await,
         }
     }
+}
+
+fn refusal(refused: Refused) -> Answer {
+    let mut answer = Answer::new(server::buffered(crate::request::error_line(&refused.message)));
+    (*answer.status_mut(), *answer.headers_mut()) = (refused.status, super::headers::own());
+    refused.add_headers(answer.headers_mut());
+    answer
 }

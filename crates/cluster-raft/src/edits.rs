@@ -5,6 +5,7 @@
 //! 2 withdraw  CID │ owner         4 place  CID │ peers…
 //! ```
 
+use cluster_types::access::Actor;
 use cluster_types::protobuf::{Reader, Value, Writer};
 use cluster_types::{Cid, Edit, Owner, PeerId, Pin};
 use std::iter::once;
@@ -15,6 +16,10 @@ const UNPIN: u64 = 3;
 const PLACE: u64 = 4;
 const RECORD: u64 = 5;
 
+/// The user of an edit comes before it, as the removal of a record that never exists: this prefix, and the user. So
+/// members that know no users apply the same entries.
+const BY: &str = "\0by/";
+
 pub(crate) fn write(edits: &[Edit]) -> Vec<u8> {
     let mut out = Writer::default();
     for edit in edits {
@@ -24,6 +29,11 @@ pub(crate) fn write(edits: &[Edit]) -> Vec<u8> {
             Edit::Unpin(cid) => (UNPIN, vec![cid.to_bytes()]),
             Edit::Place(cid, peers) => {
                 (PLACE, once(cid.to_bytes()).chain(peers.iter().map(|peer| peer.to_bytes())).collect())
+            }
+            Edit::By(actor, edit) => {
+                out.0.extend(write(&[Edit::Record(format!("{BY}{}", actor.to_text()), None)]));
+                out.0.extend(write(std::slice::from_ref(edit)));
+                continue;
             }
             Edit::Record(key, value) => (RECORD, once(key.as_str().into()).chain(value.clone()).collect()),
         };
@@ -36,7 +46,14 @@ pub(crate) fn write(edits: &[Edit]) -> Vec<u8> {
 
 /// `None` if any of the edits is invalid.
 pub(crate) fn read(bytes: &[u8]) -> Option<Vec<Edit>> {
-    fields(bytes)?.into_iter().map(|(kind, list)| read_one(kind, list).filter(|edit| edit.check().is_ok())).collect()
+    let (mut edits, mut actor) = (Vec::new(), Actor::default());
+    for (kind, list) in fields(bytes)? {
+        match read_one(kind, list).filter(|edit| edit.check().is_ok())? {
+            Edit::Record(key, None) if key.starts_with(BY) => actor = Actor::from_text(&key[BY.len()..]),
+            edit => edits.push(edit.by(std::mem::take(&mut actor))),
+        }
+    }
+    Some(edits)
 }
 
 fn read_one(kind: u64, list: &[u8]) -> Option<Edit> {

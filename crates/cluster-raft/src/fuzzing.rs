@@ -24,7 +24,7 @@ pub fn samples() -> Vec<Vec<u8>> {
     let edits = vec![
         Edit::Request(Owner::user("ann"), Pin::new(cid, PinOptions::default())),
         Edit::Withdraw(cid, Owner::SHARED),
-        Edit::Unpin(cid),
+        Edit::Unpin(cid).by(cluster_types::access::Actor::from_text("ann:1f")),
         Edit::Place(cid, me.peer().into_iter().collect()),
         Edit::Record("key".into(), Some(vec![1])),
         Edit::Record("key".into(), None),

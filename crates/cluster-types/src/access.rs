@@ -45,7 +45,38 @@ impl TryFrom<String> for Role {
     }
 }
 
-/// A revocable token. It is valid only at the API that issued it.
+/// Who has made a change.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Actor {
+    /// The name of the user. Empty: the cluster itself, a client without a login, or not known.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub user: String,
+    /// The ID of the user's token, or `signed` for a signed one. Empty for a password.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub token: String,
+}
+
+impl Actor {
+    /// The stored form, `USER:TOKEN`, of less than 256 bytes. It is empty without a user.
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        let Self { user, token } = self;
+        match user.is_empty() {
+            true => String::new(),
+            false => format!("{}:{}", &user[..user.floor_char_boundary(200)], &token[..token.floor_char_boundary(50)]),
+        }
+    }
+
+    /// Reads the stored form.
+    #[must_use]
+    pub fn from_text(text: &str) -> Self {
+        let (user, token) = text.rsplit_once(':').unwrap_or_default();
+        Self { user: user.into(), token: token.into() }
+    }
+}
+
+/// A revocable token. That of a user in `service.json` is valid only at the peer that issued it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenInfo {
     /// Identifies the token in lists. It is not secret.

@@ -13,6 +13,13 @@ use std::str::FromStr;
 pub struct Cid(pub ::cid::Cid);
 
 impl Cid {
+    /// The `bafy…` form of a `Qm…` CID, or the reverse. Other CIDs have only one form.
+    #[must_use]
+    pub fn other_version(self) -> Option<Self> {
+        let version_0 = Self(::cid::Cid::new_v0(*self.hash()).ok().filter(|cid| cid.codec() == self.codec())?);
+        if self == version_0 { self.0.into_v1().ok().map(Self) } else { Some(version_0) }
+    }
+
     /// Reads the binary form.
     ///
     /// # Errors

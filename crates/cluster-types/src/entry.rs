@@ -46,7 +46,7 @@ impl StateEntry {
     pub fn cid(&self) -> Option<Cid> {
         match self {
             Self::Pin(pin) => Some(pin.cid),
-            Self::Requests(requests) => requests.by_owner.values().next().map(|pin| pin.cid),
+            Self::Requests(requests) => requests.cid(),
             Self::Record(..) => None,
         }
     }

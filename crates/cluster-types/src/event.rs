@@ -1,5 +1,7 @@
 //! The change feed: its events, and what a reader can ask for.
 
+use crate::Owner;
+use crate::access::Actor;
 use crate::{Cid, PeerId, Timestamp};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -31,6 +33,28 @@ pub struct Event {
     /// The error, or the number of copies, for people to read.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub detail: String,
+}
+
+/// An event with its user and its owner.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct UserEvent {
+    /// What happened.
+    #[serde(flatten)]
+    pub event: Event,
+    /// Who has caused it.
+    #[serde(flatten)]
+    pub by: Actor,
+    /// Whose request it is about. `None` if it is the shared one, or if there are several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
+}
+
+impl std::ops::Deref for UserEvent {
+    type Target = Event;
+
+    fn deref(&self) -> &Event {
+        &self.event
+    }
 }
 
 macro_rules! kinds {
@@ -90,6 +114,12 @@ kinds! {
     PeerLeft = 13 "peer.left",
     /// The pinset changed without events, for example by an import: list it again.
     PinsetReplaced = 14 "pinset.replaced",
+    /// An owner has requested a CID that another one has too.
+    RequestAdded = 15 "request.added",
+    /// One of several requests for a CID changed.
+    RequestChanged = 16 "request.changed",
+    /// One of several requests for a CID was removed.
+    RequestRemoved = 17 "request.removed",
 }
 
 impl EventKind {

@@ -8,6 +8,7 @@
 //! every layer needs: [`time`] and the traits of the datastore ([`store`]).
 
 pub mod access;
+pub mod account;
 pub mod add;
 pub mod address;
 pub mod block;
@@ -34,6 +35,7 @@ pub mod path;
 pub mod peer;
 pub mod peer_id;
 pub mod pin;
+pub mod pin_change;
 mod pin_json;
 pub mod pin_proto;
 pub mod pin_query;
@@ -47,6 +49,8 @@ pub mod status;
 pub mod store;
 mod text_map;
 pub mod time;
+pub mod trash;
+pub mod user;
 
 pub use self::add::{AddBeyond, AddFormat, AddLayout, AddParams, Added};
 pub use self::block::Block;

@@ -3,10 +3,12 @@
 //! A *request* is the wish of one owner, with a name, metadata, copies and an expiry. The *placement* lists the peers
 //! that hold the content. It never creates or changes a request.
 
+use crate::access::Actor;
 use crate::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
 use crate::pin_proto::PinProtoError;
 use crate::protobuf::{Reader, Value, Writer};
 use crate::{Cid, PeerId, Pin, PinMode, Timestamp};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The field of a stored pin that has one request: 1 owner │ 2 pin. It is far from those that the reference uses.
@@ -21,14 +23,14 @@ pub const RECORD_KEY_BYTES_MAX: usize = 1 << 10;
 pub const RECORD_BYTES_MAX: usize = 64 << 10;
 
 /// Whose request it is. An owner has at most one request for a CID.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Owner(String);
 
 impl Owner {
     /// The owner of pins that belong to nobody in particular, such as those of the reference and of earlier versions.
     pub const SHARED: Self = Self(String::new());
 
-    /// A user of the Pinning Service API.
+    /// A tenant, or another user of the Pinning Service API.
     #[must_use]
     pub fn user(name: &str) -> Self {
         Self(format!("{USER}{name}"))
@@ -50,6 +52,12 @@ impl Owner {
     #[must_use]
     pub fn is_user(&self) -> bool {
         self.0.starts_with(USER)
+    }
+
+    /// The name of its [user](Self::user) or [uploader](Self::uploader).
+    #[must_use]
+    pub fn user_name(&self) -> Option<&str> {
+        self.0.strip_prefix(USER).or_else(|| self.0.strip_prefix(UPLOADER))
     }
 
     /// Whether it is a [followed name](Self::followed).
@@ -105,6 +113,8 @@ pub enum Edit {
     Place(Cid, Vec<PeerId>),
     /// Sets the record with this key, or removes it.
     Record(String, Option<Vec<u8>>),
+    /// An edit of a CID that a user has made. It is never nested.
+    By(Actor, Box<Edit>),
 }
 
 impl Edit {
@@ -115,6 +125,22 @@ impl Edit {
             Self::Request(_, pin) => Some(pin.cid),
             Self::Withdraw(cid, _) | Self::Unpin(cid) | Self::Place(cid, _) => Some(*cid),
             Self::Record(..) => None,
+            Self::By(_, edit) => edit.cid(),
+        }
+    }
+
+    /// The same edit, made by this user, if there is one.
+    #[must_use]
+    pub fn by(self, actor: Actor) -> Self {
+        if actor.user.is_empty() || self.cid().is_none() { self } else { Self::By(actor, Box::new(self.split().1)) }
+    }
+
+    /// Who has made the edit, and the edit without that.
+    #[must_use]
+    pub fn split(self) -> (Actor, Self) {
+        match self {
+            Self::By(actor, edit) => (actor, *edit),
+            edit => (Actor::default(), edit),
         }
     }
 
@@ -153,6 +179,12 @@ impl Requests {
         Self { by_owner: BTreeMap::from([(Owner::SHARED, pin)]), allocations }
     }
 
+    /// The CID. `None` without requests.
+    #[must_use]
+    pub fn cid(&self) -> Option<Cid> {
+        self.by_owner.values().next().map(|pin| pin.cid)
+    }
+
     /// Whether the pin says everything: no owner but the shared one has a request.
     #[must_use]
     pub fn is_plain(&self) -> bool {
@@ -170,6 +202,7 @@ impl Requests {
             Edit::Unpin(_) => self.by_owner.clear(),
             Edit::Place(_, peers) => self.allocations = peers,
             Edit::Record(..) => {}
+            Edit::By(_, edit) => self.apply(*edit),
         }
         if self.by_owner.is_empty() {
             self.allocations.clear();
@@ -225,7 +258,13 @@ impl Requests {
     /// without requests.
     #[must_use]
     pub fn to_proto(&self) -> Option<Vec<u8>> {
-        let mut out = Writer(self.pin()?.to_proto());
+        Some(self.append_to(self.pin()?.to_proto()))
+    }
+
+    /// As [`to_proto`](Self::to_proto), for a caller that has the stored form of the pin.
+    #[must_use]
+    pub fn append_to(&self, pin: Vec<u8>) -> Vec<u8> {
+        let mut out = Writer(pin);
         if !self.is_plain() {
             for (owner, pin) in &self.by_owner {
                 let mut request = Writer::default();
@@ -234,7 +273,7 @@ impl Requests {
                 out.bytes(REQUEST, &request.0);
             }
         }
-        Some(out.0)
+        out.0
     }
 
     /// Reads the stored form, or that of a pin, which is a shared request. `key` is as in [`Pin::from_proto`].

@@ -1,5 +1,6 @@
 //! Searches of the pinset: their conditions, the order of their results, and their form in query strings.
 
+use crate::Owner;
 use crate::pin::PinTypeFilter;
 use crate::{NameFilter, PeerId, Pin, Placement, Timestamp, peer_id};
 use data_encoding::BASE64URL_NOPAD;
@@ -32,6 +33,8 @@ pub struct PinQuery {
     pub created: Range<u64>,
     /// When they expire, in seconds since 1970. Pins that never expire only match `None`.
     pub expires: Option<Range<u64>>,
+    /// Search the requests of this [user](Owner::user), and not the combined pins.
+    pub owner: Option<Owner>,
     /// The order of the results.
     pub order: PinOrder,
     /// Only results after this [position](PinOrder::position). Empty: from the first one.
@@ -86,6 +89,7 @@ impl Default for PinQuery {
             peer: None,
             created: ANY_TIME,
             expires: None,
+            owner: None,
             order: PinOrder::Cid,
             after: Vec::new(),
         }
@@ -121,6 +125,7 @@ impl PinQuery {
             peer: given("peer").map(peer_id::parse).transpose().map_err(|e| invalid("peer", e))?,
             created: span(time("created-after")?, time("created-before")?),
             expires: from.or(to).map(|_| span(from, to)),
+            owner: None,
             order,
             after: given("cursor").map(|cursor| order.position_of_cursor(cursor)).transpose()?.unwrap_or_default(),
         })

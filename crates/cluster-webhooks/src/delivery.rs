@@ -11,7 +11,7 @@ use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::rpc::{Cluster, Rpc, RpcErrorKind, Target};
 use cluster_component::tasks::TaskScope;
-use cluster_types::event::{Cursor, Event, EventKind, FeedRequest};
+use cluster_types::event::{Cursor, EventKind, FeedRequest, UserEvent};
 use cluster_types::store::{Batch, Datastore, Table};
 use futures::TryStreamExt;
 use ring::digest::{SHA256, digest};
@@ -120,7 +120,7 @@ impl Delivery {
     }
 
     /// Returns when the event is accepted, or too old for another attempt.
-    async fn deliver(&self, event: &Event) {
+    async fn deliver(&self, event: &UserEvent) {
         let (Parts { clock, metrics, .. }, mut pause) = (&self.parts, BACKOFF.0);
         while let Err(failure) = self.receiver.post(event, &**clock).await {
             metrics.webhook_errors.inc();

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use cluster_component::errors::root_cause;
 use cluster_component::ports::{Clock, in_time};
-use cluster_types::event::Event;
+use cluster_types::event::UserEvent;
 use http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
 use http::{Request, Uri};
 use http_body_util::{BodyExt, Full, Limited};
@@ -46,7 +46,7 @@ impl Receiver {
         self.url.authority().map_or("", |authority| authority.as_str())
     }
 
-    pub(crate) async fn post(&self, event: &Event, clock: &dyn Clock) -> Result<(), Failure> {
+    pub(crate) async fn post(&self, event: &UserEvent, clock: &dyn Clock) -> Result<(), Failure> {
         let failed = |reason| Failure { reason, retry_after: Duration::ZERO };
         let body = serde_json::json!({ "type": event.kind, "timestamp": event.timestamp, "data": event }).to_string();
         let now = clock.now().wall.unix_secs();

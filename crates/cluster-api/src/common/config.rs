@@ -1,10 +1,9 @@
 //! The configuration section of an API. The REST API and the Pinning Service API have the same keys.
 
-use super::auth::Accounts;
-use super::password::Password;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cluster_component::config::{ComponentConfig, ConfigError, Section, Strings};
+use cluster_http::access::{Accounts, Configured, Login, Password};
 use cluster_http::server::{ListenError, LogName, Tls, check_address};
 use cluster_http::timeouts::{HEADER_BYTES_MIN, Timeouts, default_stall, is_default_stall};
 use cluster_types::access::Role;
@@ -26,6 +25,8 @@ pub trait Kind: fmt::Debug + Clone + PartialEq + Send + Sync + 'static {
     const LISTEN: &'static str;
     /// The name of its access log.
     const LOG: LogName;
+    /// Whether the admins of its section manage the users of the cluster.
+    const MANAGES_USERS: bool = false;
 }
 
 /// The listen addresses, access control and limits of an API.
@@ -64,13 +65,21 @@ pub struct ApiConfig<K: Kind> {
     /// The private key of that libp2p host, in base64, as in `identity.json`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub private_key: String,
-    /// Names and plain passwords of users with the role `admin`. Without these and `users`, anybody can do everything.
+    /// Names and plain passwords of users with the role `admin`. Without any users, anybody can do everything.
     #[serde(deserialize_with = "credentials")]
     pub basic_auth_credentials: Option<BTreeMap<String, String>>,
     /// Users by name: objects with `password` (plain, or an argon2 or bcrypt hash) and `role` (`read`, `pin` or
     /// `admin`).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub users: BTreeMap<String, UserConfig>,
+    /// Which [users](security.md#who-must-log-in) guard this API: `section`, `cluster`, `any` or `required`. Default
+    /// `cluster`; `up` writes `any`.
+    #[serde(skip_serializing_if = "Login::is_default")]
+    pub login: Login,
+    /// With `any` and without users: the host names under which clients on the loopback interface can call, in addition
+    /// to addresses and `localhost`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub allowed_hosts: Vec<String>,
     /// REST API only: the gateway in the dashboard's links, such as `https://ipfs.example.org`. Empty: that of this
     /// machine.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -135,6 +144,8 @@ impl<K: Kind> Default for ApiConfig<K> {
             private_key: String::new(),
             basic_auth_credentials: None,
             users: BTreeMap::new(),
+            login: Login::default(),
+            allowed_hosts: Vec::new(),
             gateway_url: String::new(),
             token_lifetime: default_lifetime(),
             http_log_file: String::new(),
@@ -228,8 +239,24 @@ impl<K: Kind> ApiConfig<K> {
         listed.0.iter().map(parse).collect()
     }
 
+    /// Whether this section has users.
+    #[must_use]
+    pub fn has_users(&self) -> bool {
+        self.basic_auth_credentials.is_some() || !self.users.is_empty()
+    }
+
+    /// The users of this section, if it has any, with their tokens from the peer's folder.
+    ///
+    /// # Errors
+    /// When a user is invalid, or the tokens cannot be read.
+    pub fn configured(&self, folder: &Path) -> Result<Option<Configured>, String> {
+        let (users, tokens) =
+            (self.accounts().map_err(|error| error.message)?, folder.join(format!("{}-tokens.json", K::KEY)));
+        (!users.is_empty()).then(|| Configured::open(users, tokens, K::MANAGES_USERS)).transpose()
+    }
+
     /// All users, of both keys.
-    pub(super) fn accounts(&self) -> Result<Accounts, ConfigError> {
+    fn accounts(&self) -> Result<Accounts, ConfigError> {
         let admins = self.basic_auth_credentials.iter().flatten();
         let mut accounts: Accounts =
             admins.map(|(name, password)| (name.clone(), (Password::plain(password), Role::Admin))).collect();
@@ -362,6 +389,8 @@ impl<K: Kind> ComponentConfig for ApiConfig<K> {
         ("stall_timeout", "\"5m0s\""),
         ("token_lifetime", "\"24h0m0s\""),
         ("users", "{}"),
+        ("login", "\"cluster\""),
+        ("allowed_hosts", "[]"),
         ("gateway_url", "\"\""),
         ("ssl_cert_file", "\"\""),
         ("ssl_key_file", "\"\""),

@@ -21,6 +21,8 @@ pub(super) struct Cors {
     all_headers: bool,
     exposed: Option<HeaderValue>,
     credentials: bool,
+    /// Whether reading is refused too, and not only hidden from the page by the browser.
+    refuses_reads: bool,
     max_age_secs: i64,
 }
 
@@ -33,7 +35,7 @@ impl Cors {
         let origins = &config.cors_allowed_origins;
         let headers = lower(or(&config.cors_allowed_headers, &["accept", "content-type", "x-requested-with"]));
         Self {
-            all_origins: origins.is_empty() || origins.iter().any(|o| o == "*"),
+            all_origins: origins.is_empty() && !config.login.is_strict() || origins.iter().any(|o| o == "*"),
             origins: lower(origins.clone()),
             methods: or(&config.cors_allowed_methods, &["GET", "POST", "HEAD"]),
             all_headers: headers.iter().any(|h| h == "*"),
@@ -42,6 +44,7 @@ impl Cors {
                 .then(|| HeaderValue::try_from(config.cors_exposed_headers.join(", ")).ok())
                 .flatten(),
             credentials: config.cors_allow_credentials,
+            refuses_reads: config.login.is_strict(),
             max_age_secs: config.cors_max_age.0 / 1_000_000_000,
         }
     }
@@ -86,7 +89,9 @@ impl Cors {
             Some(site) => site == "same-origin" || site == "none",
             None => origin.is_none_or(|origin| is_host(origin, headers.get(HOST))),
         };
-        method.is_safe() || is_own || (self.allows(method) && origin.is_some_and(|origin| self.allows_origin(origin)))
+        method.is_safe() && !(self.refuses_reads && origin.is_some())
+            || is_own
+            || (self.allows(method) && origin.is_some_and(|origin| self.allows_origin(origin)))
     }
 
     fn allows(&self, method: &Method) -> bool {

@@ -2,10 +2,9 @@
 //! the [`Routes`] of one API.
 
 use super::answer::Answer;
-use super::auth::{Credentials, User};
 use super::config::{ApiConfig, Kind};
 use super::cors::Cors;
-use super::token_store::TokenStore;
+
 use async_trait::async_trait;
 use cluster_component::component::{Api, Component};
 use cluster_component::errors::StartError;
@@ -14,11 +13,11 @@ use cluster_component::ports::Clock;
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
+use cluster_http::access::{Guard, Need, Refused, User};
 use cluster_http::path::without_dots;
 use cluster_http::query;
 use cluster_http::server::{self, AccessLog, Handler, Limits, Listeners, Recorder, RequestBody, Streams, Tls};
-use cluster_types::access::Role;
-use cluster_types::{Multiaddr, Timestamp};
+use cluster_types::Multiaddr;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, LOCATION};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use percent_encoding::percent_decode_str;
@@ -30,9 +29,9 @@ use tokio_util::sync::CancellationToken;
 /// The routes of one API, and how that API words its errors. Each API implements this once.
 #[async_trait]
 pub(crate) trait Routes: Send + Sync + 'static {
-    /// The name of the request's route, for metrics and traces, and the role that it needs. `None`: there is no such
+    /// The name of the request's route, for metrics and traces, and what it requires of a user. `None`: there is no such
     /// route.
-    fn route(&self, method: &Method, path: &str) -> Option<(&'static str, Option<Role>)>;
+    fn route(&self, method: &Method, path: &str) -> Option<(&'static str, Option<Need>)>;
 
     /// An error response in the format of this API.
     fn refusal(&self, status: StatusCode, text: &str) -> Answer;
@@ -59,6 +58,9 @@ pub(crate) struct ApiRequest {
     pub(crate) user: Option<User>,
 }
 
+/// Returns what an operator should know about the setup of this peer.
+pub type Warnings = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
+
 /// The parts of a peer that an API needs.
 #[allow(missing_debug_implementations)] // Some of its fields have no `Debug`.
 pub struct Parts {
@@ -66,6 +68,10 @@ pub struct Parts {
     pub rpc: Rpc,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// Admits the requests.
+    pub guard: Guard,
+    /// Returns the warnings about the configuration, for the dashboard.
+    pub warnings: Warnings,
     /// Counts the requests.
     pub metrics: Arc<Metrics>,
     /// Reports each request as a span.
@@ -86,8 +92,9 @@ pub struct HttpApi {
 
 /// The API's access control, and the headers that every response carries.
 pub(crate) struct Access {
-    clock: Arc<dyn Clock>,
-    pub(super) credentials: Option<Arc<Credentials>>,
+    pub(crate) guard: Guard,
+    pub(crate) warnings: Warnings,
+    pub(super) token_lifetime: std::time::Duration,
     stopping: OnceLock<CancellationToken>,
     cors: Cors,
     headers: HeaderMap,
@@ -125,15 +132,11 @@ impl HttpApi {
         let addresses = config.listen_addresses().map_err(|e| failed(e.message))?;
         let listeners = Listeners::bind(&addresses).await.map_err(|e| failed(e.to_string()))?;
         let log = AccessLog::named(K::LOG, folder, &config.http_log_file).map_err(|e| failed(e.to_string()))?;
-        let users = config.accounts().map_err(|e| failed(e.message))?;
-        let tokens = (!users.is_empty()).then(|| TokenStore::open(folder.join(format!("{}-tokens.json", K::KEY))));
-        let Parts { clock, metrics, tracer, streams, .. } = parts;
+        let Parts { guard, warnings, metrics, tracer, streams, .. } = parts;
         let access = Access {
-            clock,
-            credentials: tokens
-                .transpose()
-                .map_err(failed)?
-                .map(|tokens| Arc::new(Credentials::new(users, tokens, config.token_lifetime.get()))),
+            guard: guard.listening_at(&addresses, &config.allowed_hosts),
+            warnings,
+            token_lifetime: config.token_lifetime.get(),
             stopping: OnceLock::new(),
             cors: Cors::new(config),
             headers: config.extra_headers().map_err(|e| failed(e.message))?,
@@ -156,7 +159,7 @@ impl HttpApi {
 impl Component for HttpApi {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
         self.handler.access.stopping.get_or_init(|| tasks.stopping());
-        let how = if self.handler.access.credentials.is_some() { "HTTP - authenticated" } else { "HTTP" };
+        let how = if self.handler.access.guard.is_closed() { "HTTP - authenticated" } else { "HTTP" };
         for listener in self.listeners.take() {
             self.handler.routes.log_listening(how, listener.address());
             server::serve_tls(listener, self.tls.clone(), self.limits, Arc::clone(&self.handler), tasks);
@@ -186,20 +189,25 @@ impl Handler for ApiHandler {
 
     async fn handle(self: Arc<Self>, from: Arc<str>, request: Request<RequestBody>) -> Answer {
         let path = percent_decode_str(request.uri().path()).decode_utf8_lossy().into_owned();
-        let (route, role) = self.routes.route(request.method(), &path).unwrap_or(("none", Some(Role::Read)));
-        self.recorder.follow(from, route, request, |request| self.admit(&path, role, request)).await
+        let (route, need) = self.routes.route(request.method(), &path).unwrap_or(("none", Some(Need::READ_OWN)));
+        self.recorder.follow(Arc::clone(&from), route, request, |request| self.admit(&from, &path, need, request)).await
     }
 }
 
 impl ApiHandler {
     /// Authentication and CORS come before routing, so that an unauthorized client learns nothing about the routes.
-    async fn admit(&self, path: &str, role: Option<Role>, request: Request<RequestBody>) -> Answer {
+    async fn admit(&self, from: &str, path: &str, need: Option<Need>, request: Request<RequestBody>) -> Answer {
         if let Some(refusal) = without_host(&request) {
             return refusal;
         }
-        let user = match self.authorize(request.headers(), role.filter(|_| request.method() != Method::OPTIONS)).await {
-            Ok(user) => user,
-            Err(refusal) => return self.with_headers(refusal),
+        let (head, body) = request.into_parts();
+        let user = match need.filter(|_| head.method != Method::OPTIONS) {
+            Some(need) => self.access.guard.admit(from, &head, need).await,
+            None => Ok(None),
+        };
+        let (user, request) = match user {
+            Ok(user) => (user, Request::from_parts(head, body)),
+            Err(refused) => return self.refuse(&refused, &head.headers),
         };
         if let Some(preflight) = self.access.cors.preflight(request.method(), request.headers()) {
             return preflight;
@@ -207,32 +215,25 @@ impl ApiHandler {
         let lets_in = self.access.cors.lets_in(request.method(), request.headers());
         let (method, origin) = (request.method().clone(), request.headers().get(http::header::ORIGIN).cloned());
         let mut response = if lets_in {
-            self.route(path, request, user).await
+            let answer = self.access.guard.until_revoked(user.clone(), self.route(path, request, user)).await;
+            answer.unwrap_or_else(|refused| self.with_headers(self.routes.refusal(refused.status, &refused.message)))
         } else {
-            let text = "cross-origin write is not allowed: see cors_allowed_origins and cors_allowed_methods";
+            let what = if method.is_safe() { "read" } else { "write" };
+            let text =
+                &format!("cross-origin {what} is not allowed: see cors_allowed_origins and cors_allowed_methods");
             self.with_headers(self.routes.refusal(StatusCode::FORBIDDEN, text))
         };
         self.access.cors.decorate(&method, origin.as_ref(), response.headers_mut());
         response
     }
 
-    /// The user of a request that needs a role, if the API has users.
-    async fn authorize(&self, headers: &HeaderMap, role: Option<Role>) -> Result<Option<User>, Answer> {
-        let Some((credentials, role)) = self.access.credentials.as_ref().zip(role) else { return Ok(None) };
-        let user = credentials.check(headers, self.access.now()).await.map_err(|refused| {
-            let mut response = self.routes.refusal(StatusCode::UNAUTHORIZED, refused.message);
-            // A page with a login form of its own asks for this, because a challenge opens the browser's dialog.
-            if !headers.contains_key("x-login-form") {
-                refused.add_challenges(response.headers_mut());
-            }
-            response
-        })?;
-        if user.role < role {
-            let text =
-                format!("forbidden: this request needs the role {role}, and this login has the role {}", user.role);
-            return Err(self.routes.refusal(StatusCode::FORBIDDEN, &text));
+    fn refuse(&self, refused: &Refused, asked: &HeaderMap) -> Answer {
+        let mut response = self.routes.refusal(refused.status, &refused.message);
+        // A page with a login form of its own asks for this, because a challenge opens the browser's dialog.
+        if !asked.contains_key("x-login-form") {
+            refused.add_headers(response.headers_mut());
         }
-        Ok(Some(user))
+        self.with_headers(response)
     }
 
     async fn route(&self, path: &str, request: Request<RequestBody>, user: Option<User>) -> Answer {
@@ -264,16 +265,10 @@ impl ApiHandler {
 }
 
 impl Access {
-    /// The current time. Tokens expire by this clock.
-    pub(crate) fn now(&self) -> Timestamp {
-        self.clock.now().wall
-    }
-
     /// For answers without an end: the signal that the API stops, and a check whether the user's token is still valid.
     pub(crate) fn limits_of(&self, user: Option<User>) -> (CancellationToken, impl Fn() -> bool + use<>) {
-        let (login, clock) = (self.credentials.clone().zip(user), Arc::clone(&self.clock));
-        let is_valid =
-            move || login.as_ref().is_none_or(|(credentials, user)| credentials.is_still_valid(user, clock.now().wall));
+        let guard = self.guard.clone();
+        let is_valid = move || user.as_ref().map_or_else(|| !guard.is_closed(), |user| guard.is_current(user));
         (self.stopping.get().cloned().unwrap_or_default(), is_valid)
     }
 }

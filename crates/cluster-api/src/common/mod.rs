@@ -3,15 +3,14 @@
 //! both. The routes themselves are not here.
 
 pub(crate) mod answer;
-mod auth;
+
 pub mod config;
 mod cors;
 pub(crate) mod http_api;
-mod password;
+
 pub(crate) mod table;
-mod token;
+
 pub(crate) mod token_routes;
-mod token_store;
 
 pub use config::{ApiConfig, Kind, OwnHost};
-pub use http_api::{HttpApi, Parts};
+pub use http_api::{HttpApi, Parts, Warnings};

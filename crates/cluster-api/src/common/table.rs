@@ -1,7 +1,6 @@
 //! Tables of routes, written with [`routes!`], and the search for the route of a request, by the rules of the
 //! reference.
 
-use cluster_types::access::Role;
 use http::Method;
 
 /// A segment of a route's path.
@@ -17,18 +16,14 @@ pub(crate) enum Part {
     Rest,
 }
 
-/// The role of routes that need no login: probes, and the files of the dashboard, which contain no data.
-pub(crate) const ANYONE: Option<Role> = None;
-pub(crate) const READ: Option<Role> = Some(Role::Read);
-pub(crate) const PIN: Option<Role> = Some(Role::Pin);
-pub(crate) const ADMIN: Option<Role> = Some(Role::Admin);
-
 /// A row of the table: the method, the path, and the route.
 pub(crate) type Row<R> = (Method, &'static [Part], R);
 
-/// Declares the routes of an API, each as `Name: METHOD [parts of its path] ROLE`: the enum `Route`, and the table
-/// `ROUTES` in the same order.
+/// Declares the routes of an API, each as `Name: METHOD [parts of its path] NEED`: the enum `Route`, and the table
+/// `ROUTES` in the same order. `NEED` is a constant of `Need`, or `ANYONE` for routes that contain no data.
 macro_rules! routes {
+    (@need ANYONE) => { None };
+    (@need $need:ident) => { Some(::cluster_http::access::Need::$need) };
     ($( $route:ident: $method:ident [$( $part:expr ),*] $role:ident, )*) => {
         /// The routes of this API.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,10 +39,10 @@ macro_rules! routes {
                 }
             }
 
-            /// The role that it needs, if the API has users.
-            pub(super) fn role(self) -> Option<::cluster_types::access::Role> {
+            /// What it requires of a user, if the API has users.
+            pub(super) fn need(self) -> Option<::cluster_http::access::Need> {
                 match self {
-                    $( Self::$route => $crate::common::table::$role, )*
+                    $( Self::$route => $crate::common::table::routes!(@need $role), )*
                 }
             }
         }

@@ -12,9 +12,11 @@ use cluster_component::component::{Api, Component};
 use cluster_component::errors::StartError;
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::Clock;
+use cluster_component::rpc::Accounts;
 use cluster_component::rpc::{Cluster, PeerMonitor, PinTracker, Rpc, RpcError, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_http::server::{self, Handler, Limits, Listeners, RequestBody, ResponseBody};
+use cluster_types::user::Usage;
 use cluster_types::{Multiaddr, PinInfo, TrackerStatus};
 pub use config::MetricsConfig;
 use exposition::Page;
@@ -111,6 +113,17 @@ impl Handler for Sources {
 }
 
 impl Sources {
+    async fn users(&self, page: &mut Page) {
+        let users = self.rpc.call::<Accounts::Usage>(Target::Local, ()).await.unwrap_or_default();
+        let mut add = |name, help, value: fn(&Usage) -> Option<u64>| {
+            page.per_user(name, help, users.iter().filter_map(|usage| Some((&*usage.user, value(usage)?))))
+        };
+        add("ipfscluster_user_pins", "Pins of a user", |usage| Some(usage.pins));
+        add("ipfscluster_user_bytes", "Bytes of one copy of a user's content", |usage| Some(usage.bytes));
+        add("ipfscluster_user_quota_pins", "The most pins of a tenant", |usage| usage.quota_pins);
+        add("ipfscluster_user_quota_bytes", "The most bytes of a tenant", |usage| usage.quota_bytes);
+    }
+
     /// Pins without enough copies, and the progress of this peer's draining.
     async fn copies(&self, page: &mut Page) {
         if let Ok(below) = self.rpc.call::<Cluster::Copies>(Target::Local, ()).await {
@@ -133,6 +146,7 @@ impl Sources {
         let mut page = Page(self.metrics.registry.gather());
         self.pins(&mut page).await;
         self.disk(&mut page).await;
+        self.users(&mut page).await;
         self.store(&mut page);
         process::write(&mut page);
         // Tools list the available metrics by these comments.

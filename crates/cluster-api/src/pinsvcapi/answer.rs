@@ -25,6 +25,10 @@ pub(super) fn error(status: StatusCode, details: impl Into<String>) -> Answer {
         StatusCode::BAD_REQUEST => "BAD_REQUEST",
         StatusCode::UNAUTHORIZED => "UNAUTHORIZED",
         StatusCode::NOT_FOUND => "NOT_FOUND",
+        StatusCode::FORBIDDEN => "FORBIDDEN",
+        StatusCode::TOO_MANY_REQUESTS => "TOO_MANY_REQUESTS",
+        // The specification's word for a quota.
+        StatusCode::CONFLICT => "INSUFFICIENT_FUNDS",
         _ => "INTERNAL_SERVER_ERROR",
     };
     let details = details.into();
@@ -41,6 +45,8 @@ pub(super) fn failure(failed: &RpcError) -> Answer {
     let status = match failed.kind {
         _ if is_not_found(failed) => StatusCode::NOT_FOUND,
         RpcErrorKind::Invalid => StatusCode::BAD_REQUEST,
+        RpcErrorKind::Forbidden => StatusCode::FORBIDDEN,
+        RpcErrorKind::Quota => StatusCode::CONFLICT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     error(status, failed.message.clone())

@@ -15,4 +15,4 @@ mod service;
 mod tests;
 
 pub use config::PinSvcApiConfig;
-pub use service::bind;
+pub use service::{bind, routes};

@@ -86,15 +86,17 @@ pub(super) enum Status {
 
 impl Status {
     /// Combines the statuses at the peers. The worst one counts, as in the reference. If no peer has started with the
-    /// pin, it is queued.
+    /// pin, it is queued. A holder that cannot be asked counts only if there is no other: clients give up at `failed`.
     pub(super) fn of(info: Option<&GlobalPinInfo>) -> Self {
         let states = info.into_iter().flat_map(|info| info.peer_map.values());
         let all = states.fold(TrackerStatus::UNDEFINED, |all, peer| all | peer.status);
         let rules = [
-            (TrackerStatus::ERROR, Self::Failed),
+            (TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR, Self::Failed),
             (TrackerStatus::PIN_QUEUED, Self::Queued),
             (TrackerStatus::PINNING, Self::Pinning),
             (TrackerStatus::PINNED, Self::Pinned),
+            (TrackerStatus::UNPINNED, Self::Queued),
+            (TrackerStatus::CLUSTER_ERROR, Self::Failed),
         ];
         rules.into_iter().find(|(bits, _)| all.intersects(*bits)).map_or(Self::Queued, |(_, status)| status)
     }

@@ -2,8 +2,10 @@
 
 use super::answer::{self, Answer};
 use super::model::{PinStatus, RequestId, Wanted};
+use cluster_component::rpc::Accounts;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
 use cluster_http::server::RequestBody;
+use cluster_types::account::Fact;
 use cluster_types::{Owner, Pin, PinOptions, PinType, Purpose, Requests};
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
@@ -48,8 +50,15 @@ async fn taken(rpc: &Rpc, pin: &Pin) -> Answer {
 async fn find(rpc: &Rpc, caller: &Owner, id: &str, when_gone: &str) -> Result<(Pin, Vec<Owner>), Answer> {
     let id = RequestId::read(id).map_err(answer::bad_request)?;
     let gone = || answer::error(StatusCode::NOT_FOUND, when_gone);
-    let requests =
-        rpc.call::<Cluster::Requests>(Target::Local, id.cid).await.map_err(|failed| answer::failure(&failed))?;
+    let read =
+        async || rpc.call::<Cluster::Requests>(Target::Local, id.cid).await.map_err(|failed| answer::failure(&failed));
+    let mut requests = read().await?;
+    // Behind a load balancer, a client asks here for what it has requested at another peer a moment ago.
+    if choose(&requests, caller, &id).is_none()
+        && rpc.call::<Accounts::WaitFor>(Target::Local, Fact::Request(id.cid, caller.clone())).await.is_ok()
+    {
+        requests = read().await?;
+    }
     choose(&requests, caller, &id).filter(|(pin, _)| pin.kind == PinType::Data).ok_or_else(gone)
 }
 
@@ -133,7 +142,7 @@ pub(super) fn successor(old: &Pin, wanted: &Wanted) -> Pin {
         };
         return Pin::new(wanted.cid, options);
     }
-    let mut options = PinOptions { pin_update: None, ..old.options.clone() };
+    let mut options = PinOptions { pin_update: None, shard_size: 0, ..old.options.clone() };
     wanted.apply(&mut options);
     Pin { allocations: old.allocations.clone(), ..Pin::new(wanted.cid, options) }
 }

@@ -11,30 +11,33 @@ use crate::common::table::{
 use crate::common::token_routes;
 use async_trait::async_trait;
 use cluster_component::errors::StartError;
-use cluster_component::rpc::Rpc;
+
+use cluster_http::access::{Need, Refused};
 use cluster_http::server::RequestBody;
 use cluster_types::Owner;
-use cluster_types::access::Role;
 use http::{Method, StatusCode};
 use std::path::Path;
 
 // As in the REST API: the names of the reference's handlers, in the order in which it tries them.
 table::routes! {
-    TokenCreate: POST [Is("tokens")] READ,
-    Tokens: GET [Is("tokens")] READ,
-    TokenRevoke: DELETE [Is("tokens"), Any] READ,
-    ListPins: GET [Is("pins")] READ,
-    AddPin: POST [Is("pins")] PIN,
-    GetPin: GET [Is("pins"), Any] READ,
-    ReplacePin: POST [Is("pins"), Any] PIN,
-    RemovePin: DELETE [Is("pins"), Any] PIN,
-    Token: POST [Is("token")] READ,
+    TokenCreate: POST [Is("tokens")] READ_OWN,
+    Tokens: GET [Is("tokens")] READ_OWN,
+    TokenRevoke: DELETE [Is("tokens"), Any] READ_OWN,
+    ListPins: GET [Is("pins")] READ_OWN,
+    AddPin: POST [Is("pins")] PIN_OWN,
+    GetPin: GET [Is("pins"), Any] READ_OWN,
+    ReplacePin: POST [Is("pins"), Any] PIN_OWN,
+    RemovePin: DELETE [Is("pins"), Any] PIN_OWN,
+    Token: POST [Is("token")] READ_OWN,
     Health: GET [Is("health")] ANYONE,
 }
 
-/// The parts of a peer that this API uses.
-struct PinningService {
-    rpc: Rpc,
+struct PinningService;
+
+/// All routes: the method, the path with `{id}` for its variable part, and what it requires of a user.
+pub fn routes() -> impl Iterator<Item = (Method, String, Option<Need>)> {
+    let text = |part: &table::Part| if let Is(word) = part { format!("/{word}") } else { "/{id}".into() };
+    ROUTES.iter().map(move |(method, parts, route)| (method.clone(), parts.iter().map(text).collect(), route.need()))
 }
 
 /// Binds the listeners of this API. Relative paths in the configuration start from `folder`.
@@ -43,14 +46,14 @@ struct PinningService {
 /// When it cannot listen on an address, when a header in the configuration is invalid, or when the access log cannot be
 /// written.
 pub async fn bind(config: &PinSvcApiConfig, folder: &Path, parts: Parts) -> Result<HttpApi, StartError> {
-    HttpApi::bind(config, folder, PinningService { rpc: parts.rpc.clone() }, parts).await
+    HttpApi::bind(config, folder, PinningService, parts).await
 }
 
 #[async_trait]
 impl Routes for PinningService {
-    fn route(&self, method: &Method, path: &str) -> Option<(&'static str, Option<Role>)> {
+    fn route(&self, method: &Method, path: &str) -> Option<(&'static str, Option<Need>)> {
         let Found::Route(route, _) = table::find(ROUTES, method, path) else { return None };
-        Some((route.name(), route.role()))
+        Some((route.name(), route.need()))
     }
 
     fn refusal(&self, status: StatusCode, text: &str) -> Answer {
@@ -58,20 +61,23 @@ impl Routes for PinningService {
     }
 
     async fn answer(&self, access: &Access, path: &str, request: ApiRequest, body: RequestBody) -> Answer {
-        let refuse = |(status, text): (_, String)| self.refusal(status, &text);
+        let refuse = |refused: Refused| answer::error(refused.status, refused.message);
+        let rpc = access.guard.rpc_for(request.user.as_ref());
         let caller = request.user.as_ref().map_or(Owner::SHARED, |user| Owner::user(&user.name));
         match table::find(ROUTES, &request.method, path) {
             Found::Nothing => answer::error(StatusCode::NOT_FOUND, "not found"),
             Found::MethodNotAllowed => answer::bare(StatusCode::METHOD_NOT_ALLOWED),
-            Found::Route(Route::ListPins, _) => list::list(&self.rpc, &caller, &request.query).await,
-            Found::Route(Route::AddPin, _) => pins::add(&self.rpc, &caller, body).await,
-            Found::Route(Route::GetPin, id) => pins::get(&self.rpc, &caller, id).await,
-            Found::Route(Route::ReplacePin, id) => pins::replace(&self.rpc, &caller, id, body).await,
-            Found::Route(Route::RemovePin, id) => pins::remove(&self.rpc, &caller, id).await,
-            Found::Route(Route::Token, _) => token_routes::sign(access, &request).unwrap_or_else(refuse),
-            Found::Route(Route::TokenCreate, _) => token_routes::create(access, &request).unwrap_or_else(refuse),
-            Found::Route(Route::Tokens, _) => token_routes::list(access, &request).unwrap_or_else(refuse),
-            Found::Route(Route::TokenRevoke, id) => token_routes::revoke(access, &request, id).unwrap_or_else(refuse),
+            Found::Route(Route::ListPins, _) => list::list(&rpc, &caller, &request.query).await,
+            Found::Route(Route::AddPin, _) => pins::add(&rpc, &caller, body).await,
+            Found::Route(Route::GetPin, id) => pins::get(&rpc, &caller, id).await,
+            Found::Route(Route::ReplacePin, id) => pins::replace(&rpc, &caller, id, body).await,
+            Found::Route(Route::RemovePin, id) => pins::remove(&rpc, &caller, id).await,
+            Found::Route(Route::Token, _) => token_routes::sign(access, &request).await.unwrap_or_else(refuse),
+            Found::Route(Route::TokenCreate, _) => token_routes::create(access, &request).await.unwrap_or_else(refuse),
+            Found::Route(Route::Tokens, _) => token_routes::list(access, &request).await.unwrap_or_else(refuse),
+            Found::Route(Route::TokenRevoke, id) => {
+                token_routes::revoke(access, &request, id).await.unwrap_or_else(refuse)
+            }
             Found::Route(Route::Health, _) => answer::no_content(),
         }
     }

@@ -7,7 +7,7 @@ use cluster_component::errors::ClusterError;
 use cluster_http::server::{Ending, RequestBody, is_proxied};
 use cluster_http::upload::answer::{as_array, as_lines, as_lines_at_end, later};
 use cluster_http::upload::multipart;
-use cluster_types::{Owner, pin_query};
+use cluster_types::pin_query;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE};
 use http::{HeaderValue, StatusCode};
 use std::sync::Arc;
@@ -30,8 +30,10 @@ pub(super) async fn add(api: &RestApi, request: ApiRequest, body: RequestBody) -
     };
     let streamed = params.stream_channels;
     let body = multipart::begun(body, &request.headers).await;
-    let own = request.user.as_ref().and_then(|user| api.adder.with_owner(Owner::uploader(&user.name)));
-    let added = own.unwrap_or_else(|| Arc::clone(&api.adder)).add(turn, params, multipart::parts(body, boundary));
+    let added = match Arc::clone(&api.adder).for_caller(&api.rpc) {
+        Ok(adder) => adder.add(turn, params, multipart::parts(body, boundary)),
+        Err(error) => return answer::failure(&error),
+    };
     let failure = |failed: ClusterError| answer::failure(&failed.into());
     let mut response = if streamed {
         let ending = Ending { takes_trailers: request.takes_trailers, empty_trailer: false, last_line: None };
@@ -62,6 +64,7 @@ mod tests {
     use cluster_component::rpc::Rpc;
     use cluster_component::tasks::TaskScope;
     use cluster_component::trace::Tracer;
+    use cluster_http::access::{Guard, Login, Users};
     use cluster_testkit::ManualClock;
     use cluster_testkit::tasks::TokioSpawn;
     use cluster_types::{AddParams, Added, PeerId};
@@ -94,9 +97,13 @@ mod tests {
     async fn a_busy_adder_responds_with_retry_after_without_requesting_the_body() {
         let any_port = Strings(vec!["/ip4/127.0.0.1/tcp/0".into()]);
         let config = RestApiConfig { http_listen_multiaddress: any_port, ..RestApiConfig::default() };
+        let (rpc, clock) = (Rpc::new(PeerId::random()), Arc::new(ManualClock::default()));
+        let users = Arc::new(Users::new(rpc.clone(), clock.clone(), Path::new("."), Vec::new()));
         let parts = Parts {
-            rpc: Rpc::new(PeerId::random()),
-            clock: Arc::new(ManualClock::default()),
+            rpc,
+            clock,
+            guard: Guard::new(users, Login::Section, None, None),
+            warnings: Arc::new(Vec::new),
             metrics: Arc::default(),
             tracer: Tracer::default(),
             streams: None,

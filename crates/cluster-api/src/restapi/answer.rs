@@ -67,6 +67,8 @@ pub(super) fn failure(failed: &RpcError) -> Answer {
         _ if failed.is_not_pinned() => StatusCode::NOT_FOUND,
         RpcErrorKind::NotFound => StatusCode::NOT_FOUND,
         RpcErrorKind::Invalid => StatusCode::BAD_REQUEST,
+        RpcErrorKind::Forbidden => StatusCode::FORBIDDEN,
+        RpcErrorKind::Quota => StatusCode::CONFLICT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     error(status, failed.message.clone())

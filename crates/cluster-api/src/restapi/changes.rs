@@ -7,7 +7,7 @@ use crate::common::http_api::Access;
 use cluster_component::memory::scaled;
 use cluster_component::rpc::{Cluster, RpcErrorKind, Target};
 use cluster_http::server::{Slots, lines};
-use cluster_types::event::{Event, EventKind, FeedRequest};
+use cluster_types::event::{EventKind, FeedRequest, UserEvent};
 use futures::{StreamExt, TryStreamExt};
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, TRAILER};
 use http::{HeaderValue, Response, StatusCode};
@@ -68,11 +68,11 @@ fn read(request: &ApiRequest) -> Result<FeedRequest, Answer> {
     })
 }
 
-fn write_line(event: &Event, out: &mut Vec<u8>) {
+fn write_line(event: &UserEvent, out: &mut Vec<u8>) {
     out.extend(answer::line(event));
 }
 
-fn write_sse(event: &Event, out: &mut Vec<u8>) {
+fn write_sse(event: &UserEvent, out: &mut Vec<u8>) {
     out.extend(format!("id: {}\ndata: ", event.cursor).as_bytes());
     write_line(event, out);
     out.push(b'\n');

@@ -13,5 +13,6 @@ pub struct Rest;
 impl Kind for Rest {
     const KEY: &'static str = "restapi";
     const LISTEN: &'static str = "/ip4/127.0.0.1/tcp/9094";
+    const MANAGES_USERS: bool = true;
     const LOG: LogName = LogName::RestApi;
 }

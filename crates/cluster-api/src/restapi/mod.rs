@@ -19,6 +19,8 @@ mod query;
 mod route;
 mod search;
 mod service;
+mod trash;
+mod users;
 
 pub use config::RestApiConfig;
 pub use service::bind;

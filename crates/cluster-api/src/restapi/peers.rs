@@ -4,6 +4,7 @@ use super::answer::{self, Answer};
 use super::query;
 use super::service::{ApiRequest, RestApi};
 use cluster_component::ports::in_time;
+use cluster_component::rpc::IPFSConnector;
 use cluster_component::rpc::{Cluster, Consensus, PeerMonitor, Target};
 use cluster_http::server::RequestBody;
 use cluster_types::rebalance::RebalanceOrder;
@@ -174,4 +175,21 @@ pub(super) async fn repo_gc(api: &RestApi, request: &ApiRequest) -> Answer {
     }
     let local = api.rpc.call::<Cluster::RepoGCLocal>(Target::Local, ()).await;
     answer::object(local.map(|gc| GlobalRepoGc { peer_map: BTreeMap::from([(gc.peer, gc)]) }))
+}
+
+/// The used and the total space of each member; `null` for one that does not answer.
+pub(super) async fn space(api: &RestApi) -> Answer {
+    let ask = async |peer: PeerId| {
+        let stat =
+            in_time(&*api.clock, LATENCY_MAX, api.rpc.call::<IPFSConnector::RepoStat>(Target::Peer(peer), ())).await;
+        (
+            peer.to_string(),
+            stat.and_then(Result::ok)
+                .map(|stat| serde_json::json!({"used_bytes": stat.repo_size, "total_bytes": stat.storage_max})),
+        )
+    };
+    match api.rpc.call::<Consensus::Peers>(Target::Local, ()).await {
+        Ok(members) => answer::object(Ok(BTreeMap::from_iter(join_all(members.into_iter().map(ask)).await))),
+        Err(error) => answer::failure(&error),
+    }
 }

@@ -9,6 +9,7 @@ use super::service::{ApiRequest, RestApi};
 use cluster_component::PageStream;
 use cluster_component::rpc::{Cluster, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_types::integrity::{CheckedExplanation, CopyCheck};
+use cluster_types::pin_change::PinChange;
 use cluster_types::{Cid, GlobalPinInfo, IpfsPath, Pin, PinInfo, PinOptions, StateEntry, TrackerStatus, pin_query};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -222,6 +223,14 @@ pub(super) async fn pin(api: &RestApi, hash: &str, request: &ApiRequest) -> Answ
     }
 }
 
+pub(super) async fn set(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {
+    let change = || PinChange::from_pairs(&request.query, api.clock.now().wall).map_err(bad_request);
+    match query::cid(hash).and_then(|cid| Ok((cid, change()?))) {
+        Ok(order) => answer::written(api.rpc.call::<Cluster::PinSet>(Target::Local, order).await, write_pin),
+        Err(refusal) => refusal,
+    }
+}
+
 pub(super) async fn pin_path(api: &RestApi, path: &str, request: &ApiRequest) -> Answer {
     let order = check_path(path).and_then(|_| options(api, request));
     match order {
@@ -284,9 +293,7 @@ async fn warning_of_pinned_forms(api: &RestApi, cids: &[Cid], mut response: Answ
 
 /// `Qm…` and `bafy…` can name the same content, but are different pins. Returns advice if only the other is pinned.
 async fn pinned_form_advice(api: &RestApi, cid: Cid) -> Option<String> {
-    let version_1 = Cid(cid.0.into_v1().ok().filter(|cid| cid.codec() == dag::DAG_PB)?);
-    // A CID of version 0 is a bare multihash.
-    let other = if cid == version_1 { Cid::from_bytes(&cid.hash().to_bytes()).ok()? } else { version_1 };
+    let other = cid.other_version()?;
     let get = |cid| api.rpc.call::<Cluster::PinGet>(Target::Local, cid);
     let is_only_form = get(other).await.is_ok() && get(cid).await.is_err_and(|error| error.is_not_pinned());
     is_only_form.then(|| format!("the content of {cid} is pinned as {other}: use that CID"))

@@ -10,18 +10,28 @@ use http::Method;
 // The names are those of the reference's handlers. The order is the one in which the reference tries its routes: it
 // decides between 404 and 405.
 table::routes! {
-    Changes: GET [Is("changes")] READ,
-    Content: GET [Is("content"), Namespace, Rest] READ,
-    Ls: GET [Is("ls"), Namespace, Rest] READ,
-    PinList: POST [Is("pins")] PIN,
-    UnpinList: DELETE [Is("pins")] PIN,
+    Users: GET [Is("users")] ADMIN,
+    UserAdd: POST [Is("users"), Any] ADMIN,
+    UserSet: PATCH [Is("users"), Any] ADMIN,
+    UserRemove: DELETE [Is("users"), Any] ADMIN,
+    Password: POST [Is("password")] READ_OWN,
+    Usage: GET [Is("usage")] READ_OWN,
+    Space: GET [Is("health"), Is("space")] READ,
+    Trash: GET [Is("trash")] READ_OWN,
+    Restore: POST [Is("trash"), Is("restore")] PIN_OWN,
+    PinSet: POST [Is("allocations"), Any, Is("options")] PIN_OWN,
+    Changes: GET [Is("changes")] READ_OWN,
+    Content: GET [Is("content"), Namespace, Rest] READ_OWN,
+    Ls: GET [Is("ls"), Namespace, Rest] READ_OWN,
+    PinList: POST [Is("pins")] PIN_OWN,
+    UnpinList: DELETE [Is("pins")] PIN_OWN,
     Verify: POST [Is("pins"), Any, Is("verify")] PIN,
     VerifyAll: POST [Is("health"), Is("verify")] ADMIN,
-    TokenCreate: POST [Is("tokens")] READ,
-    Tokens: GET [Is("tokens")] READ,
-    TokenRevoke: DELETE [Is("tokens"), Any] READ,
-    Id: GET [Is("id")] READ,
-    Version: GET [Is("version")] READ,
+    TokenCreate: POST [Is("tokens")] READ_OWN,
+    Tokens: GET [Is("tokens")] READ_OWN,
+    TokenRevoke: DELETE [Is("tokens"), Any] READ_OWN,
+    Id: GET [Is("id")] READ_OWN,
+    Version: GET [Is("version")] READ_OWN,
     Peers: GET [Is("peers")] READ,
     PeerAdd: POST [Is("peers")] ADMIN,
     PeerRemove: DELETE [Is("peers"), Any] ADMIN,
@@ -30,39 +40,51 @@ table::routes! {
     Drain: POST [Is("peers"), Any, Is("drain")] ADMIN,
     DrainCancel: DELETE [Is("peers"), Any, Is("drain")] ADMIN,
     DrainProgress: GET [Is("peers"), Any, Is("drain")] READ,
-    Add: POST [Is("add")] PIN,
-    Allocations: GET [Is("allocations")] READ,
-    Allocation: GET [Is("allocations"), Any] READ,
-    StatusAll: GET [Is("pins")] READ,
-    Recover: POST [Is("pins"), Any, Is("recover")] PIN,
+    Add: POST [Is("add")] PIN_OWN,
+    Allocations: GET [Is("allocations")] READ_OWN,
+    Allocation: GET [Is("allocations"), Any] READ_OWN,
+    StatusAll: GET [Is("pins")] READ_OWN,
+    Recover: POST [Is("pins"), Any, Is("recover")] PIN_OWN,
     RecoverAll: POST [Is("pins"), Is("recover")] PIN,
-    Status: GET [Is("pins"), Any] READ,
-    Pin: POST [Is("pins"), Any] PIN,
-    PinPath: POST [Is("pins"), Namespace, Rest] PIN,
-    Unpin: DELETE [Is("pins"), Any] PIN,
-    UnpinPath: DELETE [Is("pins"), Namespace, Rest] PIN,
+    Status: GET [Is("pins"), Any] READ_OWN,
+    Pin: POST [Is("pins"), Any] PIN_OWN,
+    PinPath: POST [Is("pins"), Namespace, Rest] PIN_OWN,
+    Unpin: DELETE [Is("pins"), Any] PIN_OWN,
+    UnpinPath: DELETE [Is("pins"), Namespace, Rest] PIN_OWN,
     RepoGc: POST [Is("ipfs"), Is("gc")] ADMIN,
     Graph: GET [Is("health"), Is("graph")] READ,
     Alerts: GET [Is("health"), Is("alerts")] READ,
     Bandwidth: GET [Is("health"), Is("bandwidth")] READ,
     Metrics: GET [Is("monitor"), Is("metrics"), Any] READ,
     MetricNames: GET [Is("monitor"), Is("metrics")] READ,
-    Token: POST [Is("token")] READ,
+    Token: POST [Is("token")] READ_OWN,
     Health: GET [Is("health")] ANYONE,
     Ready: GET [Is("health"), Is("ready")] ANYONE,
     Page: GET [Is("")] ANYONE,
-    OpenApi: GET [Is("openapi.json")] READ,
+    OpenApi: GET [Is("openapi.json")] READ_OWN,
     State: GET [Is("state")] READ,
     StateDigest: GET [Is("state"), Is("digest")] READ,
-    Explain: GET [Is("pins"), Any, Is("explain")] READ,
-    Shards: GET [Is("allocations"), Any, Is("shards")] READ,
+    Explain: GET [Is("pins"), Any, Is("explain")] READ_OWN,
+    Shards: GET [Is("allocations"), Any, Is("shards")] READ_OWN,
     ClusterHealth: GET [Is("health"), Is("cluster")] READ,
     Latency: GET [Is("health"), Is("latency")] READ,
     Indexes: GET [Is("state"), Is("indexes")] READ,
-    Session: GET [Is("session")] READ,
-    ApiPage: GET [Is("api")] READ,
+    Session: GET [Is("session")] READ_OWN,
+    ApiPage: GET [Is("api")] READ_OWN,
     WebUi: GET [Is("webui")] ANYONE,
     DashboardFile: GET [Is("dashboard"), Any] ANYONE,
+}
+
+impl Route {
+    /// Whether the parameter `owner` limits it to the pins of a tenant.
+    pub(super) fn takes_owner(self) -> bool {
+        let is_about_login = matches!(
+            self,
+            Self::Password | Self::Token | Self::TokenCreate | Self::Tokens | Self::TokenRevoke | Self::Session
+        );
+        let is_about_peer = matches!(self, Self::Id | Self::Version | Self::OpenApi | Self::ApiPage);
+        self.need().is_some_and(|need| need.admits_tenants) && !is_about_login && !is_about_peer
+    }
 }
 
 /// All routes: method, path with its variable parts in braces, name.
@@ -71,7 +93,7 @@ pub(super) fn all() -> impl Iterator<Item = (&'static Method, String, Route)> {
         let text = |part: &Part| match part {
             Is(word) => format!("/{word}"),
             Any if matches!(parts[0], Is("peers")) => "/{peer}".into(),
-            Any if matches!(parts[0], Is("monitor" | "dashboard")) => "/{name}".into(),
+            Any if matches!(parts[0], Is("monitor" | "dashboard" | "users")) => "/{name}".into(),
             Any if matches!(parts[0], Is("tokens")) => "/{id}".into(),
             Any => "/{cid}".into(),
             Namespace => "/{namespace}".into(),
@@ -136,11 +158,13 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_can_change_nothing_but_its_own_tokens() {
-        let for_readers = all().filter(|(method, _, route)| !method.is_safe() && route.role() <= table::READ);
+    fn a_reader_can_change_nothing_but_its_own_password_and_tokens() {
+        let for_readers = all().filter(|(method, _, route)| {
+            !method.is_safe() && route.need().is_none_or(|need| need.role == cluster_types::access::Role::Read)
+        });
         assert_eq!(
             for_readers.map(|(.., route)| route).collect::<Vec<_>>(),
-            [Route::TokenCreate, Route::TokenRevoke, Route::Token]
+            [Route::Password, Route::TokenCreate, Route::TokenRevoke, Route::Token]
         );
     }
 }

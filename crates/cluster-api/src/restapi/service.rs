@@ -4,6 +4,7 @@ use super::answer::{self, Answer};
 use super::config::RestApiConfig;
 use super::route::{self, Found, Route};
 use super::{add, bulk, changes, content, dashboard, openapi, peers, pins};
+use super::{trash, users};
 pub(super) use crate::common::http_api::ApiRequest;
 use crate::common::http_api::{Access, HttpApi, Parts, Routes};
 use crate::common::token_routes;
@@ -13,8 +14,8 @@ use cluster_component::component::Adder;
 use cluster_component::errors::StartError;
 use cluster_component::ports::Clock;
 use cluster_component::rpc::Rpc;
+use cluster_http::access::{Need, Refused};
 use cluster_http::server::{RequestBody, Slots};
-use cluster_types::access::Role;
 use cluster_types::{DrainOrder, Multiaddr};
 use http::header::WARNING;
 use http::{HeaderValue, Method, StatusCode};
@@ -23,7 +24,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The parts of a peer that the REST API uses.
+#[derive(Clone)]
 pub(super) struct RestApi {
+    /// Each request gets one that calls for its user.
     pub(super) rpc: Rpc,
     pub(super) adder: Arc<dyn Adder>,
     pub(super) clock: Arc<dyn Clock>,
@@ -34,7 +37,7 @@ pub(super) struct RestApi {
     /// Limits the streams of changes.
     pub(super) feeds: Slots,
     /// Limits the log lines about unknown parameters.
-    warned: Burst,
+    warned: Arc<Burst>,
 }
 
 /// Binds the listeners of the REST API. Relative paths in the configuration start from `folder`. `gateway` is the
@@ -54,28 +57,32 @@ pub async fn bind(
     cluster_http::spool::use_folder(folder);
     let (gateway_url, lists, feeds) =
         (dashboard::gateway_url(config, gateway), bulk::Lists::default(), changes::slots());
-    let routes = RestApi { rpc: parts.rpc.clone(), adder, clock, gateway_url, lists, feeds, warned: Burst::default() };
+    let routes = RestApi { rpc: parts.rpc.clone(), adder, clock, gateway_url, lists, feeds, warned: Arc::default() };
     HttpApi::bind(config, folder, routes, parts).await
 }
 
 #[async_trait]
 impl Routes for RestApi {
-    fn route(&self, method: &Method, path: &str) -> Option<(&'static str, Option<Role>)> {
+    fn route(&self, method: &Method, path: &str) -> Option<(&'static str, Option<Need>)> {
         let Found::Route(route, _) = route::find(method, path) else { return None };
-        Some((route.name(), route.role()))
+        Some((route.name(), route.need()))
     }
 
     fn refusal(&self, status: StatusCode, text: &str) -> Answer {
         answer::error(status, text)
     }
 
-    async fn answer(&self, access: &Access, path: &str, request: ApiRequest, body: RequestBody) -> Answer {
+    async fn answer(&self, access: &Access, path: &str, mut request: ApiRequest, body: RequestBody) -> Answer {
         match route::find(&request.method, path) {
             Found::Nothing => answer::error(StatusCode::NOT_FOUND, "not found"),
             Found::MethodNotAllowed => answer::bare(StatusCode::METHOD_NOT_ALLOWED),
             Found::Route(route, argument) => {
+                let rpc = match users::rpc_for(access, route, &mut request) {
+                    Ok(rpc) => rpc,
+                    Err(refused) => return answer::error(refused.status, refused.message),
+                };
                 let warnings = openapi::warnings(route, &request.query);
-                let answer = self.dispatch(access, route, argument, request, body).await;
+                let answer = Self { rpc, ..self.clone() }.dispatch(access, route, argument, request, body).await;
                 self.with_warnings(answer, route, &warnings)
             }
         }
@@ -108,8 +115,19 @@ impl RestApi {
         request: ApiRequest,
         body: RequestBody,
     ) -> Answer {
-        let refuse = |(status, text): (_, String)| answer::error(status, text);
+        let refuse = |refused: Refused| answer::error(refused.status, refused.message);
         match route {
+            Route::Users => users::list(access).await.unwrap_or_else(refuse),
+            Route::UserAdd | Route::UserSet => {
+                users::set(access, &request, argument, body).await.unwrap_or_else(refuse)
+            }
+            Route::UserRemove => users::remove(access, &request, argument).await.unwrap_or_else(refuse),
+            Route::Password => users::password(access, &request, body).await.unwrap_or_else(refuse),
+            Route::Usage => users::usage(self).await,
+            Route::Space => peers::space(self).await,
+            Route::Trash => trash::list(self, &request).await,
+            Route::Restore => trash::restore(self, &request).await,
+            Route::PinSet => pins::set(self, argument, &request).await,
             Route::Id => peers::id(self).await,
             Route::Version => peers::version(self).await,
             Route::Peers => peers::list(self, &request).await,
@@ -130,7 +148,7 @@ impl RestApi {
             Route::Ready => peers::ready(self).await,
             Route::Page | Route::WebUi => dashboard::file("index.html"),
             Route::DashboardFile => dashboard::file(argument),
-            Route::Session => dashboard::session(self, &request),
+            Route::Session => dashboard::session(self, access, &request),
             Route::Latency => peers::latency(self).await,
             Route::Indexes => peers::indexes(self).await,
             Route::Changes => changes::follow(self, access, request).await,
@@ -143,10 +161,10 @@ impl RestApi {
             Route::Shards => pins::shards(self, argument, &request).await,
             Route::State => peers::state(self).await,
             Route::StateDigest => peers::state_digest(self).await,
-            Route::Token => token_routes::sign(access, &request).unwrap_or_else(refuse),
-            Route::TokenCreate => token_routes::create(access, &request).unwrap_or_else(refuse),
-            Route::Tokens => token_routes::list(access, &request).unwrap_or_else(refuse),
-            Route::TokenRevoke => token_routes::revoke(access, &request, argument).unwrap_or_else(refuse),
+            Route::Token => token_routes::sign(access, &request).await.unwrap_or_else(refuse),
+            Route::TokenCreate => token_routes::create(access, &request).await.unwrap_or_else(refuse),
+            Route::Tokens => token_routes::list(access, &request).await.unwrap_or_else(refuse),
+            Route::TokenRevoke => token_routes::revoke(access, &request, argument).await.unwrap_or_else(refuse),
             Route::RepoGc => peers::repo_gc(self, &request).await,
             Route::Allocations => pins::allocations(self, &request).await,
             Route::Allocation => pins::allocation(self, argument).await,

@@ -1,9 +1,10 @@
 //! The adder: it turns uploads into blocks and pins.
 
 use crate::errors::ClusterError;
+use crate::rpc::{Rpc, RpcError};
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_types::{AddParams, Added, Owner, Timestamp};
+use cluster_types::{AddParams, Added, Timestamp};
 use futures::stream::BoxStream;
 use std::sync::Arc;
 
@@ -91,8 +92,20 @@ pub trait Adder: Send + Sync + 'static {
         None
     }
 
-    /// The same adder, whose pins are requests of this owner. `None` if it knows no owners.
-    fn with_owner(&self, _owner: Owner) -> Option<Arc<dyn Adder>> {
+    /// The same adder, which pins for the caller of this `rpc`, and within the quota. `None` if it knows no users.
+    fn with_rpc(&self, _rpc: &Rpc) -> Option<Arc<dyn Adder>> {
         None
+    }
+}
+
+impl dyn Adder {
+    /// The adder for the caller of this `rpc`.
+    ///
+    /// # Errors
+    /// When that is a tenant, and this adder knows no users.
+    pub fn for_caller(self: Arc<Self>, rpc: &Rpc) -> Result<Arc<Self>, RpcError> {
+        self.with_rpc(rpc)
+            .or(rpc.tenant().is_none().then_some(self))
+            .ok_or_else(|| ClusterError::NotForTenants("use this adder").into())
     }
 }

@@ -1,12 +1,14 @@
 //! The main component: it carries out what users ask for.
 
+use super::Accounts;
 use super::{BlockLease, Component};
 use crate::PageStream;
 use crate::errors::ClusterError;
 use async_trait::async_trait;
-use cluster_types::event::{Event, FeedRequest};
+use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::CopyCheck;
+use cluster_types::pin_change::PinChange;
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::{
@@ -53,6 +55,22 @@ pub trait Cluster: Component {
     /// # Errors
     /// As [`pin`](Self::pin), and when the path does not exist.
     async fn pin_path(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError>;
+
+    /// Changes some options of a pin, and returns it.
+    ///
+    /// # Errors
+    /// As [`pin`](Self::pin), and when there is no such pin.
+    async fn pin_set(&self, _cid: Cid, _change: PinChange) -> Result<Pin, ClusterError> {
+        Err(ClusterError::Invalid("this peer cannot change single options".into()))
+    }
+
+    /// Users, usage and trash.
+    ///
+    /// # Errors
+    /// When this implementation has none.
+    fn accounts(self: Arc<Self>) -> Result<Arc<dyn Accounts>, ClusterError> {
+        Err(ClusterError::Invalid("this peer has no users and no trash".into()))
+    }
 
     /// Removes a pin, and returns it.
     ///
@@ -138,7 +156,7 @@ pub trait Cluster: Component {
     }
 
     /// The change feed. It begins with a heartbeat, and ends only with an error, such as [`ClusterError::Gone`].
-    fn changes(self: Arc<Self>, _request: FeedRequest) -> PageStream<Event, ClusterError> {
+    fn changes(self: Arc<Self>, _request: FeedRequest) -> PageStream<UserEvent, ClusterError> {
         futures::stream::iter([Err(ClusterError::Invalid("this peer has no change feed".into()))]).boxed()
     }
 

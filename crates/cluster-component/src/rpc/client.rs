@@ -1,11 +1,13 @@
 //! The switchboard [`Rpc`]: passes each call to the component that answers it, at this peer or at another one.
 
+use super::Caller;
 use super::error::{RpcError, RpcErrorKind};
 use super::method::{Method, MethodInfo, Policy, StreamMethod, UnaryMethod, UploadMethod};
 use super::remote::Kept;
 use super::table::Consensus;
 use crate::PageStream;
 use crate::component;
+use crate::errors::ClusterError;
 use crate::metrics::{CallKind, CallSide, Held, Metrics};
 use crate::ports::{Clock, Wire};
 use crate::trace::{self, Begun, Tracer, Value};
@@ -36,7 +38,19 @@ pub struct Components {
     pub monitor: Arc<dyn component::PeerMonitor>,
 }
 
+fn not_for_tenants() -> RpcError {
+    ClusterError::NotForTenants("make this request").into()
+}
+
 impl Components {
+    /// Users, usage and trash.
+    ///
+    /// # Errors
+    /// When the main component has none.
+    pub fn accounts(&self) -> Result<Arc<dyn component::Accounts>, ClusterError> {
+        Arc::clone(&self.cluster).accounts()
+    }
+
     /// Checks whether a peer can call this method.
     ///
     /// # Errors
@@ -66,7 +80,7 @@ pub enum Target {
 ///
 /// It is created before the components, because they need it. Calls are possible after [`bind`](Self::bind).
 #[derive(Clone)]
-pub struct Rpc(Arc<Inner>);
+pub struct Rpc(Arc<Inner>, Option<Arc<Caller>>);
 
 /// Finds other peers in the same process, so that calls to them need no network. For simulations. Implementations must
 /// keep the policy of the table.
@@ -86,6 +100,7 @@ type Outside = (Arc<dyn Wire>, Arc<dyn Clock>);
 /// Where something is run.
 enum At {
     Here(Arc<Components>),
+    Tenant(Arc<Components>, Arc<dyn component::Tenant>),
     Peer(PeerId),
 }
 
@@ -194,7 +209,25 @@ impl Rpc {
     fn with(me: PeerId, others: Option<Arc<dyn Others>>) -> Self {
         let (wire, components, closed) = (RwLock::new(None), RwLock::new(None), RwLock::default());
         let (metrics, tracer) = (RwLock::default(), OnceLock::new());
-        Self(Arc::new(Inner { me, others, wire, kept: Mutex::default(), components, closed, metrics, tracer }))
+        Self(Arc::new(Inner { me, others, wire, kept: Mutex::default(), components, closed, metrics, tracer }), None)
+    }
+
+    /// The same switchboard, whose calls are made for this user.
+    #[must_use]
+    pub fn acting_for(&self, caller: Caller) -> Self {
+        Self(Arc::clone(&self.0), Some(Arc::new(caller)))
+    }
+
+    /// For whom it calls. `None`: for this peer, or for a client without a login.
+    #[must_use]
+    pub fn caller(&self) -> Option<&Arc<Caller>> {
+        self.1.as_ref()
+    }
+
+    /// The owner to whose requests its calls are limited.
+    #[must_use]
+    pub fn tenant(&self) -> Option<&cluster_types::Owner> {
+        self.1.as_ref()?.tenant.as_ref()
     }
 
     /// Reports calls from and to other peers to this tracer from now on. Only the first call has an effect.
@@ -314,6 +347,11 @@ impl Rpc {
 
     /// The components of `target`, if they are in this process.
     async fn at(&self, target: Target, method: MethodInfo) -> Result<At, RpcError> {
+        if let Some(owner) = self.tenant() {
+            let local = Some(self.local()?).filter(|_| target == Target::Local).ok_or_else(not_for_tenants)?;
+            let tenant = local.accounts()?.tenant(owner.clone());
+            return Ok(At::Tenant(local, tenant));
+        }
         match (target, &self.0.others) {
             (Target::Peer(peer), Some(others)) if peer != self.0.me => {
                 others.find(self.0.me, peer, method).await.map(At::Here)
@@ -328,10 +366,15 @@ impl Rpc {
     /// # Errors
     /// The error of the other side, or that it cannot be reached.
     pub async fn call<M: UnaryMethod>(&self, target: Target, req: M::Req) -> Result<M::Resp, RpcError> {
-        match self.at(target, M::INFO).await? {
-            At::Here(components) => M::run(components, req).await,
+        let work = match self.at(target, M::INFO).await? {
+            At::Here(components) => M::run(components, req),
+            At::Tenant(components, tenant) => M::run_for(components, tenant, req).ok_or_else(not_for_tenants)?,
             // In a box, because it is many times larger than a call at this peer, and callers move it around.
-            At::Peer(peer) => Box::pin(self.followed(M::INFO.name, peer, self.ask::<M>(peer, req))).await,
+            At::Peer(peer) => return Box::pin(self.followed(M::INFO.name, peer, self.ask::<M>(peer, req))).await,
+        };
+        match self.1.clone() {
+            Some(caller) => caller.scope(work).await,
+            None => work.await,
         }
     }
 
@@ -341,6 +384,9 @@ impl Rpc {
         let opened = async move {
             match this.at(target, M::INFO).await {
                 Ok(At::Here(components)) => M::run(components, req),
+                Ok(At::Tenant(_, tenant)) => {
+                    M::run_for(tenant, req).unwrap_or_else(|| stream::iter([Err(not_for_tenants())]).boxed())
+                }
                 Ok(At::Peer(peer)) => {
                     let asking = this.asking(M::INFO.name, &peer);
                     followed_pages(this.ask_stream::<M>(peer, req), asking)
@@ -363,6 +409,7 @@ impl Rpc {
     ) -> Result<(), RpcError> {
         match self.at(target, M::INFO).await? {
             At::Here(components) => M::run(components, values).await,
+            At::Tenant(..) => Err(not_for_tenants()),
             At::Peer(peer) => Box::pin(self.followed(M::INFO.name, peer, self.send_up::<M>(peer, values))).await,
         }
     }

@@ -16,6 +16,10 @@ pub enum RpcErrorKind {
     NotReady,
     /// Retry later: the callee could not be reached.
     Unreachable,
+    /// Use another login: this user cannot do it.
+    Forbidden,
+    /// Remove pins, or raise the quota.
+    Quota,
     /// Correct the request.
     Invalid,
     /// The requested object does not exist.
@@ -33,6 +37,8 @@ impl RpcErrorKind {
             Self::NoSuchMethod => "no_such_method",
             Self::NotReady => "not_ready",
             Self::Unreachable => "unreachable",
+            Self::Forbidden => "forbidden",
+            Self::Quota => "quota",
             Self::Invalid => "invalid",
             Self::NotFound => "not_found",
             Self::Failed => "failed",
@@ -66,6 +72,8 @@ impl From<ClusterError> for RpcError {
             }
             ClusterError::Invalid(_) | ClusterError::Body(_) => RpcErrorKind::Invalid,
             ClusterError::Shutdown | ClusterError::NotReady(_) => RpcErrorKind::NotReady,
+            ClusterError::Quota(_) => RpcErrorKind::Quota,
+            ClusterError::NotForTenants(_) => RpcErrorKind::Forbidden,
             _ => RpcErrorKind::Failed,
         };
         Self::new(kind, error.to_string())

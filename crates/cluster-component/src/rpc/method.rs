@@ -3,6 +3,7 @@
 use super::client::Components;
 use super::error::RpcError;
 use crate::PageStream;
+use crate::component::Tenant;
 use cluster_types::msgpack::{Malformed, Pack, Unpack};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -91,12 +92,26 @@ impl<Q: Pack + Unpack, R: Pack + Unpack> Form<Q, R> {
 pub trait UnaryMethod: Method {
     /// Runs it at this peer.
     fn run(components: Arc<Components>, req: Self::Req) -> BoxFuture<'static, Result<Self::Resp, RpcError>>;
+
+    /// Runs it for a tenant. `None`: a tenant cannot call it.
+    fn run_for(
+        _: Arc<Components>,
+        _: Arc<dyn Tenant>,
+        _: Self::Req,
+    ) -> Option<BoxFuture<'static, Result<Self::Resp, RpcError>>> {
+        None
+    }
 }
 
 /// A method with a stream of responses.
 pub trait StreamMethod: Method {
     /// Runs it at this peer.
     fn run(components: Arc<Components>, req: Self::Req) -> PageStream<Self::Resp, RpcError>;
+
+    /// Runs it for a tenant. `None`: a tenant cannot call it.
+    fn run_for(_: Arc<dyn Tenant>, _: Self::Req) -> Option<PageStream<Self::Resp, RpcError>> {
+        None
+    }
 }
 
 /// A method that takes a stream of requests.

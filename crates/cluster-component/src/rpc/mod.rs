@@ -5,6 +5,7 @@
 //! another peer it goes over the network.
 
 mod bytes;
+mod caller;
 mod client;
 mod codec;
 mod collecting;
@@ -14,11 +15,12 @@ mod remote;
 mod server;
 mod table;
 
+pub use caller::Caller;
 pub use client::{Components, Others, Rpc, Target};
 pub use error::{RpcError, RpcErrorKind};
 pub use method::{Form, Method, MethodInfo, Policy, Shape, StreamMethod, UnaryMethod, UploadMethod};
 pub use server::turn_away;
-pub use table::{Cluster, Consensus, IPFSConnector, METHODS, PeerMonitor, PinTracker};
+pub use table::{Accounts, Cluster, Consensus, IPFSConnector, METHODS, PeerMonitor, PinTracker};
 
 /// The libp2p protocol of calls between peers.
 pub const PROTOCOL: &str = "/ipfscluster/1.0/rpc";

@@ -8,20 +8,26 @@
 //! The policy is one of [`Policy`], the shape one of [`Shape`]. Callers write `rpc.call::<Cluster::Pin>(target, pin)`,
 //! and `rpc.stream` or `rpc.upload` for rows of those shapes. Names, requests and responses are those of the reference,
 //! where it has the call too.
+//!
+//! A [tenant](super::Caller) can call only the rows that end with `, for tenant => what is run instead`.
 
 use super::client::Components;
 use super::error::RpcError;
 use super::method::{Form, Method, MethodInfo, Policy, Shape, StreamMethod, UnaryMethod, UploadMethod};
 use super::server::{self, Run, Served};
 use crate::PageStream;
-use crate::component::{self, Leadership};
+use crate::component::{self, Leadership, Tenant, Upload as UploadOf};
 use crate::errors::{ClusterError, OTHER_CLUSTER};
 use crate::ports::Block;
-use cluster_types::event::{Event, FeedRequest};
+use cluster_types::account::{Fact, RecordEdits, Records as RecordsOf, Size};
+use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck as LastCheckOf, ScrubProgress};
+use cluster_types::pin_change::PinChange;
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
+use cluster_types::trash::{Removed, Restored, TrashQuery};
+use cluster_types::user::Usage as UsageOf;
 use cluster_types::{
     Alert, BandwidthByProtocol as Traffic, Cid as CidOf, ClusterHealth, ConnectGraph as ConnectGraphOf, DrainOrder,
     DrainProgress, DrainRequest, Explanation, GlobalPinInfo, GlobalRepoGc, Holding, IpfsId, IpfsPin, IpfsPinStatus,
@@ -29,14 +35,14 @@ use cluster_types::{
     RepoGc as RepoGcOf, RepoStat as RepoStatOf, Requests as RequestsOf, StateDigest as StateDigestOf, StateEntry,
     StateInfo as StateInfoOf, TrackerStatus, Version as VersionOf,
 };
-use futures::future::BoxFuture;
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::future::{BoxFuture, TryFutureExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 macro_rules! rpc_table {
     ($( $(#[doc = $service_doc:literal])* $service:ident {
-        $( #[doc = $doc:literal] $policy:ident $kind:ident $method:ident ($req:ty) -> $resp:ty = |$c:ident, $r:pat_param| $body:expr; )*
+        $( #[doc = $doc:literal] $policy:ident $kind:ident $method:ident ($req:ty) -> $resp:ty = |$c:ident, $r:pat_param| $body:expr $(, for $t:pat_param => $limited:expr)?; )*
     } )*) => {
         $(
             $(#[doc = $service_doc])*
@@ -60,7 +66,7 @@ macro_rules! rpc_table {
                     type Resp = $resp;
                     const FORM: Option<Form<$req, $resp>> = rpc_table!(@form $policy);
                 }
-                rpc_table!(@run $kind $service $method $req, $resp, $c, $r, $body);
+                rpc_table!(@run $kind $service $method $req, $resp, $c, $r, $body $(, $t, $limited)?);
             )*
         )*
         /// Every row, as it is run for other peers.
@@ -93,8 +99,14 @@ macro_rules! rpc_table {
             }
         }
     };
-    (@run unary $service:ident $method:ident $req:ty, $resp:ty, $c:ident, $r:pat_param, $body:expr) => {
+    (@run unary $service:ident $method:ident $req:ty, $resp:ty, $c:ident, $r:pat_param, $body:expr $(, $t:pat_param, $limited:expr)?) => {
         impl UnaryMethod for $service::$method {
+            $(
+                #[allow(unused_variables)] // Most rows need only the tenant.
+                fn run_for($c: Arc<Components>, $t: Arc<dyn Tenant>, $r: $req) -> Option<BoxFuture<'static, Result<$resp, RpcError>>> {
+                    Some(Box::pin(async move { $limited.await.map_err(RpcError::from) }))
+                }
+            )?
             fn run($c: Arc<Components>, $r: $req) -> BoxFuture<'static, Result<$resp, RpcError>> {
                 Box::pin(async move { $body.await.map_err(RpcError::from) })
             }
@@ -102,8 +114,13 @@ macro_rules! rpc_table {
     };
     (@run long $($row:tt)*) => { rpc_table!(@run unary $($row)*); };
     (@run kept $($row:tt)*) => { rpc_table!(@run unary $($row)*); };
-    (@run stream $service:ident $method:ident $req:ty, $resp:ty, $c:ident, $r:pat_param, $body:expr) => {
+    (@run stream $service:ident $method:ident $req:ty, $resp:ty, $c:ident, $r:pat_param, $body:expr $(, $t:pat_param, $limited:expr)?) => {
         impl StreamMethod for $service::$method {
+            $(
+                fn run_for($t: Arc<dyn Tenant>, $r: $req) -> Option<PageStream<$resp, RpcError>> {
+                    Some($limited.err_into().boxed())
+                }
+            )?
             fn run($c: Arc<Components>, $r: $req) -> PageStream<$resp, RpcError> {
                 $body.map(|page| page.map_err(RpcError::from)).boxed()
             }
@@ -158,11 +175,13 @@ rpc_table! {
     /// The main component.
     Cluster {
         /// Information about this peer.
-        Open unary ID (()) -> PeerInfo = |c, ()| async move { value(c.cluster.id().await).await };
+        Open unary ID (()) -> PeerInfo = |c, ()| async move { value(c.cluster.id().await).await },
+            for _ => async move { value(c.cluster.id().await).await };
         /// The same, for callers that read a stream.
         Open stream IDStream (()) -> PeerInfo = |c, ()| stream::once(async move { Ok::<_, RpcError>(vec![c.cluster.id().await]) });
         /// The version that is reported to clients.
-        Open unary Version (()) -> VersionOf = |c, ()| value(VersionOf { version: c.cluster.version() });
+        Open unary Version (()) -> VersionOf = |c, ()| value(VersionOf { version: c.cluster.version() }),
+            for _ => value(VersionOf { version: c.cluster.version() });
         /// Succeeds if this peer can do its work; the error says what it is waiting for.
         Closed unary Ready (()) -> () = |c, ()| async move { c.cluster.check_ready() };
         /// Information about every member.
@@ -195,55 +214,80 @@ rpc_table! {
         /// Traffic by protocol.
         Closed unary BandwidthByProtocol (()) -> Traffic = |c, ()| value(c.cluster.bandwidth());
         /// Pins a CID, with all fields of the pin given.
-        Closed unary Pin (PinOf) -> PinOf = |c, pin| c.cluster.pin_object(pin);
+        Closed unary Pin (PinOf) -> PinOf = |c, pin| c.cluster.pin_object(pin),
+            for t => t.pin(pin, Purpose::Pin);
         /// Pins the successor of a pin that is about to be removed.
-        Closed unary PinSuccessor ((CidOf, PinOf)) -> PinOf = |c, (old, pin)| c.cluster.pin_successor(old, pin);
+        Closed unary PinSuccessor ((CidOf, PinOf)) -> PinOf = |c, (old, pin)| c.cluster.pin_successor(old, pin),
+            for t => t.pin(pin, Purpose::Successor(old));
         /// Pins sharded content again, from the lines of an export.
         Closed unary PinSharded ((PinOf, Arc<BTreeMap<CidOf, PinOf>>)) -> Vec<CidOf> = |c, (root, parts)| c.cluster.pin_sharded(root, &parts);
         /// The pins of the shards of a root.
-        Closed unary Shards (CidOf) -> Vec<PinOf> = |c, root| c.cluster.shards(root);
+        Closed unary Shards (CidOf) -> Vec<PinOf> = |c, root| c.cluster.shards(root),
+            for t => t.pin_get(root).map_ok(|_| Vec::new());
         /// Resolves a path, and pins the CID that it resolves to.
-        Closed unary PinPath ((String, PinOptions)) -> PinOf = |c, (path, options)| c.cluster.pin_path(&path, options);
+        Closed unary PinPath ((String, PinOptions)) -> PinOf = |c, (path, options)| c.cluster.pin_path(&path, options),
+            for t => t.pin(PinOf::new(c.connector.resolve(&path).await?, options), Purpose::Pin);
+        /// Changes some options of a pin.
+        Closed unary PinSet ((CidOf, PinChange)) -> PinOf = |c, (cid, change)| c.cluster.pin_set(cid, change),
+            for t => t.pin_set(cid, change);
         /// Removes a pin.
-        Closed unary Unpin (CidOf) -> PinOf = |c, cid| c.cluster.unpin(&cid);
+        Closed unary Unpin (CidOf) -> PinOf = |c, cid| c.cluster.unpin(&cid),
+            for t => t.unpin(cid);
         /// Resolves a path, and removes the pin of the CID that it resolves to.
-        Closed unary UnpinPath (String) -> PinOf = |c, path| c.cluster.unpin_path(&path);
+        Closed unary UnpinPath (String) -> PinOf = |c, path| c.cluster.unpin_path(&path),
+            for t => t.unpin(c.connector.resolve(&path).await?);
         /// A pin as it is stored.
-        Closed unary PinGet (CidOf) -> PinOf = |c, cid| c.cluster.pin_get(&cid);
+        Closed unary PinGet (CidOf) -> PinOf = |c, cid| c.cluster.pin_get(&cid),
+            for t => t.pin_get(cid);
         /// All pins.
-        Closed stream Pins (()) -> PinOf = |c, ()| Arc::clone(&c.cluster).pins();
+        Closed stream Pins (()) -> PinOf = |c, ()| Arc::clone(&c.cluster).pins(),
+            for t => t.search(PinQuery::default());
         /// Sets the request of one owner.
-        Closed unary Request ((Owner, PinOf, Purpose)) -> PinOf = |c, (owner, pin, purpose)| c.cluster.request(owner, pin, purpose);
+        Closed unary Request ((Owner, PinOf, Purpose)) -> PinOf = |c, (owner, pin, purpose)| c.cluster.request(owner, pin, purpose),
+            for t => t.pin(pin, purpose);
         /// Removes the requests of some owners.
-        Closed unary Withdraw ((CidOf, Vec<Owner>)) -> () = |c, (cid, owners)| c.cluster.withdraw(cid, owners);
+        Closed unary Withdraw ((CidOf, Vec<Owner>)) -> () = |c, (cid, owners)| c.cluster.withdraw(cid, owners),
+            for t => t.unpin(cid).map_ok(drop);
         /// The requests for a CID.
-        Closed unary Requests (CidOf) -> RequestsOf = |c, cid| c.cluster.requests(cid);
+        Closed unary Requests (CidOf) -> RequestsOf = |c, cid| c.cluster.requests(cid),
+            for t => t.requests(cid);
         /// The CIDs that both this user and another owner have requested.
-        Closed unary Overlaps (Owner) -> Vec<CidOf> = |c, user| value(c.cluster.overlaps(&user));
+        Closed unary Overlaps (Owner) -> Vec<CidOf> = |c, user| value(c.cluster.overlaps(&user)),
+            for _ => value(Vec::new());
         /// All pins with their requests.
-        Closed stream Export (()) -> StateEntry = |c, ()| Arc::clone(&c.cluster).export();
+        Closed stream Export (()) -> StateEntry = |c, ()| Arc::clone(&c.cluster).export(),
+            for t => t.search(PinQuery::default()).map_ok(|pins| pins.into_iter().map(StateEntry::Pin).collect());
         /// The pins that match a query.
-        Closed stream Search (PinQuery) -> PinOf = |c, query| Arc::clone(&c.cluster).search(query);
+        Closed stream Search (PinQuery) -> PinOf = |c, query| Arc::clone(&c.cluster).search(query),
+            for t => t.search(query);
         /// The number of pins that match a query.
-        Closed unary Count (PinQuery) -> u64 = |c, query| c.cluster.count(query);
+        Closed unary Count (PinQuery) -> u64 = |c, query| c.cluster.count(query),
+            for t => t.count(query);
         /// The state of the search indexes.
         Closed unary Indexes (()) -> IndexProgress = |c, ()| async move { c.cluster.indexes() };
         /// The change feed.
-        Closed stream Changes (FeedRequest) -> Event = |c, request| Arc::clone(&c.cluster).changes(request);
+        Closed stream Changes (FeedRequest) -> UserEvent = |c, request| Arc::clone(&c.cluster).changes(request),
+            for t => t.changes(request);
         /// Chooses the peers that are to store the blocks of an add.
         Closed unary BlockAllocate (PinOf) -> Vec<PeerId> = |c, pin| c.cluster.block_allocate(pin);
         /// The status of one pin at all peers.
-        Closed unary Status (CidOf) -> GlobalPinInfo = |c, cid| c.cluster.status(&cid);
+        Closed unary Status (CidOf) -> GlobalPinInfo = |c, cid| c.cluster.status(&cid),
+            for t => t.status(cid);
         /// The status of one pin at all peers, the reasons, and what to do.
-        Closed unary Explain (CidOf) -> Explanation = |c, cid| c.cluster.explain(cid);
+        Closed unary Explain (CidOf) -> Explanation = |c, cid| c.cluster.explain(cid),
+            for t => t.explain(cid);
         /// The status of one pin at this peer.
-        Closed unary StatusLocal (CidOf) -> PinInfo = |c, cid| async move { value(c.tracker.status(&cid).await).await };
+        Closed unary StatusLocal (CidOf) -> PinInfo = |c, cid| async move { value(c.tracker.status(&cid).await).await },
+            for t => t.status_local(cid);
         /// The status of all pins at all peers.
-        Closed stream StatusAll (TrackerStatus) -> GlobalPinInfo = |c, filter| Arc::clone(&c.cluster).status_all(filter);
+        Closed stream StatusAll (TrackerStatus) -> GlobalPinInfo = |c, filter| Arc::clone(&c.cluster).status_all(filter),
+            for t => t.status_all(filter);
         /// The status of all pins at this peer.
-        Closed stream StatusAllLocal (TrackerStatus) -> PinInfo = |c, filter| Arc::clone(&c.tracker).status_all(filter);
+        Closed stream StatusAllLocal (TrackerStatus) -> PinInfo = |c, filter| Arc::clone(&c.tracker).status_all(filter),
+            for t => t.status_all_local(filter);
         /// Retries one failed pin, at all peers.
-        Closed unary Recover (CidOf) -> GlobalPinInfo = |c, cid| c.cluster.recover(&cid);
+        Closed unary Recover (CidOf) -> GlobalPinInfo = |c, cid| c.cluster.recover(&cid),
+            for t => t.recover(cid);
         /// Retries one failed pin, at this peer.
         Trusted unary RecoverLocal (CidOf) -> PinInfo = |c, cid| c.cluster.recover_local(&cid);
         /// Retries all failed pins, at all peers.
@@ -266,6 +310,34 @@ rpc_table! {
         Closed unary IPFSID (PeerId) -> IpfsId = |c, peer| value(c.cluster.ipfs_id_of(&peer));
         /// Measures and publishes this peer's metrics now.
         Closed unary SendInformersMetrics (()) -> () = |c, ()| c.cluster.send_metrics();
+    }
+    /// Users, usage and trash. The reference has none of these.
+    Accounts {
+        /// The records of the cluster whose keys have this prefix.
+        Closed unary Records (String) -> RecordsOf = |c, prefix| c.accounts()?.records(prefix);
+        /// Changes records.
+        Closed unary EditRecords (RecordEdits) -> () = |c, edits| c.accounts()?.edit_records(edits);
+        /// Whether this peer has a record, a request or a block.
+        Trusted unary Has (Fact) -> bool = |c, fact| c.accounts()?.has(fact);
+        /// Whether another peer has it.
+        Closed unary OthersHave ((Fact, Vec<Multiaddr>)) -> bool = |c, (fact, addresses)| c.accounts()?.others_have(fact, addresses);
+        /// Waits a moment while it is on its way from another peer.
+        Closed unary WaitFor (Fact) -> () = |c, fact| c.accounts()?.wait_for(fact),
+            for _ => c.accounts()?.wait_for(fact);
+        /// What this peer knows of the sizes of CIDs.
+        Trusted unary Sizes (Vec<CidOf>) -> Vec<Size> = |c, cids| c.accounts()?.sizes(cids);
+        /// What each user has pinned.
+        Closed unary Usage (()) -> Vec<UsageOf> = |c, ()| c.accounts()?.usage(),
+            for t => t.usage();
+        /// Begins an upload. Only that of a tenant is counted.
+        Closed unary Upload (()) -> Option<Arc<dyn UploadOf>> = |_c, ()| value(None),
+            for t => t.upload().map_ok(Some);
+        /// The requests in the trash.
+        Closed stream Trash (TrashQuery) -> Removed = |c, query| stream::iter([c.accounts().map(|all| all.trash(query))]).try_flatten(),
+            for t => t.trash(query);
+        /// Restores a request from the trash, or only looks for its content.
+        Closed unary Restore ((Removed, bool)) -> Restored = |c, (removed, is_dry_run)| c.accounts()?.restore(removed, is_dry_run),
+            for t => t.restore(removed, is_dry_run);
     }
     /// The pin tracker.
     PinTracker {
@@ -308,7 +380,8 @@ rpc_table! {
         /// Whether, and how, the daemon has pinned one CID.
         Closed unary PinLsCid (PinOf) -> IpfsPinStatus = |c, pin| c.connector.pin_ls_cid(&pin);
         /// The CID that a path resolves to.
-        Closed unary Resolve (String) -> CidOf = |c, path| c.connector.resolve(&path);
+        Closed unary Resolve (String) -> CidOf = |c, path| c.connector.resolve(&path),
+            for _ => c.connector.resolve(&path);
         /// The size of the daemon's repository, and its limit.
         Trusted unary RepoStat (()) -> RepoStatOf = |c, ()| c.connector.repo_stat();
         /// The peers that the daemon is connected to.
@@ -323,7 +396,8 @@ rpc_table! {
         /// Protects the blocks that an add has stored from garbage collection. The reference does not have it.
         Trusted unary PinStored (PinOf) -> () = |c, pin| c.connector.pin_stored(&pin);
         /// One block.
-        Closed unary BlockGet (CidOf) -> bytes::Bytes = |c, cid| c.connector.block_get(&cid);
+        Closed unary BlockGet (CidOf) -> bytes::Bytes = |c, cid| c.connector.block_get(&cid),
+            for _ => c.connector.block_get(&cid);
     }
     /// The pinset.
     Consensus {

@@ -45,7 +45,7 @@ impl Import {
             };
             let added = Row(requests(*cid, stored).into_iter().map(addition).collect());
             step.draft.expect(Table::CrdtPins, key.clone(), None);
-            step.apply(&Change { key, added, removed: Vec::new() })?;
+            step.apply(&Change { key, added, ..Change::default() })?;
         }
         step.see(&Dots::range(dot.author, 0, dot.counter))?;
         Ok(step.end().0)

@@ -225,7 +225,7 @@ fn delete_rows(step: &mut bridge::Step<'_, '_>, mut at: Position) -> Result<Opti
             let (value, height) = (value_of(cid, value), height.min(HEIGHT_MAX));
             let dot = Dot { author: Author::of([&key[..], &value, &height.to_be_bytes()]), counter: 0 };
             let added = Row(vec![Addition { dot, height, owner: Some(Owner::SHARED), value }]);
-            step.pins.apply(&Change { key: key.clone(), added, removed: Vec::new() })?;
+            step.pins.apply(&Change { key: key.clone(), added, ..Change::default() })?;
         }
         step.pins.draft.batch.delete(Table::CrdtElements, key.clone());
         (at.after, at.deleted) = (key, at.deleted + 1);

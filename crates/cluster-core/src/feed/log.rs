@@ -3,7 +3,7 @@
 use super::entry::{Entry, ROW_ENTRIES_MAX};
 use super::keys::{EVENTS, LOG, number_in, numbered};
 use cluster_types::Timestamp;
-use cluster_types::event::{Cursor, Event};
+use cluster_types::event::{Cursor, UserEvent};
 use cluster_types::store::{Batch, DatastoreRead, StoreError, Table, VisitRow};
 use std::ops::{Bound, ControlFlow};
 
@@ -74,7 +74,7 @@ impl Log {
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub fn read(self, store: &dyn DatastoreRead, from: u64) -> Result<Option<Vec<Event>>, StoreError> {
+    pub fn read(self, store: &dyn DatastoreRead, from: u64) -> Result<Option<Vec<UserEvent>>, StoreError> {
         let (mut rows, mut bytes, mut events) = (Vec::new(), 0, Vec::new());
         scan(store, from, self.next, &mut |key, row| {
             rows.push((number_in(key) + 1, row.to_vec()));

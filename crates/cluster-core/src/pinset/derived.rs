@@ -5,11 +5,12 @@
 //! at a start, it was changed without the hook (by an import, or by an earlier version), and [`open`] starts over.
 
 use super::totals::Changed;
-use crate::feed::{Entry, keys, outbox};
+use crate::feed::{Entry, changes, keys, outbox};
 use crate::search::{Build, index};
 use cluster_types::event::EventKind;
+use cluster_types::request::pin_part;
 use cluster_types::store::{Batch, DatastoreRead, StoreError, Table};
-use cluster_types::{Cid, Pin, PinsetDigest};
+use cluster_types::{Cid, Pin, PinsetDigest, Requests};
 
 /// Collects what the changes of one batch cause. The default only counts totals.
 #[derive(Debug, Default)]
@@ -38,29 +39,42 @@ impl Hook {
         Ok(Self { head: Head::load(store)?, ..Self::default() })
     }
 
-    /// Records that a pin, given by its sort key and its stored forms, was added (`before` is `None`), changed, or
-    /// removed (`after` is `None`).
-    pub fn changed(&mut self, sort_key: &[u8], before: Option<&[u8]>, after: Option<&[u8]>, batch: &mut Batch) {
+    /// Records that a CID, given by its sort key and the stored forms of its requests, was added (`before` is `None`),
+    /// changed, or removed (`after` is `None`). `by` is the stored form of the user who did it.
+    pub fn changed(
+        &mut self,
+        sort_key: &[u8],
+        before: Option<&[u8]>,
+        after: Option<&[u8]>,
+        by: &str,
+        batch: &mut Batch,
+    ) {
         if before == after {
             return;
         }
-        self.totals.pin(sort_key, before, after);
+        let pins = [before, after].map(|stored| stored.map(pin_part));
+        self.totals.pin(sort_key, pins[0], pins[1]);
         let Some(head) = self.head else { return };
         // Damaged pins are in no list, so they are not in the indexes and the feed either.
         let Ok(cid) = Cid::from_sort_key(sort_key) else { return };
-        let [old, new] = [before, after].map(|stored| Pin::from_proto(stored?, Some(cid)).ok());
+        let [old, new] = pins.map(|stored| Pin::from_proto(stored?, Some(cid)).ok());
         if head.has_indexes {
             index::update(old.as_ref(), new.as_ref(), batch);
         }
-        // With crdt, the same version of a pin can be new at one peer and a change at another. It has one ID at both.
-        let (kind, pin, tag, stored) = match (old, new) {
-            (None, Some(pin)) => (EventKind::PinAdded, pin, b"+", after),
-            (Some(_), Some(pin)) => (EventKind::PinChanged, pin, b"+", after),
-            (Some(pin), None) => (EventKind::PinRemoved, pin, b"-", before),
-            (None, None) => return,
-        };
-        let entry = Entry::new(kind, &[tag, sort_key, stored.unwrap_or_default()]);
-        self.events.push(Entry { cid: Some(cid), name: pin.options.name, ..entry });
+        let first = self.events.len();
+        let of_pin = changes::of_pin(sort_key, pins, [old, new]);
+        if pins == [before, after] {
+            self.events.extend(of_pin);
+        } else {
+            let [old, new] = [before, after].map(|stored| {
+                stored.and_then(|stored| Requests::from_proto(stored, Some(cid)).ok()).unwrap_or_default()
+            });
+            if head.has_indexes {
+                index::update_users(&old, &new, batch);
+            }
+            self.events.extend(changes::with_requests(of_pin, &old, &new));
+        }
+        self.events[first..].iter_mut().for_each(|event| by.clone_into(&mut event.by));
     }
 
     /// Adds the remaining rows to the batch, and returns the changes of the totals.
@@ -83,13 +97,18 @@ impl Head {
             Some(Self {
                 digest: PinsetDigest::from_bytes(digest),
                 next_row: u64::from_be_bytes(*next_row),
-                has_indexes: flag == [1],
+                has_indexes: flag == [index::VERSION],
             })
         }))
     }
 
     fn put(self, batch: &mut Batch) {
-        let row = [&self.digest.to_bytes()[..], &self.next_row.to_be_bytes(), &[self.has_indexes.into()]].concat();
+        let row = [
+            &self.digest.to_bytes()[..],
+            &self.next_row.to_be_bytes(),
+            &[if self.has_indexes { index::VERSION } else { 0 }],
+        ]
+        .concat();
         batch.put(Table::Feed, keys::HEAD, row);
     }
 }

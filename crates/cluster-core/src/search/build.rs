@@ -6,7 +6,7 @@
 use super::{Pins, index};
 use crate::feed::keys::BUILD;
 use cluster_types::store::{Batch, DatastoreRead, DatastoreReadExt, StoreError, Table};
-use cluster_types::{Cid, Pin};
+use cluster_types::{Cid, Requests};
 use std::ops::Bound;
 
 /// The pins, or old rows, of a step.
@@ -94,26 +94,31 @@ fn fill<P: Pins>(
     after: Option<Cid>,
     write: &mut dyn FnMut(Batch) -> Result<(), StoreError>,
 ) -> Result<Option<Cid>, P::Error> {
-    let (page, mut batch) = (pins.page(after.as_ref(), STEP)?, Batch::new());
-    let last = page.get(STEP - 1).map(|pin| pin.cid);
-    page.iter().for_each(|pin| index::update(None, Some(pin), &mut batch));
+    let (page, mut batch) = (pins.requests_page(after.as_ref(), STEP)?, Batch::new());
+    let last = page.get(STEP - 1).and_then(Requests::cid);
+    page.iter().for_each(|requests| update(&Requests::default(), requests, &mut batch));
     Build::START.put(&mut batch);
     write(batch)?;
-    if pins.page(after.as_ref(), STEP)? == page {
+    if pins.requests_page(after.as_ref(), STEP)? == page {
         return Ok(last);
     }
-    for pin in page {
-        let (cid, mut indexed): (_, Option<Pin>) = (pin.cid, Some(pin));
+    for mut indexed in page {
+        let Some(cid) = indexed.cid() else { continue };
         loop {
-            let current = pins.get(&cid)?;
+            let current = pins.requests(&cid)?;
             if current == indexed {
                 break;
             }
             let mut batch = Batch::new();
-            index::update(indexed.as_ref(), current.as_ref(), &mut batch);
+            update(&indexed, &current, &mut batch);
             write(batch)?;
             indexed = current;
         }
     }
     Ok(last)
+}
+
+fn update(before: &Requests, after: &Requests, batch: &mut Batch) {
+    index::update(before.pin().as_ref(), after.pin().as_ref(), batch);
+    index::update_users(before, after, batch);
 }

@@ -9,14 +9,20 @@
 //! "a" + tail                              if every member should hold it
 //! "x" + time of expiry + tail             if it expires
 //! ```
+//!
+//! The requests of a user have the same rows, and `"c"` + sort key, each after `"u"` + hash of the user.
 
 use crate::pinset::digest::short_hash;
 use bytes::Bytes;
 use cluster_types::search::{PinOrder, name_key, seconds, time_key};
 use cluster_types::store::{Batch, Table};
-use cluster_types::{PeerId, Pin, Placement};
+use cluster_types::{Owner, PeerId, Pin, Placement, Requests};
 use std::collections::BTreeSet;
 
+/// Indexes of another version are built again. Version 1 has no rows of users.
+pub(crate) const VERSION: u8 = 2;
+
+pub(super) const CID: &[u8] = b"c";
 pub(super) const TIME: &[u8] = b"t";
 pub(super) const NAME: &[u8] = b"n";
 pub(super) const EVERYWHERE: &[u8] = b"a";
@@ -44,12 +50,38 @@ pub fn keys(pin: &Pin) -> BTreeSet<Vec<u8>> {
 
 /// Replaces the rows of a pin.
 pub(crate) fn update(before: Option<&Pin>, after: Option<&Pin>, batch: &mut Batch) {
-    let [old, new] = [before, after].map(|pin| pin.map(keys).unwrap_or_default());
+    replace(before, after, keys, batch);
+}
+
+/// Replaces the rows of the users of a CID.
+pub(crate) fn update_users(before: &Requests, after: &Requests, batch: &mut Batch) {
+    let users: BTreeSet<_> =
+        before.by_owner.keys().chain(after.by_owner.keys()).filter(|owner| owner.is_user()).collect();
+    let has_moved = before.allocations != after.allocations;
+    for user in users.into_iter().filter(|user| has_moved || before.by_owner.get(user) != after.by_owner.get(user)) {
+        let prefix = of_user(user);
+        let keys = |pin: &Pin| {
+            keys(pin)
+                .into_iter()
+                .chain([[CID, &pin.cid.sort_key()].concat()])
+                .map(|key| [&prefix[..], &key].concat())
+                .collect()
+        };
+        replace(before.of(user).as_ref(), after.of(user).as_ref(), keys, batch);
+    }
+}
+
+fn replace(before: Option<&Pin>, after: Option<&Pin>, keys: impl Fn(&Pin) -> BTreeSet<Vec<u8>>, batch: &mut Batch) {
+    let [old, new] = [before, after].map(|pin| pin.map(&keys).unwrap_or_default());
     old.into_iter().filter(|key| !new.contains(key)).for_each(|key| batch.delete(Table::Search, key));
     if let Some(pin) = after {
         let value = Bytes::copy_from_slice(&[pin.kind as u8]);
         new.into_iter().for_each(|key| batch.put(Table::Search, key, value.clone()));
     }
+}
+
+pub(super) fn of_user(user: &Owner) -> Vec<u8> {
+    [&b"u"[..], &short_hash(&[user.as_str().as_bytes()])].concat()
 }
 
 pub(super) fn of_name(name: &str) -> Vec<u8> {

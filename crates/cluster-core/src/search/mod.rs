@@ -16,7 +16,7 @@ pub use self::find::Search;
 pub use self::placed::PinsOfPeer;
 
 use cluster_types::store::{DatastoreRead, StoreError};
-use cluster_types::{Cid, Pin};
+use cluster_types::{Cid, Pin, Requests};
 
 /// The pinset, as a search reads it.
 pub trait Pins {
@@ -34,6 +34,22 @@ pub trait Pins {
     /// # Errors
     /// When the pinset cannot be read.
     fn page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Pin>, Self::Error>;
+
+    /// As [`get`](Self::get), with the requests.
+    ///
+    /// # Errors
+    /// When the pinset cannot be read.
+    fn requests(&self, cid: &Cid) -> Result<Requests, Self::Error> {
+        Ok(self.get(cid)?.map(Requests::shared).unwrap_or_default())
+    }
+
+    /// As [`page`](Self::page), with the requests.
+    ///
+    /// # Errors
+    /// When the pinset cannot be read.
+    fn requests_page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Requests>, Self::Error> {
+        Ok(self.page(after, limit)?.into_iter().map(Requests::shared).collect())
+    }
 
     /// The store with the indexes, if they are complete.
     fn indexes(&self) -> Option<&dyn DatastoreRead>;

@@ -1,6 +1,7 @@
 //! Where the candidates of a search come from: a range of an index, or the pinset itself.
 
 use super::{Pins, index};
+use cluster_types::Requests;
 use cluster_types::name_filter::Extent;
 use cluster_types::search::{ANY_TIME, NAME_KEY_BYTES, PinOrder, PinQuery, TIME_KEY_BYTES, name_key, time_key};
 use cluster_types::store::{DatastoreRead, StoreError, Table, end_of_prefix};
@@ -41,6 +42,7 @@ impl Source {
         match query.order {
             PinOrder::Newest if has_indexes => Self::by_time(query, vec![index::TIME.into()], 0),
             PinOrder::Name if has_indexes => Self::new(vec![index::NAME.into()], Some(PinOrder::Name)),
+            _ if has_indexes && query.owner.is_some() => Self::new(vec![index::CID.into()], Some(PinOrder::Cid)),
             _ => Self::new(Vec::new(), Some(PinOrder::Cid)),
         }
     }
@@ -53,7 +55,7 @@ impl Source {
         for most in PROBES.into_iter().take(sources.len()) {
             let sizes = sources
                 .iter()
-                .map(|source| Ok(source.rows(store, most)?.len()))
+                .map(|source| Ok(source.rows(store, query, most)?.len()))
                 .collect::<Result<Vec<_>, StoreError>>()?;
             if let Some((size, number)) = sizes.into_iter().zip(0..).min().filter(|(size, _)| *size < most) {
                 return Ok(Some((sources.swap_remove(number), size < PROBES[0])));
@@ -77,16 +79,14 @@ impl Source {
         most: usize,
     ) -> Result<Vec<Candidate>, P::Error> {
         let Some(store) = pins.indexes().filter(|_| !self.prefixes.is_empty()) else {
-            let page = pins.page(Cid::from_sort_key(&self.after).ok().as_ref(), most)?;
-            self.has_ended = page.len() < most;
-            self.after = page.last().map(|pin| pin.cid.sort_key()).unwrap_or_default();
-            return Ok(page
+            return Ok(self
+                .read_pinset(pins, query, most)?
                 .into_iter()
                 .filter(|pin| query.matches(pin))
                 .map(|pin| Candidate::Pin(Box::new(pin)))
                 .collect());
         };
-        let rows = self.rows(store, most)?;
+        let rows = self.rows(store, query, most)?;
         self.has_ended = rows.len() < most;
         self.after = rows.last().map(|(suffix, _)| suffix.clone()).unwrap_or_default();
         let part = query.name.as_ref().filter(|_| self.order == Some(PinOrder::Name)).map(|name| name_key(name.text()));
@@ -115,6 +115,23 @@ impl Source {
             Candidate::Pin(pin) => Ok(Some(*pin)),
             Candidate::Row { suffix, .. } => pin_at(pins, query, self.order, &suffix),
         }
+    }
+
+    /// Reads the next CIDs of the pinset itself.
+    fn read_pinset<P: Pins>(&mut self, pins: &P, query: &PinQuery, most: usize) -> Result<Vec<Pin>, P::Error> {
+        let after = Cid::from_sort_key(&self.after).ok();
+        let (last, page) = match &query.owner {
+            None => pins.page(after.as_ref(), most).map(|page| (page.get(most - 1).map(|pin| pin.cid), page))?,
+            Some(owner) => {
+                let page = pins.requests_page(after.as_ref(), most)?;
+                (
+                    page.get(most - 1).and_then(Requests::cid),
+                    page.iter().filter_map(|requests| requests.of(owner)).collect(),
+                )
+            }
+        };
+        (self.has_ended, self.after) = (last.is_none(), last.map(|cid| cid.sort_key()).unwrap_or_default());
+        Ok(page)
     }
 
     fn new(prefixes: Vec<Vec<u8>>, order: Option<PinOrder>) -> Self {
@@ -165,9 +182,11 @@ impl Source {
     }
 
     /// The next suffixes, with the types of their pins.
-    fn rows(&self, store: &dyn DatastoreRead, most: usize) -> Result<Vec<(Vec<u8>, u8)>, StoreError> {
+    fn rows(&self, store: &dyn DatastoreRead, query: &PinQuery, most: usize) -> Result<Vec<(Vec<u8>, u8)>, StoreError> {
         let mut rows = Vec::new();
+        let user = query.owner.as_ref().map(index::of_user).unwrap_or_default();
         for prefix in &self.prefixes {
+            let prefix = &[&user[..], prefix].concat();
             let (from, enough) = ([&prefix[..], &self.after].concat(), rows.len() + most);
             let to =
                 self.before.as_ref().map(|before| [&prefix[..], before].concat()).or_else(|| end_of_prefix(prefix));
@@ -211,5 +230,9 @@ pub(super) fn pin_at<P: Pins>(
 ) -> Result<Option<Pin>, P::Error> {
     let cid = position_in(suffix, order, PinOrder::Cid).and_then(|key| Cid::from_sort_key(key).ok());
     let cid = cid.ok_or_else(|| StoreError::Corrupt("a row of the search indexes".into()))?;
-    Ok(pins.get(&cid)?.filter(|pin| query.matches(pin) && order.is_none_or(|order| order.position(pin) == suffix)))
+    let pin = match &query.owner {
+        Some(owner) => pins.requests(&cid)?.of(owner),
+        None => pins.get(&cid)?,
+    };
+    Ok(pin.filter(|pin| query.matches(pin) && order.is_none_or(|order| order.position(pin) == suffix)))
 }

@@ -4,6 +4,7 @@ use super::body::{Aborted, ResponseBody};
 use bytes::Bytes;
 use cluster_component::metrics::{Held, Metrics};
 use cluster_component::spool::Spool;
+use cluster_types::access::Actor;
 use http::{Method, Request, Response, Version};
 use http_body::{Body, Frame, SizeHint};
 use std::fs::OpenOptions;
@@ -11,6 +12,7 @@ use std::io::Write;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::task::{Context, Poll};
 use std::time::Instant;
 use time::OffsetDateTime;
@@ -88,7 +90,26 @@ impl AccessLog {
             bytes: 0,
             begun: Instant::now(),
             counted: None,
+            user: LoggedUser::default(),
         }
+    }
+}
+
+/// Takes the user of a request, for its line. It is in the extensions of the request.
+#[derive(Clone, Default)]
+pub(crate) struct LoggedUser(Arc<OnceLock<Actor>>);
+
+impl LoggedUser {
+    pub(crate) fn set(&self, actor: Actor) {
+        self.0.get_or_init(|| actor);
+    }
+
+    fn name(&self) -> Option<&str> {
+        Some(&self.0.get()?.user)
+    }
+
+    fn token(&self) -> Option<&str> {
+        Some(self.0.get()?.token.as_str()).filter(|token| !token.is_empty())
     }
 }
 
@@ -103,6 +124,7 @@ pub(crate) struct Entry {
     bytes: u64,
     begun: Instant,
     counted: Option<Counted>,
+    pub(super) user: LoggedUser,
 }
 
 /// Where a request is counted, and its place among the requests in flight.
@@ -132,6 +154,8 @@ macro_rules! log_line {
         tracing::info!(
             target: $name,
             remote = %$entry.from,
+            user = $entry.user.name(),
+            token = $entry.user.token(),
             method = %$entry.method,
             uri = %$entry.target,
             status = $entry.status,
@@ -159,13 +183,16 @@ impl Drop for Entry {
     }
 }
 
-/// A line such as `host - - [22/Nov/2026:08:58:55 +0000] "GET /id HTTP/1.1" 401 56`. The time is in UTC.
+/// A line such as `host token user [22/Nov/2026:08:58:55 +0000] "GET /id HTTP/1.1" 401 56`. The time is in UTC.
 fn common_log_line(entry: &Entry, now: OffsetDateTime) -> String {
     let format = format_description!("[day]/[month repr:short]/[year]:[hour]:[minute]:[second] +0000");
     let when = now.format(format).unwrap_or_default();
     let target = entry.target.replace('\\', "\\\\").replace('"', "\\\"");
     let Entry { from, method, version, status, bytes, .. } = entry;
-    format!("{from} - - [{when}] \"{method} {target} {version:?}\" {status} {bytes}\n")
+    const ESCAPED: &percent_encoding::AsciiSet = &percent_encoding::CONTROLS.add(b' ').add(b'"').add(b'%').add(b'[');
+    let [token, user] = [entry.user.token(), entry.user.name()]
+        .map(|text| percent_encoding::utf8_percent_encode(text.unwrap_or("-"), ESCAPED));
+    format!("{from} {token} {user} [{when}] \"{method} {target} {version:?}\" {status} {bytes}\n")
 }
 
 struct Logged {

@@ -14,6 +14,7 @@ mod target;
 mod tls;
 mod watch;
 
+pub(crate) use access_log::LoggedUser;
 pub use access_log::{AccessLog, AccessLogError, LogName};
 pub use admission::{Admission, LARGE_BYTES, UPLOAD_WAIT};
 pub use body::{Aborted, ResponseBody, buffered, empty, lines};

@@ -39,6 +39,7 @@ impl Recorder {
     {
         let entry = self.log.entry(from, &request).counted(&self.metrics);
         request.body_mut().count(&self.metrics);
+        request.extensions_mut().insert(entry.user.clone());
         let (begun, method) = (Instant::now(), request.method().clone());
         let traced = self.tracer.request();
         let link = traced.as_ref().and_then(|_| client_span(&request));

@@ -10,6 +10,7 @@
 
 use super::destinations::Destinations;
 use super::entries::{Entries, Sink, gone};
+use super::metering::Meter;
 use super::sharded::Shards;
 use super::stored::{Blocks, pin_at_one};
 use async_trait::async_trait;
@@ -56,7 +57,8 @@ pub struct BlockAdder {
     clock: Arc<dyn Clock>,
     turns: Arc<Semaphore>,
     threshold: Threshold,
-    owner: Owner,
+    /// Calls for the user of the add.
+    for_user: Rpc,
 }
 
 impl fmt::Debug for BlockAdder {
@@ -72,7 +74,7 @@ impl BlockAdder {
     #[must_use]
     pub fn new(rpc: Rpc, connector: Arc<dyn IpfsConnector>, tasks: TaskScope, clock: Arc<dyn Clock>) -> Self {
         let turns = Arc::new(Semaphore::new(ADDS_AT_ONCE));
-        Self { rpc, connector, tasks, clock, turns, threshold: Threshold::default(), owner: Owner::SHARED }
+        Self { for_user: rpc.clone(), rpc, connector, tasks, clock, turns, threshold: Threshold::default() }
     }
 
     async fn run(
@@ -83,6 +85,7 @@ impl BlockAdder {
     ) -> Result<(), ClusterError> {
         let options = options(&params)?;
         let form = form(&params, options.naming, self.threshold)?;
+        let meter = Meter::begin(&self.for_user, &params).await?;
         if params.shard {
             return self.sharded(&params, (options, form), parts, &told).await;
         }
@@ -92,11 +95,12 @@ impl BlockAdder {
         let to = if params.local { &me[..] } else { &allocations };
         let (blocks, stored) = Destinations::open(&self.rpc, to);
         let mut entries = Entries::new(&params, (options, form), Sink::Whole(blocks, &allocations), &told);
+        entries.meter = meter;
         let cut = async move {
             let roots = entries.read(parts).await;
-            (roots, entries.have_ended())
+            (roots, entries.have_ended(), entries.meter.take())
         };
-        let ((roots, have_ended), stored) = futures::join!(cut, stored);
+        let ((roots, have_ended, meter), stored) = futures::join!(cut, stored);
         // If the daemons have ended the upload early, their error gives the reason.
         if have_ended {
             stored.clone()?;
@@ -105,8 +109,16 @@ impl BlockAdder {
         let stored = stored?;
         if !params.no_pin {
             let blocks = if params.format == AddFormat::Car { Blocks::PerhapsSome } else { Blocks::All };
-            for root in roots {
-                pin_at_one(&self.rpc, &self.pin(&params, root, &allocations).await?, &stored, blocks).await?;
+            for pin in roots.iter().map(|root| pin_of(&params, *root, &allocations)) {
+                let pin = match &meter {
+                    Some(meter) => meter.pin(pin, roots.len()).await?,
+                    None => {
+                        self.for_user
+                            .call::<ClusterRpc::Request>(Target::Local, (self.owner(), pin, Purpose::Upload))
+                            .await?
+                    }
+                };
+                pin_at_one(&self.rpc, &pin, &stored, blocks).await?;
             }
         }
         Ok(())
@@ -121,7 +133,7 @@ impl BlockAdder {
         told: &mpsc::Sender<Result<Added, ClusterError>>,
     ) -> Result<(), ClusterError> {
         let _lease = self.connector.lease();
-        let mut shards = Shards::new(self.rpc.clone(), self.tasks.clone(), self.owner.clone(), params);
+        let mut shards = Shards::new(self.for_user.clone(), self.tasks.clone(), self.owner(), params);
         let roots = Entries::new(params, options, Sink::Sharded(&mut shards), told).read(parts).await?;
         let [root] = roots[..] else {
             return Err(ClusterError::Body("there is nothing to shard".into()));
@@ -139,13 +151,14 @@ impl BlockAdder {
         Ok(self.rpc.call::<ClusterRpc::BlockAllocate>(Target::Local, pin).await?)
     }
 
-    async fn pin(&self, params: &AddParams, root: Cid, allocations: &[PeerId]) -> Result<Pin, ClusterError> {
-        let mut pin = Pin::new(root, params.pin.clone());
-        pin.options.mode = cluster_types::PinMode::Recursive;
-        pin.max_depth = -1;
-        pin.allocations = allocations.to_vec();
-        Ok(self.rpc.call::<ClusterRpc::Request>(Target::Local, (self.owner.clone(), pin, Purpose::Upload)).await?)
+    fn owner(&self) -> Owner {
+        self.for_user.caller().map_or(Owner::SHARED, |caller| Owner::uploader(&caller.actor.user))
     }
+}
+
+fn pin_of(params: &AddParams, root: Cid, allocations: &[PeerId]) -> Pin {
+    let options = PinOptions { mode: cluster_types::PinMode::Recursive, ..params.pin.clone() };
+    Pin { allocations: allocations.to_vec(), ..Pin::new(root, options) }
 }
 
 #[async_trait]
@@ -180,8 +193,8 @@ impl Adder for BlockAdder {
         })
     }
 
-    fn with_owner(&self, owner: Owner) -> Option<Arc<dyn Adder>> {
-        Some(Arc::new(Self { owner, ..self.clone() }))
+    fn with_rpc(&self, rpc: &Rpc) -> Option<Arc<dyn Adder>> {
+        Some(Arc::new(Self { for_user: rpc.clone(), ..self.clone() }))
     }
 
     fn with_sharding(&self, sharding: DirectorySharding) -> Option<Arc<dyn Adder>> {

@@ -4,6 +4,7 @@
 use super::allowance::Allowance;
 use super::cutter::{Cutter, threads};
 use super::destinations::Destinations;
+use super::metering::Meter;
 use super::scratch::Room;
 use super::sharded::Shards;
 use bytes::Bytes;
@@ -54,6 +55,7 @@ pub(super) struct Entries<'a> {
     params: &'a AddParams,
     options: Options,
     form: Form,
+    pub(super) meter: Option<Meter>,
     sink: Sink<'a>,
     told: &'a mpsc::Sender<Result<Added, ClusterError>>,
     threads: usize,
@@ -67,7 +69,7 @@ impl<'a> Entries<'a> {
         sink: Sink<'a>,
         told: &'a mpsc::Sender<Result<Added, ClusterError>>,
     ) -> Self {
-        Self { params, options, form, sink, told, threads: threads(), allowance: Allowance::default() }
+        Self { params, options, form, meter: None, sink, told, threads: threads(), allowance: Allowance::default() }
     }
 
     /// Whether no peer accepts blocks any more.
@@ -179,7 +181,7 @@ impl<'a> Entries<'a> {
         };
         self.report(&part.path, entry).await?;
         if part.path.is_empty() && !self.params.wrap {
-            return Ok(Some(Cid(entry.cid)));
+            return Ok(Some(self.root(entry)));
         }
         // As in Kubo: in a directory, an entry without a name is named by its CID.
         let path = if part.path.is_empty() { entry.cid.to_string() } else { part.path };
@@ -230,6 +232,7 @@ impl<'a> Entries<'a> {
 
     pub(super) async fn send(&mut self, blocks: impl IntoIterator<Item = dag::Block>) -> Result<(), ClusterError> {
         for block in blocks {
+            self.meter.iter_mut().try_for_each(|meter| meter.count(block.data.len()))?;
             let block = Block::verified(Cid(block.cid), block.data);
             let told = match &mut self.sink {
                 Sink::Whole(blocks, _) => blocks.send(block).await.map(|()| None)?,
@@ -270,7 +273,7 @@ impl<'a> Entries<'a> {
         let Some(name) = name else { return Ok(None) };
         let (mut tree, form) = (std::mem::take(tree), self.form);
         let made = self.directories(move |out, told| tree.finish_entry(&name, form, out, told));
-        Ok(made.await?.map(|root| Cid(root.cid)))
+        Ok(made.await?.map(|root| self.root(root)))
     }
 
     async fn finish_all(&mut self, mut tree: Directory) -> Result<Cid, ClusterError> {
@@ -280,7 +283,12 @@ impl<'a> Entries<'a> {
             // entries.
             tree.set_attributes(self.attributes(None, None));
         }
-        Ok(Cid(self.directories(move |out, told| tree.finish("", form, out, told)).await?.cid))
+        self.directories(move |out, told| tree.finish("", form, out, told)).await.map(|root| self.root(root))
+    }
+
+    fn root(&mut self, root: Entry) -> Cid {
+        self.meter.iter_mut().for_each(|meter| meter.note_root(root));
+        Cid(root.cid)
     }
 
     /// Builds directories on another thread. Their blocks are sent in the meantime, because a large directory has many.

@@ -6,6 +6,7 @@ mod car;
 mod cutter;
 mod destinations;
 mod entries;
+mod metering;
 mod scratch;
 mod sharded;
 mod stored;

@@ -82,6 +82,12 @@ pub struct ClusterConfig {
     /// How many events the change feed keeps for readers and webhooks that are behind. Default 250000.
     #[serde(skip_serializing_if = "is_default_feed")]
     pub feed_events: u64,
+    /// How long removed and expired pins stay in the trash; 0: there is no trash. Default `168h`.
+    #[serde(skip_serializing_if = "is_default_retention")]
+    pub trash_retention: GoDuration,
+    /// The most bytes of the pins in the trash, without their content. The oldest leave first. Default 268435456.
+    #[serde(skip_serializing_if = "is_default_trash")]
+    pub trash_bytes: u64,
     /// Whether this peer only follows the pinset and never changes it. Default `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follower_mode: bool,
@@ -151,6 +157,19 @@ const FEED_EVENTS: u64 = 250_000;
 
 fn is_default_feed(events: &u64) -> bool {
     *events == FEED_EVENTS
+}
+
+const TRASH_RETENTION: GoDuration = GoDuration::from_secs(7 * 24 * 3600);
+
+fn is_default_retention(retention: &GoDuration) -> bool {
+    *retention == TRASH_RETENTION
+}
+
+/// About a million pins.
+const TRASH_BYTES: u64 = 256 << 20;
+
+fn is_default_trash(bytes: &u64) -> bool {
+    *bytes == TRASH_BYTES
 }
 
 const FOLLOW_INTERVAL: GoDuration = GoDuration::from_secs(60);
@@ -232,6 +251,8 @@ impl Default for ClusterConfig {
             repinning_delay: GoDuration::from_secs(300),
             disable_search_indexes: false,
             feed_events: FEED_EVENTS,
+            trash_retention: TRASH_RETENTION,
+            trash_bytes: TRASH_BYTES,
             follower_mode: false,
             peerstore_file: String::new(),
             peer_addresses: Vec::new(),
@@ -288,6 +309,8 @@ impl ComponentConfig for ClusterConfig {
         ("scrub_interval", "\"720h0m0s\""),
         ("disable_search_indexes", "false"),
         ("feed_events", "250000"),
+        ("trash_retention", "\"168h0m0s\""),
+        ("trash_bytes", "268435456"),
         ("follower_mode", "false"),
         ("peerstore_file", "\"\""),
     ];
@@ -317,6 +340,7 @@ impl ComponentConfig for ClusterConfig {
             (self.repinning_delay.0 < 0, "repinning_delay", "is negative"),
             (self.follow_interval.0 <= 0, "follow_interval", "must be greater than 0"),
             (self.scrub_interval.0 < 0, "scrub_interval", "is negative"),
+            (self.trash_retention.0 < 0, "trash_retention", "is negative"),
             (self.feed_events == 0, "feed_events", "must be at least 1"),
         ];
         if let Some((_, key, what)) = wrong.into_iter().find(|(wrong, ..)| *wrong) {

@@ -4,13 +4,14 @@
 use super::{MainCluster, VERSION};
 use async_trait::async_trait;
 use cluster_component::PageStream;
-use cluster_component::component::{BlockLease, Cluster, Component, Leadership};
+use cluster_component::component::{Accounts, BlockLease, Cluster, Component, Leadership};
 use cluster_component::errors::{ClusterError, StartError};
 use cluster_component::rpc::PinTracker as TrackerRpc;
 use cluster_component::tasks::TaskScope;
-use cluster_types::event::{Event, FeedRequest};
+use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::CopyCheck;
+use cluster_types::pin_change::PinChange;
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::{
@@ -52,6 +53,9 @@ impl Component for MainCluster {
         tasks.spawn_until_stopped("cluster-membership", Arc::clone(&self).watch_membership());
         tasks.spawn_until_stopped("cluster-index", Arc::clone(&self).build_indexes());
         self.feed.start(tasks);
+        if self.feed.is_open() {
+            tasks.spawn_until_stopped("cluster-usage", Arc::clone(&self.sizes).keep_measuring());
+        }
         tasks.spawn_until_stopped("cluster-alerts", self.collect_alerts());
         Ok(())
     }
@@ -113,6 +117,14 @@ impl Cluster for MainCluster {
         self.followed.resolve_and_pin(path, options).await
     }
 
+    async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError> {
+        self.log_change(cid, &change, None).await
+    }
+
+    fn accounts(self: Arc<Self>) -> Result<Arc<dyn Accounts>, ClusterError> {
+        Ok(self)
+    }
+
     async fn unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {
         self.log_unpin(cid).await
     }
@@ -161,8 +173,8 @@ impl Cluster for MainCluster {
         Ok(self.index_progress()?)
     }
 
-    fn changes(self: Arc<Self>, request: FeedRequest) -> PageStream<Event, ClusterError> {
-        Arc::clone(&self.feed).read(request)
+    fn changes(self: Arc<Self>, request: FeedRequest) -> PageStream<UserEvent, ClusterError> {
+        Arc::clone(&self.feed).read(request, None)
     }
 
     async fn block_allocate(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {

@@ -5,10 +5,13 @@
 //! (who they are), `membership` (adding and removing peers, joining, leaving), `presence` and `alerts`
 //! (peers that come and go), `drain` with `common` (this peer moves its content to others),
 //! `replacing` (removing peers that cannot do that), `search`, `sharded`, `expiry`, `explain`, `gc`, `verify`, `graph`,
-//! `requests` (those of single owners), and `upkeep` (periodic work).
+//! `requests` (those of single owners), `change` (single options), `accounts` (users), `tenant` (their
+//! views), `restore` (from the trash), and `upkeep` (periodic work).
 
+mod accounts;
 mod alerts;
 mod allocation;
+mod change;
 mod common;
 pub mod config;
 mod drain;
@@ -25,10 +28,12 @@ mod pin;
 mod presence;
 mod replacing;
 mod requests;
+mod restore;
 mod search;
 mod sharded;
 mod source;
 mod status;
+mod tenant;
 mod upkeep;
 mod verify;
 
@@ -39,6 +44,7 @@ use crate::follow::FollowedNames;
 use crate::health::Health;
 use crate::pinlog::PinLog;
 use crate::placement::{Planner, Roster};
+use crate::usage::{Ledger, Sizes};
 use cluster_component::component::{Consensus, Informer, IpfsConnector, PeerMonitor, PinAllocator, StateRead};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, Entropy, Network};
@@ -115,6 +121,8 @@ pub struct MainCluster {
     health: Health,
     followed: Arc<FollowedNames>,
     feed: Arc<Feed>,
+    ledger: Arc<Ledger>,
+    sizes: Arc<Sizes>,
     /// Held while a member is added or removed, since only one such change can happen at a time.
     membership: tokio::sync::Mutex<()>,
     /// Held while the shards of a sharded pin are pinned again or unpinned.
@@ -157,10 +165,13 @@ impl MainCluster {
         let roster = Arc::new(Roster::new(&config, &parts, Box::new(move || drain.is_on())));
         let planner = Arc::new(Planner::new(&config, &parts, Arc::clone(&roster)));
         let followed = Arc::new(FollowedNames::new(&config, &parts, Arc::clone(&roster)));
+        let ledger = Arc::new(Ledger::new(Arc::clone(&state), Arc::clone(&parts.store)));
         Self {
             pin_log: PinLog::new(&config, &parts),
             health: Health::new(&config, &parts, Arc::clone(&roster), Arc::clone(&planner), Arc::clone(&followed)),
-            feed: Arc::new(Feed::new(&config, &parts, Arc::clone(&roster))),
+            feed: Arc::new(Feed::new(&config, &parts, Arc::clone(&roster), Arc::clone(&ledger))),
+            sizes: Arc::new(Sizes::new(&parts, Arc::clone(&ledger))),
+            ledger,
             followed,
             config,
             parts,

@@ -4,8 +4,8 @@
 use super::MainCluster;
 use cluster_component::component::Cluster;
 use cluster_component::errors::ClusterError;
-use cluster_component::trace::{self, SpanKind, TraceId, Value};
 use cluster_core::pinset::{self, Refusal, follow, sharded};
+use cluster_types::Edit;
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Timestamp, TrackerStatus};
 use std::collections::BTreeMap;
@@ -117,17 +117,10 @@ impl MainCluster {
         self.pin_log.check_writable()?;
         let pin = self.pinned(cid).await?;
         pinset::check_unpin(&pin).map_err(invalid)?;
-        let trace = || TraceId::of_unpin(cid);
-        let root = self.parts.tracer.root(trace, "cluster/Unpin");
-        let root = root.map(|span| span.with("cid", Value::Text(cid.to_string())));
         if let (PinType::Meta, Some(shards)) = (pin.kind, pin.reference) {
             self.unpin_shards(shards).await?;
         }
-        let span = self.parts.tracer.begin(trace, "consensus/LogUnpin", SpanKind::Internal);
-        let logged = self.parts.consensus.log_unpin(cid).await;
-        trace::end(span, &logged);
-        trace::end(root, &logged);
-        logged?;
+        self.pin_log.commit_removal(cid, vec![Edit::Unpin(*cid)]).await?;
         tracing::debug!(%cid, "unpinned");
         Ok(pin)
     }

@@ -4,7 +4,6 @@
 use super::MainCluster;
 use super::pin::invalid;
 use cluster_component::errors::ClusterError;
-use cluster_component::trace::{self, SpanKind, TraceId, Value};
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_core::pinset::{follow, requests};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, StateEntry};
@@ -103,11 +102,15 @@ impl MainCluster {
         purpose: Purpose,
         existing: Option<&Pin>,
     ) -> Result<Pin, ClusterError> {
-        let (timestamp, can_lower) = (pin.timestamp, names_copies(&pin));
+        let (timestamp, can_lower, size) = (pin.timestamp, names_copies(&pin), pin.options.shard_size);
         // An update is not checked against the existing pin, and must not land on sharded content.
         let is_sharded = existing.is_some_and(|existing| existing.kind != PinType::Data);
         let update = pin.options.pin_update.take_if(|_| purpose == Purpose::Verbatim || is_sharded);
         let mut pin = self.checked(owner, pin, existing, self.parts.clock.now().wall).await?;
+        if owner.is_user() {
+            // It is the size of the content, which an update must not copy from another CID.
+            pin.options.shard_size = size;
+        }
         match (purpose, existing) {
             (Purpose::Verbatim, _) => (pin.timestamp, pin.options.pin_update) = (timestamp, update),
             (Purpose::Upload, Some(earlier)) => requests::extend(&mut pin, earlier, can_lower),
@@ -161,14 +164,7 @@ impl MainCluster {
             Some(rest) if copies(&rest) != copies(&pin) => after.allocations = self.allocate_rest(&rest, pin).await?,
             _ => {}
         }
-        let trace = || TraceId::of_unpin(&cid);
-        let root =
-            self.parts.tracer.root(trace, "cluster/Unpin").map(|span| span.with("cid", Value::Text(cid.to_string())));
-        let span = self.parts.tracer.begin(trace, "consensus/LogUnpin", SpanKind::Internal);
-        let logged = self.parts.consensus.log_edits(requests::edits(cid, &before, &after, None)).await;
-        trace::end(span, &logged);
-        trace::end(root, &logged);
-        Ok(logged?)
+        self.pin_log.commit_removal(&cid, requests::edits(cid, &before, &after, None)).await
     }
 
     /// The allocations for the requests that are left. If too few peers are up, the holders stay.

@@ -51,7 +51,7 @@ impl MainCluster {
     }
 
     pub(super) async fn count_pins(&self, query: PinQuery) -> Result<u64, ClusterError> {
-        match (query.types.is_all(), query.conditions(), query.peer) {
+        match (query.types.is_all() && query.owner.is_none(), query.conditions(), query.peer) {
             (true, 0, _) => return Ok(self.state.len()?),
             (true, 1, Some(peer)) => {
                 let placements = self.state.placements()?.into_iter();

@@ -4,6 +4,7 @@ use super::MainCluster;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_core::pinset::sharded;
+use cluster_types::Edit;
 use cluster_types::{Cid, Pin, PinType, Timestamp};
 use futures::StreamExt;
 use futures::future::try_join_all;
@@ -60,7 +61,7 @@ impl MainCluster {
         Ok(pin)
     }
 
-    async fn shards_to_pin(&self, top: &Cid) -> Result<Vec<Cid>, ClusterError> {
+    pub(super) async fn shards_to_pin(&self, top: &Cid) -> Result<Vec<Cid>, ClusterError> {
         let cause = match in_time(&*self.parts.clock, LISTED_WITHIN, self.shards_in(top)).await {
             Some(Ok(shards)) if shards.len() <= dag::shard::LINKS_MAX => return Ok(shards),
             Some(Ok(_)) => format!("it has more than {} entries", dag::shard::LINKS_MAX),
@@ -122,10 +123,10 @@ impl MainCluster {
         }
         for shard in shards {
             if self.state.get(&shard)?.is_some_and(|pin| pin.kind == PinType::Shard) {
-                self.parts.consensus.log_unpin(&shard).await?;
+                self.pin_log.log(vec![Edit::Unpin(shard)]).await?;
             }
         }
-        self.parts.consensus.log_unpin(&top).await?;
+        self.pin_log.log(vec![Edit::Unpin(top)]).await?;
         Ok(self.parts.consensus.wait_for_sync().await?)
     }
 

@@ -16,14 +16,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The timeout for a peer that is asked about one pin.
-const ITEM_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const ITEM_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A peer, and the status of pins there.
 type Listed = (PeerId, PageStream<PinInfo, RpcError>);
 
 impl MainCluster {
     /// The members to ask: all of them; in follower mode only this peer.
-    async fn asked(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+    pub(super) async fn asked(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
         if self.config.follower_mode {
             return Ok(BTreeSet::from([self.parts.rpc.me()]));
         }

@@ -1,19 +1,25 @@
 //! The change feed of this peer. This file writes the log, and moves the events of pins there. `members` and `copies`
-//! add the events that come from checks, and `reader` streams the log.
+//! add the events that come from checks, and `reader` streams the log. The same move fills the `trash`, and
+//! keeps the usage of users current.
 
 mod copies;
 mod members;
 mod reader;
+mod trash;
 
 use crate::cluster::{ClusterConfig, Parts};
 use crate::placement::Roster;
+use crate::usage::Ledger;
 use cluster_component::component::{Consensus, StateRead};
 use cluster_component::errors::ClusterError;
+use cluster_component::errors::StateError;
 use cluster_component::ports::{Clock, Entropy, in_time, sleep};
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{TaskScope, blocking, lock_blocking};
+use cluster_core::feed::trash::Trash;
 use cluster_core::feed::{Entry, Log, outbox};
 use cluster_core::pinset::derived;
+use cluster_types::account::Size;
 use cluster_types::store::{Batch, Datastore, StoreError};
 use futures::StreamExt;
 use parking_lot::Mutex;
@@ -24,12 +30,18 @@ use tokio::sync::watch;
 /// While pins change, their events are moved in groups, this often.
 const MOVED_EVERY: Duration = Duration::from_millis(50);
 
+/// The pause while more events wait.
+const AT_ONCE: Duration = Duration::from_millis(1);
+
 /// The outbox is read this often without a notification, and work is retried this long after an error.
 const RETRIED_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) struct Feed {
     /// How many events are kept.
     events_max: u64,
+    trash_retention: Duration,
+    trash_bytes: u64,
+    ledger: Arc<Ledger>,
     is_follower: bool,
     ping_interval: Duration,
     rpc: Rpc,
@@ -41,15 +53,21 @@ pub(crate) struct Feed {
     /// The bounds of what is written. `None`: the feed is not open.
     log: watch::Sender<Option<Log>>,
     appending: Mutex<()>,
+    /// The next row of the outbox. Held while events are moved, or the trash is changed.
+    next_row: Mutex<u64>,
     /// The number of events that are durable. `None`: not even the ID of the log is known to be.
     synced: Mutex<Option<u64>>,
     demand: watch::Sender<copies::Demand>,
 }
 
 impl Feed {
-    pub(crate) fn new(config: &ClusterConfig, parts: &Parts, roster: Arc<Roster>) -> Self {
+    pub(crate) fn new(config: &ClusterConfig, parts: &Parts, roster: Arc<Roster>, ledger: Arc<Ledger>) -> Self {
         Self {
             events_max: config.feed_events,
+            // A follower cannot restore anything.
+            trash_retention: if config.follower_mode { Duration::ZERO } else { config.trash_retention.get() },
+            trash_bytes: config.trash_bytes,
+            ledger,
             is_follower: config.follower_mode,
             ping_interval: config.monitor_ping_interval.get(),
             rpc: parts.rpc.clone(),
@@ -60,6 +78,7 @@ impl Feed {
             clock: Arc::clone(&parts.clock),
             log: watch::Sender::default(),
             appending: Mutex::default(),
+            next_row: Mutex::default(),
             synced: Mutex::default(),
             demand: watch::Sender::default(),
         }
@@ -71,6 +90,7 @@ impl Feed {
         let log = Log::load(&*self.store)?;
         let end = log.map(|log| log.cursor(log.next).to_string().into_bytes());
         let batch = derived::open(&*store, self.state.digest()?, with_indexes, end.as_deref())?;
+        self.ledger.open(batch.is_empty())?;
         if !batch.is_empty() {
             store.write(batch)?;
         }
@@ -114,10 +134,10 @@ impl Feed {
     }
 
     async fn keep_moving_events(self: Arc<Self>, store: Arc<dyn Datastore>) {
-        let (clock, mut next_row) = (&*self.clock, 0);
+        let clock = &*self.clock;
         loop {
             let mut changes = self.consensus.changes().chain(futures::stream::pending());
-            let pause = blocking(|| self.move_events(&*store, &mut next_row)).unwrap_or_else(|error| {
+            let pause = blocking(|| self.move_events(&*store)).unwrap_or_else(|error| {
                 tracing::warn!(%error, "cannot write the change feed, retrying");
                 Some(RETRIED_AFTER)
             });
@@ -128,20 +148,41 @@ impl Feed {
         }
     }
 
+    /// Returns when the trash and the usage include all changes that were acknowledged.
+    pub(crate) async fn catch_up(&self) -> Result<(), ClusterError> {
+        let Some(store) = self.state.store().filter(|_| self.is_open()) else { return Ok(()) };
+        // Without a leader, what this peer has is still worth showing.
+        let _perhaps_behind = in_time(&*self.clock, Duration::from_secs(2), self.consensus.wait_for_sync()).await;
+        while blocking(|| self.move_events(&*store))? == Some(AT_ONCE) {
+            sleep(&*self.clock, AT_ONCE).await;
+        }
+        Ok(())
+    }
+
     /// Returns the pause before the next move; `None` if there were no events.
-    fn move_events(&self, store: &dyn Datastore, next_row: &mut u64) -> Result<Option<Duration>, StoreError> {
-        let taken = outbox::take(store, *next_row)?;
+    fn move_events(&self, store: &dyn Datastore) -> Result<Option<Duration>, StateError> {
+        let mut next_row = lock_blocking(&self.next_row);
+        self.trim_trash()?;
+        let mut taken = outbox::take(store, *next_row)?;
         if taken.removal.is_empty() {
             return Ok(None);
         }
+        let of_users = taken.entries.iter().filter(|entry| entry.owner.user_name().is_some());
+        self.ledger.count(of_users.filter_map(|entry| Some((entry.cid?, Size::default()))))?;
+        let mut batch = Batch::new();
+        if !self.trash_retention.is_zero() {
+            Trash::load(&*self.store)?.add(&taken.entries, self.clock.now().wall, &mut batch);
+        }
+        taken.entries.iter_mut().for_each(|entry| entry.removed.clear());
         // The outbox of `mapstate` is in another datastore, which a crash empties.
         if std::ptr::addr_eq(store, &*self.store) {
-            self.append(&taken.entries, taken.removal)?;
+            batch.changes.extend(taken.removal.changes);
+            self.append(&taken.entries, batch)?;
         } else {
-            self.append(&taken.entries, Batch::new())?;
+            self.append(&taken.entries, batch)?;
             store.write(taken.removal)?;
         }
         *next_row = taken.next_row;
-        Ok(Some(if taken.has_more { Duration::from_millis(1) } else { MOVED_EVERY }))
+        Ok(Some(if taken.has_more { AT_ONCE } else { MOVED_EVERY }))
     }
 }

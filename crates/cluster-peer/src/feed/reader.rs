@@ -5,7 +5,11 @@ use super::copies::Interest;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
+use cluster_component::tasks::blocking;
 use cluster_core::feed::Log;
+use cluster_types::Owner;
+use cluster_types::access::Actor;
+use cluster_types::event::UserEvent;
 use cluster_types::event::{Event, EventKind, FeedRequest};
 use futures::{StreamExt, stream};
 use std::sync::Arc;
@@ -22,6 +26,8 @@ const FOREIGN: ClusterError =
 struct Reader {
     feed: Arc<Feed>,
     request: FeedRequest,
+    /// The reader sees only the requests of this owner.
+    tenant: Option<Owner>,
     /// The number of the next event.
     next: u64,
     heartbeat_at: Duration,
@@ -29,8 +35,12 @@ struct Reader {
 }
 
 impl Feed {
-    pub(crate) fn read(self: Arc<Self>, request: FeedRequest) -> PageStream<Event, ClusterError> {
-        let pages = stream::try_unfold(Reader::new(self, request), |reader| async {
+    pub(crate) fn read(
+        self: Arc<Self>,
+        request: FeedRequest,
+        tenant: Option<Owner>,
+    ) -> PageStream<UserEvent, ClusterError> {
+        let pages = stream::try_unfold(Reader::new(self, request, tenant), |reader| async {
             let mut reader = reader?;
             Ok(Some((reader.next_page().await?, Ok(reader))))
         });
@@ -50,7 +60,7 @@ impl Feed {
 }
 
 impl Reader {
-    fn new(feed: Arc<Feed>, request: FeedRequest) -> Result<Self, ClusterError> {
+    fn new(feed: Arc<Feed>, request: FeedRequest, tenant: Option<Owner>) -> Result<Self, ClusterError> {
         if !feed.is_open() {
             return Err(ClusterError::NotReady("this peer has no change feed: see the log of its start"));
         }
@@ -64,24 +74,55 @@ impl Reader {
         let wants_copies = request.kinds.is_empty() || request.kinds.iter().any(|kind| kind.is_about_copies());
         let since = if request.cursor.is_some() { next } else { log.next };
         let _interest = wants_copies.then(|| Interest::new(&feed.demand, request.cid, since));
-        Ok(Self { feed, request, next, heartbeat_at: Duration::ZERO, _interest })
+        Ok(Self { feed, request, tenant, next, heartbeat_at: Duration::ZERO, _interest })
     }
 
-    async fn next_page(&mut self) -> Result<Vec<Event>, ClusterError> {
+    /// An event as this reader sees it. To a tenant, their requests are the pins.
+    fn shown(&self, mut shown: UserEvent) -> Option<UserEvent> {
+        let Some(tenant) = self.tenant.as_ref().filter(|_| shown.kind != EventKind::PinsetReplaced) else {
+            return Some(shown);
+        };
+        if shown.kind.is_about_copies() {
+            let own = self.feed.state.requests(&shown.cid?).ok()?.of(tenant)?;
+            shown.event.name = own.options.name[..own.options.name.floor_char_boundary(255)].to_owned();
+            return Some(shown);
+        }
+        shown.event.kind = match shown.kind {
+            _ if shown.owner.as_ref() != Some(tenant) => return None,
+            EventKind::RequestAdded => EventKind::PinAdded,
+            EventKind::RequestChanged => EventKind::PinChanged,
+            EventKind::RequestRemoved => EventKind::PinRemoved,
+            kind => kind,
+        };
+        // With crdt, a request can arrive with the change of another tenant.
+        if shown.kind != EventKind::PinRemoved && Some(&*shown.by.user) != tenant.user_name() {
+            shown.by = Actor::default();
+        }
+        Some(shown)
+    }
+
+    async fn next_page(&mut self) -> Result<Vec<UserEvent>, ClusterError> {
         let (clock, mut appended) = (&*self.feed.clock, self.feed.log.subscribe());
         loop {
             let (log, now) = (self.feed.durable_log()?, clock.now());
             let page = if now.mono >= self.heartbeat_at {
-                vec![Event {
+                let event = Event {
                     kind: EventKind::Heartbeat,
                     timestamp: now.wall,
                     cursor: log.cursor(self.next),
                     ..Event::default()
-                }]
+                };
+                vec![UserEvent { event, ..UserEvent::default() }]
             } else {
                 let events = log.read(&*self.feed.store, self.next)?.ok_or(TOO_OLD)?;
                 self.next += events.len() as u64;
-                events.into_iter().filter(|event| self.request.wants(event)).collect()
+                blocking(|| {
+                    events
+                        .into_iter()
+                        .filter_map(|event| self.shown(event))
+                        .filter(|event| self.request.wants(event))
+                        .collect()
+                })
             };
             if !page.is_empty() {
                 self.heartbeat_at = now.mono + HEARTBEAT;

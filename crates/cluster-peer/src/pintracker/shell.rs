@@ -19,10 +19,12 @@ use super::verifying::VERIFIED_AT_ONCE;
 use crate::holders::AskPeer;
 use async_trait::async_trait;
 use cluster_component::PageStream;
+use cluster_component::component::ProgressSink;
 use cluster_component::component::{Component, Consensus, IpfsConnector, PinTracker, StateRead};
 use cluster_component::errors::{ConnectorError, StartError, StateError, TrackerError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, Entropy, sleep};
+use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{SharedBlocking, TaskScope, blocking, lock_blocking};
 use cluster_component::trace::{self, Begun, SpanKind, TraceId, Tracer, Value};
 use cluster_core::pinset::leaving::{KEPT, Release};
@@ -75,6 +77,8 @@ pub struct Parts {
     pub consensus: Arc<dyn Consensus>,
     /// The IPFS daemon.
     pub connector: Arc<dyn IpfsConnector>,
+    /// Reaches the main component, which stops pins at the quotas of tenants. `None`: there are no quotas.
+    pub rpc: Option<Rpc>,
     /// Asks other peers to check their copies of a CID. This is needed before a CID that now belongs to them is
     /// unpinned here.
     pub others: AskPeer,
@@ -370,7 +374,7 @@ impl TrackerShell {
         // Order: a pin that has ended needs no sources.
         let pinned = tokio::select! {
             biased;
-            pinned = self.parts.connector.pin(&pin, Some(sink)) => pinned,
+            pinned = self.fetch(&pin, sink) => pinned,
             never = self.doubt_sources(*cid), if may_be_repair => match never {},
         };
         let reached = pinned.is_ok().then(|| followed.complete()).flatten();
@@ -383,6 +387,13 @@ impl TrackerShell {
             self.finish_repair(&pin).await.map_err(failure)?;
         }
         Ok(reached)
+    }
+
+    async fn fetch(&self, pin: &Pin, sink: ProgressSink) -> Result<(), ConnectorError> {
+        match self.parts.rpc.as_ref().and_then(|rpc| rpc.local().ok()?.accounts().ok()) {
+            Some(accounts) => accounts.fetch(pin, sink).await,
+            None => self.parts.connector.pin(pin, Some(sink)).await,
+        }
     }
 
     async fn unpin(self: &Arc<Self>, cid: &Cid) -> Result<(), Failure> {

@@ -55,6 +55,10 @@ type Rows = BTreeMap<Bytes, Row>;
 struct Row {
     before: Option<Bytes>,
     after: Option<Bytes>,
+    /// The stored form of the user who made the last change.
+    by: String,
+    /// The states in between that other users have made, each with its user.
+    steps: Vec<(Option<Bytes>, String)>,
 }
 
 /// The pinset in the table `Pins`.
@@ -91,9 +95,12 @@ impl DsState {
     /// Writes pins with their derived rows and, if there is one, the mark. The caller holds the lock of writers.
     fn write(&self, rows: Rows, mark: Option<Bytes>) -> Result<(), StoreError> {
         let (mut batch, mut hook) = (Batch::new(), Hook::begin(&*self.store)?);
-        for (key, Row { before, after }) in rows {
+        for (key, Row { mut before, after, by, steps }) in rows {
             if !key.starts_with(RECORDS) {
-                hook.changed(&key, before.as_deref().map(pin_part), after.as_deref().map(pin_part), &mut batch);
+                for (next, by) in steps.into_iter().chain([(after.clone(), by)]) {
+                    hook.changed(&key, before.as_deref(), next.as_deref(), &by, &mut batch);
+                    before = next;
+                }
             }
             match after {
                 Some(row) => batch.put(Table::Pins, key, row),
@@ -109,11 +116,15 @@ impl DsState {
 
     /// The value that a row will have, for changing it. Each row of a batch is read only once.
     fn row<'a>(&self, rows: &'a mut Rows, key: Bytes) -> Result<&'a mut Option<Bytes>, StoreError> {
+        Ok(&mut self.changed_row(rows, key)?.after)
+    }
+
+    fn changed_row<'a>(&self, rows: &'a mut Rows, key: Bytes) -> Result<&'a mut Row, StoreError> {
         Ok(match rows.entry(key) {
-            Entry::Occupied(known) => &mut known.into_mut().after,
+            Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let before = self.store.get(Table::Pins, new.key())?;
-                &mut new.insert(Row { after: before.clone(), before }).after
+                new.insert(Row { after: before.clone(), before, by: String::new(), steps: Vec::new() })
             }
         })
     }
@@ -124,7 +135,10 @@ impl DsState {
             let row = self.row(rows, record_key(&key))?;
             *row = value.map(|value| StateEntry::Record(key, value).to_proto().into());
         } else if let Some(cid) = edit.cid() {
-            let change = edit_pin(cid, self.row(rows, cid.sort_key().into())?, edit);
+            let ((actor, edit), row) = (edit.split(), self.changed_row(rows, cid.sort_key().into())?);
+            let earlier = std::mem::replace(&mut row.by, actor.to_text());
+            row.steps.extend((earlier != row.by).then(|| (row.after.clone(), earlier)));
+            let change = edit_pin(cid, &mut row.after, edit);
             // Edits of one CID take effect together, so nobody must act on the pin between them.
             changes.pop_if(|last| change.is_some() && matches!(last, PinsetChange::Pinned(pin) if pin.cid == cid));
             changes.extend(change);

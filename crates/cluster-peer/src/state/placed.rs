@@ -4,6 +4,7 @@ use cluster_component::PageStream;
 use cluster_component::component::{StateRead, WantedPlacement};
 use cluster_component::errors::StateError;
 use cluster_core::search::{Pins, PinsOfPeer};
+use cluster_types::Requests;
 use cluster_types::store::{Datastore, DatastoreRead};
 use cluster_types::{Cid, Pin, Placement};
 use futures::{StreamExt, stream};
@@ -31,6 +32,14 @@ impl Pins for Pinset {
 
     fn page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Pin>, StateError> {
         self.state.page(after, limit)
+    }
+
+    fn requests(&self, cid: &Cid) -> Result<Requests, StateError> {
+        self.state.requests(cid)
+    }
+
+    fn requests_page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Requests>, StateError> {
+        self.state.requests_page(after, limit)
     }
 
     fn indexes(&self) -> Option<&dyn DatastoreRead> {

@@ -50,6 +50,7 @@ impl World {
             connector: Arc::clone(&connector),
             others: Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
             statuses: Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
+            rpc: None,
             scrub_interval: std::time::Duration::ZERO,
             metrics: Arc::default(),
             clock: Arc::clone(&clock) as Arc<dyn Clock>,

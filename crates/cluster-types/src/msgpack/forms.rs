@@ -3,6 +3,7 @@
 use super::read::{Known, Malformed, Reader};
 use super::write::{Fields, Writer};
 use super::{Pack, Unpack};
+use crate::account::{Fact, Size};
 use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
 use crate::metric::nanos;
 use crate::{
@@ -156,6 +157,9 @@ as_json! {
     DrainProgress, "drain progress";
     Holding, "pin status";
     PinsetReport, "pinset report";
+    Fact, "question";
+    Size, "size";
+    bool, "answer";
 }
 
 impl Pack for TrackerStatus {

@@ -87,6 +87,7 @@ fn new_configuration(
     ports: Option<&mut FreePorts>,
 ) -> std::io::Result<Configuration> {
     let mut configuration = Configuration::new_embedded();
+    configuration.guard_all_ports();
     let cluster = &mut configuration.cluster;
     cluster.listen_multiaddress = Strings(vec!["/ip4/127.0.0.1/tcp/9096".into()]);
     cluster.peername = format!("peer{number}");

@@ -85,6 +85,7 @@ fn new_configuration(
 ) -> Result<(Configuration, Option<Multiaddr>), Failure> {
     let mut configuration =
         Configuration { raft: wants_raft(args).then(RaftConfig::default), ..with_ipfs_node(environment)? };
+    configuration.guard_all_ports();
     configuration.apply(environment).doing(OF_VARIABLES)?;
     let Some(member) = member else { return Ok((configuration, None)) };
     let invitation = join::check(member, environment, None)?;

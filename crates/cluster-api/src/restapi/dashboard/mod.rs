@@ -3,6 +3,7 @@
 use super::answer::{self, Answer};
 use super::config::RestApiConfig;
 use super::service::{ApiRequest, RestApi};
+use crate::common::http_api::Access;
 use cluster_http::server::buffered;
 use cluster_types::Multiaddr;
 use cluster_types::access::Role;
@@ -51,9 +52,15 @@ pub(super) fn file(name: &str) -> Answer {
 }
 
 /// Who the caller is, and where content can be opened.
-pub(super) fn session(api: &RestApi, request: &ApiRequest) -> Answer {
+pub(super) fn session(api: &RestApi, access: &Access, request: &ApiRequest) -> Answer {
     let (user, role) = request.user.as_ref().map_or((None, Role::Admin), |user| (Some(&user.name), user.role));
-    answer::object(Ok(serde_json::json!({ "user": user, "role": role, "gateway_url": api.gateway_url })))
+    let (tenant, of_cluster) =
+        request.user.as_ref().map_or((false, false), |user| (user.is_tenant, user.is_of_cluster()));
+    let warnings = if role == Role::Admin { (access.warnings)() } else { Vec::new() };
+    answer::object(Ok(serde_json::json!({
+        "user": user, "role": role, "tenant": tenant, "cluster_user": of_cluster, "gateway_url": api.gateway_url,
+        "warnings": warnings,
+    })))
 }
 
 /// The configured gateway, or that of the embedded node, or Kubo's default.

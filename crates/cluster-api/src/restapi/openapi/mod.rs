@@ -3,6 +3,7 @@
 //! Every route must have a row here, which a test checks. `docs/openapi.json` is this text. A parameter that is not
 //! described here has no effect, and requests with it are answered with a warning.
 
+mod accounts;
 mod parameters;
 mod schemas;
 
@@ -57,6 +58,10 @@ const OPTIONS: &[&str] = &[
     "metadata",
 ];
 
+/// The options that can be changed one by one.
+const CHANGES: &[&str] =
+    &["name", "replication", "replication-min", "replication-max", "expire-at", "expire-in", "metadata", "unset-meta"];
+
 /// The query parameters of an add, in addition to those.
 const ADD: &[&str] = &[
     "shard",
@@ -89,6 +94,18 @@ const ADD: &[&str] = &[
 fn row(route: Route) -> Row {
     use Answer::{Array, File, Lines, Nothing, One, Page};
     let (summary, query, answer): (_, &'static [&'static str], _) = match route {
+        Route::Users => ("List the users of the cluster", &[], Array("User")),
+        Route::UserAdd => ("Add a user to the cluster", &[], One("User")),
+        Route::UserSet => ("Change the given fields of a user", &[], One("User")),
+        Route::UserRemove => ("Remove a user and their tokens. Their pins stay", &[], Nothing),
+        Route::Password => ("Set the caller's password, which revokes their tokens", &[], One("User")),
+        Route::Usage => ("List the pins, bytes and quotas of users", &[], Array("Usage")),
+        Route::Space => ("Get the used and the total space of each member", &[], One("Space")),
+        Route::Trash => {
+            ("List removed and expired pins, the latest first", &super::trash::PARAMETERS[2..], Lines("Removed"))
+        }
+        Route::Restore => ("Restore pins from the trash", super::trash::PARAMETERS, Lines("Restored")),
+        Route::PinSet => ("Change only the given options of a pin", CHANGES, One("Pin")),
         Route::Id => ("Get this peer's identity", &[], One("ID")),
         Route::Version => ("Get this peer's version", &[], One("Version")),
         Route::Peers => ("List the members of the cluster", &[], Lines("ID")),
@@ -135,7 +152,7 @@ fn row(route: Route) -> Row {
         Route::UnpinList => {
             ("Unpin a list: one CID a line, CSV with a header, or JSON", &["dry-run"], Lines("LineResult"))
         }
-        Route::TokenCreate => ("Create a revocable token", &["name", "role", "lifetime"], One("TokenInfo")),
+        Route::TokenCreate => ("Create a revocable token", &["name", "role", "lifetime", "user"], One("TokenInfo")),
         Route::Tokens => ("List revocable tokens", &[], Array("TokenInfo")),
         Route::TokenRevoke => ("Revoke a token", &[], Nothing),
         Route::Latency => ("Measure the duration of a call to each member, in seconds", &[], One("Latency")),
@@ -219,7 +236,7 @@ pub(super) fn document() -> Value {
                 "basic": {"type": "http", "scheme": "basic"},
                 "bearer": {"type": "http", "scheme": "bearer", "bearerFormat": "JWT"},
             },
-            "schemas": schemas(),
+            "schemas": accounts::with_schemas(schemas()),
         },
     })
 }
@@ -232,6 +249,7 @@ fn operation(route: Route, path: &str) -> Value {
         .map(|name| json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}}))
         .collect();
     parameters.extend(row.query.iter().map(|name| special(route, name).unwrap_or_else(|| parameter(name))));
+    parameters.extend(route.takes_owner().then(|| parameter("owner")));
     let schema = |name: &str| json!({"$ref": format!("#/components/schemas/{name}")});
     let content = |kind: &str, schema: Value| json!({kind: {"schema": schema}});
     let mut answers = Map::new();
@@ -266,7 +284,7 @@ fn operation(route: Route, path: &str) -> Value {
     );
     let mut operation = json!({
         "operationId": route.name(), "summary": row.summary, "parameters": parameters, "responses": answers,
-        "x-role": route.role(),
+        "x-role": route.need().map(|need| need.role), "x-tenants": route.need().is_none_or(|need| need.admits_tenants),
     });
     match route {
         Route::Add => {
@@ -281,6 +299,9 @@ fn operation(route: Route, path: &str) -> Value {
         Route::PinList | Route::UnpinList => {
             operation["requestBody"] =
                 json!({"required": true, "content": content("text/plain", json!({"type": "string"}))});
+        }
+        Route::UserAdd | Route::UserSet | Route::Password => {
+            operation["requestBody"] = json!({"content": content("application/json", schema("UserChange"))});
         }
         Route::PeerAdd => {
             let body =

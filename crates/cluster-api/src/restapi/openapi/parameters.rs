@@ -8,6 +8,11 @@ pub(super) fn special(route: Route, name: &str) -> Option<Value> {
     let (schema, description) = match (route, name) {
         (Route::TokenCreate, "name") => (json!({"type": "string"}), "What the token is for"),
         (Route::UnpinList, "dry-run") => (json!({"type": "boolean"}), "Only report what would be removed"),
+        (Route::TokenCreate, "user") => {
+            (json!({"type": "string"}), "For an admin: the user of the cluster who gets it")
+        }
+        (Route::PinSet, "expire-at") => (json!({"type": "string"}), "An RFC 3339 time, or `never`"),
+        (Route::Trash | Route::Restore, _) => super::accounts::of_trash(name)?,
         (Route::Changes, "cursor") => (json!({"type": "string"}), "Continue after the event with this cursor"),
         (_, "name") if is_search(route) => {
             (json!({"type": "string", "minLength": 1}), "Only pins with this name; see `match`")
@@ -41,6 +46,8 @@ pub(super) fn parameter(name: &str) -> Value {
         "local" => (json!({"type": "boolean"}), "Run only on this peer"),
         "requests" => (json!({"type": "boolean"}), "List all pins as in an export, with the field `requests`"),
         "dry-run" => (json!({"type": "boolean"}), "Only report what would be moved"),
+        "owner" => (json!({"type": "string"}), "See and change only the pins of this tenant, as the tenant would"),
+        "unset-meta" => (json!({"type": "string"}), "A key to remove from the metadata; can be repeated"),
         "stop" => (json!({"type": "boolean"}), "Stop once the moves in progress have finished"),
         "filter" => (json!({"type": "string"}), "Comma-separated pin types or statuses"),
         "match" => (

@@ -40,7 +40,7 @@ pub(super) fn schemas() -> Value {
         "Version": object(json!({"version": text(), "release": text()})),
         "Event": object(json!({
             "type": text(), "id": text(), "timestamp": text(), "cursor": text(), "cid": text(), "peer": text(),
-            "name": text(), "detail": text(),
+            "name": text(), "detail": text(), "user": text(), "token": text(), "owner": text(),
         })),
         "DirectoryEntry": object(json!({
             "name": text(), "cid": text(), "type": {"enum": ["file", "directory", "symlink", "data"]},
@@ -55,7 +55,10 @@ pub(super) fn schemas() -> Value {
         "IndexProgress": object(json!({
             "state": {"enum": ["off", "building", "ready"]}, "pins_done": {"type": "integer"}, "pins": {"type": "integer"},
         })),
-        "Session": object(json!({"user": {"type": ["string", "null"]}, "role": text(), "gateway_url": text()})),
+        "Session": object(json!({
+            "user": {"type": ["string", "null"]}, "role": text(), "tenant": {"type": "boolean"}, "cluster_user": {"type": "boolean"},
+            "gateway_url": text(), "warnings": maybe_texts(),
+        })),
         "Token": object(json!({"token": text()})),
         "Explanation": object(json!({
             "cid": text(), "name": text(), "in_pinset": {"type": "boolean"}, "wanted_min": {"type": "integer"},

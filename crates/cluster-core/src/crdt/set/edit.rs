@@ -3,6 +3,7 @@
 //! A change lists all additions that are left in its row. So whoever learns that one request is gone also learns of the
 //! others, and no pin vanishes for a moment, in whatever order updates arrive.
 
+use super::dot::Dot;
 use super::message::Change;
 use super::{Addition, Changes, Dots, HEIGHT_MAX, Row, Step, value_of};
 use bytes::Bytes;
@@ -12,19 +13,31 @@ use cluster_types::{Cid, Edit, Owner, PeerId, Pin, PinOptions};
 impl Step<'_> {
     /// Applies edits of this set, and logs them.
     pub(in crate::crdt) fn edit(&mut self, edits: Vec<Edit>) -> Result<(), StoreError> {
-        let (mut changes, first) = (Changes::default(), self.set.next);
-        for edit in edits {
+        let (mut changes, mut first) = (Changes::default(), self.set.next);
+        for (actor, edit) in edits.into_iter().map(Edit::split) {
             let key = Bytes::from(match &edit {
                 Edit::Record(key, _) => [key.as_bytes(), &[0]].concat(),
                 edit => edit.cid().as_ref().map(Cid::sort_key).unwrap_or_default(),
             });
+            let by = actor.to_text();
+            // A change names one user.
+            if changes.get(&key).is_some_and(|change| change.by != by) {
+                self.write_edited(std::mem::take(&mut changes), first)?;
+                first = self.set.next;
+            }
             let (change, is_new) = changes.of(&key);
             if is_new {
+                change.by = by;
                 change.added = self.row(&key)?;
                 change.removed = change.added.dots().collect();
             }
             self.edit_row(&mut change.added, edit);
         }
+        self.write_edited(changes, first)
+    }
+
+    /// `first` is the dot of the first addition that the edits have made.
+    fn write_edited(&mut self, mut changes: Changes, first: Dot) -> Result<(), StoreError> {
         changes.list.retain_mut(|Change { added, removed, .. }| {
             let is_changed = !added.dots().eq(removed.iter().copied());
             removed.retain(|dot| !added.contains(*dot));
@@ -61,6 +74,7 @@ impl Step<'_> {
                     self.place(row, cid, before);
                 }
             }
+            Edit::By(_, edit) => self.edit_row(row, *edit),
             Edit::Place(cid, peers) => self.place(row, cid, peers),
             Edit::Record(_, Some(value)) => self.replace(row, Some(Owner::SHARED), higher, value.into()),
             Edit::Unpin(_) | Edit::Record(_, None) => row.0.clear(),

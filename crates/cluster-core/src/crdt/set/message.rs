@@ -71,6 +71,8 @@ pub(in crate::crdt) struct Change {
     pub(in crate::crdt) key: Bytes,
     pub(in crate::crdt) added: Row,
     pub(in crate::crdt) removed: Vec<Dot>,
+    /// The user who has made it, for events. Only updates have one.
+    pub(in crate::crdt) by: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -81,17 +83,19 @@ pub(super) struct WireChange {
     pub(super) added: Bytes,
     #[prost(message, repeated, tag = "3")]
     pub(super) removed: Vec<Dot>,
+    #[prost(string, tag = "4")]
+    pub(super) by: String,
 }
 
 impl WireChange {
-    pub(super) fn new(Change { key, added, removed }: Change) -> Self {
-        Self { key, added: added.encode().into(), removed }
+    pub(super) fn new(Change { key, added, removed, by }: Change) -> Self {
+        Self { key, added: added.encode().into(), removed, by }
     }
 
     /// `None` if any change is invalid.
     pub(super) fn read_all(changes: Vec<Self>, space: Space) -> Option<Vec<Change>> {
-        let read = |Self { key, added, removed }| {
-            Some(Change { added: Row::decode(&added).filter(|_| space.is_key(&key))?, key, removed })
+        let read = |Self { key, added, removed, by }| {
+            Some(Change { added: Row::decode(&added).filter(|_| space.is_key(&key))?, key, removed, by })
         };
         changes.into_iter().map(read).collect()
     }

@@ -107,6 +107,13 @@ impl Row {
         Some(combined.map_or_else(|| [&cid_field(cid), &request.value[..]].concat(), |pin| pin.to_proto()))
     }
 
+    /// Appends the requests to the [stored pin](Self::stored_pin), as [`Requests::to_proto`] does.
+    pub(super) fn with_requests(&self, cid: Cid, pin: Vec<u8>) -> Vec<u8> {
+        let is_plain =
+            self.0.iter().all(|addition| addition.owner.as_ref().is_none_or(|owner| *owner == Owner::SHARED));
+        if is_plain { pin } else { self.requests(cid).unwrap_or_default().append_to(pin) }
+    }
+
     /// The allocations are those of the highest addition. A placement is only as high as the requests that its author
     /// knew, and wins against these, but not against a later one.
     pub(super) fn requests(&self, cid: Cid) -> Result<Requests, PinProtoError> {

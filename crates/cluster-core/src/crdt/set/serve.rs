@@ -116,7 +116,8 @@ impl Set {
     fn read_rows(&self, store: &dyn DatastoreRead, after: &Bytes) -> Result<MergePage, StoreError> {
         let page = page(store, self.space.rows(), after, self.settings.page_rows)?;
         let sum = sum_of(&page.rows);
-        let rows = page.rows.into_iter().map(|(key, added)| WireChange { key, added, removed: Vec::new() }).collect();
+        let rows =
+            page.rows.into_iter().map(|(key, added)| WireChange { key, added, ..WireChange::default() }).collect();
         Ok(MergePage { end: page.end, context: Vec::new(), rows, sum })
     }
 }

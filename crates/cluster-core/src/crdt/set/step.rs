@@ -75,7 +75,7 @@ impl<'a> Step<'a> {
         }
         if row != before {
             self.write_row(&change.key, &stored, row.encode());
-            self.derive(&change.key, &before, &row)?;
+            self.derive(change, &before, &row)?;
         }
         Ok(())
     }
@@ -148,7 +148,7 @@ impl<'a> Step<'a> {
         self.draft.set(table, &[prefix, key].concat(), Some(after).filter(|row| !row.is_empty()));
     }
 
-    fn derive(&mut self, key: &Bytes, before: &Row, after: &Row) -> Result<(), StoreError> {
+    fn derive(&mut self, Change { key, by, .. }: &Change, before: &Row, after: &Row) -> Result<(), StoreError> {
         let (Space::Pins, Ok(cid)) = (self.set.space, Cid::from_sort_key(key)) else { return Ok(()) };
         self.touched.push(key.clone());
         if !after.0.is_empty() && !after.has_request() {
@@ -160,7 +160,9 @@ impl<'a> Step<'a> {
                 none => none.insert(Hook::begin(self.draft.store)?),
             };
             let pin = after.stored_pin(cid);
-            hook.changed(key, before.stored_pin(cid).as_deref(), pin.as_deref(), &mut self.draft.batch);
+            let [old, new] = [(before, before.stored_pin(cid)), (after, pin.clone())]
+                .map(|(row, pin)| Some(row.with_requests(cid, pin?)));
+            hook.changed(key, old.as_deref(), new.as_deref(), by, &mut self.draft.batch);
             self.pins.push((cid, pin));
         }
         Ok(())
@@ -187,6 +189,10 @@ pub(in crate::crdt) struct Changes {
 }
 
 impl Changes {
+    pub(super) fn get(&self, key: &Bytes) -> Option<&Change> {
+        self.positions.get(key).map(|at| &self.list[*at])
+    }
+
     /// The change of a key, and whether it is new.
     pub(in crate::crdt) fn of(&mut self, key: &Bytes) -> (&mut Change, bool) {
         let at = *self.positions.entry(key.clone()).or_insert(self.list.len());

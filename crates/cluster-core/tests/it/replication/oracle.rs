@@ -36,12 +36,12 @@ impl Oracle {
     pub(super) fn edited(&mut self, edits: &[Edit], before: &Additions, after: &Additions) {
         let mut wanted = BTreeSet::new();
         for edit in edits {
-            let (key, owner, adds) = match edit {
+            let (key, owner, adds) = match &edit.clone().split().1 {
                 Edit::Request(owner, pin) => (pin.cid.sort_key(), Some(owner.clone()), true),
                 Edit::Withdraw(cid, owner) => (cid.sort_key(), Some(owner.clone()), false),
                 Edit::Unpin(cid) => (cid.sort_key(), None, false),
                 Edit::Record(key, value) => (format!("{key}\0").into_bytes(), Some(Owner::SHARED), value.is_some()),
-                Edit::Place(..) => continue,
+                Edit::Place(..) | Edit::By(..) => continue,
             };
             let ends = |of: &Vec<u8>, whose: &Option<Owner>| *of == key && (owner.is_none() || *whose == owner);
             for (name, _) in before.iter().filter(|(_, (of, addition))| ends(of, &addition.owner)) {

@@ -11,6 +11,7 @@ use cluster_core::crdt::set::Space;
 use cluster_core::crdt::{Effect, Event, Halt, Settings};
 use cluster_datastore::MemoryStore;
 use cluster_testkit::chance::{Chance, numbered_cid};
+use cluster_types::access::Actor;
 use cluster_types::store::{Batch, Change, Datastore, Table};
 use cluster_types::{Cid, Edit, Owner, PeerId, Pin};
 use std::collections::{BTreeMap, BTreeSet};
@@ -166,7 +167,7 @@ impl World {
                 _ => Edit::Request(Owner::SHARED, self.any_pin(number)),
             };
             requests.apply(edit.clone());
-            edits.push(edit);
+            edits.push(edit.by(Actor::from_text(["", "", "ann:", "bob:1f"][self.chance.place(4)])));
         }
         self.step(at, Event::Local(edits));
         expected.into_iter().for_each(|(cid, requests)| assert_eq!(self.members[at].peer.requests(cid), requests));

@@ -18,7 +18,7 @@ pub(super) fn check(store: &dyn DatastoreRead, pins: &[Pin]) -> Result<(), Strin
     let mut names = BTreeMap::new();
     for event in log.read(store, 0).expect("the disk works").expect("the log is short") {
         match event.kind {
-            EventKind::PinAdded | EventKind::PinChanged => drop(names.insert(event.cid, event.name)),
+            EventKind::PinAdded | EventKind::PinChanged => drop(names.insert(event.cid, event.event.name)),
             EventKind::PinRemoved => drop(names.remove(&event.cid)),
             _ => {}
         }

@@ -279,6 +279,7 @@ impl Peer {
                 true => Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
                 false => pintracker::ask_status_by_rpc(rpc.clone(), Arc::clone(&clock)),
             },
+            rpc: Some(rpc.clone()),
             scrub_interval: self.cluster_config().scrub_interval.get(),
             metrics: Arc::default(),
             clock: Arc::clone(&clock),

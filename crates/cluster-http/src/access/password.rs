@@ -1,15 +1,17 @@
-//! Passwords in the configuration: plain, or hashed with argon2 or bcrypt.
+//! Passwords: plain, or hashed with argon2 or bcrypt.
 
+use super::hashing::Hashing;
+use super::{Refused, failed, random_hex};
+use argon2::PasswordHasher;
 use argon2::{Argon2, PasswordHash, PasswordVerifier};
 use ring::digest::{Digest, SHA256, digest};
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use subtle::ConstantTimeEq;
-use tokio::sync::Semaphore;
 
 /// The password of one user.
 #[derive(Debug)]
-pub(super) struct Password {
-    /// As it is in the configuration.
+pub struct Password {
+    /// As it is in the configuration, or in its record.
     pub(super) text: String,
     /// Verifies a password against the text, if that is a hash.
     verify: Option<fn(&str, &str) -> bool>,
@@ -18,12 +20,17 @@ pub(super) struct Password {
 }
 
 impl Password {
-    pub(super) fn plain(text: &str) -> Self {
+    /// A password as it is.
+    #[must_use]
+    pub fn plain(text: &str) -> Self {
         Self { text: text.to_owned(), verify: None, known: digest(&SHA256, text.as_bytes()).into() }
     }
 
     /// Reads a hash if the text begins with `$`. An unknown hash must not become a password that the file reveals.
-    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+    ///
+    /// # Errors
+    /// When the text is empty, or an unknown or incomplete hash.
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
         let verify: fn(&str, &str) -> bool = if text.is_empty() {
             return Err("the password is empty");
         } else if !text.starts_with('$') {
@@ -44,22 +51,30 @@ impl Password {
         self.verify.is_some()
     }
 
-    /// Whether this is the password. `hashing` limits how many hashes are computed at a time.
-    pub(super) async fn accepts(&self, given: &str, hashing: &Arc<Semaphore>) -> bool {
+    /// A new hash of a password: argon2id, with 19 MiB.
+    pub(super) async fn hash(given: &str, hashing: &Hashing, from: &str) -> Result<String, Refused> {
+        let (given, salt) = (given.to_owned(), random_hex(16)?);
+        let hash = move || {
+            Argon2::default().hash_password_with_salt(given.as_bytes(), salt.as_bytes()).map(|hash| hash.to_string())
+        };
+        hashing.turn(from).await?.run(hash).await?.0.map_err(failed)
+    }
+
+    /// Whether this is the password that a client at the address `from` has given.
+    pub(super) async fn accepts(&self, given: &str, hashing: &Hashing, from: &str) -> Result<bool, Refused> {
         let of_given = digest(&SHA256, given.as_bytes());
         let is_known = || self.known.get().is_some_and(|known| known.as_ref().ct_eq(of_given.as_ref()).into());
-        let Some(verify) = self.verify.filter(|_| !is_known()) else { return is_known() };
-        let permit = Arc::clone(hashing).acquire_owned().await;
+        let Some(verify) = self.verify.filter(|_| !is_known()) else { return Ok(is_known()) };
+        let turn = hashing.turn(from).await?;
         if is_known() {
-            return true;
+            return Ok(true);
         }
         let (given, hash) = (given.to_owned(), self.text.clone());
-        let verified = tokio::task::spawn_blocking(move || (verify(&given, &hash), permit)).await;
-        let is_right = verified.as_ref().is_ok_and(|(is_right, _)| *is_right);
+        let (is_right, _until_it_is_known) = turn.run(move || verify(&given, &hash)).await?;
         if is_right {
             self.known.get_or_init(|| of_given);
         }
-        is_right
+        Ok(is_right)
     }
 }
 
@@ -76,11 +91,11 @@ mod tests {
     #[tokio::test]
     async fn a_hash_accepts_only_its_password() {
         for hash in HASHES {
-            let (password, hashing) = (Password::parse(hash).unwrap(), Arc::new(Semaphore::new(1)));
+            let (password, hashing) = (Password::parse(hash).unwrap(), Hashing::default());
             for (given, is_right) in
                 [("wrong", false), ("secret", true), ("secret", true), ("wrong", false), (hash, false)]
             {
-                assert_eq!(password.accepts(given, &hashing).await, is_right, "{hash} {given}");
+                assert_eq!(password.accepts(given, &hashing, "").await, Ok(is_right), "{hash} {given}");
             }
         }
     }

@@ -1,13 +1,15 @@
-//! The random tokens that an API has issued, in a JSON file in the peer's folder.
+//! The random tokens of the users of `service.json`, in a JSON file in the peer's folder.
 //!
 //! The file has no token, only an HMAC of the user's password with the token as its key. So it reveals neither, and a
 //! new password revokes all tokens of its user.
 
+use super::{Refused, failed, random_hex};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cluster_component::tasks::blocking;
 use cluster_types::Timestamp;
 use cluster_types::access::TokenInfo;
+use http::StatusCode;
 use parking_lot::{Mutex, RwLock};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -23,28 +25,35 @@ const PREFIX: &str = "ipfsc_";
 /// The most tokens of a user. Each change rewrites the whole file.
 const TOKENS_MAX: usize = 1_000;
 
-pub(super) struct TokenStore {
+pub(super) struct TokenFile {
     path: PathBuf,
     by_id: RwLock<BTreeMap<String, Stored>>,
     writing: Mutex<()>,
 }
 
+/// A token as the file or a record has it.
 #[derive(Clone, Serialize, Deserialize)]
-struct Stored {
+pub(super) struct Stored {
     #[serde(flatten)]
-    info: TokenInfo,
+    pub(super) info: TokenInfo,
     hmac: String,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(super) enum TokenError {
-    #[error("this user has {TOKENS_MAX} tokens: revoke some with `ipfs-cluster-ctl token rm`")]
-    TooMany,
-    #[error("cannot store the tokens: {0}")]
-    Io(#[from] io::Error),
+impl Stored {
+    /// Draws a token. Returns what to store, and the description with the token.
+    pub(super) fn issue(info: TokenInfo, password: &str) -> Result<(Self, TokenInfo), Refused> {
+        let token = format!("{PREFIX}{}_{}", info.id, random_hex(24)?);
+        let hmac = URL_SAFE_NO_PAD.encode(hmac::sign(&key(&token), password.as_bytes()));
+        Ok((Self { info: info.clone(), hmac }, TokenInfo { token, ..info }))
+    }
+
+    pub(super) fn accepts(&self, token: &str, password: &str, now: Timestamp) -> bool {
+        let is_right = |hmac: Vec<u8>| hmac::verify(&key(token), password.as_bytes(), &hmac).is_ok();
+        URL_SAFE_NO_PAD.decode(&self.hmac).is_ok_and(is_right) && is_current(&self.info, now)
+    }
 }
 
-impl TokenStore {
+impl TokenFile {
     pub(super) fn open(path: PathBuf) -> Result<Self, String> {
         let read = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
@@ -57,35 +66,27 @@ impl TokenStore {
     }
 
     /// Creates a token, and returns the description with ID and token filled in. Durable when this returns.
-    pub(super) fn create(&self, info: TokenInfo, password: &str) -> Result<TokenInfo, TokenError> {
-        let random = ring::rand::generate::<[u8; 48]>(&ring::rand::SystemRandom::new());
-        let random = random.map_err(|_| io::Error::other("the system has no random numbers"))?.expose();
-        let info = TokenInfo { id: random[..6].iter().map(|byte| format!("{byte:02x}")).collect(), ..info };
-        let token = format!("{PREFIX}{}_{}", info.id, URL_SAFE_NO_PAD.encode(&random[16..]));
-        let hmac = URL_SAFE_NO_PAD.encode(hmac::sign(&key(&token), password.as_bytes()));
+    pub(super) fn create(&self, info: TokenInfo, password: &str) -> Result<TokenInfo, Refused> {
+        let (stored, info) = Stored::issue(TokenInfo { id: random_hex(6)?, ..info }, password)?;
         self.change(|by_id| {
             by_id.retain(|_, stored| is_current(&stored.info, info.created_at));
             let count = by_id.values().filter(|stored| stored.info.user == info.user).count();
-            by_id.insert(info.id.clone(), Stored { info: info.clone(), hmac });
-            if count < TOKENS_MAX { Ok(()) } else { Err(TokenError::TooMany) }
+            by_id.insert(info.id.clone(), stored);
+            check_count(count)
         })?;
-        Ok(TokenInfo { token, ..info })
+        Ok(info)
     }
 
     /// Revokes a token. Durable when this returns.
-    pub(super) fn revoke(&self, id: &str) -> Result<(), TokenError> {
+    pub(super) fn revoke(&self, id: &str) -> Result<(), Refused> {
         self.change(|by_id| {
             by_id.remove(id);
             Ok(())
         })
     }
 
-    /// The tokens that have not expired, the oldest first.
-    pub(super) fn list(&self, now: Timestamp) -> Vec<TokenInfo> {
-        let mut all: Vec<_> =
-            self.by_id.read().values().map(|stored| stored.info.clone()).filter(|info| is_current(info, now)).collect();
-        all.sort_by_key(|info| info.created_at);
-        all
+    pub(super) fn list(&self) -> Vec<TokenInfo> {
+        self.by_id.read().values().map(|stored| stored.info.clone()).collect()
     }
 
     pub(super) fn contains(&self, id: &str) -> bool {
@@ -99,21 +100,16 @@ impl TokenStore {
         now: Timestamp,
         password_of: impl Fn(&str) -> Option<&'a str>,
     ) -> Option<TokenInfo> {
-        let (id, _) = token.strip_prefix(PREFIX)?.split_once('_')?;
-        let Stored { info, hmac } = self.by_id.read().get(id)?.clone();
-        hmac::verify(&key(token), password_of(&info.user)?.as_bytes(), &URL_SAFE_NO_PAD.decode(hmac).ok()?).ok()?;
-        is_current(&info, now).then_some(info)
+        let stored = self.by_id.read().get(id_in(token)?)?.clone();
+        stored.accepts(token, password_of(&stored.info.user)?, now).then_some(stored.info)
     }
 
-    fn change(
-        &self,
-        edit: impl FnOnce(&mut BTreeMap<String, Stored>) -> Result<(), TokenError>,
-    ) -> Result<(), TokenError> {
+    fn change(&self, edit: impl FnOnce(&mut BTreeMap<String, Stored>) -> Result<(), Refused>) -> Result<(), Refused> {
         blocking(|| {
             let _one_at_a_time = self.writing.lock();
             let mut by_id = self.by_id.read().clone();
             edit(&mut by_id)?;
-            self.save(&by_id)?;
+            self.save(&by_id).map_err(|error| failed(format!("cannot store the tokens: {error}")))?;
             *self.by_id.write() = by_id;
             Ok(())
         })
@@ -129,10 +125,21 @@ impl TokenStore {
     }
 }
 
+/// The ID that a token contains.
+pub(super) fn id_in(token: &str) -> Option<&str> {
+    Some(token.strip_prefix(PREFIX)?.split_once('_')?.0)
+}
+
+/// Checks that a user with so many tokens can have another.
+pub(super) fn check_count(count: usize) -> Result<(), Refused> {
+    let text = format!("this user has {TOKENS_MAX} tokens: revoke some with `ipfs-cluster-ctl token rm`");
+    if count < TOKENS_MAX { Ok(()) } else { Err(Refused::new(StatusCode::CONFLICT, text)) }
+}
+
 fn key(token: &str) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, token.as_bytes())
 }
 
-fn is_current(info: &TokenInfo, now: Timestamp) -> bool {
+pub(super) fn is_current(info: &TokenInfo, now: Timestamp) -> bool {
     info.expires_at.is_none_or(|end| now < end)
 }

@@ -1,0 +1,49 @@
+//! The objects and parameters about users and the trash.
+
+use serde_json::{Value, json};
+
+pub(super) fn with_schemas(mut schemas: Value) -> Value {
+    let [text, number, flag] = ["string", "integer", "boolean"].map(|kind| json!({"type": kind}));
+    let (quota, role) = (json!({"type": ["integer", "null"]}), json!({"enum": ["read", "pin", "admin"]}));
+    let object = |properties: Value| json!({"type": "object", "properties": properties});
+    schemas["User"] = object(json!({
+        "name": text, "role": role, "tenant": flag, "quota_bytes": quota, "quota_pins": quota,
+        "password": {"type": "string", "description": "Only if this request has had the peer choose one"},
+    }));
+    let new_quota = json!({"type": "integer", "minimum": 0, "description": "Makes the user a tenant. 0: no limit"});
+    schemas["UserChange"] = object(json!({
+        "role": role, "tenant": flag, "quota_bytes": new_quota, "quota_pins": new_quota,
+        "password": {"type": "string", "description": "Empty, or missing for a new user: the peer chooses one"},
+    }));
+    schemas["Usage"] = object(json!({
+        "user": text, "pins": number, "bytes": number, "pins_without_size": number, "quota_bytes": quota, "quota_pins": quota,
+    }));
+    let space = json!({"type": ["object", "null"], "properties": {"used_bytes": number, "total_bytes": number}});
+    schemas["Space"] = json!({"type": "object", "additionalProperties": space});
+    schemas["Removed"] = object(json!({
+        "number": number, "removed_at": {"type": "string", "format": "date-time"}, "user": text, "token": text,
+        "owner": text, "pin": {"$ref": "#/components/schemas/Pin"},
+    }));
+    schemas["Restored"] = object(json!({
+        "cid": text, "name": text, "owner": text, "content": {"enum": ["stored", "unknown", "gone"]},
+        "peers": {"type": "array", "items": text}, "was_expired": flag, "error": text,
+    }));
+    schemas
+}
+
+/// The schema and the description of a parameter of the trash.
+pub(super) fn of_trash(name: &str) -> Option<(Value, &'static str)> {
+    let (kind, description) = match name {
+        "all" => ("boolean", "Restore without any condition"),
+        "dry-run" => ("boolean", "Only report what would be restored, and which content is gone"),
+        "cid" => ("string", "Only the requests for this CID"),
+        "user" => ("string", "Only what this user has removed"),
+        "since" | "until" => {
+            ("string", "The time of the removal, inclusive: an age such as `2h`, a date, or an RFC 3339 time")
+        }
+        "before" => ("integer", "Only entries with a smaller `number`. Each peer has its own numbers"),
+        "limit" => ("integer", "The most entries"),
+        _ => return None,
+    };
+    Some((json!({"type": kind}), description))
+}

@@ -1,0 +1,54 @@
+//! The events that a change of one CID causes.
+
+use super::Entry;
+use cluster_types::event::EventKind;
+use cluster_types::{Owner, Pin, Requests};
+use std::collections::BTreeSet;
+
+/// The event of the combined pin, from its stored forms and its values before and after the change.
+pub(crate) fn of_pin(sort_key: &[u8], stored: [Option<&[u8]>; 2], pins: [Option<Pin>; 2]) -> Option<Entry> {
+    event([EventKind::PinAdded, EventKind::PinChanged, EventKind::PinRemoved], sort_key, stored, pins)
+}
+
+/// If only one owner is concerned, the event of the pin is that of the request too. Otherwise each request that has
+/// changed gets its own.
+pub(crate) fn with_requests(of_pin: Option<Entry>, before: &Requests, after: &Requests) -> Vec<Entry> {
+    let owners: BTreeSet<&Owner> = before.by_owner.keys().chain(after.by_owner.keys()).collect();
+    if let (1, Some(&owner)) = (owners.len(), owners.first()) {
+        return of_pin.map(|entry| Entry { owner: owner.clone(), ..entry }).into_iter().collect();
+    }
+    let changed = owners.into_iter().filter(|owner| before.by_owner.get(owner) != after.by_owner.get(owner));
+    let of_pin = of_pin.map(|entry| Entry { removed: Vec::new(), ..entry });
+    of_pin.into_iter().chain(changed.filter_map(|owner| of_request(owner, before, after))).collect()
+}
+
+fn of_request(owner: &Owner, before: &Requests, after: &Requests) -> Option<Entry> {
+    let kinds = [EventKind::RequestAdded, EventKind::RequestChanged, EventKind::RequestRemoved];
+    let pins = [before.of(owner), after.of(owner)];
+    let [old, new] = pins.each_ref().map(|pin| pin.as_ref().map(Pin::to_proto));
+    let mut entry = event(kinds, owner.as_str().as_bytes(), [old.as_deref(), new.as_deref()], pins)?;
+    // Pinning again takes the place of uploads, and removes nothing.
+    let shared = [before, after].map(|requests| requests.by_owner.get(&Owner::SHARED));
+    if owner.is_replaceable() && shared[1].is_some() && shared[0] != shared[1] {
+        entry.removed.clear();
+    }
+    Some(Entry { owner: owner.clone(), ..entry })
+}
+
+fn event(
+    [added, changed, removed]: [EventKind; 3],
+    subject: &[u8],
+    [before, after]: [Option<&[u8]>; 2],
+    pins: [Option<Pin>; 2],
+) -> Option<Entry> {
+    // With crdt, the same version of a pin can be new at one peer and a change at another. It has one ID at both.
+    let (kind, pin, tag, stored) = match pins {
+        _ if before == after => return None,
+        [None, Some(pin)] => (added, pin, b"+", after?),
+        [Some(_), Some(pin)] => (changed, pin, b"+", after?),
+        [Some(pin), None] => (removed, pin, b"-", before?),
+        [None, None] => return None,
+    };
+    let removed = if kind == removed { stored.to_vec() } else { Vec::new() };
+    Some(Entry { cid: Some(pin.cid), name: pin.options.name, removed, ..Entry::new(kind, &[tag, subject, stored]) })
+}

@@ -1,0 +1,155 @@
+//! Implements [`Accounts`]: the records of users, and the questions by which a client behind a load balancer finds its
+//! own changes at the next peer.
+
+use super::MainCluster;
+use super::tenant::TenantView;
+use async_trait::async_trait;
+use cluster_component::PageStream;
+use cluster_component::component::{Accounts, ProgressSink, Tenant};
+use cluster_component::errors::{ClusterError, ConnectorError};
+use cluster_component::ports::{in_time, sleep};
+use cluster_component::rpc::{Accounts as AccountsRpc, Target};
+use cluster_component::tasks::blocking;
+use cluster_core::feed::usage::Used;
+use cluster_types::account::{Account, Fact, RecordEdits, Records, Size, USERS};
+use cluster_types::trash::{Removed, Restored, TrashQuery};
+use cluster_types::user::{Rights, Usage};
+use cluster_types::{Cid, Edit, Multiaddr, Owner, PeerId, Pin};
+use futures::future::{join_all, ready};
+use futures::stream::{FuturesUnordered, StreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a request waits for other peers. A change usually reaches them within milliseconds.
+const PATIENCE: Duration = Duration::from_secs(2);
+const ASKED_EVERY: Duration = Duration::from_millis(20);
+
+#[async_trait]
+impl Accounts for MainCluster {
+    async fn records(&self, prefix: String) -> Result<Records, ClusterError> {
+        let state = Arc::clone(&self.state);
+        Ok(self.reads.run(move || state.records(&prefix)).await.ok_or(ClusterError::Shutdown)??)
+    }
+
+    async fn edit_records(&self, edits: RecordEdits) -> Result<(), ClusterError> {
+        self.pin_log.check_writable()?;
+        let Some((last, exists)) = edits.last().map(|(key, value)| (Fact::Record(key.clone()), value.is_some())) else {
+            return Ok(());
+        };
+        self.parts
+            .consensus
+            .log_edits(edits.into_iter().map(|(key, value)| Edit::Record(key, value)).collect())
+            .await?;
+        self.parts.consensus.wait_for_sync().await?;
+        let arrives = async |peer| {
+            while self.ask_for(peer, last.clone()).await == Some(!exists) {
+                sleep(&*self.parts.clock, ASKED_EVERY).await;
+            }
+        };
+        in_time(
+            &*self.parts.clock,
+            PATIENCE,
+            join_all(self.trusted(self.parts.network.connected()).into_iter().map(arrives)),
+        )
+        .await;
+        Ok(())
+    }
+
+    async fn has(&self, fact: Fact) -> Result<bool, ClusterError> {
+        match fact {
+            Fact::Record(key) => {
+                self.pin_log.refuse_if_follower()?;
+                Ok(self.records(key.clone()).await?.contains_key(&key))
+            }
+            Fact::Request(cid, owner) => Ok(self.stored_requests(cid).await?.by_owner.contains_key(&owner)),
+            Fact::Block(cid) => Ok(self.parts.connector.has_block(&cid).await?),
+        }
+    }
+
+    async fn others_have(&self, fact: Fact, addresses: Vec<Multiaddr>) -> Result<bool, ClusterError> {
+        if self.config.follower_mode {
+            return Ok(false);
+        }
+        let network = &self.parts.network;
+        in_time(&*self.parts.clock, PATIENCE, join_all(addresses.iter().map(|address| network.connect(address)))).await;
+        Ok(self.any_has(network.connected().into_iter().chain(network.remembered()).collect(), &fact).await)
+    }
+
+    async fn wait_for(&self, fact: Fact) -> Result<(), ClusterError> {
+        let arrives = async {
+            while !self.has(fact.clone()).await? && self.any_has(self.parts.network.connected(), &fact).await {
+                sleep(&*self.parts.clock, ASKED_EVERY).await;
+            }
+            Ok(())
+        };
+        in_time(&*self.parts.clock, PATIENCE, arrives).await.unwrap_or(Ok(()))
+    }
+
+    async fn sizes(&self, cids: Vec<Cid>) -> Result<Vec<Size>, ClusterError> {
+        blocking(|| cids.iter().map(|cid| Ok(self.ledger.size(cid)?)).collect())
+    }
+
+    async fn fetch(&self, pin: &Pin, progress: ProgressSink) -> Result<(), ConnectorError> {
+        self.sizes.fetch(pin, progress).await
+    }
+
+    async fn usage(&self) -> Result<Vec<Usage>, ClusterError> {
+        self.feed.catch_up().await?;
+        let (used, records) = (self.ledger.all()?, self.records(USERS.into()).await?);
+        let mut users: BTreeMap<String, Option<Rights>> =
+            used.keys().filter_map(|owner| Some((owner.user_name()?.into(), None))).collect();
+        users.extend(Account::all(&records).map(|account| (account.name, Some(account.rights))));
+        let of = |(name, rights): (String, Option<Rights>)| {
+            // What a tenant has uploaded before becoming one belongs to the cluster.
+            let uploads = used.get(&Owner::uploader(&name)).filter(|_| !rights.is_some_and(|rights| rights.tenant));
+            usage(&name, rights, used.get(&Owner::user(&name)).into_iter().chain(uploads))
+        };
+        Ok(users.into_iter().map(of).collect())
+    }
+
+    fn trash(self: Arc<Self>, query: TrashQuery) -> PageStream<Removed, ClusterError> {
+        Arc::clone(&self.feed).trash(query)
+    }
+
+    async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
+        self.log_restored(removed, is_dry_run).await
+    }
+
+    fn tenant(self: Arc<Self>, owner: Owner) -> Arc<dyn Tenant> {
+        Arc::new(TenantView { cluster: self, owner })
+    }
+}
+
+impl MainCluster {
+    /// Whether a peer has something. `None` if it does not say.
+    pub(super) async fn ask_for(&self, peer: PeerId, fact: Fact) -> Option<bool> {
+        in_time(&*self.parts.clock, PATIENCE, self.parts.rpc.call::<AccountsRpc::Has>(Target::Peer(peer), fact))
+            .await?
+            .ok()
+    }
+
+    async fn any_has(&self, peers: BTreeSet<PeerId>, fact: &Fact) -> bool {
+        let answers: FuturesUnordered<_> =
+            self.trusted(peers).into_iter().map(|peer| self.ask_for(peer, fact.clone())).collect();
+        answers.any(|has| ready(has == Some(true))).await
+    }
+
+    fn trusted(&self, mut peers: BTreeSet<PeerId>) -> BTreeSet<PeerId> {
+        peers.retain(|peer| *peer != self.parts.rpc.me() && self.parts.consensus.trusts(peer));
+        peers
+    }
+}
+
+pub(super) fn usage<'a>(name: &str, rights: Option<Rights>, parts: impl IntoIterator<Item = &'a Used>) -> Usage {
+    let mut usage = Usage::default();
+    usage.user = name.into();
+    (usage.quota_bytes, usage.quota_pins) =
+        rights.map(|rights| (rights.quota_bytes, rights.quota_pins)).unwrap_or_default();
+    for used in parts {
+        usage.pins += used.pins;
+        usage.bytes = usage.bytes.saturating_add(used.bytes);
+        usage.pins_without_size += used.pins_without_size;
+    }
+    usage
+}

@@ -1,0 +1,77 @@
+//! Restores requests from the trash, at the peers that still have their blocks.
+//!
+//! A garbage collection removes all blocks that nothing needs. So a peer that has the root has what it had before.
+
+use super::MainCluster;
+use cluster_component::errors::ClusterError;
+use cluster_core::feed::trash;
+use cluster_types::account::Fact;
+use cluster_types::trash::{Remains, Removed, Restored};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Timestamp};
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+
+impl MainCluster {
+    pub(super) async fn log_restored(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
+        let (pin, shards, restored) = self.plan_restore(removed).await?;
+        let logged = match pin.kind {
+            _ if is_dry_run => Ok(()),
+            PinType::Meta => self.log_sharded(pin, &shards).await.map(drop),
+            _ => self.log_request(&restored.owner, pin, Purpose::Verbatim).await.map(drop),
+        };
+        Ok(with_outcome(restored, logged))
+    }
+
+    /// Returns the request to log, the pins of its shards, and what is left of its content.
+    pub(super) async fn plan_restore(
+        &self,
+        removed: Removed,
+    ) -> Result<(Pin, BTreeMap<Cid, Pin>, Restored), ClusterError> {
+        let (Removed { owner, mut pin, .. }, mut shards) = (removed, BTreeMap::new());
+        let was_expired = pin.is_expired(self.parts.clock.now().wall);
+        if was_expired {
+            pin.options.expire_at = Timestamp::ZERO;
+        }
+        let (mut content, mut peers) = self.prefer_holders(pin.reference.unwrap_or(pin.cid), &mut pin).await?;
+        if let Some(list) = pin.reference.filter(|_| content == Remains::Stored) {
+            peers.clear();
+            for cid in self.shards_to_pin(&list).await? {
+                let removed = trash::latest(&*self.parts.store, &cid, &Owner::SHARED)?;
+                let mut shard = removed.map_or_else(|| Pin::new(cid, Default::default()), |removed| removed.pin);
+                let (remains, holders) = self.prefer_holders(cid, &mut shard).await?;
+                content = content.max(remains);
+                peers.extend(holders);
+                shards.insert(cid, shard);
+            }
+        }
+        let (cid, name, peers) = (pin.cid, pin.options.name.clone(), peers.into_iter().collect());
+        Ok((pin, shards, Restored { cid, name, owner, content, peers, was_expired, error: String::new() }))
+    }
+
+    /// Finds the peers that have a block, and makes a pin prefer them. Former holders come first: another peer can have
+    /// read only a part of the content.
+    async fn prefer_holders(&self, block: Cid, pin: &mut Pin) -> Result<(Remains, BTreeSet<PeerId>), ClusterError> {
+        let former = BTreeSet::from_iter(std::mem::take(&mut pin.allocations));
+        let (members, mut remains) = (self.roster.present().await?, Remains::Gone);
+        let mut missing = self.roster.missing().await?.into_iter();
+        if missing.any(|peer| former.is_empty() || former.contains(&peer)) {
+            remains = Remains::Unknown;
+        }
+        for peers in [&members & &former, &members - &former] {
+            let answers = join_all(peers.iter().map(|peer| self.ask_for(*peer, Fact::Block(block)))).await;
+            let holders: BTreeSet<PeerId> =
+                peers.iter().zip(&answers).filter(|(_, has)| **has == Some(true)).map(|(peer, _)| *peer).collect();
+            if !holders.is_empty() {
+                pin.options.user_allocations = Some(holders.iter().copied().collect());
+                return Ok((Remains::Stored, holders));
+            }
+            remains = if answers.contains(&None) { Remains::Unknown } else { remains };
+        }
+        pin.options.user_allocations = Some(former.into_iter().collect());
+        Ok((remains, BTreeSet::new()))
+    }
+}
+
+pub(super) fn with_outcome(restored: Restored, logged: Result<(), ClusterError>) -> Restored {
+    Restored { error: logged.err().map(|error| error.to_string()).unwrap_or_default(), ..restored }
+}

@@ -1,0 +1,146 @@
+//! Sets the requests of a tenant. Room is reserved before a request is logged, and until it is counted, so concurrent
+//! requests at one peer cannot exceed a quota together.
+
+use super::TenantView;
+use crate::usage::{Hold, Ledger};
+use async_trait::async_trait;
+use cluster_component::component::Upload;
+use cluster_component::errors::{ClusterError, StateError};
+use cluster_component::rpc::{Caller, PinTracker};
+use cluster_core::feed::usage::Charge;
+use cluster_types::account::Size;
+use cluster_types::follow::KEY_PREFIX;
+use cluster_types::{Cid, Owner, Pin, PinMode, PinType, Purpose, Requests, TrackerStatus};
+use futures::FutureExt;
+use futures::channel::oneshot;
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// The most bytes of a request. Its name and metadata count for no quota, and every peer stores them.
+const REQUEST_BYTES_MAX: usize = 32 << 10;
+
+struct CountedUpload {
+    tenant: TenantView,
+    /// `None` without a quota.
+    hold: Option<Hold>,
+    /// The bytes that have arrived, and have no request yet.
+    bytes: Mutex<u64>,
+}
+
+/// Refuses what no quota can limit.
+pub(super) fn check(pin: &Pin) -> Result<(), ClusterError> {
+    let refused = [
+        (pin.kind != PinType::Data, "pin sharded content"),
+        (pin.options.mode != PinMode::Recursive, "make direct pins"),
+        (pin.options.metadata.iter().flatten().any(|(key, _)| key.starts_with(KEY_PREFIX)), "follow names"),
+        (pin.to_proto().len() > REQUEST_BYTES_MAX, "give a pin more than 32 KiB of name, metadata and origins"),
+    ];
+    refused.into_iter().find(|(is, _)| *is).map_or(Ok(()), |(_, what)| Err(ClusterError::NotForTenants(what)))
+}
+
+impl TenantView {
+    /// `size` is what the caller knows itself. What a client says of the size is ignored.
+    pub(super) async fn admit(&self, mut pin: Pin, purpose: Purpose, size: Size) -> Result<Pin, ClusterError> {
+        check(&pin)?;
+        self.check_predecessor(&mut pin, purpose).await?;
+        let (cid, requests) = (pin.cid, self.cluster.stored_requests(pin.cid).await?);
+        let (quota, known) =
+            self.with_ledger(move |ledger, owner| Ok((ledger.quota(owner)?, ledger.size(&cid)?))).await?;
+        let known = Charge::of(&requests, known).size;
+        let size = if known.is_complete { known } else { size.max(known).max(self.size_at_holders(&requests).await?) };
+        pin.options.shard_size = if size.is_complete { size.bytes } else { 0 };
+
+        let hold = quota.map(|rights| self.cluster.ledger.hold(&self.owner, rights, Some(cid))).transpose()?;
+        let (pins, bytes) = match requests.by_owner.contains_key(&self.owner) {
+            true => (0, size.bytes.saturating_sub(known.bytes)),
+            false => (1, size.bytes),
+        };
+        hold.iter().try_for_each(|hold| hold.set(pins, bytes))?;
+        self.log_held(pin, purpose, size, hold).await
+    }
+
+    /// An update copies the options of another pin, which must be the tenant's.
+    async fn check_predecessor(&self, pin: &mut Pin, purpose: Purpose) -> Result<(), ClusterError> {
+        if let Purpose::Successor(old) = purpose {
+            self.own(old).await?.ok_or(ClusterError::NotPinned)?;
+        }
+        if let Some(from) = pin.options.pin_update
+            && self.own(from).await?.is_none()
+        {
+            pin.options
+                .pin_update
+                .take_if(|_| from == pin.cid || purpose == Purpose::Verbatim)
+                .ok_or(ClusterError::NotPinned)?;
+        }
+        Ok(())
+    }
+
+    /// The size of content that the cluster has already, if a holder reports it.
+    async fn size_at_holders(&self, requests: &Requests) -> Result<Size, ClusterError> {
+        let is_whole = |pin: &Pin| pin.kind == PinType::Data && pin.options.mode == PinMode::Recursive;
+        let Some(cid) = requests.cid().filter(|_| requests.by_owner.values().all(is_whole)) else {
+            return Ok(Size::default());
+        };
+        let holders = self.cluster.ask_about::<PinTracker::Status>(&cid).await?.peer_map.into_values();
+        let bytes = holders
+            .filter(|at| at.status == TrackerStatus::PINNED)
+            .filter_map(|at| Some(at.progress?.bytes))
+            .max()
+            .unwrap_or(0);
+        Ok(Size { is_complete: bytes > 0, bytes })
+    }
+
+    /// It runs in a task of its own: a client that hangs up must not free the room of a request that is still logged.
+    async fn log_held(&self, pin: Pin, purpose: Purpose, size: Size, hold: Option<Hold>) -> Result<Pin, ClusterError> {
+        let (this, (answer, answered)) = (self.clone(), oneshot::channel());
+        let work = async move {
+            let _until_it_is_counted = hold;
+            let logged = this.cluster.log_request(&this.owner, pin, purpose).await?;
+            this.count_now(logged.cid, size).await.map(|()| logged)
+        };
+        let work = Caller::current().unwrap_or_default().scope(work).map(|logged| drop(answer.send(logged)));
+        self.cluster.tasks.get().ok_or(ClusterError::Shutdown)?.spawn_until_stopped("tenant-request", work);
+        answered.await.unwrap_or(Err(ClusterError::Shutdown))
+    }
+
+    /// Counts a change that was just logged, so that the next request sees it.
+    pub(super) async fn count_now(&self, cid: Cid, size: Size) -> Result<(), ClusterError> {
+        self.cluster.parts.consensus.wait_for_sync().await?;
+        self.with_ledger(move |ledger, _| ledger.count([(cid, size)])).await
+    }
+
+    async fn with_ledger<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Ledger, &Owner) -> Result<T, StateError> + Send + 'static,
+    ) -> Result<T, ClusterError> {
+        let (ledger, owner) = (Arc::clone(&self.cluster.ledger), self.owner.clone());
+        Ok(self.cluster.reads.run(move || work(&ledger, &owner)).await.ok_or(ClusterError::Shutdown)??)
+    }
+
+    pub(super) fn begin_upload(&self) -> Result<Arc<dyn Upload>, ClusterError> {
+        let ledger = &self.cluster.ledger;
+        let hold = ledger.quota(&self.owner)?.map(|rights| ledger.hold(&self.owner, rights, None)).transpose()?;
+        hold.iter().try_for_each(|hold| hold.set(1, 0))?;
+        Ok(Arc::new(CountedUpload { tenant: self.clone(), hold, bytes: Mutex::default() }))
+    }
+}
+
+impl CountedUpload {
+    fn reserve(&self, pins: u64, change: impl FnOnce(u64) -> u64) -> Result<(), ClusterError> {
+        let mut bytes = self.bytes.lock();
+        *bytes = change(*bytes);
+        self.hold.iter().try_for_each(|hold| hold.set(pins, *bytes))
+    }
+}
+
+#[async_trait]
+impl Upload for CountedUpload {
+    fn count(&self, bytes: u64) -> Result<(), ClusterError> {
+        self.reserve(1, |before| before + bytes)
+    }
+
+    async fn pin(&self, pin: Pin, size: Size) -> Result<Pin, ClusterError> {
+        self.reserve(0, |before| before.saturating_sub(size.bytes))?;
+        self.tenant.admit(pin, Purpose::Upload, size).await
+    }
+}

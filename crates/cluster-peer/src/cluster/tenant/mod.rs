@@ -1,0 +1,138 @@
+//! The pinset as one owner sees it: their requests are the pins. `admission` sets requests within the quota, and
+//! `status` shows the status of a CID with the owner's name and metadata.
+
+mod admission;
+mod status;
+
+use super::MainCluster;
+use super::restore::with_outcome;
+use async_trait::async_trait;
+use cluster_component::PageStream;
+use cluster_component::component::{Tenant, Upload};
+use cluster_component::errors::ClusterError;
+use cluster_component::rpc::{PinTracker, Target};
+use cluster_types::account::Size;
+use cluster_types::event::{FeedRequest, UserEvent};
+use cluster_types::pin_change::PinChange;
+use cluster_types::search::PinQuery;
+use cluster_types::trash::{Removed, Restored, TrashQuery};
+use cluster_types::user::Usage;
+use cluster_types::{Cid, Explanation, GlobalPinInfo, Owner, Pin, PinInfo, Purpose, Requests, TrackerStatus};
+use futures::{StreamExt, TryStreamExt};
+use std::sync::Arc;
+
+#[derive(Clone)]
+pub(super) struct TenantView {
+    pub(super) cluster: Arc<MainCluster>,
+    pub(super) owner: Owner,
+}
+
+impl TenantView {
+    async fn own(&self, cid: Cid) -> Result<Option<Pin>, ClusterError> {
+        Ok(self.cluster.stored_requests(cid).await?.of(&self.owner))
+    }
+
+    fn limited(&self, mut query: PinQuery) -> PinQuery {
+        query.owner = Some(self.owner.clone());
+        query
+    }
+}
+
+#[async_trait]
+impl Tenant for TenantView {
+    async fn pin(&self, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
+        self.admit(pin, purpose, Size::default()).await
+    }
+
+    async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError> {
+        let mut changed = self.pin_get(cid).await?;
+        change.apply_labels(&mut changed.options);
+        admission::check(&changed)?;
+        self.cluster.log_change(cid, &change, Some(&self.owner)).await
+    }
+
+    async fn unpin(&self, cid: Cid) -> Result<Pin, ClusterError> {
+        let pin = self.pin_get(cid).await?;
+        self.cluster.log_withdrawal(cid, |owner, _| *owner == self.owner).await?;
+        self.count_now(cid, Size::default()).await.map(|()| pin)
+    }
+
+    async fn pin_get(&self, cid: Cid) -> Result<Pin, ClusterError> {
+        self.own(cid).await?.ok_or(ClusterError::NotPinned)
+    }
+
+    async fn requests(&self, cid: Cid) -> Result<Requests, ClusterError> {
+        let mut requests = self.cluster.stored_requests(cid).await?;
+        requests.by_owner.retain(|owner, _| *owner == self.owner);
+        Ok(if requests.by_owner.is_empty() { Requests::default() } else { requests })
+    }
+
+    fn search(&self, query: PinQuery) -> PageStream<Pin, ClusterError> {
+        Arc::clone(&self.cluster).find_pins(self.limited(query))
+    }
+
+    async fn count(&self, query: PinQuery) -> Result<u64, ClusterError> {
+        self.cluster.count_pins(self.limited(query)).await
+    }
+
+    async fn status(&self, cid: Cid) -> Result<GlobalPinInfo, ClusterError> {
+        match self.own(cid).await? {
+            Some(own) => Ok(status::labelled(self.cluster.ask_about::<PinTracker::Status>(&cid).await?, own)),
+            None => Ok(status::merged(self.cluster.asked().await?.into_iter().map(|peer| self.unpinned(cid, peer)))),
+        }
+    }
+
+    async fn status_local(&self, cid: Cid) -> Result<PinInfo, ClusterError> {
+        let rpc = &self.cluster.parts.rpc;
+        match self.own(cid).await? {
+            Some(own) => {
+                Ok(status::of(&own, rpc.me(), rpc.call::<PinTracker::Status>(Target::Local, cid).await?.status))
+            }
+            None => Ok(self.unpinned(cid, rpc.me())),
+        }
+    }
+
+    fn status_all(&self, filter: TrackerStatus) -> PageStream<GlobalPinInfo, ClusterError> {
+        self.statuses(filter, false).map_ok(|page| page.into_iter().map(status::merged).collect()).boxed()
+    }
+
+    fn status_all_local(&self, filter: TrackerStatus) -> PageStream<PinInfo, ClusterError> {
+        self.statuses(filter, true).map_ok(|page| page.concat()).boxed()
+    }
+
+    async fn explain(&self, cid: Cid) -> Result<Explanation, ClusterError> {
+        Ok(cluster_types::explain::explain(cid, self.own(cid).await?.as_ref(), &self.status(cid).await?))
+    }
+
+    async fn recover(&self, cid: Cid) -> Result<GlobalPinInfo, ClusterError> {
+        let own = self.pin_get(cid).await?;
+        Ok(status::labelled(self.cluster.ask_about::<PinTracker::Recover>(&cid).await?, own))
+    }
+
+    fn changes(&self, request: FeedRequest) -> PageStream<UserEvent, ClusterError> {
+        Arc::clone(&self.cluster.feed).read(request, Some(self.owner.clone()))
+    }
+
+    async fn usage(&self) -> Result<Vec<Usage>, ClusterError> {
+        self.cluster.feed.catch_up().await?;
+        let (ledger, name) = (&self.cluster.ledger, self.owner.user_name().unwrap_or_default());
+        Ok(vec![super::accounts::usage(name, ledger.quota(&self.owner)?, [&ledger.of(&self.owner)?])])
+    }
+
+    fn trash(&self, mut query: TrashQuery) -> PageStream<Removed, ClusterError> {
+        query.owner = Some(self.owner.clone());
+        Arc::clone(&self.cluster.feed).trash(query)
+    }
+
+    async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
+        let own = Some(removed).filter(|removed| removed.owner == self.owner).ok_or(ClusterError::NotPinned)?;
+        let (pin, _, restored) = self.cluster.plan_restore(own).await?;
+        let size = Size { is_complete: pin.options.shard_size > 0, bytes: pin.options.shard_size };
+        let logged = if is_dry_run { Ok(()) } else { self.admit(pin, Purpose::Verbatim, size).await.map(drop) };
+        Ok(with_outcome(restored, logged))
+    }
+
+    async fn upload(&self) -> Result<Arc<dyn Upload>, ClusterError> {
+        self.begin_upload()
+    }
+}

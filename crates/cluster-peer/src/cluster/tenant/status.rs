@@ -1,0 +1,92 @@
+//! The status of a tenant's pins. Holders report the name and the metadata of the combined pin, which can be another
+//! owner's, so only the status itself is taken from them.
+
+use super::TenantView;
+use crate::cluster::{late, status::ITEM_TIMEOUT};
+use cluster_component::PageStream;
+use cluster_component::component::Tenant;
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::in_time;
+use cluster_component::rpc::{PinTracker, RpcErrorKind, Target};
+use cluster_types::search::PinQuery;
+use cluster_types::{Cid, GlobalPinInfo, PeerId, Pin, PinInfo, PinInfoShort, TrackerStatus};
+use futures::future::{join_all, ready};
+use futures::{StreamExt, TryStreamExt};
+use std::collections::BTreeSet;
+
+impl TenantView {
+    pub(super) fn unpinned(&self, cid: Cid, peer: PeerId) -> PinInfo {
+        let now = self.cluster.parts.clock.now().wall;
+        let pin = Pin { timestamp: now, ..Pin::new(cid, Default::default()) };
+        self.cluster.entry(&pin, peer, TrackerStatus::UNPINNED, now, "")
+    }
+
+    /// For each pin, the statuses that pass the filter, if there are any. Each peer is asked once per page.
+    pub(super) fn statuses(&self, filter: TrackerStatus, is_local: bool) -> PageStream<Vec<PinInfo>, ClusterError> {
+        let this = self.clone();
+        let pages = self.search(PinQuery::default()).and_then(move |pins| this.clone().page(pins, filter, is_local));
+        pages.try_filter(|page| ready(!page.is_empty())).boxed()
+    }
+
+    async fn page(
+        self,
+        pins: Vec<Pin>,
+        filter: TrackerStatus,
+        is_local: bool,
+    ) -> Result<Vec<Vec<PinInfo>>, ClusterError> {
+        let mut peers = BTreeSet::from([self.cluster.parts.rpc.me()]);
+        if !is_local {
+            peers.extend(self.cluster.asked().await?);
+            peers.extend(pins.iter().flat_map(|pin| &pin.allocations));
+        }
+        let mut page = vec![Vec::new(); pins.len()];
+        for at_peer in join_all(peers.into_iter().map(|peer| self.at(peer, &pins))).await {
+            page.iter_mut()
+                .zip(at_peer)
+                .filter(|(_, info)| info.status.matches(filter))
+                .for_each(|(all, info)| all.push(info));
+        }
+        page.retain(|infos| !infos.is_empty());
+        Ok(page)
+    }
+
+    async fn at(&self, peer: PeerId, pins: &[Pin]) -> Vec<PinInfo> {
+        let (parts, cids) = (&self.cluster.parts, pins.iter().map(|pin| pin.cid).collect());
+        let asked =
+            in_time(&*parts.clock, ITEM_TIMEOUT, parts.rpc.call::<PinTracker::Statuses>(Target::Peer(peer), cids));
+        let error = match asked.await.unwrap_or_else(|| Err(late())) {
+            Ok(infos) => return pins.iter().zip(infos).map(|(pin, info)| of(pin, peer, info.status)).collect(),
+            Err(error) if error.kind == RpcErrorKind::Unauthorized => return Vec::new(),
+            Err(error) => error.message,
+        };
+        let unknown = |pin: &Pin| match pin.allocations.is_empty() || pin.allocations.contains(&peer) {
+            true => self.cluster.entry(pin, peer, TrackerStatus::CLUSTER_ERROR, parts.clock.now().wall, &error),
+            false => self.cluster.entry(pin, peer, TrackerStatus::REMOTE, parts.clock.now().wall, ""),
+        };
+        pins.iter().map(unknown).collect()
+    }
+}
+
+pub(super) fn of(own: &Pin, peer: PeerId, status: PinInfoShort) -> PinInfo {
+    let Pin { cid, options, allocations, timestamp: created, .. } = own.clone();
+    PinInfo {
+        cid,
+        name: options.name,
+        peer,
+        allocations: Some(allocations),
+        origins: options.origins,
+        created,
+        metadata: options.metadata,
+        status,
+    }
+}
+
+pub(super) fn labelled(status: GlobalPinInfo, own: Pin) -> GlobalPinInfo {
+    merged(status.peer_map.into_iter().map(|(peer, status)| of(&own, peer, status)))
+}
+
+pub(super) fn merged(infos: impl IntoIterator<Item = PinInfo>) -> GlobalPinInfo {
+    let mut global = GlobalPinInfo::default();
+    infos.into_iter().for_each(|info| global.add(info));
+    global
+}

@@ -1,0 +1,140 @@
+//! Finds out the sizes of content that users have pinned by its CID. A holder measures its copy, and the others ask it.
+
+use super::Ledger;
+use crate::cluster::Parts;
+use cluster_component::component::{Consensus, IpfsConnector, StateRead};
+use cluster_component::errors::{ClusterError, ConnectorError, StateError};
+use cluster_component::ports::{Clock, in_time, sleep};
+use cluster_component::rpc::{Accounts, PinTracker, Rpc, Target};
+use cluster_component::tasks::blocking;
+use cluster_core::feed::{keys::UNSIZED, usage};
+use cluster_types::account::{HAS_USERS, NO_USERS_FOR, Size};
+use cluster_types::{Cid, PeerId, Pin, PinProgress, TrackerStatus};
+use futures::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The CIDs in one question.
+const ASKED_AT_ONCE: usize = 500;
+
+/// The timeout for an answer, which needs only the datastore.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+
+/// The pause between two passes. It doubles while nothing is new.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
+
+pub(crate) struct Sizes {
+    pub(super) ledger: Arc<Ledger>,
+    pub(super) state: Arc<dyn StateRead>,
+    pub(super) connector: Arc<dyn IpfsConnector>,
+    consensus: Arc<dyn Consensus>,
+    rpc: Rpc,
+    clock: Arc<dyn Clock>,
+    /// Whether the cluster has users, and until when that is not read again.
+    has_users: parking_lot::Mutex<(bool, Duration)>,
+}
+
+impl Sizes {
+    pub(crate) fn new(parts: &Parts, ledger: Arc<Ledger>) -> Self {
+        Self {
+            ledger,
+            state: parts.consensus.state(),
+            connector: Arc::clone(&parts.connector),
+            consensus: Arc::clone(&parts.consensus),
+            rpc: parts.rpc.clone(),
+            clock: Arc::clone(&parts.clock),
+            has_users: Default::default(),
+        }
+    }
+
+    /// Without users there are no quotas, and no pin must read its requests for them.
+    pub(super) fn has_users(&self) -> Result<bool, StateError> {
+        let (now, (mut has_users, until)) = (self.clock.now().mono, *self.has_users.lock());
+        if !has_users && now >= until {
+            has_users = !self.state.records(HAS_USERS)?.is_empty();
+            *self.has_users.lock() = (has_users, now + NO_USERS_FOR);
+        }
+        Ok(has_users)
+    }
+
+    pub(crate) async fn keep_measuring(self: Arc<Self>) {
+        let (clock, mut pause) = (&*self.clock, PAUSE.0);
+        loop {
+            let begun = clock.now().mono;
+            let is_done = self.pass().await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot count the usage of users, retrying");
+                false
+            });
+            // Content that nobody has is asked for again and again. That must not take all the time.
+            sleep(clock, PAUSE.0.max(clock.now().mono.saturating_sub(begun))).await;
+            let is_new = in_time(clock, (!is_done).then_some(pause), self.ledger.has_work.notified()).await.is_some();
+            pause = if is_new { PAUSE.0 } else { PAUSE.1.min(pause * 2) };
+        }
+    }
+
+    /// Returns whether no size was missing.
+    async fn pass(&self) -> Result<bool, ClusterError> {
+        if self.ledger.check_counted().is_err() {
+            self.ledger.count_all().await?;
+        }
+        let mut after = None;
+        loop {
+            let cids = usage::cids(&*self.ledger.store, UNSIZED, after.as_ref(), ASKED_AT_ONCE)?;
+            // Measuring can read a whole copy, so a cluster that has no users of its own does without.
+            if cids.is_empty() || !self.has_users()? {
+                return Ok(cids.is_empty() && after.is_none());
+            }
+            let pins: Vec<Pin> = blocking(|| cids.iter().filter_map(|cid| self.state.get(cid).ok()?).collect());
+            let sizes = self.ask(&pins, |pin, peer| !pin.is_remote_to(peer)).await?;
+            let is_left = |pin: &Pin| {
+                !sizes.get(&pin.cid).is_some_and(|size| size.is_complete) && !pin.is_remote_to(&self.rpc.me())
+            };
+            self.measure_copies(pins.into_iter().filter(is_left).collect()).await?;
+            after = cids.last().copied();
+        }
+    }
+
+    /// Asks the chosen members about each pin, and counts what they know.
+    pub(super) async fn ask(
+        &self,
+        pins: &[Pin],
+        is_asked: fn(&Pin, &PeerId) -> bool,
+    ) -> Result<BTreeMap<Cid, Size>, StateError> {
+        let members = self.consensus.peers().await.unwrap_or_default().into_iter();
+        let asked =
+            members.filter(|peer| *peer != self.rpc.me() && self.consensus.trusts(peer)).map(|peer| async move {
+                let cids: Vec<Cid> = pins.iter().filter(|pin| is_asked(pin, &peer)).map(|pin| pin.cid).collect();
+                let answer =
+                    (!cids.is_empty()).then(|| self.rpc.call::<Accounts::Sizes>(Target::Peer(peer), cids.clone()))?;
+                Some(cids.into_iter().zip(in_time(&*self.clock, ANSWER_MAX, answer).await?.ok()?))
+            });
+        let mut sizes = BTreeMap::<Cid, Size>::new();
+        for (cid, size) in join_all(asked).await.into_iter().flatten().flatten() {
+            sizes.entry(cid).and_modify(|known| *known = size.max(*known)).or_insert(size);
+        }
+        blocking(|| self.ledger.count(sizes.clone())).map(|()| sizes)
+    }
+
+    async fn measure_copies(&self, pins: Vec<Pin>) -> Result<(), ClusterError> {
+        let statuses =
+            self.rpc.call::<PinTracker::Statuses>(Target::Local, pins.iter().map(|pin| pin.cid).collect()).await?;
+        for (pin, at) in pins.iter().zip(statuses) {
+            if at.status.status == TrackerStatus::PINNED
+                && let Ok(size) = self.measure(pin, at.status.progress).await
+            {
+                blocking(|| self.ledger.count([(pin.cid, size)]))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The size of a copy that the daemon has pinned. It is read only if the daemon has reported no bytes.
+    pub(super) async fn measure(&self, pin: &Pin, reported: Option<PinProgress>) -> Result<Size, ConnectorError> {
+        if let Some(PinProgress { bytes: bytes @ 1.., .. }) = reported {
+            return Ok(Size { is_complete: true, bytes });
+        }
+        let read = self.connector.verify(pin, None).await?;
+        Ok(read.map(|read| Size { is_complete: read.is_whole(), bytes: read.bytes }).unwrap_or_default())
+    }
+}
