@@ -8,6 +8,7 @@
 //!
 //! The implementations are in other crates, one layer above this one.
 
+pub mod allowance;
 pub mod burst;
 pub mod component;
 pub mod config;

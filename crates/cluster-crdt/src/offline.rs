@@ -3,27 +3,31 @@
 use crate::promised::Promised;
 use crate::writer::new_author;
 use cluster_component::ports::{Clock, Entropy};
+use cluster_core::crdt::Halt;
 use cluster_core::crdt::import::{Import, PINS_AT_ONCE};
 use cluster_core::crdt::keys::{BRIDGE_TABLES, KEY_VERSION, VERSION_REMOVING};
 use cluster_core::crdt::migration::Migration;
+use cluster_core::crdt::set::Space;
 use cluster_core::crdt::{Event, Replica, ReplicaError, Settings};
 use cluster_types::Cid;
+use cluster_types::store::DatastoreReadExt;
 use cluster_types::store::{Batch, Change, Datastore, DatastoreExt, Row, StoreError, Table};
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::ops::ControlFlow;
 use std::panic::resume_unwind;
 use std::sync::mpsc;
 use std::thread;
 
-/// The tables of the replica, apart from those of the bridge and `CrdtMeta`, which has the version.
-const TABLES: [Table; 3] = [Table::CrdtPins, Table::CrdtLog, Table::CrdtElements];
+/// The tables that have only pins.
+const TABLES: [Table; 2] = [Table::CrdtPins, Table::CrdtElements];
 /// A conversion logs its progress in steps of this many percent.
 const LOGGED_PERCENT: u64 = 5;
 
 /// The maximum number of batches that are queued for the writer thread.
 const WRITES_AHEAD: usize = 1;
 
-/// Replaces the whole replica by these pins, given in the stored form of their requests. Returns the
+/// Replaces all of the replica but the records of the cluster by these pins, given in the stored form of their requests. Returns the
 /// number of pins. No CID may come twice. If the pins are not `sorted` by their sort keys, their rows are kept in
 /// memory until the end. Durable when this returns.
 ///
@@ -37,7 +41,8 @@ pub fn import<E: From<StoreError>>(
     pins: impl Iterator<Item = Result<(Cid, Vec<u8>), E>>,
     sorted: bool,
 ) -> Result<u64, E> {
-    remove_all_but_mark(store)?;
+    // A replica that has stopped itself can be wrong in either set.
+    remove_all_but_mark(store, Halt::check(store).is_ok())?;
     let (made, loaded) = thread::scope(|scope| {
         let (to_writer, rows) = mpsc::sync_channel(WRITES_AHEAD);
         let writer = scope.spawn(move || load_pins(store, rows, sorted));
@@ -148,19 +153,32 @@ pub fn catch_up(store: &dyn Datastore, entropy: &dyn Entropy, clock: &dyn Clock)
 /// # Errors
 /// When the store fails.
 pub fn clean(store: &dyn Datastore) -> Result<(), StoreError> {
-    remove_all_but_mark(store)?;
+    remove_all_but_mark(store, false)?;
     let mut end = Batch::new();
     end.delete(Table::CrdtMeta, KEY_VERSION);
     store.write(end)?;
     store.sync()
 }
 
-/// Removes everything, and leaves a mark which says that the replica is incomplete.
-fn remove_all_but_mark(store: &dyn Datastore) -> Result<(), StoreError> {
+/// Removes everything, perhaps except the set of records, and leaves a mark which says that the replica is incomplete.
+fn remove_all_but_mark(store: &dyn Datastore, keeps_records: bool) -> Result<(), StoreError> {
     let mut begin = Batch::new();
     begin.put(Table::CrdtMeta, KEY_VERSION, vec![VERSION_REMOVING]);
+    if !keeps_records {
+        // In one batch: an import after an interruption must not keep a part of them.
+        for table in [Table::CrdtMeta, Table::CrdtLog] {
+            store.scan_prefix(table, &[Space::Records as u8], &mut |key, _| {
+                begin.delete(table, key.to_vec());
+                ControlFlow::Continue(())
+            })?;
+        }
+    }
     store.write(begin)?;
-    store.remove_range(Table::CrdtMeta, Bound::Unbounded, Bound::Excluded(KEY_VERSION))?;
+    let (kept, after) = ([Space::Records as u8], [Space::Records as u8 + 1]);
+    for (table, end) in [(Table::CrdtMeta, Bound::Excluded(KEY_VERSION)), (Table::CrdtLog, Bound::Unbounded)] {
+        store.remove_range(table, Bound::Unbounded, Bound::Excluded(&kept))?;
+        store.remove_range(table, Bound::Included(&after), end)?;
+    }
     store.remove_range(Table::CrdtMeta, Bound::Excluded(KEY_VERSION), Bound::Unbounded)?;
     TABLES
         .into_iter()

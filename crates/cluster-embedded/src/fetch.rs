@@ -114,6 +114,8 @@ impl Node {
             while let Some((cid, data)) = came.try_next().await? {
                 total.blocks += 1;
                 total.bytes += data.len() as u64;
+                // A step can lack gigabytes, and a quota stops a pin by its progress.
+                progress.iter().for_each(|progress| progress(total));
                 walk.supply(&cid, &data).map_err(|e| unwalkable(&e))?;
             }
             if let Some(progress) = progress.as_ref().filter(|_| total != before) {

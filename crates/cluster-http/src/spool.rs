@@ -1,5 +1,6 @@
 //! A queue of bytes that needs little memory: most of a long one is in a temporary file without a name.
 
+use crate::server::{Ending, ResponseBody, buffered, chunked};
 use bytes::Bytes;
 use cluster_component::tasks::blocking;
 use futures::Stream;
@@ -69,6 +70,17 @@ impl Spool {
             (self.read, self.written) = (0, 0);
         }
         Some(read.map(|()| piece.into()).map_err(failure))
+    }
+
+    /// All bytes as the body of a response.
+    #[must_use]
+    pub fn into_body(self) -> ResponseBody {
+        match self.file {
+            None => buffered(self.memory),
+            Some(_) => {
+                chunked(self.into_stream(), Ending { takes_trailers: false, empty_trailer: false, last_line: None })
+            }
+        }
     }
 
     pub(crate) fn into_stream(mut self) -> impl Stream<Item = Result<Bytes, String>> {

@@ -79,7 +79,10 @@ impl Apis {
             apis.gateway = gateway.listen_addrs().pop();
             apis.list.push(Arc::new(gateway));
         }
-        if let Some(config) = &configuration.restapi {
+        if let Some(config) = &mut configuration.restapi.clone() {
+            if config.pinning_url.is_empty() {
+                config.pinning_url = configuration.pinsvcapi.as_ref().and_then(ApiConfig::url).unwrap_or_default();
+            }
             let streams = apis.bind_host(config).await?.or_else(|| base.streams.clone());
             let api = restapi::bind(
                 config,

@@ -50,6 +50,11 @@ pub enum OfflineError {
     /// The file has no pins, but the pinset has.
     #[error("the import is empty and would remove all pins: to do that, run state cleanup (nothing was changed)")]
     Empty,
+    /// An import for several raft members would remove the users of the cluster.
+    #[error(
+        "this import would remove the users of the cluster: use --alone, which keeps them, or run state cleanup first (nothing was changed)"
+    )]
+    HasUsers,
     /// A pin in the file is invalid.
     #[error("pin {number} of the import is invalid: {reason} (nothing was changed)")]
     Pin {
@@ -232,9 +237,19 @@ impl Offline {
         written: &mut dyn FnMut(u64, u64),
     ) -> Result<u64, OfflineError> {
         let mut checked = Checked::read(input, overrides)?;
-        let records = std::mem::take(&mut checked.records);
+        let mut records = std::mem::take(&mut checked.records);
         if self.raft.is_none() && !records.is_empty() {
             tracing::warn!(records = records.len(), "skipping the records of a raft backup: only raft imports them");
+        }
+        if self.raft.is_some() {
+            // The peer's users are newer than those of a backup. But all members must import the same, and they can
+            // have been stopped at different times.
+            match self.pinset().ok().and_then(|pinset| pinset.records().ok()).unwrap_or_default() {
+                own if own.is_empty() => {}
+                own if members.len() == 1 => records = own,
+                _ if records.is_empty() => return Err(OfflineError::HasUsers),
+                _ => {}
+            }
         }
         // An export that failed leaves an empty file. It may have failed because this pinset cannot be read.
         if checked.count == 0 && !self.pinset().is_ok_and(|pinset| pinset.is_empty() == Ok(true)) {

@@ -39,6 +39,9 @@ pub(super) async fn add(proxy: &Proxy, mut request: ProxyRequest, body: RequestB
             Ok(read) => read,
             Err(text) => return request.error(StatusCode::INTERNAL_SERVER_ERROR, text),
         };
+    if let Err(busy) = body.admission().begin_body().await {
+        return request.error(StatusCode::SERVICE_UNAVAILABLE, busy.to_string());
+    }
     let turn = match adder.turn().await {
         Ok(turn) => turn,
         Err(busy) => return upload::later(request.error(StatusCode::SERVICE_UNAVAILABLE, busy.to_string())),

@@ -5,6 +5,7 @@ use super::access::Access;
 use super::forward::Upstream;
 use super::put::objects;
 use bytes::Bytes;
+use cluster_component::allowance::Allowance;
 use cluster_component::rpc::{Cluster, Rpc, Target};
 use cluster_types::{Cid, PinMode};
 use dag::links::short;
@@ -16,8 +17,8 @@ use std::collections::{HashMap, HashSet};
 use std::future::ready;
 use std::sync::Arc;
 
-/// The maximum number of CIDs that a list remembers, so that it has none twice. They take about 500 MB.
-const SEEN_MAX: usize = 14 << 20;
+/// The memory for a CID that a list remembers, so that it has none twice.
+const SEEN_BYTES: usize = 36;
 
 /// The most rows of a daemon that are passed on together.
 const PAGE: usize = 1_024;
@@ -30,14 +31,20 @@ type Pages = BoxStream<'static, Result<Vec<Cid>, String>>;
 /// Lists the indirect pins, each once. As in Kubo, a block that has a pin of its own is not among them.
 pub(super) fn list(rpc: Rpc, access: Access) -> Pages {
     let pages = async move {
+        let mut memory = Allowance::default();
+        let mut count = move |cids: usize| {
+            memory
+                .take(cids * SEEN_BYTES, "more indirect pins", "use type=recursive")
+                .map_err(|error| error.to_string())
+        };
         let (mut seen, mut pins) = (HashSet::new(), rpc.stream::<Cluster::Pins>(Target::Local, ()));
         while let Some(page) = pins.try_next().await.map_err(|error| error.message)? {
+            count(page.len())?;
             seen.extend(page.iter().map(|pin| name(&pin.cid)));
         }
         let unseen = move |mut page: Vec<Cid>| {
             page.retain(|cid| seen.insert(name(cid)));
-            let too_many = || format!("there are more than {SEEN_MAX} pins and indirect pins: use type=recursive");
-            ready(if seen.len() > SEEN_MAX { Err(too_many()) } else { Ok(page) })
+            ready(count(page.len()).map(|()| page))
         };
         Ok::<_, String>(held_roots(&rpc).map_ok(move |root| below(&access, root)).try_flatten().and_then(unseen))
     };

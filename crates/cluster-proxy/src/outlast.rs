@@ -2,14 +2,22 @@
 //! proxies may have short timeouts, but the requested operation should still happen.
 
 use cluster_component::trace;
+
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-/// Does the work in a task of its own, and returns its result.
-pub(super) async fn work<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
-    result(tokio::spawn(trace::carry(work))).await
+/// Does the work in a task of its own, and returns its result. It holds `slots` until its end.
+pub(super) async fn work<T: Send + 'static>(
+    slots: impl Send + 'static,
+    work: impl Future<Output = T> + Send + 'static,
+) -> T {
+    result(tokio::spawn(trace::carry(async move {
+        let _until_its_end = slots;
+        work.await
+    })))
+    .await
 }
 
 /// Reads the stream in a task of its own. If nobody wants its items any more, it is still read to its end.
@@ -58,7 +66,7 @@ mod tests {
             }
         };
 
-        assert!(work(step(&done)).now_or_never().is_none());
+        assert!(work((), step(&done)).now_or_never().is_none());
         let (one, two) = (step(&done), step(&done));
         let mut items = stream(futures::stream::iter([one.boxed(), two.boxed()]).then(|step| step));
         assert!(items.next().await.is_some());

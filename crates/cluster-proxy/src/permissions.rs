@@ -19,7 +19,10 @@ const TABLE: &[(Need, &str)] = &[
         Need::READ,
         "id commands files/ls files/read files/stat refs/local repo/stat repo/version name/resolve name/inspect",
     ),
-    (Need::READ, "stats/bw stats/bitswap bitswap/stat bitswap/wantlist swarm/peers swarm/addrs swarm/addrs/local"),
+    (
+        Need::READ,
+        "stats/repo stats/bw stats/bitswap bitswap/stat bitswap/wantlist swarm/peers swarm/addrs swarm/addrs/local",
+    ),
     (Need::READ, "swarm/addrs/listen routing/get routing/findpeer routing/findprovs key/list key/ls key/verify"),
     (Need::READ, "multibase/encode multibase/decode multibase/transcode"),
     (Need::PIN, "block/put dag/put dag/import pin/verify routing/provide name/publish swarm/connect"),

@@ -9,6 +9,7 @@ use super::{indirect, offline};
 use bytes::Bytes;
 use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_http::server::{RequestBody, buffered};
+use cluster_http::spool::Spool;
 use cluster_http::upload::multipart;
 use cluster_types::json::{to_go_json, write_go_json};
 use cluster_types::{Cid, IpfsPath, Owner, Pin, PinMode, PinOptions};
@@ -20,7 +21,7 @@ use serde::Serialize;
 use std::borrow::Cow;
 
 /// The maximum size of a list that is sent as one object.
-pub(super) const OBJECT_BYTES_MAX: usize = 256 << 20;
+const OBJECT_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Serialize)]
 pub(super) struct Pins {
@@ -344,15 +345,18 @@ async fn cid_of(proxy: &Proxy, request: &ProxyRequest, argument: &str) -> Result
 }
 
 async fn as_object(request: &ProxyRequest, mut pages: Pages, wanted: &Wanted) -> Result<Answer, String> {
-    let mut body = KEYS.to_vec();
+    let (mut body, mut spool) = (KEYS.to_vec(), Spool::default());
     while let Some(page) = pages.try_next().await? {
         wanted.put(&page, &mut body);
-        if body.len() > OBJECT_BYTES_MAX {
+        // Enough stays for `put` to see that an entry comes before the next.
+        spool.push(body.drain(..body.len().saturating_sub(KEYS.len() + 1)).as_slice())?;
+        if spool.used_bytes() > OBJECT_BYTES_MAX {
             return Err("the list is too long to buffer: use stream=true".into());
         }
     }
     body.extend_from_slice(b"}}");
-    Ok(request.answer(StatusCode::OK, buffered(body)))
+    spool.push(&body)?;
+    Ok(request.answer(StatusCode::OK, spool.into_body()))
 }
 
 fn as_lines(request: &ProxyRequest, pages: Pages, wanted: Wanted) -> Answer {

@@ -147,6 +147,15 @@ impl ProxyRequest {
         self.answer(StatusCode::OK, buffered(cluster_types::json::to_go_json(value)))
     }
 
+    /// As [`object`](Self::object), for a value of any size: it does not stay in memory while the client reads.
+    pub(super) fn large_object<T: Serialize>(&self, value: &T) -> Answer {
+        let mut spool = cluster_http::spool::Spool::default();
+        match cluster_types::json::to_go_json(value).chunks(1 << 20).try_for_each(|piece| spool.push(piece)) {
+            Ok(()) => self.answer(StatusCode::OK, spool.into_body()),
+            Err(error) => self.error(StatusCode::INTERNAL_SERVER_ERROR, error),
+        }
+    }
+
     /// An error in Kubo's form.
     pub(super) fn error(&self, status: StatusCode, message: impl Into<String>) -> Answer {
         self.answer(status, buffered(error_object(message.into())))

@@ -92,6 +92,8 @@ pub(super) struct Proxy {
     /// Whether commands about pins behave like Kubo's, where that differs from the reference.
     pub(super) is_like_kubo: bool,
     recorder: Arc<Recorder>,
+    /// Limits the changes of the pinset that are under way. There are fewer connections.
+    changes: server::Slots,
     /// The warnings about options that were logged. Each is logged once.
     logged: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -164,6 +166,11 @@ impl IpfsProxy {
                 is_like_kubo,
                 recorder,
                 logged: Arc::default(),
+                changes: server::Slots::new(
+                    "changes of pins",
+                    cluster_component::memory::scaled(2_048),
+                    server::UPLOAD_WAIT,
+                ),
                 guard,
             }),
         })
@@ -342,12 +349,19 @@ impl Proxy {
     }
 
     async fn run(self: &Arc<Self>, command: Command, mut request: ProxyRequest, body: RequestBody) -> Answer {
+        // The slot goes with the work, which outlasts a client that leaves.
+        let slot = body.admission();
+        if matches!(command, Command::PinAdd(_) | Command::PinRm(_) | Command::PinUpdate(_))
+            && let Err(busy) = slot.hold(&self.changes).await
+        {
+            return request.error(StatusCode::SERVICE_UNAVAILABLE, busy.to_string());
+        }
         let this = Arc::clone(self);
         match command {
             Command::PinAdd(argument) => {
                 request.in_path = argument;
                 let work = async move { (pins::add(&this, &request, body).await, request) };
-                match outlast::work(work).await {
+                match outlast::work(slot, work).await {
                     (Ok(cids), request) => {
                         waiting::answer(self, &request, &cids, &cids, request.is_on("progress")).await
                     }
@@ -356,7 +370,7 @@ impl Proxy {
             }
             Command::PinRm(argument) => {
                 request.in_path = argument;
-                outlast::work(async move { pins::remove(&this, &request, body).await }).await
+                outlast::work(slot, async move { pins::remove(&this, &request, body).await }).await
             }
             Command::PinLs(argument) => {
                 request.in_path = argument;
@@ -364,7 +378,7 @@ impl Proxy {
             }
             Command::PinUpdate(argument) => {
                 request.in_path = argument;
-                match outlast::work(async move { (pins::update(&this, &request).await, request) }).await {
+                match outlast::work(slot, async move { (pins::update(&this, &request).await, request) }).await {
                     (Ok(cids), request) => waiting::answer(self, &request, &cids, &cids[1..], false).await,
                     (Err(refusal), _) => *refusal,
                 }

@@ -218,6 +218,15 @@ impl Pin {
         }
     }
 
+    /// About how much memory its name, metadata and origins take.
+    #[must_use]
+    pub fn label_bytes(&self) -> usize {
+        const ENTRY_BYTES: usize = 100;
+        let metadata = self.options.metadata.iter().flatten().map(|(key, value)| key.len() + value.len());
+        let entries = metadata.chain(self.options.origins.iter().flatten().map(Multiaddr::len));
+        self.options.name.len() + entries.map(|bytes| bytes + ENTRY_BYTES).sum::<usize>()
+    }
+
     /// Whether every peer should pin it.
     #[must_use]
     pub fn is_everywhere(&self) -> bool {

@@ -10,6 +10,7 @@ use cluster_types::access::Role;
 use cluster_types::{GoDuration, Multiaddr};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use libp2p_identity::Keypair;
+use multiaddr::Protocol;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -84,6 +85,10 @@ pub struct ApiConfig<K: Kind> {
     /// machine.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub gateway_url: String,
+    /// REST API only: the Pinning Service API that the dashboard names to users, such as `https://pins.example.org`.
+    /// Empty: that of this machine.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub pinning_url: String,
     /// How long a token from `POST /token` is valid; 0: forever, as in the reference. Default `24h`.
     #[serde(skip_serializing_if = "is_default_lifetime")]
     pub token_lifetime: GoDuration,
@@ -147,6 +152,7 @@ impl<K: Kind> Default for ApiConfig<K> {
             login: Login::default(),
             allowed_hosts: Vec::new(),
             gateway_url: String::new(),
+            pinning_url: String::new(),
             token_lifetime: default_lifetime(),
             http_log_file: String::new(),
             headers: BTreeMap::new(),
@@ -158,6 +164,15 @@ impl<K: Kind> Default for ApiConfig<K> {
             cors_max_age: GoDuration(0),
             kind: PhantomData,
         }
+    }
+}
+
+/// The URL of a TCP address.
+pub(crate) fn url_of(scheme: &str, address: &Multiaddr) -> Option<String> {
+    match address.iter().collect::<Vec<_>>()[..] {
+        [Protocol::Ip4(ip), Protocol::Tcp(port), ..] => Some(format!("{scheme}://{ip}:{port}")),
+        [Protocol::Ip6(ip), Protocol::Tcp(port), ..] => Some(format!("{scheme}://[{ip}]:{port}")),
+        _ => None,
     }
 }
 
@@ -237,6 +252,13 @@ impl<K: Kind> ApiConfig<K> {
             cluster_types::address::parse(text).map_err(wrong)
         };
         listed.0.iter().map(parse).collect()
+    }
+
+    /// The URL of its first TCP address, if it has one.
+    #[must_use]
+    pub fn url(&self) -> Option<String> {
+        let scheme = if self.ssl_cert_file.is_empty() { "http" } else { "https" };
+        self.listen_addresses().ok()?.iter().find_map(|address| url_of(scheme, address))
     }
 
     /// Whether this section has users.
@@ -392,6 +414,7 @@ impl<K: Kind> ComponentConfig for ApiConfig<K> {
         ("login", "\"cluster\""),
         ("allowed_hosts", "[]"),
         ("gateway_url", "\"\""),
+        ("pinning_url", "\"\""),
         ("ssl_cert_file", "\"\""),
         ("ssl_key_file", "\"\""),
         ("libp2p_listen_multiaddress", "[]"),
@@ -411,10 +434,10 @@ impl<K: Kind> ComponentConfig for ApiConfig<K> {
             return Err(mistake::<K>("max_header_bytes", text));
         }
         self.accounts()?;
-        if !self.gateway_url.is_empty()
-            && !["http://", "https://"].iter().any(|start| self.gateway_url.starts_with(start))
-        {
-            return Err(mistake::<K>("gateway_url", |key| format!("{key} must begin with http:// or https://")));
+        for (key, url) in [("gateway_url", &self.gateway_url), ("pinning_url", &self.pinning_url)] {
+            if !url.is_empty() && !["http://", "https://"].iter().any(|start| url.starts_with(start)) {
+                return Err(mistake::<K>(key, |key| format!("{key} must begin with http:// or https://")));
+            }
         }
         self.own_host()?;
         self.check_listen_addresses()?;

@@ -25,6 +25,9 @@ const AT_ONCE: usize = 32;
 /// Up to this many pins, their statuses are requested one by one, instead of listing those of all pins.
 const PICKED_MAX: u64 = 200;
 
+/// A page has fewer pins than its limit if their names and metadata take more than this. `count` shows that more follow.
+const LABEL_BYTES_MAX: usize = 4 << 20;
+
 #[derive(Serialize)]
 struct PinResults {
     count: u64,
@@ -168,6 +171,9 @@ impl States {
 struct Page<'a> {
     query: &'a Query,
     count: u64,
+    /// The limit of the query, or fewer if the pins are large.
+    limit: usize,
+    label_bytes: usize,
     /// The CIDs that were offered one by one, each with the second at which the search finds it too, if it does.
     picked: BTreeMap<Cid, Option<u64>>,
     /// There is one pin more than the page can have, to know what follows the page.
@@ -176,7 +182,7 @@ struct Page<'a> {
 
 impl<'a> Page<'a> {
     fn new(query: &'a Query) -> Self {
-        Self { query, count: 0, picked: BTreeMap::new(), newest: BTreeMap::new() }
+        Self { query, count: 0, limit: query.limit, label_bytes: 0, picked: BTreeMap::new(), newest: BTreeMap::new() }
     }
 
     /// Adds a pin if it matches the query. `info` is its status, if that was read already.
@@ -187,16 +193,20 @@ impl<'a> Page<'a> {
             return;
         }
         self.count += 1;
+        self.label_bytes += pin.label_bytes();
         self.newest.insert((created, pin.cid), (pin, info));
-        if self.newest.len() > self.query.limit + 1 {
-            self.newest.pop_first();
+        while (self.newest.len() > self.limit + 1 || self.newest.len() > 2 && self.label_bytes > LABEL_BYTES_MAX)
+            && let Some((_, (oldest, _))) = self.newest.pop_first()
+        {
+            self.label_bytes -= oldest.label_bytes();
+            self.limit = self.newest.len() - 1;
         }
     }
 
     /// The pins of the page, newest first.
     fn end(self) -> Vec<(Pin, Option<GlobalPinInfo>)> {
         let times: Vec<Timestamp> = self.newest.keys().rev().map(|(created, _)| *created).collect();
-        let length = length(&times, self.query.limit);
+        let length = length(&times, self.limit);
         self.newest.into_values().rev().take(length).collect()
     }
 }

@@ -177,16 +177,20 @@ pub(super) async fn repo_gc(api: &RestApi, request: &ApiRequest) -> Answer {
     answer::object(local.map(|gc| GlobalRepoGc { peer_map: BTreeMap::from([(gc.peer, gc)]) }))
 }
 
-/// The used and the total space of each member; `null` for one that does not answer.
+/// The used and the total space of each member, and its release; `null` for one that does not answer.
 pub(super) async fn space(api: &RestApi) -> Answer {
     let ask = async |peer: PeerId| {
-        let stat =
-            in_time(&*api.clock, LATENCY_MAX, api.rpc.call::<IPFSConnector::RepoStat>(Target::Peer(peer), ())).await;
-        (
-            peer.to_string(),
-            stat.and_then(Result::ok)
-                .map(|stat| serde_json::json!({"used_bytes": stat.repo_size, "total_bytes": stat.storage_max})),
-        )
+        let answers = async {
+            let stat = api.rpc.call::<IPFSConnector::RepoStat>(Target::Peer(peer), ()).await.ok()?;
+            let release = api
+                .rpc
+                .call::<Cluster::Release>(Target::Peer(peer), ())
+                .await
+                .map(|release| release.version)
+                .unwrap_or_default();
+            Some(serde_json::json!({"used_bytes": stat.repo_size, "total_bytes": stat.storage_max, "release": release}))
+        };
+        (peer.to_string(), in_time(&*api.clock, LATENCY_MAX, answers).await.flatten())
     };
     match api.rpc.call::<Consensus::Peers>(Target::Local, ()).await {
         Ok(members) => answer::object(Ok(BTreeMap::from_iter(join_all(members.into_iter().map(ask)).await))),

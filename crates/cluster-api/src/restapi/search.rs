@@ -8,6 +8,7 @@ use super::answer::{self, Answer};
 use super::pins::{global, status_one, write_global, write_pin};
 use super::query::{self, Pairs, bad_request, first};
 use super::service::{ApiRequest, RestApi};
+use cluster_component::allowance::Allowance;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_types::pin::PinTypeFilter;
@@ -151,12 +152,19 @@ impl Search {
         let (order, limit) = (self.query.order, self.limit);
         let (mut results, mut cursor) = (self.results().await?, String::new());
         if let Some(limit) = limit {
-            let mut page: Vec<Found> = results.take(limit + 1).try_collect().await?;
+            let mut memory = Allowance::default();
+            let mut page: Vec<Found> =
+                results.take(limit + 1).and_then(|found| ready(hold(&mut memory, found))).try_collect().await?;
             if page.len() > limit {
                 page.pop();
                 cursor = order.cursor(&page[limit - 1].0);
             }
-            results = stream::iter(page).map(Ok).boxed();
+            results = stream::iter(page)
+                .map(move |found| {
+                    let _until_the_end = &memory;
+                    Ok(found)
+                })
+                .boxed();
         }
         Ok((results.ready_chunks(PAGE_MAX).map(Result::from_iter).boxed(), cursor))
     }
@@ -203,7 +211,10 @@ impl Search {
         if order == PinOrder::Cid {
             return Ok(found);
         }
+        let mut memory = Allowance::default();
         while let Some(result) = found.try_next().await? {
+            let result =
+                if limit.is_none_or(|limit| sorted.len() <= limit) { hold(&mut memory, result)? } else { result };
             sorted.insert(order.position(&result.0), result);
             match limit {
                 Some(limit) if sorted.len() > limit + 1 => drop(sorted.pop_last()),
@@ -230,6 +241,13 @@ impl Search {
             || concerned.any(|(_, at)| at.status != TrackerStatus::UNDEFINED && at.matches(self.status)))
             && self.size_bytes.as_ref().is_none_or(|wanted| size.is_some_and(|size| wanted.contains(&size)))
     }
+}
+
+/// Counts a result that stays in memory: its pin, its status and its text.
+fn hold(memory: &mut Allowance, found: Found) -> Result<Found, RpcError> {
+    Ok(memory
+        .take(3 * found.0.label_bytes() + size_of::<Found>(), "such a page", "give a smaller limit")
+        .map(|()| found)?)
 }
 
 fn each<T: Send + 'static>(pages: PageStream<T, RpcError>) -> BoxStream<'static, Result<T, RpcError>> {

@@ -32,10 +32,14 @@ pub(super) struct RestApi {
     pub(super) clock: Arc<dyn Clock>,
     /// The URL of the gateway, for links.
     pub(super) gateway_url: String,
+    /// The URL of the Pinning Service API, for the dashboard.
+    pub(super) pinning_url: Arc<str>,
     /// Limits the lists of CIDs that are handled at a time.
     pub(super) lists: bulk::Lists,
     /// Limits the streams of changes.
     pub(super) feeds: Slots,
+    /// Limits the downloads.
+    pub(super) downloads: Slots,
     /// Limits the log lines about unknown parameters.
     warned: Arc<Burst>,
 }
@@ -57,7 +61,17 @@ pub async fn bind(
     cluster_http::spool::use_folder(folder);
     let (gateway_url, lists, feeds) =
         (dashboard::gateway_url(config, gateway), bulk::Lists::default(), changes::slots());
-    let routes = RestApi { rpc: parts.rpc.clone(), adder, clock, gateway_url, lists, feeds, warned: Arc::default() };
+    let routes = RestApi {
+        rpc: parts.rpc.clone(),
+        adder,
+        clock,
+        gateway_url,
+        lists,
+        feeds,
+        pinning_url: config.pinning_url.as_str().into(),
+        downloads: content::slots(),
+        warned: Arc::default(),
+    };
     HttpApi::bind(config, folder, routes, parts).await
 }
 

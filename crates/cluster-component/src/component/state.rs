@@ -27,7 +27,7 @@ pub trait StateRead: Send + Sync + 'static {
         Ok(self.get(cid)?.map(Requests::shared).unwrap_or_default())
     }
 
-    /// As [`page`](Self::page), with the requests for each CID.
+    /// As [`short_page`](Self::short_page), with the requests for each CID.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -55,6 +55,14 @@ pub trait StateRead: Send + Sync + 'static {
     /// # Errors
     /// When the store cannot be read.
     fn page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Pin>, StateError>;
+
+    /// As [`page`](Self::page), but it can end early if the pins are large. Only an empty page is the end.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn short_page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Pin>, StateError> {
+        self.page(after, limit)
+    }
 
     /// All pins in the listing order. Pins that change meanwhile may be seen as before or after.
     fn list(self: Arc<Self>) -> PageStream<Pin, StateError>;

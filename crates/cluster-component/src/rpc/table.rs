@@ -182,6 +182,8 @@ rpc_table! {
         /// The version that is reported to clients.
         Open unary Version (()) -> VersionOf = |c, ()| value(VersionOf { version: c.cluster.version() }),
             for _ => value(VersionOf { version: c.cluster.version() });
+        /// The release of this program. The reference does not have it.
+        Trusted unary Release (()) -> VersionOf = |_c, ()| value(VersionOf { version: env!("CARGO_PKG_VERSION").into() });
         /// Succeeds if this peer can do its work; the error says what it is waiting for.
         Closed unary Ready (()) -> () = |c, ()| async move { c.cluster.check_ready() };
         /// Information about every member.

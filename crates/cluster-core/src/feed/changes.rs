@@ -22,6 +22,13 @@ pub(crate) fn with_requests(of_pin: Option<Entry>, before: &Requests, after: &Re
     of_pin.into_iter().chain(changed.filter_map(|owner| of_request(owner, before, after))).collect()
 }
 
+/// Whether an event adds or removes the very version of a request that was removed before.
+pub(super) fn repeats(entry: &Entry, removal: &Entry) -> bool {
+    let subjects = [entry.cid.map(|cid| cid.sort_key()).unwrap_or_default(), entry.owner.as_str().into()];
+    let adds = |subject: &Vec<u8>| entry.id == Entry::new(entry.kind, &[b"+", subject, &removal.removed]).id;
+    entry.removed == removal.removed || subjects.iter().any(adds)
+}
+
 fn of_request(owner: &Owner, before: &Requests, after: &Requests) -> Option<Entry> {
     let kinds = [EventKind::RequestAdded, EventKind::RequestChanged, EventKind::RequestRemoved];
     let pins = [before.of(owner), after.of(owner)];

@@ -1,13 +1,14 @@
 //! The trash of a peer: the removals that it has seen, each with the whole request. They are numbered without gaps, and
 //! leave in their order. Only the latest removal of a request is listed.
 
-use super::Entry;
 use super::keys::{REMOVALS, REMOVALS_BY_CID, REMOVALS_BY_USER, TRASH, number_in, numbered};
+use super::{Entry, changes};
 use crate::pinset::digest::short_hash;
 use cluster_types::access::Actor;
 use cluster_types::store::{Batch, DatastoreRead, DatastoreReadExt, StoreError, Table};
 use cluster_types::trash::{Removed, TrashQuery};
 use cluster_types::{Cid, Owner, Pin, Timestamp};
+use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::time::Duration;
 
@@ -35,21 +36,42 @@ impl Trash {
         Ok(Self { first, next, bytes })
     }
 
-    /// Adds the entries that have a removed request.
-    pub fn add(mut self, entries: &[Entry], now: Timestamp, batch: &mut Batch) {
-        let before = self;
-        for entry in entries.iter().filter(|entry| !entry.removed.is_empty()) {
-            let (Some(cid), mut row) = (entry.cid, now.unix_nanos().to_be_bytes().to_vec()) else { continue };
+    /// Adds the entries that have a removed request. Those that restore a request, or remove it again, get IDs that
+    /// follow from its last removal: receivers drop an ID that they know.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn add(
+        mut self,
+        store: &dyn DatastoreRead,
+        entries: &mut [Entry],
+        now: Timestamp,
+        batch: &mut Batch,
+    ) -> Result<(), StoreError> {
+        let (before, mut added) = (self, BTreeMap::new());
+        for entry in entries {
+            let Some(cid) = entry.cid.filter(|_| self.first < self.next || !entry.removed.is_empty()) else { continue };
+            let key = of_request(&cid, &entry.owner);
+            let last = added.get(&key).cloned().map_or_else(|| last_entry(store, &key), |last| Ok(Some(last)))?;
+            if let Some(last) = last.filter(|last| changes::repeats(entry, last)) {
+                entry.id = short_hash(&[&entry.id, &last.id]);
+            }
+            if entry.removed.is_empty() {
+                continue;
+            }
+            added.insert(key.clone(), entry.clone());
+            let mut row = now.unix_nanos().to_be_bytes().to_vec();
             entry.write(&mut row);
             self.bytes += row.len() as u64;
             batch.put(Table::Feed, numbered(REMOVALS, !self.next), row);
-            batch.put(Table::Feed, of_request(&cid, &entry.owner), self.next.to_be_bytes().to_vec());
+            batch.put(Table::Feed, key, self.next.to_be_bytes().to_vec());
             if entry.owner.is_user() {
                 batch.put(Table::Feed, numbered(&of_user(&entry.owner), !self.next), Vec::new());
             }
             self.next += 1;
         }
         self.put(before, batch);
+        Ok(())
     }
 
     /// Returns the batch that removes the next entries beyond these limits. It is empty if there are none.
@@ -139,6 +161,13 @@ impl Trash {
 pub fn latest(store: &dyn DatastoreRead, cid: &Cid, owner: &Owner) -> Result<Option<Removed>, StoreError> {
     let Some(number) = store.get(Table::Feed, &of_request(cid, owner))? else { return Ok(None) };
     Ok(read(store, number_in(&number))?.map(|(removed, _)| removed))
+}
+
+fn last_entry(store: &dyn DatastoreRead, request: &[u8]) -> Result<Option<Entry>, StoreError> {
+    let Some(number) = store.get(Table::Feed, request)? else { return Ok(None) };
+    Ok(store
+        .get(Table::Feed, &numbered(REMOVALS, !number_in(&number)))?
+        .and_then(|row| Entry::read_all(row.get(8..)?).ok()?.pop()))
 }
 
 /// An entry, and its stored bytes.

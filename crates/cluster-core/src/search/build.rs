@@ -63,7 +63,7 @@ impl Build {
                 }
             }
             Self::Filling(done, after) => match fill(pins, after, write)? {
-                Some(last) => Self::Filling(done + STEP as u64, Some(last)),
+                Some((count, last)) => Self::Filling(done + count, Some(last)),
                 None => Self::Done,
             },
             Self::Done => Self::Done,
@@ -88,14 +88,14 @@ impl Build {
     }
 }
 
-/// Indexes the next pins. Returns the last one, unless there are no more.
+/// Indexes the next pins. Returns their number and the last one, unless there are none.
 fn fill<P: Pins>(
     pins: &P,
     after: Option<Cid>,
     write: &mut dyn FnMut(Batch) -> Result<(), StoreError>,
-) -> Result<Option<Cid>, P::Error> {
+) -> Result<Option<(u64, Cid)>, P::Error> {
     let (page, mut batch) = (pins.requests_page(after.as_ref(), STEP)?, Batch::new());
-    let last = page.get(STEP - 1).and_then(Requests::cid);
+    let last = page.last().and_then(Requests::cid).map(|cid| (page.len() as u64, cid));
     page.iter().for_each(|requests| update(&Requests::default(), requests, &mut batch));
     Build::START.put(&mut batch);
     write(batch)?;

@@ -13,6 +13,9 @@ use std::collections::BinaryHeap;
 /// The rows of the first step, which is enough for a screen, and of later ones.
 const STEP_ROWS: (usize, usize) = (64, 1_024);
 
+/// A step ends early when its results have labels of this size.
+const STEP_BYTES: usize = 1 << 20;
+
 /// The positions that the first pass keeps, and later ones: about 20 MB.
 const SORTED: (usize, usize) = (2_000, 250_000);
 
@@ -74,7 +77,7 @@ impl Search {
         if self.sorted.len() > 0 {
             let rows = self.next_step_rows();
             let fetch = |position: Vec<u8>| pin_at(pins, &self.query, Some(self.query.order), &position).transpose();
-            return self.sorted.by_ref().take(rows).filter_map(fetch).collect::<Result<_, _>>().map(Some);
+            return take_step(self.sorted.by_ref().take(rows).filter_map(fetch)).map(Some);
         }
         if self.source.has_ended {
             return Ok(None);
@@ -91,12 +94,16 @@ impl Search {
     }
 
     fn walk<P: Pins>(&mut self, pins: &P) -> Result<Vec<Pin>, P::Error> {
-        let (rows, mut found) = (self.next_step_rows(), Vec::new());
-        for candidate in self.source.read(pins, &self.query, rows)? {
-            found.extend(self.source.fetch(pins, &self.query, candidate)?);
-        }
+        let rows = self.next_step_rows();
+        let mut rest = self.source.read(pins, &self.query, rows)?.into_iter();
+        let found = take_step(
+            rest.by_ref().filter_map(|candidate| self.source.fetch(pins, &self.query, candidate).transpose()),
+        )?;
         if let Some(last) = found.last() {
             self.query.after = self.query.order.position(last);
+            if rest.len() > 0 {
+                self.source.return_to(self.query.after.clone());
+            }
         }
         self.misses_left = (self.misses_left + found.len() * MISSES.1).saturating_sub(rows);
         if let Some(narrow) = self.next_source.as_ref().filter(|_| self.misses_left == 0 && !self.source.has_ended) {
@@ -137,4 +144,15 @@ impl Search {
         sorted.dedup();
         self.sorted = sorted.into_iter();
     }
+}
+
+fn take_step<E>(mut results: impl Iterator<Item = Result<Pin, E>>) -> Result<Vec<Pin>, E> {
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    while bytes < STEP_BYTES
+        && let Some(pin) = results.next().transpose()?
+    {
+        bytes += pin.label_bytes();
+        found.push(pin);
+    }
+    Ok(found)
 }

@@ -29,7 +29,7 @@ pub trait Pins {
     /// When the pinset cannot be read.
     fn get(&self, cid: &Cid) -> Result<Option<Pin>, Self::Error>;
 
-    /// Up to `limit` pins after this one, in the listing order. Fewer mean that there are no more.
+    /// Up to `limit` pins after this one, in the listing order. Only an empty page is the end.
     ///
     /// # Errors
     /// When the pinset cannot be read.

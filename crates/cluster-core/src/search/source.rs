@@ -71,6 +71,11 @@ impl Source {
         }
     }
 
+    /// Goes back, so that the rows after this suffix are read again.
+    pub(super) fn return_to(&mut self, suffix: Vec<u8>) {
+        (self.after, self.has_ended) = (suffix, false);
+    }
+
     /// Reads the next rows, at most `most`, and returns those that can be results.
     pub(super) fn read<P: Pins>(
         &mut self,
@@ -121,13 +126,10 @@ impl Source {
     fn read_pinset<P: Pins>(&mut self, pins: &P, query: &PinQuery, most: usize) -> Result<Vec<Pin>, P::Error> {
         let after = Cid::from_sort_key(&self.after).ok();
         let (last, page) = match &query.owner {
-            None => pins.page(after.as_ref(), most).map(|page| (page.get(most - 1).map(|pin| pin.cid), page))?,
+            None => pins.page(after.as_ref(), most).map(|page| (page.last().map(|pin| pin.cid), page))?,
             Some(owner) => {
                 let page = pins.requests_page(after.as_ref(), most)?;
-                (
-                    page.get(most - 1).and_then(Requests::cid),
-                    page.iter().filter_map(|requests| requests.of(owner)).collect(),
-                )
+                (page.last().and_then(Requests::cid), page.iter().filter_map(|requests| requests.of(owner)).collect())
             }
         };
         (self.has_ended, self.after) = (last.is_none(), last.map(|cid| cid.sort_key()).unwrap_or_default());

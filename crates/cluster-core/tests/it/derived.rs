@@ -99,7 +99,7 @@ fn any_name(chance: &Chance) -> String {
     (0..chance.below(4)).map(|_| parts[chance.place(parts.len())]).collect()
 }
 
-fn any_pin(chance: &Chance, cids: u64) -> Pin {
+pub(crate) fn any_pin(chance: &Chance, cids: u64) -> Pin {
     let time = || {
         if chance.one_in(4) { Timestamp::ZERO } else { Timestamp::from_unix(250 + chance.below(12).cast_signed(), 0) }
     };
@@ -122,7 +122,7 @@ fn any_pin(chance: &Chance, cids: u64) -> Pin {
     }
 }
 
-fn any_query(chance: &Chance) -> PinQuery {
+pub(crate) fn any_query(chance: &Chance) -> PinQuery {
     let (mut query, span) = (PinQuery::default(), || 248 + chance.below(9)..254 + chance.below(12));
     let how = ["exact", "iexact", "prefix", "iprefix", "partial", "ipartial"][chance.place(6)];
     query.name = chance.one_in(2).then(|| NameFilter::new(&any_name(chance), how).expect("known"));
@@ -185,6 +185,26 @@ fn the_pins_of_a_draining_peer_are_found_without_reading_the_others() {
     assert_eq!((found, world.pins_read.get()), ((0..6_000).step_by(10).map(cid).collect(), 600));
     assert!(plan(&[1]).is_none(), "a scan is faster for most pins");
     assert!(plan(&[0, 2]).is_none(), "no index has all of these");
+}
+
+#[test]
+fn a_step_of_a_search_returns_few_large_pins_and_skips_none() {
+    let world = World::default();
+    world.open(true);
+    let options = PinOptions {
+        name: "n".repeat(300_000),
+        metadata: Some([("k".into(), "v".into())].into()),
+        ..PinOptions::default()
+    };
+    world.apply((0..10).map(|number| (cid(number), Some(Pin::new(cid(number), options.clone())))));
+    for text in ["", "sort=newest", "meta-k=v"] {
+        let mut search = Search::new(PinQuery::from_pairs(&pin_query::parse_query(text)).unwrap(), &world).unwrap();
+        let steps: Vec<_> = std::iter::from_fn(|| search.step(&world).unwrap()).collect();
+        assert!(
+            steps.iter().all(|step| step.len() <= 4) && steps.iter().flatten().eq(world.pins.borrow().values()),
+            "{text}"
+        );
+    }
 }
 
 #[test]

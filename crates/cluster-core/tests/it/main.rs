@@ -3,6 +3,7 @@
 mod derived;
 mod forms;
 mod fuzz;
+mod owners;
 mod replication;
 mod trace;
 mod tracker;

@@ -32,7 +32,10 @@ impl Guard {
         let (hash, chosen) = self.hash(name, change.password.as_deref().unwrap_or("")).await?;
         let _one_at_a_time = self.users.changing.lock().await;
         if by.is_none() {
-            self.check_first(rights).await?;
+            self.check_nobody_has_users().await?;
+        }
+        if !self.users.exist() && rights.role != Role::Admin && !by.is_some_and(|by| self.manages_cluster(by)) {
+            return Err(invalid("the first user must have the role admin, because the APIs need a login from then on"));
         }
         if self.account(name).await?.0.is_some()
             || self.configured().is_some_and(|users| users.password_text(name).is_some())
@@ -118,18 +121,15 @@ impl Guard {
         Ok((Account::read(&records, name), records))
     }
 
-    /// A client without a login can add a user only while no peer knows one, and must not lock itself out.
-    async fn check_first(&self, rights: Rights) -> Result<(), Refused> {
+    /// A client without a login can add a user only while no peer knows one.
+    async fn check_nobody_has_users(&self) -> Result<(), Refused> {
         self.users.look_here().await?;
         self.users.ask_others().await?;
-        match (self.is_closed(), self.users.exist() || rights.role == Role::Admin) {
-            (true, _) => {
+        match self.is_closed() {
+            true => {
                 Err(Refused::new(StatusCode::UNAUTHORIZED, "unauthorized: the cluster has users: log in as an admin"))
             }
-            (_, false) => {
-                Err(invalid("the first user must have the role admin, because the APIs need a login from then on"))
-            }
-            _ => Ok(()),
+            false => Ok(()),
         }
     }
 

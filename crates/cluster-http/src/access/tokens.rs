@@ -124,7 +124,7 @@ impl Guard {
         }
     }
 
-    fn manages_cluster(&self, user: &User) -> bool {
+    pub(super) fn manages_cluster(&self, user: &User) -> bool {
         user.role == Role::Admin
             && (user.is_of_cluster() || self.configured().is_some_and(|configured| configured.manages_cluster))
     }

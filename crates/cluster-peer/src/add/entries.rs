@@ -1,13 +1,13 @@
 //! Turns uploaded entries into blocks: cuts files, builds directories, sends the blocks to where they are stored, and
 //! sends the client a line for each entry that is done.
 
-use super::allowance::Allowance;
 use super::cutter::{Cutter, threads};
 use super::destinations::Destinations;
 use super::metering::Meter;
 use super::scratch::Room;
 use super::sharded::Shards;
 use bytes::Bytes;
+use cluster_component::allowance::Allowance;
 use cluster_component::component::{Part, PartKind};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;

@@ -1,7 +1,7 @@
 //! The adder: cuts uploaded content into blocks, stores them at the peers that will hold it, and pins it.
 
 pub mod adder;
-mod allowance;
+
 mod car;
 mod cutter;
 mod destinations;

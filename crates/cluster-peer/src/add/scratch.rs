@@ -1,6 +1,6 @@
 //! A temporary file for the entries of directories, if there are too many for memory.
 
-use super::allowance::Allowance;
+use cluster_component::allowance::Allowance;
 use cluster_component::errors::{ClusterError, ConnectorError};
 use dag::tree::{Directory, Outside, Scratch};
 use std::fs::File;

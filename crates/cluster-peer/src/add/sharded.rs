@@ -5,9 +5,9 @@
 //! shards, at every peer; and the root, as the meta pin that represents all of this. If the add fails before that, its
 //! pins are removed.
 
-use super::allowance::Allowance;
 use super::destinations::{Destinations, Outcome};
 use super::stored::{Blocks, pin_at_one};
+use cluster_component::allowance::Allowance;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{Cluster as ClusterRpc, Consensus as ConsensusRpc, Rpc, RpcErrorKind, Target};

@@ -171,7 +171,7 @@ impl Feed {
         self.ledger.count(of_users.filter_map(|entry| Some((entry.cid?, Size::default()))))?;
         let mut batch = Batch::new();
         if !self.trash_retention.is_zero() {
-            Trash::load(&*self.store)?.add(&taken.entries, self.clock.now().wall, &mut batch);
+            Trash::load(&*self.store)?.add(&*self.store, &mut taken.entries, self.clock.now().wall, &mut batch)?;
         }
         taken.entries.iter_mut().for_each(|entry| entry.removed.clear());
         // The outbox of `mapstate` is in another datastore, which a crash empties.

@@ -149,7 +149,7 @@ impl DsState {
     fn page_of<T>(
         &self,
         after: Option<&Cid>,
-        limit: usize,
+        limit: (usize, usize),
         read: impl Fn(Cid, &[u8]) -> Result<T, StateError>,
     ) -> Result<Vec<T>, StateError> {
         let from = after.map_or_else(|| Bound::Included(PINS.to_vec()), |cid| Bound::Excluded(cid.sort_key()));
@@ -332,7 +332,11 @@ impl StateRead for DsState {
     }
 
     fn page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Pin>, StateError> {
-        self.page_of(after, limit, pin)
+        self.page_of(after, (limit, usize::MAX), pin)
+    }
+
+    fn short_page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Pin>, StateError> {
+        self.page_of(after, (limit, listing::SHORT), pin)
     }
 
     fn requests(&self, cid: &Cid) -> Result<Requests, StateError> {
@@ -342,7 +346,7 @@ impl StateRead for DsState {
     }
 
     fn requests_page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Requests>, StateError> {
-        self.page_of(after, limit, requests)
+        self.page_of(after, (limit, listing::SHORT), requests)
     }
 
     fn records(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, StateError> {

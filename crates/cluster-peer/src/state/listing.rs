@@ -9,13 +9,17 @@ use futures::StreamExt;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
-/// The next pins of a table, at most `limit`. `pin` reads a row, or returns `None` if it is not a pin. Damaged pins are
+/// The stored bytes after which a short page ends. A page of ordinary pins has fewer.
+pub(super) const SHORT: usize = 256 << 10;
+
+/// The next pins of a table: at most `limit`, and no more once they have `bytes`.
+/// `pin` reads a row, or returns `None` if it is not a pin. Damaged pins are
 /// left out.
 pub(super) fn page<T>(
     store: &dyn Datastore,
     table: Table,
     from: Bound<Vec<u8>>,
-    limit: usize,
+    (limit, mut bytes): (usize, usize),
     pin: impl Fn(&[u8], &[u8]) -> Option<Result<T, StateError>>,
 ) -> Result<Vec<T>, StateError> {
     let mut pins = Vec::with_capacity(limit.min(PAGE_MAX));
@@ -24,11 +28,14 @@ pub(super) fn page<T>(
     }
     store.scan(table, from.as_ref().map(Vec::as_slice), Bound::Unbounded, &mut |key, row| {
         match pin(key, row) {
-            Some(Ok(pin)) => pins.push(pin),
+            Some(Ok(pin)) => {
+                bytes = bytes.saturating_sub(row.len());
+                pins.push(pin);
+            }
             Some(Err(error)) => tracing::warn!(%error, "skipping an unreadable pin in the list"),
             None => {}
         }
-        if pins.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        if pins.len() < limit && bytes > 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     Ok(pins)
 }
@@ -37,10 +44,10 @@ pub(super) fn page<T>(
 pub(super) fn list<S: StateRead>(state: Arc<S>) -> PageStream<Pin, StateError> {
     futures::stream::unfold((state, Some(None::<Cid>)), |(state, position)| async move {
         let after = position?;
-        match state.page(after.as_ref(), PAGE_MAX) {
+        match state.short_page(after.as_ref(), PAGE_MAX) {
             Ok(pins) if pins.is_empty() => None,
             Ok(pins) => {
-                let next = if pins.len() < PAGE_MAX { None } else { pins.last().map(|pin| Some(pin.cid)) };
+                let next = pins.last().map(|pin| Some(pin.cid));
                 Some((Ok(pins), (state, next)))
             }
             Err(error) => Some((Err(error), (state, None))),

@@ -31,7 +31,7 @@ impl Pins for Pinset {
     }
 
     fn page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Pin>, StateError> {
-        self.state.page(after, limit)
+        self.state.short_page(after, limit)
     }
 
     fn requests(&self, cid: &Cid) -> Result<Requests, StateError> {

@@ -38,7 +38,7 @@ impl ReplicaState {
         row.map_or(Ok(None), |row| read(&row, cid).map_err(|error| damaged(cid, &error)))
     }
 
-    fn read_page<T>(&self, after: Option<&Cid>, limit: usize, read: Read<T>) -> Result<Vec<T>, StateError> {
+    fn read_page<T>(&self, after: Option<&Cid>, limit: (usize, usize), read: Read<T>) -> Result<Vec<T>, StateError> {
         let from = after.map_or(Bound::Unbounded, |cid| Bound::Excluded(cid.sort_key()));
         listing::page(&*self.store, Table::CrdtPins, from, limit, |key, row| {
             let cid = Cid::from_sort_key(key).ok()?;
@@ -74,11 +74,15 @@ impl StateRead for ReplicaState {
     }
 
     fn page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Pin>, StateError> {
-        self.read_page(after, limit, Row::pin_in)
+        self.read_page(after, (limit, usize::MAX), Row::pin_in)
+    }
+
+    fn short_page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Pin>, StateError> {
+        self.read_page(after, (limit, listing::SHORT), Row::pin_in)
     }
 
     fn requests_page(&self, after: Option<&Cid>, limit: usize) -> Result<Vec<Requests>, StateError> {
-        self.read_page(after, limit, requests_in)
+        self.read_page(after, (limit, listing::SHORT), requests_in)
     }
 
     fn records(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, StateError> {

@@ -45,6 +45,7 @@ pub(super) async fn import(
     request: &ProxyRequest,
     body: RequestBody,
 ) -> Result<Answer, Refused> {
+    let slots = body.admission();
     if request.flag("local-only", false) && request.pins_roots() {
         return Err(Refused::wrong("options local-only and pin-roots are not compatible"));
     }
@@ -56,7 +57,7 @@ pub(super) async fn import(
     let stats = json!({ "Stats": { "BlockCount": read.blocks, "BlockBytesCount": read.bytes } });
     let stats = request.flag("stats", false).then(|| Bytes::from(line(&stats)));
     let (rpc, offline) = (rpc.clone(), Arc::clone(node).within(GoDuration::default()));
-    let lines = outlast::work(async move {
+    let lines = outlast::work(slots, async move {
         let (_until_pinned, mut lines) = (lease, Vec::new());
         for root in read.roots {
             let complete = whole(&offline, root).try_for_each(async |_| Ok(())).await;

@@ -1,10 +1,10 @@
 //! `cat` and `ls`: files and directories.
 
-use super::super::pins::OBJECT_BYTES_MAX;
 use super::{Node, Refused, arguments, as_bytes, as_lines, line, number, resolve};
 use crate::options::CidFormat;
 use crate::request::{Answer, ProxyRequest};
 use bytes::Bytes;
+use cluster_component::allowance::Allowance;
 use cluster_component::content::{ContentBytes, ContentEntry, ContentKind, ContentStat};
 use cluster_types::{Cid, Timestamp};
 use dag::pb;
@@ -108,13 +108,13 @@ pub(super) async fn list(node: &Node, request: &ProxyRequest) -> Result<Answer, 
         let all = stream::iter(listings).flat_map(|(path, links)| links.map_ok(move |page| one_by_one(&path, &page)));
         return as_lines(request, all.boxed()).await;
     }
-    let (mut whole, mut bytes) = (Vec::new(), 0);
+    let (mut whole, mut memory) = (Vec::new(), Allowance::default());
     for (path, mut pages) in listings {
         let mut links: Vec<Link> = Vec::new();
         while let Some(page) = pages.next().await.transpose().map_err(Refused::failed)? {
             // An entry takes 160 bytes plus its name and target: its CID, its numbers, and the names of its fields.
-            bytes += page.iter().map(|link| link.name.len() + link.target.len() + 160).sum::<usize>();
-            if bytes > OBJECT_BYTES_MAX {
+            // It is in memory as a value and as text.
+            if !memory.try_take(page.iter().map(|link| 2 * (link.name.len() + link.target.len() + 160)).sum()) {
                 return Err(Refused::failed("the list is too long to buffer: use stream=true"));
             }
             links.extend(page);
@@ -123,7 +123,7 @@ pub(super) async fn list(node: &Node, request: &ProxyRequest) -> Result<Answer, 
         whole.push((path, links));
     }
     let objects = whole.iter().map(|(path, links)| Listed { path, links }).collect();
-    Ok(request.object(&Listing { objects }))
+    Ok(request.large_object(&Listing { objects }))
 }
 
 fn one_by_one(path: &str, links: &[Link]) -> Bytes {

@@ -3,8 +3,8 @@
 use super::{
     Node, Refused, arguments, as_bytes, as_lines, done, exactly, first_part, interfaces, line, number, resolve,
 };
-use crate::pins::OBJECT_BYTES_MAX;
 use crate::request::{Answer, ProxyRequest};
+use cluster_component::allowance::Allowance;
 use cluster_component::component::PartKind;
 use cluster_component::content::{ContentKind, is_missing_link};
 use cluster_component::errors::ConnectorError;
@@ -34,12 +34,11 @@ pub(super) async fn find(node: &Node, text: &str) -> Result<Cid, Refused> {
 
 pub(super) async fn list(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
     let path = request.arguments().into_iter().next().unwrap_or_else(|| "/".into());
-    let (cid, mut entries, mut bytes) = (find(node, &path).await?, Vec::new(), 0);
+    let (cid, mut entries, mut memory) = (find(node, &path).await?, Vec::new(), Allowance::default());
     if node.kind(&cid).await? == ContentKind::Directory {
         let mut pages = Arc::clone(node).list(cid);
         while let Some(page) = pages.try_next().await? {
-            bytes += page.iter().map(|entry| entry.name.len() + ENTRY_BYTES).sum::<usize>();
-            if bytes > OBJECT_BYTES_MAX {
+            if !memory.try_take(page.iter().map(|entry| 2 * (entry.name.len() + ENTRY_BYTES)).sum()) {
                 return Err(Refused::failed(format!("the list is too long to buffer: use `ls --stream {cid}`")));
             }
             entries.extend(page.into_iter().map(|entry| (entry.name, entry.cid)));
@@ -58,7 +57,7 @@ pub(super) async fn list(node: &Node, request: &ProxyRequest) -> Result<Answer, 
         };
         listed.push(json!({ "Name": name, "Type": u8::from(is_directory), "Size": size, "Hash": hash }));
     }
-    Ok(request.object(&json!({ "Entries": Some(listed).filter(|listed| !listed.is_empty()) })))
+    Ok(request.large_object(&json!({ "Entries": Some(listed).filter(|listed| !listed.is_empty()) })))
 }
 
 pub(super) async fn read(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {

@@ -5,6 +5,7 @@ use crate::indirect::held_roots;
 use crate::options::CidFormat;
 use crate::request::{Answer, ProxyRequest};
 use bytes::Bytes;
+use cluster_component::allowance::Allowance;
 use cluster_component::rpc::Rpc;
 use cluster_types::Cid;
 use dag::{links, pb};
@@ -13,8 +14,8 @@ use serde::Serialize;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The maximum number of links that are remembered with `unique`. They take 400 MB.
-const SEEN_MAX: usize = 4 << 20;
+/// The memory for a link that is remembered with `unique`, with the free room of its table.
+const SEEN_BYTES: usize = 200;
 
 /// The maximum depth of a walk. On each level, the links of a block stay in memory until the walk has passed them.
 const DEPTH_MAX: usize = 1_024;
@@ -54,6 +55,7 @@ struct Walk {
     below: Option<Cid>,
     /// The links that were seen, each with the smallest depth at which this happened.
     seen: HashMap<Cid, usize>,
+    memory: Allowance,
 }
 
 pub(super) async fn refs(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
@@ -63,7 +65,15 @@ pub(super) async fn refs(node: &Node, request: &ProxyRequest) -> Result<Answer, 
         roots.push(resolve(node, &path).await?);
     }
     let roots = roots.into_iter();
-    let walk = Walk { node: Arc::clone(node), wanted, roots, levels: Vec::new(), below: None, seen: HashMap::new() };
+    let walk = Walk {
+        node: Arc::clone(node),
+        wanted,
+        roots,
+        levels: Vec::new(),
+        below: None,
+        seen: HashMap::new(),
+        memory: Allowance::default(),
+    };
     let rows = stream::unfold(Some(walk), |walk| async move {
         let mut walk = walk?;
         // As in Kubo: if a block cannot be read, the last row contains the error.
@@ -138,8 +148,8 @@ impl Walk {
         if !self.wanted.unique {
             return Ok((true, deeper));
         }
-        if self.seen.len() >= SEEN_MAX {
-            return Err(format!("there are more than {SEEN_MAX} links: omit unique, or list a smaller DAG"));
+        if !self.seen.contains_key(&cid) && !self.memory.try_take(SEEN_BYTES) {
+            return Err("the peer has no memory left for more links: omit unique, or list a smaller DAG".into());
         }
         match self.seen.get(&cid) {
             Some(before) if *before <= depth => Ok((false, false)),
@@ -261,7 +271,15 @@ mod tests {
         let wanted = Wanted { format: "<dst>".into(), unique: false, cids: CidFormat::default(), depth_max: u64::MAX };
         let roots = Vec::from_iter(root).into_iter();
         let node = Arc::new(Blocks(blocks));
-        let mut walk = Walk { node, wanted, roots, levels: Vec::new(), below: None, seen: HashMap::new() };
+        let mut walk = Walk {
+            node,
+            wanted,
+            roots,
+            levels: Vec::new(),
+            below: None,
+            seen: HashMap::new(),
+            memory: Allowance::default(),
+        };
         let mut listed = 0;
         loop {
             match walk.next().await {

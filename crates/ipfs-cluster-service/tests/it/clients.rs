@@ -4,10 +4,9 @@
 //! tests say that they were skipped.
 
 use crate::embedded;
-use crate::peer::{Peer, free_port};
+use crate::peer::Peer;
+use crate::tenants::Member;
 use serde_json::Value;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -70,8 +69,8 @@ fn proc_no_request_that_our_openapi_document_allows_or_forbids_breaks_the_server
     let header = ["--header", "TE: trailers"];
     command.args(["run", &format!("{url}/openapi.json"), "--url", &url, "--checks", CHECKS]).args(header);
     command.args(["--phases", "coverage,fuzzing", "--max-examples", "30", "--seed", "1", "--continue-on-failure"]);
-    // The change feed has no end.
-    command.args(["--exclude-path", "/changes"]);
+    // The change feed has no end, and after the first user all other requests would only get 401.
+    command.args(["--exclude-path", "/changes", "--exclude-operation-id", "UserAdd"]);
     let hooks = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/clients/schemathesis_hooks.py");
     command.env("SCHEMATHESIS_HOOKS", hooks);
     // It stores what it has learned in its working directory.
@@ -82,9 +81,9 @@ fn proc_no_request_that_our_openapi_document_allows_or_forbids_breaks_the_server
     assert!(said.contains("passed"), "nothing was asked: {said}");
 }
 
-/// Runs the nine checks of the suite. Some of them need the specification.
+/// Runs the nine checks of the suite, which expects to see no pins of others. Some of them need the specification.
 #[test]
-fn proc_the_pinning_service_is_compliant() {
+fn proc_the_pinning_service_is_compliant_for_a_tenant() {
     let Some(suite) = installed("js/node_modules/@ipfs-shipyard/pinning-service-compliance") else { return };
     let Some(specification) = std::env::var_os(SPECIFICATION) else {
         return cluster_testkit::skip(format!(
@@ -92,15 +91,9 @@ fn proc_the_pinning_service_is_compliant() {
         ));
     };
     let home = tempfile::tempdir().expect("home");
-    embedded::init(home.path());
-    let file = home.path().join("service.json");
-    let mut config: Value = serde_json::from_slice(&std::fs::read(&file).expect("read")).expect("JSON");
-    let (port, section) = (free_port(), &mut config["api"]["pinsvcapi"]);
-    section["http_listen_multiaddress"] = format!("/ip4/127.0.0.1/tcp/{port}").into();
-    section["basic_auth_credentials"] = serde_json::json!({ "somebody": "secret" });
-    std::fs::write(&file, config.to_string()).expect("written");
-    let _peer = Peer::start(home.path());
-    let token = token(port);
+    let member = Member::start(&[], &[], |_| {});
+    let [_, token, other] = member.add_team();
+    let (port, foreign) = (member.service, member.upload(&other, "", b"of another tenant"));
 
     // The suite reads the specification from the network, and has no option for another place. So a copy of it is
     // changed.
@@ -118,24 +111,15 @@ fn proc_the_pinning_service_is_compliant() {
 
     let endpoint = format!("http://127.0.0.1:{port}");
     let mut command = Command::new("node");
-    command.arg(copy.join("dist/src/index.js")).args(["-s", &endpoint, &token]).current_dir(&copy);
+    command
+        .arg(copy.join("dist/src/index.js"))
+        .args(["-s", &endpoint, token.trim_start_matches("Bearer ")])
+        .current_dir(&copy);
     let output = command.output().expect("node runs");
 
     let report = copy.join("dist/docs/127.0.0.1.json");
     let report = std::fs::read(&report).unwrap_or_else(|error| panic!("no report: {error}\n{}", said(&output)));
     let report: Value = serde_json::from_slice(&report).expect("JSON");
     assert_eq!((&report["passed"], &report["total"]), (&9.into(), &9.into()), "{report}\n{}", said(&output));
-}
-
-/// Returns a bearer token of that service, for `somebody:secret`.
-fn token(port: u16) -> String {
-    let head = "POST /token HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 0\r\n\
-                Authorization: Basic c29tZWJvZHk6c2VjcmV0\r\n\r\n";
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
-    stream.write_all(head.as_bytes()).expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer");
-    let (_, body) = answer.split_once("\r\n\r\n").expect("a body");
-    let body: Value = serde_json::from_str(body).expect("JSON");
-    body["token"].as_str().expect("a token").to_owned()
+    assert_eq!(member.cids(&other), [foreign]);
 }

@@ -53,6 +53,7 @@ mod reverse_proxies;
 mod same_identity;
 mod sharded;
 mod state;
+mod tenants;
 mod together;
 mod traces;
 mod tree;

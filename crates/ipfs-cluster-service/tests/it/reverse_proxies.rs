@@ -175,7 +175,7 @@ fn proc_a_direct_client_gets_progress_while_it_uploads() {
 }
 
 /// A real proxy. It is killed when it is dropped.
-struct Running(Child);
+pub(crate) struct Running(pub(crate) Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -184,14 +184,33 @@ impl Drop for Running {
     }
 }
 
+/// The file of a program. Without one, this reports that the test is skipped.
+pub(crate) fn installed(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let file = std::env::split_paths(&path)
+        .chain(["/usr/sbin".into()])
+        .map(|folder| folder.join(program))
+        .find(|file| file.is_file());
+    if file.is_none() {
+        cluster_testkit::skip(format!("{program} is not in PATH"));
+    }
+    file
+}
+
+pub(crate) fn set_up_nginx(command: &mut Command, folder: &Path, servers: &str) {
+    let paths =
+        ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};")).concat();
+    // Without the user, an nginx that root starts could not use its own folders. Others ignore it.
+    let main = "daemon off; master_process off; user root; pid nginx.pid; events {}";
+    std::fs::write(folder.join("nginx.conf"), format!("{main} http {{ access_log off; {paths} {servers} }}"))
+        .expect("written");
+    command.arg("-p").arg(folder).args(["-e", "stderr", "-c", "nginx.conf"]);
+}
+
 /// Uploads through a real proxy. `set_up` gets the command, a folder, and for each API the port to listen on and its
 /// own.
 fn check_real(program: &str, set_up: impl Fn(&mut Command, &Path, [(u16, u16); 2])) {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut places = std::env::split_paths(&path).chain(["/usr/sbin".into()]).map(|folder| folder.join(program));
-    let Some(file) = places.find(|file| file.is_file()) else {
-        return cluster_testkit::skip(format!("{program} is not in PATH"));
-    };
+    let Some(file) = installed(program) else { return };
     let (site, ports, mut command) = (Site::new(80), [free_port(), free_port()], Command::new(file));
     let folder = site.home.path();
     set_up(&mut command, folder, [0, 1].map(|api| (ports[api], site.ports[api])));
@@ -240,14 +259,7 @@ fn proc_uploads_arrive_whole_through_nginx_by_default_and_as_in_the_manual() {
             let server = |(port, to): (u16, u16)| {
                 format!("server {{ listen 127.0.0.1:{port}; {} }}", location.replace("9094", &to.to_string()))
             };
-            let paths =
-                ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};"));
-            let (paths, servers) = (paths.concat(), ports.map(server).concat());
-            // Without the user, an nginx that root starts could not use its own folders. Others ignore it.
-            let main = "daemon off; master_process off; user root; pid nginx.pid; events {}";
-            let config = format!("{main} http {{ access_log off; {paths} {servers} }}");
-            std::fs::write(folder.join("nginx.conf"), config).expect("written");
-            command.arg("-p").arg(folder).args(["-e", "stderr", "-c", "nginx.conf"]);
+            set_up_nginx(command, folder, &ports.map(server).concat());
         });
     }
 }

@@ -1,15 +1,17 @@
 //! Routes that read pinned content: downloads, and lists of directories.
 //!
-//! `blocks` gets blocks from the IPFS connector, `reader` makes files and directories of them, `headers` has the HTTP
-//! details of a download, and `slot` limits how many run at a time.
+//! `blocks` gets blocks from the IPFS connector, `reader` makes files and directories of them, and `headers` has the HTTP
+//! details of a download.
 
 mod blocks;
 mod headers;
 mod reader;
-mod slot;
 
 use self::reader::Reader;
-use self::slot::Slot;
+use cluster_component::memory::scaled;
+use cluster_http::server::Slots;
+use std::time::Duration;
+
 use super::answer::{self, Answer};
 use super::pins;
 use super::query::{bad_request, first};
@@ -23,13 +25,18 @@ use cluster_http::archive;
 use cluster_http::server::{Ending, chunked};
 use cluster_types::{Cid, IpfsPath};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
-use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, ETAG, RETRY_AFTER};
+use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, ETAG};
 use http::{Response, StatusCode};
 use serde::Serialize;
 use std::sync::Arc;
 
 /// For how many entries of a directory the root block is read at a time.
 const ENTRIES_AT_ONCE: usize = 4;
+
+/// The slots of downloads and lists. Each keeps a few blocks in memory while its client reads.
+pub(super) fn slots() -> Slots {
+    Slots::new("downloads", scaled(32), Duration::from_secs(10))
+}
 
 /// Responds with the bytes of a file, or with a tar file.
 pub(super) async fn download(api: &RestApi, path: &str, request: &ApiRequest) -> Result<Answer, Answer> {
@@ -84,12 +91,12 @@ async fn open(api: &RestApi, path: &str, request: &ApiRequest) -> Result<Opened,
     let root = path.root().ok_or_else(|| bad_request("the path must begin with /ipfs/ and the CID of a pin"))?;
     let pin = api.rpc.call::<Cluster::PinGet>(Target::Local, root).await;
     pins::naming_pinned_form(api, root, pin).await.map_err(|error| answer::failure(&error))?;
-    let slot = Slot::take(request.user.as_ref().map(|user| user.name.clone())).map_err(|text| {
-        let mut refusal = answer::refusal(StatusCode::TOO_MANY_REQUESTS, text);
-        headers::set(&mut refusal, RETRY_AFTER, "5");
-        refusal
-    })?;
-    let reader = Arc::new(Reader::new(api.rpc.clone(), slot));
+    request
+        .admission
+        .hold(&api.downloads)
+        .await
+        .map_err(|busy| answer::refusal(StatusCode::SERVICE_UNAVAILABLE, busy.to_string()))?;
+    let reader = Arc::new(Reader::new(api.rpc.clone()));
     let names: Vec<&str> = path.segments().skip(2).collect();
     let cid = reader.resolve(&root, &names.join("/")).await.map_err(refusal)?.cid;
     let kind = reader.kind(&cid).await.map_err(refusal)?;

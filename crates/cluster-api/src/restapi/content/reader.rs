@@ -2,7 +2,7 @@
 //! decide how much memory this takes.
 
 use super::blocks::{Blocks, ReadAhead};
-use super::slot::Slot;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::PageStream;
@@ -36,13 +36,12 @@ pub(super) struct Reader {
     blocks: Arc<Blocks>,
     open_bytes: Arc<Semaphore>,
     path_bytes: Arc<Semaphore>,
-    _slot: Slot,
 }
 
 impl Reader {
-    pub(super) fn new(rpc: Rpc, slot: Slot) -> Self {
+    pub(super) fn new(rpc: Rpc) -> Self {
         let [open_bytes, path_bytes] = [OPEN_BYTES_MAX, PATH_BYTES_MAX].map(|bytes| Arc::new(Semaphore::new(bytes)));
-        Self { blocks: Arc::new(Blocks::new(rpc)), open_bytes, path_bytes, _slot: slot }
+        Self { blocks: Arc::new(Blocks::new(rpc)), open_bytes, path_bytes }
     }
 
     /// The entries of a directory, in its order.
@@ -132,14 +131,14 @@ impl Content for Reader {
     /// The range must be within the declared size of the file: it is an error if the bytes end earlier.
     fn read(self: Arc<Self>, file: Cid, range: Range<u64>) -> ContentBytes {
         let (left, blocks) = (range.end - range.start, ReadAhead::new(Arc::clone(&self.blocks)));
-        // The stream owns `self`, for its slot.
-        let start = (self, FileReader::new(*file, range), blocks, left);
-        let pieces = stream::try_unfold(start, move |(this, mut reader, mut blocks, left)| async move {
+
+        let start = (FileReader::new(*file, range), blocks, left);
+        let pieces = stream::try_unfold(start, move |(mut reader, mut blocks, left)| async move {
             while let Some(cid) = reader.need() {
                 let bytes = reader.supply(&blocks.get(Cid(cid)).await?).map_err(unreadable)?;
                 if !bytes.is_empty() {
                     let left = left.saturating_sub(bytes.len() as u64);
-                    return Ok(Some((bytes, (this, reader, blocks, left))));
+                    return Ok(Some((bytes, (reader, blocks, left))));
                 }
             }
             match left {

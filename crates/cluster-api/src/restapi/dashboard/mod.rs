@@ -3,13 +3,13 @@
 use super::answer::{self, Answer};
 use super::config::RestApiConfig;
 use super::service::{ApiRequest, RestApi};
+use crate::common::config::url_of;
 use crate::common::http_api::Access;
 use cluster_http::server::buffered;
 use cluster_types::Multiaddr;
 use cluster_types::access::Role;
 use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, Response, StatusCode};
-use multiaddr::Protocol;
 
 /// Only these files can run, they can reach only this API, and the browser refuses to parse any string as HTML.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; connect-src 'self'; \
@@ -59,16 +59,14 @@ pub(super) fn session(api: &RestApi, access: &Access, request: &ApiRequest) -> A
     let warnings = if role == Role::Admin { (access.warnings)() } else { Vec::new() };
     answer::object(Ok(serde_json::json!({
         "user": user, "role": role, "tenant": tenant, "cluster_user": of_cluster, "gateway_url": api.gateway_url,
-        "warnings": warnings,
+        "pinning_url": *api.pinning_url, "warnings": warnings,
     })))
 }
 
 /// The configured gateway, or that of the embedded node, or Kubo's default.
 pub(super) fn gateway_url(config: &RestApiConfig, embedded: Option<&Multiaddr>) -> String {
-    match embedded.into_iter().flatten().collect::<Vec<_>>()[..] {
-        _ if !config.gateway_url.is_empty() => config.gateway_url.trim_end_matches('/').to_owned(),
-        [Protocol::Ip4(ip), Protocol::Tcp(port), ..] => format!("http://{ip}:{port}"),
-        [Protocol::Ip6(ip), Protocol::Tcp(port), ..] => format!("http://[{ip}]:{port}"),
-        _ => "http://127.0.0.1:8080".to_owned(),
+    match config.gateway_url.trim_end_matches('/') {
+        "" => embedded.and_then(|address| url_of("http", address)).unwrap_or_else(|| "http://127.0.0.1:8080".into()),
+        configured => configured.to_owned(),
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn with_schemas(mut schemas: Value) -> Value {
     schemas["Usage"] = object(json!({
         "user": text, "pins": number, "bytes": number, "pins_without_size": number, "quota_bytes": quota, "quota_pins": quota,
     }));
-    let space = json!({"type": ["object", "null"], "properties": {"used_bytes": number, "total_bytes": number}});
+    let space = json!({"type": ["object", "null"], "properties": {"used_bytes": number, "total_bytes": number, "release": text}});
     schemas["Space"] = json!({"type": "object", "additionalProperties": space});
     schemas["Removed"] = object(json!({
         "number": number, "removed_at": {"type": "string", "format": "date-time"}, "user": text, "token": text,

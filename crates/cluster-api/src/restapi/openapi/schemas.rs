@@ -57,7 +57,7 @@ pub(super) fn schemas() -> Value {
         })),
         "Session": object(json!({
             "user": {"type": ["string", "null"]}, "role": text(), "tenant": {"type": "boolean"}, "cluster_user": {"type": "boolean"},
-            "gateway_url": text(), "warnings": maybe_texts(),
+            "gateway_url": text(), "pinning_url": text(), "warnings": maybe_texts(),
         })),
         "Token": object(json!({"token": text()})),
         "Explanation": object(json!({

@@ -48,6 +48,8 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
         serde_json::to_vec(&pin).expect("JSON"),
         row.encode(),
         [&[2; 13][..], &[34], &cid.to_bytes(), b"\0\x04name\0"].concat(),
+        [&[0x84; 13][..], b"\0\0\0\0\x04ann:\x08user:ann\x01x"].concat(),
+        b"replication-min=2&expire-in=1h&meta-a=b&unset-meta=c".to_vec(),
         b"name=a&match=iprefix&created-after=2030-01-01&sort=name&cursor=AmEA".to_vec(),
         attention_key(Class::Unpin, 7, &cid.sort_key()),
     ]
@@ -78,5 +80,7 @@ pub(crate) fn check(bytes: &[u8]) {
     assert!(Entry::read_all(bytes).unwrap_or_default().len() <= bytes.len() / 17);
     assert!(Watch::from_bytes(bytes).is_none_or(|watch| Watch::from_bytes(&watch.to_bytes()) == Some(watch)));
     assert!(Member::from_bytes(bytes).is_none_or(|member| member.to_bytes() == bytes));
-    let _valid_or_not = PinQuery::from_pairs(&cluster_types::pin_query::parse_query(&String::from_utf8_lossy(bytes)));
+    let pairs = cluster_types::pin_query::parse_query(&String::from_utf8_lossy(bytes));
+    let _valid_or_not =
+        (PinQuery::from_pairs(&pairs), cluster_types::pin_change::PinChange::from_pairs(&pairs, Timestamp::ZERO));
 }

@@ -119,7 +119,7 @@ fn the_whole_pinset(consensus: &'static str) {
     unpin(&cluster, 6);
 
     cluster.stop_all();
-    (0..3).for_each(|at| cluster.run(at, &restore.step(2, "ipfs-cluster-service state cleanup")));
+    (1..3).for_each(|at| cluster.run(at, &restore.step(2, "ipfs-cluster-service state cleanup")));
     cluster.run(0, &restore.step(3, "ipfs-cluster-service state import --alone pins.json"));
     cluster.start(0, restore.step(3, "ipfs-cluster-service up"));
     (1..3).for_each(|at| cluster.start(at, restore.step(4, "ipfs-cluster-service up --join ADDRESS")));
