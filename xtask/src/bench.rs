@@ -14,6 +14,7 @@ mod raft;
 mod scale;
 mod scrub;
 mod search;
+mod tenants;
 
 use crate::ci::{cargo, target_folder};
 use anyhow::{Context, Result, bail, ensure};
@@ -50,6 +51,8 @@ struct Options {
     reference: Option<PathBuf>,
     kubo: Option<PathBuf>,
     pins: u64,
+    /// The same for the part `tenants`, which has another default.
+    tenant_pins: u64,
     /// The parts `scale` and `snapshots` make this many changes before they measure the disk.
     changes: u64,
     /// One of `PARTS`. `None`: all of them.
@@ -58,12 +61,21 @@ struct Options {
 
 /// The parts that can be measured separately: one peer, two peers with crdt, three peers with raft, adds, searches, the
 /// cost of what is derived from pins, the removal of a peer, a large pinset that keeps changing, with crdt and with
-/// raft, and checks of copies.
-const PARTS: [&str; 10] = ["peer", "crdt", "raft", "adds", "search", "hook", "drain", "scale", "snapshots", "scrub"];
+/// raft, checks of copies, and the pages of tenants.
+const PARTS: [&str; 11] =
+    ["peer", "crdt", "raft", "adds", "search", "hook", "drain", "scale", "snapshots", "scrub", "tenants"];
 
 impl Options {
     fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
-        let mut options = Self { service: None, reference: None, kubo: None, pins: PINS, changes: 0, only: None };
+        let mut options = Self {
+            service: None,
+            reference: None,
+            kubo: None,
+            pins: PINS,
+            tenant_pins: tenants::PINS,
+            changes: 0,
+            only: None,
+        };
         while let Some(flag) = args.next() {
             let value = args.next().with_context(|| format!("{flag} requires a value"))?;
             let number = || value.parse().with_context(|| format!("{flag} {value}: not a number"));
@@ -71,7 +83,7 @@ impl Options {
                 "--service" => options.service = Some(value.into()),
                 "--reference" => options.reference = Some(value.into()),
                 "--kubo" => options.kubo = Some(value.into()),
-                "--pins" => options.pins = number()?,
+                "--pins" => (options.pins, options.tenant_pins) = (number()?, number()?),
                 "--changes" => options.changes = number()?,
                 "--only" if PARTS.contains(&value.as_str()) => options.only = Some(value),
                 "--only" => bail!("--only {value}: expected one of {}", PARTS.join(", ")),
@@ -154,14 +166,17 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     if options.wants("scrub") {
         columns[0].extend(scrub::measure(&contestants[0])?);
     }
+    if options.wants("tenants") {
+        columns[0].extend(tenants::measure(&contestants[0], options.tenant_pins)?);
+    }
     print(&contestants, &columns);
     Ok(())
 }
 
 /// Builds the tools, and the optimized program unless another one is measured. Returns the tools and that program.
 fn build(options: &Options) -> Result<(Tools, PathBuf)> {
-    // That part needs no tools.
-    if options.only.as_deref() != Some("scrub") {
+    // These parts need no tools.
+    if !matches!(options.only.as_deref(), Some("scrub" | "tenants")) {
         cargo(&["build", "--release", "--locked", "-p", "cluster-testkit", "--examples"], &[])?;
     }
     let examples = target_folder().join("release/examples");
