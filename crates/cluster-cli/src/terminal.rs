@@ -1,6 +1,8 @@
 //! Fits text into the columns of a terminal, replaces control characters, and reads secrets.
 
 use console::{Alignment, Term, pad_str, truncate_str};
+use std::fs::File;
+use std::io::{BufRead, BufReader};
 
 /// The width of the terminal, in columns. `None` if standard output is not a terminal.
 #[must_use]
@@ -30,6 +32,12 @@ pub fn is_control(c: char) -> bool {
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
+/// The number of columns that the [`harmless`] form of a text takes.
+#[must_use]
+pub fn width(text: &str) -> usize {
+    console::measure_text_width(&harmless(text))
+}
+
 /// Cuts the text to at most this number of columns, and makes it [`harmless`]. A text that was cut ends in `…`.
 #[must_use]
 pub fn cut(text: &str, columns: usize) -> String {
@@ -40,6 +48,29 @@ pub fn cut(text: &str, columns: usize) -> String {
 #[must_use]
 pub fn cell(text: &str, columns: usize) -> String {
     pad_str(&cut(text, columns), columns, Alignment::Left, None).into_owned()
+}
+
+/// The terminal at which a person can answer, also while standard input is a pipe.
+#[derive(Debug)]
+pub struct Prompt(File);
+
+impl Prompt {
+    /// `None` if nobody would see a question, or could answer it.
+    #[must_use]
+    pub fn open() -> Option<Self> {
+        Term::stderr().is_term().then(|| File::open("/dev/tty").ok().map(Self))?
+    }
+
+    /// Asks a question, and returns whether the answer is yes.
+    ///
+    /// # Errors
+    /// When the terminal cannot be read.
+    pub fn confirm(self, question: &str) -> std::io::Result<bool> {
+        Term::stderr().write_str(&format!("{question} [y/N] "))?;
+        let mut answer = String::new();
+        BufReader::new(self.0).read_line(&mut answer)?;
+        Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+    }
 }
 
 #[cfg(test)]

@@ -2,10 +2,11 @@
 
 use crate::client::{Ask, Client};
 use crate::error::ClientError;
+use crate::features::{Feature, is_dry_run};
 use crate::stream::{Values, values_of};
 use crate::upload::Upload;
 use cluster_types::bulk::LineResult;
-use cluster_types::event::{Event, FeedRequest};
+use cluster_types::event::{Event, FeedRequest, UserEvent};
 use cluster_types::integrity::{CheckedExplanation, CopyCheck};
 use cluster_types::rebalance::Rebalance;
 use cluster_types::{
@@ -28,6 +29,10 @@ pub(crate) fn escape(text: &str) -> String {
     utf8_percent_encode(text, QUERY).to_string()
 }
 
+pub(crate) fn query(parameters: &[(String, String)]) -> String {
+    parameters.iter().map(|(name, value)| format!("{}={}", escape(name), escape(value))).collect::<Vec<_>>().join("&")
+}
+
 /// Escapes a path for a route. A slash at the end is removed, because the API would answer with a redirect, which this
 /// client does not follow.
 pub(crate) fn escape_path(path: &str) -> String {
@@ -39,7 +44,7 @@ fn pins(path: &str) -> String {
 }
 
 impl Client {
-    async fn list<T: DeserializeOwned + Send + 'static>(&self, ask: Ask) -> Result<Values<T>, ClientError> {
+    pub(crate) async fn list<T: DeserializeOwned + Send + 'static>(&self, ask: Ask) -> Result<Values<T>, ClientError> {
         let deadline = self.deadline();
         values_of(self.send_whole(&ask).await?, deadline).await
     }
@@ -389,11 +394,42 @@ impl Client {
         self.list(Ask { body: list.into(), ..Ask::new(Method::DELETE, "/pins") }).await
     }
 
+    /// Returns what [`unpin_list`](Self::unpin_list) would, and removes nothing.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. A peer without dry runs does not get the list.
+    pub async fn unpin_list_dry_run(&self, list: Vec<u8>) -> Result<Values<LineResult>, ClientError> {
+        let ask = Ask { body: list.into(), ..Ask::new(Method::DELETE, "/pins?dry-run=true") };
+        let deadline = self.deadline();
+        let response = self.send_whole(&ask.needing(Feature::DryRun)).await?;
+        if response.status().is_success() && !is_dry_run(response.headers()) {
+            let text = "an older peer behind the same address has ignored the dry run, and can have removed pins: \
+                        see `pin trash`";
+            return Err(ClientError::Answer(text.into()));
+        }
+        values_of(response, deadline).await
+    }
+
     /// Follows the change feed. The first event is a heartbeat. The stream ends when the peer stops.
     ///
     /// # Errors
     /// See [`ClientError`]. The code is 410 if the cursor is too old, or another peer's.
     pub async fn changes(&self, request: &FeedRequest) -> Result<Values<Event>, ClientError> {
+        self.feed(request).await
+    }
+
+    /// As [`changes`](Self::changes), with the user, the token and the owner of each event.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn changes_with_users(&self, request: &FeedRequest) -> Result<Values<UserEvent>, ClientError> {
+        self.feed(request).await
+    }
+
+    async fn feed<T: DeserializeOwned + Send + 'static>(
+        &self,
+        request: &FeedRequest,
+    ) -> Result<Values<T>, ClientError> {
         let kinds: Vec<_> = request.kinds.iter().map(|kind| kind.as_str()).collect();
         let (cursor, cid) = (
             request.cursor.map(String::from).unwrap_or_default(),

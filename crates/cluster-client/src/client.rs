@@ -1,6 +1,7 @@
 //! The client: the hosts in the order in which they are tried, the credentials, and a timeout.
 
 use crate::error::ClientError;
+use crate::features::{Confirmed, Feature};
 use crate::host::Host;
 use crate::transport::{RequestBody, Transport};
 use crate::upload::DIGEST_HEADER;
@@ -34,6 +35,8 @@ pub struct Client {
     transport: Transport,
     authorization: Option<HeaderValue>,
     timeout: Option<Duration>,
+    pub(crate) owner: Option<String>,
+    pub(crate) confirmed: Confirmed,
 }
 
 impl fmt::Debug for Client {
@@ -136,6 +139,8 @@ impl ClientBuilder {
             transport: Transport::new(!self.any_certificate, self.secret),
             authorization: self.credentials.map(header).transpose()?,
             timeout: self.timeout,
+            owner: None,
+            confirmed: Confirmed::default(),
         })
     }
 }
@@ -159,11 +164,25 @@ pub(crate) struct Ask {
     pub(crate) has_digest: bool,
     /// The body, if it is in memory. An upload passes its body as [`MakeBody`] instead.
     pub(crate) body: Bytes,
+    /// What a host must support to get this request.
+    pub(crate) needs: Vec<Feature>,
 }
 
 impl Ask {
     pub(crate) fn new(method: Method, target: impl Into<String>) -> Self {
-        Self { method, target: target.into(), content_type: None, has_digest: false, body: Bytes::new() }
+        Self {
+            method,
+            target: target.into(),
+            content_type: None,
+            has_digest: false,
+            body: Bytes::new(),
+            needs: Vec::new(),
+        }
+    }
+
+    pub(crate) fn needing(mut self, feature: Feature) -> Self {
+        self.needs.push(feature);
+        self
     }
 
     pub(crate) fn get(target: impl Into<String>) -> Self {
@@ -191,6 +210,7 @@ impl Client {
     /// response: the host could not be reached, the connection broke, or the timeout passed. A response with an error
     /// ends the search.
     pub(crate) async fn send(&self, ask: &Ask, body: MakeBody<'_>) -> Result<Response<Incoming>, ClientError> {
+        let ask = self.with_owner(ask.clone())?;
         let mut last = ClientError::Local("no API host is configured".into());
         for (host, prefix) in &self.hosts {
             let ask = &Ask { target: format!("{prefix}{}", ask.target), ..ask.clone() };
@@ -200,37 +220,48 @@ impl Client {
                 }
                 (_, error) => error,
             })?;
-            let request = self.request(ask, body)?;
-            tracing::debug!("{} {host}{}", ask.method, ask.target);
-            let exchange = self.transport.exchange(host, request);
-            let answer = match self.timeout {
-                None => exchange.await,
-                Some(limit) => tokio::time::timeout(limit, exchange).await.unwrap_or_else(|_| {
-                    let text = format!("{} \"{host}{}\": context deadline exceeded", ask.method, ask.target);
-                    Err(ClientError::Transport(text))
-                }),
+            let answer = async {
+                self.check_features(host, prefix, &ask.needs).await?;
+                self.exchange(host, ask, body).await
             };
-            match answer {
+            match answer.await {
                 Err(error @ ClientError::Transport(_)) => {
                     tracing::debug!(%error, "cannot reach the host");
                     last = error;
                 }
-                Ok(response) => {
-                    tracing::debug!(status = %response.status(), headers = ?response.headers(), "answered");
-                    if let Some(report) = &self.on_warning {
-                        response.headers().get_all(WARNING).iter().for_each(|value| report(&warning_text(value)));
-                    }
-                    return not_elsewhere(host, response);
-                }
-                Err(other) => return Err(other),
+                answer => return answer,
             }
         }
         Err(last)
     }
 
+    /// Sends a request to one host. Its target includes the host's prefix.
+    pub(crate) async fn exchange(
+        &self,
+        host: &Host,
+        ask: &Ask,
+        body: RequestBody,
+    ) -> Result<Response<Incoming>, ClientError> {
+        let request = self.request(ask, body)?;
+        tracing::debug!("{} {host}{}", ask.method, ask.target);
+        let exchange = self.transport.exchange(host, request);
+        let response = match self.timeout {
+            None => exchange.await,
+            Some(limit) => tokio::time::timeout(limit, exchange).await.unwrap_or_else(|_| {
+                let text = format!("{} \"{host}{}\": context deadline exceeded", ask.method, ask.target);
+                Err(ClientError::Transport(text))
+            }),
+        }?;
+        tracing::debug!(status = %response.status(), headers = ?response.headers(), "answered");
+        if let Some(report) = &self.on_warning {
+            response.headers().get_all(WARNING).iter().for_each(|value| report(&warning_text(value)));
+        }
+        not_elsewhere(host, response)
+    }
+
     /// As [`send`](Self::send), for a request whose body is in memory.
     pub(crate) async fn send_whole(&self, ask: &Ask) -> Result<Response<Incoming>, ClientError> {
-        let body = || Full::new(ask.body.clone()).map_err(|never| match never {}).boxed_unsync();
+        let body = || body_of(ask.body.clone());
         self.send(ask, &|| Box::pin(std::future::ready(Ok(body())))).await
     }
 
@@ -291,6 +322,10 @@ fn warning_text(value: &HeaderValue) -> String {
     let value = String::from_utf8_lossy(value.as_bytes());
     let quoted = value.split_once('"').and_then(|(_, rest)| rest.strip_suffix('"'));
     quoted.unwrap_or(&value).replace("\\\"", "\"")
+}
+
+pub(crate) fn body_of(bytes: Bytes) -> RequestBody {
+    Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }
 
 pub(crate) fn no_body() -> RequestBody {

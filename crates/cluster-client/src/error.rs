@@ -22,6 +22,9 @@ pub enum ClientError {
     /// The request is invalid, or the content to send cannot be read.
     #[error("{0}")]
     Local(String),
+    /// The request was not sent, because the peer runs an earlier version, or Go IPFS Cluster.
+    #[error("{0}")]
+    Unsupported(String),
 }
 
 impl ClientError {

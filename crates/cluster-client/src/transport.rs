@@ -124,7 +124,7 @@ pub(crate) fn bottom_reason(target: Option<(&str, u16)>, error: &(dyn Error + 's
         within = inner;
     }
     if within.downcast_ref() == Some(&no_tls) {
-        return "http: server gave HTTP response to HTTPS client (for plain HTTP with --basic-auth, add --force-http)"
+        return "http: server gave HTTP response to HTTPS client (for plain HTTP with a login, add --force-http)"
             .into();
     }
     // rustls has no variant of its own for this error of webpki.

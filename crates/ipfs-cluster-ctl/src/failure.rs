@@ -31,7 +31,7 @@ impl Failure {
     /// Prints the failure, and returns the exit code.
     pub(crate) fn report(&self, encoding: Encoding) -> u8 {
         match self {
-            Self::Request(ClientError::Local(reason)) => {
+            Self::Request(ClientError::Local(reason) | ClientError::Unsupported(reason)) => {
                 eprintln!("error : {}", one_line(reason));
                 advise(reason);
                 1
@@ -49,7 +49,7 @@ impl Failure {
             }
             Self::Request(error) => {
                 print_api_error(error, encoding);
-                advise(&error.to_string());
+                advise(&if error.code() == 401 { "no login".into() } else { error.to_string() });
                 if matches!(error, ClientError::Api { .. }) { 2 } else { 1 }
             }
             Self::Download(error) => {
@@ -91,6 +91,11 @@ fn advise(reason: &str) {
         ("replication_factor_min", "Pass both --rmin and --rmax, or --replication for an exact number of copies."),
         ("wait timeout", "The peers continue. `ipfs-cluster-ctl explain CID` shows what they wait for."),
         ("HTTP request to an HTTPS server", "Pass --https, or use an https:// URL."),
+        (
+            "no login",
+            "Log in with --basic-auth USER:PASSWORD or --token, or set CLUSTER_CREDENTIALS or CLUSTER_TOKEN. If the API \
+             has no TLS, also pass --force-http, or an http:// URL as --host or CLUSTER_HOST.",
+        ),
         ("must begin with /", "--host and CLUSTER_HOST take a URL such as http://127.0.0.1:9094, or a multiaddr."),
         (
             "invalid peer certificate",

@@ -1,10 +1,16 @@
 //! The command line, as users type it: names, aliases and defaults of the reference.
 
 mod content;
+mod pin_set;
 mod search;
+mod trash;
+mod user;
 
 pub(crate) use self::content::{Get, Source};
+pub(crate) use self::pin_set::{PinSet, Where};
 pub(crate) use self::search::Search;
+pub(crate) use self::trash::{Removals, Restore, Trash};
+pub(crate) use self::user::{Password, User, UserFields};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
@@ -76,6 +82,10 @@ pub(crate) struct Cli {
     #[arg(skip)]
     pub(crate) prefers_password: bool,
 
+    /// See and change only the pins of this tenant
+    #[arg(long, value_name = "NAME")]
+    pub(crate) owner: Option<String>,
+
     /// Allow sending credentials over plain HTTP
     #[arg(short, long)]
     pub(crate) force_http: bool,
@@ -136,7 +146,7 @@ pub(crate) enum Command {
     Cat(Source),
     /// List a pinned directory
     Ls(Source),
-    /// Add, remove and list pins
+    /// Add, list, change, remove and restore pins
     #[command(subcommand, arg_required_else_help = true)]
     Pin(Pin),
     /// Show the status of pins at each peer
@@ -181,6 +191,14 @@ pub(crate) enum Command {
     /// Create, list and revoke API tokens
     #[command(subcommand, arg_required_else_help = true)]
     Token(Token),
+    /// Add, list, change and remove the users of the cluster
+    #[command(subcommand, arg_required_else_help = true)]
+    User(User),
+    /// Show the pins, bytes and quotas of each user
+    Usage {
+        /// Only this user
+        name: Option<String>,
+    },
     /// Print help; the same as `help`
     #[command(hide = true)]
     H {
@@ -431,6 +449,12 @@ pub(crate) enum Pin {
     Update(PinUpdate),
     /// List or search the pinset
     Ls(PinLs),
+    /// Change some options of pins, and keep all others
+    Set(PinSet),
+    /// List removed and expired pins, the latest first
+    Trash(Trash),
+    /// Restore pins from the trash. Exit code 1: a pin failed, its content is gone, or nothing matches
+    Restore(Restore),
 }
 
 #[derive(Debug, Args)]
@@ -473,6 +497,12 @@ pub(crate) struct PinRm {
 
     #[command(flatten)]
     pub(crate) wait: Wait,
+    /// Only show what would be removed
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask on a terminal before removing more than 10 pins
+    #[arg(short, long)]
+    pub(crate) yes: bool,
     /// Unpin a list: one CID a line, CSV with a header, or JSON lines; `-` is standard input
     #[arg(short, long, value_name = "FILE", conflicts_with_all = ["path", "wait"])]
     pub(crate) file: Option<PathBuf>,
@@ -590,11 +620,14 @@ pub(crate) struct Watch {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Token {
-    /// Create a token, and print it. It is valid at the contacted peer only
+    /// Create a token, and print it. That of a user in service.json is valid at the contacted peer only
     Create {
         /// What the token is for
         name: String,
-        /// read, pin or admin; by default your own role
+        /// As an admin, create it for this user of the cluster
+        #[arg(long, value_name = "NAME")]
+        user: Option<String>,
+        /// read, pin or admin; by default the role of the user
         #[arg(long)]
         role: Option<Role>,
         /// How long it is valid, such as 720h; 0s: no limit; by default the API's token_lifetime (24h)
@@ -630,7 +663,7 @@ pub(crate) enum Ipfs {
 pub(crate) fn refuse(error: &clap::Error) -> ExitCode {
     let _best_effort = error.print(); // There is nowhere else to report it.
     if error.kind() == ErrorKind::UnknownArgument {
-        eprintln!("Flags such as --host go before the command, and short flags are separate: -r -Q.");
+        eprintln!("Flags such as --host and --owner go before the command, and short flags are separate: -r -Q.");
     }
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 const AFTER_SHARDED: usize = 2;
 
 pub(super) async fn run(context: &Context, mut args: Add) -> Result<(), Failure> {
-    super::options::resolve_names(&context.client, &mut args.options).await;
+    super::options::resolve_names(&context.client, &mut args.options).await?;
     args.options.set_replication(args.replication);
     let (mut params, entries) = (params(&args)?, entries(&args)?);
     // Scripts get pins without a name, as from the reference: a name shifts the words of the lines that they read.

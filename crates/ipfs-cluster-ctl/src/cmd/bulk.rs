@@ -1,22 +1,30 @@
-//! `pin add --file` and `pin rm --file`.
+//! What the commands for many pins share: they read a list, and show a result for each pin.
 
 use super::Context;
 use crate::cli::Encoding;
 use crate::failure::{Doing, Failure};
 use crate::format::{human, json};
 use cluster_cli::terminal::harmless;
-use cluster_types::PinOptions;
-use futures::TryStreamExt;
+use cluster_client::ClientError;
+use cluster_types::Cid;
+use cluster_types::bulk::LineResult;
+use futures::{Stream, TryStreamExt};
 use std::io::Read;
 use std::path::Path;
 
-/// Pins the list with these options, or without any unpins it. Fails if any line does.
-pub(super) async fn run(context: &Context, file: &Path, options: Option<&PinOptions>) -> Result<(), Failure> {
-    let list = read(file).map_err(|error| format!("{}: {error}", file.display())).doing("reading the list")?;
-    let (mut results, verb) = match options {
-        Some(options) => (context.client.pin_list(list, options).await?, "added"),
-        None => (context.client.unpin_list(list).await?, "removed"),
-    };
+/// The words for one result, and for the sum.
+type Words = (&'static str, &'static str);
+
+pub(super) const ADDED: Words = ("added", "added");
+pub(super) const REMOVED: Words = ("removed", "removed");
+pub(super) const WOULD_REMOVE: Words = ("would remove", "would be removed");
+
+/// Fails if any line has.
+pub(super) async fn show(
+    context: &Context,
+    mut results: impl Stream<Item = Result<LineResult, ClientError>> + Unpin,
+    (verb, outcome): Words,
+) -> Result<(), Failure> {
     let (mut done, mut failed) = (0, 0);
     while let Some(result) = results.try_next().await? {
         match result.cid {
@@ -26,14 +34,23 @@ pub(super) async fn run(context: &Context, file: &Path, options: Option<&PinOpti
         }
         *if result.error.is_empty() { &mut done } else { &mut failed } += 1;
     }
-    eprintln!("{} {verb}, {} failed", human::count(done, "pin"), human::count(failed, "line"));
+    eprintln!("{} {outcome}, {} failed", human::count(done, "pin"), human::count(failed, "line"));
     if failed == 0 { Ok(()) } else { Err(Failure::Shown(1)) }
 }
 
-fn read(file: &Path) -> std::io::Result<Vec<u8>> {
-    if file != Path::new("-") {
-        return std::fs::read(file);
+pub(super) fn show_failed(context: &Context, cid: Cid, error: &impl ToString) {
+    match context.encoding {
+        Encoding::Json => print!("{}", json(&serde_json::json!({"cid": cid, "error": error.to_string()}))),
+        _ => eprintln!("{cid}: {}", harmless(&error.to_string())),
     }
+}
+
+pub(super) fn read(file: &Path) -> Result<Vec<u8>, Failure> {
     let mut list = Vec::new();
-    std::io::stdin().read_to_end(&mut list).map(|_| list)
+    let read = if file == Path::new("-") {
+        std::io::stdin().read_to_end(&mut list).map(|_| list)
+    } else {
+        std::fs::read(file)
+    };
+    read.map_err(|error| format!("{}: {error}", file.display())).doing("reading the list")
 }

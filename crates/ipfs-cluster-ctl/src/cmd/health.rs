@@ -33,7 +33,7 @@ pub(super) async fn state(client: &Client) -> Result<NamedState, Failure> {
 }
 
 pub(super) async fn run(context: &Context, command: Health) -> Result<(), Failure> {
-    let Context { client, encoding } = context;
+    let Context { client, encoding, .. } = context;
     match command {
         Health::Graph { file, all_ipfs_peers, svg } => graph(context, file.as_deref(), all_ipfs_peers, svg).await?,
         Health::Metrics { name: None } => client.metric_names().await?.show(*encoding),

@@ -6,12 +6,17 @@ mod content;
 mod gc;
 mod health;
 mod options;
+mod password;
 mod peers;
 mod pin;
+mod pin_set;
 mod search;
 mod status;
 mod token;
+mod trash;
 mod unpack;
+mod unpin;
+mod user;
 mod verify;
 mod wait;
 mod watch;
@@ -36,6 +41,8 @@ const PROGRAM: &str = "ipfs-cluster-ctl";
 pub(super) struct Context {
     pub(super) client: Client,
     pub(super) encoding: Encoding,
+    /// The first host, in a form that needs no other flags for a login.
+    pub(super) address: String,
 }
 
 /// Runs the command and returns its exit code.
@@ -56,7 +63,7 @@ pub(crate) async fn run(cli: Cli) -> ExitCode {
         }
         Command::Man { ref folder } => cluster_cli::pages::manual(folder, Cli::command()).doing("writing manual pages"),
         _ => match client(&cli) {
-            Ok(client) => command(&Context { client, encoding }, cli.command).await,
+            Ok(client) => command(&Context { client, encoding, address: address(&cli) }, cli.command).await,
             Err(failure) => Err(failure),
         },
     };
@@ -76,7 +83,7 @@ fn list_commands(command: &clap::Command, above: &str) {
 }
 
 async fn command(context: &Context, command: Command) -> Result<(), Failure> {
-    let Context { client, encoding } = context;
+    let Context { client, encoding, .. } = context;
     match command {
         Command::Id => client.id().await?.show(*encoding),
         Command::Version => client.version().await?.show(*encoding),
@@ -91,6 +98,8 @@ async fn command(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Verify { cid, all: _ } => verify::run(context, cid).await?,
         Command::Watch(args) => watch::run(context, args).await?,
         Command::Token(args) => token::run(context, args).await?,
+        Command::User(args) => user::run(context, args).await?,
+        Command::Usage { name } => user::usage(context, name).await?,
         Command::Health { command: None } => health::cluster(context).await?,
         Command::Health { command: Some(command) } => health::run(context, command).await?,
         Command::Explain { cid } => {
@@ -130,14 +139,12 @@ fn client(cli: &Cli) -> Result<Client, Failure> {
     let [credentials, token] =
         [&cli.basic_auth, &cli.token].map(|text| text.as_deref().filter(|text| !text.is_empty()));
     let credentials = credentials.filter(|_| token.is_none() || cli.prefers_password);
-    // A password is sent only over HTTPS, unless the user allows plain HTTP.
-    let tls = cli.https || (credentials.or(token).is_some() && !cli.force_http);
     let mut builder = Client::builder().on_warning(warning_printer());
     if let Some(text) = cli.secret.as_deref().filter(|text| !text.is_empty()) {
         builder = builder.secret(secret(text)?);
     }
     for text in cli.host.split(',') {
-        builder = with_host(builder, text, cli.https, tls)?;
+        builder = with_host(builder, text, cli.https, uses_tls(cli))?;
     }
     if let Some(text) = credentials {
         let (user, password) = text.split_once(':').unwrap_or((text, ""));
@@ -151,7 +158,22 @@ fn client(cli: &Cli) -> Result<Client, Failure> {
     if cli.no_check_certificate {
         builder = builder.accept_any_certificate();
     }
-    builder.build().doing("creating API client")
+    cli.owner.as_deref().map(cluster_types::user::check_name).transpose().doing("reading --owner")?;
+    Ok(builder.build().doing("creating API client")?.for_owner(cli.owner.as_deref()))
+}
+
+/// A login is sent only over HTTPS, unless the user allows plain HTTP.
+fn uses_tls(cli: &Cli) -> bool {
+    let has_login = cli.basic_auth.iter().chain(&cli.token).any(|text| !text.is_empty());
+    cli.https || (has_login && !cli.force_http)
+}
+
+fn address(cli: &Cli) -> String {
+    let first = cli.host.split(',').next().unwrap_or_default();
+    match Host::parse(first, uses_tls(cli)) {
+        Ok(host @ Host::Tcp { .. }) => host.base_url(),
+        _ => first.trim().to_owned(),
+    }
 }
 
 /// Adds a multiaddr, for which `tls` decides, or a URL, for which its scheme does.

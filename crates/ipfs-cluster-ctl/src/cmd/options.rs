@@ -30,13 +30,18 @@ pub(super) fn options(args: &Options, bad: BadAllocations) -> Result<PinOptions,
 }
 
 /// Replaces the names of peers in the allocations by their IDs. What is neither stays as it is.
-pub(super) async fn resolve_names(client: &Client, args: &mut Options) {
+pub(super) async fn resolve_names(client: &Client, args: &mut Options) -> Result<(), Failure> {
     let mut ids = Vec::new();
     for text in args.allocations.split(',').map(str::trim) {
-        let peer = if text.is_empty() { None } else { peers::find(client, text).await.ok() };
-        ids.push(peer.map_or_else(|| text.to_owned(), |peer| peer.to_string()));
+        let found = if text.is_empty() { None } else { Some(peers::find(client, text).await) };
+        ids.push(match found {
+            Some(Ok(peer)) => peer.to_string(),
+            Some(Err(Failure::Request(error))) if error.code() == 403 => return Err(error.into()),
+            _ => text.to_owned(),
+        });
     }
     args.allocations = ids.join(",");
+    Ok(())
 }
 
 fn allocations(text: &str, bad: BadAllocations) -> Result<Option<Vec<PeerId>>, Failure> {

@@ -20,7 +20,7 @@ const PRINTED_EVERY: Duration = Duration::from_secs(15);
 const SILENT_MAX: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(context: &Context, command: Peers) -> Result<(), Failure> {
-    let Context { client, encoding } = context;
+    let Context { client, encoding, .. } = context;
     match command {
         Peers::Ls => show_all(client.peers().await?, *encoding).await?,
         Peers::Add { peer } => client.peer_add(&find(client, &peer).await?).await?.show(*encoding),
@@ -82,7 +82,14 @@ pub(super) async fn find(client: &Client, text: &str) -> Result<PeerId, Failure>
     if let Ok(peer) = cluster_types::peer_id::parse(text) {
         return Ok(peer);
     }
-    let pings = client.metrics("ping").await?;
+    let client = client.for_owner(None);
+    let pings = client.metrics("ping").await.map_err(|error| match error.code() {
+        403 => {
+            let message = format!("this login cannot look up the peer {text:?} by its name: use its ID");
+            cluster_client::ClientError::Api { code: 403, message }
+        }
+        _ => error,
+    })?;
     let is_named = |value: &str| serde_json::from_str::<PingValue>(value).is_ok_and(|ping| ping.peer_name == text);
     let mut named: Vec<PeerId> = pings.iter().filter(|ping| is_named(&ping.value)).map(|ping| ping.peer).collect();
     if named.is_empty() {

@@ -1,9 +1,9 @@
-//! `pin`: its commands add, rm, update and ls.
+//! `pin`: chooses the command, and has add, update and ls.
 
 use super::options::{self, BadAllocations, expiry, name_path, path};
 use super::wait::{Goal, finish};
-use super::{Context, bulk, search, show_all};
-use crate::cli::{Pin, PinAdd, PinLs, PinRm, PinUpdate};
+use super::{Context, bulk, pin_set, search, show_all, trash, unpin};
+use crate::cli::{Pin, PinAdd, PinLs, PinUpdate};
 use crate::failure::{Doing, Failure};
 use crate::format::Show;
 use cluster_types::follow::{Followed, followed_path};
@@ -14,20 +14,23 @@ use futures::TryStreamExt;
 pub(super) async fn run(context: &Context, command: Pin) -> Result<(), Failure> {
     match command {
         Pin::Add(args) => add(context, args).await,
-        Pin::Rm(args) => remove(context, args).await,
+        Pin::Rm(args) => unpin::run(context, args).await,
+        Pin::Set(args) => pin_set::run(context, args).await,
+        Pin::Trash(args) => trash::list(context, args).await,
+        Pin::Restore(args) => trash::restore(context, args).await,
         Pin::Update(args) => update(context, args).await,
         Pin::Ls(args) => list(context, args).await,
     }
 }
 
 async fn add(context: &Context, mut args: PinAdd) -> Result<(), Failure> {
-    options::resolve_names(&context.client, &mut args.options).await;
+    options::resolve_names(&context.client, &mut args.options).await?;
     args.options.set_replication(args.replication);
     let mut options = options::options(&args.options, BadAllocations::Refuse)?;
     // As in the reference: an unknown mode means the whole DAG.
     options.mode = if args.mode == "direct" { PinMode::Direct } else { PinMode::Recursive };
     if let Some(file) = &args.file {
-        return bulk::run(context, file, Some(&options)).await;
+        return bulk::show(context, context.client.pin_list(bulk::read(file)?, &options).await?, bulk::ADDED).await;
     }
     let mut path = if args.follow { name_path(&args.path)? } else { path(&args.path)? };
     if args.follow {
@@ -36,24 +39,6 @@ async fn add(context: &Context, mut args: PinAdd) -> Result<(), Failure> {
     }
     let pin = context.client.pin_path(&path, &options).await?;
     finish(context, &pin, &args.wait, Goal::Pinned).await
-}
-
-async fn remove(context: &Context, args: PinRm) -> Result<(), Failure> {
-    if let Some(file) = &args.file {
-        return bulk::run(context, file, None).await;
-    }
-    let path = path(&args.path)?;
-    let pin = context.client.unpin_path(&path).await?;
-    if let Some(path) = followed_path(&path).filter(|path| Followed::of(&pin.options, path).is_some()) {
-        eprintln!(
-            "Stopped following {path}. Its versions are unpinned, except those that a user or another name has pinned too."
-        );
-        if context.client.allocation(&pin.cid).await.is_ok() {
-            return Ok(());
-        }
-        eprintln!("The latest version was:");
-    }
-    finish(context, &pin, &args.wait, Goal::Unpinned).await
 }
 
 async fn update(context: &Context, args: PinUpdate) -> Result<(), Failure> {
@@ -69,7 +54,8 @@ async fn update(context: &Context, args: PinUpdate) -> Result<(), Failure> {
 
 async fn list(context: &Context, args: PinLs) -> Result<(), Failure> {
     if let Some(path) = args.cid.as_deref().and_then(|text| followed_path(&path(text).ok()?)) {
-        return list_versions(context, &path).await;
+        let versions = versions(context, &path).await?;
+        return show_all(futures::stream::iter(versions.into_iter().map(Ok)), context.encoding).await;
     }
     if let Some(text) = args.cid {
         let cid: Cid = text.parse().doing("parsing cid")?;
@@ -101,11 +87,11 @@ async fn list(context: &Context, args: PinLs) -> Result<(), Failure> {
     show_all(pins, context.encoding).await
 }
 
-/// Lists the versions of a followed name, the latest first.
-async fn list_versions(context: &Context, path: &str) -> Result<(), Failure> {
+/// The versions of a followed name, the latest first.
+pub(super) async fn versions(context: &Context, path: &str) -> Result<Vec<cluster_types::Pin>, Failure> {
     let version = |pin: &cluster_types::Pin| Followed::of(&pin.options, path).map(|followed| followed.version);
     let all = context.client.allocations("").await?;
     let mut versions: Vec<_> = all.try_filter(|pin| std::future::ready(version(pin).is_some())).try_collect().await?;
     versions.sort_by_key(|pin| std::cmp::Reverse(version(pin)));
-    show_all(futures::stream::iter(versions.into_iter().map(Ok)), context.encoding).await
+    Ok(versions)
 }

@@ -38,9 +38,10 @@ pub(super) async fn parameters(context: &Context, args: &Search) -> Result<Vec<(
 /// An empty variable in a script must not select every pin.
 pub(super) fn refuse_empty(flag: &str, value: Option<&str>) -> Result<(), Failure> {
     match value {
-        Some("") => {
-            Err(Failure::local("reading the search", format!("--{flag} is empty: give a value, or leave the flag out")))
-        }
+        Some("") => Err(Failure::local(
+            "reading the search",
+            format!("the condition {flag} is empty: give a value, or leave the flag out"),
+        )),
         _ => Ok(()),
     }
 }

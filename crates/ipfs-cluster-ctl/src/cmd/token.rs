@@ -10,13 +10,18 @@ use cluster_types::access::TokenInfo;
 pub(super) async fn run(context: &Context, command: Token) -> Result<(), Failure> {
     let (client, is_json) = (&context.client, context.encoding == Encoding::Json);
     match command {
-        Token::Create { name, role, lifetime } => match client.token_create(&name, role, lifetime).await? {
-            created if is_json => print!("{}", json(&created)),
-            created => {
+        Token::Create { name, user, role, lifetime } => {
+            let created = match user {
+                Some(user) => client.token_create_for(&user, &name, role, lifetime).await?,
+                None => client.token_create(&name, role, lifetime).await?,
+            };
+            if is_json {
+                print!("{}", json(&created));
+            } else {
                 eprintln!("{}\nCopy the token now: it cannot be shown again.", line(&created));
                 println!("{}", created.token);
             }
-        },
+        }
         Token::Ls if is_json => print!("{}", json(&client.tokens().await?)),
         Token::Ls => client.tokens().await?.iter().for_each(|token| println!("{}", line(token))),
         Token::Rm { token } => {

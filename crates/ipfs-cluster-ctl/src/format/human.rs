@@ -1,6 +1,8 @@
 //! Human-readable numbers and times, as in the reference (`go-humanize`).
 
 use cluster_types::Timestamp;
+use cluster_types::access::Actor;
+use cluster_types::request::Owner;
 
 /// A number of bytes with decimal units: `364 B`, `8.1 kB`, `10 GB`.
 pub(crate) fn bytes(count: u64) -> String {
@@ -78,6 +80,17 @@ pub(crate) fn pins(pins: u64, size_bytes: u64) -> String {
         0 => count(pins, "pin"),
         size => format!("{} ({})", count(pins, "pin"), bytes(size)),
     }
+}
+
+/// The name of a tenant, as `--owner` takes it. Other owners keep their stored form, such as `upload:ann`.
+pub(crate) fn owner(owner: &Owner) -> &str {
+    owner.user_name().filter(|_| owner.is_user()).unwrap_or(owner.as_str())
+}
+
+/// Who has changed whose pin, as far as it is known: `user: ada`, `token: 1f…`, `owner: ann`.
+pub(crate) fn people(by: &Actor, of: Option<&Owner>) -> Vec<String> {
+    let parts = [("user", by.user.as_str()), ("token", &by.token), ("owner", of.map_or("", owner))];
+    parts.iter().filter(|(_, text)| !text.is_empty()).map(|(label, text)| format!("{label}: {text}")).collect()
 }
 
 #[cfg(test)]

@@ -5,6 +5,8 @@ pub(crate) mod human;
 pub(crate) mod state;
 mod table;
 mod text;
+mod trash;
+mod users;
 
 pub(crate) use cluster_cli::progress::Progress;
 pub(crate) use text::Text;

@@ -31,7 +31,7 @@ pub(crate) trait Text {
 }
 
 /// Exactly one line, whatever its fields contain.
-fn one_line(text: &str) -> String {
+pub(super) fn one_line(text: &str) -> String {
     harmless(text) + "\n"
 }
 

@@ -7,6 +7,7 @@ mod crash;
 mod crdt_cluster;
 mod ctl;
 mod ctl_input;
+mod ctl_users;
 mod disks;
 mod downloads;
 mod embedded;

@@ -1,0 +1,33 @@
+//! Changes single options of a pin.
+
+use crate::calls::query;
+use crate::client::{Ask, Client};
+use crate::error::ClientError;
+use crate::features::Feature;
+use cluster_types::pin_change::PinChange;
+use cluster_types::{Cid, Pin};
+
+impl Client {
+    /// Changes these options of a pin, keeps all others, and returns the pin.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn pin_set(&self, cid: &Cid, change: &PinChange) -> Result<Pin, ClientError> {
+        let target = format!("/allocations/{cid}/options?{}", query(&parameters(change)));
+        self.object(Ask::post(target).needing(Feature::Accounts)).await
+    }
+}
+
+fn parameters(change: &PinChange) -> Vec<(String, String)> {
+    let options = [
+        ("name", change.name.clone()),
+        ("replication-min", change.replication_min.map(|factor| factor.to_string())),
+        ("replication-max", change.replication_max.map(|factor| factor.to_string())),
+        ("expire-at", change.expire_at.map(|end| if end.is_zero() { "never".into() } else { end.to_string() })),
+    ];
+    let metadata = change.metadata.iter().map(|(key, value)| match value {
+        Some(value) => (format!("meta-{key}"), value.clone()),
+        None => ("unset-meta".into(), key.clone()),
+    });
+    options.into_iter().filter_map(|(name, value)| Some((name.into(), value?))).chain(metadata).collect()
+}

@@ -1,0 +1,96 @@
+//! `pin set`: changes some options of the named pins, or of the results of a search.
+
+use super::{Context, bulk, options, search};
+use crate::cli::{Encoding, PinSet, Search, Where};
+use crate::failure::{Doing, Failure};
+use crate::format::{human, json};
+use cluster_cli::terminal::harmless;
+use cluster_client::ClientError;
+use cluster_types::pin_change::PinChange;
+use cluster_types::{Cid, GoDuration, Timestamp};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
+
+/// Concurrent changes share a sync at the peer.
+const CHANGES_AT_ONCE: usize = 16;
+
+const DOING: &str = "reading the change";
+
+pub(super) async fn run(context: &Context, args: PinSet) -> Result<(), Failure> {
+    let (client, change) = (&context.client, change(&args)?);
+    let cids = match args.cids.is_empty() {
+        true => find(context, *args.conditions, args.all).await?,
+        false => args.cids.into_iter().collect(),
+    };
+    let apply = async |cid| {
+        (cid, if args.dry_run { client.allocation(&cid).await } else { client.pin_set(&cid, &change).await })
+    };
+    let mut results = stream::iter(cids).map(apply).buffered(CHANGES_AT_ONCE);
+    let (verb, outcome) = if args.dry_run { ("would change", "would be changed") } else { ("changed", "changed") };
+    let (mut done, mut failed) = (0, 0);
+    while let Some((cid, result)) = results.next().await {
+        *if result.is_ok() { &mut done } else { &mut failed } += 1;
+        match result {
+            Ok(pin) if context.encoding == Encoding::Json => print!("{}", json(&pin)),
+            Ok(pin) => println!("{verb} {cid} {}", harmless(&pin.options.name)),
+            Err(ClientError::Api { code: 400 | 404 | 500, message }) => bulk::show_failed(context, cid, &message),
+            // The other pins would fail too.
+            Err(error) => return Err(error.into()),
+        }
+    }
+    eprintln!("{} {outcome}, {failed} failed", human::count(done, "pin"));
+    if failed == 0 { Ok(()) } else { Err(Failure::Shown(1)) }
+}
+
+fn change(args: &PinSet) -> Result<PinChange, Failure> {
+    let mut change = PinChange::default();
+    change.name.clone_from(&args.new_name);
+    change.replication_min = args.replication.or(args.replication_min);
+    change.replication_max = args.replication.or(args.replication_max);
+    change.expire_at = args.expire_in.as_deref().map(expiry).transpose()?;
+    change.metadata.extend(args.unset_metadata.iter().map(|key| (key.clone(), None)));
+    for (key, value) in options::metadata(&args.set_metadata)?.unwrap_or_default() {
+        if change.metadata.insert(key.clone(), Some(value)).is_some() {
+            return Err(Failure::local(DOING, format!("the key {key:?} is both set and unset: remove one flag")));
+        }
+    }
+    if change.metadata.contains_key("") {
+        return Err(Failure::local(DOING, "a key of the metadata is empty: give its name"));
+    }
+    let nothing = "nothing to change: give --name, --replication, --expire-in, --metadata or --unset-metadata";
+    Some(change).filter(|change| *change != PinChange::default()).ok_or(nothing).doing(DOING)
+}
+
+fn expiry(text: &str) -> Result<Timestamp, Failure> {
+    match text.parse() {
+        Ok(GoDuration(1..)) => options::expiry(text),
+        _ if text == "never" => Ok(Timestamp::ZERO),
+        _ => Err(Failure::local(DOING, "invalid --expire-in: use a positive duration such as 48h, or `never`")),
+    }
+}
+
+/// The search ends before the first change, which could move a pin within its results.
+async fn find(context: &Context, conditions: Where, is_all: bool) -> Result<BTreeSet<Cid>, Failure> {
+    let flags = Search {
+        name: conditions.name,
+        how: conditions.how,
+        metadata: conditions.metadata,
+        peer: conditions.peer,
+        created_after: conditions.created_after,
+        created_before: conditions.created_before,
+        expires_after: conditions.expires_after,
+        expires_before: conditions.expires_before,
+        size_min: conditions.size_min,
+        size_max: conditions.size_max,
+        ..Search::default()
+    };
+    let mut parameters = search::parameters(context, &flags).await?;
+    search::refuse_empty("status", conditions.status.as_deref())?;
+    parameters.extend(conditions.status.map(|status| ("status".into(), status)));
+    if parameters.is_empty() && !is_all {
+        return Err(Failure::local("choosing the pins", "give CIDs, a search such as --where-name NAME, or --all"));
+    }
+    // Shards change with their root. Without a limit, there is one page.
+    parameters.push(("filter".into(), "pin,meta-pin".into()));
+    Ok(context.client.search(&parameters).await?.results.map_ok(|pin| pin.cid).try_collect().await?)
+}

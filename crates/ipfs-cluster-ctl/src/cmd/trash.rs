@@ -1,0 +1,73 @@
+//! `pin trash` and `pin restore`.
+
+use super::{Context, bulk, show_all};
+use crate::cli::{Encoding, Removals, Restore, Trash};
+use crate::failure::Failure;
+use crate::format::{human, json};
+use cluster_cli::terminal::harmless;
+use cluster_types::Cid;
+use cluster_types::trash::{Remains, Restored};
+use futures::TryStreamExt;
+use std::collections::BTreeSet;
+
+pub(super) async fn list(context: &Context, args: Trash) -> Result<(), Failure> {
+    let mut parameters = parameters(&args.removals, args.cid);
+    parameters.extend(args.limit.map(|limit| ("limit".into(), limit.to_string())));
+    show_all(context.client.trash(&parameters).await?, context.encoding).await
+}
+
+pub(super) async fn restore(context: &Context, args: Restore) -> Result<(), Failure> {
+    let (mut done, mut gone, mut failed) = (0, 0, 0);
+    let cids: BTreeSet<_> =
+        if args.cids.is_empty() { [None].into() } else { args.cids.into_iter().map(Some).collect() };
+    for cid in cids {
+        let mut parameters = parameters(&args.removals, cid);
+        parameters.push(("all".into(), args.all.to_string()));
+        let mut results = match (context.client.restore(&parameters, args.dry_run).await, cid) {
+            (Err(error), Some(cid)) if error.code() == 404 => {
+                bulk::show_failed(context, cid, &error);
+                failed += 1;
+                continue;
+            }
+            (results, _) => results?,
+        };
+        while let Some(result) = results.try_next().await? {
+            show(context, &result, args.dry_run);
+            *if result.error.is_empty() { &mut done } else { &mut failed } += 1;
+            gone += u64::from(result.error.is_empty() && result.content == Remains::Gone);
+        }
+    }
+    if done + failed == 0 {
+        return Err(Failure::local("restoring", "no pin in the trash of this peer matches: see `pin trash`"));
+    }
+    let verb = if args.dry_run { "would be restored" } else { "restored" };
+    eprintln!("{} {verb}, {failed} failed", human::count(done, "pin"));
+    if gone > 0 {
+        let pins = human::count(gone, "pin");
+        eprintln!("The content of {pins} is gone. Add it again, unless the peers can fetch it from the IPFS network.");
+    }
+    if failed + gone == 0 { Ok(()) } else { Err(Failure::Shown(1)) }
+}
+
+fn parameters(args: &Removals, cid: Option<Cid>) -> Vec<(String, String)> {
+    let cid = cid.map(|cid| cid.to_string());
+    let flags = [("cid", &cid), ("user", &args.user), ("since", &args.since), ("until", &args.until)];
+    flags.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.clone()?))).collect()
+}
+
+fn show(context: &Context, result: &Restored, is_dry_run: bool) {
+    let Restored { cid, name, error, .. } = result;
+    let content = match result.content {
+        Remains::Stored => format!("stored at {}", human::count(result.peers.len() as u64, "peer")),
+        Remains::Unknown => "content not found, but some peers do not answer".into(),
+        Remains::Gone => "CONTENT IS GONE".into(),
+    };
+    let expiry = if result.was_expired { ", past expiry dropped" } else { "" };
+    let owner = Some(human::owner(&result.owner)).filter(|owner| !owner.is_empty()).unwrap_or("-");
+    let verb = if is_dry_run { "would restore" } else { "restored" };
+    match context.encoding {
+        Encoding::Json => print!("{}", json(result)),
+        _ if !error.is_empty() => bulk::show_failed(context, *cid, error),
+        _ => println!("{}", harmless(&format!("{verb} {cid} | {content}{expiry} | owner: {owner} | {name}"))),
+    }
+}
