@@ -12,21 +12,35 @@ use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRE
 use http::{HeaderValue, Response, StatusCode};
 
 /// Only these files can run, they can reach only this API, and the browser refuses to parse any string as HTML.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; connect-src 'self'; \
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
 const FILES: &[(&str, &str)] = &[
     ("index.html", include_str!("index.html")),
     ("style.css", include_str!("style.css")),
     ("icon.svg", include_str!("icon.svg")),
-    ("main.js", include_str!("main.js")),
+    ("account.js", include_str!("account.js")),
+    ("activity.js", include_str!("activity.js")),
+    ("add.js", include_str!("add.js")),
     ("api.js", include_str!("api.js")),
+    ("browse.js", include_str!("browse.js")),
+    ("details.js", include_str!("details.js")),
+    ("dialogs.js", include_str!("dialogs.js")),
     ("dom.js", include_str!("dom.js")),
+    ("edit.js", include_str!("edit.js")),
+    ("filters.js", include_str!("filters.js")),
+    ("graph.js", include_str!("graph.js")),
+    ("main.js", include_str!("main.js")),
     ("overview.js", include_str!("overview.js")),
     ("peers.js", include_str!("peers.js")),
     ("pins.js", include_str!("pins.js")),
-    ("add.js", include_str!("add.js")),
-    ("activity.js", include_str!("activity.js")),
+    ("restore.js", include_str!("restore.js")),
+    ("routes.js", include_str!("routes.js")),
+    ("selection.js", include_str!("selection.js")),
+    ("status.js", include_str!("status.js")),
+    ("trash.js", include_str!("trash.js")),
+    ("usage.js", include_str!("usage.js")),
+    ("users.js", include_str!("users.js")),
 ];
 
 pub(super) fn file(name: &str) -> Answer {

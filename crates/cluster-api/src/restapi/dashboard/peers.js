@@ -1,38 +1,44 @@
 // The members: their state, draining and removing them, and their connections.
 import { can, cluster, emit, get, list, request } from "./api.js";
-import { badge, button, byName, bytes, card, confirmed, count, h, peerName, show, table, throttled, time } from "./dom.js";
-import { drainProgress } from "./overview.js";
+import { confirmed } from "./dialogs.js";
+import { badge, button, byName, card, count, h, peerName, show, table, throttled, time } from "./dom.js";
+import { graph } from "./graph.js";
+import { drainProgress, spaceGauge } from "./overview.js";
 
+/** @param {Page} page */
 export function peers({ on, signal }) {
   const members = h("section.card", h("p.muted", "Asking the peers…"));
-  const graph = h("img.graph", { alt: "Connections between the peers and their IPFS nodes", hidden: true, onload: () => URL.revokeObjectURL(graph.src) });
-  let infos = [], latency = {};
+  const picture = h("div");
+  /** @type {{ infos?: PeerInfo[], latency?: Record<string, number>, spaces?: Record<string, Space>, links?: Graph }} */
+  const known = {};
   const render = () => {
     if (!cluster.health) return;
-    const row = (peer) => cells(peer, infos.find((info) => info.id === peer.peer), latency[peer.peer]);
-    show(members, table(["Peer", "State", "Free", "Version", "Latency", ""], cluster.health.peers.toSorted(byName).map(row)), cluster.health.drains.map(drainProgress));
+    const sorted = cluster.health.peers.toSorted(byName), { infos = [], latency = {}, spaces = {}, links } = known;
+    const rows = sorted.map((peer) => cells(peer, spaces[peer.peer], infos.find((info) => info.id === peer.peer), latency[peer.peer]));
+    show(members, table(["Peer", "State", "Used", "Release", "Latency", ""], rows), cluster.health.drains.map(drainProgress));
+    show(picture, links ? graph(sorted, links) : h("p.muted", "Asking the peers…"));
   };
   const measure = throttled(async () => {
-    latency = await get("health/latency", { signal });
-    infos = (await list("peers", { signal })).rows;
+    [known.latency, known.spaces] = await Promise.all([get("health/latency", { signal }), get("health/space", { signal })]);
     render();
-    graph.src = URL.createObjectURL(await (await request("GET", "health/graph?format=svg", { signal })).blob());
-    graph.hidden = false;
+    [{ rows: known.infos }, known.links] = await Promise.all([list("peers", { signal }), get("health/graph", { signal })]);
+    render();
   });
   on("health", render);
-  on("events", (events) => (events.length === 0 || events.some((event) => event.type.startsWith("peer."))) && measure());
+  on("events", (/** @type {Change[]} */ events) => (events.length === 0 || events.some((event) => event.type.startsWith("peer."))) && measure());
   render();
   measure();
-  return [h("h1", "Peers"), members, card("Connections", graph)];
+  return [h("h1", "Peers"), members, card("Connections", picture)];
 }
 
-function cells(peer, info, seconds) {
+/** @param {Member} peer @param {Space} space @param {PeerInfo} [info] @param {number} [seconds] */
+function cells(peer, space, info, seconds) {
   const notes = [peer.last_seen && `last seen ${time(peer.last_seen)}`, peer.pinset === "differs" && "its pinset differs", info?.ipfs?.error];
   return [
     [h("a.text", { href: `#pins?peer=${peer.peer}` }, peerName(peer)), h("small", h("code", peer.peer))],
     [badge(peer.state), notes.map((note) => note && h("small", note))],
-    bytes(peer.free_bytes),
-    info?.version || "–",
+    spaceGauge(space),
+    space?.release || "–",
     seconds == null ? "–" : `${(seconds * 1000).toFixed(1)} ms`,
     can("admin") && h("div.row",
       peer.state === "present" && button("Drain", () => drain(peer)),
@@ -41,16 +47,19 @@ function cells(peer, info, seconds) {
   ];
 }
 
+/** @param {string} method @param {string} path */
 async function change(method, path) {
   await request(method, path);
   emit("events", []);
 }
 
+/** @param {Peer} peer */
 async function drain(peer) {
   const text = "Its content moves to other peers, and it gets no new pins. It stays a member.";
   if (await confirmed(`Drain ${peerName(peer)}?`, text, "Drain")) await change("POST", `peers/${peer.peer}/drain`);
 }
 
+/** @param {Peer} peer */
 async function remove(peer) {
   const { answers, only_copies } = await get(`peers/${peer.peer}/drain`);
   const loss = only_copies > 0 ? `It has the only copy of ${count(only_copies, "pin")}: that content will be lost.` : "All of its pins have other peers.";

@@ -1,144 +1,116 @@
-// Searching pins, and the details of one. The browser only ever holds one page of results.
-import { can, cluster, gatewayLink, get, list, request, url } from "./api.js";
-import { badge, button, byName, bytes, confirmed, copy, count, dialog, failure, field, h, notify, peerName, sentence, short, show, table, throttled, time } from "./dom.js";
+// The list of pins. It appears before the peers have reported their statuses, so a missing peer does not delay it.
+import { remotePinning } from "./account.js";
+import { can, cluster, get, list, pinOf, url } from "./api.js";
+import { pinButton } from "./details.js";
+import { button, bytes, count, failure, h, notify, pager, pinName, show, table, throttled, time } from "./dom.js";
+import { edit, unpin } from "./edit.js";
+import { filters, parameters } from "./filters.js";
+import { Selected } from "./selection.js";
+import { isInProgress, sizeOf, statuses } from "./status.js";
+import { usage } from "./usage.js";
 
 const PAGE_SIZE = 50;
-const SCANNED_MAX = 500_000; // Above this many pins, the default is a comparison that the index answers at once.
-const CID = /(?:^|\/)(Qm[1-9A-HJ-NP-Za-km-z]{44}|ba[a-z2-7]{50,})(?:$|[/?.])/;
-const STATUSES = { "": "any", pinned: "pinned", "pinning,queued": "in progress", "error,unexpectedly_unpinned": "error" };
+const SELECTED_MAX = 10_000; // The largest page of the API.
+const PROGRESS_INTERVAL = 2000;
 
+/** @param {Page} page */
 export function pins({ on, signal, query }) {
-  const form = filters(query, on), results = h("div", h("p.muted", "Searching…")), total = h("p.muted", { role: "status" });
-  let cursors = [], search, typing, refresh;
-  const turn = (next) => {
-    cursors = next;
-    if (scrollY > form.offsetTop + form.offsetHeight) scrollTo(0, 0);
-    search?.abort();
-    search = new AbortController();
-    const values = Object.fromEntries(new FormData(form));
-    const options = { query: parameters(values), signal: AbortSignal.any([signal, search.signal]) };
+  const { tenant } = cluster.session, owner = (!tenant && query.get("owner")) || undefined;
+  const form = filters(query, on), root = h("section.card");
+  let search = new AbortController(), typing = 0;
+  const begin = () => {
     if (signal.aborted) return;
-    history.replaceState(null, "", url("#pins", values));
-    show(total, "Counting…");
-    const fail = (error) => options.signal.aborted || (show(total), show(results, failure(error)));
-    const loads = [async () => show(results, await page(options, cursors, turn)), async () => show(total, await counted(options))]
-      .map((load) => throttled(() => load().catch(fail)));
-    (refresh = () => loads.forEach((load) => load()))();
+    search.abort();
+    search = new AbortController();
+    const values = /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(form)));
+    history.replaceState(null, "", url(tenant ? "#files" : "#pins", { ...values, owner }));
+    root.replaceChildren(...results({ ...parameters(values), owner }, AbortSignal.any([signal, search.signal])));
   };
   form.addEventListener("submit", (event) => event.preventDefault());
   form.addEventListener("input", () => {
     clearTimeout(typing);
-    typing = setTimeout(() => turn([]), 200);
+    typing = setTimeout(begin, 200);
   });
-  on("health", () => refresh());
-  turn([]);
-  return [h("h1", "Pins"), form, h("section.card", total, results)];
+  begin();
+  const action = owner ? h("a", { href: "#pins" }, "Show all pins") : can("pin") && h("a.button.primary", { href: "#add" }, "Add content");
+  return [h("div.title", h("h1", tenant ? "Your files" : owner ? `Pins of ${owner}` : "Pins"), action), usage(on), form, root, tenant && remotePinning()];
 }
 
-function filters(query, on) {
-  const input = (label, name, type, more) => field(label, h("input", { name, type, value: query.get(name), ...more }));
-  const option = ([value, label]) => h("option", { value }, label);
-  const select = (name, choices) => {
-    const value = query.get(name) ?? Object.keys(choices)[0];
-    return Object.assign(h("select", { name }, Object.entries({ ...choices, [value]: choices[value] ?? value }).map(option)), { value });
-  };
-  const peer = select("peer", { "": "any" }), match = select("match", { ipartial: "contains", iprefix: "starts with", iexact: "is" });
-  let isChosen = query.has("match");
-  const complete = () => {
-    if (!cluster.health) return;
-    if (!isChosen && cluster.health.pins > SCANNED_MAX) match.value = "iprefix";
-    isChosen = true;
-    for (const member of cluster.health.peers.toSorted(byName)) {
-      ([...peer.options].find(({ value }) => value === member.peer) ?? peer.appendChild(option([member.peer]))).textContent = peerName(member);
-    }
-  };
-  on("health", complete);
-  complete();
-  const size = { min: 0, step: "any" };
-  const more = h("div.row", field("Peer", peer), input("Metadata", "metadata", "text", { placeholder: "key=value" }),
-    input("Size from (MB)", "size-min", "number", size), input("Size up to (MB)", "size-max", "number", size),
-    input("Created from", "created-after", "date"), input("Created before", "created-before", "date"),
-    input("Expires from", "expires-after", "date"), input("Expires before", "expires-before", "date"));
-  return h("form.card", { role: "search" },
-    h("div.row", input("Name or CID", "name", "search"), field("Match", match), field("Status", select("status", STATUSES)),
-      field("Sort by", select("sort", { newest: "newest", name: "name" }))),
-    h("details", { open: [...more.querySelectorAll("[name]")].some(({ value }) => value) }, h("summary", "More filters"), more));
-}
+/**
+ * The results of one search, which stay current until `signal` ends.
+ * @param {Query & { owner?: string }} query @param {AbortSignal} signal
+ */
+function results(query, signal) {
+  const total = h("p.muted", { role: "status" }, "Counting…"), root = h("div", h("p.muted", "Searching…")), { owner } = query;
+  const selected = new Selected((/** @type {Pin} */ pin) => pin.cid, render);
+  let cursors = /** @type {string[]} */ ([]), rows = /** @type {Pin[]} */ ([]), next = /** @type {string | null} */ (null), reported = new Map(), timer = 0;
 
-/** The values of the form, as parameters of the API. */
-function parameters({ metadata, ...values }) {
-  const cid = values.name.trim().match(CID)?.[1];
-  if (cid) return { cids: cid };
-  const [, key, value] = metadata.match(/^(.*?)=(.*)$/) ?? [];
-  for (const name of Object.keys(values).filter((name) => values[name])) {
-    if (name.startsWith("size-")) values[name] = Math.round(values[name] * 1e6);
-    if (/-(after|before)$/.test(name)) values[name] = new Date(`${values[name]}T00:00`).toJSON();
+  /** @param {Pin} pin */
+  function cells(pin) {
+    const status = reported.get(pin.cid) ?? pin, expiry = time(pin.expire_at, "");
+    return [
+      h("div.check", can("pin") && selected.box(`Select ${pinName(pin)}`, [pin]), h("div", pinButton(pin, owner), h("small", h("code", pin.cid)))),
+      [statuses(status), status === pin && h("span.muted", "…")],
+      bytes(((owner || cluster.session.tenant) && pin.shard_size) || sizeOf(status)),
+      [time(pin.timestamp), expiry && h("small", `expires ${expiry}`)],
+    ];
   }
-  return { ...values, name: values.name.trim(), ...(key && { [`meta-${key.trim()}`]: value.trim() }) };
+
+  function render() {
+    const current = () => selected.items.map((pin) => rows.find(({ cid }) => cid === pin.cid) ?? pin);
+    const apply = (/** @type {typeof edit} */ action) => async () => (await action(current(), owner)) && selected.clear();
+    const bar = can("pin") && selected.bar(rows, (next || cursors.length > 0) && button("Select all results", selectAll, "link"),
+      h("span.actions", button("Edit", apply(edit)), button("Unpin", apply(unpin), "bad")));
+    show(root, rows.length > 0 ? [bar, table(["Pin", "Status", "Size", "Created"], rows.map(cells))] : h("p", "No pins found."), pager(cursors, next, turn));
+  }
+
+  async function selectAll() {
+    const all = await find({ ...query, limit: SELECTED_MAX }, signal);
+    selected.set(all.rows, true);
+    if (all.next) notify(`Only the first ${count(SELECTED_MAX, "result")} are selected.`);
+  }
+
+  /** @param {string[]} wanted */
+  function turn(wanted) {
+    cursors = wanted;
+    if (scrollY > root.offsetTop) scrollTo(0, 0);
+    loadPins();
+  }
+
+  const loadStatuses = throttled(async () => {
+    if (rows.length === 0) return;
+    const found = (await list("pins", { query: { cids: rows.map(({ cid }) => cid).join(), owner }, signal })).rows;
+    reported = new Map(found.map((status) => [status.cid, status]));
+    render();
+    clearTimeout(timer);
+    if (found.some(isInProgress) && !document.hidden) timer = setTimeout(loadStatuses, PROGRESS_INTERVAL);
+  });
+  const loadPins = throttled(() => find({ ...query, limit: PAGE_SIZE, cursor: cursors.at(-1) }, signal).then((page) => {
+    ({ rows, next } = page);
+    if (rows.length === 0 && cursors.length > 0) return turn(cursors.slice(0, -1));
+    render();
+    loadStatuses();
+  }, (error) => show(root, failure(error))));
+  const loadTotal = throttled(async () => show(total, await counted(query, signal).catch(() => "")));
+  const refresh = () => [loadPins, loadTotal].forEach((load) => load());
+  cluster.addEventListener("events", refresh, { signal });
+  cluster.addEventListener("health", loadPins, { signal });
+  refresh();
+  return [total, root];
 }
 
-async function page({ query, signal }, cursors, turn) {
-  const { rows, next } = await list("pins", { query: { ...query, limit: PAGE_SIZE, cursor: cursors.at(-1) }, signal });
-  const row = (pin) => [[pinButton(pin.cid, pin.name), h("small", h("code", pin.cid))], statuses(pin), bytes(sizeOf(pin)), time(pin.created)];
-  return [
-    rows.length > 0 ? table(["Pin", "Status", "Size", "Created"], rows.map(row)) : h("p", "No pins found."),
-    h("div.row", cursors.length > 0 && button("Previous", () => turn(cursors.slice(0, -1))), next && button("Next", () => turn([...cursors, next]))),
-  ];
+/** @param {Query & { owner?: string }} query @param {AbortSignal} signal */
+async function find(query, signal) {
+  if (!query.cid) return list("allocations", { query, signal });
+  const pin = await pinOf(`${query.cid}`, query.owner);
+  return { rows: pin ? [pin] : [], next: null };
 }
 
-async function counted({ query, signal }) {
+/** @param {Query} query @param {AbortSignal} signal */
+async function counted(query, signal) {
   // These would ask the peers about every pin.
-  if (query.cids || query.status === "pinned" || query["size-min"] !== "" || query["size-max"] !== "") return "";
-  const indexes = await get("state/indexes", { signal });
+  if (query.cid || query.status === "pinned" || query["size-min"] !== "" || query["size-max"] !== "") return "";
+  const indexes = cluster.session.tenant ? {} : await get("state/indexes", { signal });
   if (indexes.state === "building") return `Searches are slow until all pins are indexed: ${indexes.pins_done.toLocaleString()} of ${indexes.pins.toLocaleString()}.`;
   return count((await get("allocations", { query: { ...query, count: true }, signal })).count, "pin");
-}
-
-const sizeOf = (pin) => Object.values(pin.peer_map).find((at) => at.status === "pinned" && at.progress?.bytes)?.progress.bytes;
-
-/** A badge for each peer that should hold the pin; with many peers, for each status. */
-export function statuses(pin) {
-  const holders = Object.entries(pin.peer_map).map(([peer, at]) => ({ peer, ...at })).filter((at) => at.status !== "remote").sort(byName);
-  if (holders.length <= 4) return holders.map((at) => badge(at.status, `${peerName(at)}: ${at.status}`));
-  return Object.entries(Object.groupBy(holders, (at) => at.status)).map(([status, all]) => badge(status, `${count(all.length, "peer")}: ${status}`));
-}
-
-export const pinButton = (cid, label) => button(label || short(cid), () => details(cid), "link");
-
-export function linkButtons(cid) {
-  return [h("a.button", { href: gatewayLink(cid), target: "_blank", rel: "noreferrer" }, "Open"), button("Copy link", () => copy(gatewayLink(cid)))];
-}
-
-function details(cid) {
-  const body = h("div", h("p.muted", "Asking the peers…")), actions = h("span.actions");
-  const opened = dialog("Details of a pin", body, h("div.row", button("Close", () => opened.close()), linkButtons(cid), actions));
-  const retry = () => request("POST", `pins/${cid}/recover`).then(() => notify("Retrying failed copies.")).then(refresh);
-  const refresh = throttled(async () => {
-    const explanation = await get(`pins/${cid}/explain`), pin = explanation.in_pinset && (await get(`allocations/${cid}`));
-    show(body, explained(explanation, pin));
-    show(actions, pin && can("pin") && [button("Retry", retry), button("Unpin", () => unpin(pin, opened), "bad")]);
-  });
-  cluster.addEventListener("health", refresh);
-  opened.addEventListener("close", () => cluster.removeEventListener("health", refresh));
-  refresh();
-}
-
-function explained({ cid, name, summary, peers, checked_at: checked }, pin) {
-  const { replication_factor_min: min, replication_factor_max: max } = pin;
-  const copies = min < 0 ? "on every peer" : [...new Set([min, max])].join(" to ");
-  const facts = pin ? [["Copies", copies], ["Created", time(pin.timestamp)], ["Expires", time(pin.expire_at)], ...Object.entries(pin.metadata ?? {})] : [];
-  const lastCheck = (at) => (checked[at.peer] ? time(checked[at.peer]) : at.status === "pinned" ? "not yet" : "–");
-  const row = (at) => [peerName(at), badge(at.status), lastCheck(at), h("span.text", sentence(at.advice ?? ""), at.error && h("small", at.error))];
-  return [
-    h("h2", name || "Pin without a name"), h("code", cid), h("p", sentence(summary)),
-    h("dl", facts.map(([label, value]) => [h("dt", label), h("dd", value)])),
-    table(["Peer", "Status", "Last check", ""], peers.toSorted(byName).map(row)),
-  ];
-}
-
-async function unpin(pin, opened) {
-  const text = "All peers unpin it, and their next garbage collection deletes its content.";
-  if (!(await confirmed(`Unpin ${pin.name || short(pin.cid)}?`, text, "Unpin"))) return;
-  await request("DELETE", `pins/${pin.cid}`);
-  opened.close();
 }

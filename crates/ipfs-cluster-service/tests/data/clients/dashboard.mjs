@@ -2,36 +2,11 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import fs from "node:fs";
-import { createRequire } from "node:module";
 import path from "node:path";
-
-const [playwright, executablePath, url] = process.argv.slice(2);
-const browser = await createRequire(import.meta.url)(playwright).chromium.launch({ executablePath });
-const context = await browser.newContext({ viewport: { width: 1200, height: 800 }, permissions: ["clipboard-read", "clipboard-write"] });
-const page = await context.newPage(), problems = [];
-page.setDefaultTimeout(90_000);
-page.on("pageerror", (error) => problems.push(error.stack));
-page.on("console", (message) => /Content Security|Trusted/.test(message.text()) && problems.push(message.text()));
-page.on("request", (request) => request.url().includes(url) || problems.push(`a request to ${request.url()}`));
+import { context, go, heading, logIn, page, press, row, run, see, shoot, url } from "./browser.mjs";
 
 const MARKUP = "<b>bold</b> & \"more\"";
 const order = (line) => (console.log(line), once(process.stdin, "data"));
-const see = (text, within = page) => within.getByText(text).first().waitFor();
-const press = (name, within = page) => within.getByRole("button", { name, exact: true }).last().click();
-const row = (text) => page.getByRole("row").filter({ hasText: text });
-const heading = (name) => page.getByRole("heading", { name, exact: true }).waitFor();
-const shoot = (name) => process.env.CLUSTER_SCREENSHOTS && page.screenshot({ path: `${process.env.CLUSTER_SCREENSHOTS}/${name}.png` });
-
-async function go(name) {
-  await page.getByRole("navigation").getByRole("link", { name }).click();
-  await see(name, page.locator("[aria-current]"));
-}
-
-async function logIn(user, password) {
-  await page.getByLabel("User").fill(user);
-  await page.keyboard.press("Tab");
-  await page.keyboard.type(`${password}\n`);
-}
 
 async function addsFolders() {
   fs.mkdirSync("holiday/day 1", { recursive: true });
@@ -82,6 +57,12 @@ async function pinsAListAndSearches() {
   await press("Retry");
   await see(/\d:\d\d:\d\d/, details.getByRole("table"));
   await shoot("details");
+  await press("Edit");
+  await page.getByLabel("Copies").selectOption("a number");
+  await page.getByLabel("Number", { exact: true }).fill("5");
+  await press("Save");
+  await see("The cluster has only 3 peers");
+  await press("Cancel");
   await press("Unpin");
   await heading(`Unpin ${MARKUP}?`);
   await press("Unpin");
@@ -90,9 +71,11 @@ async function pinsAListAndSearches() {
 
 async function losesAPeerAndDrainsAnother() {
   await page.getByLabel("Name or CID").fill("reports");
+  await see(/peer[23]: pinned/, row("reports"));
   const lost = (await row("reports").innerText()).match(/peer[23]/)[0], other = lost === "peer2" ? "peer3" : "peer2";
   await go("Overview");
   await heading("ok");
+  await see(/B of [\d.]+ .B/, row("peer3"));
   await shoot("three-peers");
   await order(`stop ${lost}`);
   await heading("degraded");
@@ -100,15 +83,22 @@ async function losesAPeerAndDrainsAnother() {
   await see("fewer copies than the minimum");
   await shoot("failure");
   await page.getByText("fewer copies than the minimum").waitFor({ state: "detached" });
+  await go("Pins");
+  await page.getByLabel("Name or CID").fill("holiday");
+  await see(`${lost} is missing`, row("holiday"));
+  await shoot("missing");
+  await go("Overview");
   await order(`start ${lost}`);
   await heading("ok");
 
   await go("Peers");
   await see(/\d ms/, row(other));
+  const [, release] = (await page.innerText("footer")).split("release ");
+  await see(release, row(other));
   await press("Drain", row(other));
   await press("Drain", page.getByRole("dialog"));
   await see(`${other} is drained`);
-  await page.getByAltText("Connections").waitFor();
+  await page.getByRole("img", { name: "Connections" }).waitFor();
   await shoot("peers");
   await press("Remove", row(other));
   await press("Remove", page.getByRole("dialog"));
@@ -122,12 +112,12 @@ async function readsOnAPhone() {
   await page.setViewportSize({ width: 375, height: 740 });
   await page.emulateMedia({ colorScheme: "dark" });
   await logIn("rex", "secret");
-  for (const [name, text] of [["Overview", "Free space per peer"], ["Pins", ": pinned"], ["Peers", " ms"], ["Activity", "peer left"]]) {
+  for (const [name, text] of [["Overview", "Space per peer"], ["Pins", ": pinned"], ["Peers", " ms"], ["Trash", MARKUP], ["Activity", "peer left"]]) {
     await go(name);
     await see(text);
     await shoot(`phone-${name}`);
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 375, name);
-    assert.equal(await page.getByText(/^(Add|Drain|Remove)$/).count(), 0, name);
+    assert.equal(await page.getByText(/^(Add|Drain|Remove|Restore|Users)$/).count(), 0, name);
   }
   await order("stop peer1");
   await see("The peer does not answer");
@@ -135,19 +125,13 @@ async function readsOnAPhone() {
   await page.getByText("The peer does not answer").waitFor({ state: "hidden" });
 }
 
-try {
-  await page.goto(url);
+async function logsIn() {
   await logIn("ada", "wrong");
   await see("Wrong user");
   await logIn("ada", "secret");
   await see("Nothing is pinned yet");
   await see("3 of 3");
   await shoot("empty");
-  for (const step of [addsFolders, pinsAListAndSearches, losesAPeerAndDrainsAnother, readsOnAPhone]) await step();
-  assert.deepEqual(problems, []);
-} catch (error) {
-  console.error(error, problems, (await page.innerText("body")).slice(0, 2000));
-  process.exitCode = 1;
 }
-await browser.close();
-process.exit();
+
+await run(logsIn, addsFolders, pinsAListAndSearches, losesAPeerAndDrainsAnother, readsOnAPhone);

@@ -1,7 +1,7 @@
-//! The dashboard in a real Chromium. `data/clients/dashboard.mjs` uses it as a person would, and asks this test to
+//! The dashboard in a real Chromium. Scripts in `data/clients` use it as a person would, and can ask their test to
 //! start and stop peers. With `CLUSTER_SCREENSHOTS=<folder>`, it saves pictures there.
 
-use super::{port, roles};
+use super::{lone, port, roles};
 use crate::clients::installed;
 use crate::crdt_cluster::{ALONE, can_choose, talkative};
 use crate::place::Place;
@@ -11,12 +11,7 @@ use std::process::{Command, Stdio};
 
 #[test]
 fn proc_a_person_adds_finds_and_moves_content_in_a_browser() {
-    let Some(playwright) = installed("js/node_modules/playwright-core") else { return };
-    let folders: Vec<_> = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
-    let mut programs = folders.iter().flat_map(|folder| ["chromium", "chromium-browser"].map(|name| folder.join(name)));
-    let Some(chromium) = programs.find(|path| path.exists()) else {
-        return cluster_testkit::skip("chromium is not installed");
-    };
+    let Some(mut command) = browser("dashboard.mjs") else { return };
     let _alone = ALONE.blocking_lock();
     let places = [1, 2, 3].map(|number| Place::new(&["--embedded"], &format!("127.0.0.{number}")));
     for (number, place) in places.iter().enumerate() {
@@ -34,8 +29,6 @@ fn proc_a_person_adds_finds_and_moves_content_in_a_browser() {
     let (mut peers, files) = (places.each_ref().map(Place::start), tempfile::tempdir().unwrap());
     can_choose(&peers[1], 3);
 
-    let mut command = Command::new("node");
-    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/clients/dashboard.mjs")).args([playwright, chromium]);
     command.arg(format!("http://127.0.0.1:{}/", port(&peers[0].api))).current_dir(files.path());
     let mut script = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("node runs");
     for line in BufReader::new(script.stdout.take().unwrap()).lines().map_while(Result::ok) {
@@ -46,4 +39,31 @@ fn proc_a_person_adds_finds_and_moves_content_in_a_browser() {
         writeln!(script.stdin.as_mut().unwrap(), "done").unwrap();
     }
     assert!(script.wait().unwrap().success(), "see the output of the script above");
+}
+
+#[test]
+fn proc_a_tenant_uploads_restores_and_downloads_in_a_browser() {
+    let Some(mut command) = browser("dashboard_users.mjs") else { return };
+    let _alone = ALONE.blocking_lock();
+    let (_place, peer) = lone(&["--embedded"], |file| {
+        file["api"]["restapi"]["pinning_url"] = json!("https://pins.example.org");
+        file["api"]["ipfsproxy"]["login"] = json!("section");
+    });
+    let files = tempfile::tempdir().unwrap();
+    command.arg(format!("http://127.0.0.1:{}/", port(&peer.api))).current_dir(files.path());
+    assert!(command.status().expect("node runs").success(), "see the output of the script above");
+}
+
+/// The command that runs a script, without the URL. `None` if the test is skipped.
+fn browser(script: &str) -> Option<Command> {
+    let playwright = installed("js/node_modules/playwright-core")?;
+    let folders: Vec<_> = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
+    let mut programs = folders.iter().flat_map(|folder| ["chromium", "chromium-browser"].map(|name| folder.join(name)));
+    let Some(chromium) = programs.find(|path| path.exists()) else {
+        cluster_testkit::skip("chromium is not installed");
+        return None;
+    };
+    let mut command = Command::new("node");
+    command.arg(format!("{}/tests/data/clients/{script}", env!("CARGO_MANIFEST_DIR"))).args([playwright, chromium]);
+    Some(command)
 }
