@@ -78,7 +78,8 @@ pub(crate) fn ci() -> Result<()> {
     })?;
     let packages = std::path::absolute(target_folder().join("debug/package"))?;
     steps.run("package", || package::write_packages(&target_folder().join("debug"), &packages))?;
-    let clients: Clients = steps.run("clients", clients::install)?;
+    let mut clients: Clients = steps.run("clients", clients::install)?;
+    steps.run("javascript", || clients.lint_javascript())?;
     let (folder, packages) = (clients.folder.display().to_string(), packages.display().to_string());
     let variables = [(clients::VARIABLE, folder.as_str()), (package::VARIABLE, &packages)];
     steps.run("recordings", || tally.run(&["--tests", "--", RECORDINGS], &variables))?;

@@ -9,8 +9,15 @@ use std::process::Command;
 const PYTHON: &str = "schemathesis==4.32.5";
 
 /// Installed from npm.
-const JAVASCRIPT: [&str; 3] =
-    ["@nftstorage/ipfs-cluster@5.0.1", "@ipfs-shipyard/pinning-service-compliance@1.8.1", "playwright-core@1.64.1"];
+const JAVASCRIPT: [&str; 7] = [
+    "@nftstorage/ipfs-cluster@5.0.1",
+    "@ipfs-shipyard/pinning-service-compliance@1.8.1",
+    "playwright-core@1.64.1",
+    "eslint@9.39.5",
+    "@eslint/js@9.39.5",
+    "globals@17.15.1",
+    "typescript@5.9.3",
+];
 
 /// The variable by which tests find the folder.
 pub(crate) const VARIABLE: &str = "IPFS_CLUSTER_TEST_CLIENTS";
@@ -28,6 +35,22 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
+    /// Lints our JavaScript, and checks the types of the dashboard. Without the tools, `print_skipped` says so.
+    pub(crate) fn lint_javascript(&mut self) -> Result<()> {
+        let modules = self.folder.join("js/node_modules");
+        if !modules.exists() {
+            self.left_out.push("eslint and tsc, which could not be installed".into());
+            return Ok(());
+        }
+        let args = ["--config", "xtask/eslint.config.cjs", "--max-warnings", "0", "crates", "xtask"];
+        run(Command::new(modules.join(".bin/eslint")).args(args).env("NODE_PATH", &modules))?;
+        run(Command::new(modules.join(".bin/tsc")).args([
+            "--checkJs",
+            "--project",
+            "crates/cluster-api/src/restapi/dashboard",
+        ]))
+    }
+
     /// Prints what was not tested. This should be the last output, so that people read it.
     pub(crate) fn print_skipped(&self) {
         for left_out in &self.left_out {
