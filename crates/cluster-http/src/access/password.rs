@@ -51,12 +51,13 @@ impl Password {
         self.verify.is_some()
     }
 
-    /// A new hash of a password: argon2id, with 19 MiB.
+    /// A new hash of a password: argon2id, with one pass over 46 MiB. glibc returns an allocation above 32 MiB to the
+    /// system, and would keep a smaller one for each thread that has computed a hash.
     pub(super) async fn hash(given: &str, hashing: &Hashing, from: &str) -> Result<String, Refused> {
+        let argon2 = Argon2::from(argon2::Params::new(46 << 10, 1, 1, None).map_err(failed)?);
         let (given, salt) = (given.to_owned(), random_hex(16)?);
-        let hash = move || {
-            Argon2::default().hash_password_with_salt(given.as_bytes(), salt.as_bytes()).map(|hash| hash.to_string())
-        };
+        let hash =
+            move || argon2.hash_password_with_salt(given.as_bytes(), salt.as_bytes()).map(|hash| hash.to_string());
         hashing.turn(from).await?.run(hash).await?.0.map_err(failed)
     }
 

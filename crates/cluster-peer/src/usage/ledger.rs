@@ -88,9 +88,13 @@ impl Ledger {
 
     /// The rights of an owner who has a quota.
     pub(crate) fn quota(&self, owner: &Owner) -> Result<Option<Rights>, StateError> {
+        Ok(self.rights(owner)?.filter(has_quota))
+    }
+
+    /// The rights of an owner who is a user of the cluster.
+    pub(crate) fn rights(&self, owner: &Owner) -> Result<Option<Rights>, StateError> {
         let Some(name) = owner.user_name().filter(|_| owner.is_user()) else { return Ok(None) };
-        let rights = Account::read(&self.state.records(&account::prefix(name))?, name).map(|account| account.rights);
-        Ok(rights.filter(|rights| rights.quota_bytes.or(rights.quota_pins).is_some()))
+        Ok(Account::read(&self.state.records(&account::prefix(name))?, name).map(|account| account.rights))
     }
 
     /// Begins a reservation, which is empty.
@@ -200,6 +204,10 @@ impl Books {
             ..used
         })
     }
+}
+
+pub(crate) fn has_quota(rights: &Rights) -> bool {
+    rights.quota_bytes.or(rights.quota_pins).is_some()
 }
 
 fn holds_of(owner: &Owner) -> std::ops::RangeInclusive<(Owner, u64)> {

@@ -5,5 +5,5 @@ mod fetching;
 mod ledger;
 mod sizes;
 
-pub(crate) use self::ledger::{Hold, Ledger};
+pub(crate) use self::ledger::{Hold, Ledger, has_quota};
 pub(crate) use self::sizes::Sizes;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 /// The bytes of an entry of `ls` in memory, in addition to its name.
-const ENTRY_BYTES: usize = 160;
+const ENTRY_BYTES: usize = 500;
 
 /// Returns the CID at a path of the file system, or at one that begins with `/ipfs/`.
 pub(super) async fn find(node: &Node, text: &str) -> Result<Cid, Refused> {

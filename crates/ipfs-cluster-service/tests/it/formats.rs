@@ -74,6 +74,25 @@ fn proc_a_crdt_folder_of_version_4_opens_without_loss() {
     opens_with_requests("4-crdt.tar.gz");
 }
 
+/// It is the folder of version 4, with the tenant `ann`, who has removed an upload. It was killed.
+#[test]
+fn proc_a_folder_with_version_2_of_the_feed_keeps_its_users_and_its_trash() {
+    use crate::tenants::{call, password};
+    let home = tempfile::tempdir().expect("home");
+    unpack("2-feed.tar.gz", home.path());
+    let (peer, token) = (Peer::start(home.path()), std::fs::read_to_string(home.path().join("token")).expect("there"));
+    let ask = |login: &str, request: &str| call(crate::place::port_of(&peer.api), login, request, "").lines();
+    let ann = format!("Bearer {}", token.trim());
+
+    assert_eq!(
+        ask(&password("ada"), "GET /allocations"),
+        values(&std::fs::read_to_string(home.path().join("pins.json")).expect("there"))
+    );
+    let restored = &ask(&ann, "POST /trash/restore?user=ann")[0];
+    assert_eq!(ask(&ann, &format!("GET /content/ipfs/{}", restored["cid"].as_str().expect("a CID"))), [42]);
+    assert_eq!(ask(&ann, "GET /usage")[0][0]["pins"], ask(&ann, "GET /allocations").len());
+}
+
 fn opens_with_requests(name: &str) {
     let home = tempfile::tempdir().expect("home");
     unpack(name, home.path());

@@ -2,7 +2,7 @@
 //! requests at one peer cannot exceed a quota together.
 
 use super::TenantView;
-use crate::usage::{Hold, Ledger};
+use crate::usage::{Hold, Ledger, has_quota};
 use async_trait::async_trait;
 use cluster_component::component::Upload;
 use cluster_component::errors::{ClusterError, StateError};
@@ -21,6 +21,7 @@ const REQUEST_BYTES_MAX: usize = 32 << 10;
 
 struct CountedUpload {
     tenant: TenantView,
+    caller: Arc<Caller>,
     /// `None` without a quota.
     hold: Option<Hold>,
     /// The bytes that have arrived, and have no request yet.
@@ -44,13 +45,21 @@ impl TenantView {
         check(&pin)?;
         self.check_predecessor(&mut pin, purpose).await?;
         let (cid, requests) = (pin.cid, self.cluster.stored_requests(pin.cid).await?);
-        let (quota, known) =
-            self.with_ledger(move |ledger, owner| Ok((ledger.quota(owner)?, ledger.size(&cid)?))).await?;
+        let (rights, known) =
+            self.with_ledger(move |ledger, owner| Ok((ledger.rights(owner)?, ledger.size(&cid)?))).await?;
+        if rights.is_none() && purpose != Purpose::Verbatim {
+            return Err(ClusterError::Invalid(
+                "the owner is not a user of the cluster: see `ipfs-cluster-ctl user ls`".into(),
+            ));
+        }
         let known = Charge::of(&requests, known).size;
         let size = if known.is_complete { known } else { size.max(known).max(self.size_at_holders(&requests).await?) };
         pin.options.shard_size = if size.is_complete { size.bytes } else { 0 };
 
-        let hold = quota.map(|rights| self.cluster.ledger.hold(&self.owner, rights, Some(cid))).transpose()?;
+        let hold = rights
+            .filter(has_quota)
+            .map(|rights| self.cluster.ledger.hold(&self.owner, rights, Some(cid)))
+            .transpose()?;
         let (pins, bytes) = match requests.by_owner.contains_key(&self.owner) {
             true => (0, size.bytes.saturating_sub(known.bytes)),
             false => (1, size.bytes),
@@ -121,7 +130,12 @@ impl TenantView {
         let ledger = &self.cluster.ledger;
         let hold = ledger.quota(&self.owner)?.map(|rights| ledger.hold(&self.owner, rights, None)).transpose()?;
         hold.iter().try_for_each(|hold| hold.set(1, 0))?;
-        Ok(Arc::new(CountedUpload { tenant: self.clone(), hold, bytes: Mutex::default() }))
+        Ok(Arc::new(CountedUpload {
+            tenant: self.clone(),
+            caller: Caller::current().unwrap_or_default(),
+            hold,
+            bytes: Mutex::default(),
+        }))
     }
 }
 
@@ -141,6 +155,6 @@ impl Upload for CountedUpload {
 
     async fn pin(&self, pin: Pin, size: Size) -> Result<Pin, ClusterError> {
         self.reserve(0, |before| before.saturating_sub(size.bytes))?;
-        self.tenant.admit(pin, Purpose::Upload, size).await
+        Arc::clone(&self.caller).scope(self.tenant.admit(pin, Purpose::Upload, size)).await
     }
 }

@@ -26,6 +26,8 @@ fn proc_what_a_user_has_removed_is_restored_at_another_peer_as_it_was() {
         cids[..2].iter().for_each(|cid| drop(first.ask(&pia, &format!("DELETE /pins/{cid}")).one()));
         becomes(|| second.cids(&ada).len(), 0);
 
+        assert_eq!(fields(&first.events(&ann, "pin.added", 1), &["user"]), ["ann"]);
+        assert_eq!(first.ask(&ada, &format!("POST /pins/{}?owner=anne", cids[0])).status, 400);
         let by_pia = format!("pia {}", pia.split('_').nth(1).unwrap());
         assert_eq!(fields(&second.events(&ann, "pin.removed", 1), &["user", "token"]), [by_pia]);
         assert_eq!(second.ask(&ada, "POST /trash/restore?all=true&dry-run=true").lines().len(), 3);
@@ -48,7 +50,8 @@ fn proc_what_a_user_has_removed_is_restored_at_another_peer_as_it_was() {
 fn proc_expired_and_sharded_pins_are_restored_after_a_kill() {
     let ([mut member], content) = (cluster("crdt"), tree::bytes(1, 1_000_000));
     member.upload("", "expire-in=3s", b"brief");
-    let root = member.upload("", "shard=true&shard-size=600000&name=large", &content);
+    member.upload("", "shard=true&shard-size=600000&name=large", &content);
+    let root = text(&member.ask("", "GET /allocations?filter=meta-pin").one()["cid"]);
     let shards = member.ask("", &format!("GET /allocations/{root}/shards")).lines().len();
     member.ask("", &format!("DELETE /pins/{root}")).one();
     becomes(|| member.cids("").len(), 0);
