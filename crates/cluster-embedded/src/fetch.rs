@@ -103,7 +103,7 @@ impl Node {
     ) -> Result<(), ConnectorError> {
         let (mut walk, mut total) = (Walk::to_depth(*root, depth_of(max_depth)), PinProgress::default());
         loop {
-            let (step, before) = (self.blocking(move |node| node.step(walk)).await?, total);
+            let (step, mut reported) = (self.blocking(move |node| node.step(walk)).await?, total);
             walk = step.walk;
             total.blocks += step.done.blocks;
             total.bytes += step.done.bytes;
@@ -116,9 +116,10 @@ impl Node {
                 total.bytes += data.len() as u64;
                 // A step can lack gigabytes, and a quota stops a pin by its progress.
                 progress.iter().for_each(|progress| progress(total));
+                reported = total;
                 walk.supply(&cid, &data).map_err(|e| unwalkable(&e))?;
             }
-            if let Some(progress) = progress.as_ref().filter(|_| total != before) {
+            if let Some(progress) = progress.as_ref().filter(|_| total != reported) {
                 progress(total);
             }
             if ended {

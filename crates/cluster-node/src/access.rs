@@ -1,5 +1,6 @@
 //! Which users guard which port, and the warnings about ports that nobody guards.
 
+use crate::choice::ConnectorChoice;
 use crate::config::Configuration;
 use cluster_api::common::{ApiConfig, Kind};
 use cluster_component::errors::StartError;
@@ -75,7 +76,20 @@ impl Configuration {
                 )
             })
         };
-        ports.iter().filter(|port| !is_guarded(port)).filter_map(warning).collect()
+        ports
+            .iter()
+            .filter(|port| !is_guarded(port))
+            .filter_map(warning)
+            .chain(self.open_gateway().filter(|_| has_users))
+            .collect()
+    }
+
+    fn open_gateway(&self) -> Option<String> {
+        let ConnectorChoice::Embedded(node) = &self.connector else { return None };
+        let address = node.gateway().filter(|address| !node.gateway_login && !is_local(address))?;
+        Some(format!(
+            "the gateway is open: whoever reaches {address} can read any content by its CID (to require a login, set `gateway_login`)"
+        ))
     }
 }
 

@@ -49,3 +49,6 @@ pub use import::reader::fuzzing as fuzzing_imports;
 
 /// The version of this project. [`VERSION`] is that of the reference, which clients compare.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
+
+/// The tables of the Pinning Service API and of the proxy, with what each route requires of a user.
+pub use {cluster_api::pinsvcapi::routes as pinning_routes, cluster_proxy::permissions as proxy_permissions};

@@ -68,3 +68,12 @@ pub(super) async fn admit(
     }
     Ok(user)
 }
+
+/// Kubo's command line repeats its login in the query, where it has no effect. It must reach neither a log nor the daemon.
+pub(super) fn remove_login(uri: &mut http::Uri) {
+    let is_login = |pair: &str| pair.starts_with("api-auth=");
+    if let Some(query) = uri.query().filter(|query| query.split('&').any(is_login)) {
+        let rest: Vec<&str> = query.split('&').filter(|pair| !is_login(pair)).collect();
+        *uri = format!("{}?{}", uri.path(), rest.join("&")).parse().unwrap_or_default();
+    }
+}

@@ -199,7 +199,8 @@ impl Api for IpfsProxy {
 }
 
 impl Handler for Proxy {
-    async fn handle(self: Arc<Self>, from: Arc<str>, request: Request<RequestBody>) -> Answer {
+    async fn handle(self: Arc<Self>, from: Arc<str>, mut request: Request<RequestBody>) -> Answer {
+        permissions::remove_login(request.uri_mut());
         let pairs = query::parse(request.uri().query().unwrap_or(""));
         let path = percent_encoding::percent_decode_str(request.uri().path()).decode_utf8_lossy().into_owned();
         let ours = ours(request.method(), &path, &pairs);

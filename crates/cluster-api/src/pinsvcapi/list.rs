@@ -7,7 +7,9 @@
 //! millisecond, if this can be avoided.
 
 use super::answer::{self, Answer};
+use super::model::for_caller;
 use super::model::{PinStatus, Status, without_strangers};
+use super::pins::status;
 use super::query::Query;
 use cluster_component::PageStream;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
@@ -65,7 +67,7 @@ async fn results(rpc: &Rpc, caller: &Owner, query: &Query) -> Result<PinResults,
     let asked = futures::stream::iter(page.end()).map(|(pin, info)| async move {
         let info = match info {
             Some(info) => info,
-            None => rpc.call::<Cluster::Status>(Target::Local, pin.cid).await?,
+            None => status(rpc, pin.cid).await?,
         };
         Ok(PinStatus::new(&pin, Some(&info)))
     });
@@ -82,7 +84,7 @@ async fn pick(rpc: &Rpc, caller: &Owner, page: &mut Page<'_>, cids: Vec<Cid>) ->
         let indexed_at = query.time_of(&combined).map(seconds);
         let pin = requests.of(caller).unwrap_or(combined);
         let info = match !query.statuses.is_empty() && query.time_of(&pin).is_some() {
-            true => Some(rpc.call::<Cluster::Status>(Target::Local, cid).await?),
+            true => Some(status(rpc, cid).await?),
             false => None,
         };
         Ok::<_, RpcError>(Some((pin, info, indexed_at)))
@@ -132,7 +134,7 @@ async fn scan(rpc: &Rpc, page: &mut Page<'_>) -> Result<(), RpcError> {
     while let Some(pins) = found.try_next().await? {
         for pin in pins {
             let info = without_strangers(states.of(&pin.cid).await?.unwrap_or_default(), &pin);
-            page.offer(pin, Some(info));
+            page.offer(pin, Some(for_caller(rpc, info)));
         }
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! Pins in the form of this API: the pin that a client requests, its status, its request ID and its creation time.
 
+use cluster_component::rpc::Rpc;
 use cluster_types::{Cid, GlobalPinInfo, Multiaddr, Pin, PinInfoShort, PinOptions, Timestamp, TrackerStatus, address};
 use multiaddr::Protocol;
 use serde::{Deserialize, Serialize};
@@ -86,20 +87,28 @@ pub(super) enum Status {
 
 impl Status {
     /// Combines the statuses at the peers. The worst one counts, as in the reference. If no peer has started with the
-    /// pin, it is queued. A holder that cannot be asked counts only if there is no other: clients give up at `failed`.
+    /// pin, it is queued.
     pub(super) fn of(info: Option<&GlobalPinInfo>) -> Self {
         let states = info.into_iter().flat_map(|info| info.peer_map.values());
         let all = states.fold(TrackerStatus::UNDEFINED, |all, peer| all | peer.status);
         let rules = [
-            (TrackerStatus::PIN_ERROR | TrackerStatus::UNPIN_ERROR, Self::Failed),
+            (TrackerStatus::ERROR, Self::Failed),
             (TrackerStatus::PIN_QUEUED, Self::Queued),
             (TrackerStatus::PINNING, Self::Pinning),
             (TrackerStatus::PINNED, Self::Pinned),
-            (TrackerStatus::UNPINNED, Self::Queued),
-            (TrackerStatus::CLUSTER_ERROR, Self::Failed),
         ];
         rules.into_iter().find(|(bits, _)| all.intersects(*bits)).map_or(Self::Queued, |(_, status)| status)
     }
+}
+
+/// A tenant's pin does not fail because one of several holders cannot be asked: `ipfs pin remote` would give up, and
+/// hide the pin. Other callers get the reference's answer.
+pub(super) fn for_caller(rpc: &Rpc, mut info: GlobalPinInfo) -> GlobalPinInfo {
+    let answers = |at: &PinInfoShort| at.status != TrackerStatus::CLUSTER_ERROR;
+    if rpc.tenant().is_some() && info.peer_map.values().any(|at| answers(at) && at.status != TrackerStatus::REMOTE) {
+        info.peer_map.retain(|_, at| answers(at));
+    }
+    info
 }
 
 /// Removes the errors of peers that are not allocated to the pin. If a peer cannot be reached, a list of all pins

@@ -1,11 +1,13 @@
 //! Adds, shows, replaces and removes single pins.
 
 use super::answer::{self, Answer};
+use super::model::for_caller;
 use super::model::{PinStatus, RequestId, Wanted};
 use cluster_component::rpc::Accounts;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
 use cluster_http::server::RequestBody;
 use cluster_types::account::Fact;
+use cluster_types::{Cid, GlobalPinInfo};
 use cluster_types::{Owner, Pin, PinOptions, PinType, Purpose, Requests};
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
@@ -40,7 +42,7 @@ async fn read(body: RequestBody) -> Result<Wanted, Answer> {
 
 /// The response to a successful request: the pin is part of the pinset now.
 async fn taken(rpc: &Rpc, pin: &Pin) -> Answer {
-    match rpc.call::<Cluster::Status>(Target::Local, pin.cid).await {
+    match status(rpc, pin.cid).await {
         Ok(info) => answer::object(StatusCode::ACCEPTED, &PinStatus::new(pin, Some(&info)).taken()),
         Err(failed) => answer::failure(&failed),
     }
@@ -85,7 +87,7 @@ pub(super) async fn get(rpc: &Rpc, caller: &Owner, id: &str) -> Answer {
         Ok((pin, _)) => pin,
         Err(refusal) => return refusal,
     };
-    match rpc.call::<Cluster::Status>(Target::Local, pin.cid).await {
+    match status(rpc, pin.cid).await {
         Ok(info) => answer::object(StatusCode::OK, &PinStatus::new(&pin, Some(&info))),
         Err(failed) => answer::failure(&failed),
     }
@@ -160,4 +162,8 @@ pub(super) async fn remove(rpc: &Rpc, caller: &Owner, id: &str) -> Answer {
         }
         Err(failed) => answer::failure(&failed),
     }
+}
+
+pub(super) async fn status(rpc: &Rpc, cid: Cid) -> Result<GlobalPinInfo, RpcError> {
+    rpc.call::<Cluster::Status>(Target::Local, cid).await.map(|info| for_caller(rpc, info))
 }

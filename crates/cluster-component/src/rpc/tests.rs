@@ -84,6 +84,9 @@ fn method_policies_match_the_reference() {
         "PinTracker.Verify",
         "PinTracker.LastCheck",
         "PinTracker.Scrub",
+        "Cluster.Release",
+        "Accounts.Has",
+        "Accounts.Sizes",
     ];
     for method in METHODS {
         let expected = match method.name {

@@ -54,6 +54,9 @@ impl std::fmt::Debug for Users {
 #[async_trait::async_trait]
 impl Component for Users {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
+        if self.exist() {
+            tracing::info!("the APIs need a login, because {} says that the cluster has users", self.mark.display());
+        }
         tasks.spawn_until_stopped("users", async move {
             while !self.exist() {
                 tokio::time::sleep(Duration::from_secs(1)).await;

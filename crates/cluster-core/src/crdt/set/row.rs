@@ -111,7 +111,18 @@ impl Row {
     pub(super) fn with_requests(&self, cid: Cid, pin: Vec<u8>) -> Vec<u8> {
         let is_plain =
             self.0.iter().all(|addition| addition.owner.as_ref().is_none_or(|owner| *owner == Owner::SHARED));
-        if is_plain { pin } else { self.requests(cid).unwrap_or_default().append_to(pin) }
+        if is_plain {
+            return pin;
+        }
+        /// The field of a stored pin.
+        const ALLOCATIONS: u64 = 3;
+        let requests = self.requests(cid).unwrap_or_default();
+        let mut stored = Writer(requests.append_to(pin));
+        // Such a pin omits the placement, which the requests with fewer copies still have.
+        if requests.by_owner.len() > 1 && requests.by_owner.values().any(Pin::is_everywhere) {
+            requests.allocations.iter().for_each(|peer| stored.bytes(ALLOCATIONS, &peer.to_bytes()));
+        }
+        stored.0
     }
 
     /// The allocations are those of the highest addition. A placement is only as high as the requests that its author

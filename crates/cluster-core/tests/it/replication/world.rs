@@ -167,7 +167,8 @@ impl World {
                 _ => Edit::Request(Owner::SHARED, self.any_pin(number)),
             };
             requests.apply(edit.clone());
-            edits.push(edit.by(Actor::from_text(["", "", "ann:", "bob:1f"][self.chance.place(4)])));
+            // One user for each CID: the oracle sees only whole steps, and a second user begins another update.
+            edits.push(edit.by(Actor::from_text(["", "ann:", "bob:1f"][(at + number as usize) % 3])));
         }
         self.step(at, Event::Local(edits));
         expected.into_iter().for_each(|(cid, requests)| assert_eq!(self.members[at].peer.requests(cid), requests));

@@ -26,7 +26,7 @@ fn routes(member: &Member, admin: &str, kubo: Option<&RealKubo>) -> Vec<Route> {
             all.push(Route { port: member.rest, request: format!("{} {path}", method.to_uppercase()), need });
         }
     }
-    for (method, path, need) in cluster_api::pinsvcapi::routes() {
+    for (method, path, need) in cluster_node::pinning_routes() {
         all.push(Route {
             port: member.service,
             request: format!("{method} {path}"),
@@ -39,7 +39,7 @@ fn routes(member: &Member, admin: &str, kubo: Option<&RealKubo>) -> Vec<Route> {
     );
     let others = listed.lines().map(|line| (line.trim_start_matches("ipfs ").replace(' ', "/"), (Role::Admin, false)));
     let table =
-        cluster_proxy::permissions().map(|(command, need)| (command.to_owned(), (need.role, need.admits_tenants)));
+        cluster_node::proxy_permissions().map(|(command, need)| (command.to_owned(), (need.role, need.admits_tenants)));
     for (command, need) in std::collections::BTreeMap::from_iter(others.chain(table)) {
         all.push(Route {
             port: member.proxy,
@@ -187,6 +187,8 @@ fn proc_a_tenant_works_with_the_command_line_of_kubo() {
     let token = ann.replace("Bearer ", "--api-auth=bearer:");
     assert_eq!([kubo.ask(&[&api, &token, "cat", &cid]), kubo.ask(&[&api, &token, "pin", "ls", "-q"])], ["hers", &cid]);
     becomes(|| member.usage(&ann), json!([1, 12]));
+    becomes(|| member.peer.last_said(|line| line.contains("/api/v0/cat") && line.contains("ann")).is_some(), true);
+    assert_eq!(member.peer.last_said(|line| line.contains("api-auth")), None);
     for option in ["pin=false", "to-files=/x", "nocopy=true", "shard=true", "inline=true&inline-limit=100"] {
         assert!(call(member.proxy, &ann, &format!("POST /api/v0/add?{option}"), form(b"x")).status >= 400, "{option}");
     }
