@@ -48,7 +48,7 @@ const SHARD_BYTES: u64 = 100 << 20;
     arg_required_else_help = true
 )]
 pub(crate) struct Cli {
-    /// Comma-separated API addresses, tried in order: multiaddrs, or URLs such as https://example.org/cluster
+    /// Comma-separated API addresses, tried in order: multiaddrs, or URLs such as `https://example.org/cluster`
     #[arg(short = 'l', long, env = "CLUSTER_HOST", hide_env_values = true, default_value = DEFAULT_HOST, value_name = "ADDRESSES")]
     pub(crate) host: String,
 
