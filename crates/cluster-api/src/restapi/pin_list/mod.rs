@@ -1,7 +1,7 @@
 //! Reads lists of pins as people write them and as programs print them, in little memory whatever their size.
 //!
 //! The first lines show the form: `json`, `xml`, a `sheet` with a header, or `plain` lines. Each form yields named values, and
-//! `fields` gives them their meaning. What is left out is recorded in [`Notes`].
+//! `fields` gives them their meaning. What is left out is recorded in `Notes`.
 
 mod fields;
 #[cfg(any(test, fuzzing))]
