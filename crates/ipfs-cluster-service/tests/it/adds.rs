@@ -146,8 +146,8 @@ fn proc_a_daemon_error_during_an_add_is_reported_and_nothing_is_pinned() {
     assert!(kubo.world().recursive.is_empty());
 }
 
-/// Forwards bytes between a peer and a daemon, until `bytes_max` bytes have gone to the daemon. After that, nobody
-/// answers.
+/// Forwards bytes between a peer and a daemon, and cuts the connection that has carried `bytes_max` bytes.
+/// After that, nobody answers. Other connections stay open, or a lookup next to the upload could be the first to fail.
 fn mortal(kubo: &FakeKubo, bytes_max: usize) -> (String, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().expect("an address").port());
@@ -155,9 +155,6 @@ fn mortal(kubo: &FakeKubo, bytes_max: usize) -> (String, Arc<AtomicUsize>) {
     let counted = Arc::clone(&passed);
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
-            if counted.load(Ordering::Relaxed) >= bytes_max {
-                return;
-            }
             let Ok(to) = TcpStream::connect(daemon) else { return };
             let (mut back_from, mut back_to) =
                 (to.try_clone().expect("a socket"), stream.try_clone().expect("a socket"));
@@ -170,10 +167,11 @@ fn mortal(kubo: &FakeKubo, bytes_max: usize) -> (String, Arc<AtomicUsize>) {
 }
 
 fn pass(mut from: TcpStream, mut to: TcpStream, passed: &AtomicUsize, bytes_max: usize) {
-    let mut buffer = vec![0; 16 << 10];
-    while let Ok(count) = from.read(&mut buffer) {
-        let alive = count > 0 && passed.fetch_add(count, Ordering::Relaxed) + count < bytes_max;
-        if !alive || to.write_all(&buffer[..count]).is_err() {
+    let (mut buffer, mut carried) = (vec![0; 16 << 10], 0);
+    while let Ok(count @ 1..) = from.read(&mut buffer) {
+        carried += count;
+        let dead = passed.fetch_max(carried, Ordering::Relaxed) >= bytes_max;
+        if carried >= bytes_max || (!dead && to.write_all(&buffer[..count]).is_err()) {
             break;
         }
     }
