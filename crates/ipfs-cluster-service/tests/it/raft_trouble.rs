@@ -214,13 +214,18 @@ async fn proc_a_raft_peer_with_a_damaged_log_fails_and_rejoins_while_the_others_
     let (damaged, join) = (places[2].path(), ["daemon", "--bootstrap", &places[0].address]);
     let last = last_entry(&places[2]);
 
-    // An older or newer version could have written the entry in this format.
-    assert_eq!(spoil(&places[2], Table::RaftLog, |key| key == last, |row| row[0] += 6), 1);
+    // An older or newer version could have written the entry in this format. Its own is 1 for a pin, and 2 for the
+    // switch of the format, which can come after the pins.
+    let format = std::cell::Cell::new(0);
+    assert_eq!(
+        spoil(&places[2], Table::RaftLog, |key| key == last, |row| format.set(std::mem::replace(&mut row[0], 7))),
+        1
+    );
     let said = ends(damaged, &["daemon"]);
     assert!(said.contains("it has format 7, but this version reads formats 1 to 2"), "{said}");
     assert!(said.contains("export the pinset with the version that wrote it"), "{said}");
 
-    spoil(&places[2], Table::RaftLog, |key| key == last, |row| row[0] -= 6);
+    spoil(&places[2], Table::RaftLog, |key| key == last, |row| row[0] = format.get());
     spoil(&places[2], Table::RaftLog, |key| key == last, |row| *row.last_mut().expect("not empty") ^= 1);
     for args in [&["daemon"][..], &join] {
         let said = ends(damaged, args);
