@@ -22,7 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The total size of the blocks whose entries wait while a subdirectory is read. A block usually has at most 256 KiB.
 const OPEN_BYTES_MAX: usize = 4 << 20;
 
-/// The longest path in a tar file. Linux takes no longer one.
+/// The longest path in a tar file. Linux does not accept longer paths.
 const PATH_BYTES_MAX: usize = 4_096;
 
 /// The most children that a node of a sharded directory can have, and more nodes without entries than follow each other
