@@ -22,6 +22,8 @@ pub mod datastore;
 pub mod edit;
 pub mod folder;
 pub mod free_ports;
+#[cfg(all(target_os = "linux", target_env = "gnu", not(feature = "jemalloc")))]
+mod glibc;
 pub mod identity;
 mod import;
 pub mod informers;

@@ -57,6 +57,11 @@ const WAITING_THREADS_MAX: usize = 8_192;
 /// # Errors
 /// When the operating system refuses threads.
 pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    // Below 2 GiB, the memory matters more than the time.
+    #[cfg(all(target_os = "linux", target_env = "gnu", not(feature = "jemalloc")))]
+    if cluster_component::memory::scaled(1) < 4 {
+        crate::glibc::return_large_buffers();
+    }
     tokio::runtime::Builder::new_multi_thread().max_blocking_threads(WAITING_THREADS_MAX).enable_all().build()
 }
 
