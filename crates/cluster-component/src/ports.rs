@@ -124,6 +124,12 @@ pub trait Wire: Send + Sync + 'static {
     /// # Errors
     /// When the peer cannot be reached, or does not support the protocol.
     async fn open(&self, to: &PeerId) -> Result<Duplex, NetError>;
+
+    /// Whether a peer has just let [`open`](Self::open) wait in vain, and has not answered since. The wire finds out by
+    /// itself when it answers again.
+    fn is_silent(&self, _peer: &PeerId) -> bool {
+        false
+    }
 }
 
 /// The connections of this peer.
