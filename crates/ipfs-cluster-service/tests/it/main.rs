@@ -15,6 +15,7 @@ mod failures;
 mod faults;
 mod follower;
 mod formats;
+mod frozen;
 mod golden;
 mod import;
 mod ipfs_api;
