@@ -1,7 +1,7 @@
 //! Measures the real program over HTTP, with a daemon that answers immediately, and compares it with a build of the
 //! reference: `cargo xtask bench [--reference FOLDER] [--pins COUNT] [--changes COUNT] [--kubo FILE] [--service FILE]
-//! [--delays MS,...] [--only PART]`. Adds are measured with the embedded node, which the reference does not have, and
-//! for comparison with a Kubo and with a peer that uses this Kubo.
+//! [--delays MS,...] [--peers COUNT,...] [--only PART]`. Adds are measured with the embedded node, which the reference
+//! does not have, and for comparison with a Kubo and with a peer that uses this Kubo.
 //!
 //! Both programs run on the same machine within minutes: compare their ratios, not results of different days. After
 //! that, two crdt peers and three raft peers are measured, only with our program.
@@ -11,6 +11,7 @@ mod churn;
 mod cluster;
 mod content;
 mod drain;
+mod fleet;
 mod gateway;
 mod links;
 mod network;
@@ -64,14 +65,16 @@ struct Options {
     changes: u64,
     /// The round trips of the part `links`.
     delays_ms: Vec<u16>,
+    /// The sizes of the clusters of the part `fleet`.
+    peers: Vec<usize>,
     /// One of `PARTS`. `None`: all of them.
     only: Option<String>,
 }
 
 /// The parts that can be measured separately: one peer, two peers with crdt, three peers with raft, adds, searches, the
 /// cost of what is derived from pins, the removal of a peer, a large pinset that keeps changing, with crdt and with
-/// raft, checks of copies, the pages of tenants, content on long links, and the gateway.
-const PARTS: [&str; 13] = [
+/// raft, checks of copies, the pages of tenants, content on long links, the gateway, and many idle peers.
+const PARTS: [&str; 14] = [
     "peer",
     "crdt",
     "raft",
@@ -85,6 +88,7 @@ const PARTS: [&str; 13] = [
     "tenants",
     "links",
     "gateway",
+    "fleet",
 ];
 
 impl Options {
@@ -97,6 +101,7 @@ impl Options {
             tenant_pins: tenants::PINS,
             changes: 0,
             delays_ms: links::DELAYS_MS.to_vec(),
+            peers: fleet::PEERS.to_vec(),
             only: None,
         };
         while let Some(flag) = args.next() {
@@ -113,10 +118,12 @@ impl Options {
                     options.delays_ms =
                         delays.with_context(|| format!("--delays {value}: expected milliseconds, as in 0,80,200"))?;
                 }
+                "--peers" => options.peers = fleet::sizes(&value)?,
                 "--only" if PARTS.contains(&value.as_str()) => options.only = Some(value),
                 "--only" => bail!("--only {value}: expected one of {}", PARTS.join(", ")),
                 _ => bail!(
-                    "unknown flag {flag}: expected --service, --reference, --pins, --changes, --kubo, --delays or --only"
+                    "unknown flag {flag}: expected --service, --reference, --pins, --changes, --kubo, --delays, \
+                     --peers or --only"
                 ),
             }
         }
@@ -165,6 +172,9 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
             eprintln!("measuring {}", contestant.name);
             *column = measure(contestant, &tools, options.pins)?;
         }
+    }
+    if options.wants("fleet") {
+        fleet::measure(&contestants, &options.peers, &mut columns)?;
     }
     // These parts need routes that Go IPFS Cluster lacks. On their own, they can compare two builds of this program.
     for (contestant, column) in contestants.iter().zip(&mut columns).take(if options.only.is_some() { 2 } else { 1 }) {
@@ -226,7 +236,7 @@ pub(crate) fn isolated(args: impl Iterator<Item = String>) -> Result<()> {
 /// Builds the tools, and the optimized program unless another one is measured. Returns the tools and that program.
 fn build(options: &Options) -> Result<(Tools, PathBuf)> {
     // These parts need no tools.
-    if !matches!(options.only.as_deref(), Some("scrub" | "tenants" | "links" | "gateway")) {
+    if !matches!(options.only.as_deref(), Some("scrub" | "tenants" | "links" | "gateway" | "fleet")) {
         cargo(&["build", "--release", "--locked", "-p", "cluster-testkit", "--examples"], &[])?;
     }
     let examples = target_folder().join("release/examples");

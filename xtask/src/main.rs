@@ -45,7 +45,7 @@ fn main() -> Result<()> {
              man      Write manual pages and shell completions for packages: FOLDER\n  \
              package  Build a tarball and a .deb in target/package: [--from FOLDER]\n  \
              bench    Benchmark the real program: [--service FILE] [--reference FOLDER] [--pins COUNT] [--changes COUNT] [--kubo FILE] \
-             [--delays MS,...] [--only PART]"
+             [--delays MS,...] [--peers COUNT,...] [--only PART]"
         ),
     }
 }
