@@ -7,6 +7,7 @@ use super::network::{Machine, REMOTE_IP};
 use super::servers::{Cids, Embedded, Kubo, Node, nginx};
 use super::{Contestant, Figure};
 use anyhow::{Context, Result};
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -102,12 +103,14 @@ impl Case {
         (took < N::LIMIT).then(|| done.map(|()| took.as_secs_f64())).transpose()
     }
 
-    /// Compares the receiver's copy with the original.
+    /// Compares the receiver's copy with the original. One file of each folder is read by its path, which needs the
+    /// block of that folder. The others are read by their CIDs, which is faster.
     fn check(&self, gateway: &str, cids: &Cids) -> Result<()> {
+        let mut folders = HashSet::new();
         self.content.files.iter().try_for_each(|file| {
             let path = match self.action {
-                Action::PinRoot => format!("/ipfs/{}{file}", cids[""]),
-                Action::PinFiles => format!("/ipfs/{}", cids[file]),
+                Action::PinRoot if folders.insert(Path::new(file).parent()) => format!("/ipfs/{}{file}", cids[""]),
+                Action::PinRoot | Action::PinFiles => format!("/ipfs/{}", cids[file]),
                 Action::Read => return Ok(()), // It was compared while it arrived.
             };
             download(gateway, &path, &self.content.path_of(file), DOWNLOAD_MAX)
