@@ -58,6 +58,7 @@ mod state;
 mod tenants;
 mod together;
 mod traces;
+mod transfers;
 mod tree;
 mod upgrade;
 mod view;
