@@ -69,7 +69,6 @@ impl Blockstore {
             noticed: Notify::new(),
             suspects: Mutex::new(suspects),
             awaited: Mutex::default(),
-            copied_to: Mutex::default(),
         })
     }
 

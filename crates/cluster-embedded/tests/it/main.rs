@@ -10,4 +10,3 @@ mod names;
 mod store;
 mod support;
 mod swarm;
-mod transfer;

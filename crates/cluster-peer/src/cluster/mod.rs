@@ -11,7 +11,6 @@
 mod accounts;
 mod alerts;
 mod allocation;
-mod beat;
 mod change;
 mod common;
 pub mod config;

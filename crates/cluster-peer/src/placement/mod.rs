@@ -56,8 +56,7 @@ impl Planner {
         Self {
             config: config.clone(),
             roster,
-            // Peers that do not answer lose their pins, so each gets the whole timeout.
-            rpc: parts.rpc.patient(),
+            rpc: parts.rpc.clone(),
             consensus: Arc::clone(&parts.consensus),
             state: parts.consensus.state(),
             monitor: Arc::clone(&parts.monitor),

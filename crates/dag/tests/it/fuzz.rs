@@ -2,7 +2,6 @@
 
 mod blocks;
 mod cars;
-mod transfers;
 
 use cluster_testkit::mutate::fuzz;
 
@@ -14,9 +13,4 @@ fn fuzz_car_files() {
 #[test]
 fn fuzz_blocks_of_dag_pb_and_unixfs() {
     fuzz("the reader of blocks", &blocks::samples(), blocks::check);
-}
-
-#[test]
-fn fuzz_transfers() {
-    fuzz("both sides of a transfer", &transfers::samples(), transfers::check);
 }
