@@ -1,7 +1,7 @@
 //! Measures the real program over HTTP, with a daemon that answers immediately, and compares it with a build of the
 //! reference: `cargo xtask bench [--reference FOLDER] [--pins COUNT] [--changes COUNT] [--kubo FILE] [--service FILE]
-//! [--only PART]`. Adds are measured with the embedded node, which the reference does not have, and for comparison with
-//! a Kubo and with a peer that uses this Kubo.
+//! [--delays MS,...] [--peers COUNT,...] [--only PART]`. Adds are measured with the embedded node, which the reference
+//! does not have, and for comparison with a Kubo and with a peer that uses this Kubo.
 //!
 //! Both programs run on the same machine within minutes: compare their ratios, not results of different days. After
 //! that, two crdt peers and three raft peers are measured, only with our program.
@@ -9,12 +9,20 @@
 mod adds;
 mod churn;
 mod cluster;
+mod content;
 mod drain;
+mod fleet;
+mod gateway;
+mod links;
+mod network;
 mod raft;
 mod scale;
 mod scrub;
 mod search;
+mod servers;
 mod tenants;
+
+pub(crate) use network::ISOLATED;
 
 use crate::ci::{cargo, target_folder};
 use anyhow::{Context, Result, bail, ensure};
@@ -55,15 +63,33 @@ struct Options {
     tenant_pins: u64,
     /// The parts `scale` and `snapshots` make this many changes before they measure the disk.
     changes: u64,
+    /// The round trips of the part `links`.
+    delays_ms: Vec<u16>,
+    /// The sizes of the clusters of the part `fleet`.
+    peers: Vec<usize>,
     /// One of `PARTS`. `None`: all of them.
     only: Option<String>,
 }
 
 /// The parts that can be measured separately: one peer, two peers with crdt, three peers with raft, adds, searches, the
 /// cost of what is derived from pins, the removal of a peer, a large pinset that keeps changing, with crdt and with
-/// raft, checks of copies, and the pages of tenants.
-const PARTS: [&str; 11] =
-    ["peer", "crdt", "raft", "adds", "search", "hook", "drain", "scale", "snapshots", "scrub", "tenants"];
+/// raft, checks of copies, the pages of tenants, content on long links, the gateway, and many idle peers.
+const PARTS: [&str; 14] = [
+    "peer",
+    "crdt",
+    "raft",
+    "adds",
+    "search",
+    "hook",
+    "drain",
+    "scale",
+    "snapshots",
+    "scrub",
+    "tenants",
+    "links",
+    "gateway",
+    "fleet",
+];
 
 impl Options {
     fn parse(mut args: impl Iterator<Item = String>) -> Result<Self> {
@@ -74,6 +100,8 @@ impl Options {
             pins: PINS,
             tenant_pins: tenants::PINS,
             changes: 0,
+            delays_ms: links::DELAYS_MS.to_vec(),
+            peers: fleet::PEERS.to_vec(),
             only: None,
         };
         while let Some(flag) = args.next() {
@@ -85,9 +113,18 @@ impl Options {
                 "--kubo" => options.kubo = Some(value.into()),
                 "--pins" => (options.pins, options.tenant_pins) = (number()?, number()?),
                 "--changes" => options.changes = number()?,
+                "--delays" => {
+                    let delays = value.split(',').map(str::parse).collect::<Result<_, _>>();
+                    options.delays_ms =
+                        delays.with_context(|| format!("--delays {value}: expected milliseconds, as in 0,80,200"))?;
+                }
+                "--peers" => options.peers = fleet::sizes(&value)?,
                 "--only" if PARTS.contains(&value.as_str()) => options.only = Some(value),
                 "--only" => bail!("--only {value}: expected one of {}", PARTS.join(", ")),
-                _ => bail!("unknown flag {flag}: expected --service, --reference, --pins, --changes, --kubo or --only"),
+                _ => bail!(
+                    "unknown flag {flag}: expected --service, --reference, --pins, --changes, --kubo, --delays, \
+                     --peers or --only"
+                ),
             }
         }
         Ok(options)
@@ -136,6 +173,9 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
             *column = measure(contestant, &tools, options.pins)?;
         }
     }
+    if options.wants("fleet") {
+        fleet::measure(&contestants, &options.peers, &mut columns)?;
+    }
     // These parts need routes that Go IPFS Cluster lacks. On their own, they can compare two builds of this program.
     for (contestant, column) in contestants.iter().zip(&mut columns).take(if options.only.is_some() { 2 } else { 1 }) {
         if options.wants("crdt") {
@@ -169,14 +209,34 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     if options.wants("tenants") {
         columns[0].extend(tenants::measure(&contestants[0], options.tenant_pins)?);
     }
+    let isolated = |args: &[&str]| network::isolated(args, &contestants[0].service, options.kubo.as_deref());
+    if options.wants("links") {
+        for delay_ms in &options.delays_ms {
+            columns[0].extend(isolated(&["--only", "links", "--delays", &delay_ms.to_string()])?);
+        }
+    }
+    if options.wants("gateway") {
+        columns[0].extend(isolated(&["--only", "gateway"])?);
+    }
     print(&contestants, &columns);
     Ok(())
+}
+
+/// Measures the gateway or one link, inside the namespace that [`network::isolated`] has made.
+pub(crate) fn isolated(args: impl Iterator<Item = String>) -> Result<()> {
+    let options = Options::parse(args)?;
+    let contestant = Contestant { name: "ours", service: options.service.context("missing --service")? };
+    network::report(&match (options.only.as_deref(), options.delays_ms.as_slice()) {
+        (Some("gateway"), _) => gateway::measure(&contestant, options.kubo.as_deref())?,
+        (Some("links"), [delay_ms]) => links::measure(&contestant, options.kubo.as_deref(), *delay_ms)?,
+        _ => bail!("{ISOLATED} is internal: use `cargo xtask bench`"),
+    })
 }
 
 /// Builds the tools, and the optimized program unless another one is measured. Returns the tools and that program.
 fn build(options: &Options) -> Result<(Tools, PathBuf)> {
     // These parts need no tools.
-    if !matches!(options.only.as_deref(), Some("scrub" | "tenants")) {
+    if !matches!(options.only.as_deref(), Some("scrub" | "tenants" | "links" | "gateway" | "fleet")) {
         cargo(&["build", "--release", "--locked", "-p", "cluster-testkit", "--examples"], &[])?;
     }
     let examples = target_folder().join("release/examples");

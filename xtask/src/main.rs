@@ -31,6 +31,7 @@ fn main() -> Result<()> {
         Some("man") => ci::man(&std::env::args().nth(2).context("missing output folder: cargo xtask man FOLDER")?),
         Some("package") => package::package(std::env::args().skip(2)),
         Some("bench") => bench::bench(std::env::args().skip(2)),
+        Some(bench::ISOLATED) => bench::isolated(std::env::args().skip(2)),
         _ => bail!(
             "usage: cargo xtask VERB\n  check    Run the quick checks: format, lints, and the tests without processes\n  \
              ci       Run all checks that a change must pass; changes no files\n  \
@@ -44,7 +45,7 @@ fn main() -> Result<()> {
              man      Write manual pages and shell completions for packages: FOLDER\n  \
              package  Build a tarball and a .deb in target/package: [--from FOLDER]\n  \
              bench    Benchmark the real program: [--service FILE] [--reference FOLDER] [--pins COUNT] [--changes COUNT] [--kubo FILE] \
-             [--only PART]"
+             [--delays MS,...] [--peers COUNT,...] [--only PART]"
         ),
     }
 }

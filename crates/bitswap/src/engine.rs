@@ -118,9 +118,12 @@ struct State {
 struct Waiting {
     /// The block, once it has arrived. It stays until the last caller has taken it, because a new caller at that moment
     /// must find it here: no peer is asked for it any more.
-    found: watch::Sender<Option<Bytes>>,
+    found: watch::Sender<Found>,
     callers: usize,
 }
+
+/// A block, and the peer that sent it.
+type Found = Option<(Bytes, PeerId)>;
 
 impl std::fmt::Debug for Bitswap {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -177,6 +180,14 @@ impl Bitswap {
     /// # Errors
     /// When too many blocks are wanted already.
     pub async fn get(&self, cid: Cid) -> Result<Bytes, Busy> {
+        Ok(self.get_with_sender(cid).await?.0)
+    }
+
+    /// As [`get`](Self::get), and returns the peer that sent the block.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    pub async fn get_with_sender(&self, cid: Cid) -> Result<(Bytes, PeerId), Busy> {
         let (mut found, _caller) = self.want(cid)?;
         loop {
             if let Some(data) = &*found.borrow_and_update() {
@@ -227,7 +238,7 @@ impl Bitswap {
         }
     }
 
-    fn want(&self, cid: Cid) -> Result<(watch::Receiver<Option<Bytes>>, Caller<'_>), Busy> {
+    fn want(&self, cid: Cid) -> Result<(watch::Receiver<Found>, Caller<'_>), Busy> {
         let peers = self.network.peers();
         let mut state = self.state();
         if let Some(waiting) = state.waiting.get_mut(&cid) {
@@ -289,7 +300,7 @@ impl Bitswap {
             if state.wants.block(peer, cid, now, &mut asks)
                 && let Some(waiting) = state.waiting.get(cid)
             {
-                waiting.found.send_replace(Some(data.clone()));
+                waiting.found.send_replace(Some((data.clone(), peer)));
             }
         }
         for (cid, presence) in &message.presences {

@@ -220,6 +220,12 @@ pub trait Content: Send + Sync + 'static {
         Ok(ContentStat { kind: self.kind(cid).await?, mode: None, mtime: None })
     }
 
+    /// The same content for one reader of all files below this root, so that they can be fetched together. `None` if that
+    /// makes no difference.
+    fn for_all_of(&self, _root: Cid) -> Option<Arc<dyn Content>> {
+        None
+    }
+
     /// Lists the blocks that are here. Their codecs are not known, so all CIDs have the codec `raw`.
     fn stored(self: Arc<Self>) -> PageStream<Cid, ConnectorError> {
         futures::stream::iter([Err(ConnectorError::Forbidden("this node cannot list its blocks".into()))]).boxed()

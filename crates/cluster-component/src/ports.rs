@@ -124,6 +124,12 @@ pub trait Wire: Send + Sync + 'static {
     /// # Errors
     /// When the peer cannot be reached, or does not support the protocol.
     async fn open(&self, to: &PeerId) -> Result<Duplex, NetError>;
+
+    /// Whether a peer has just let [`open`](Self::open) wait in vain, and has not answered since. The wire finds out by
+    /// itself when it answers again.
+    fn is_silent(&self, _peer: &PeerId) -> bool {
+        false
+    }
 }
 
 /// The connections of this peer.
@@ -192,6 +198,28 @@ pub trait BlockExchange: Send + Sync + 'static {
     async fn nobody_has(&self, _cid: &Cid) {
         std::future::pending::<()>().await;
     }
+
+    /// As [`get`](Self::get), and returns the peer that sent the block. Without one, as by default, no
+    /// [transfer](Self::open_transfer) is opened.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    async fn get_with_sender(&self, cid: &Cid) -> Result<(Block, Option<PeerId>), NetError> {
+        Ok((self.get(cid).await?, None))
+    }
+
+    /// The peers that can be asked for blocks.
+    fn peers(&self) -> BTreeSet<PeerId> {
+        BTreeSet::new()
+    }
+
+    /// Opens a stream to the [`LocalBlocks::transfers`] of a peer. The caller must check what arrives.
+    ///
+    /// # Errors
+    /// When the peer cannot be reached, or does not support the protocol.
+    async fn open_transfer(&self, peer: PeerId) -> Result<Duplex, NetError> {
+        Err(NetError::Unsupported { peer, names: "transfers of DAGs".into() })
+    }
 }
 
 /// How many of the blocks below a block are wanted.
@@ -214,4 +242,12 @@ pub trait LocalBlocks: Send + Sync + 'static {
         let _a_store_that_knows_no_links = (below, bytes_max);
         self.get(cid).into_iter().map(|data| Block::claimed(*cid, data)).collect()
     }
+
+    /// What answers requests for whole DAGs. `None`: these blocks are not sent in that way.
+    fn transfers(&self) -> Option<Serve> {
+        None
+    }
 }
+
+/// Serves a stream that a peer has opened.
+pub type Serve = Arc<dyn Fn(PeerId, Duplex) -> BoxFuture<'static, ()> + Send + Sync>;

@@ -40,6 +40,8 @@ pub struct EmbeddedConfig {
     /// key is missing, `0s`.
     #[serde(default)]
     pub unpin_grace: GoDuration,
+    /// The most bytes per second that all pins together fetch, such as `50MB`. Readers are not limited. Empty: no limit.
+    pub copy_max: String,
     /// How long a pin waits for a missing block. Default `2m`.
     pub pin_timeout: GoDuration,
     /// How long other requests wait for a missing block. Default `5m`.
@@ -64,6 +66,7 @@ impl Default for EmbeddedConfig {
             storage_reserved: "1%".into(),
             gc_watermark: 90,
             unpin_grace: GoDuration::from_secs(24 * 60 * 60),
+            copy_max: String::new(),
             pin_timeout: GoDuration::from_secs(120),
             ipfs_request_timeout: GoDuration::from_secs(300),
             unpin_disable: false,
@@ -95,7 +98,7 @@ impl ComponentConfig for EmbeddedConfig {
     const KEY: &'static str = "embedded";
     const HIDDEN: &'static [(&'static str, &'static str)] =
         &[("gateway_domains", "[]"), ("gateway_login", "false"), ("dnslink_servers", "[]"), ("unpin_disable", "false")];
-    const MAY_BE_EMPTY: &'static [&'static str] = &["gateway_multiaddress"];
+    const MAY_BE_EMPTY: &'static [&'static str] = &["gateway_multiaddress", "copy_max"];
 
     fn validate(&self) -> Result<(), ConfigError> {
         let wrong = |key: &str, text: String| Err(ConfigError::new(format!("embedded.{key}"), text));
@@ -141,6 +144,8 @@ impl ComponentConfig for EmbeddedConfig {
                 return wrong(key, format!("embedded.{key} must be greater than 0"));
             }
         }
+        crate::swarm::check_rate(&self.copy_max)
+            .or_else(|problem| wrong("copy_max", format!("embedded.copy_max {problem}")))?;
         self.swarm.validate()
     }
 }

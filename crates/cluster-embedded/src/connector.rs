@@ -12,6 +12,7 @@ use crate::pins::{Pins, depth_of};
 use crate::sources::Sources;
 use crate::store::{BlockError, Blockstore, Collected, Limits, Root, Size};
 use crate::swarm::Host;
+use crate::transfer::Traffic;
 use crate::writing::Writing;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -116,12 +117,24 @@ impl Embedded {
         let swarm = config.swarm.clone();
         let (keys, datastore) = (Keystore::new(parts.folder.join("keys"), key.clone()), Arc::clone(&parts.store));
         let (editing, reports) = Default::default();
-        let own = Arc::new(Own { keys, datastore, wanted: parts.wanted, editing, reports });
+        let traffic = Traffic::new(crate::swarm::rate(&config.copy_max), Arc::clone(&parts.clock));
+        let own = Arc::new(Own { keys, datastore, wanted: parts.wanted, editing, reports, traffic });
         let (pins, clock) = (Pins::new(parts.store), parts.clock);
         let host = || Arc::new(Host::new(key, swarm.clone(), Arc::clone(&store), pins.clone(), Arc::clone(&clock)));
         let outside = swarm.enabled.then(host);
         let (sources, names) = (Sources::new(parts.exchange, outside), Arc::new(Names::new(config.name_servers())));
-        let node = Node { config, store, pins, sources, clock, spawn: parts.spawn, names, own, gives_up: false };
+        let node = Node {
+            config,
+            store,
+            pins,
+            sources,
+            clock,
+            spawn: parts.spawn,
+            names,
+            own,
+            gives_up: false,
+            archive: None,
+        };
         Ok(Self {
             node: Arc::new(node),
             id,
@@ -219,6 +232,11 @@ struct OwnBlocks(Arc<Node>);
 impl LocalBlocks for OwnBlocks {
     fn get(&self, cid: &Cid) -> Option<Bytes> {
         self.0.store.get(cid).ok().flatten()
+    }
+
+    fn transfers(&self) -> Option<cluster_component::ports::Serve> {
+        let node = Arc::clone(&self.0);
+        Some(Arc::new(move |peer, stream| Box::pin(Arc::clone(&node).serve_transfer(peer, stream))))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reads content: paths, directories, ranges of files, and CAR files. The readers come from the crate `dag`; this
 //! module gives them the blocks that they ask for.
 
-use crate::fetch::inlined_blocks;
+use crate::fetch::{Archive, Reading};
 use crate::node::Node;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use cluster_component::ipfs_node::IpfsNode;
 use cluster_types::{Cid, GoDuration, PeerId, Timestamp};
 use dag::links::{LinksError, Walk};
 use dag::read::{self, FileReader, List, ReadError, Resolve};
+use dag::transfer::Want;
 use futures::{StreamExt, stream};
 use std::collections::HashSet;
 use std::ops::Range;
@@ -63,9 +64,9 @@ impl Node {
         names: &str,
         see: &mut (dyn FnMut(Cid, &Bytes) + Send),
     ) -> Result<Resolved, ConnectorError> {
-        let mut resolve = Resolve::new(*root, names);
+        let (mut resolve, mut reading) = (Resolve::new(*root, names), Reading::default());
         while let Some(cid) = resolve.need() {
-            let data = self.read_block(Cid(cid)).await?;
+            let data = reading.read(self, Cid(cid), std::iter::once_with(|| resolve.want())).await?;
             see(Cid(cid), &data);
             resolve.supply(&data).map_err(unreadable)?;
         }
@@ -151,16 +152,21 @@ impl Content for EmbeddedContent {
         Arc::new(Self::new(Arc::new(self.node.within(wait))))
     }
 
+    fn for_all_of(&self, root: Cid) -> Option<Arc<dyn Content>> {
+        let archive = Some(Archive::new(Arc::clone(&self.node), root));
+        Some(Arc::new(Self::new(Arc::new(Node { archive, ..self.node.within(self.node.config.ipfs_request_timeout) }))))
+    }
+
     fn list(self: Arc<Self>, directory: Cid) -> PageStream<ContentEntry, ConnectorError> {
         let node = Arc::clone(&self.node);
-        let pages = stream::try_unfold(List::new(*directory), move |mut list| {
+        let pages = stream::try_unfold((List::new(*directory), Reading::default()), move |(mut list, mut reading)| {
             let node = Arc::clone(&node);
             async move {
                 let Some(cid) = list.need() else { return Ok(None) };
-                let data = node.read_block(Cid(cid)).await?;
+                let data = reading.read(&node, Cid(cid), list.wants()).await?;
                 let entries = list.supply(&data).map_err(unreadable)?;
                 let entry = |e: read::ListedEntry| ContentEntry { name: e.name, cid: Cid(e.cid), size: e.tsize };
-                Ok(Some((entries.into_iter().map(entry).collect::<Vec<_>>(), list)))
+                Ok(Some((entries.into_iter().map(entry).collect::<Vec<_>>(), (list, reading))))
             }
         });
         pages.filter(|page| std::future::ready(!matches!(page, Ok(page) if page.is_empty()))).boxed()
@@ -252,6 +258,16 @@ impl Machine {
         }
     }
 
+    /// What it knows that it needs, beginning with the block that it needs now.
+    fn wants(&self) -> Box<dyn Iterator<Item = Want> + Send + '_> {
+        match self {
+            Self::File(file) => Box::new(file.wants()),
+            Self::List(list) => Box::new(list.wants()),
+            Self::Walk { walk, now } => Box::new(now.map(|cid| walk.want(cid)).into_iter().chain(walk.wants())),
+            Self::Block(_) => Box::new(std::iter::empty()),
+        }
+    }
+
     /// Supplies the block that is needed. A file returns its content.
     fn supply(&mut self, data: &Bytes) -> Result<Bytes, ConnectorError> {
         let none = Bytes::new();
@@ -316,11 +332,9 @@ impl Pump {
                 break;
             }
             let Some(cid) = self.machine.need() else { break };
-            let Some(data) = self.node.store.get(&cid)? else { return Ok((self, out, Some(cid))) };
-            let inlined = inlined_blocks(&cid, &data);
-            if !inlined.is_empty() && !matches!(self.machine, Machine::Walk { .. }) {
-                self.node.store.put_verified(&inlined)?;
-            }
+            let is_walk = matches!(self.machine, Machine::Walk { .. });
+            let stored = if is_walk { self.node.store.get(&cid)? } else { self.node.read_stored(&cid)? };
+            let Some(data) = stored else { return Ok((self, out, Some(cid))) };
             self.take(cid, &data, &mut out)?;
         }
         Ok((self, out, None))
@@ -329,14 +343,16 @@ impl Pump {
 
 fn pump(node: Arc<Node>, machine: Machine, output: Output) -> ContentBytes {
     let pump = Pump { node, machine, output };
-    let pieces = stream::try_unfold(pump, |pump| async move {
+    let pieces = stream::try_unfold((pump, Reading::default()), |(mut pump, mut reading)| async move {
+        if pump.machine.need().is_none() {
+            return Ok(None);
+        }
         let (mut pump, mut out, missing) = Arc::clone(&pump.node).blocking(move |_| pump.read()).await?;
         if let Some(cid) = missing {
-            let data = pump.node.read_block(cid).await?;
+            let data = reading.fetch(&pump.node, cid, pump.machine.wants()).await?;
             pump.take(cid, &data, &mut out)?;
         }
-        let ended = out.is_empty() && pump.machine.need().is_none();
-        Ok((!ended).then(|| (Bytes::from(out), pump)))
+        Ok(Some((Bytes::from(out), (pump, reading))))
     });
     pieces.filter(|piece| std::future::ready(!matches!(piece, Ok(piece) if piece.is_empty()))).boxed()
 }

@@ -2,7 +2,8 @@
 //! keeps pins, collects garbage, and serves content to the gateway.
 //!
 //! Reading order: [`store`] (blocks on disk), `pins` (what is pinned), `node` (ties these together with the sources of
-//! missing blocks), `fetch` (pinning: fetches a whole DAG), `verify` (checks copies, and traces damage to pins),
+//! missing blocks), `fetch` (gets what pins and readers lack), `transfer` (DAGs in one stream between members),
+//! `verify` (checks copies, and traces damage to pins),
 //! `marker` (ties the folder to the datastore), [`connector`] (the component), `writing` and `listing`
 //! (storing streams of blocks, and listing pins), `content` (reads files for the gateway), `names` (IPNS and
 //! DNSLink), `files` (the mutable file system), `commands` (all that the proxy asks for, other than content),
@@ -31,6 +32,7 @@ mod repository;
 mod sources;
 pub mod store;
 mod swarm;
+mod transfer;
 mod upkeep;
 mod verify;
 mod writing;

@@ -3,10 +3,12 @@
 
 use crate::config::EmbeddedConfig;
 use crate::connector::Wanted;
+use crate::fetch::Archive;
 use crate::names::{Keystore, Names};
 use crate::pins::Pins;
 use crate::sources::Sources;
 use crate::store::{BlockError, Blockstore};
+use crate::transfer::Traffic;
 use crate::verify::Reports;
 use bytes::Bytes;
 use cluster_component::errors::ConnectorError;
@@ -30,6 +32,8 @@ pub(crate) struct Node {
     /// Whether a read fails as soon as all members have said that they lack a block. This is for clients, who can ask
     /// again; the peer's own reads wait for members that are still fetching or connecting.
     pub(crate) gives_up: bool,
+    /// Set for one reader of all files below a root.
+    pub(crate) archive: Option<Archive>,
 }
 
 /// What all views of a node share, in addition to blocks, pins and names.
@@ -41,6 +45,7 @@ pub(crate) struct Own {
     /// Held while the mutable file system is changed.
     pub(crate) editing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) reports: Reports,
+    pub(crate) traffic: Traffic,
 }
 
 impl Own {
@@ -61,7 +66,7 @@ impl Node {
         let sources = if wait.get().is_zero() { Sources::new(None, None) } else { self.sources.again() };
         let (store, pins, clock) = (Arc::clone(&self.store), self.pins.clone(), Arc::clone(&self.clock));
         let (spawn, names, own) = (Arc::clone(&self.spawn), Arc::clone(&self.names), Arc::clone(&self.own));
-        Self { config, store, pins, sources, clock, spawn, names, own, gives_up: self.gives_up }
+        Self { config, store, pins, sources, clock, spawn, names, own, gives_up: self.gives_up, archive: None }
     }
 
     /// The same node for clients of the gateway and the proxy.

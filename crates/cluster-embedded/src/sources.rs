@@ -3,7 +3,7 @@
 use crate::swarm::{Host, Purpose};
 use cluster_component::errors::NetError;
 use cluster_component::ports::{Block, BlockExchange, Clock, sleep};
-use cluster_types::Cid;
+use cluster_types::{Cid, PeerId};
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The sources of missing blocks.
 pub(crate) struct Sources {
-    members: Option<Arc<dyn BlockExchange>>,
+    pub(crate) members: Option<Arc<dyn BlockExchange>>,
     /// The IPFS network, if the operator has enabled it.
     pub(crate) outside: Option<Arc<Host>>,
     /// Whether the last block came from the IPFS network. If so, the members are not asked earlier for the next one.
@@ -50,11 +50,11 @@ impl Sources {
     }
 
     /// Fetches a block and verifies it against its CID. This never returns if no peer has the block. *Cancel safety:*
-    /// if it is dropped, the block is no longer requested.
-    pub(crate) async fn get(&self, cid: &Cid, purpose: Purpose, clock: &dyn Clock) -> Block {
+    /// if it is dropped, the block is no longer requested. The peer is the member that sent it.
+    pub(crate) async fn get(&self, cid: &Cid, purpose: Purpose, clock: &dyn Clock) -> (Block, Option<PeerId>) {
         let members = async {
             let Some(members) = &self.members else { return pending().await };
-            ask(|| members.get(cid), cid, clock).await
+            ask(|| members.get_with_sender(cid), cid, clock).await
         };
         let outside = async {
             let Some(outside) = &self.outside else { return pending().await };
@@ -71,17 +71,16 @@ impl Sources {
                 block
             }
             block = outside => {
-                self.from_outside.store(true, Ordering::Relaxed);
-                block
+                self.from_outside.store(true, Ordering::Relaxed); (block, None)
             }
         }
     }
 }
 
 /// Requests a block again and again until it arrives.
-async fn ask<F>(get: impl Fn() -> F, cid: &Cid, clock: &dyn Clock) -> Block
+async fn ask<T, F>(get: impl Fn() -> F, cid: &Cid, clock: &dyn Clock) -> T
 where
-    F: Future<Output = Result<Block, NetError>>,
+    F: Future<Output = Result<T, NetError>>,
 {
     loop {
         let error = match get().await {

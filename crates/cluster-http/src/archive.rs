@@ -33,7 +33,8 @@ const LINKS_MAX: usize = 10_000;
 /// Packs everything below `root`, which gets this name at the top of the tar file. If something cannot be packed after
 /// the first bytes, the tar file ends in an error.
 pub async fn pack(content: &Arc<dyn Content>, name: String, root: Cid) -> Result<Packed, String> {
-    let (content, now) = (Arc::clone(content), SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+    let content = content.for_all_of(root).unwrap_or_else(|| Arc::clone(content));
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let packing = Packing { content, waiting: vec![Waiting::Entry(name, root)], links: HashSet::new(), now };
     let entries = stream::try_unfold(packing, |mut packing| async move {
         let entry = packing.next().await?;

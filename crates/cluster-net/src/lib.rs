@@ -24,3 +24,5 @@ pub use host::Host;
 pub use options::{
     Connections, Options, Protocols, PubSubOptions, RPC_PROTOCOL, Reachability, Resources, Security, Serve,
 };
+#[cfg(any(test, fuzzing))]
+pub use pubsub::links::fuzzing as links_fuzzing;

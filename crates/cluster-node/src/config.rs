@@ -27,6 +27,7 @@ pub use cluster_otlp::TracingConfig;
 use cluster_peer::cluster::ClusterConfig;
 pub use cluster_peer::cluster::config::Secret;
 use cluster_peer::monitor::pubsubmon::PubsubmonConfig;
+use cluster_peer::pintracker::StatelessConfig;
 pub use cluster_proxy::IpfsProxyConfig;
 pub use cluster_raft::RaftConfig;
 use cluster_transport::Names;
@@ -116,7 +117,8 @@ impl Configuration {
     /// Returns a new configuration with an embedded IPFS node.
     #[must_use]
     pub fn new_embedded() -> Self {
-        Self { connector: ConnectorChoice::Embedded(EmbeddedConfig::default()), ..Self::new() }
+        let tracker = TrackerChoice::Stateless(StatelessConfig { burst_pins: 200, ..StatelessConfig::default() });
+        Self { connector: ConnectorChoice::Embedded(EmbeddedConfig::default()), tracker, ..Self::new() }
     }
 
     /// Reads `service.json` and applies the environment variables.

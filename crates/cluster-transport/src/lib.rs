@@ -14,6 +14,7 @@ mod filtered;
 mod guard;
 mod kind;
 mod listen;
+mod multiplexer;
 mod names;
 mod plain;
 mod reached;
@@ -39,14 +40,14 @@ pub use silences::Silences;
 pub use web::{web_tls, web_tls_trusting};
 
 use futures::future::Either;
-use futures::io::{AsyncRead, AsyncWrite};
+use futures::io::{AsyncRead, AsyncWrite, BufReader};
 use guard::Guard;
 use libp2p::core::Transport;
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerBox};
 use libp2p::core::transport::{Boxed, OrTransport};
 use libp2p::core::upgrade::Version;
 use libp2p::pnet::{PnetConfig, PreSharedKey};
-use libp2p::{PeerId, dns, quic, relay, websocket, yamux};
+use libp2p::{PeerId, dns, quic, relay, websocket};
 use libp2p_identity::Keypair;
 use reached::Reached;
 use std::io;
@@ -57,9 +58,9 @@ use tcp::Tcp;
 /// How long a connection can take from its first byte until it is secured and multiplexed.
 const SETUP_MAX: Duration = Duration::from_secs(10);
 
-/// How many streams a connection can carry. A peer that opens more loses the connection, so this is higher than what
-/// the protocols allow for each peer.
-const STREAMS_MAX: usize = 1_024;
+/// How many bytes are read from a socket at a time. Without a buffer, noise makes a system call for each 8 KiB, and TLS
+/// for each 4 KiB. Every connection has one.
+const READ_BYTES: usize = 32 << 10;
 
 /// How many addresses of a peer are dialed at the same time: all that an address book keeps of it. With the 8 of the
 /// library, the time limit of the others runs out while they wait, so that 8 dead addresses hide a good one.
@@ -159,7 +160,7 @@ trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 fn boxed(socket: impl Socket + 'static) -> Box<dyn Socket> {
-    Box::new(socket)
+    Box::new(BufReader::with_capacity(READ_BYTES, socket))
 }
 
 /// Adds the private network, security and multiplexing to a raw transport. Relayed connections get all three a second
@@ -175,13 +176,11 @@ where
     let security = options.security.upgrade(key)?;
     let secret = options.secret;
     let meter = options.meter.clone();
-    let mut multiplexer = yamux::Config::default();
-    multiplexer.set_max_num_streams(STREAMS_MAX);
     let connections = raw
         .and_then(move |socket, _| private(socket, secret))
         .upgrade(Version::V1Lazy)
         .authenticate(security)
-        .multiplex(multiplexer)
+        .multiplex(multiplexer::Upgrade::new())
         .timeout(SETUP_MAX)
         .boxed();
     Ok(connections.map(move |(peer, muxer), _| (peer, metered(muxer, meter))).boxed())

@@ -1,12 +1,15 @@
 //! Encrypts connections with noise or TLS. Both can be offered together.
 
 use futures::future::BoxFuture;
-use futures::io::{AsyncRead, AsyncWrite};
+use futures::io::{AsyncRead, AsyncWrite, BufWriter};
 use futures::{FutureExt, TryFutureExt};
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade, UpgradeInfo};
 use libp2p::{PeerId, noise, tls};
 use libp2p_identity::Keypair;
 use std::pin::Pin;
+
+/// How many bytes are collected for TLS until a flush: as many as rustls accepts in one write.
+const TLS_WRITE_BYTES: usize = 64 << 10;
 
 /// How connections are secured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -92,7 +95,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> InboundConnectionUpgrad
     fn upgrade_inbound(self, socket: S, offer: Offer) -> Self::Future {
         match offer {
             Offer::Noise(noise) => secured(noise.upgrade_inbound(socket, "/noise")).boxed(),
-            Offer::Tls(tls) => secured(tls.upgrade_inbound(socket, "/tls/1.0.0")).boxed(),
+            Offer::Tls(tls) => secured(tls.upgrade_inbound(socket, "/tls/1.0.0").map_ok(buffered)).boxed(),
         }
     }
 }
@@ -105,9 +108,14 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgra
     fn upgrade_outbound(self, socket: S, offer: Offer) -> Self::Future {
         match offer {
             Offer::Noise(noise) => secured(noise.upgrade_outbound(socket, "/noise")).boxed(),
-            Offer::Tls(tls) => secured(tls.upgrade_outbound(socket, "/tls/1.0.0")).boxed(),
+            Offer::Tls(tls) => secured(tls.upgrade_outbound(socket, "/tls/1.0.0").map_ok(buffered)).boxed(),
         }
     }
+}
+
+/// TLS sends each write at once, even the 12 bytes of a frame header. Noise has a buffer of its own.
+fn buffered<S: Stream>((peer, stream): (PeerId, S)) -> (PeerId, BufWriter<S>) {
+    (peer, BufWriter::with_capacity(TLS_WRITE_BYTES, stream))
 }
 
 async fn secured<S: Stream + 'static, E: Into<SecurityError>>(

@@ -216,6 +216,19 @@ pub(crate) fn named_as(cid: &Cid, data: &[u8]) -> Option<Cid> {
     Cid::new(cid.version(), cid.codec(), hash).ok()
 }
 
+/// How many blocks match their CIDs, up to the first that does not. This can be faster than [`verify`] for each.
+#[must_use]
+pub fn count_valid(blocks: &[crate::Block]) -> usize {
+    let is_default = |block: &&crate::Block| block.cid.hash().code() == 0x12;
+    let data: Vec<_> = blocks.iter().filter(is_default).map(|block| &block.data).collect();
+    let mut digests = each_sha2_256(&data).into_iter();
+    let is_valid = |block: &&crate::Block| match is_default(block) {
+        true => digests.next().is_some_and(|digest| digest == block.cid.hash().digest()),
+        false => verify(&block.cid, &block.data),
+    };
+    blocks.iter().take_while(is_valid).count()
+}
+
 /// Whether these bytes match the CID. Returns `false` if the hash function is not known.
 #[must_use]
 pub fn verify(cid: &Cid, data: &[u8]) -> bool {

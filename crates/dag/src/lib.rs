@@ -5,7 +5,8 @@
 //! are pushed; `chunk` cuts it, `leaf` writes its leaves, and the tree above them is built there or by `trickle`),
 //! [`tree`] (directories; `entries` stores their entries in little memory, and `outside` stores them outside of
 //! memory), [`read`] (paths, listings, ranges), [`links`] (walks over a DAG; `inlined` reads long CIDs), [`car`],
-//! [`shard`], [`cover`] (what a daemon pins to keep a shard), [`data`] (dag-cbor and dag-json).
+//! [`shard`], [`cover`] (what a daemon pins to keep a shard), [`data`] (dag-cbor and dag-json), [`transfer`] (sends
+//! DAGs to another peer).
 //!
 //! ```
 //! use dag::file::{FileBuilder, Options};
@@ -36,6 +37,7 @@ mod outside;
 pub mod pb;
 pub mod read;
 pub mod shard;
+pub mod transfer;
 pub mod tree;
 mod trickle;
 

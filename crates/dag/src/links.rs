@@ -1,6 +1,7 @@
 //! Finds the links in blocks of all known codecs, and walks along them through a DAG.
 
 use crate::inlined::Target;
+use crate::transfer::{Scope, Want};
 use crate::{DAG_PB, RAW};
 use bytes::Bytes;
 use cid::Cid;
@@ -203,6 +204,27 @@ impl Walk {
         }
     }
 
+    /// Returns these blocks once more, and next, because they could not be supplied yet. Not for walks [in
+    /// order](Self::in_order).
+    pub fn again(&mut self, cids: impl DoubleEndedIterator<Item = Cid>) {
+        self.waiting.extend(cids.rev());
+    }
+
+    /// What the walk needs of a block that it has returned.
+    #[must_use]
+    pub fn want(&self, cid: Cid) -> Want {
+        Want { cid, scope: self.levels_below(&cid).map_or(Scope::All, Scope::Levels) }
+    }
+
+    /// What the walk knows that it still needs, in order.
+    pub fn wants(&self) -> impl Iterator<Item = Want> {
+        self.waiting.iter().rev().map(|cid| self.want(*cid))
+    }
+
+    fn levels_below(&self, cid: &Cid) -> Option<u32> {
+        self.levels.as_ref().map(|levels| levels.get(&short(cid)).copied().unwrap_or(0))
+    }
+
     /// Returns the next block, depth first. Blocks without links need not be supplied.
     #[allow(clippy::should_implement_trait)] // Not an iterator: between two calls the block is supplied.
     pub fn next(&mut self) -> Option<Cid> {
@@ -215,7 +237,7 @@ impl Walk {
     /// # Errors
     /// When its links cannot be found, or too many links wait to be followed.
     pub fn supply(&mut self, cid: &Cid, data: &Bytes) -> Result<(), LinksError> {
-        let levels = self.levels.as_ref().map(|levels| levels.get(&short(cid)).copied().unwrap_or(0));
+        let levels = self.levels_below(cid);
         if cid.codec() == RAW || levels == Some(0) {
             return Ok(());
         }

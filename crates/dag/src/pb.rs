@@ -140,11 +140,11 @@ impl UnixFs {
     pub fn decode(data: &Bytes) -> Result<Self, NotDagPb> {
         let mut read = Self::new(Kind::Raw);
         let mut kind = None;
-        let mut fields = Fields { bytes: data.clone() };
+        let mut fields = Fields { bytes: data };
         while let Some((number, value)) = fields.next()? {
             match (number, value) {
                 (1, Value::Number(number)) => kind = Kind::of(number),
-                (2, Value::Bytes(bytes)) => read.data = bytes,
+                (2, Value::Bytes(bytes)) => read.data = data.slice_ref(bytes),
                 (3, Value::Number(size)) => read.file_size = Some(size),
                 (4, Value::Number(size)) => read.block_sizes.push(size),
                 (4, Value::Bytes(packed)) => {
@@ -207,10 +207,10 @@ impl Node {
 
     fn decode_by(block: &Bytes, read_cid: ReadCid<'_>) -> Result<Self, NotDagPb> {
         let mut node = Self::default();
-        let mut fields = Fields { bytes: block.clone() };
+        let mut fields = Fields { bytes: block };
         while let Some((number, value)) = fields.next()? {
             match (number, value) {
-                (1, Value::Bytes(bytes)) => node.data = bytes,
+                (1, Value::Bytes(bytes)) => node.data = block.slice_ref(bytes),
                 (2, Value::Bytes(bytes)) => node.links.push(link(bytes, read_cid)?),
                 _ => return Err(NotDagPb),
             }
@@ -226,15 +226,39 @@ type ReadCid<'a> = &'a mut dyn FnMut(&[u8]) -> Option<Cid>;
 /// This is much faster than decoding, and finds nothing in almost all nodes.
 #[must_use]
 pub fn inlined_blocks(block: &Bytes) -> Vec<Block> {
-    let values = |bytes: Bytes, wanted: u64| {
-        let mut fields = Fields { bytes };
-        std::iter::from_fn(move || fields.next().ok()?).filter_map(move |field| match field {
-            (number, Value::Bytes(bytes)) if number == wanted && bytes.len() > INLINE_MAX => Some(bytes),
-            _ => None,
-        })
-    };
-    let long = |cid: Bytes| if let Target::Long(block) = Target::read(&cid)? { Some(block) } else { None };
-    values(block.clone(), 2).flat_map(|link| values(link, 1)).filter_map(long).collect()
+    let is_long = |bytes: &&[u8]| bytes.len() > INLINE_MAX;
+    let long = |cid| if let Target::Long(block) = Target::read(cid)? { Some(block) } else { None };
+    values(block, 2).filter(is_long).flat_map(|link| values(link, 1)).filter(is_long).filter_map(long).collect()
+}
+
+/// Returns the data of a node, without decoding its links.
+pub(crate) fn data_of(block: &Bytes) -> Result<Bytes, NotDagPb> {
+    let (mut fields, mut data) = (Fields { bytes: block }, &[][..]);
+    while let Some(field) = fields.next()? {
+        match field {
+            (1, Value::Bytes(bytes)) => data = bytes,
+            (2, Value::Bytes(_)) => {}
+            _ => return Err(NotDagPb),
+        }
+    }
+    Ok(block.slice_ref(data))
+}
+
+/// Returns the CID that [`Node::decode_for_reading`] gives the first link with this name, without decoding the others.
+pub(crate) fn link_named(block: &[u8], wanted: &str) -> Option<Cid> {
+    let is_lossy = wanted.contains(char::REPLACEMENT_CHARACTER);
+    let is_wanted = |name: &[u8]| name == wanted.as_bytes() || (is_lossy && String::from_utf8_lossy(name) == wanted);
+    let found = values(block, 2).find(|link| values(link, 2).last().is_some_and(is_wanted))?;
+    Some(link(found, &mut |cid| Target::read(cid).map(|target| target.cid())).ok()?.cid)
+}
+
+/// The bytes of the fields with this number, up to the first invalid field.
+fn values(bytes: &[u8], wanted: u64) -> impl Iterator<Item = &[u8]> {
+    let mut fields = Fields { bytes };
+    std::iter::from_fn(move || fields.next().ok()?).filter_map(move |field| match field {
+        (number, Value::Bytes(bytes)) if number == wanted => Some(bytes),
+        _ => None,
+    })
 }
 
 /// Returns what the links of a node refer to.
@@ -248,7 +272,7 @@ pub(crate) fn targets(block: &Bytes) -> Option<Vec<Target>> {
     Some(targets)
 }
 
-fn mtime(bytes: Bytes) -> Option<(i64, u32)> {
+fn mtime(bytes: &[u8]) -> Option<(i64, u32)> {
     let (mut seconds, mut nanos) = (None, 0);
     let mut fields = Fields { bytes };
     while let Some(field) = fields.next().ok()? {
@@ -261,13 +285,13 @@ fn mtime(bytes: Bytes) -> Option<(i64, u32)> {
     Some((seconds?, nanos)).filter(|_| nanos < 1_000_000_000)
 }
 
-fn link(bytes: Bytes, read_cid: ReadCid<'_>) -> Result<Link, NotDagPb> {
+fn link(bytes: &[u8], read_cid: ReadCid<'_>) -> Result<Link, NotDagPb> {
     let (mut cid, mut name, mut tsize) = (None, String::new(), 0);
     let mut fields = Fields { bytes };
     while let Some((number, value)) = fields.next()? {
         match (number, value) {
-            (1, Value::Bytes(bytes)) => cid = Some(read_cid(&bytes).ok_or(NotDagPb)?),
-            (2, Value::Bytes(bytes)) => name = String::from_utf8_lossy(&bytes).into_owned(),
+            (1, Value::Bytes(bytes)) => cid = Some(read_cid(bytes).ok_or(NotDagPb)?),
+            (2, Value::Bytes(bytes)) => name = String::from_utf8_lossy(bytes).into_owned(),
             (3, Value::Number(size)) => tsize = size,
             _ => return Err(NotDagPb),
         }
@@ -290,25 +314,24 @@ fn field(out: &mut BytesMut, key: u64, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-enum Value {
+enum Value<'a> {
     Number(u64),
-    Bytes(Bytes),
+    Bytes(&'a [u8]),
     Fixed32(u32),
 }
 
-struct Fields {
-    bytes: Bytes,
+struct Fields<'a> {
+    bytes: &'a [u8],
 }
 
-impl Fields {
+impl<'a> Fields<'a> {
     fn number(&mut self) -> Result<u64, NotDagPb> {
-        let (number, rest) = decode::u64(&self.bytes).map_err(|_| NotDagPb)?;
-        let used = self.bytes.len() - rest.len();
-        drop(self.bytes.split_to(used));
+        let (number, rest) = decode::u64(self.bytes).map_err(|_| NotDagPb)?;
+        self.bytes = rest;
         Ok(number)
     }
 
-    fn next(&mut self) -> Result<Option<(u64, Value)>, NotDagPb> {
+    fn next(&mut self) -> Result<Option<(u64, Value<'a>)>, NotDagPb> {
         if self.bytes.is_empty() {
             return Ok(None);
         }
@@ -317,10 +340,7 @@ impl Fields {
             0 => Value::Number(self.number()?),
             2 => {
                 let length = usize::try_from(self.number()?).map_err(|_| NotDagPb)?;
-                if length > self.bytes.len() {
-                    return Err(NotDagPb);
-                }
-                Value::Bytes(self.bytes.split_to(length))
+                Value::Bytes(self.bytes.split_off(..length).ok_or(NotDagPb)?)
             }
             5 => Value::Fixed32(self.bytes.try_get_u32_le().map_err(|_| NotDagPb)?),
             _ => return Err(NotDagPb),

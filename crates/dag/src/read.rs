@@ -3,7 +3,8 @@
 
 use crate::hamt::{self, Width};
 use crate::links::{DAG_CBOR, DAG_JSON};
-use crate::pb::{Attributes, Kind, Node, UnixFs};
+use crate::pb::{self, Attributes, Kind, Node, UnixFs};
+use crate::transfer::{Scope, Want};
 use crate::{DAG_PB, RAW};
 use bytes::Bytes;
 use cid::Cid;
@@ -122,6 +123,17 @@ impl Resolve {
         Self { here: root, rest, passed: vec![root], level: 0 }
     }
 
+    /// Continues a path at this level of a large directory's trie.
+    pub(crate) fn at_level(root: Cid, path: &str, level: u8) -> Self {
+        Self { level: level.into(), ..Self::new(root, path) }
+    }
+
+    /// The rest of the path, with the block at its end.
+    #[must_use]
+    pub fn want(&self) -> Want {
+        Want { cid: self.here, scope: Scope::path(&self.rest().join("/"), self.level) }
+    }
+
     /// The block that is needed next, or `None` when the end of the path is reached. That end is [`here`](Self::here).
     #[must_use]
     pub fn need(&self) -> Option<Cid> {
@@ -157,10 +169,10 @@ impl Resolve {
         }
         let Some(name) = self.rest.front().cloned() else { return Ok(()) };
         let missing = || ReadError::NoLink { name: name.clone(), parent: self.here };
-        let node = Node::decode_for_reading(block).ok().filter(|_| self.here.codec() == DAG_PB).ok_or_else(missing)?;
+        let data = pb::data_of(block).ok().filter(|_| self.here.codec() == DAG_PB).ok_or_else(missing)?;
         // As in Kubo: the links of a node without UnixFS data are followed by their names.
-        let unixfs = UnixFs::decode(&node.data).unwrap_or_else(|_| UnixFs::new(Kind::Directory));
-        let find = |wanted: &str| node.links.iter().find(|link| link.name == wanted).map(|link| link.cid);
+        let unixfs = UnixFs::decode(&data).unwrap_or_else(|_| UnixFs::new(Kind::Directory));
+        let find = |wanted: &str| pb::link_named(block, wanted);
         let found = match unixfs.kind {
             Kind::Directory => find(&name),
             Kind::Shard => {
@@ -235,6 +247,11 @@ impl List {
         self.waiting.last().map(|(cid, _)| *cid)
     }
 
+    /// What the list knows that it still needs, in order.
+    pub fn wants(&self) -> impl Iterator<Item = Want> {
+        self.waiting.iter().rev().map(|(cid, _)| Want { cid: *cid, scope: Scope::Entries })
+    }
+
     /// Supplies the block that was needed, and returns the entries in it.
     ///
     /// # Errors
@@ -299,6 +316,14 @@ impl FileReader {
     #[must_use]
     pub fn need(&self) -> Option<Cid> {
         self.waiting.last().map(|piece| piece.cid)
+    }
+
+    /// What the reader knows that it still needs, in order.
+    pub fn wants(&self) -> impl Iterator<Item = Want> {
+        self.waiting.iter().rev().map(|Piece { cid, start, .. }| {
+            let range = self.range.start.saturating_sub(*start)..self.range.end.saturating_sub(*start);
+            Want { cid: *cid, scope: Scope::Bytes(range) }
+        })
     }
 
     /// Supplies the block that was needed, and returns those of its bytes that are in the range.

@@ -80,7 +80,14 @@ pub enum Target {
 ///
 /// It is created before the components, because they need it. Calls are possible after [`bind`](Self::bind).
 #[derive(Clone)]
-pub struct Rpc(Arc<Inner>, Option<Arc<Caller>>);
+pub struct Rpc(Arc<Inner>, Option<Arc<Caller>>, IfSilent);
+
+/// What a call to a [silent](Rpc::is_silent) peer does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfSilent {
+    Fail,
+    Wait,
+}
 
 /// Finds other peers in the same process, so that calls to them need no network. For simulations. Implementations must
 /// keep the policy of the table.
@@ -209,13 +216,33 @@ impl Rpc {
     fn with(me: PeerId, others: Option<Arc<dyn Others>>) -> Self {
         let (wire, components, closed) = (RwLock::new(None), RwLock::new(None), RwLock::default());
         let (metrics, tracer) = (RwLock::default(), OnceLock::new());
-        Self(Arc::new(Inner { me, others, wire, kept: Mutex::default(), components, closed, metrics, tracer }), None)
+        let inner = Inner { me, others, wire, kept: Mutex::default(), components, closed, metrics, tracer };
+        Self(Arc::new(inner), None, IfSilent::Fail)
     }
 
     /// The same switchboard, whose calls are made for this user.
     #[must_use]
     pub fn acting_for(&self, caller: Caller) -> Self {
-        Self(Arc::clone(&self.0), Some(Arc::new(caller)))
+        Self(Arc::clone(&self.0), Some(Arc::new(caller)), self.2)
+    }
+
+    /// The same switchboard, whose calls wait for [silent](Self::is_silent) peers too. Use it where a missing answer
+    /// has lasting effects, such as the removal of a peer.
+    #[must_use]
+    pub fn patient(&self) -> Self {
+        Self(Arc::clone(&self.0), self.1.clone(), IfSilent::Wait)
+    }
+
+    /// Whether a peer has just failed to answer, and has not been heard since. Calls to it fail at once, except for
+    /// [patient](Self::patient) ones and the messages of the consensus.
+    #[must_use]
+    pub fn is_silent(&self, peer: &PeerId) -> bool {
+        self.0.wire.read().as_ref().is_some_and(|(wire, _)| wire.is_silent(peer))
+    }
+
+    /// Whether a call fails without an attempt.
+    pub(super) fn skips(&self, peer: &PeerId, method: &MethodInfo) -> bool {
+        self.2 == IfSilent::Fail && !method.name.starts_with("Consensus.") && self.is_silent(peer)
     }
 
     /// For whom it calls. `None`: for this peer, or for a client without a login.

@@ -153,6 +153,10 @@ impl Rpc {
     async fn open<M: Method>(&self, peer: PeerId) -> Result<Call, RpcError> {
         let unconnected = NetError::Unreachable { peer, reason: "this peer is not connected to a network".into() };
         let (wire, clock) = self.wire().ok_or_else(|| unreachable(&unconnected))?;
+        if self.skips(&peer, &M::INFO) {
+            let text = format!("{peer} does not answer: requests skip it until it does");
+            return Err(RpcError::new(RpcErrorKind::Unreachable, text));
+        }
         let duplex = wire.open(&peer).await.map_err(|error| unreachable(&error))?;
         let (read, stream) = duplex.split();
         let answer_max = match M::INFO.shape {

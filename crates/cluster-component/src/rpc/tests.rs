@@ -511,3 +511,32 @@ impl futures::io::AsyncRead for Pieces {
         Pin::new(&mut self.bytes).poll_read(cx, &mut buf[..few])
     }
 }
+
+/// A network on which every peer is silent.
+struct Silent;
+
+#[async_trait::async_trait]
+impl Wire for Silent {
+    async fn open(&self, _: &PeerId) -> Result<Duplex, NetError> {
+        std::future::pending().await
+    }
+
+    fn is_silent(&self, _: &PeerId) -> bool {
+        true
+    }
+}
+
+#[test]
+fn only_patient_calls_and_the_consensus_wait_for_a_silent_peer() {
+    use super::{Cluster, Consensus};
+    use futures::FutureExt;
+    let (rpc, peer) = (Rpc::new(PeerId::random()), PeerId::random());
+    rpc.connect(Arc::new(Silent), Arc::new(Still));
+    let (to, text) = (Target::Peer(peer), format!("{peer} does not answer: requests skip it until it does"));
+
+    let skipped = rpc.call::<Cluster::Version>(to, ()).now_or_never();
+    assert_eq!(skipped, Some(Err(RpcError::new(RpcErrorKind::Unreachable, text))));
+    assert_eq!(rpc.patient().call::<Cluster::Version>(to, ()).now_or_never(), None);
+    assert_eq!(rpc.call::<Consensus::Message>(to, "vote".into()).now_or_never(), None);
+    assert_eq!(rpc.call::<Consensus::PublicMessage>(to, "log".into()).now_or_never(), None);
+}

@@ -4,6 +4,7 @@
 //! A pin that has work to do has a row in the attention index (the queue) until that work is done, so that work which a
 //! crash interrupted is started again. What is in flight at the moment is known only here.
 
+mod burst;
 mod damage;
 mod searches;
 
@@ -36,6 +37,8 @@ const WAIT_MAX: u64 = BACKOFF_MAX.as_micros() as u64 / 4 * 5;
 pub struct Config {
     /// Pins in flight at a time.
     pub concurrent_pins: usize,
+    /// Further pins in flight, as long as pins end quickly.
+    pub burst_pins: usize,
     /// Unpins in flight at a time.
     pub concurrent_unpins: usize,
     /// A pin that is younger than this is pinned before older ones.
@@ -157,6 +160,8 @@ pub struct Tracker {
     /// Whether the daemon may have pinned CIDs that have no row, because the index was lost.
     lacks_rows: bool,
     skipping: Skipping,
+    /// How many of `burst_pins` can be used now.
+    burst: usize,
 }
 
 #[derive(Debug)]
@@ -202,6 +207,7 @@ impl Tracker {
             durable_to: 0,
             lacks_rows: false,
             skipping: Skipping::default(),
+            burst: 0,
         }
     }
 
@@ -328,6 +334,7 @@ impl Tracker {
         if !self.is_resumed {
             self.resume(now, store)?;
         }
+        self.end_burst_if_slow(now);
         let time = self.time.at(now);
         for class in Class::ALL {
             let lane = Lane::of(class);
@@ -336,6 +343,7 @@ impl Tracker {
                 self.start(now, (class, lane), next, effects);
             }
         }
+        self.drop_unused_burst();
         self.begin_out_of_turn(now, store, effects)
     }
 
@@ -523,6 +531,9 @@ impl Step<'_> {
         // The answer to aborted work is ignored.
         let Some(flight) = self.tracker.flights.remove(&op) else { return Ok(()) };
         self.tracker.by_cid.remove(&flight.cid);
+        if flight.kind == Kind::Pin && result.is_ok() {
+            self.tracker.grow_burst(&flight, self.now);
+        }
         let Some(before) = read(self.store, &flight.cid)? else { return Ok(()) };
         let after = match (flight.kind, result) {
             // Other peers should hold it. They are asked before it is unpinned here.

@@ -50,6 +50,7 @@ fn cid(number: u64) -> Cid {
 fn config() -> Config {
     Config {
         concurrent_pins: 3,
+        burst_pins: 0,
         concurrent_unpins: 1,
         priority_max_age: Duration::from_secs(60),
         priority_max_retries: 2,
@@ -432,6 +433,26 @@ fn setting_the_clock_back_delays_no_work() {
         let items: BTreeSet<Cid> = begun.into_iter().map(|(_, cid)| cid).collect();
         assert_eq!(items, BTreeSet::from([cid(1), cid(2)]), "restarts: {restarts}");
     }
+}
+
+#[test]
+fn quick_pins_double_their_slots_until_pins_are_slow_or_none_wait() {
+    let (store, at) = (MemoryStore::new(), |secs: i64| Timestamp::from_unix(1_000_000 + secs, 0));
+    let mut machine = Tracker::new(Config { burst_pins: 17, ..config() });
+    let mut give_all = |now, events: Vec<Event>| -> Vec<Event> {
+        let begun = events.into_iter().flat_map(|event| give(&mut machine, &store, now, Some(event)));
+        begun.map(|(op, _)| Event::Done(op, Ok(None))).collect()
+    };
+    let track = |numbers: std::ops::Range<u64>| numbers.map(|n| Event::Track(cid(n), Aim::Pinned(at(0)))).collect();
+
+    let (mut flying, mut rounds) = (give_all(at(0), track(1..90)), Vec::new());
+    for secs in [0, 0, 0, 0, 5, 10, 10, 10, 10, 10] {
+        rounds.push(flying.len());
+        flying = give_all(at(secs), flying);
+    }
+
+    assert_eq!(rounds, [3, 6, 12, 20, 20, 3, 3, 6, 12, 4]);
+    assert_eq!(give_all(at(10), track(90..120)).len(), 3);
 }
 
 /// The daemon must not be idle while results are written.

@@ -290,8 +290,11 @@ impl Copy {
             return Ok(());
         }
         let entries: Vec<Entry<'_>> = self.batch.iter().map(Record::entry).collect();
-        store.append(&mut lock(&store.log), &entries)?;
-        drop(entries);
+        // The copies cannot be taken for new blocks before their end is recorded.
+        let (mut log, mut copied_to) = (lock(&store.log), lock(&store.copied_to));
+        store.append(&mut log, &entries)?;
+        *copied_to = log.end();
+        drop((entries, copied_to, log));
         self.batch.clear();
         self.bytes = 0;
         self.copied = true;

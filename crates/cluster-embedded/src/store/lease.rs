@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// A position in the segments: the number of the segment, and the offset in it.
-pub(super) type Position = (u32, u64);
+pub(crate) type Position = (u32, u64);
 
 /// A short name of a block, to save memory in very large sets.
 pub(super) fn short(key: &Key) -> u128 {

@@ -22,6 +22,7 @@ mod unindexed;
 pub use collect::{Collected, Root};
 pub use error::BlockError;
 pub use lease::Lease;
+pub(crate) use lease::Position;
 pub(crate) use open::has_segments;
 pub use room::{Limits, Size};
 pub(crate) use segment::BLOCK_MAX;
@@ -31,10 +32,11 @@ pub use segment::fuzzing;
 use bytes::Bytes;
 use cid::Cid;
 use cluster_component::tasks::lock_blocking as lock;
+use cluster_types::PinProgress;
 use files::Files;
 use group::Group;
 use index::Index;
-use lease::{Leases, Position};
+use lease::Leases;
 use log::{Entry, Log, Unsynced, bytes_of};
 use parking_lot::{Mutex, RwLock};
 use room::Room;
@@ -59,6 +61,8 @@ pub struct Blockstore {
     log: Mutex<Log>,
     /// The end of the log after the last write.
     end: Mutex<Position>,
+    /// The end of the last blocks that a collection has copied, which it does without hashing them.
+    copied_to: Mutex<Position>,
     /// The blocks that have no row in the index yet.
     fresh: RwLock<HashMap<Key, Location>>,
     /// Blocks that were synced, but whose rows the index has refused. They count as missing until they get them.
@@ -153,9 +157,7 @@ impl Blockstore {
     /// # Errors
     /// When any of them does not match its CID, or there is no space. Nothing is stored then.
     pub fn put(&self, blocks: &[(Cid, Bytes)]) -> Result<(), BlockError> {
-        for (cid, data) in blocks {
-            check_name(cid, data)?;
-        }
+        check_names(blocks)?;
         self.put_verified(blocks)
     }
 
@@ -165,6 +167,11 @@ impl Blockstore {
     /// # Errors
     /// When any of them is too large, or there is no space. Nothing is stored then.
     pub(crate) fn put_verified(&self, blocks: &[(Cid, Bytes)]) -> Result<(), BlockError> {
+        self.put_counting(blocks).map(drop)
+    }
+
+    /// As [`put_verified`](Self::put_verified), and returns how much of it was not stored before.
+    pub(crate) fn put_counting(&self, blocks: &[(Cid, Bytes)]) -> Result<PinProgress, BlockError> {
         let checker = self.checker();
         for (cid, data) in blocks {
             check_size(cid, data)?;
@@ -186,8 +193,9 @@ impl Blockstore {
             }
             new.push(entry);
         }
+        let stored = PinProgress { blocks: new.len() as u64, bytes: new.iter().map(|new| new.data.len() as u64).sum() };
         if new.is_empty() {
-            return Ok(());
+            return Ok(stored);
         }
         if coming > 0 {
             self.room.check(log.bytes(), coming)?;
@@ -196,7 +204,10 @@ impl Blockstore {
         let (blocks, bytes) = log.waiting();
         drop(log);
         self.report_arrival(new.iter().map(|entry| &entry.key));
-        if blocks >= WAITING_BLOCKS_MAX || bytes >= WAITING_BYTES_MAX { self.sync() } else { Ok(()) }
+        if blocks >= WAITING_BLOCKS_MAX || bytes >= WAITING_BYTES_MAX {
+            self.sync()?;
+        }
+        Ok(stored)
     }
 
     /// Notifies the callers that wait for any of these blocks.
@@ -210,7 +221,7 @@ impl Blockstore {
 
     /// The position of the next block, or an earlier one. It has a lock of its own, so that callers need not wait for
     /// the disk.
-    fn end(&self) -> Position {
+    pub(crate) fn end(&self) -> Position {
         *lock(&self.end)
     }
 
@@ -294,6 +305,15 @@ impl Blockstore {
         Ok(found.map(|location| Present { length: location.length.into(), leaf: is_leaf(cid, location) }))
     }
 
+    /// As [`present`](Self::present), but only for a block that was hashed and stored after the log had this
+    /// [end](Self::end).
+    pub(crate) fn stored_since(&self, cid: &Cid, since: Position) -> Result<Option<Present>, BlockError> {
+        let found = self.touch(cid.hash())?.filter(|location| !location.is_damaged());
+        let since = since.max(*lock(&self.copied_to));
+        let found = found.filter(|location| (location.segment, u64::from(location.offset)) >= since);
+        Ok(found.map(|location| Present { length: location.length.into(), leaf: is_leaf(cid, location) }))
+    }
+
     /// Protects a block and returns its row. A collection cannot remove it in between.
     fn touch(&self, key: &Key) -> Result<Option<Location>, BlockError> {
         self.leases.lock().touch(key);
@@ -344,10 +364,10 @@ fn check_size(cid: &Cid, data: &Bytes) -> Result<(), BlockError> {
     Ok(())
 }
 
-fn check_name(cid: &Cid, data: &Bytes) -> Result<(), BlockError> {
-    if dag::hash::verify(cid, data) {
-        return Ok(());
-    }
+/// Compares blocks with their CIDs.
+pub(crate) fn check_names(blocks: &[(Cid, Bytes)]) -> Result<(), BlockError> {
+    let all: Vec<_> = blocks.iter().map(|(cid, data)| dag::Block { cid: *cid, data: data.clone() }).collect();
+    let Some((cid, _)) = blocks.get(dag::hash::count_valid(&all)) else { return Ok(()) };
     Err(BlockError::Invalid(format!("the block {cid} does not match its CID, or its hash function is unsupported")))
 }
 

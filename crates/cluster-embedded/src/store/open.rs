@@ -69,6 +69,7 @@ impl Blockstore {
             noticed: Notify::new(),
             suspects: Mutex::new(suspects),
             awaited: Mutex::default(),
+            copied_to: Mutex::default(),
         })
     }
 

@@ -112,9 +112,7 @@ impl SwarmConfig {
             return wrong("origin_networks", error.to_string());
         }
         for (key, text) in [("download_max", &self.download_max), ("upload_max", &self.upload_max)] {
-            if !text.is_empty() && rate(text).is_none_or(|rate| rate < RATE_MIN) {
-                return wrong(key, format!("is not a rate: {text:?} (such as 10MB, at least 100kB, or empty)"));
-            }
+            check_rate(text).or_else(|problem| wrong(key, problem))?;
         }
         Ok(())
     }
@@ -123,8 +121,16 @@ impl SwarmConfig {
 /// The lowest limit in bytes per second. With it, blocks still arrive in time if a hundred peers share it.
 const RATE_MIN: u64 = 100_000;
 
+/// Returns what is wrong with a limit of bytes per second.
+pub(crate) fn check_rate(text: &str) -> Result<(), String> {
+    if !text.is_empty() && rate(text).is_none_or(|rate| rate < RATE_MIN) {
+        return Err(format!("is not a rate: {text:?} (such as 10MB, at least 100kB, or empty)"));
+    }
+    Ok(())
+}
+
 /// Parses a limit in bytes per second. The text was validated before.
-pub(super) fn rate(text: &str) -> Option<u64> {
+pub(crate) fn rate(text: &str) -> Option<u64> {
     match Size::parse(text) {
         Some(Size::Bytes(bytes)) => Some(bytes),
         _ => None,

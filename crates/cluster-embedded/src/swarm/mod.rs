@@ -20,6 +20,7 @@ mod routing;
 mod upnp;
 
 pub use config::{Dht, SwarmConfig};
+pub(crate) use config::{check_rate, rate};
 pub(crate) use requests::Search;
 
 use crate::pins::Pins;
@@ -33,7 +34,6 @@ use cluster_component::tasks::TaskScope;
 use cluster_transport::Meter;
 use cluster_transport::streams::{OpenError, Opened};
 use cluster_types::{Cid, Multiaddr, PeerId};
-use config::rate;
 use driver::Driver;
 use futures::FutureExt;
 use futures::future::BoxFuture;

@@ -10,3 +10,4 @@ mod names;
 mod store;
 mod support;
 mod swarm;
+mod transfer;

@@ -1,5 +1,5 @@
 //! Exchanges blocks with other peers: single blocks with all of them, by bitswap, and whole parts of the pinset's DAG
-//! with those that support the protocol in `bulk.rs`.
+//! with those that support the protocol in `bulk.rs`. It also carries the streams in which embedded nodes send DAGs.
 
 pub(crate) mod bulk;
 
@@ -11,7 +11,7 @@ use bulk::Bulk;
 use bytes::Bytes;
 use cluster_component::component::Component;
 use cluster_component::errors::{NetError, StartError};
-use cluster_component::ports::{Below, Block, BlockExchange, LocalBlocks, Network};
+use cluster_component::ports::{Below, Block, BlockExchange, Duplex, LocalBlocks, Network};
 use cluster_component::tasks::TaskScope;
 use cluster_types::{Cid, PeerId};
 use futures::FutureExt;
@@ -24,6 +24,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use bulk::PROTOCOL as BULK_PROTOCOL;
+
+/// The name of the protocol of `dag::transfer`.
+const TRANSFER_PROTOCOL: &str = "/ipfs-cluster/dag/1.0.0";
 
 /// How long to wait for a block before the caller gets the error that no peer has it.
 const GET_MAX: Duration = Duration::from_secs(30);
@@ -66,7 +69,12 @@ impl Exchange {
             let this = Arc::clone(&this);
             async move { this.bulk.serve(peer, stream, &this.served).await }.boxed()
         });
-        bitswap.chain([(BULK_PROTOCOL, bulk)]).collect()
+        let served = Arc::clone(&self.served);
+        let transfers: Serve = Arc::new(move |peer, stream| {
+            let serve = served.all().iter().find_map(|blocks| blocks.transfers());
+            serve.map_or_else(|| async {}.boxed(), |serve| serve(peer, stream))
+        });
+        bitswap.chain([(BULK_PROTOCOL, bulk), (TRANSFER_PROTOCOL, transfers)]).collect()
     }
 
     /// Adds a source of blocks that are served to other peers.
@@ -93,11 +101,24 @@ impl Component for Exchange {
 #[async_trait]
 impl BlockExchange for Exchange {
     async fn get(&self, cid: &Cid) -> Result<Block, NetError> {
-        match tokio::time::timeout(GET_MAX, self.bitswap.get(cid.0)).await {
-            Ok(Ok(data)) => Ok(Block::verified(*cid, data)),
+        Ok(self.get_with_sender(cid).await?.0)
+    }
+
+    async fn get_with_sender(&self, cid: &Cid) -> Result<(Block, Option<PeerId>), NetError> {
+        match tokio::time::timeout(GET_MAX, self.bitswap.get_with_sender(cid.0)).await {
+            Ok(Ok((data, sender))) => Ok((Block::verified(*cid, data), Some(sender))),
             Ok(Err(busy)) => Err(NetError::Closed(busy.to_string())),
             Err(_) => Err(NetError::NotFound(cid.to_string())),
         }
+    }
+
+    fn peers(&self) -> BTreeSet<PeerId> {
+        bitswap::Network::peers(&*self.host)
+    }
+
+    async fn open_transfer(&self, peer: PeerId) -> Result<Duplex, NetError> {
+        let host = self.host.0.get().ok_or_else(|| NetError::Closed("the network is not running".into()))?;
+        host.open_stream(peer, TRANSFER_PROTOCOL).await
     }
 
     async fn nobody_has(&self, cid: &Cid) {

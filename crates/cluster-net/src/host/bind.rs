@@ -48,6 +48,7 @@ pub(super) async fn bind(
         topics: Topics::default(),
         announced,
         duplicates,
+        silent: Arc::default(),
         arrivals: Arc::default(),
         protected: Arc::default(),
         rates: Arc::new(Rates::new(meter, Instant::now())),

@@ -14,6 +14,7 @@ use crate::behaviour::{Behaviour, BehaviourEvent};
 use crate::dht::Table;
 use crate::mdns::{Found, Mdns};
 use crate::options::{Connections, Options, Reachability};
+use crate::pubsub::Neighborhood;
 use cluster_component::tasks::TaskScope;
 use cluster_transport::Silences;
 use cluster_types::{Multiaddr, PeerId};
@@ -55,6 +56,9 @@ pub(super) struct Driver {
     pub(super) relays: HashMap<ListenerId, PeerId>,
     /// The topics that the swarm is subscribed to.
     pub(super) topics: BTreeMap<String, IdentTopic>,
+    pub(super) neighborhood: Neighborhood,
+    /// Whether `neighborhood` lacks a change of the connections or subscriptions. These come in bursts.
+    pub(super) have_neighbors_changed: bool,
     /// The addresses at which other peers see us.
     pub(super) observed: Observed,
     strangers: Strangers,
@@ -75,6 +79,7 @@ impl Driver {
         options: &Options,
     ) -> Self {
         let mdns = Mdns::new(options.mdns, shared.me);
+        let neighborhood = Neighborhood::new(&shared.me);
         let mut driver = Self {
             swarm,
             commands,
@@ -94,6 +99,8 @@ impl Driver {
             reachability_is_forced: options.reachability.is_some(),
             relays: HashMap::new(),
             topics: BTreeMap::new(),
+            neighborhood,
+            have_neighbors_changed: false,
             observed: Observed::default(),
             strangers: Strangers::default(),
         };
@@ -120,6 +127,7 @@ impl Driver {
                 _ = look.tick() => {
                     self.shared.rates.look(Instant::now());
                     self.trim();
+                    self.publish_links(false);
                     if std::mem::take(&mut self.gather_soon) {
                         self.gather();
                     }
@@ -164,6 +172,7 @@ impl Driver {
                 }
                 let standing = self.standing.entry(peer_id).and_modify(|standing| standing.also_over(address.clone()));
                 standing.or_insert_with(|| Standing::new(address, Instant::now()));
+                self.shared.silent.heard(peer_id);
                 self.dials.connected(&peer_id);
                 self.trim();
             }
@@ -172,6 +181,7 @@ impl Driver {
                 if num_established == 0 {
                     let cause = cause.map(|cause| cause.to_string());
                     tracing::debug!(peer = %peer_id, cause, "no longer connected");
+                    self.have_neighbors_changed = true;
                     self.gather_soon |= self.standing.remove(&peer_id).is_some_and(|standing| standing.member);
                 }
             }
@@ -197,7 +207,10 @@ impl Driver {
 
     fn on_behaviour(&mut self, event: BehaviourEvent, tasks: &TaskScope) {
         match event {
-            BehaviourEvent::Streams(inbound) => self.served.serve(tasks, inbound),
+            BehaviourEvent::Streams(inbound) => {
+                self.shared.silent.heard(inbound.peer);
+                self.served.serve(tasks, inbound);
+            }
             BehaviourEvent::Gossipsub(event) => self.on_gossip(event),
             BehaviourEvent::Identify(event) => self.on_identify(event),
             BehaviourEvent::Lan(event) => self.on_table(Table::Lan, event),

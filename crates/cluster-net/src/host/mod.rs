@@ -11,6 +11,7 @@ mod inbound;
 mod keep;
 mod reach;
 mod routing;
+mod silent;
 mod strangers;
 
 use crate::addresses::{SharedBook, split};
@@ -31,6 +32,7 @@ use driver::Driver;
 use futures::stream::BoxStream;
 use libp2p::swarm::{Stream, StreamProtocol};
 use parking_lot::{Mutex, MutexGuard};
+use silent::SilentPeers;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -58,6 +60,7 @@ struct Shared {
     announced: Arc<Mutex<Vec<Multiaddr>>>,
     protected: Protected,
     rates: Arc<Rates>,
+    silent: Arc<SilentPeers>,
     arrivals: Arc<AtomicU64>,
     duplicates: Arc<Duplicates>,
 }
@@ -197,6 +200,8 @@ impl Component for Host {
             return Err(StartError { component: "libp2p host", reason: "it was already started".into() });
         };
         tasks.spawn("libp2p", driver.run(tasks.clone()));
+        let host = Arc::clone(&self);
+        tasks.spawn_until_stopped("silent-peers", async move { host.shared.silent.keep_probing(&host).await });
         tasks.spawn_until_stopped("duplicates", async move { self.shared.duplicates.watch(&self).await });
         Ok(())
     }
@@ -210,7 +215,12 @@ impl Component for Host {
 #[async_trait]
 impl Wire for Host {
     async fn open(&self, to: &PeerId) -> Result<Duplex, NetError> {
-        self.open_stream(*to, RPC_PROTOCOL).await
+        let _attempt = self.shared.silent.attempt(*to);
+        self.open_stream(*to, RPC_PROTOCOL).await.inspect(|_| self.shared.silent.heard(*to))
+    }
+
+    fn is_silent(&self, peer: &PeerId) -> bool {
+        self.shared.silent.contains(peer)
     }
 }
 

@@ -1,15 +1,20 @@
-//! Pubsub: gossipsub with the parameters of the reference, and the subscribers in this process.
+//! Pubsub: gossipsub with the meshes of the reference but less forwarding, and the subscribers in this process.
 
+mod forwarding;
 mod inbox;
+pub(crate) mod links;
 mod single;
 mod topics;
 mod turns;
 
+pub(crate) use forwarding::{Forward, Neighborhood};
 pub(crate) use single::Single;
 pub(crate) use topics::{Topics, Verdict};
 
 use crate::options::PubSubOptions;
-use libp2p::gossipsub::{Behaviour, Config, ConfigBuilder, Message, MessageAuthenticity, MessageId, ValidationMode};
+use libp2p::gossipsub::{
+    Behaviour, Config, ConfigBuilder, IdentTopic, Message, MessageAuthenticity, MessageId, ValidationMode,
+};
 use libp2p_identity::Keypair;
 
 /// The largest frame in bytes, as in the reference. It is also the limit for control messages: the reference sends up
@@ -46,7 +51,8 @@ fn config(options: &PubSubOptions) -> Result<Config, String> {
         .history_length(options.history_length)
         .history_gossip(options.history_gossip)
         .duplicate_cache_time(options.seen_ttl)
-        .flood_publish(options.flood_publish)
+        // The neighbors rely on it: see `forwarding`.
+        .flood_publish(true)
         .validation_mode(ValidationMode::Strict)
         .validate_messages()
         .message_id_fn(message_id)
@@ -62,14 +68,15 @@ fn config(options: &PubSubOptions) -> Result<Config, String> {
 /// # Errors
 /// When the options contradict each other. The text names their section of the configuration.
 pub(crate) fn behaviour(key: &Keypair, options: &PubSubOptions) -> Result<Single<Behaviour>, String> {
-    let behaviour = Behaviour::new(MessageAuthenticity::Signed(key.clone()), config(options)?);
-    behaviour.map(Single::new).map_err(str::to_owned)
+    let mut behaviour = Behaviour::new(MessageAuthenticity::Signed(key.clone()), config(options)?)?;
+    behaviour.subscribe(&IdentTopic::new(links::TOPIC)).map_err(|error| error.to_string())?;
+    Ok(Single::new(behaviour))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use libp2p::gossipsub::{IdentTopic, TopicHash};
+    use libp2p::gossipsub::TopicHash;
 
     fn message(source: Option<libp2p::PeerId>, count: u64) -> Message {
         let topic: TopicHash = IdentTopic::new("t").hash();

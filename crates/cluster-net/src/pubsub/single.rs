@@ -29,6 +29,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// forwarded messages that have waited for a second.
 const LOOK_EVERY_WHILE_OPEN: Duration = Duration::from_millis(750);
 
+/// With many peers, that interval is this for each of them. Waking all their connections would cost more than the
+/// messages do, and others forward what a broken stream loses.
+const LOOK_EVERY_PER_PEER: Duration = Duration::from_millis(200);
+
 /// Wraps a behaviour so that its handlers open streams on only one connection of each peer.
 pub(crate) struct Single<B> {
     inner: B,
@@ -181,10 +185,11 @@ impl<H: ConnectionHandler> Handler<H> {
 
     /// Wakes this task regularly to check for new messages, because without a stream nothing else does.
     fn look_again(&mut self, cx: &mut Context<'_>) {
-        let every = if self.is_open { LOOK_EVERY_WHILE_OPEN } else { LOOK_EVERY };
-        let look = self.look.get_or_insert_with(|| Box::pin(tokio::time::sleep(every)));
+        let while_open = || LOOK_EVERY_WHILE_OPEN.max(LOOK_EVERY_PER_PEER * self.turns.peer_count());
+        let every = || if self.is_open { while_open() } else { LOOK_EVERY };
+        let look = self.look.get_or_insert_with(|| Box::pin(tokio::time::sleep(every())));
         while look.poll_unpin(cx).is_ready() {
-            look.set(tokio::time::sleep(every));
+            look.set(tokio::time::sleep(every()));
         }
     }
 }
@@ -244,7 +249,7 @@ impl<H: ConnectionHandler> ConnectionHandler for Handler<H> {
         >,
     ) {
         if matches!(event, ConnectionEvent::DialUpgradeError(_)) {
-            self.is_open = false;
+            (self.is_open, self.look) = (false, None);
         }
         self.inner.on_connection_event(event);
     }

@@ -19,6 +19,11 @@ impl Turns {
         self.0.lock()
     }
 
+    /// How many peers are connected.
+    pub(super) fn peer_count(&self) -> u32 {
+        u32::try_from(self.peers().len()).unwrap_or(u32::MAX)
+    }
+
     /// Adds a new connection.
     pub(super) fn enter(&self, peer: PeerId, id: ConnectionId) {
         self.peers().entry(peer).or_default().push((id, None));

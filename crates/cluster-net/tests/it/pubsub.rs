@@ -217,3 +217,21 @@ async fn a_frame_that_is_too_large_ends_its_stream_and_nothing_else() {
     assert_eq!(within("a smaller one is heard", heard.next()).await, Some(message));
     hears(&other, &mut others, "others go on").await;
 }
+
+/// The hub has more neighbors than its mesh can take, and without heartbeats there is no gossip either.
+#[tokio::test]
+async fn peers_that_are_connected_only_to_a_hub_hear_each_other() {
+    let pubsub = PubSubOptions { d_factor: 1, heartbeat: std::time::Duration::from_secs(3_600), ..options().pubsub };
+    let hub = Peer::start(Options { pubsub, ..options() }).await;
+    let (_at_hub, mut leaves, mut listeners) = (everybody(&hub), Vec::new(), Vec::new());
+    for _ in 0..15 {
+        let leaf = Peer::start(Options { listen: Vec::new(), pubsub, ..options() }).await;
+        listeners.push(everybody(&leaf));
+        leaf.connect(&hub).await;
+        leaves.push(leaf);
+    }
+
+    for listener in &mut listeners {
+        hears(&leaves[0], listener, "over the hub").await;
+    }
+}

@@ -145,7 +145,7 @@ pub struct Pubsub {
     /// The number of heartbeats for which messages are kept. Default 6.
     #[serde(default)]
     pub history_length: i64,
-    /// Whether this peer's own messages are sent to every peer, and not only to those in the mesh. Default `false`.
+    /// Ignored: a peer always sends its own messages to all connected peers. Default `false`.
     #[serde(default)]
     pub flood_publish: bool,
 }

@@ -255,7 +255,7 @@ impl MainCluster {
             match order {
                 Some(order) => {
                     let request = DrainRequest { order, by: self.parts.rpc.me() };
-                    self.parts.rpc.call::<ClusterRpc::Drain>(Target::Peer(peer), request).await
+                    self.parts.rpc.patient().call::<ClusterRpc::Drain>(Target::Peer(peer), request).await
                 }
                 None => self.parts.rpc.call::<ClusterRpc::DrainProgress>(Target::Peer(peer), ()).await,
             }

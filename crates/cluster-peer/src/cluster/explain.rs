@@ -34,7 +34,7 @@ impl MainCluster {
         }
         let mut others = self.roster.present().await?;
         others.retain(|peer| status.peer_map.get(peer).is_some_and(|at| at.status == TrackerStatus::REMOTE));
-        let survey = self.planner.survey(&mut others, &[cid]).await;
+        let survey = self.planner.quick_survey(&mut others, &[cid]).await;
         let kept = survey.of(&cid).filter(|(_, at)| is_kept(at.status, &at.error));
         status.peer_map.extend(kept.map(|(peer, at)| (*peer, at.clone())));
         Ok(())
@@ -43,7 +43,7 @@ impl MainCluster {
     async fn summarize_shards(&self, shards: &[Pin]) -> Result<String, ClusterError> {
         let facts = self.roster.facts_of_present().await?;
         let cids: Vec<Cid> = shards.iter().map(|shard| shard.cid).collect();
-        let survey = self.planner.survey(&mut facts.up().copied().collect(), &cids).await;
+        let survey = self.planner.quick_survey(&mut facts.up().copied().collect(), &cids).await;
         let copies = |shard: &Pin| facts.stores(survey.holders(&shard.cid));
         let is_short = |shard: &&Pin| Placement::of(shard).is_some_and(|placement| copies(shard) < needed(&placement));
         let short: Vec<&Pin> = shards.iter().filter(is_short).collect();

@@ -1,6 +1,7 @@
 //! Implements the interfaces of the main component. Read it as a table of contents: most methods only call the one, in
 //! a file next to this one, that does the work.
 
+use super::beat::Beat;
 use super::{MainCluster, VERSION};
 use async_trait::async_trait;
 use cluster_component::PageStream;
@@ -37,9 +38,10 @@ impl Component for MainCluster {
         self.report_addresses();
         tasks.spawn_until_stopped("cluster-ready", Arc::clone(&self).become_ready());
         tasks.spawn_until_stopped("cluster-consensus", Arc::clone(&self).watch_consensus());
-        tasks.spawn_until_stopped("cluster-ping", Arc::clone(&self).keep_pinging());
+        let beat = Beat { start: self.parts.clock.now().mono, interval: self.config.monitor_ping_interval.get() };
+        tasks.spawn_until_stopped("cluster-ping", Arc::clone(&self).keep_pinging(beat));
         for informer in &self.parts.informers {
-            tasks.spawn_until_stopped("cluster-inform", Arc::clone(&self).keep_informing(Arc::clone(informer)));
+            tasks.spawn_until_stopped("cluster-inform", Arc::clone(&self).keep_informing(Arc::clone(informer), beat));
         }
         tasks.spawn_until_stopped("cluster-expire", Arc::clone(&self).keep_expiring());
         tasks.spawn_until_stopped("cluster-follow", Arc::clone(&self.followed).keep_following());

@@ -21,6 +21,9 @@ const NEW_MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after newcomers were greeted. Those that arrive during it are greeted together.
 const GREETED_EVERY: Duration = Duration::from_secs(5);
 
+/// In large clusters, that pause is this for each member: all of them greet, and each receives all greetings.
+const GREETED_EVERY_PER_MEMBER: Duration = Duration::from_millis(300);
+
 /// The time that the last message needs to be sent.
 pub(super) const SAID_AFTER: Duration = Duration::from_millis(500);
 
@@ -43,7 +46,7 @@ impl MainCluster {
         if peer == me {
             return Ok(());
         }
-        self.parts.rpc.call::<ClusterRpc::PeerAdd>(Target::Peer(peer), me).await?;
+        self.parts.rpc.patient().call::<ClusterRpc::PeerAdd>(Target::Peer(peer), me).await?;
         // Either may have been removed before, and this peer's consensus may remember that.
         for member in [me, peer] {
             self.parts.consensus.add_peer(member).await?;
@@ -108,7 +111,8 @@ impl MainCluster {
         }
         // Anybody who has the secret can request this for a peer that does not answer. Therefore the lock is not held
         // during this call.
-        let asked = self.parts.rpc.call::<ClusterRpc::ID>(Target::Peer(peer), ());
+        let rpc = self.parts.rpc.patient();
+        let asked = rpc.call::<ClusterRpc::ID>(Target::Peer(peer), ());
         let answer = in_time(&*self.parts.clock, ANSWER_MAX, asked).await;
         let mut info = answer.unwrap_or_else(|| Err(super::late()))?;
         self.note_member(peer);
@@ -245,7 +249,8 @@ impl MainCluster {
                 self.announce().await;
                 self.parts.consensus.greet();
                 // Without this pause, peers that come and go could make this one publish all the time.
-                sleep(&*self.parts.clock, GREETED_EVERY).await;
+                let members = u32::try_from(known.len()).unwrap_or(u32::MAX);
+                sleep(&*self.parts.clock, GREETED_EVERY.max(GREETED_EVERY_PER_MEMBER * members)).await;
             }
         }
     }

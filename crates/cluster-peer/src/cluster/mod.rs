@@ -11,6 +11,7 @@
 mod accounts;
 mod alerts;
 mod allocation;
+mod beat;
 mod change;
 mod common;
 pub mod config;

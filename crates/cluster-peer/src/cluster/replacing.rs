@@ -128,7 +128,7 @@ impl MainCluster {
     async fn count_common(&self, peer: PeerId, waiting: &mut Vec<Waiting>) -> Result<(), ClusterError> {
         let on_its_way = TrackerStatus::PIN_QUEUED | TrackerStatus::PINNING;
         for other in self.roster.present().await?.into_iter().filter(|other| *other != peer) {
-            let mut pages = self.parts.rpc.stream::<TrackerRpc::StatusAll>(Target::Peer(other), on_its_way);
+            let mut pages = self.parts.rpc.patient().stream::<TrackerRpc::StatusAll>(Target::Peer(other), on_its_way);
             while let Some(Ok(page)) = pages.next().await {
                 for info in page {
                     if self.state.get(&info.cid)?.is_some_and(|pin| pin.is_everywhere()) {

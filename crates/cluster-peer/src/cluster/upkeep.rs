@@ -2,6 +2,7 @@
 //! failed pins.
 
 use super::MainCluster;
+use super::beat::Beat;
 use super::members::is_reachable_by_others;
 use crate::placement::Notes;
 use cluster_component::component::Informer;
@@ -50,9 +51,9 @@ impl MainCluster {
 
     /// Sends pings at equal intervals, however long the daemon needs to answer. From these intervals, other peers find
     /// out whether this peer's clock is wrong.
-    pub(super) async fn keep_pinging(self: Arc<Self>) {
+    pub(super) async fn keep_pinging(self: Arc<Self>, beat: Beat) {
         loop {
-            let next = self.parts.clock.now().mono.saturating_add(self.config.monitor_ping_interval.get());
+            let next = beat.next_ping(self.parts.clock.now().mono);
             self.ping_now().await;
             self.parts.clock.sleep_until(next).await;
         }
@@ -105,11 +106,12 @@ impl MainCluster {
         }
     }
 
-    /// Publishes the metrics of an informer repeatedly, each time after half their lifetime.
-    pub(super) async fn keep_informing(self: Arc<Self>, informer: Arc<dyn Informer>) {
+    /// Publishes the metrics of an informer repeatedly, each time after about half their lifetime.
+    pub(super) async fn keep_informing(self: Arc<Self>, informer: Arc<dyn Informer>, beat: Beat) {
         loop {
             let ttl = self.inform(&*informer).await;
-            sleep(&*self.parts.clock, ttl.map_or(METRICS_AGAIN, |ttl| ttl / 2)).await;
+            let now = self.parts.clock.now().mono;
+            self.parts.clock.sleep_until(ttl.map_or(now + METRICS_AGAIN, |ttl| beat.renewal(now, ttl))).await;
         }
     }
 

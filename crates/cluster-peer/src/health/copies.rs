@@ -127,7 +127,7 @@ impl Health {
             }
             // Former holders keep their copies until the new ones are complete, as during a drain.
             let cids: Vec<Cid> = incomplete.iter().map(|it| it.pin.cid).collect();
-            let survey = self.planner.survey(&mut answering, &cids).await;
+            let survey = self.planner.quick_survey(&mut answering, &cids).await;
             for mut it in incomplete {
                 it.is_new &= !survey.is_kept_damaged(&it.pin.cid);
                 if it.is_new && it.is_arriving {

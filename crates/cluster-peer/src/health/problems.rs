@@ -40,6 +40,9 @@ impl Health {
             if member.state == Presence::Missing {
                 let advice = "start it again, or remove it with `ipfs-cluster-ctl peers rm`";
                 problems.push((Degraded, format!("{name} is missing: {advice}")));
+            } else if self.rpc.is_silent(&peer) && self.matters(&peer)? {
+                let advice = "requests skip it until it does: check its process and its network";
+                problems.push((Degraded, format!("{name} does not answer, and {advice}")));
             } else if facts.of(&peer).reach != Reach::Up && self.matters(&peer)? {
                 let advice = "its copies do not count until the daemon is started again";
                 problems.push((Degraded, format!("the IPFS daemon of {name} does not answer: {advice}")));

@@ -3,6 +3,7 @@
 //! The metrics of a peer whose clock differs from ours are as valid as any others. The difference is available as a
 //! metric of its own, `clock_skew`, which is computed here and never published.
 
+use super::bundles::Bundles;
 use super::wire;
 use crate::placement::Notes;
 use async_trait::async_trait;
@@ -82,6 +83,7 @@ pub struct PubsubMonitor {
     clock: Arc<dyn Clock>,
     pubsub: Arc<dyn PubSub>,
     metrics: Mutex<Metrics>,
+    bundles: Bundles,
     alerts: broadcast::Sender<Alert>,
     ignores_raft_peers: bool,
 }
@@ -98,7 +100,8 @@ impl PubsubMonitor {
     pub fn new(config: PubsubmonConfig, parts: Parts) -> Self {
         let (alerts, _) = broadcast::channel(ALERTS_BEHIND_MAX);
         let Parts { me, clock, pubsub } = parts;
-        Self { config, me, clock, pubsub, metrics: Mutex::default(), alerts, ignores_raft_peers: false }
+        let (metrics, bundles) = Default::default();
+        Self { config, me, clock, pubsub, metrics, bundles, alerts, ignores_raft_peers: false }
     }
 
     /// Ignores the pings of raft peers. A crdt peer would take one with the same secret for a member, and allocate pins
@@ -136,17 +139,31 @@ impl PubsubMonitor {
     async fn listen(self: Arc<Self>, mut messages: BoxStream<'static, Message>) {
         while let Some(message) = messages.next().await {
             match wire::decode(&message.data) {
-                Ok(metric) if self.ignores_raft_peers && metric.name == "ping" && Notes::of(&metric.value).raft => {
-                    tracing::debug!(peer = %message.from, "ignored the ping of a raft peer");
-                }
-                Ok(metric) if metric.peer == message.from => self.take(metric, ClockOf::Sender),
-                Ok(metric) => {
-                    let (from, about) = (message.from, metric.peer);
-                    tracing::debug!(%from, %about, "dropped a metric that a peer sent for another peer");
+                Ok((first, more)) => {
+                    if more.is_none() {
+                        self.bundles.suspend(self.clock.now().mono);
+                    }
+                    std::iter::once(first)
+                        .chain(more.unwrap_or_default())
+                        .for_each(|metric| self.hear(message.from, metric));
                 }
                 Err(error) => tracing::debug!(peer = %message.from, %error, "invalid metric message"),
             }
         }
+    }
+
+    fn hear(&self, from: PeerId, metric: Metric) {
+        if self.ignores_raft_peers && metric.name == "ping" && Notes::of(&metric.value).raft {
+            tracing::debug!(peer = %from, "ignored the ping of a raft peer");
+        } else if metric.peer == from {
+            self.take(metric, ClockOf::Sender);
+        } else {
+            tracing::debug!(%from, about = %metric.peer, "dropped a metric that a peer sent for another peer");
+        }
+    }
+
+    async fn publish_bundles(self: Arc<Self>) {
+        self.bundles.keep_publishing(&*self.pubsub, topic(), &*self.clock).await;
     }
 
     fn take(&self, metric: Metric, clock: ClockOf) {
@@ -187,6 +204,7 @@ impl Component for PubsubMonitor {
         let me = self.me;
         let messages = self.pubsub.subscribe(&topic(), Arc::new(|_| true)).filter(move |m| ready(m.from != me)).boxed();
         tasks.spawn_until_stopped("monitor-listen", Arc::clone(&self).listen(messages));
+        tasks.spawn_until_stopped("monitor-bundles", Arc::clone(&self).publish_bundles());
         tasks.spawn_until_stopped("monitor-check", self.check());
         Ok(())
     }
@@ -197,9 +215,11 @@ impl Component for PubsubMonitor {
 #[async_trait]
 impl PeerMonitor for PubsubMonitor {
     async fn publish(&self, metric: Metric) -> Result<(), NetError> {
-        let message = wire::encode(&Metric { received_at: self.clock.now().wall, ..metric.clone() });
+        let now = self.clock.now();
+        let sent = Metric { received_at: now.wall, ..metric.clone() };
         self.log_metric(metric);
-        self.pubsub.publish(&topic(), Bytes::from(message)).await
+        let Some(single) = self.bundles.add(sent, self.senders("ping").len(), now.mono) else { return Ok(()) };
+        self.pubsub.publish(&topic(), Bytes::from(wire::encode(&single, &[]))).await
     }
 
     fn log_metric(&self, metric: Metric) {
@@ -246,7 +266,21 @@ impl PeerMonitor for PubsubMonitor {
 mod tests {
     use super::*;
     use cluster_testkit::{ManualClock, Net, TokioSpawn};
+    use cluster_types::msgpack::{Pack, Unpack};
     use futures::FutureExt;
+
+    fn metric(name: &str, peer: PeerId, clock: &dyn Clock) -> Metric {
+        Metric {
+            name: name.into(),
+            peer,
+            value: String::new(),
+            expire: clock.now().wall.saturating_add(Duration::from_secs(30)),
+            valid: true,
+            weight: 0,
+            partitionable: false,
+            received_at: clock.now().wall,
+        }
+    }
 
     #[tokio::test]
     async fn the_monitor_meets_the_contract() {
@@ -262,6 +296,48 @@ mod tests {
         cluster_testkit::contract::monitor::run(monitors, peers[0], &manual, &tasks).await;
     }
 
+    #[tokio::test]
+    async fn metrics_share_a_message_until_a_peer_of_the_reference_is_heard() {
+        let manual = Arc::new(ManualClock::default());
+        let clock = Arc::clone(&manual) as Arc<dyn Clock>;
+        let net = Net::new(0, Arc::clone(&clock), Arc::new(TokioSpawn));
+        let (tasks, [me, other, reference]) =
+            (TaskScope::new(Arc::new(TokioSpawn)), [(); 3].map(|()| PeerId::random()));
+        let [sender, receiver] = [me, other].map(|me| {
+            let parts = Parts { me, clock: Arc::clone(&clock), pubsub: net.join(me) };
+            Arc::new(PubsubMonitor::new(PubsubmonConfig::default(), parts))
+        });
+        for monitor in [&sender, &receiver] {
+            Arc::clone(monitor).start(&tasks).await.expect("started");
+        }
+        let port = net.join(reference);
+        let mut messages = port.subscribe(&topic(), Arc::new(|_| true)).filter(|message| ready(message.from == me));
+        let mut read_by_reference = async || {
+            for _ in 0..3 {
+                cluster_testkit::until_idle().await;
+                manual.advance(Duration::from_secs(1));
+            }
+            let arrived = std::iter::from_fn(|| messages.next().now_or_never().flatten());
+            arrived.map(|message| Metric::from_msgpack(&message.data).expect("valid").name).collect::<BTreeSet<_>>()
+        };
+        let both = BTreeSet::from(["freespace".to_owned(), "ping".to_owned()]);
+        let publish = async || {
+            for name in &both {
+                sender.publish(metric(name, me, &*clock)).await.expect("published");
+            }
+        };
+        (0..10).for_each(|_| sender.log_metric(metric("ping", PeerId::random(), &*clock)));
+
+        publish().await;
+        assert_eq!(read_by_reference().await, ["ping".to_owned()].into());
+        assert_eq!(receiver.names(), both);
+
+        port.publish(&topic(), metric("ping", reference, &*clock).to_msgpack().into()).await.expect("published");
+        read_by_reference().await;
+        publish().await;
+        assert_eq!(read_by_reference().await, both);
+    }
+
     /// Otherwise it would report all peers as lost, including itself.
     #[tokio::test]
     async fn a_suspended_peer_waits_for_new_metrics_before_it_raises_alerts() {
@@ -271,16 +347,7 @@ mod tests {
         let parts = Parts { me, clock: Arc::clone(&clock), pubsub };
         let monitor = Arc::new(PubsubMonitor::new(PubsubmonConfig::default(), parts));
         let mut alerts = monitor.alerts();
-        monitor.log_metric(Metric {
-            name: "ping".into(),
-            peer: PeerId::random(),
-            value: String::new(),
-            expire: clock.now().wall.saturating_add(Duration::from_secs(30)),
-            valid: true,
-            weight: 0,
-            partitionable: false,
-            received_at: clock.now().wall,
-        });
+        monitor.log_metric(metric("ping", PeerId::random(), &*clock));
         let tasks = TaskScope::new(Arc::new(TokioSpawn));
         Arc::clone(&monitor).start(&tasks).await.expect("started");
         let mut alerted_after = async |secs| {

@@ -1,7 +1,10 @@
 //! The encoding of metrics between peers.
+//!
+//! A message is a metric in the form of the reference, with one more field: a list of further metrics, which can be
+//! empty. The reference and earlier versions ignore that field, and do not send it.
 
 use cluster_types::Metric;
-use cluster_types::msgpack::{Malformed, Pack, Unpack};
+use cluster_types::msgpack::{Known, Malformed, Pack, Reader, Unpack};
 
 /// The size limit for an encoded metric. Those of the reference have a few hundred bytes.
 const BYTES_MAX: usize = 64 * 1024;
@@ -9,17 +12,31 @@ const BYTES_MAX: usize = 64 * 1024;
 /// The prefix that the reference wrote before each metric until its version 0.13.4.
 const OLD_PREFIX: &[u8] = b"\x09/msgpack\n";
 
-/// Encodes a metric.
-pub(super) fn encode(metric: &Metric) -> Vec<u8> {
-    metric.to_msgpack()
+/// The key of the further metrics.
+const MORE: &str = "m";
+
+/// Encodes metrics as one message.
+pub(super) fn encode(first: &Metric, more: &[Metric]) -> Vec<u8> {
+    let mut message = [first.to_msgpack(), MORE.to_owned().to_msgpack(), more.to_msgpack()].concat();
+    // The first byte of a map with fewer than 16 fields counts them.
+    message[0] += 1;
+    message
 }
 
-/// Decodes a metric, with or without the old prefix.
-pub(super) fn decode(message: &[u8]) -> Result<Metric, Malformed> {
+/// Decodes a message, with or without the old prefix. The further metrics are `None` if the sender does not know them.
+pub(super) fn decode(message: &[u8]) -> Result<(Metric, Option<Vec<Metric>>), Malformed> {
     if message.len() > BYTES_MAX {
         return Err(Malformed::new("the metric is too large"));
     }
-    Metric::from_msgpack(message.strip_prefix(OLD_PREFIX).unwrap_or(message))
+    let (message, mut more) = (message.strip_prefix(OLD_PREFIX).unwrap_or(message), None);
+    Reader::new(message).fields(|key, value| {
+        if key != MORE.as_bytes() {
+            return Ok(Known::No);
+        }
+        more = Some(Vec::unpack(value)?);
+        Ok(Known::Yes)
+    })?;
+    Ok((Metric::from_msgpack(message)?, more))
 }
 
 #[cfg(test)]
@@ -51,18 +68,32 @@ mod tests {
 
     #[test]
     fn a_metric_is_written_and_read_as_the_reference_does() {
-        assert_eq!(encode(&metric()), golden());
-        assert_eq!(decode(&golden()), Ok(metric()));
-        assert_eq!(decode(&[OLD_PREFIX, &golden()].concat()), Ok(metric()));
+        assert_eq!(encode(&metric(), &[]), [&[0x86], &golden()[1..], b"\xa1m\x90"].concat());
+        assert_eq!(decode(&golden()), Ok((metric(), None)));
+        assert_eq!(decode(&[OLD_PREFIX, &golden()].concat()), Ok((metric(), None)));
+    }
+
+    #[test]
+    fn earlier_versions_read_the_first_metric_of_a_bundle() {
+        let more = vec![Metric { name: "freespace".into(), ..metric() }; 2];
+        let message = encode(&metric(), &more);
+        assert_eq!(Metric::from_msgpack(&message), Ok(metric()));
+        assert_eq!(decode(&message), Ok((metric(), Some(more))));
+    }
+
+    #[test]
+    fn fuzz_bundles() {
+        let samples = [golden(), encode(&metric(), &[metric(), metric()])];
+        cluster_testkit::mutate::fuzz("the reader of bundles of metrics", &samples, |bytes| drop(decode(bytes)));
     }
 
     #[test]
     fn every_kind_of_number_round_trips() {
         for weight in [0, 1, 127, 128, 255, 40_000, 3_000_000_000, i64::MAX, -1, -33, -200, -40_000, i64::MIN] {
             let metric = Metric { weight, partitionable: true, value: "x".repeat(300), ..metric() };
-            assert_eq!(decode(&encode(&metric)), Ok(metric));
+            assert_eq!(decode(&encode(&metric, &[])), Ok((metric, Some(Vec::new()))));
         }
-        assert_eq!(encode(&Metric { weight: 128, ..metric() })[golden().len()..], [0xa1, b'w', 0xd1, 0, 0x80]);
+        assert_eq!(Metric { weight: 128, ..metric() }.to_msgpack()[golden().len()..], [0xa1, b'w', 0xd1, 0, 0x80]);
     }
 
     #[test]
@@ -70,7 +101,7 @@ mod tests {
         let mut more = golden();
         more[0] = 0x86;
         more.extend_from_slice(&[0xa1, b'z', 0x82, 0xa1, b'a', 0x93, 1, 2, 3, 0xa1, b'b', 0xc0]);
-        assert_eq!(decode(&more), Ok(metric()));
+        assert_eq!(decode(&more), Ok((metric(), None)));
 
         for length in 0..golden().len() {
             assert!(decode(&golden()[..length]).is_err(), "{length} bytes");

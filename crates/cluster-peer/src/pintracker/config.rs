@@ -20,6 +20,10 @@ pub struct StatelessConfig {
     /// The maximum number of concurrent pin operations. Default 10.
     #[serde(deserialize_with = "or_concurrent")]
     pub concurrent_pins: i64,
+    /// How many further pins can run while pins take less than a second each. New files with the embedded node have
+    /// 200. Default 0.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub burst_pins: u16,
     /// Pins younger than this have priority over older ones. Default `24h`.
     pub priority_pin_max_age: GoDuration,
     /// A pin loses its priority after more failures than this. Default 5.
@@ -32,10 +36,15 @@ impl Default for StatelessConfig {
         Self {
             max_pin_queue_size: QUEUE,
             concurrent_pins: CONCURRENT,
+            burst_pins: 0,
             priority_pin_max_age: GoDuration::from_secs(24 * 3600),
             priority_pin_max_retries: RETRIES,
         }
     }
+}
+
+fn is_zero(value: &u16) -> bool {
+    *value == 0
 }
 
 fn is_default_queue(value: &i64) -> bool {
@@ -68,6 +77,7 @@ impl StatelessConfig {
     pub fn rules(&self) -> Config {
         Config {
             concurrent_pins: usize::try_from(self.concurrent_pins).unwrap_or(1).max(1),
+            burst_pins: self.burst_pins.into(),
             concurrent_unpins: 1,
             priority_max_age: self.priority_pin_max_age.get(),
             priority_max_retries: u32::try_from(self.priority_pin_max_retries).unwrap_or(0),
@@ -78,7 +88,7 @@ impl StatelessConfig {
 impl ComponentConfig for StatelessConfig {
     const SECTION: Section = Section::PinTracker;
     const KEY: &'static str = "stateless";
-    const HIDDEN: &'static [(&'static str, &'static str)] = &[("max_pin_queue_size", "1000000")];
+    const HIDDEN: &'static [(&'static str, &'static str)] = &[("max_pin_queue_size", "1000000"), ("burst_pins", "0")];
 
     fn validate(&self) -> Result<(), ConfigError> {
         self.check(Self::KEY, "statelesstracker")

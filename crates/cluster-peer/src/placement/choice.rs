@@ -58,7 +58,7 @@ impl Planner {
         let wanted = wanted(&peers, stored.len(), min, max).map_err(too_few)?;
         let mut order = Vec::new();
         if let Wanted::More { needed, wanted } = wanted {
-            order = self.order(&pin.cid, &peers)?;
+            order = self.order_with_silent_last(&pin.cid, &peers)?;
             let mut stores: BTreeSet<PeerId> = ids(&peers.current).map(|peer| choice.facts.store_of(peer)).collect();
             order.retain(|peer| stores.insert(choice.facts.store_of(peer)));
             if order.len() < needed {
@@ -94,6 +94,22 @@ impl Planner {
             }
         }
         peers
+    }
+
+    /// Peers that have just failed to answer get a pin only if there are too few others, or if the user names them. The
+    /// others are ordered without them, so that their copies are still spread over the sites.
+    fn order_with_silent_last(&self, cid: &Cid, peers: &Peers) -> Result<Vec<PeerId>, ClusterError> {
+        let all = self.order(cid, peers)?;
+        let silent: BTreeSet<PeerId> =
+            ids(&peers.candidates).copied().filter(|peer| self.rpc.is_silent(peer)).collect();
+        if silent.is_empty() {
+            return Ok(all);
+        }
+        let mut answering = peers.clone();
+        answering.candidates.values_mut().for_each(|metrics| metrics.retain(|peer, _| !silent.contains(peer)));
+        let mut order = self.order(cid, &answering)?;
+        order.extend(all.into_iter().filter(|peer| silent.contains(peer)));
+        Ok(order)
     }
 
     fn order(&self, cid: &Cid, peers: &Peers) -> Result<Vec<PeerId>, ClusterError> {

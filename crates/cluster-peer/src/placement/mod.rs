@@ -56,7 +56,8 @@ impl Planner {
         Self {
             config: config.clone(),
             roster,
-            rpc: parts.rpc.clone(),
+            // Peers that do not answer lose their pins, so each gets the whole timeout.
+            rpc: parts.rpc.patient(),
             consensus: Arc::clone(&parts.consensus),
             state: parts.consensus.state(),
             monitor: Arc::clone(&parts.monitor),

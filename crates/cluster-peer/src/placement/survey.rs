@@ -79,6 +79,12 @@ impl Planner {
         survey
     }
 
+    /// The same for a report, which does not wait for peers that have just failed to answer.
+    pub(crate) async fn quick_survey(&self, peers: &mut BTreeSet<PeerId>, cids: &[Cid]) -> Survey {
+        peers.retain(|peer| !self.rpc.is_silent(peer));
+        self.survey(peers, cids).await
+    }
+
     /// `None`: the peer does not answer. One that refuses to is running, and reports nothing.
     async fn statuses(&self, peer: PeerId, cids: &[Cid]) -> Option<Vec<PinInfo>> {
         let asking = async {
@@ -97,6 +103,9 @@ impl Planner {
 
     /// The pins of which a peer has no copy yet. If another peer does not list them in time, all its pins count.
     pub(crate) fn lacking_at(self: Arc<Self>, peer: PeerId) -> PageStream<Pin, ClusterError> {
+        if self.rpc.is_silent(&peer) {
+            return self.pins_of(peer).err_into().boxed();
+        }
         let statuses = self.rpc.stream::<TrackerRpc::StatusAll>(Target::Peer(peer), LACKING);
         let pages = stream::unfold(Some((self, statuses)), move |list| async move {
             let (this, mut statuses) = list?;

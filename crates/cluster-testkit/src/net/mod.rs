@@ -299,7 +299,28 @@ impl Port {
         others
     }
 
-    async fn ask_for(&self, cid: &Cid, below: &Below) -> Vec<Block> {
+    /// Returns blocks, at least one, and the peer that sent them.
+    async fn fetch(&self, cid: &Cid, below: &Below) -> Result<(Vec<Block>, PeerId), NetError> {
+        for _ in 0..ASKED_MAX {
+            if let Some(found) = self.ask_for(cid, below).await {
+                return Ok(found);
+            }
+            sleep(&*self.net.0.clock, Duration::from_secs(1)).await;
+        }
+        Err(NetError::NotFound(cid.to_string()))
+    }
+
+    /// Returns both ends of a new stream to a peer.
+    async fn stream_to(&self, to: PeerId) -> Result<(Duplex, Duplex), NetError> {
+        self.net.travel(self.me, to).await?;
+        let (near, far, breaker) = pipe::pair();
+        let mut state = self.net.state();
+        state.streams.retain(|(_, breaker)| !breaker.is_gone());
+        state.streams.push(((self.me, to), breaker));
+        Ok((Box::new(near), Box::new(far)))
+    }
+
+    async fn ask_for(&self, cid: &Cid, below: &Below) -> Option<(Vec<Block>, PeerId)> {
         for peer in self.others() {
             sleep(&*self.net.0.clock, self.net.delay()).await;
             if self.net.is_lost() {
@@ -315,27 +336,21 @@ impl Port {
                 let bytes = found.iter().map(|block| block.data.len()).sum();
                 self.net.count(self.me, "/ipfs/bitswap/1.2.0", bytes, 0);
                 self.net.count(peer, "/ipfs/bitswap/1.2.0", 0, bytes);
-                return found;
+                return Some((found, peer));
             }
         }
-        Vec::new()
+        None
     }
 }
 
 #[async_trait]
 impl Wire for Port {
     async fn open(&self, to: &PeerId) -> Result<Duplex, NetError> {
-        self.net.travel(self.me, *to).await?;
-        let (near, far, breaker) = pipe::pair();
-        let accept = {
-            let mut state = self.net.state();
-            state.streams.retain(|(_, breaker)| !breaker.is_gone());
-            state.streams.push(((self.me, *to), breaker));
-            state.hosts.get(to).and_then(|host| host.accept.clone())
-        };
+        let (near, far) = self.stream_to(*to).await?;
+        let accept = self.net.state().hosts.get(to).and_then(|host| host.accept.clone());
         let accept = accept.ok_or_else(|| unreachable(*to, "it does not listen"))?;
-        accept(self.me, Box::new(far));
-        Ok(Box::new(near))
+        accept(self.me, far);
+        Ok(near)
     }
 }
 
@@ -384,20 +399,28 @@ impl PubSub for Port {
 #[async_trait]
 impl BlockExchange for Port {
     async fn get(&self, cid: &Cid) -> Result<Block, NetError> {
-        let alone = Below { most: 1, known: Vec::new() };
-        let found = self.get_below(cid, &alone).await?;
-        found.into_iter().next().ok_or_else(|| NetError::NotFound(cid.to_string()))
+        Ok(self.get_with_sender(cid).await?.0)
+    }
+
+    async fn get_with_sender(&self, cid: &Cid) -> Result<(Block, Option<PeerId>), NetError> {
+        let (mut found, sender) = self.fetch(cid, &Below { most: 1, known: Vec::new() }).await?;
+        Ok((found.swap_remove(0), Some(sender)))
     }
 
     async fn get_below(&self, cid: &Cid, below: &Below) -> Result<Vec<Block>, NetError> {
-        for _ in 0..ASKED_MAX {
-            let found = self.ask_for(cid, below).await;
-            if !found.is_empty() {
-                return Ok(found);
-            }
-            sleep(&*self.net.0.clock, Duration::from_secs(1)).await;
-        }
-        Err(NetError::NotFound(cid.to_string()))
+        Ok(self.fetch(cid, below).await?.0)
+    }
+
+    fn peers(&self) -> BTreeSet<PeerId> {
+        self.connected()
+    }
+
+    async fn open_transfer(&self, peer: PeerId) -> Result<Duplex, NetError> {
+        let (near, far) = self.stream_to(peer).await?;
+        let serve = self.net.state().hosts.get(&peer).and_then(|host| host.blocks.as_ref()?.transfers());
+        let serve = serve.ok_or_else(|| unreachable(peer, "it sends no DAGs"))?;
+        self.net.0.spawn.spawn("transfer", serve(self.me, far));
+        Ok(near)
     }
 }
 

@@ -40,7 +40,12 @@ pub fn section(cid: &Cid, data: &[u8]) -> Bytes {
 /// for writers that do not copy the data.
 #[must_use]
 pub fn raw_section_start(hash: &cid::multihash::Multihash<64>, data_bytes: usize) -> Bytes {
-    let cid = Cid::new_v1(crate::RAW, *hash).to_bytes();
+    section_start(&Cid::new_v1(crate::RAW, *hash), data_bytes)
+}
+
+/// What comes before the data in the section of a block.
+pub(crate) fn section_start(cid: &Cid, data_bytes: usize) -> Bytes {
+    let cid = cid.to_bytes();
     [encode::u64((cid.len() + data_bytes) as u64, &mut encode::u64_buffer()), &cid].concat().into()
 }
 

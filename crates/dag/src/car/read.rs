@@ -18,7 +18,7 @@ const HEADER_MAX: usize = 1 << 20;
 const BLOCK_MAX: usize = 2 << 20;
 
 /// The longest CID in bytes. One with a hash of 64 bytes is shorter.
-const CID_MAX: usize = 128;
+pub(crate) const CID_MAX: usize = 128;
 
 /// The length of the second header of version 2, in bytes.
 const HEADER_2: usize = 40;
@@ -223,13 +223,19 @@ fn is_inline(section: &[u8]) -> bool {
     codec.is_some_and(|(_, rest)| rest.first() == Some(&0))
 }
 
-fn block(mut section: Bytes, out: &mut dyn FnMut(Item)) -> Result<(), CarError> {
-    if is_inline(&section) {
-        return Ok(()); // It need not be stored.
-    }
+/// Splits a section, without its length, into CID and data. They are not compared.
+pub(crate) fn claimed(mut section: Bytes) -> Result<Block, CarError> {
     let mut rest = &section[..];
     let cid = Cid::read_bytes(&mut rest).map_err(|error| CarError::Cid(error.to_string()))?;
     section.advance(section.len() - rest.len());
+    Ok(Block { cid, data: section })
+}
+
+fn block(section: Bytes, out: &mut dyn FnMut(Item)) -> Result<(), CarError> {
+    if is_inline(&section) {
+        return Ok(()); // It need not be stored.
+    }
+    let Block { cid, data: section } = claimed(section)?;
     if section.len() > BLOCK_MAX {
         return Err(CarError::TooLong("a block", section.len(), BLOCK_MAX));
     }

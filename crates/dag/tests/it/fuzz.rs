@@ -2,6 +2,7 @@
 
 mod blocks;
 mod cars;
+mod transfers;
 
 use cluster_testkit::mutate::fuzz;
 
@@ -13,4 +14,9 @@ fn fuzz_car_files() {
 #[test]
 fn fuzz_blocks_of_dag_pb_and_unixfs() {
     fuzz("the reader of blocks", &blocks::samples(), blocks::check);
+}
+
+#[test]
+fn fuzz_transfers() {
+    fuzz("both sides of a transfer", &transfers::samples(), transfers::check);
 }

@@ -1,7 +1,7 @@
-//! A cluster with one peer of the reference and two of ours, if `IPFS_CLUSTER_TEST_REFERENCE` contains the folder of
+//! Clusters of one peer of the reference and some of ours, if `IPFS_CLUSTER_TEST_REFERENCE` contains the folder of
 //! its programs.
 
-use crate::crdt_cluster::{ALONE, all_see, lists, talkative, until};
+use crate::crdt_cluster::{ALONE, all_see, can_choose, lists, places, talkative, until};
 use crate::peer::{Peer, READY};
 use crate::pins::cid;
 use crate::place::Place;
@@ -94,4 +94,23 @@ fn proc_a_peer_of_the_reference_and_ours_keep_one_pinset() {
     peers[1] = Peer::start(places[0].path());
     all_see(&peers, 2);
     agree(&peers, 2 * usize::from(PINS));
+}
+
+/// So many of our peers bundle their metrics, and leave most forwarding to others.
+#[test]
+fn proc_a_peer_of_the_reference_that_joins_nine_of_ours_gets_all_metrics_and_pins() {
+    let Some(programs) = programs() else { return };
+    let _alone = ALONE.blocking_lock();
+    let (theirs, ours) = (|| program(&programs, "ipfs-cluster-service"), places(9, talkative));
+    let mut peers: Vec<Peer> = ours.iter().map(Place::start).collect();
+    peers.iter().for_each(|peer| can_choose(peer, 9));
+
+    let last = Place::made_by(theirs(), &[], "127.0.0.1");
+    last.configure(std::slice::from_ref(&ours[0].address), talkative);
+    peers.push(Peer::start_by(theirs(), last.path(), &[], READY));
+    peers.iter().for_each(|peer| can_choose(peer, 10));
+    for at in [8, 9] {
+        assert_eq!(peers[at].ctl(&["pin", "add", &cid(at as u8).to_string()]).code, 0);
+    }
+    agree(&peers, 2);
 }

@@ -16,7 +16,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-const PROGRAMS: &str = "IPFS_CLUSTER_TEST_EARLIER";
+pub(crate) const PROGRAMS: &str = "IPFS_CLUSTER_TEST_EARLIER";
 
 /// The clients, and what was acknowledged to them.
 #[derive(Default)]

@@ -144,7 +144,8 @@ impl Tracker {
             Lane::Unpins => self.count(|flight| flight.lane == lane) < self.config.concurrent_unpins,
             Lane::OutOfTurn => self.count(|flight| flight.lane == lane) < SHORT_ATTEMPTS_MAX,
             Lane::Pins | Lane::Repairs => {
-                self.count(|flight| flight.lane == lane || is_transfer(flight)) < self.config.concurrent_pins
+                self.count(|flight| flight.lane == lane || is_transfer(flight))
+                    < self.config.concurrent_pins + self.burst
             }
         }
     }
@@ -175,7 +176,7 @@ impl Tracker {
     }
 
     /// How many such pieces of work the daemon is doing.
-    fn count(&self, is_wanted: impl Fn(&Flight) -> bool) -> usize {
+    pub(super) fn count(&self, is_wanted: impl Fn(&Flight) -> bool) -> usize {
         self.flights.values().filter(|flight| !flight.is_answered && is_wanted(flight)).count()
     }
 }

@@ -107,6 +107,10 @@ pub(super) fn has_pinned(store: &MemoryStore, root: &Cid) -> bool {
 pub(super) struct Served(pub(super) Vec<Arc<dyn LocalBlocks>>);
 
 impl LocalBlocks for Served {
+    fn transfers(&self) -> Option<cluster_component::ports::Serve> {
+        self.0.iter().find_map(|source| source.transfers())
+    }
+
     fn get(&self, cid: &Cid) -> Option<Bytes> {
         self.0.iter().find_map(|source| source.get(cid))
     }
