@@ -17,6 +17,7 @@ mod listen;
 mod multiplexer;
 mod names;
 mod plain;
+mod private;
 mod reached;
 mod security;
 mod shares;
@@ -46,9 +47,9 @@ use libp2p::core::Transport;
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerBox};
 use libp2p::core::transport::{Boxed, OrTransport};
 use libp2p::core::upgrade::Version;
-use libp2p::pnet::{PnetConfig, PreSharedKey};
 use libp2p::{PeerId, dns, quic, relay, websocket};
 use libp2p_identity::Keypair;
+use private::Private;
 use reached::Reached;
 use std::io;
 use std::num::NonZeroU8;
@@ -193,18 +194,13 @@ fn metered(
     StreamMuxerBox::new(bandwidth::Metered::new(Box::pin(muxer), meter))
 }
 
-type Private<S> = Guard<Either<libp2p::pnet::PnetOutput<S>, S>>;
-
-async fn private<S>(socket: S, secret: Option<[u8; 32]>) -> io::Result<Private<S>>
+async fn private<S>(socket: S, secret: Option<[u8; 32]>) -> io::Result<Guard<Either<Private<S>, S>>>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let socket = match secret {
         None => Either::Right(socket),
-        Some(secret) => {
-            let handshake = PnetConfig::new(PreSharedKey::new(secret)).handshake(socket);
-            Either::Left(handshake.await.map_err(|_| guard::hung_up())?)
-        }
+        Some(secret) => Either::Left(Private::begin(socket, secret).await.map_err(|_| guard::hung_up())?),
     };
     Ok(Guard::new(socket))
 }
