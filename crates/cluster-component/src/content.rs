@@ -220,6 +220,15 @@ pub trait Content: Send + Sync + 'static {
         Ok(ContentStat { kind: self.kind(cid).await?, mode: None, mtime: None })
     }
 
+    /// As [`stat`](Self::stat). If this is a file whose root block has all its bytes, it can return these too, which saves
+    /// reading that block again.
+    ///
+    /// # Errors
+    /// When its root block is not available.
+    async fn open(&self, cid: &Cid) -> Result<(ContentStat, Option<Bytes>), ConnectorError> {
+        Ok((self.stat(cid).await?, None))
+    }
+
     /// The same content for one reader of all files below this root, so that they can be fetched together. `None` if that
     /// makes no difference.
     fn for_all_of(&self, _root: Cid) -> Option<Arc<dyn Content>> {

@@ -54,17 +54,30 @@ fn unreadable(error: ReadError) -> ConnectorError {
 impl Node {
     /// Follows a path below a root.
     pub(crate) async fn follow(self: &Arc<Self>, root: Cid, names: &str) -> Result<Resolved, ConnectorError> {
-        self.follow_seeing(root, names, &mut |_, _| {}).await
+        let mut resolve = Resolve::new(*root, names);
+        if resolve.need().is_some() {
+            resolve = self.blocking(|node| node.follow_stored(resolve)).await?;
+        }
+        self.follow_seeing(resolve, &mut |_, _| {}).await
     }
 
-    /// Follows a path below a root, and calls `see` with each block on the way.
+    /// Follows a path as far as its blocks are stored. Changing threads for each of them would take longer than that.
+    fn follow_stored(&self, mut resolve: Resolve) -> Result<Resolve, ConnectorError> {
+        while let Some(cid) = resolve.need()
+            && let Some(data) = self.read_stored(&Cid(cid))?
+        {
+            resolve.supply(&data).map_err(unreadable)?;
+        }
+        Ok(resolve)
+    }
+
+    /// Follows the rest of a path, and calls `see` with each block on the way.
     async fn follow_seeing(
         self: &Arc<Self>,
-        root: Cid,
-        names: &str,
+        mut resolve: Resolve,
         see: &mut (dyn FnMut(Cid, &Bytes) + Send),
     ) -> Result<Resolved, ConnectorError> {
-        let (mut resolve, mut reading) = (Resolve::new(*root, names), Reading::default());
+        let mut reading = Reading::default();
         while let Some(cid) = resolve.need() {
             let data = reading.read(self, Cid(cid), std::iter::once_with(|| resolve.want())).await?;
             see(Cid(cid), &data);
@@ -74,17 +87,27 @@ impl Node {
     }
 
     pub(crate) async fn stat(self: &Arc<Self>, cid: Cid) -> Result<ContentStat, ConnectorError> {
-        let (content, attributes) = read::describe(&cid, &self.read_block(cid).await?).map_err(unreadable)?;
-        let kind = match content {
-            read::Content::File { size } => ContentKind::File(size),
-            read::Content::Directory => ContentKind::Directory,
-            read::Content::Symlink(target) => ContentKind::Symlink(target),
-            read::Content::Data => ContentKind::Data,
-        };
-        let mtime = attributes.mtime.filter(|(seconds, _)| MTIMES.contains(seconds));
-        let mtime = mtime.map(|(seconds, nanos)| Timestamp::from_unix(seconds, nanos));
-        Ok(ContentStat { kind, mode: Some(attributes.mode).filter(|mode| *mode != 0), mtime })
+        stat_of(&cid, &self.read_block(cid).await?)
     }
+}
+
+fn stat_of(cid: &Cid, block: &Bytes) -> Result<ContentStat, ConnectorError> {
+    let (content, attributes) = read::describe(cid, block).map_err(unreadable)?;
+    let kind = match content {
+        read::Content::File { size } => ContentKind::File(size),
+        read::Content::Directory => ContentKind::Directory,
+        read::Content::Symlink(target) => ContentKind::Symlink(target),
+        read::Content::Data => ContentKind::Data,
+    };
+    let mtime = attributes.mtime.filter(|(seconds, _)| MTIMES.contains(seconds));
+    let mtime = mtime.map(|(seconds, nanos)| Timestamp::from_unix(seconds, nanos));
+    Ok(ContentStat { kind, mode: Some(attributes.mode).filter(|mode| *mode != 0), mtime })
+}
+
+/// Returns the bytes of a file if they are all in its root block.
+fn whole_file(cid: &Cid, block: &Bytes, size: u64) -> Option<Bytes> {
+    let mut file = (size <= block.len() as u64).then(|| FileReader::new(**cid, 0..size))?;
+    file.supply(block).ok().filter(|bytes| bytes.len() as u64 == size)
 }
 
 #[async_trait]
@@ -99,6 +122,13 @@ impl Content for EmbeddedContent {
 
     async fn stat(&self, cid: &Cid) -> Result<ContentStat, ConnectorError> {
         self.node.stat(*cid).await
+    }
+
+    async fn open(&self, cid: &Cid) -> Result<(ContentStat, Option<Bytes>), ConnectorError> {
+        let block = self.node.read_block(*cid).await?;
+        let stat = stat_of(cid, &block)?;
+        let whole = if let ContentKind::File(size) = stat.kind { whole_file(cid, &block, size) } else { None };
+        Ok((stat, whole))
     }
 
     async fn locate(&self, root: &Cid, names: &str) -> Result<(Cid, Vec<String>), ConnectorError> {
@@ -180,7 +210,8 @@ impl Content for EmbeddedContent {
         let node = Arc::clone(&self.node);
         let begin = async move {
             let mut way = Vec::new();
-            let resolved = node.follow_seeing(root, &names, &mut |cid, data| way.extend(section(&cid, data))).await?;
+            let resolve = Resolve::new(*root, &names);
+            let resolved = node.follow_seeing(resolve, &mut |cid, data| way.extend(section(&cid, data))).await?;
             let with_inlined = scope == CarScope::Export;
             let machine = node.car_machine(resolved.cid, scope, duplicates).await?;
             way.insert(0, dag::car::header(&resolved.cid));

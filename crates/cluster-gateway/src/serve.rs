@@ -105,6 +105,14 @@ struct Serving<'a> {
     found: &'a Resolved,
 }
 
+struct File {
+    cid: Cid,
+    size: u64,
+    mtime: Option<Timestamp>,
+    /// Its bytes, if they were read already.
+    whole: Option<Bytes>,
+}
+
 /// Content of a known size.
 struct Sized {
     etag: String,
@@ -144,9 +152,9 @@ impl Serving<'_> {
     /// Responds with a file, a directory or data. `is_requested`: the URL names it, and no rule has led to it.
     async fn files(&self, is_requested: bool) -> Result<Answer, Refusal> {
         let cid = self.found.cid;
-        let stat = self.content.stat(&cid).await.map_err(|e| self.failed(&e))?;
-        match stat.kind {
-            ContentKind::File(size) => self.file(cid, size, stat.mtime, None).await,
+        let (ContentStat { kind, mtime, .. }, whole) = self.content.open(&cid).await.map_err(|e| self.failed(&e))?;
+        match kind {
+            ContentKind::File(size) => self.file(File { cid, size, mtime, whole }, None).await,
             ContentKind::Symlink(target) => Ok(self.symlink(target)),
             // Links in pages are relative to the directory, so its path must end in a slash.
             ContentKind::Directory if is_requested && !self.ask.path.ends_with('/') => {
@@ -170,13 +178,8 @@ impl Serving<'_> {
     }
 
     /// Responds with a file. If it is the index of a directory, it has the tag of the directory.
-    async fn file(
-        &self,
-        cid: Cid,
-        size: u64,
-        mtime: Option<Timestamp>,
-        index_of: Option<Cid>,
-    ) -> Result<Answer, Refusal> {
+    async fn file(&self, file: File, index_of: Option<Cid>) -> Result<Answer, Refusal> {
+        let File { cid, size, mtime, whole } = file;
         let etag = format!("\"{}\"", index_of.unwrap_or(cid));
         // Dates in HTTP begin in 1970. A name can move to a file with an older date, so only its tag shows a change.
         let modified =
@@ -190,13 +193,17 @@ impl Serving<'_> {
             return Ok(answer);
         }
         let name = self.ask.filename.as_deref().or_else(|| self.target.names.rsplit('/').next());
-        let media = match index_of.map(|_| "index.html").or(name).and_then(media::of_name) {
-            Some(media) => media,
-            None => media::of_beginning(&self.beginning(cid).await?).to_owned(),
+        let media = match (index_of.map(|_| "index.html").or(name).and_then(media::of_name), &whole) {
+            (Some(media), _) => media,
+            (None, Some(whole)) => media::of_beginning(&whole[..size.min(media::BEGINNING) as usize]).to_owned(),
+            (None, None) => media::of_beginning(&self.beginning(cid).await?).to_owned(),
         };
         let kind = if self.ask.download { "attachment" } else { "inline" };
         let disposition = self.ask.filename.as_deref().map(|name| disposition(kind, name));
-        let read = |range| Arc::clone(self.content).read(cid, range);
+        let read = |range| match &whole {
+            Some(whole) => part_of(whole, range),
+            None => Arc::clone(self.content).read(cid, range),
+        };
         self.sized(Sized { etag, media, size, disposition, modified: modified.map(httpdate::fmt_http_date) }, read)
             .await
     }
@@ -289,9 +296,9 @@ impl Serving<'_> {
     async fn directory(&self) -> Result<Answer, Refusal> {
         let cid = self.found.cid;
         match self.content.resolve(&cid, "index.html").await {
-            Ok(index) => match self.content.stat(&index.cid).await.map_err(|e| self.failed(&e))? {
-                ContentStat { kind: ContentKind::File(size), mtime, .. } => {
-                    self.file(index.cid, size, mtime, Some(cid)).await
+            Ok(index) => match self.content.open(&index.cid).await.map_err(|e| self.failed(&e))? {
+                (ContentStat { kind: ContentKind::File(size), mtime, .. }, whole) => {
+                    self.file(File { cid: index.cid, size, mtime, whole }, Some(cid)).await
                 }
                 _ => Ok(self.listing()),
             },
@@ -345,8 +352,7 @@ impl Serving<'_> {
             disposition: Some(disposition(kind, &name)),
             modified: None,
         };
-        let cut = |range: Range<u64>| stream::iter([Ok(data.slice(range.start as usize..range.end as usize))]).boxed();
-        let mut response = self.sized(sized, cut).await?;
+        let mut response = self.sized(sized, |range| part_of(&data, range)).await?;
         set(response.headers_mut(), header::X_CONTENT_TYPE_OPTIONS, "nosniff");
         Ok(response)
     }
@@ -459,6 +465,10 @@ impl Serving<'_> {
         set(headers, header::X_CONTENT_TYPE_OPTIONS, "nosniff");
         Ok(response)
     }
+}
+
+fn part_of(bytes: &Bytes, range: Range<u64>) -> ContentBytes {
+    stream::iter([Ok(bytes.slice(range.start as usize..range.end as usize))]).boxed()
 }
 
 /// Codecs by their multicodec numbers.

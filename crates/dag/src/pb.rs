@@ -324,13 +324,19 @@ struct Fields<'a> {
     bytes: &'a [u8],
 }
 
+/// Each step of a path reads thousands of fields, whose numbers mostly have one byte.
 impl<'a> Fields<'a> {
+    #[inline(always)]
     fn number(&mut self) -> Result<u64, NotDagPb> {
-        let (number, rest) = decode::u64(self.bytes).map_err(|_| NotDagPb)?;
+        let (number, rest) = match self.bytes {
+            [number @ ..0x80, rest @ ..] => (u64::from(*number), rest),
+            bytes => decode::u64(bytes).map_err(|_| NotDagPb)?,
+        };
         self.bytes = rest;
         Ok(number)
     }
 
+    #[inline(always)]
     fn next(&mut self) -> Result<Option<(u64, Value<'a>)>, NotDagPb> {
         if self.bytes.is_empty() {
             return Ok(None);
