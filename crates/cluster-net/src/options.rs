@@ -141,6 +141,9 @@ pub struct PubSubOptions {
     pub history_length: usize,
     /// From how many of the last heartbeats messages are announced to other peers.
     pub history_gossip: usize,
+    /// Whether our own messages are sent to every peer, and not only to those in the mesh. Only then can this peer and
+    /// its neighbors leave out copies.
+    pub flood_publish: bool,
 }
 
 impl Default for PubSubOptions {
@@ -151,6 +154,7 @@ impl Default for PubSubOptions {
             d_factor: 4,
             history_length: 6,
             history_gossip: 2,
+            flood_publish: false,
         }
     }
 }

@@ -91,8 +91,10 @@ impl Configuration {
     #[must_use]
     pub fn new() -> Self {
         let secret: [u8; 32] = rand::random();
+        let mut cluster = ClusterConfig { secret: Secret::new(secret), ..ClusterConfig::default() };
+        cluster.pubsub.flood_publish = true;
         Self {
-            cluster: ClusterConfig { secret: Secret::new(secret), ..ClusterConfig::default() },
+            cluster,
             crdt: CrdtConfig::default(),
             raft: None,
             state: StateChoice::default(),

@@ -87,6 +87,7 @@ fn pubsub(config: &Pubsub) -> PubSubOptions {
         d_factor: count(config.d_factor),
         history_length: count(config.history_length),
         history_gossip: count(config.history_gossip),
+        flood_publish: config.flood_publish,
     }
 }
 

@@ -42,8 +42,8 @@ pub(super) struct Driver {
     pub(super) connections: Connections,
     /// The connected peers.
     pub(super) standing: BTreeMap<PeerId, Standing>,
-    /// Set when a member has disconnected. Known peers are then dialed soon, because it may be back already.
-    gather_soon: bool,
+    /// Set when a member has connected or disconnected. Known peers are then dialed soon; the latter may be back already.
+    pub(super) gather_soon: bool,
     /// Addresses from the configuration that do not say which peers are there, each with the peer that answered last.
     pub(super) unnamed: BTreeMap<Multiaddr, Option<PeerId>>,
     silences: Silences,
@@ -56,7 +56,8 @@ pub(super) struct Driver {
     pub(super) relays: HashMap<ListenerId, PeerId>,
     /// The topics that the swarm is subscribed to.
     pub(super) topics: BTreeMap<String, IdentTopic>,
-    pub(super) neighborhood: Neighborhood,
+    /// `None` without `flood_publish`: this peer then forwards every message.
+    pub(super) neighborhood: Option<Neighborhood>,
     /// Whether `neighborhood` lacks a change of the connections or subscriptions. These come in bursts.
     pub(super) have_neighbors_changed: bool,
     /// The addresses at which other peers see us.
@@ -79,7 +80,7 @@ impl Driver {
         options: &Options,
     ) -> Self {
         let mdns = Mdns::new(options.mdns, shared.me);
-        let neighborhood = Neighborhood::new(&shared.me);
+        let neighborhood = options.pubsub.flood_publish.then(|| Neighborhood::new(&shared.me));
         let mut driver = Self {
             swarm,
             commands,

@@ -44,7 +44,8 @@ impl Driver {
             gossipsub::Event::Subscribed { peer_id, topic, .. } => {
                 self.have_neighbors_changed = true;
                 if topic.as_str() == links::TOPIC {
-                    self.neighborhood.greet(&peer_id);
+                    self.neighborhood.iter_mut().for_each(|neighborhood| neighborhood.greet(&peer_id, Instant::now()));
+                    self.publish_links(false);
                 } else if self.topics.contains_key(topic.as_str()) {
                     self.shared.arrivals.fetch_add(1, Ordering::Relaxed);
                 }
@@ -74,31 +75,34 @@ impl Driver {
         let Some(author) = source else { return Forward::No };
         if topic.as_str() == links::TOPIC {
             if author == *from {
-                self.neighborhood.hear(&author, &data);
+                self.neighborhood.iter_mut().for_each(|neighborhood| neighborhood.hear(&author, &data));
             }
             return Forward::No;
         }
         match self.shared.topics.deliver(topic.as_str(), author, data) {
-            Verdict::Accept => {
-                self.current_neighborhood().forward(&topic, &author, sequence_number.unwrap_or_default())
-            }
+            Verdict::Accept => match self.current_neighborhood() {
+                Some(neighborhood) => neighborhood.forward(&topic, &author, sequence_number.unwrap_or_default()),
+                None => Forward::ToMeshAnd(Vec::new()),
+            },
             Verdict::Reject | Verdict::Ignore => Forward::No,
         }
     }
 
     /// Sends the list of the neighbors to them, if it is due.
     pub(super) fn publish_links(&mut self, message_follows: bool) {
-        if let Some(list) = self.current_neighborhood().due_list(message_follows, Instant::now())
+        if let Some(neighborhood) = self.current_neighborhood()
+            && let Some(list) = neighborhood.due_list(message_follows, Instant::now())
             && let Err(error) = self.swarm.behaviour_mut().gossipsub.publish(IdentTopic::new(links::TOPIC), list)
         {
             tracing::debug!(%error, "cannot publish the list of neighbors; retrying later");
         }
     }
 
-    fn current_neighborhood(&mut self) -> &mut Neighborhood {
+    fn current_neighborhood(&mut self) -> Option<&mut Neighborhood> {
+        let neighborhood = self.neighborhood.as_mut()?;
         if std::mem::take(&mut self.have_neighbors_changed) {
-            self.neighborhood.set_neighbors(self.swarm.behaviour().gossipsub.all_peers());
+            neighborhood.set_neighbors(self.swarm.behaviour().gossipsub.all_peers());
         }
-        &mut self.neighborhood
+        Some(neighborhood)
     }
 }

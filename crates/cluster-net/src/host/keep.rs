@@ -101,6 +101,8 @@ impl Driver {
         standing.member = protocols.contains(&StreamProtocol::new(RPC_PROTOCOL));
         standing.relays = protocols.contains(&HOP_PROTOCOL_NAME);
         if standing.member && !was_member {
+            // While dials succeed, the next ones follow: messages cost least when all members are connected.
+            self.gather_soon = true;
             self.keep_addresses();
         }
     }

@@ -1,16 +1,16 @@
 //! Decides whether this peer forwards a message.
 //!
 //! In plain gossipsub, every peer forwards every message to its mesh, so each receives and verifies about 24 copies.
-//! But our peers send their own messages to all their neighbors, and say who these are ([`links`](super::links)). The
-//! neighbors of an author are the *providers* of its message. All peers put them in the same order, which differs for
-//! each message, and only the first few forward. Where the lists do not show that a neighbor gets the message, this peer
-//! forwards it as in plain gossipsub.
+//! But with `flood_publish`, our peers send their own messages to all their neighbors, and say who these are
+//! ([`links`](super::links)). The neighbors of an author are the *providers* of its message. All peers put them in the
+//! same order, which differs for each message, and only the first few forward. Where the lists do not show that a
+//! neighbor gets the message, this peer forwards it as in plain gossipsub.
 
 use super::links::{Links, Schedule, TOPIC, Tag, tag};
 use cluster_types::PeerId;
 use libp2p::gossipsub::TopicHash;
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// With up to so many neighbors, every message is forwarded: that costs little, and hides each broken connection.
 const ALL_FORWARD_UP_TO: usize = 6;
@@ -22,6 +22,10 @@ const SPARE_PROVIDERS: usize = 2;
 /// So many providers send a message to a peer that is not connected to its author. Some may hang, or not trust the
 /// author.
 const PROVIDERS_PER_PEER: usize = 3;
+
+/// For this long, a new neighbor relies on this peer only when its list has arrived. One with few other neighbors sends it at
+/// once. Otherwise each new connection would make both of its peers forward everything.
+const LIST_AWAITED: Duration = Duration::from_secs(15);
 
 /// What to do with a valid message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,12 +44,14 @@ pub(crate) struct Neighborhood {
     subscribers: BTreeMap<TopicHash, Vec<(Tag, PeerId)>>,
     /// The latest list of each neighbor that has sent one.
     lists: BTreeMap<Tag, Links>,
+    /// Until when the first list of each new neighbor is awaited.
+    awaited: BTreeMap<Tag, Instant>,
 }
 
 impl Neighborhood {
     pub(crate) fn new(me: &PeerId) -> Self {
-        let (own, schedule, subscribers, lists) = Default::default();
-        Self { me: tag(me), own, schedule, subscribers, lists }
+        let (own, schedule, subscribers, lists, awaited) = Default::default();
+        Self { me: tag(me), own, schedule, subscribers, lists, awaited }
     }
 
     /// Replaces the neighbors, and the topics that each has subscribed to.
@@ -64,18 +70,21 @@ impl Neighborhood {
     }
 
     /// Notes that a neighbor has subscribed to the lists. If it has restarted, its own list is out of date.
-    pub(crate) fn greet(&mut self, peer: &PeerId) {
+    pub(crate) fn greet(&mut self, peer: &PeerId, now: Instant) {
         self.lists.remove(&tag(peer));
+        self.awaited.insert(tag(peer), now + LIST_AWAITED);
         self.schedule.has_new_reader = true;
     }
 
     /// Takes the list of a neighbor. An invalid one counts as empty.
     pub(crate) fn hear(&mut self, peer: &PeerId, message: &[u8]) {
+        self.awaited.remove(&tag(peer));
         self.lists.insert(tag(peer), Links::read(message).unwrap_or_default());
     }
 
-    /// Returns the list of this peer, if it should be sent now.
+    /// Returns the list of this peer, if it should be sent now. Call this regularly.
     pub(crate) fn due_list(&mut self, message_follows: bool, now: Instant) -> Option<Vec<u8>> {
+        self.awaited.retain(|_, until| *until > now);
         self.schedule.take(&self.own, message_follows, now)
     }
 
@@ -98,7 +107,7 @@ impl Neighborhood {
 
         let mut is_needed = providers.iter().take(SPARE_PROVIDERS).any(|provider| *provider == self.me);
         let (near, mut relying): (Vec<Tag>, _) = (providers.iter().copied().filter(is_near).collect(), Vec::new());
-        for &(peer, id) in lacking {
+        for &(peer, id) in lacking.into_iter().filter(|(peer, _)| !self.awaited.contains_key(peer)) {
             is_needed |= self.chosen(&near, peer).filter(|provider| *provider != self.me).count() < PROVIDERS_PER_PEER;
             relying.extend(self.chosen(&providers, peer).any(|provider| provider == self.me).then_some(id));
         }

@@ -33,7 +33,7 @@ pub(super) struct Links {
     /// Those that flood.
     #[prost(fixed64, repeated, tag = "1")]
     flooding: Vec<Tag>,
-    /// Peers of the reference and of earlier versions.
+    /// Peers without `flood_publish`, and those of the reference and of earlier versions.
     #[prost(fixed64, repeated, tag = "2")]
     others: Vec<Tag>,
 }

@@ -51,8 +51,7 @@ fn config(options: &PubSubOptions) -> Result<Config, String> {
         .history_length(options.history_length)
         .history_gossip(options.history_gossip)
         .duplicate_cache_time(options.seen_ttl)
-        // The neighbors rely on it: see `forwarding`.
-        .flood_publish(true)
+        .flood_publish(options.flood_publish)
         .validation_mode(ValidationMode::Strict)
         .validate_messages()
         .message_id_fn(message_id)
@@ -69,7 +68,9 @@ fn config(options: &PubSubOptions) -> Result<Config, String> {
 /// When the options contradict each other. The text names their section of the configuration.
 pub(crate) fn behaviour(key: &Keypair, options: &PubSubOptions) -> Result<Single<Behaviour>, String> {
     let mut behaviour = Behaviour::new(MessageAuthenticity::Signed(key.clone()), config(options)?)?;
-    behaviour.subscribe(&IdentTopic::new(links::TOPIC)).map_err(|error| error.to_string())?;
+    if options.flood_publish {
+        behaviour.subscribe(&IdentTopic::new(links::TOPIC)).map_err(|error| error.to_string())?;
+    }
     Ok(Single::new(behaviour))
 }
 

@@ -221,7 +221,8 @@ async fn a_frame_that_is_too_large_ends_its_stream_and_nothing_else() {
 /// The hub has more neighbors than its mesh can take, and without heartbeats there is no gossip either.
 #[tokio::test]
 async fn peers_that_are_connected_only_to_a_hub_hear_each_other() {
-    let pubsub = PubSubOptions { d_factor: 1, heartbeat: std::time::Duration::from_secs(3_600), ..options().pubsub };
+    let heartbeat = std::time::Duration::from_secs(3_600);
+    let pubsub = PubSubOptions { d_factor: 1, heartbeat, flood_publish: true, ..options().pubsub };
     let hub = Peer::start(Options { pubsub, ..options() }).await;
     let (_at_hub, mut leaves, mut listeners) = (everybody(&hub), Vec::new(), Vec::new());
     for _ in 0..15 {

@@ -145,7 +145,8 @@ pub struct Pubsub {
     /// The number of heartbeats for which messages are kept. Default 6.
     #[serde(default)]
     pub history_length: i64,
-    /// Ignored: a peer always sends its own messages to all connected peers. Default `false`.
+    /// Whether this peer's own messages are sent to every peer, and not only to those in the mesh. Such peers forward
+    /// far fewer messages. If the key is missing, `false`.
     #[serde(default)]
     pub flood_publish: bool,
 }

@@ -88,6 +88,22 @@ fn a_peer_that_the_author_cannot_reach_gets_each_message_although_two_others_han
 }
 
 #[test]
+fn a_new_neighbor_relies_on_this_peer_when_its_list_says_so_or_is_overdue() {
+    let mut network = Network::new(30, 0, |one, other| other != 29 || one == 1);
+    let (author, newcomer, now) = (network.ids[0], network.ids[29], Instant::now());
+    let view = network.views[1].as_mut().expect("one of ours");
+    let relies = |view: &Neighborhood| view.forward(&topic(), &author, 1) == Forward::ToMeshAnd(vec![newcomer]);
+
+    view.greet(&newcomer, now);
+    assert!(!relies(view));
+    view.hear(&newcomer, &[]);
+    assert!(relies(view));
+    view.greet(&newcomer, now);
+    view.due_list(false, now + LIST_AWAITED);
+    assert!(relies(view));
+}
+
+#[test]
 fn messages_of_the_reference_are_forwarded_by_all() {
     assert_eq!(Network::new(30, 1, |_, _| true).spread(0, 1, &[]).1, 29 + 29 * MESH);
 }

@@ -16,16 +16,17 @@ use std::time::Duration;
 const PORTS: [&str; 6] = ["9094", "9095", "9096", "9097", "5001", "9999"];
 
 /// The reason why new configurations differ.
-const REPINS: &str = "new configurations replace lost machines";
+const NEW_DEFAULTS: &str = "new configurations replace lost machines, and set flood_publish";
 
-/// A case as it is with this difference.
-fn with_repinning(case: &Value) -> Value {
+/// A case as it is with these differences.
+fn with_new_defaults(case: &Value) -> Value {
     let [theirs, set, ours] = [
         r#"\"disable_repinning\": true,\n    "#,
         r#"\"disable_repinning\": false,\n    "#,
         r#"\"disable_repinning\": false,\n    \"repinning_delay\": \"5m0s\",\n    "#,
     ];
-    serde_json::from_str(&case.to_string().replace(set, theirs).replace(theirs, ours)).expect("JSON")
+    let text = case.to_string().replace(set, theirs).replace(theirs, ours);
+    serde_json::from_str(&text.replace(r#"\"flood_publish\": false\n"#, r#"\"flood_publish\": true\n"#)).expect("JSON")
 }
 
 #[test]
@@ -34,7 +35,7 @@ fn proc_golden_service() {
     let world = World::new(&recorded);
     let mut tally = Tally::new("service");
     for case in items(&recorded, "cases") {
-        tally.add_in_form(case, &world.play(case), REPINS, &with_repinning(case));
+        tally.add_in_form(case, &world.play(case), NEW_DEFAULTS, &with_new_defaults(case));
     }
     tally.finish();
 }
