@@ -1,6 +1,7 @@
 //! Receives one stream of blocks from a holder, and stores them.
 
 use super::frames::{Frames, frames};
+use super::traffic::Credit;
 use crate::node::Node;
 use crate::swarm::Purpose;
 use bytes::Bytes;
@@ -42,6 +43,7 @@ pub(crate) struct Transfer {
     batch: Vec<Bytes>,
     batch_bytes: usize,
     notify_at: Duration,
+    credit: Credit,
 }
 
 impl Transfer {
@@ -49,6 +51,8 @@ impl Transfer {
     pub(crate) async fn open(node: Arc<Node>, holder: PeerId, purpose: Purpose, wants: Vec<Want>) -> Option<Self> {
         let members = node.sources.members.as_ref().filter(|_| !node.own.traffic.is_avoided(&holder))?;
         let request = Message::Request { is_read: purpose == Purpose::Read, wants: wants.clone() }.encode();
+        let mut credit = node.own.traffic.credit();
+        let request = [request, credit.renew().map(|credit| credit.encode()).unwrap_or_default()].concat();
         let opening = async {
             let mut stream = members.open_transfer(holder).await.map_err(io::Error::other)?;
             stream.write_all(&request).await?;
@@ -67,6 +71,7 @@ impl Transfer {
             batch: Vec::new(),
             batch_bytes: 0,
             notify_at: Duration::ZERO,
+            credit,
         })
     }
 
@@ -107,6 +112,9 @@ impl Transfer {
     async fn await_batch(&mut self, deadline: Duration) -> io::Result<()> {
         let node = Arc::clone(&self.node);
         self.send_skips().await;
+        if let Some(credit) = self.credit.renew() {
+            self.send(&credit).await;
+        }
         while node.clock.now().mono < deadline {
             self.fill_batch().now_or_never();
             if !self.batch.is_empty() {
@@ -125,6 +133,7 @@ impl Transfer {
     /// *Cancel safety:* nothing is lost. After an error, each further read fails too.
     async fn read_some(&mut self) -> io::Result<()> {
         if let Some(section) = self.frames.next().await.ok_or(io::ErrorKind::UnexpectedEof)?? {
+            self.credit.spend(section.len());
             self.batch_bytes += section.len() + SECTION_BYTES;
             self.batch.push(section);
         }

@@ -12,8 +12,10 @@ use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
-/// A piece of the answer ends with the block that reaches this many bytes or sections. Skips apply between pieces.
+/// A piece of the answer ends with the block that reaches this many bytes or sections. Skips and credit apply between
+/// pieces.
 const PIECE_BYTES: usize = 512 << 10;
 const PIECE_SECTIONS: usize = 512;
 
@@ -40,18 +42,19 @@ impl Node {
         let Some(share) = shares.enter(peer) else { return };
         drop(arriving);
 
-        let skips = Mutex::new(Vec::new());
+        let (skips, credit) = (Mutex::new(Vec::new()), watch::Sender::new(0));
         let listening = async {
             while let Some(message) = next_message(&mut frames).await {
                 match message {
                     Message::Skip(numbers) if skips.lock().len() < SKIPS_MAX => skips.lock().extend(numbers),
+                    Message::Credit(bytes) => drop(credit.send_replace(bytes)),
                     Message::ReaderWaits => traffic.note_waiting_reader(),
                     Message::Skip(_) | Message::Request { .. } => {}
                 }
             }
         };
         let sending = async {
-            self.send(Sender::new(wants), is_read, &skips, writer).await?;
+            self.send(Sender::new(wants), is_read, (&skips, credit.subscribe()), writer).await?;
             // The receiver ends the stream, when it has read all.
             cluster_component::ports::sleep(&*self.clock, PIECE_WAIT).await;
             io::Result::Ok(())
@@ -70,15 +73,16 @@ impl Node {
         self: &Arc<Self>,
         mut sender: Sender,
         is_read: bool,
-        skips: &Mutex<Vec<u64>>,
+        (skips, mut credit): (&Mutex<Vec<u64>>, watch::Receiver<u64>),
         mut writer: WriteHalf<Duplex>,
     ) -> io::Result<()> {
-        let (mut piece, mut spare) = (Vec::new(), Vec::new());
+        let (mut piece, mut spare, mut sent) = (Vec::new(), Vec::new(), 0);
         loop {
             skips.lock().drain(..).for_each(|number| sender.skip(number));
             let read = |node: &Self| Ok::<_, ConnectorError>(node.read_piece(sender, spare));
             let next = self.blocking(read).map(|read| read.map_err(io::Error::other));
             let writing = async {
+                credit.wait_for(|credit| *credit > sent).await.map(drop).map_err(io::Error::other)?;
                 for part in piece.chunks(PART_BYTES) {
                     if !is_read {
                         self.own.traffic.give_way().await;
@@ -88,7 +92,7 @@ impl Node {
                 writer.flush().await
             };
             in_time(&*self.clock, PIECE_WAIT, writing).await.ok_or(io::ErrorKind::TimedOut)??;
-            spare = piece;
+            (sent, spare) = (sent + piece.len() as u64, piece);
             (sender, piece) = next.await?;
             if piece.is_empty() {
                 return Ok(());

@@ -4,11 +4,13 @@
 use cluster_component::ports::Clock;
 use cluster_transport::Shares;
 use cluster_types::PeerId;
+use dag::transfer::Message;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
+use unsigned_varint::encode;
 
 /// The streams that a node receives at a time: for pins, from further holders of these, and for readers. Each holds two
 /// batches of blocks.
@@ -21,6 +23,12 @@ const SERVED: usize = 64;
 
 /// The expected bytes of the blocks that are requested ahead by bitswap for pins, and again for readers.
 const WINDOW_BYTES: usize = 64 << 20;
+
+/// The bytes that can be under way in all streams that a node receives, and the range for one of them. The windows of the
+/// connection limit nothing: they can grow to 1 GiB, which a slow disk would fill. 16 MiB are 200 MB/s at 80 ms.
+const CREDIT_BYTES: u64 = 64 << 20;
+const CREDIT_MIN: u64 = 2 << 20;
+const CREDIT_MAX: u64 = 16 << 20;
 
 /// A reader counts as waiting for this long after it has said so.
 const READER_WAITS: Duration = Duration::from_millis(300);
@@ -42,6 +50,8 @@ pub(crate) struct Traffic {
     pub(super) requests: Shares,
     pub(super) served_copies: Shares,
     pub(super) served_reads: Shares,
+    /// Each [`Credit`] has a clone.
+    receiving: Arc<()>,
     /// The most bytes per second for pins.
     copy_max: Option<u64>,
     clock: Arc<dyn Clock>,
@@ -64,12 +74,18 @@ impl Traffic {
             // More for each peer than it opens, because its end of a stream is closed earlier than ours.
             served_copies: Shares::new(SERVED / 2, SERVED),
             served_reads: Shares::new(SERVED / 2, SERVED),
+            receiving: Arc::default(),
             copy_max,
             clock,
             copied_until: Mutex::default(),
             readers_until: Mutex::default(),
             avoided_until: Mutex::default(),
         }
+    }
+
+    /// The credit for a new stream.
+    pub(super) fn credit(&self) -> Credit {
+        Credit { streams: Arc::clone(&self.receiving), received: 0, granted: 0 }
     }
 
     /// How many of these bytes one pin can fetch at a time, so that the limit holds within about a second.
@@ -117,5 +133,45 @@ impl Traffic {
 
     pub(crate) fn is_avoided(&self, holder: &PeerId) -> bool {
         self.avoided_until.lock().get(holder).is_some_and(|until| *until > self.clock.now().mono)
+    }
+}
+
+/// How much the holder of a stream can send.
+pub(super) struct Credit {
+    streams: Arc<()>,
+    received: u64,
+    granted: u64,
+}
+
+impl Credit {
+    /// Counts a section of this length that has arrived.
+    pub(super) fn spend(&mut self, bytes: usize) {
+        self.received += (encode::usize(bytes, &mut encode::usize_buffer()).len() + bytes) as u64;
+    }
+
+    /// Returns more credit if a quarter of this stream's share is used up.
+    pub(super) fn renew(&mut self) -> Option<Message> {
+        let share = (CREDIT_BYTES / Arc::strong_count(&self.streams) as u64).clamp(CREDIT_MIN, CREDIT_MAX);
+        (self.granted < self.received + share / 4 * 3).then(|| {
+            self.granted = self.received + share;
+            Message::Credit(self.granted)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credit_follows_what_has_arrived_and_is_shared_by_the_streams() {
+        let traffic = Traffic::new(None, Arc::new(cluster_testkit::ManualClock::default()));
+        let mut credit = traffic.credit();
+        assert_eq!([credit.renew(), credit.renew()], [Some(Message::Credit(CREDIT_MAX)), None]);
+
+        let _others: Vec<Credit> = (0..40).map(|_| traffic.credit()).collect();
+        credit.spend(CREDIT_MAX as usize);
+
+        assert_eq!(credit.renew(), Some(Message::Credit(CREDIT_MAX + 4 + CREDIT_MIN)));
     }
 }

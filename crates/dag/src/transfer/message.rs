@@ -1,7 +1,7 @@
 //! The messages from the receiver to the sender. All numbers are unsigned varints.
 //!
 //! ```text
-//! message = length (0 want* | 1 want* | 2 number* | 3)       a copy, a read, skips, a reader waits
+//! message = length (0 want* | 1 want* | 2 number* | 3 | 4 bytes)       a copy, a read, skips, a reader waits, credit
 //! want    = cid (0 | 1 levels | 2 start end | 3 | 4 level length path)
 //! ```
 
@@ -29,6 +29,8 @@ pub enum Message {
     Skip(Vec<u64>),
     /// The client has read all that has arrived.
     ReaderWaits,
+    /// The sender continues until its answer has this many bytes in all. It has no credit at first.
+    Credit(u64),
 }
 
 impl Message {
@@ -43,6 +45,7 @@ impl Message {
             }
             Self::Skip(numbers) => write(&mut body, &[&[2], &numbers[..]].concat()),
             Self::ReaderWaits => write(&mut body, &[3]),
+            Self::Credit(bytes) => write(&mut body, &[4, *bytes]),
         }
         [encode::usize(body.len(), &mut encode::usize_buffer()), &body].concat()
     }
@@ -54,6 +57,7 @@ impl Message {
             kind @ (0 | 1) => Self::Request { is_read: kind == 1, wants: list(body, WANTS_MAX, read_want)? },
             2 => Self::Skip(list(body, super::stack::WAITING_MAX, number)?),
             3 => Self::ReaderWaits,
+            4 => Self::Credit(number(&mut body)?),
             _ => return None,
         })
     }

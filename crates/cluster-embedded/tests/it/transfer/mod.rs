@@ -5,12 +5,13 @@ mod world;
 use crate::support::{bytes, file, read, recursive};
 use cluster_component::component::{IpfsConnector, PinProgress};
 use cluster_component::content::{CarScope, Duplicates};
-use cluster_component::ports::Block;
+use cluster_component::ports::{Block, in_time};
 use cluster_embedded::{Embedded, EmbeddedConfig};
 use cluster_testkit::Chance;
 use cluster_types::{Cid, Pin};
+use dag::transfer::{Message, Scope, Want};
 use dag::tree::{Directory, Entry, Form};
-use futures::{StreamExt, TryStreamExt};
+use futures::{AsyncReadExt, AsyncWriteExt, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,6 +84,37 @@ fn a_block_that_occurs_many_times_is_sent_once() {
 }
 
 #[test]
+fn a_holder_sends_at_most_one_piece_more_than_its_credit() {
+    let (root, blocks) = file(&bytes(1, 3_000_000));
+    let (world, _) = two(&blocks);
+    let (mut stream, clock) = (world.stream(), world.scheduler.clock(0));
+    let request = Message::Request { is_read: false, wants: vec![Want { cid: *root, scope: Scope::All }] };
+
+    let (sizes, _) = world.run(async move {
+        let (mut answer, mut sizes) = (Vec::new(), Vec::new());
+        for message in [request, Message::Credit(1_000_000), Message::Credit(9_000_000)] {
+            stream.write_all(&message.encode()).await.expect("sent");
+            let mut buffer = vec![0; 64 << 10];
+            while let Some(Ok(read @ 1..)) = in_time(&*clock, Duration::from_secs(2), stream.read(&mut buffer)).await {
+                answer.extend_from_slice(&buffer[..read]);
+            }
+            sizes.push(answer.len());
+        }
+        sizes
+    });
+
+    assert!(matches!(sizes[..], [0, 1_000_000..1_600_000, 3_000_000..4_000_000]), "{sizes:?}");
+}
+
+#[test]
+fn a_file_that_needs_more_credit_takes_one_stream_too() {
+    let dag = file(&bytes(1, 18_000_000));
+    let (world, node) = two(&dag.1);
+    pin(&world, &node, &dag);
+    assert_eq!(world.requests(), (1, 1));
+}
+
+#[test]
 fn a_pin_of_limited_depth_gets_nothing_below_it() {
     let (root, blocks) = file(&bytes(1, 500_000));
     let (world, node) = two(&blocks);
@@ -113,9 +145,7 @@ fn a_cancelled_pin_resumes_where_it_was() {
     let dag = file(&bytes(1, 3_000_000));
     let (world, node) = two(&dag.1);
     let (first, clock, wanted) = (Arc::clone(&node), world.scheduler.clock(0), recursive(dag.0));
-    world.run(async move {
-        cluster_component::ports::in_time(&*clock, Duration::from_secs(2), first.pin(&wanted, None)).await
-    });
+    world.run(async move { in_time(&*clock, Duration::from_secs(2), first.pin(&wanted, None)).await });
     let before = world.sent();
 
     pin(&world, &node, &dag);

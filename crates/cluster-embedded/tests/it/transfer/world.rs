@@ -86,6 +86,13 @@ impl World {
         self.scheduler.complete(Duration::from_secs(600), timed).expect("it ends")
     }
 
+    /// Opens a stream to the first node, without a limit of its speed.
+    pub(super) fn stream(&self) -> Duplex {
+        let [first, me] = [0, u8::MAX].map(|number| PeerId::from_bytes(&[0, 1, number]).expect("an ID"));
+        let port = self.net.join(me);
+        self.run(async move { port.open_transfer(first).await }).0.expect("opened")
+    }
+
     pub(super) fn requests(&self) -> (usize, usize) {
         std::mem::take(&mut self.links.lock().requests)
     }

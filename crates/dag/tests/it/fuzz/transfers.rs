@@ -28,7 +28,12 @@ fn root(scope: Scope) -> Vec<Want> {
 pub(crate) fn samples() -> Vec<Vec<u8>> {
     let mut wants = [Scope::Levels(1), Scope::Entries, Scope::Path("c/d".into(), 0), Scope::All].map(root).concat();
     wants.insert(0, Want { cid: BLOCKS[3].cid, scope: Scope::Bytes(3..6) });
-    let messages = [Message::Request { is_read: true, wants }, Message::Skip(vec![1, 300]), Message::ReaderWaits];
+    let messages = [
+        Message::Request { is_read: true, wants },
+        Message::Skip(vec![1, 300]),
+        Message::ReaderWaits,
+        Message::Credit(1 << 24),
+    ];
     messages.iter().map(|message| frames(&message.encode()).concat()).chain([answer(root(Scope::All))]).collect()
 }
 
