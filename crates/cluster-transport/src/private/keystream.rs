@@ -1,7 +1,7 @@
 //! The key stream of XSalsa20, computed for eight blocks at a time so that the compiler can use vector instructions.
 //!
-//! Every byte between two peers passes through it twice. The crate `salsa20` computes one block at a time, which took
-//! 44 % of the CPU time of a copy. The tests compare the two.
+//! Every byte between two peers passes through it twice. The crate `salsa20` computes one block at a time, which is 3.7
+//! times slower, and nearly half of the CPU time of a copy. The tests compare the two.
 
 use salsa20::cipher::consts::U10;
 
@@ -74,6 +74,7 @@ impl Keystream {
     }
 
     #[inline(always)]
+    #[allow(clippy::needless_range_loop)] // The lane is the second index, and the compiler vectorizes this form.
     fn compute_blocks(&mut self) {
         let mut output: [Words; 16] = [[0; LANES]; 16];
         for lane in 0..LANES {
