@@ -54,6 +54,7 @@ pub struct ClientBuilder {
     credentials: Option<String>,
     timeout: Option<Duration>,
     any_certificate: bool,
+    is_direct: bool,
     secret: Option<[u8; 32]>,
 }
 
@@ -115,6 +116,14 @@ impl ClientBuilder {
         self
     }
 
+    /// Ignores `HTTP_PROXY` and `HTTPS_PROXY`, which otherwise apply to hosts over TCP that are not on the loopback
+    /// interface. This is for a peer on the same machine.
+    #[must_use]
+    pub fn without_proxy(mut self) -> Self {
+        self.is_direct = true;
+        self
+    }
+
     /// Sets the secret of the private network, for hosts over libp2p. It is the `cluster.secret` of the peers.
     #[must_use]
     pub fn secret(mut self, secret: [u8; 32]) -> Self {
@@ -136,7 +145,7 @@ impl ClientBuilder {
         Ok(Client {
             hosts: self.hosts,
             on_warning: self.on_warning,
-            transport: Transport::new(!self.any_certificate, self.secret),
+            transport: Transport::new(!self.any_certificate, self.is_direct, self.secret),
             authorization: self.credentials.map(header).transpose()?,
             timeout: self.timeout,
             owner: None,
@@ -356,6 +365,10 @@ pub(crate) fn api_error(status: StatusCode, body: &[u8]) -> ClientError {
         Ok(error) => ClientError::Api { code: error.code, message: error.message },
         Err(_) if status == StatusCode::PAYLOAD_TOO_LARGE => {
             let message = "a reverse proxy refused the request as too large (with nginx, set client_max_body_size)";
+            ClientError::Api { code: status.as_u16(), message: message.into() }
+        }
+        Err(_) if status == StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
+            let message = "the proxy requires a login (set HTTP_PROXY to http://USER:PASSWORD@HOST:PORT)";
             ClientError::Api { code: status.as_u16(), message: message.into() }
         }
         Err(_) if body.trim_ascii_start().starts_with(b"<") => {

@@ -8,13 +8,11 @@ use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
 use hyper::rt::{Read, Write};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use std::error::Error;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 
@@ -24,19 +22,17 @@ pub(crate) type RequestBody = UnsyncBoxBody<Bytes, std::io::Error>;
 /// Sends requests and returns the responses.
 #[derive(Clone)]
 pub(crate) struct Transport {
-    http: Client<HttpConnector, RequestBody>,
-    /// Made for the first host over TLS, because it takes time to read which authorities the system trusts.
-    https: Arc<OnceLock<WebClient>>,
-    check_certificate: bool,
+    web: WebClient,
     libp2p: OverLibp2p,
 }
 
 impl Transport {
-    /// `check_certificate`: whether to verify the certificates of TLS servers. `secret`: the secret of the private
-    /// network, for libp2p.
-    pub(crate) fn new(check_certificate: bool, secret: Option<[u8; 32]>) -> Self {
-        let http = Client::builder(TokioExecutor::new()).build(tcp());
-        Self { http, https: Arc::default(), check_certificate, libp2p: OverLibp2p::new(secret) }
+    /// `check_certificate`: whether to verify the certificates of TLS servers. `is_direct`: whether to ignore the proxy
+    /// that the environment names. `secret`: the secret of the private network, for libp2p.
+    pub(crate) fn new(check_certificate: bool, is_direct: bool, secret: Option<[u8; 32]>) -> Self {
+        let tls = if check_certificate { cluster_transport::web_tls } else { unchecked };
+        let web = if is_direct { WebClient::direct(tcp(), tls) } else { WebClient::new(tcp(), tls) };
+        Self { web, libp2p: OverLibp2p::new(secret) }
     }
 
     pub(crate) async fn exchange(
@@ -53,17 +49,12 @@ impl Transport {
                 }
                 Err(reason) => Err(reason),
             },
-            Host::Tcp { tls, .. } => {
+            Host::Tcp { .. } => {
                 let uri: Uri = format!("{}{}", host.base_url(), request.uri())
                     .parse()
                     .map_err(|e| ClientError::Local(format!("{shown}: {e}")))?;
                 *request.uri_mut() = uri;
-                let answer = if *tls {
-                    self.https.get_or_init(|| web_client(self.check_certificate)).request(request)
-                } else {
-                    self.http.request(request)
-                };
-                answer.await.map_err(|e| reason(host, &e))
+                self.web.request(request).await.map_err(|e| reason(host, &e))
             }
         };
         result.map_err(|reason| ClientError::Transport(format!("{shown}: {reason}")))
@@ -71,14 +62,11 @@ impl Transport {
 }
 
 /// A client for HTTP over TCP, with or without TLS.
-pub(crate) type WebClient = Client<HttpsConnector<HttpConnector>, RequestBody>;
+pub(crate) type WebClient = cluster_transport::WebClient<RequestBody>;
 
-/// `check_certificate`: whether to verify the certificates of TLS servers.
-pub(crate) fn web_client(check_certificate: bool) -> WebClient {
-    let tls = if check_certificate { cluster_transport::web_tls() } else { unchecked() };
-    let https = HttpsConnectorBuilder::new().with_tls_config(tls);
-    let connector = https.https_or_http().enable_http1().wrap_connector(tcp());
-    Client::builder(TokioExecutor::new()).build(connector)
+/// A client for servers other than peers. It verifies certificates, and uses the proxy that the environment names.
+pub(crate) fn web_client() -> WebClient {
+    WebClient::new(tcp(), cluster_transport::web_tls)
 }
 
 /// The timeout for connecting to a host, and the time of silence after which the system checks whether the host is
@@ -89,7 +77,6 @@ const SILENCE: Duration = Duration::from_secs(30);
 
 fn tcp() -> HttpConnector {
     let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
     tcp.set_nodelay(true);
     tcp.set_connect_timeout(Some(SILENCE));
     tcp.set_keepalive(Some(SILENCE));
@@ -102,13 +89,18 @@ fn go_method(method: &http::Method) -> String {
     lower.chars().take(1).flat_map(char::to_uppercase).chain(lower.chars().skip(1)).collect()
 }
 
+const NO_TLS: &str = "http: server gave HTTP response to HTTPS client";
+
 /// The innermost reason of an error, in the words of the reference if it has any.
 fn reason(host: &Host, error: &(dyn Error + 'static)) -> String {
     let target = match host {
         Host::Tcp { name, port, tls } => Some((name.as_str(), port.unwrap_or(if *tls { 443 } else { 80 }))),
         _ => None,
     };
-    bottom_reason(target, error)
+    match bottom_reason(target, error) {
+        reason if reason == NO_TLS => format!("{NO_TLS} (for plain HTTP with a login, add --force-http)"),
+        reason => reason,
+    }
 }
 
 /// As [`reason`], for a request to this host name and port.
@@ -124,8 +116,7 @@ pub(crate) fn bottom_reason(target: Option<(&str, u16)>, error: &(dyn Error + 's
         within = inner;
     }
     if within.downcast_ref() == Some(&no_tls) {
-        return "http: server gave HTTP response to HTTPS client (for plain HTTP with a login, add --force-http)"
-            .into();
+        return NO_TLS.into();
     }
     // rustls has no variant of its own for this error of webpki.
     if within.to_string().contains("CaUsedAsEndEntity") {

@@ -21,7 +21,7 @@ pub(crate) fn fetch(url: Url) -> BoxStream<'static, io::Result<Bytes>> {
 }
 
 async fn open(mut url: Url) -> io::Result<BoxStream<'static, io::Result<Bytes>>> {
-    let client = web_client(true);
+    let client = web_client();
     for _ in 0..=REDIRECTS_MAX {
         let (shown, user) = without_user(&url);
         let failed = |reason: String| io::Error::other(format!("Get \"{shown}\": {reason}"));

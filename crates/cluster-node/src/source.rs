@@ -12,10 +12,7 @@ use http::header::{AUTHORIZATION, HOST, LOCATION, USER_AGENT};
 use http::uri::InvalidUri;
 use http::{Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Empty, Limited};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -148,12 +145,10 @@ fn with_scheme(url: &str) -> String {
     if url.contains("://") { url.to_owned() } else { format!("http://{url}") }
 }
 
-type Http = Client<hyper_rustls::HttpsConnector<HttpConnector>, Empty<Bytes>>;
+type Http = cluster_transport::WebClient<Empty<Bytes>>;
 
 async fn get(url: &str) -> Result<(StatusCode, Bytes), String> {
-    let https = HttpsConnectorBuilder::new().with_tls_config(cluster_transport::web_tls());
-    let connector = https.https_or_http().enable_http1().build();
-    let client: Http = Client::builder(TokioExecutor::new()).build(connector);
+    let client = Http::new(HttpConnector::new(), cluster_transport::web_tls);
     let mut uri: Uri = url.parse().map_err(|e| format!("invalid URL: {e}"))?;
     for _ in 0..=REDIRECTS_MAX {
         let answer = ask(&client, &uri).await?;

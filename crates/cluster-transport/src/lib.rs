@@ -25,6 +25,7 @@ mod silences;
 pub mod streams;
 mod tcp;
 mod web;
+mod web_proxy;
 
 pub use address::{is_dnsaddr, is_named, is_of_this_machine, is_quic, is_relayed, is_supported, split};
 pub use bandwidth::{Meter, Totals};
@@ -39,6 +40,7 @@ pub use security::{Security, SecurityError};
 pub use shares::{Share, Shares};
 pub use silences::Silences;
 pub use web::{web_tls, web_tls_trusting};
+pub use web_proxy::WebClient;
 
 use futures::future::Either;
 use futures::io::{AsyncRead, AsyncWrite, BufReader};

@@ -104,7 +104,7 @@ impl Follower {
         let first = address.split(',').next().unwrap_or_default().trim();
         let doing = format!("error parsing the value of {LISTEN}: {first}");
         let host = Host::parse(first, false).doing(doing)?;
-        Client::builder().host(host).build().doing("error creating client")
+        Client::builder().without_proxy().host(host).build().doing("error creating client")
     }
 }
 

@@ -56,7 +56,8 @@ fn client(api: Option<&RestApiConfig>) -> Result<Client, String> {
     let tls = !api.ssl_cert_file.is_empty();
     // The peer is running, so nobody else can answer at its address on this machine. The certificate is for another
     // name.
-    let mut client = if tls { Client::builder().accept_any_certificate() } else { Client::builder() };
+    let direct = Client::builder().without_proxy();
+    let mut client = if tls { direct.accept_any_certificate() } else { direct };
     for address in &api.http_listen_multiaddress.0 {
         client = client.host(Host::parse(&near(address), tls).map_err(|e| e.to_string())?);
     }
