@@ -6,6 +6,7 @@
 //! incomplete list never looks complete.
 //!
 //! Reading order: [`host`] (addresses), [`Client`] and its calls, [`upload`] (the body of an add), [`error`].
+//! [`pinning_service`] reads the pins of another service, for an import.
 
 mod calls;
 mod client;
@@ -17,6 +18,7 @@ pub mod host;
 mod over_libp2p;
 mod owner;
 mod pin_change;
+pub mod pinning_service;
 mod search;
 mod stream;
 mod tokens;

@@ -13,7 +13,7 @@ use std::io;
 use url::Url;
 
 /// The maximum number of redirects, as in Go's client.
-const REDIRECTS_MAX: usize = 10;
+pub(crate) const REDIRECTS_MAX: usize = 10;
 
 /// Fetches the content of a URL.
 pub(crate) fn fetch(url: Url) -> BoxStream<'static, io::Result<Bytes>> {
@@ -59,7 +59,7 @@ fn without_user(url: &Url) -> (Url, Option<String>) {
     (bare, is_given.then(|| basic_auth(&user, &password.unwrap_or_default())))
 }
 
-fn leads_on(status: StatusCode) -> bool {
+pub(crate) fn leads_on(status: StatusCode) -> bool {
     let found = [StatusCode::MOVED_PERMANENTLY, StatusCode::FOUND, StatusCode::SEE_OTHER];
     found.contains(&status) || [StatusCode::TEMPORARY_REDIRECT, StatusCode::PERMANENT_REDIRECT].contains(&status)
 }

@@ -1,12 +1,14 @@
 //! The command line, as users type it: names, aliases and defaults of the reference.
 
 mod content;
+mod pin_import;
 mod pin_set;
 mod search;
 mod trash;
 mod user;
 
 pub(crate) use self::content::{Get, Source};
+pub(crate) use self::pin_import::PinImport;
 pub(crate) use self::pin_set::{PinSet, Where};
 pub(crate) use self::search::Search;
 pub(crate) use self::trash::{Removals, Restore, Trash};
@@ -455,6 +457,14 @@ pub(crate) enum Pin {
     Trash(Trash),
     /// Restore pins from the trash. Exit code 1: a pin failed, its content is gone, or nothing matches
     Restore(Restore),
+    /// Copy all pins of a pinning service. Exit code 1: a pin or its content did not arrive
+    ///
+    /// The service must have the IPFS Pinning Service API. Its token is read from the variable PINNING_SERVICE_TOKEN,
+    /// or from --service-token-file. Pins keep their names and metadata; --name and --metadata add what they lack. Pins
+    /// that the cluster already has are not changed, so it is safe to interrupt the command and run it again.
+    ///
+    /// The command waits until a peer has the content of each pin, and then lists the pins that did not arrive.
+    Import(PinImport),
 }
 
 #[derive(Debug, Args)]

@@ -46,11 +46,11 @@ pub(super) fn show_failed(context: &Context, cid: Cid, error: &impl ToString) {
 }
 
 pub(super) fn read(file: &Path) -> Result<Vec<u8>, Failure> {
-    let mut list = Vec::new();
-    let read = if file == Path::new("-") {
-        std::io::stdin().read_to_end(&mut list).map(|_| list)
-    } else {
-        std::fs::read(file)
-    };
-    read.map_err(|error| format!("{}: {error}", file.display())).doing("reading the list")
+    read_input(file).map_err(|error| format!("{}: {error}", file.display())).doing("reading the list")
+}
+
+/// Reads a file, or for `-` standard input.
+pub(super) fn read_input(file: &Path) -> std::io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if file == Path::new("-") { std::io::stdin().read_to_end(&mut bytes).map(|_| bytes) } else { std::fs::read(file) }
 }

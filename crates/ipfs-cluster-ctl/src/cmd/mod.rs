@@ -9,6 +9,7 @@ mod options;
 mod password;
 mod peers;
 mod pin;
+mod pin_import;
 mod pin_set;
 mod search;
 mod status;

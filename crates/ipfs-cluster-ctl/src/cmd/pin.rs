@@ -2,7 +2,7 @@
 
 use super::options::{self, BadAllocations, expiry, name_path, path};
 use super::wait::{Goal, finish};
-use super::{Context, bulk, pin_set, search, show_all, trash, unpin};
+use super::{Context, bulk, pin_import, pin_set, search, show_all, trash, unpin};
 use crate::cli::{Pin, PinAdd, PinLs, PinUpdate};
 use crate::failure::{Doing, Failure};
 use crate::format::Show;
@@ -18,6 +18,7 @@ pub(super) async fn run(context: &Context, command: Pin) -> Result<(), Failure> 
         Pin::Set(args) => pin_set::run(context, args).await,
         Pin::Trash(args) => trash::list(context, args).await,
         Pin::Restore(args) => trash::restore(context, args).await,
+        Pin::Import(args) => pin_import::run(context, args).await,
         Pin::Update(args) => update(context, args).await,
         Pin::Ls(args) => list(context, args).await,
     }

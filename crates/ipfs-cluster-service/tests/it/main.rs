@@ -37,6 +37,7 @@ mod networks;
 mod newcomer;
 mod over_libp2p;
 mod peer;
+mod pin_import;
 mod pins;
 mod pinsvc;
 mod place;

@@ -1,0 +1,57 @@
+//! `pin import`, from the Pinning Service API of another cluster.
+
+use crate::peer::{CtlRun, Peer, ctl};
+use crate::pinsvc;
+use cluster_testkit::kubo::FakeKubo;
+use serde_json::{Value, json};
+
+fn cid(number: u16) -> String {
+    let bytes = [&[1, 0x55, 0x12, 32][..], &number.to_be_bytes(), &[7; 30]].concat();
+    cluster_types::Cid::from_bytes(&bytes).expect("a CID").to_string()
+}
+
+#[track_caller]
+fn ok(peer: &Peer, args: &[&str]) -> String {
+    let run = peer.ctl(args);
+    assert_eq!(run.code, 0, "{args:?}: {run:?}");
+    run.stdout
+}
+
+/// The name, metadata and copies of a pin.
+fn options(peer: &Peer, number: u16) -> Value {
+    let pin: Value = ok(peer, &["--enc", "json", "pin", "ls", &cid(number)]).parse().expect("JSON");
+    json!([pin["name"], pin["metadata"], pin["replication_factor_max"]])
+}
+
+#[test]
+fn proc_an_import_copies_all_pages_keeps_existing_pins_and_lists_missing_content() {
+    let [old_home, new_home] = [(); 2].map(|()| tempfile::tempdir().expect("home"));
+    let (old, kubo) = (Peer::with(old_home.path(), &FakeKubo::start()), FakeKubo::start());
+    let new = Peer::with(new_home.path(), &kubo);
+    let line = |number| json!({"cid": cid(number), "name": format!("pin {number}"), "meta": {"Key": "ä"}}).to_string();
+    let list = old_home.path().join("list");
+    std::fs::write(&list, (0..1_100).map(line).collect::<Vec<_>>().join("\n")).expect("written");
+    ok(&old, &["pin", "add", "--file", list.to_str().expect("a path")]);
+    ok(&old, &["user", "add", "ada", "--role", "admin", "--password", "pw"]);
+    let token = ok(&old, &["--force-http", "--basic-auth", "ada:pw", "token", "create", "import"]);
+    ok(&new, &["pin", "add", "--no-status", "--name", "mine", "--metadata", "own=yes", &cid(1)]);
+    kubo.world().missing.insert(cid(2));
+    let url = format!("http://127.0.0.1:{}/pins/", pinsvc::port(old_home.path()));
+    let import = |token: &str, flags: &[&str]| {
+        let args = ["--host", &new.api, "pin", "import", "--service", &url];
+        CtlRun::of(ctl().env("PINNING_SERVICE_TOKEN", token).args(args).args(flags))
+    };
+
+    let refused = import("wr0ng", &[]);
+    assert!(refused.code == 1 && refused.stderr.contains("401") && !refused.stderr.contains("wr0ng"), "{refused:?}");
+
+    let first = import(&token, &["--replication", "1", "--no-wait"]);
+    let summary = "1100 pins listed: 1099 added, 1 already in the cluster\n";
+    assert!(first.code == 0 && first.stdout.is_empty() && first.stderr.ends_with(summary), "{first:?}");
+
+    let again = import(&token, &["--stall-timeout", "5s"]);
+    assert!(again.code == 1 && again.stderr.contains("0 added, 1100 already in the cluster"), "{again:?}");
+    assert_eq!(again.stdout, format!("{} | pin 2 | pinning\n", cid(2)));
+    assert_eq!(options(&new, 0), json!(["pin 0", {"Key": "ä"}, 1]));
+    assert_eq!(options(&new, 1), json!(["mine", {"own": "yes"}, -1]));
+}
