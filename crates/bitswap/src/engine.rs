@@ -113,6 +113,8 @@ struct State {
     outboxes: BTreeMap<PeerId, Outbox>,
     /// The value of [`Blocks::arrivals`] when we last looked for all blocks that peers want and we did not have.
     looked_at: Option<u64>,
+    /// When each peer last sent a wanted block, or asked for one that we have.
+    traded_at: BTreeMap<PeerId, Duration>,
 }
 
 struct Waiting {
@@ -228,6 +230,16 @@ impl Bitswap {
         self.state().wants.givers().iter().copied().collect()
     }
 
+    /// The peers that wait for blocks, or have exchanged some within this time.
+    #[must_use]
+    pub fn partners(&self, within: Duration) -> BTreeSet<PeerId> {
+        let (state, now) = (self.state(), self.now());
+        let recent = state.traded_at.iter().filter(|(_, at)| now.saturating_sub(**at) < within).map(|(peer, _)| *peer);
+        recent
+            .chain(state.outboxes.iter().filter(|(_, outbox)| outbox.ledger.is_owed()).map(|(peer, _)| *peer))
+            .collect()
+    }
+
     /// Sends a peer a message without an effect. After one failure to send, Kubo asks a peer for nothing more, until it
     /// gets a message from it (boxo's `MarkUnresponsive` and `OnMessage`).
     pub fn greet(&self, peer: PeerId) {
@@ -296,6 +308,9 @@ impl Bitswap {
         let now = self.now();
         let mut state = self.state();
         let mut asks = Vec::new();
+        if !sizes.is_empty() || message.blocks.iter().any(|(cid, _)| state.waiting.contains_key(cid)) {
+            state.traded_at.insert(peer, now);
+        }
         for (cid, data) in &message.blocks {
             if state.wants.block(peer, cid, now, &mut asks)
                 && let Some(waiting) = state.waiting.get(cid)
@@ -396,6 +411,7 @@ impl Bitswap {
                 state.wants.tick(now, &mut asks);
                 self.put(&mut state, asks);
             }
+            state.traded_at.retain(|peer, _| peers.contains(peer));
             let is_needed = |outbox: &Outbox| outbox.is_due() || !outbox.ledger.is_empty();
             state.outboxes.retain(|peer, outbox| peers.contains(peer) && is_needed(outbox) || outbox.running);
             if arrivals.is_some() && std::mem::replace(&mut state.looked_at, arrivals) == arrivals {

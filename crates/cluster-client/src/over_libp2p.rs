@@ -70,7 +70,7 @@ fn explained(peer: PeerId, error: &CallError) -> String {
 /// The peers in the DNS records of an address, with their addresses, in the order of the records.
 async fn in_dns(address: &Multiaddr) -> Result<Vec<(PeerId, Vec<Multiaddr>)>, NameError> {
     let mut peers: Vec<(PeerId, Vec<Multiaddr>)> = Vec::new();
-    for found in Names::system()?.of_dnsaddr(address).await? {
+    for found in Names::system().of_dnsaddr(address).await? {
         let (rest, Some(peer)) = split(&found) else { continue };
         match peers.iter_mut().find(|(known, _)| *known == peer) {
             Some((_, addresses)) => addresses.push(rest),

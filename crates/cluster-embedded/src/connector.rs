@@ -11,7 +11,7 @@ use crate::node::{Node, Own};
 use crate::pins::{Pins, depth_of};
 use crate::sources::Sources;
 use crate::store::{BlockError, Blockstore, Collected, Limits, Root, Size};
-use crate::swarm::Host;
+use crate::swarm::{Host, forget_round};
 use crate::transfer::Traffic;
 use crate::writing::Writing;
 use async_trait::async_trait;
@@ -119,8 +119,15 @@ impl Embedded {
         let (editing, reports) = Default::default();
         let traffic = Traffic::new(crate::swarm::rate(&config.copy_max), Arc::clone(&parts.clock));
         let own = Arc::new(Own { keys, datastore, wanted: parts.wanted, editing, reports, traffic });
-        let (pins, clock) = (Pins::new(parts.store), parts.clock);
-        let host = || Arc::new(Host::new(key, swarm.clone(), Arc::clone(&store), pins.clone(), Arc::clone(&clock)));
+        let (mut pins, clock) = (Pins::new(Arc::clone(&parts.store)), parts.clock);
+        if swarm.announces() {
+            pins = pins.announced();
+        } else if let Err(error) = forget_round(&*parts.store) {
+            // Reads must work on a full disk.
+            tracing::warn!(%error, "cannot note that the embedded IPFS node has stopped announcing its roots");
+        }
+        let rows = (parts.store, pins.clone());
+        let host = || Arc::new(Host::new(key, swarm.clone(), Arc::clone(&store), rows, Arc::clone(&clock)));
         let outside = swarm.enabled.then(host);
         let (sources, names) = (Sources::new(parts.exchange, outside), Arc::new(Names::new(config.name_servers())));
         let node = Node {

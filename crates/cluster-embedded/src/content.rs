@@ -77,12 +77,14 @@ impl Node {
         mut resolve: Resolve,
         see: &mut (dyn FnMut(Cid, &Bytes) + Send),
     ) -> Result<Resolved, ConnectorError> {
-        let mut reading = Reading::default();
+        let root = Cid(resolve.passed()[0]);
+        let mut reading = Reading::of(root);
         while let Some(cid) = resolve.need() {
             let data = reading.read(self, Cid(cid), std::iter::once_with(|| resolve.want())).await?;
             see(Cid(cid), &data);
             resolve.supply(&data).map_err(unreadable)?;
         }
+        self.sources.outside.iter().for_each(|host| host.note_path(root, Cid(resolve.here())));
         Ok(Resolved { cid: Cid(resolve.here()), passed: resolve.passed().iter().copied().map(Cid).collect() })
     }
 
@@ -189,21 +191,22 @@ impl Content for EmbeddedContent {
 
     fn list(self: Arc<Self>, directory: Cid) -> PageStream<ContentEntry, ConnectorError> {
         let node = Arc::clone(&self.node);
-        let pages = stream::try_unfold((List::new(*directory), Reading::default()), move |(mut list, mut reading)| {
-            let node = Arc::clone(&node);
-            async move {
-                let Some(cid) = list.need() else { return Ok(None) };
-                let data = reading.read(&node, Cid(cid), list.wants()).await?;
-                let entries = list.supply(&data).map_err(unreadable)?;
-                let entry = |e: read::ListedEntry| ContentEntry { name: e.name, cid: Cid(e.cid), size: e.tsize };
-                Ok(Some((entries.into_iter().map(entry).collect::<Vec<_>>(), (list, reading))))
-            }
-        });
+        let pages =
+            stream::try_unfold((List::new(*directory), Reading::of(directory)), move |(mut list, mut reading)| {
+                let node = Arc::clone(&node);
+                async move {
+                    let Some(cid) = list.need() else { return Ok(None) };
+                    let data = reading.read(&node, Cid(cid), list.wants()).await?;
+                    let entries = list.supply(&data).map_err(unreadable)?;
+                    let entry = |e: read::ListedEntry| ContentEntry { name: e.name, cid: Cid(e.cid), size: e.tsize };
+                    Ok(Some((entries.into_iter().map(entry).collect::<Vec<_>>(), (list, reading))))
+                }
+            });
         pages.filter(|page| std::future::ready(!matches!(page, Ok(page) if page.is_empty()))).boxed()
     }
 
     fn read(self: Arc<Self>, file: Cid, range: Range<u64>) -> ContentBytes {
-        pump(Arc::clone(&self.node), Machine::File(FileReader::new(*file, range)), Output::Content)
+        pump(Arc::clone(&self.node), file, Machine::File(FileReader::new(*file, range)), Output::Content)
     }
 
     fn car(self: Arc<Self>, root: Cid, names: String, scope: CarScope, duplicates: Duplicates) -> ContentBytes {
@@ -217,7 +220,7 @@ impl Content for EmbeddedContent {
             way.insert(0, dag::car::header(&resolved.cid));
             let may_repeat = !matches!(machine, Machine::Walk { .. });
             let sent = (duplicates == Duplicates::LeftOut && may_repeat).then(HashSet::new);
-            let rest = pump(node, machine, Output::Sections { sent, with_inlined });
+            let rest = pump(node, resolved.cid, machine, Output::Sections { sent, with_inlined });
             Ok(stream::iter([Ok(Bytes::from(way.concat()))]).chain(rest))
         };
         stream::once(begin)
@@ -372,9 +375,9 @@ impl Pump {
     }
 }
 
-fn pump(node: Arc<Node>, machine: Machine, output: Output) -> ContentBytes {
+fn pump(node: Arc<Node>, top: Cid, machine: Machine, output: Output) -> ContentBytes {
     let pump = Pump { node, machine, output };
-    let pieces = stream::try_unfold((pump, Reading::default()), |(mut pump, mut reading)| async move {
+    let pieces = stream::try_unfold((pump, Reading::of(top)), |(mut pump, mut reading)| async move {
         if pump.machine.need().is_none() {
             return Ok(None);
         }

@@ -20,6 +20,7 @@ mod content;
 mod delivered;
 mod fetch;
 mod files;
+mod frames;
 mod grace;
 pub mod identity;
 mod listing;

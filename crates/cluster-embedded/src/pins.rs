@@ -1,5 +1,6 @@
 //! Stores what is pinned: one row for each root, in the order in which pins are listed.
 
+use crate::swarm::{forget_round, note_unannounced};
 use cluster_component::PAGE_MAX;
 use cluster_component::tasks::lock_blocking;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
@@ -14,6 +15,8 @@ pub(crate) struct Pins {
     store: Arc<dyn Datastore>,
     /// The pins in progress. This lock is held while a row of one of them is written or removed.
     coming: Arc<Mutex<Coming>>,
+    /// Whether new pins wait to be announced in the DHT.
+    are_announced: bool,
 }
 
 /// Pins whose blocks are still being fetched, by number.
@@ -40,7 +43,11 @@ impl ComingPin {
             if coming.cids.remove(&self.number).is_none() {
                 return Ok(false);
             }
-            self.pins.write(&[(self.cid, max_depth)])?;
+            let mut batch = rows(&[(self.cid, max_depth)]);
+            if self.pins.are_announced {
+                note_unannounced(&mut batch, &self.cid);
+            }
+            self.pins.store.write(batch)?;
         }
         self.pins.store.sync().map(|()| true)
     }
@@ -106,9 +113,22 @@ fn row(max_depth: i32) -> Vec<u8> {
     }
 }
 
+fn rows(pins: &[(Cid, i32)]) -> Batch {
+    let mut batch = Batch::new();
+    for (cid, max_depth) in pins {
+        batch.put(Table::BlockPins, cid.sort_key(), row(*max_depth));
+    }
+    batch
+}
+
 impl Pins {
     pub(crate) fn new(store: Arc<dyn Datastore>) -> Self {
-        Self { store, coming: Arc::default() }
+        Self { store, coming: Arc::default(), are_announced: false }
+    }
+
+    /// The same pins, for a node that announces them.
+    pub(crate) fn announced(self) -> Self {
+        Self { are_announced: true, ..self }
     }
 
     fn coming(&self) -> MutexGuard<'_, Coming> {
@@ -157,16 +177,16 @@ impl Pins {
 
     /// Writes all of these pins or none, durably.
     pub(crate) fn set_all(&self, pins: &[(Cid, i32)]) -> Result<(), StoreError> {
-        self.write(pins)?;
+        forget_round(&*self.store)?;
+        self.store.write(rows(pins))?;
         self.store.sync()
     }
 
-    fn write(&self, pins: &[(Cid, i32)]) -> Result<(), StoreError> {
-        let mut batch = Batch::new();
-        for (cid, max_depth) in pins {
-            batch.put(Table::BlockPins, cid.sort_key(), row(*max_depth));
-        }
-        self.store.write(batch)
+    /// Deletes a row of [`Table::BlockMeta`] that a pin of this root writes, unless there is such a pin.
+    pub(crate) fn delete_unless_pinned(&self, cid: &Cid, key: Vec<u8>) -> Result<(), StoreError> {
+        let (_no_pin_meanwhile, mut batch) = (self.coming(), Batch::new());
+        batch.delete(Table::BlockMeta, key);
+        if self.get(cid)?.is_none() { self.store.write(batch) } else { Ok(()) }
     }
 
     /// Removes a pin durably, and cancels it if it is still in progress. Returns whether there was one.

@@ -50,8 +50,15 @@ impl Sources {
     }
 
     /// Fetches a block and verifies it against its CID. This never returns if no peer has the block. *Cancel safety:*
-    /// if it is dropped, the block is no longer requested. The peer is the member that sent it.
-    pub(crate) async fn get(&self, cid: &Cid, purpose: Purpose, clock: &dyn Clock) -> (Block, Option<PeerId>) {
+    /// if it is dropped, the block is no longer requested. The peer is the member that sent it. `top` is the root
+    /// of what needs the block.
+    pub(crate) async fn get(
+        &self,
+        cid: &Cid,
+        top: Cid,
+        purpose: Purpose,
+        clock: &dyn Clock,
+    ) -> (Block, Option<PeerId>) {
         let members = async {
             let Some(members) = &self.members else { return pending().await };
             ask(|| members.get_with_sender(cid), cid, clock).await
@@ -61,7 +68,7 @@ impl Sources {
             if self.members.is_some() && !self.from_outside.load(Ordering::Relaxed) {
                 sleep(clock, HEAD_START).await;
             }
-            ask(|| outside.get(cid, purpose), cid, clock).await
+            ask(|| outside.get(cid, top, purpose), cid, clock).await
         };
         // If both have the block at the same time, the member's is taken.
         tokio::select! {

@@ -399,7 +399,7 @@ pub async fn members_at(address: &Multiaddr) -> Result<Vec<Multiaddr>, String> {
     if !is_dnsaddr(address) {
         return Ok(vec![address.clone()]);
     }
-    let names = Names::system().map_err(|error| error.to_string())?;
+    let names = Names::system();
     names.of_dnsaddr(address).await.map_err(|error| error.to_string())
 }
 

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 /// Returns connections that are dialed only if `allows` accepts the address. Others count as unsupported.
-pub fn filtered(connections: Connections, allows: impl Fn(&Multiaddr) -> bool + Send + 'static) -> Connections {
+pub(crate) fn filtered(connections: Connections, allows: impl Fn(&Multiaddr) -> bool + Send + 'static) -> Connections {
     Filtered { connections, allows: Box::new(allows) }.boxed()
 }
 

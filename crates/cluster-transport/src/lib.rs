@@ -10,6 +10,7 @@ mod address;
 mod bandwidth;
 mod cancellation;
 mod dial;
+mod expanded;
 mod filtered;
 mod guard;
 mod kind;
@@ -19,6 +20,7 @@ mod names;
 mod plain;
 mod private;
 mod reached;
+mod restricted;
 mod security;
 mod shares;
 mod silences;
@@ -30,18 +32,20 @@ mod web_proxy;
 pub use address::{is_dnsaddr, is_named, is_of_this_machine, is_quic, is_relayed, is_supported, split};
 pub use bandwidth::{Meter, Totals};
 pub use dial::{dial_reason, is_stranger};
-pub use filtered::filtered;
 pub use guard::{HungUp, WrongSecret, is_hung_up, is_wrong_secret, root_cause};
 pub use kind::{Kind, kind};
 pub use listen::{bind, listen, listen_where};
 pub use names::{NameError, Names};
 pub use plain::{CallError, Callee, CalleeOptions, Caller, CallerOptions};
+pub use restricted::{Rule, restricted};
 pub use security::{Security, SecurityError};
 pub use shares::{Share, Shares};
 pub use silences::Silences;
 pub use web::{web_tls, web_tls_trusting};
 pub use web_proxy::WebClient;
 
+use expanded::Expanded;
+use filtered::filtered;
 use futures::future::Either;
 use futures::io::{AsyncRead, AsyncWrite, BufReader};
 use guard::Guard;
@@ -99,9 +103,6 @@ impl std::fmt::Debug for Options {
 /// Why the transport could not be built.
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
-    /// The DNS settings of the system could not be read.
-    #[error("cannot read the DNS resolver settings: {0}")]
-    Dns(#[from] io::Error),
     /// The key cannot be used.
     #[error(transparent)]
     Security(#[from] SecurityError),
@@ -113,13 +114,13 @@ pub type Connections = Boxed<(PeerId, StreamMuxerBox)>;
 /// Builds the transport: TCP and WebSocket, and also connections through relays when `relayed` is given.
 ///
 /// # Errors
-/// When the DNS settings of the system cannot be read, or the key cannot be used.
+/// When the key cannot be used.
 pub fn build(
     key: &Keypair,
     options: &Options,
     relayed: Option<relay::client::Transport>,
 ) -> Result<Connections, TransportError> {
-    let direct = Reached(secured(sockets()?, key, options)?).boxed();
+    let direct = Reached(secured(sockets(), key, options)?).boxed();
     match relayed {
         None => Ok(direct),
         Some(relayed) => {
@@ -130,31 +131,34 @@ pub fn build(
 }
 
 /// Adds QUIC to a transport. QUIC has its own encryption and knows no private networks, so only hosts without a secret
-/// can use it.
-///
-/// # Errors
-/// When the DNS settings of the system cannot be read.
-pub fn with_quic(others: Connections, key: &Keypair, meter: Meter) -> Result<Connections, TransportError> {
+/// can use it. The records of a `/dnsaddr` can then be addresses of any transport.
+#[must_use]
+pub fn with_quic(others: Connections, key: &Keypair, meter: Meter) -> Connections {
     let mut config = quic::Config::new(key);
     // With the default of 10 s, a short outage would end connections that TCP keeps.
     (config.handshake_timeout, config.max_idle_timeout) = (SETUP_MAX, 30_000);
-    let quic = dns::tokio::Transport::system(quic::tokio::Transport::new(config))?;
-    let quic = quic.map(move |(peer, muxer), _| (peer, metered(muxer, meter))).boxed();
+    let quic = quic::tokio::Transport::new(config).map(move |(peer, muxer), _| (peer, metered(muxer, meter))).boxed();
+    let quic = resolving(filtered(quic, restricted::allows)).boxed();
     // The layer for DNS names accepts every address, and fails later.
     let quic = filtered(quic, |address| is_quic(address) && !is_relayed(address));
-    Ok(OrTransport::new(quic, others).map(|either, _| either.into_inner()).boxed())
+    Expanded::new(OrTransport::new(quic, others).map(|either, _| either.into_inner()).boxed(), Names::system()).boxed()
+}
+
+fn resolving<T>(transport: T) -> dns::tokio::Transport<T> {
+    let (config, options) = names::system_settings();
+    dns::tokio::Transport::custom(transport, config, options)
 }
 
 /// The raw transport: TCP or WebSocket, to addresses with IP addresses or with DNS names.
 ///
 /// The names in `/ws` and `/wss` addresses are resolved below the WebSocket layer, because it needs them to check
 /// certificates. All other names are resolved above it, because a `/dnsaddr` may stand for either kind of address.
-fn sockets() -> io::Result<Boxed<Box<dyn Socket>>> {
-    let named = websocket::Config::new(dns::tokio::Transport::system(Tcp::new())?).map(|socket, _| boxed(socket));
+fn sockets() -> Boxed<Box<dyn Socket>> {
+    let named = websocket::Config::new(resolving(Tcp::new())).map(|socket, _| boxed(socket));
     let inner = websocket::Config::new(Tcp::new()).map(|socket, _| boxed(socket));
     let inner = OrTransport::new(inner, Tcp::new().map(|socket, _| boxed(socket)));
-    let other = dns::tokio::Transport::system(inner.map(|either, _| either.into_inner()))?;
-    Ok(OrTransport::new(named, other).map(|either, _| either.into_inner()).boxed())
+    let other = resolving(inner.map(|either, _| either.into_inner()));
+    OrTransport::new(named, other).map(|either, _| either.into_inner()).boxed()
 }
 
 /// A stream of bytes in both directions.

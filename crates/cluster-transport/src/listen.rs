@@ -84,7 +84,7 @@ pub async fn listen_where<B: NetworkBehaviour>(
 }
 
 async fn looked_up(address: &Multiaddr) -> Result<Vec<Multiaddr>, NameError> {
-    if is_named(address) { Names::system()?.resolved(address).await } else { Ok(vec![address.clone()]) }
+    if is_named(address) { Names::system().resolved(address).await } else { Ok(vec![address.clone()]) }
 }
 
 /// Returns an error if the port is not free. The library shares ports, so it would not notice that another program uses

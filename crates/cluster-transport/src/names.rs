@@ -6,7 +6,7 @@
 
 use crate::address::is_dnsaddr;
 use hickory_resolver::TokioResolver;
-use hickory_resolver::config::{NameServerConfig, ResolverConfig};
+use hickory_resolver::config::{NameServerConfig, ResolverConfig, ResolverOpts};
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::RData;
 use libp2p::Multiaddr;
@@ -53,13 +53,12 @@ impl std::fmt::Debug for Names {
 }
 
 impl Names {
-    /// Uses the DNS servers of the system.
-    ///
-    /// # Errors
-    /// When the DNS settings of the system cannot be read.
-    pub fn system() -> Result<Self, NameError> {
-        let builder = TokioResolver::builder_tokio().map_err(|error| NameError::Settings(error.to_string()))?;
-        Ok(Self(builder.build().map_err(|error| NameError::Settings(error.to_string()))?))
+    /// Uses the DNS servers of the system. If it has none, only the names in its file `hosts` are resolved.
+    #[must_use]
+    pub fn system() -> Self {
+        let (config, options) = system_settings();
+        let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default()).with_options(options);
+        Self(builder.build().expect("only settings for TLS can fail, and there are none"))
     }
 
     /// Uses these DNS servers.
@@ -124,8 +123,8 @@ impl Names {
         if found.is_empty() { Err(NameError::Nothing(address.clone())) } else { Ok(found) }
     }
 
-    /// Replaces the DNS name in an address by its IP addresses. Addresses of WebSockets over TLS are left out, because
-    /// they need the name itself.
+    /// Replaces the DNS name in an address by its IP addresses. Addresses of WebSockets over TLS stay as they are,
+    /// because they need the name itself.
     ///
     /// # Errors
     /// When a DNS lookup fails, or there is no such address.
@@ -146,7 +145,7 @@ impl Names {
         let tls = address.iter().any(|part| matches!(part, Protocol::Wss(_) | Protocol::Tls));
         let mut parts = address.iter();
         let (name, wants): (_, fn(&IpAddr) -> bool) = match parts.next() {
-            _ if tls => return Ok(Vec::new()),
+            _ if tls => return Ok(vec![address.clone()]),
             Some(Protocol::Dns(name)) => (name, |_| true),
             Some(Protocol::Dns4(name)) => (name, IpAddr::is_ipv4),
             Some(Protocol::Dns6(name)) => (name, IpAddr::is_ipv6),
@@ -174,13 +173,21 @@ impl Names {
     }
 }
 
+/// A machine without DNS servers can still use IP addresses, so only its lookups fail.
+pub(crate) fn system_settings() -> (ResolverConfig, ResolverOpts) {
+    hickory_resolver::system_conf::read_system_conf().unwrap_or_else(|error| {
+        tracing::debug!(%error, "cannot read the DNS settings of the system: names cannot be resolved");
+        (ResolverConfig::from_name_servers(Vec::new()), ResolverOpts::default())
+    })
+}
+
 /// Returns the address in a TXT record. `None`: the record has another purpose.
 fn read(text: &[u8]) -> Option<Multiaddr> {
     std::str::from_utf8(text).ok()?.strip_prefix("dnsaddr=")?.parse().ok()
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use hickory_resolver::proto::op::{Message, ResponseCode};
     use hickory_resolver::proto::rr::Record;
@@ -189,7 +196,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     /// Starts a DNS server with these TXT records, and returns a resolver that uses it.
-    async fn names(known: &[(&str, &[String])]) -> Names {
+    pub(crate) async fn names(known: &[(&str, &[String])]) -> Names {
         let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
         let at = socket.local_addr().expect("an address");
         let known: BTreeMap<String, Vec<String>> =
@@ -215,7 +222,7 @@ mod tests {
         Names::with_servers(&[at]).expect("a resolver")
     }
 
-    fn text(address: &str) -> String {
+    pub(crate) fn text(address: &str) -> String {
         format!("dnsaddr={address}")
     }
 

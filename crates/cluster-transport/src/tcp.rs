@@ -4,7 +4,7 @@
 //! The library does the same, but it only looks at the port. With several hosts on one machine, each with an IP address
 //! of its own and the same port, its dials fail or come from the address of another host.
 
-use crate::reached;
+use crate::{reached, restricted};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use libp2p::Multiaddr;
@@ -89,6 +89,9 @@ impl Transport for Tcp {
 
     fn dial(&mut self, address: Multiaddr, options: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
         let target = socket_address(&address);
+        if let Some(target) = target.filter(|_| !restricted::allows(&address)) {
+            return Err(TransportError::Other(io::Error::other(format!("{} is in a private network", target.ip()))));
+        }
         let from_new_port = DialOpts { port_use: PortUse::New, ..options };
         if options.port_use == PortUse::New || !target.is_some_and(|target| self.shares_port(target)) {
             let dial = self.inner.dial(address, from_new_port)?;

@@ -98,7 +98,7 @@ impl Node {
         })
         .await?;
         if let Some(host) = &self.sources.outside {
-            host.holds(cid);
+            host.announce_new();
         }
         Ok(())
     }
@@ -149,7 +149,7 @@ impl<'a> Pinning<'a> {
             since: node.store.end(),
             walk: Walk::to_depth(*pin.cid, depth_of(pin.max_depth)),
             missing: VecDeque::new(),
-            singles: Singles::new(node, Purpose::Pin),
+            singles: Singles::new(node, pin.cid, Purpose::Pin),
             holder: None,
             copying: None,
             transfer_at: Duration::ZERO,

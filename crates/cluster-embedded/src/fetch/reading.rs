@@ -28,8 +28,9 @@ const ARCHIVE_STEP_BLOCKS: usize = 2_048;
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
 
 /// What one reader has learned about the sources of its blocks.
-#[derive(Default)]
 pub(crate) struct Reading {
+    /// The root of the file, directory or path that it reads.
+    top: Cid,
     /// The member that sent the last block.
     holder: Option<PeerId>,
     transfer: Option<Box<(Transfer, OwnedSemaphorePermit)>>,
@@ -47,11 +48,15 @@ pub(crate) struct Archive {
 impl Node {
     /// Returns a block for a reader, and fetches it if necessary. The timeout is that of requests.
     pub(crate) async fn read_block(self: &Arc<Self>, cid: Cid) -> Result<Bytes, ConnectorError> {
-        Reading::default().read(self, cid, std::iter::empty()).await
+        Reading::of(cid).read(self, cid, std::iter::empty()).await
     }
 }
 
 impl Reading {
+    pub(crate) fn of(top: Cid) -> Self {
+        Self { top, holder: None, transfer: None, singles: None }
+    }
+
     /// Returns a block, and fetches it if necessary. `wants` is what the reader needs, beginning with this block.
     pub(crate) async fn read(
         &mut self,
@@ -167,7 +172,7 @@ impl Reading {
         cid: Cid,
         mut missing: VecDeque<cid::Cid>,
     ) -> Result<(), ConnectorError> {
-        let mut singles = self.singles.take().unwrap_or_else(|| Box::new(Singles::new(node, Purpose::Read)));
+        let mut singles = self.singles.take().unwrap_or_else(|| Box::new(Singles::new(node, self.top, Purpose::Read)));
         singles.ask(&mut missing).await?;
         let mut patience = None;
         while !singles.is_empty() {
@@ -200,7 +205,7 @@ fn is_worth_a_stream(wants: &[Want]) -> bool {
 
 impl Archive {
     pub(crate) fn new(node: Arc<Node>, root: Cid) -> Self {
-        Self { node, state: Mutex::new(Some((Walk::new(*root), Reading::default()))) }
+        Self { node, state: Mutex::new(Some((Walk::new(*root), Reading::of(root)))) }
     }
 
     /// Continues the walk, and returns whether that has stored the block. If not, the reader fetches it itself, and

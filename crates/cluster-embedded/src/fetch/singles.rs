@@ -34,6 +34,8 @@ const ROUND_TRIP_MIN: Duration = Duration::from_millis(20);
 /// The requests of one pin or reader. Dropping this cancels them.
 pub(super) struct Singles {
     node: Arc<Node>,
+    /// The root of the pin, file or path that needs the blocks.
+    top: cluster_types::Cid,
     purpose: Purpose,
     asked: FuturesUnordered<BoxFuture<'static, Result<Arrival, Late>>>,
     window: Window,
@@ -52,8 +54,8 @@ pub(super) struct Arrival {
 pub(super) struct Late(pub(super) Cid);
 
 impl Singles {
-    pub(super) fn new(node: &Arc<Node>, purpose: Purpose) -> Self {
-        Self { node: Arc::clone(node), purpose, asked: FuturesUnordered::new(), window: Window::default() }
+    pub(super) fn new(node: &Arc<Node>, top: cluster_types::Cid, purpose: Purpose) -> Self {
+        Self { node: Arc::clone(node), top, purpose, asked: FuturesUnordered::new(), window: Window::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -93,7 +95,7 @@ impl Singles {
         let cids: Vec<Cid> = taken.iter().map(|(cid, ..)| *cid).collect();
         let look = move |node: &Node| Ok::<Vec<_>, ConnectorError>(cids.iter().map(|cid| node.has(cid)).collect());
         for ((cid, room, coming), is_stored) in taken.into_iter().zip(self.node.blocking(look).await?) {
-            let (node, purpose) = (Arc::clone(&self.node), self.purpose);
+            let (node, top, purpose) = (Arc::clone(&self.node), self.top, self.purpose);
             self.asked.push(Box::pin(async move {
                 let (_room, clock, wanted) = (room, &*node.clock, cluster_types::Cid(cid));
                 let begun = clock.now().mono;
@@ -101,7 +103,7 @@ impl Singles {
                 let (data, sender) = tokio::select! {
                     biased;
                     () = async { if !is_stored { coming.await } } => (None, None),
-                    came = in_time(clock, timeout, node.sources.get(&wanted, purpose, clock)) => {
+                    came = in_time(clock, timeout, node.sources.get(&wanted, top, purpose, clock)) => {
                         came.map(|(block, sender)| (Some(block.data), sender)).ok_or(Late(cid))?
                     }
                 };

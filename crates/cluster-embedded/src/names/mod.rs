@@ -139,7 +139,7 @@ impl Names {
         let failed = |error: &NameError| ConnectorError::Unavailable(error.to_string());
         let dns = self
             .dns
-            .get_or_init(|| if self.servers.is_empty() { Dns::system() } else { Dns::with_servers(&self.servers) });
+            .get_or_init(|| if self.servers.is_empty() { Ok(Dns::system()) } else { Dns::with_servers(&self.servers) });
         let name = format!("_dnslink.{domain}");
         let (mut texts, ttl) = dns.as_ref().map_err(failed)?.texts(&name).await.map_err(|error| failed(&error))?;
         // DNS servers return records in any order.

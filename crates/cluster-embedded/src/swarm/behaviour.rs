@@ -1,10 +1,10 @@
 //! The protocols of the swarm (identify, ping, bitswap streams, the DHT, and those for getting through routers), and
 //! its limits on connections.
 
+use super::Shared;
 use super::config::{Dht, SwarmConfig};
 use super::dht::{self, Table};
-use super::gate::Gate;
-use super::lan::Lan;
+use super::watched::Watched;
 use bitswap::PROTOCOLS;
 use cluster_transport::streams;
 use libp2p::autonat::v1 as autonat;
@@ -24,8 +24,13 @@ const PER_PEER_MAX: u32 = 8;
 const PROBE_AFTER: Duration = Duration::from_secs(3);
 const PROBE_AGAIN: Duration = Duration::from_secs(20);
 
-/// The most connections that are being made at a time, for each direction.
+/// The most incoming connections that are being made at a time.
 const PENDING_MAX: u32 = 192;
+
+/// The most connections that this node makes for the moment, in addition to `connections_max`, and the most dials. The
+/// 32 lookups that announce and find roots need about 50 each, and the DHT takes a refused dial for a dead server.
+const IN_USE_MAX: u32 = 4_096;
+const DIALS_MAX: u32 = 1_024;
 
 /// How often a peer is pinged, and the timeout for its answer.
 const PING_EVERY: Duration = Duration::from_secs(15);
@@ -41,8 +46,8 @@ pub(super) struct Behaviour {
     identify: identify::Behaviour,
     ping: ping::Behaviour,
     pub(super) streams: streams::Behaviour,
-    pub(super) dht: Toggle<dht::Behaviour>,
-    pub(super) lan_dht: Toggle<Lan>,
+    pub(super) dht: Toggle<Watched>,
+    pub(super) lan_dht: Toggle<Watched>,
     pub(super) autonat: autonat::Behaviour,
     relay_client: relay::client::Behaviour,
     pub(super) relay: Toggle<relay::Behaviour>,
@@ -54,14 +59,17 @@ impl Behaviour {
         key: &Keypair,
         config: &SwarmConfig,
         relay_client: relay::client::Behaviour,
-        gate: Arc<Gate>,
+        shared: &Arc<Shared>,
     ) -> Self {
         let me = key.public().to_peer_id();
         let protocols = PROTOCOLS.into_iter().map(StreamProtocol::new).collect();
         let identify = identify::Config::new_with_signed_peer_record(PROTOCOL_VERSION.into(), key)
             .with_push_listen_addr_updates(true)
             .with_agent_version(concat!("ipfs-cluster-embedded/", env!("CARGO_PKG_VERSION")).into());
-        let dht = |table| (config.dht != Dht::Off).then(|| dht::behaviour(me, table));
+        let dht = |table| {
+            let watched = || Watched { dht: dht::behaviour(me, table), table, shared: Arc::clone(shared) };
+            (config.dht != Dht::Off).then(watched)
+        };
         let probes = autonat::Config {
             boot_delay: PROBE_AFTER,
             retry_interval: PROBE_AGAIN,
@@ -74,7 +82,7 @@ impl Behaviour {
             ping: ping::Behaviour::new(ping::Config::new().with_interval(PING_EVERY).with_timeout(PING_EVERY)),
             streams: streams::Behaviour::new(protocols),
             dht: dht(Table::Wan).into(),
-            lan_dht: dht(Table::Lan).map(|dht| Lan { dht, gate }).into(),
+            lan_dht: dht(Table::Lan).into(),
             autonat: autonat::Behaviour::new(me, probes),
             relay_client,
             // The library limits each relayed connection to 2 minutes and 128 KiB, as Kubo does.
@@ -85,12 +93,13 @@ impl Behaviour {
 }
 
 fn limits(config: &SwarmConfig) -> ConnectionLimits {
-    // The driver closes the oldest connections when there are too many. This limit is for peers that connect faster
+    // The driver closes unused connections when there are too many. This limit is for peers that connect faster
     // than it can do that.
     let most = config.connections_max.saturating_add(config.connections_max / 4).saturating_add(1);
     ConnectionLimits::default()
         .with_max_established_per_peer(Some(PER_PEER_MAX))
         .with_max_pending_incoming(Some(PENDING_MAX))
-        .with_max_pending_outgoing(Some(PENDING_MAX))
-        .with_max_established(Some(most))
+        .with_max_pending_outgoing(Some(DIALS_MAX))
+        .with_max_established_incoming(Some(most))
+        .with_max_established_outgoing(Some(most.saturating_add(IN_USE_MAX)))
 }

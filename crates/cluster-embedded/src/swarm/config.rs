@@ -48,7 +48,8 @@ pub struct SwarmConfig {
     /// How often the pinned roots are announced in the DHT, where others forget them after 48 hours; 0: never. Default
     /// `22h`.
     pub reprovide_interval: GoDuration,
-    /// The most connections. Above this, the oldest are closed, except those to `peers`. Default 200.
+    /// Above this number of connections, the oldest are closed, except those that are in use or lead to `peers` or members.
+    /// Default 200.
     pub connections_max: u32,
     /// Private networks such as `10.0.0.0/8` in which the origins of pins can be. Public addresses are always allowed.
     pub origin_networks: Vec<String>,
@@ -79,6 +80,11 @@ impl Default for SwarmConfig {
 }
 
 impl SwarmConfig {
+    /// Whether the node announces its pinned roots.
+    pub(crate) fn announces(&self) -> bool {
+        self.enabled && self.dht != Dht::Off && self.reprovide_interval.0 > 0
+    }
+
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         let wrong = |key: &str, text: String| {
             let key = format!("embedded.swarm.{key}");

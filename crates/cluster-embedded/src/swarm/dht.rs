@@ -9,7 +9,7 @@ use super::config::Dht;
 use super::gate::is_supported;
 use super::records::Records;
 use cluster_transport::{is_named, is_relayed, kind, split};
-use libp2p::kad::{self, BucketInserts, Caching, Config, Mode, QueryId};
+use libp2p::kad::{self, BucketInserts, Caching, Config, Mode, PeerInfo, QueryId};
 use libp2p::swarm::StreamProtocol;
 use libp2p::{Multiaddr, PeerId};
 use std::collections::{BTreeSet, HashMap};
@@ -41,7 +41,7 @@ impl Table {
 const ASKED_AT_A_TIME: NonZeroUsize = NonZeroUsize::new(10).expect("ten is not zero");
 
 /// The largest message in bytes. The library's default of 16 KiB is too small for Kubo's answers.
-const MESSAGE_MAX: usize = 1 << 20;
+pub(super) const MESSAGE_MAX: usize = 1 << 20;
 
 /// The timeout of a query.
 const QUERY_MAX: Duration = Duration::from_secs(60);
@@ -75,11 +75,11 @@ pub(super) fn behaviour(me: PeerId, table: Table) -> Behaviour {
         .set_provider_record_ttl(Some(RECORD_FOR))
         .set_kbucket_inserts(BucketInserts::Manual)
         .set_caching(Caching::Disabled)
-        // `provide.rs` announces the roots of this node, in batches.
+        // `announce` sends the records of this node.
         .set_publication_interval(None)
         .set_replication_interval(None)
         .set_provider_publication_interval(None);
-    kad::Behaviour::with_config(me, Records::new(me), config)
+    kad::Behaviour::with_config(me, Records::new(), config)
 }
 
 /// Returns whether the node answers queries (server), or only sends them (client).
@@ -116,8 +116,10 @@ pub(super) struct Questions {
     finds: HashMap<QueryId, Find>,
     /// Peers that have a block and whose addresses are searched for.
     pub(super) routes: HashMap<QueryId, PeerId>,
-    /// Announcements of roots and of records, with their callers.
-    pub(super) provides: HashMap<QueryId, oneshot::Sender<Result<(), String>>>,
+    /// Values that are being stored, with their callers.
+    pub(super) puts: HashMap<QueryId, oneshot::Sender<Result<(), String>>>,
+    /// Lookups for announcements, with their callers.
+    pub(super) lookups: HashMap<QueryId, oneshot::Sender<Result<Vec<PeerInfo>, String>>>,
     /// Searches for others in this node, with the receivers of their results.
     pub(super) searches: HashMap<QueryId, mpsc::Sender<Vec<u8>>>,
 }

@@ -3,9 +3,10 @@
 use super::behaviour::{Behaviour, BehaviourEvent};
 use super::config::{Dht, SwarmConfig, addresses, named_peers};
 use super::dht::{self, Questions, Table};
-use super::gate::{self, Gate};
+use super::gate::{self, Gate, NamedBy};
 use super::pace::Paces;
 use super::reach::Reach;
+use super::uses::USED_FOR;
 use super::{Command, Shared, lock};
 use bitswap::{Bitswap, PROTOCOLS};
 use cluster_component::ipfs_node::{Connection, PeerIdentity};
@@ -19,7 +20,7 @@ use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError, SwarmEvent};
 use libp2p::{Swarm, identify, relay};
 use libp2p_identity::Keypair;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
@@ -84,6 +85,10 @@ pub(super) struct Driver {
     pub(super) reach: Reach,
     /// The dials whose callers wait for a result.
     dials: HashMap<ConnectionId, (PeerId, oneshot::Sender<Result<(), String>>)>,
+    /// The dials of peers that have announced a wanted block, with the DHT that has named them.
+    pub(super) holder_dials: HashMap<ConnectionId, Table>,
+    /// The connected peers that the cluster or the operator has named.
+    named: BTreeSet<PeerId>,
     /// The connected peers.
     pub(super) standing: BTreeMap<PeerId, Standing>,
     /// Disconnected peers that had sent blocks, since when, and their addresses.
@@ -102,12 +107,11 @@ impl Driver {
     ) -> Result<Self, String> {
         let (me, options) = (key.public().to_peer_id(), Options { meter: shared.meter.clone(), ..Options::default() });
         let (relayed, relay_client) = relay::client::new(me);
-        let transport = cluster_transport::build(key, &options, Some(relayed))
-            .and_then(|others| cluster_transport::with_quic(others, key, options.meter))
-            .map_err(|error| error.to_string())?;
+        let others = cluster_transport::build(key, &options, Some(relayed)).map_err(|error| error.to_string())?;
+        let transport = cluster_transport::with_quic(others, key, options.meter);
         let with = cluster_transport::swarm_config().with_max_negotiating_inbound_streams(NEGOTIATING_MAX);
         let gate = Arc::clone(&shared.gate);
-        let behaviour = Behaviour::new(key, config, relay_client, Arc::clone(&gate));
+        let behaviour = Behaviour::new(key, config, relay_client, &shared);
         let mut swarm = Swarm::new(gate.guard(transport), behaviour, me, with);
         let listened = addresses(&config.listen_multiaddresses);
         let setting = "ipfs_connector.embedded.swarm.listen_multiaddresses";
@@ -127,6 +131,8 @@ impl Driver {
             questions: Default::default(),
             reach: Reach::new(addresses(&config.announce_multiaddresses), !listened.is_empty()),
             dials: HashMap::new(),
+            holder_dials: HashMap::new(),
+            named: BTreeSet::new(),
             standing: BTreeMap::new(),
             lost: BTreeMap::new(),
             silences: Silences::default(),
@@ -150,6 +156,8 @@ impl Driver {
                     self.remember_givers();
                     self.dial_peers();
                     self.use_relays();
+                    self.forget_unused();
+                    self.trim(None);
                 }
                 event = self.swarm.select_next_some() => self.on_event(event, &tasks),
             }
@@ -160,10 +168,10 @@ impl Driver {
 
     fn obey(&mut self, command: Command) {
         match command {
-            Command::Connect { peer, addresses, reply } => self.connect(peer, addresses, reply),
+            Command::Connect { peer, addresses, by, reply } => self.connect(peer, addresses, by, reply),
             Command::Open { peer, protocols, reply } => self.swarm.behaviour_mut().streams.open(peer, protocols, reply),
             Command::Find { cid, purpose } => self.find(cid, purpose),
-            Command::Provide { cid, reply } => self.provide(cid, reply),
+            Command::Closest { table, key, reply } => self.closest(table, key, reply),
             Command::Search { search, found } => self.search(&search, &found),
             Command::Put { key, value, reply } => self.put(&libp2p::kad::Record::new(key, value), reply),
             Command::Connections { reply } => drop(reply.send(self.standing.iter().map(connection).collect())),
@@ -172,15 +180,27 @@ impl Driver {
         }
     }
 
-    fn connect(&mut self, peer: PeerId, addresses: Vec<Multiaddr>, reply: oneshot::Sender<Result<(), String>>) {
+    fn connect(
+        &mut self,
+        peer: PeerId,
+        addresses: Vec<Multiaddr>,
+        by: NamedBy,
+        reply: oneshot::Sender<Result<(), String>>,
+    ) {
+        self.shared.uses.note(peer);
+        self.named.extend(matches!(by, NamedBy::Operator).then_some(peer));
         if self.swarm.is_connected(&peer) {
             let _caller_is_gone = reply.send(Ok(()));
             return;
         }
         self.dials.retain(|_, (_, waiting)| !waiting.is_closed());
-        let options = DialOpts::peer_id(peer).addresses(addresses).condition(PeerCondition::Disconnected).build();
+        let options = DialOpts::peer_id(peer).addresses(addresses).condition(PeerCondition::Disconnected);
+        // The table of local networks vouches for its addresses when it is asked for them.
+        let options =
+            if matches!(by, NamedBy::Stranger) { options.extend_addresses_through_behaviour() } else { options };
+        let options = options.build();
         let id = options.connection_id();
-        match self.gate.through(|| self.swarm.dial(options)) {
+        match self.gate.through(by, || self.swarm.dial(options)) {
             Ok(()) => drop(self.dials.insert(id, (peer, reply))),
             Err(error) => {
                 let _caller_is_gone = reply.send(Err(error.to_string()));
@@ -212,7 +232,7 @@ impl Driver {
                 .addresses(addresses.clone())
                 .condition(PeerCondition::DisconnectedAndNotDialing)
                 .build();
-            match self.gate.through(|| self.swarm.dial(options)) {
+            match self.gate.through(NamedBy::Operator, || self.swarm.dial(options)) {
                 Ok(()) | Err(DialError::DialPeerConditionFalse(_)) => {}
                 Err(error) => tracing::debug!(%peer, %error, "cannot dial"),
             }
@@ -222,7 +242,11 @@ impl Driver {
     fn on_event(&mut self, event: SwarmEvent<BehaviourEvent>, tasks: &TaskScope) {
         match event {
             SwarmEvent::Behaviour(event) => self.on_behaviour(event, tasks),
-            SwarmEvent::ConnectionEstablished { peer_id, endpoint, .. } => {
+            SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
+                self.holder_dials.remove(&connection_id);
+                if endpoint.is_dialer() {
+                    self.shared.uses.note(peer_id);
+                }
                 let address = match &endpoint {
                     // The remote address of such a connection does not name the relay.
                     ConnectedPoint::Listener { local_addr, .. } if endpoint.is_relayed() => local_addr,
@@ -246,6 +270,10 @@ impl Driver {
                 if let Some((_, reply)) = self.dials.remove(&connection_id) {
                     let _caller_is_gone = reply.send(Err(error.to_string()));
                 }
+                if let (Some(peer), DialError::Transport(_) | DialError::WrongPeerId { .. }) = (peer_id, error) {
+                    self.on_unreachable(peer, connection_id);
+                }
+                self.holder_dials.remove(&connection_id);
             }
             SwarmEvent::NewListenAddr { .. } | SwarmEvent::ExpiredListenAddr { .. } => self.report_addresses(),
             SwarmEvent::ListenerClosed { listener_id, addresses, reason } => {
@@ -290,7 +318,7 @@ impl Driver {
         };
         self.standing.insert(peer, standing);
         lock(&self.shared.connected).insert(peer);
-        self.trim(peer);
+        self.trim(Some(peer));
     }
 
     /// Hole punching tries TCP and QUIC at once. If both succeed, the library closes the later connection, on which a
@@ -311,15 +339,23 @@ impl Driver {
         }
     }
 
-    /// Closes the oldest connections if there are too many. Peers that sent the latest blocks come last. The newest
-    /// connection stays, because it may be needed now.
-    fn trim(&mut self, newest: PeerId) {
+    fn forget_unused(&mut self) {
+        self.shared.uses.forget_old();
+        self.named.retain(|peer| self.standing.contains_key(peer) || self.shared.uses.contains(peer));
+    }
+
+    /// Closes the oldest unused connections if there are too many. Peers that sent the latest blocks come last. The
+    /// newest connection stays, because it may be needed now.
+    fn trim(&mut self, newest: Option<PeerId>) {
         let excess = self.standing.len().saturating_sub(self.connections_max);
         if excess == 0 {
             return;
         }
-        let givers = self.bitswap.givers();
-        let is_needed = |peer: &PeerId| *peer == newest || self.peers.contains_key(peer) || self.reach.is_relay(peer);
+        let (givers, partners) = (self.bitswap.givers(), self.bitswap.partners(USED_FOR));
+        let is_used =
+            |peer: &PeerId| Some(*peer) == newest || partners.contains(peer) || self.shared.uses.contains(peer);
+        let is_kept = |peer: &PeerId| self.peers.contains_key(peer) || self.named.contains(peer);
+        let is_needed = |peer: &PeerId| is_used(peer) || is_kept(peer) || self.reach.is_relay(peer);
         let free = self.standing.iter().filter(|(peer, _)| !is_needed(peer));
         let mut free: Vec<(bool, Instant, PeerId)> =
             free.map(|(peer, standing)| (givers.contains(peer), standing.since, *peer)).collect();

@@ -1,20 +1,32 @@
 //! Decides which addresses are dialed. In the public network, strangers also announce private addresses, real or
 //! invented. A node that dials them connects to machines in its own neighbourhood, and may be reported for abuse.
 
-use cluster_transport::{Connections, Kind, is_named, is_quic, kind, split};
+use cluster_transport::{Connections, Kind, Rule, is_quic, kind, split};
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The filter. It allows every address until it is strict.
-#[derive(Debug, Default)]
+/// Who has named the addresses of a dial.
+#[derive(Clone, Default)]
+pub(super) enum NamedBy {
+    /// The configuration, or the cluster.
+    Operator,
+    /// A client, who can use only some networks.
+    Client(Rule),
+    /// Any peer of the IPFS network.
+    #[default]
+    Stranger,
+}
+
+/// The filter. It allows every address of a stranger until it is strict.
+#[derive(Default)]
 pub(super) struct Gate {
     /// Whether the addresses of strangers must be public.
     strict: AtomicBool,
-    /// Whether the address that is dialed now comes from the operator, and not from a stranger.
-    open: AtomicBool,
+    /// Where the addresses come from that are dialed now.
+    named_by: Mutex<NamedBy>,
     /// The addresses of the peer that is dialed now, as far as neighbours have reported them.
     vouched: Mutex<Vec<Multiaddr>>,
 }
@@ -30,11 +42,11 @@ impl Gate {
         self.strict.load(Ordering::Relaxed)
     }
 
-    /// Allows all addresses that are dialed during this call.
-    pub(super) fn through<T>(&self, dial: impl FnOnce() -> T) -> T {
-        self.open.store(true, Ordering::Relaxed);
+    /// Says where the addresses come from that are dialed during this call.
+    pub(super) fn through<T>(&self, named_by: NamedBy, dial: impl FnOnce() -> T) -> T {
+        *self.named_by.lock() = named_by;
         let dialed = dial();
-        self.open.store(false, Ordering::Relaxed);
+        *self.named_by.lock() = NamedBy::Stranger;
         dialed
     }
 
@@ -46,13 +58,18 @@ impl Gate {
     /// Returns connections that are dialed only if this gate allows the address.
     pub(super) fn guard(self: &Arc<Self>, connections: Connections) -> Connections {
         let gate = Arc::clone(self);
-        cluster_transport::filtered(connections, move |address| gate.lets(address))
+        cluster_transport::restricted(connections, move || gate.rule())
     }
 
-    fn lets(&self, address: &Multiaddr) -> bool {
-        let open = self.open.load(Ordering::Relaxed) || !self.is_strict();
-        // A DNS name is refused, because its owner can make it refer to a private address.
-        open || !is_named(address) && (kind(address) == Kind::Public || self.vouched.lock().contains(&split(address).0))
+    fn rule(&self) -> Option<Rule> {
+        match &*self.named_by.lock() {
+            NamedBy::Client(rule) => Some(Arc::clone(rule)),
+            NamedBy::Stranger if self.is_strict() => {
+                let vouched = self.vouched.lock().clone();
+                Some(Arc::new(move |address| kind(address) == Kind::Public || vouched.contains(&split(address).0)))
+            }
+            NamedBy::Operator | NamedBy::Stranger => None,
+        }
     }
 }
 
@@ -103,13 +120,17 @@ mod tests {
 
         assert!(dials(near) && dials(far));
         gate.set_strict(true);
-        assert!(!dials(near) && !dials("/ip4/127.0.0.1/tcp/1") && !dials("/dns4/localhost/tcp/1") && dials(far));
-        assert!(gate.through(|| dials(near)));
+        assert!(!dials(near) && !dials("/ip4/127.0.0.1/tcp/1") && dials(far));
+        assert!(gate.through(NamedBy::Operator, || dials(near)));
         assert!(!dials(near));
-        let named = "/dns4/localhost/tcp/1";
-        gate.vouch_for(&[near, named].map(|text| text.parse().expect(text)));
-        assert!(dials(near) && !dials(named) && !dials("/ip4/10.0.0.1/tcp/2"));
+        gate.vouch_for(&[near.parse().expect(near)]);
+        assert!(dials(near) && !dials("/ip4/10.0.0.1/tcp/2"));
         gate.vouch_for(&[]);
         assert!(!dials(near));
+
+        let named = "/dns4/localhost/tcp/1".parse().expect("an address");
+        let dial = gated.dial(named, DialOpts { role: Endpoint::Dialer, port_use: PortUse::New }).expect("begun");
+        let error = dial.await.map(drop).expect_err("refused").to_string();
+        assert!(error.contains("127.0.0.1 is in a private network"), "{error}");
     }
 }

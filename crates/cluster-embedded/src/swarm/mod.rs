@@ -4,27 +4,30 @@
 //!
 //! [`Host`] is the handle for the rest of the node. The swarm itself runs in one task (`driver.rs`).
 
+mod announce;
 mod behaviour;
 mod config;
 mod dht;
 mod driver;
 mod gate;
-mod lan;
 mod origins;
 mod pace;
-mod provide;
 mod reach;
 mod records;
 mod requests;
 mod routing;
 mod upnp;
+mod uses;
+mod watched;
 
+pub(crate) use announce::{forget_round, note_unannounced};
 pub use config::{Dht, SwarmConfig};
 pub(crate) use config::{check_rate, rate};
 pub(crate) use requests::Search;
 
 use crate::pins::Pins;
 use crate::store::Blockstore;
+use announce::{Announcer, Tables, Wire};
 use bitswap::{Bitswap, Link, PROTOCOLS, Version};
 use bytes::Bytes;
 use cluster_component::errors::{NetError, StartError};
@@ -33,23 +36,27 @@ use cluster_component::ports::{Block, Clock};
 use cluster_component::tasks::TaskScope;
 use cluster_transport::Meter;
 use cluster_transport::streams::{OpenError, Opened};
+use cluster_types::store::Datastore;
 use cluster_types::{Cid, Multiaddr, PeerId};
+use dht::Table;
 use driver::Driver;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use gate::NamedBy;
+use libp2p::kad::PeerInfo;
 use libp2p::swarm::{Stream, StreamProtocol};
 use libp2p_identity::Keypair;
 use origins::Origins;
 use pace::{Pace, Paces};
 use parking_lot::{Mutex, MutexGuard};
-use provide::Provider;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
+use uses::Uses;
 
 /// The most commands that can wait for the swarm. Callers wait for the result, so this limits the number of callers.
 const COMMANDS_MAX: usize = 256;
@@ -86,8 +93,8 @@ const FIND_AFTER: Duration = Duration::from_secs(1);
 /// started.
 const FIND_AGAIN: Duration = Duration::from_secs(20);
 
-/// The most newly pinned roots that wait to be announced. Further ones are announced in the next round.
-const FRESH_MAX: usize = 1_024;
+/// Of how many paths the root is remembered. It is needed when the content at their end is missing a moment later.
+const PATHS_MAX: usize = 1_024;
 
 /// What a block is needed for. Each purpose has its own limit of requests, so that readers, who may be strangers at the
 /// gateway, cannot delay pins.
@@ -100,13 +107,13 @@ pub(crate) enum Purpose {
 /// Commands from the handle to the driver.
 enum Command {
     /// Connect to a peer at these addresses. The reply is an error text if that fails.
-    Connect { peer: PeerId, addresses: Vec<Multiaddr>, reply: oneshot::Sender<Result<(), String>> },
+    Connect { peer: PeerId, addresses: Vec<Multiaddr>, by: NamedBy, reply: oneshot::Sender<Result<(), String>> },
     /// Open a stream with one of these protocols on an existing connection.
     Open { peer: PeerId, protocols: Vec<StreamProtocol>, reply: Opened },
     /// Search for peers that have a block, and connect to them.
     Find { cid: Cid, purpose: Purpose },
-    /// Announce in the DHT that this node has a block. The reply is an error text if that fails.
-    Provide { cid: Cid, reply: oneshot::Sender<Result<(), String>> },
+    /// Look up the closest servers of a key.
+    Closest { table: Table, key: Vec<u8>, reply: oneshot::Sender<Result<Vec<PeerInfo>, String>> },
     /// Search the DHT.
     Search { search: Search, found: mpsc::Sender<Vec<u8>> },
     /// Store a value in the DHT. The reply is an error text if that fails.
@@ -117,6 +124,18 @@ enum Command {
     Disconnect { peer: PeerId, reply: oneshot::Sender<bool> },
     /// The router forwards the ports of these addresses.
     Forwarded(Vec<Multiaddr>),
+}
+
+/// Sends commands to the driver.
+#[derive(Clone)]
+struct Orders(mpsc::Sender<Command>);
+
+impl Orders {
+    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Result<T, NetError> {
+        let (reply, answer) = oneshot::channel();
+        self.0.send(command(reply)).await.map_err(|_| stopped())?;
+        answer.await.map_err(|_| stopped())
+    }
 }
 
 /// The state that the handle and the driver share.
@@ -130,8 +149,10 @@ struct Shared {
     addresses: Mutex<Vec<Multiaddr>>,
     /// Whether the node knows any peers of the DHT.
     known: watch::Sender<bool>,
-    /// Whether it has an address at which the peers of its network can reach it, if only through a relay.
-    has_address: watch::Sender<bool>,
+    /// The addresses at which the peers of its network can reach it, if only through a relay.
+    announced: Mutex<Vec<Multiaddr>>,
+    announces_in: watch::Sender<Tables>,
+    uses: Uses,
     /// It is strict while the node is in the public network.
     gate: Arc<gate::Gate>,
     /// Counts the bytes of all connections.
@@ -148,11 +169,12 @@ pub(crate) struct Host {
     key: Keypair,
     config: SwarmConfig,
     shared: Arc<Shared>,
-    orders: mpsc::Sender<Command>,
+    orders: Orders,
     /// What its tasks need. `None` after the start.
     unstarted: Mutex<Option<Unstarted>>,
-    /// Newly pinned roots, which must be announced.
-    fresh: mpsc::Sender<Cid>,
+    announcer: Arc<Announcer>,
+    /// The ends of the latest paths, with their roots.
+    paths: Mutex<VecDeque<(Cid, Cid)>>,
     bitswap: Arc<Bitswap>,
     pins: Semaphore,
     readers: Semaphore,
@@ -162,7 +184,6 @@ pub(crate) struct Host {
 /// What the tasks of the host get at the start.
 struct Unstarted {
     commands: mpsc::Receiver<Command>,
-    provider: Provider,
     paces: Paces,
 }
 
@@ -178,27 +199,18 @@ impl Host {
         key: Keypair,
         config: SwarmConfig,
         blocks: Arc<Blockstore>,
-        pins: Pins,
+        pins: (Arc<dyn Datastore>, Pins),
         clock: Arc<dyn Clock>,
     ) -> Self {
         let (orders, commands) = mpsc::channel(COMMANDS_MAX);
-        let shared = Arc::<Shared>::default();
+        let (orders, shared) = (Orders(orders), Arc::<Shared>::default());
         let pace = |text: &str| rate(text).map(|rate| Arc::new(Pace::new(rate)));
         let paces = Paces { coming: pace(&config.download_max), going: pace(&config.upload_max) };
         let streams = Streams { orders: orders.clone(), shared: Arc::clone(&shared), paces: paces.clone() };
         let bitswap = Arc::new(Bitswap::new(Arc::new(streams), Arc::new(Stored(blocks, Arc::clone(&shared)))));
-        let (fresh, new) = mpsc::channel(FRESH_MAX);
-        let (interval, known) = (config.reprovide_interval.get(), shared.known.subscribe());
-        let provider = Provider {
-            orders: orders.clone(),
-            pins,
-            clock,
-            interval,
-            fresh: new,
-            known,
-            has_address: shared.has_address.subscribe(),
-        };
-        let unstarted = Mutex::new(Some(Unstarted { commands, provider, paces }));
+        let wire = Wire { me: key.public().to_peer_id(), orders: orders.clone(), shared: Arc::clone(&shared) };
+        let announcer = Arc::new(Announcer::new(Arc::new(wire), pins, shared.announces_in.subscribe(), clock));
+        let unstarted = Mutex::new(Some(Unstarted { commands, paces }));
         let most = rate(&config.download_max);
         let origins = Origins::new(&config.origin_networks);
         Self {
@@ -207,7 +219,8 @@ impl Host {
             shared,
             orders,
             unstarted,
-            fresh,
+            announcer,
+            paths: Mutex::default(),
             bitswap,
             pins: turns(WANTS_OF_PINS, most),
             readers: turns(WANTS_OF_READERS, most),
@@ -221,32 +234,48 @@ impl Host {
     /// When it cannot listen, or was started before.
     pub(crate) async fn start(&self, tasks: &TaskScope) -> Result<(), StartError> {
         let failed = |reason: String| StartError { component: "embedded", reason };
-        let Some(Unstarted { commands, provider, paces }) = lock(&self.unstarted).take() else {
+        let Some(Unstarted { commands, paces }) = lock(&self.unstarted).take() else {
             return Err(failed("it was already started".into()));
         };
         let driver = Driver::bind(&self.key, &self.config, Arc::clone(&self.shared), commands, (&self.bitswap, paces));
         tasks.spawn("ipfs swarm", driver.await.map_err(failed)?.run(tasks.clone()));
         tasks.spawn_until_stopped("ipfs bitswap", Arc::clone(&self.bitswap).run());
         if self.config.upnp {
-            tasks
-                .spawn_until_stopped("ipfs upnp", upnp::keep_forwarding(Arc::clone(&self.shared), self.orders.clone()));
+            tasks.spawn_until_stopped(
+                "ipfs upnp",
+                upnp::keep_forwarding(Arc::clone(&self.shared), self.orders.0.clone()),
+            );
         }
-        if self.config.dht != Dht::Off && self.config.reprovide_interval.0 > 0 {
-            tasks.spawn_until_stopped("ipfs provide", provider.run());
+        if self.config.announces() {
+            let announcing = Arc::clone(&self.announcer).run(self.config.reprovide_interval.get());
+            tasks.spawn_until_stopped("ipfs announce", announcing);
         }
         Ok(())
     }
 
-    /// Announces a newly pinned root.
-    pub(crate) fn holds(&self, cid: Cid) {
-        let _next_round = self.fresh.try_send(cid);
+    /// Announces the roots that were pinned lately.
+    pub(crate) fn announce_new(&self) {
+        self.announcer.noted.notify_one();
     }
 
-    /// Searches for peers that have a block, for as long as it is polled.
-    async fn find(&self, cid: Cid, purpose: Purpose) -> std::convert::Infallible {
+    /// Notes that a reader has followed a path from this root to this end.
+    pub(crate) fn note_path(&self, root: Cid, end: Cid) {
+        let mut paths = lock(&self.paths);
+        paths.truncate(PATHS_MAX - 1);
+        paths.push_front((end, root));
+    }
+
+    /// Searches for peers that have a block, for as long as it is polled. Many announce only their roots, so it also
+    /// searches for the `top` of what is being fetched, and for the root of the path that has led there.
+    async fn find(&self, cid: Cid, top: Cid, purpose: Purpose) -> std::convert::Infallible {
         sleep(FIND_AFTER).await;
+        let root = lock(&self.paths).iter().find(|(end, _)| *end == top).map(|(_, root)| *root);
+        let mut cids: Vec<Cid> = root.into_iter().chain([top, cid]).collect();
+        cids.dedup();
         loop {
-            let _stopped = self.orders.send(Command::Find { cid, purpose }).await;
+            for &cid in &cids {
+                let _stopped = self.orders.0.send(Command::Find { cid, purpose }).await;
+            }
             sleep(FIND_AGAIN).await;
         }
     }
@@ -269,7 +298,7 @@ impl Host {
     /// When the address does not end with a peer ID, or the peer cannot be reached.
     pub(crate) async fn connect(&self, address: &Multiaddr) -> Result<(), NetError> {
         let (rest, peer) = whose(address)?;
-        self.dial(peer, vec![rest]).await
+        self.dial(peer, vec![rest], NamedBy::Operator).await
     }
 
     /// Connects to a peer that a client has named, if it is not connected yet.
@@ -279,12 +308,12 @@ impl Host {
     pub(crate) async fn connect_to_origin(&self, address: &Multiaddr) -> Result<(), NetError> {
         let (rest, peer) = whose(address)?;
         let reachable = self.origins.reachable(&rest).await.map_err(NetError::Closed)?;
-        self.dial(peer, reachable).await
+        self.dial(peer, reachable, NamedBy::Client(self.origins.rule())).await
     }
 
-    async fn dial(&self, peer: PeerId, addresses: Vec<Multiaddr>) -> Result<(), NetError> {
+    async fn dial(&self, peer: PeerId, addresses: Vec<Multiaddr>, by: NamedBy) -> Result<(), NetError> {
         let dial = async {
-            let dialed = self.ask(|reply| Command::Connect { peer, addresses, reply }).await?;
+            let dialed = self.orders.ask(|reply| Command::Connect { peer, addresses, by, reply }).await?;
             dialed.map_err(|reason| NetError::Unreachable { peer, reason })
         };
         let late = || NetError::Unreachable { peer, reason: format!("it did not answer within {CONNECT_MAX:?}") };
@@ -304,10 +333,11 @@ fn stopped() -> NetError {
 
 impl Host {
     /// Fetches a block from any peer that is connected or found. It waits if too many blocks are requested already.
+    /// `top` is the root of the pin, file or path that needs it.
     ///
     /// # Errors
     /// When no peer has sent it in time. The caller can retry later.
-    pub(crate) async fn get(&self, cid: &Cid, purpose: Purpose) -> Result<Block, NetError> {
+    pub(crate) async fn get(&self, cid: &Cid, top: Cid, purpose: Purpose) -> Result<Block, NetError> {
         let turns = match purpose {
             Purpose::Pin => &self.pins,
             Purpose::Read => &self.readers,
@@ -317,7 +347,7 @@ impl Host {
             tokio::select! {
                 biased;
                 got = self.bitswap.get(cid.0) => got,
-                never = self.find(*cid, purpose) => match never {},
+                never = self.find(*cid, top, purpose) => match never {},
             }
         };
         match timeout(GET_MAX, get).await {
@@ -350,7 +380,7 @@ impl bitswap::Blocks for Stored {
 
 /// Opens the streams of bitswap.
 struct Streams {
-    orders: mpsc::Sender<Command>,
+    orders: Orders,
     shared: Arc<Shared>,
     paces: Paces,
 }
@@ -376,10 +406,7 @@ impl bitswap::Network for Streams {
     }
 }
 
-async fn open(orders: &mpsc::Sender<Command>, peer: PeerId) -> Result<(Stream, StreamProtocol), OpenError> {
+async fn open(orders: &Orders, peer: PeerId) -> Result<(Stream, StreamProtocol), OpenError> {
     let protocols = PROTOCOLS.into_iter().map(StreamProtocol::new).collect();
-    let (reply, answer) = oneshot::channel();
-    let order = Command::Open { peer, protocols, reply };
-    orders.send(order).await.map_err(|_| OpenError::NotConnected)?;
-    answer.await.map_err(|_| OpenError::NotConnected)?
+    orders.ask(|reply| Command::Open { peer, protocols, reply }).await.map_err(|_| OpenError::NotConnected)?
 }

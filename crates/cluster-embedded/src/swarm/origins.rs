@@ -1,8 +1,9 @@
 //! Decides which origins of pins the node can connect to. Clients choose the origins, but the operator decides which
 //! networks they can reach through this node.
 
-use cluster_transport::{Names, is_named};
+use cluster_transport::{Names, Rule, is_named, is_relayed};
 use cluster_types::{Multiaddr, Networks};
+use std::sync::Arc;
 
 /// The most addresses that the name of one origin can refer to.
 const ADDRESSES_MAX: usize = 16;
@@ -19,20 +20,26 @@ impl Origins {
         Self { networks: Networks::parse(networks).unwrap_or_default() }
     }
 
+    /// The rule for the dial of an origin.
+    pub(super) fn rule(&self) -> Rule {
+        let networks = self.networks.clone();
+        Arc::new(move |address| networks.allow(address))
+    }
+
     /// Returns the allowed addresses of an origin. A DNS name is resolved here, and only once: its owner could change
-    /// what it refers to after the check.
+    /// what it refers to after the check. A WebSocket over TLS needs its name, and is checked by [`rule`](Self::rule).
     ///
     /// # Errors
     /// When no address is allowed, or the name cannot be resolved.
     pub(super) async fn reachable(&self, origin: &Multiaddr) -> Result<Vec<Multiaddr>, String> {
         let addresses = if is_named(origin) {
-            let names = Names::system().map_err(|error| error.to_string())?;
-            names.resolved(origin).await.map_err(|error| error.to_string())?
+            Names::system().resolved(origin).await.map_err(|error| error.to_string())?
         } else {
             vec![origin.clone()]
         };
-        let allowed: Vec<Multiaddr> =
-            addresses.into_iter().filter(|address| self.networks.allow(address)).take(ADDRESSES_MAX).collect();
+        let is_allowed =
+            |address: &Multiaddr| self.networks.allow(address) || is_named(address) && !is_relayed(address);
+        let allowed: Vec<Multiaddr> = addresses.into_iter().filter(is_allowed).take(ADDRESSES_MAX).collect();
         if allowed.is_empty() {
             return Err(format!(
                 "the origin {origin} is not in a network that ipfs_connector.embedded.swarm.origin_networks allows"

@@ -124,10 +124,8 @@ impl Driver {
         self.set_roles();
         *lock(&self.shared.addresses) = all;
         let has_public = external.iter().any(|address| kind(address) == Kind::Public);
-        self.shared.has_address.send_if_modified(|has| {
-            let now = has_public || !self.gate.is_strict();
-            std::mem::replace(has, now) != now
-        });
+        *lock(&self.shared.announced) = if has_public || !self.gate.is_strict() { external } else { Vec::new() };
+        self.report_tables();
     }
 
     fn set_roles(&mut self) {

@@ -1,7 +1,7 @@
 //! Stores what other peers put into the DHT while this node is a server: provider records, in which they announce what
 //! they have, and the records of IPNS names. Their numbers are limited, and the oldest is removed first.
 //!
-//! The store of the library never removes old records. When it is full, it refuses new ones, even those of this node.
+//! The store of the library never removes old records. When it is full, it refuses new ones.
 
 use crate::names::{KEY_PREFIX, Record as NameRecord};
 use cluster_types::Timestamp;
@@ -30,27 +30,22 @@ const ADDRESS_BYTES_MAX: usize = 128;
 
 /// The records.
 pub(super) struct Records {
-    me: PeerId,
     records_max: usize,
     by_key: HashMap<RecordKey, Vec<ProviderRecord>>,
     /// The keys and providers of all records, the oldest first. Some of these records may be gone or renewed.
     ages: VecDeque<(RecordKey, PeerId)>,
     count: usize,
-    /// The records of this node. They are only stored while they are being announced.
-    own: HashMap<RecordKey, ProviderRecord>,
     /// The records of IPNS names with their ranks, the oldest first.
     names: VecDeque<(Record, (u64, Timestamp))>,
 }
 
 impl Records {
-    pub(super) fn new(me: PeerId) -> Self {
+    pub(super) fn new() -> Self {
         Self {
-            me,
             records_max: RECORDS_MAX,
             by_key: HashMap::new(),
             ages: VecDeque::new(),
             count: 0,
-            own: HashMap::new(),
             names: VecDeque::new(),
         }
     }
@@ -82,10 +77,7 @@ fn rank(record: &Record) -> Option<(u64, Timestamp)> {
 
 impl RecordStore for Records {
     type RecordsIter<'a> = std::iter::Empty<Cow<'a, Record>>;
-    type ProvidedIter<'a> = std::iter::Map<
-        std::collections::hash_map::Values<'a, RecordKey, ProviderRecord>,
-        fn(&'a ProviderRecord) -> Cow<'a, ProviderRecord>,
-    >;
+    type ProvidedIter<'a> = std::iter::Empty<Cow<'a, ProviderRecord>>;
 
     fn get(&self, key: &RecordKey) -> Option<Cow<'_, Record>> {
         self.names.iter().find(|(record, _)| record.key == *key).map(|(record, _)| Cow::Borrowed(record))
@@ -112,10 +104,6 @@ impl RecordStore for Records {
     }
 
     fn add_provider(&mut self, mut record: ProviderRecord) -> Result<()> {
-        if record.provider == self.me {
-            self.own.insert(record.key.clone(), record);
-            return Ok(());
-        }
         if record.key.as_ref().len() > KEY_BYTES_MAX {
             return Ok(());
         }
@@ -141,19 +129,14 @@ impl RecordStore for Records {
     }
 
     fn providers(&self, key: &RecordKey) -> Vec<ProviderRecord> {
-        let others = self.by_key.get(key).into_iter().flatten();
-        self.own.get(key).into_iter().chain(others).cloned().collect()
+        self.by_key.get(key).cloned().unwrap_or_default()
     }
 
     fn provided(&self) -> Self::ProvidedIter<'_> {
-        self.own.values().map(Cow::Borrowed)
+        std::iter::empty()
     }
 
     fn remove_provider(&mut self, key: &RecordKey, provider: &PeerId) {
-        if *provider == self.me {
-            self.own.remove(key);
-            return;
-        }
         let Some(records) = self.by_key.get_mut(key) else { return };
         let before = records.len();
         records.retain(|record| record.provider != *provider);
@@ -177,32 +160,28 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_record_is_evicted_and_our_own_are_never_refused() {
-        let (me, other) = (PeerId::random(), PeerId::random());
-        let mut records = Records { records_max: 3, ..Records::new(me) };
+    fn the_oldest_record_is_evicted() {
+        let other = PeerId::random();
+        let mut records = Records { records_max: 3, ..Records::new() };
 
         for number in 0..5 {
             records.add_provider(record(number, other)).expect("taken");
         }
-        records.add_provider(record(9, me)).expect("taken");
 
         let held = |records: &Records, number| records.providers(&key(number)).len();
         assert_eq!((0..5).map(|number| held(&records, number)).collect::<Vec<_>>(), [0, 0, 1, 1, 1]);
-        assert_eq!((held(&records, 9), records.provided().count()), (1, 1));
         assert_eq!(records.providers(&key(4))[0].addresses.len(), ADDRESSES_MAX);
         assert!(records.providers(&key(4))[0].addresses.capacity() <= ADDRESSES_MAX);
         let long = ProviderRecord::new(vec![0; KEY_BYTES_MAX + 1], other, Vec::new());
         records.add_provider(long).expect("ignored");
         assert_eq!(records.count, 3);
-        records.remove_provider(&key(9), &me);
         records.remove_provider(&key(4), &other);
-        assert_eq!((records.count, records.by_key.len(), records.own.len()), (2, 2, 0));
+        assert_eq!((records.count, records.by_key.len()), (2, 2));
     }
 
     #[test]
     fn removed_records_take_no_space_and_records_per_key_are_bounded() {
-        let me = PeerId::random();
-        let mut records = Records { records_max: 30, ..Records::new(me) };
+        let mut records = Records { records_max: 30, ..Records::new() };
 
         for _ in 0..1_000 {
             let other = PeerId::random();
@@ -221,7 +200,7 @@ mod tests {
         use crate::names::record::tests::{PATH, signed};
         let [key, stranger] = [(); 2].map(|()| libp2p_identity::Keypair::generate_ed25519());
         let name = RecordKey::new(&[KEY_PREFIX, &key.public().to_peer_id().to_bytes()].concat());
-        let mut records = Records::new(PeerId::random());
+        let mut records = Records::new();
 
         for (signer, sequence) in [(&key, 1), (&key, 3), (&key, 2), (&stranger, 4)] {
             records.put(Record::new(name.clone(), signed(signer, PATH, sequence).to_vec())).expect("never refused");

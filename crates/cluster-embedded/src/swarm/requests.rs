@@ -1,10 +1,10 @@
 //! What names and users ask of the host: searches and announcements in the DHT, its connections, its figures.
 
-use super::{Command, Host, lock, stopped};
+use super::{Command, Host, lock};
 use cluster_component::errors::NetError;
 use cluster_component::ipfs_node::{Connection, Traffic};
 use cluster_types::{Cid, PeerId};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 /// The most results of a search that wait to be read. With the largest messages, they take 32 MiB.
 const WAITING_MAX: usize = 32;
@@ -24,18 +24,18 @@ impl Host {
     /// Searches the DHT. The channel closes at the end of the search.
     pub(crate) async fn search(&self, search: Search) -> mpsc::Receiver<Vec<u8>> {
         let (found, results) = mpsc::channel(WAITING_MAX);
-        let _stopped = self.orders.send(Command::Search { search, found }).await;
+        let _stopped = self.orders.0.send(Command::Search { search, found }).await;
         results
     }
 
     /// Stores a value in the DHT.
     pub(crate) async fn put(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), NetError> {
-        self.ask(|reply| Command::Put { key, value, reply }).await?.map_err(NetError::Closed)
+        self.orders.ask(|reply| Command::Put { key, value, reply }).await?.map_err(NetError::Closed)
     }
 
     /// Announces a block in the DHT now.
     pub(crate) async fn provide(&self, cid: Cid) -> Result<(), NetError> {
-        self.ask(|reply| Command::Provide { cid, reply }).await?.map_err(NetError::Closed)
+        self.announcer.announce_now(cid).await.map_err(NetError::Closed)
     }
 
     /// Waits until the node knows peers of the DHT.
@@ -48,12 +48,12 @@ impl Host {
     }
 
     pub(crate) async fn connections(&self) -> Result<Vec<Connection>, NetError> {
-        self.ask(|reply| Command::Connections { reply }).await
+        self.orders.ask(|reply| Command::Connections { reply }).await
     }
 
     /// Returns whether the peer was connected.
     pub(crate) async fn disconnect(&self, peer: PeerId) -> Result<bool, NetError> {
-        self.ask(|reply| Command::Disconnect { peer, reply }).await
+        self.orders.ask(|reply| Command::Disconnect { peer, reply }).await
     }
 
     pub(crate) fn traffic(&self) -> Traffic {
@@ -64,11 +64,5 @@ impl Host {
             wanted: self.bitswap.wanted().into_iter().map(Cid).collect(),
             partners: lock(&self.shared.speakers).iter().copied().collect(),
         }
-    }
-
-    pub(super) async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Result<T, NetError> {
-        let (reply, answer) = oneshot::channel();
-        self.orders.send(command(reply)).await.map_err(|_| stopped())?;
-        answer.await.map_err(|_| stopped())
     }
 }

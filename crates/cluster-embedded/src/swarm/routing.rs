@@ -1,12 +1,13 @@
 //! The part of the driver that uses the DHTs.
 
+use super::announce::SERVERS;
 use super::dht::{self, Questions, Table};
 use super::driver::Driver;
-use super::{Purpose, Search};
+use super::{Purpose, Search, lock};
 use cluster_types::{Cid, Multiaddr, PeerId};
-use libp2p::kad::{self, GetClosestPeersError, GetProvidersOk, GetRecordOk, QueryId, QueryResult, RecordKey};
-use libp2p::swarm::DialError;
+use libp2p::kad::{self, GetClosestPeersError, GetProvidersOk, GetRecordOk, PeerInfo, QueryId, QueryResult, RecordKey};
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
+use libp2p::swarm::{ConnectionId, DialError};
 use tokio::sync::{mpsc, oneshot};
 
 /// Returns the key of a block in the DHT. As in Kubo: it does not depend on the codec of the CID.
@@ -18,8 +19,9 @@ impl Driver {
     pub(super) fn table(&mut self, table: Table) -> Option<&mut dht::Behaviour> {
         match table {
             Table::Wan => self.swarm.behaviour_mut().dht.as_mut(),
-            Table::Lan => self.swarm.behaviour_mut().lan_dht.as_mut().map(|lan| &mut lan.dht),
+            Table::Lan => self.swarm.behaviour_mut().lan_dht.as_mut(),
         }
+        .map(|watched| &mut watched.dht)
     }
 
     fn questions(&mut self, table: Table) -> &mut Questions {
@@ -49,8 +51,36 @@ impl Driver {
         if self.is_in_table(table) && !was_in_table {
             let _somebody_is_known = self.table(table).map(kad::Behaviour::bootstrap);
         }
-        let has_joined = !self.joined().is_empty();
+        self.report_tables();
+    }
+
+    /// Reports whether the node is in a DHT, and in which it can announce. Without an address, that would lead nowhere.
+    pub(super) fn report_tables(&mut self) {
+        let joined = Table::BOTH.map(|table| self.is_in_table(table));
+        let (has_joined, has_address) = (joined.contains(&true), !lock(&self.shared.announced).is_empty());
         self.shared.known.send_if_modified(|known| std::mem::replace(known, has_joined) != has_joined);
+        let usable = joined.map(|is_joined| is_joined && has_address);
+        self.shared.announces_in.send_if_modified(|tables| std::mem::replace(tables, usable) != usable);
+    }
+
+    /// Handles a peer that cannot be reached at its known addresses. The library would keep it in its tables, and give it
+    /// to others. If it has announced a wanted block, it may have other addresses by now.
+    pub(super) fn on_unreachable(&mut self, peer: PeerId, id: ConnectionId) {
+        if self.swarm.is_connected(&peer) {
+            return;
+        }
+        Table::BOTH.into_iter().for_each(|table| self.note_in_table(table, peer, &[]));
+        if let Some(table) = self.holder_dials.remove(&id) {
+            self.look_up_holder(table, peer);
+        }
+    }
+
+    fn look_up_holder(&mut self, table: Table, holder: PeerId) {
+        if self.questions(table).may_route(&holder)
+            && let Some(id) = self.table(table).map(|dht| dht.get_closest_peers(holder))
+        {
+            self.questions(table).routes.insert(id, holder);
+        }
     }
 
     /// Searches for peers that have a block, and connects to them as they are found.
@@ -81,38 +111,40 @@ impl Driver {
         }
     }
 
-    /// Announces in each DHT that this node has a block.
-    pub(super) fn provide(&mut self, cid: Cid, reply: oneshot::Sender<Result<(), String>>) {
-        self.announce(|dht| dht.start_providing(key(&cid)).ok(), reply);
-    }
-
-    /// Stores a value in each DHT.
-    pub(super) fn put(&mut self, record: &kad::Record, reply: oneshot::Sender<Result<(), String>>) {
-        self.announce(|dht| dht.put_record(record.clone(), kad::Quorum::One).ok(), reply);
-    }
-
-    /// Starts a query in each DHT. The reply is about the first, which is the slower one.
-    fn announce(
+    /// Looks up the closest servers of a key.
+    pub(super) fn closest(
         &mut self,
-        start: impl Fn(&mut dht::Behaviour) -> Option<QueryId>,
-        reply: oneshot::Sender<Result<(), String>>,
+        table: Table,
+        key: Vec<u8>,
+        reply: oneshot::Sender<Result<Vec<PeerInfo>, String>>,
     ) {
+        if let Some(id) = self.table(table).map(|dht| dht.get_closest_peers(key)) {
+            self.questions(table).lookups.insert(id, reply);
+        }
+    }
+
+    /// A lookup finds few servers if the network is small, but also if most cannot be reached at the moment.
+    fn checked(&mut self, table: Table, result: &kad::GetClosestPeersResult) -> Result<Vec<PeerInfo>, String> {
+        let found = &result.as_ref().map_err(|_| "a lookup has timed out")?.peers;
+        let known: usize = self.table(table).map_or(0, |dht| dht.kbuckets().map(|bucket| bucket.num_entries()).sum());
+        if found.len() < SERVERS.min(known.div_ceil(2).max(1)) {
+            return Err(format!("only {} servers have answered a lookup", found.len()));
+        }
+        Ok(found.clone())
+    }
+
+    /// Stores a value in each DHT. The reply is about the first, which is the slower one.
+    pub(super) fn put(&mut self, record: &kad::Record, reply: oneshot::Sender<Result<(), String>>) {
         let mut reply = Some(reply);
         for table in self.joined() {
-            if let Some(id) = self.table(table).and_then(&start)
+            if let Some(id) = self.table(table).and_then(|dht| dht.put_record(record.clone(), kad::Quorum::One).ok())
                 && let Some(reply) = reply.take()
             {
-                self.questions(table).provides.insert(id, reply);
+                self.questions(table).puts.insert(id, reply);
             }
         }
         if let Some(reply) = reply {
             let _caller_is_gone = reply.send(Err("no DHT peers are known".into()));
-        }
-    }
-
-    fn announced(&mut self, table: Table, id: QueryId, outcome: Result<(), String>) {
-        if let Some(reply) = self.questions(table).provides.remove(&id) {
-            let _caller_is_gone = reply.send(outcome);
         }
     }
 
@@ -130,6 +162,9 @@ impl Driver {
             }
             QueryResult::GetRecord(Ok(GetRecordOk::FoundRecord(found))) => self.pass_on(table, id, found.record.value),
             QueryResult::GetClosestPeers(result) => {
+                if let Some(reply) = self.questions(table).lookups.remove(&id) {
+                    let _caller_is_gone = reply.send(self.checked(table, &result));
+                }
                 let kad::GetClosestPeersOk { key, peers } = match result {
                     Ok(found) => found,
                     Err(GetClosestPeersError::Timeout { key, peers }) => kad::GetClosestPeersOk { key, peers },
@@ -143,18 +178,9 @@ impl Driver {
                 }
             }
             QueryResult::PutRecord(result) => {
-                self.announced(table, id, result.map(drop).map_err(|error| error.to_string()))
-            }
-            QueryResult::StartProviding(result) => {
-                let (key, outcome) = match result {
-                    Ok(told) => (told.key, Ok(())),
-                    Err(error) => (error.key().clone(), Err(error.to_string())),
-                };
-                // The record is not kept: `provide.rs` announces the roots of this node again in its own rounds.
-                if let Some(dht) = self.table(table) {
-                    dht.stop_providing(&key);
+                if let Some(reply) = self.questions(table).puts.remove(&id) {
+                    let _caller_is_gone = reply.send(result.map(drop).map_err(|error| error.to_string()));
                 }
-                self.announced(table, id, outcome);
             }
             _ => {}
         }
@@ -176,11 +202,10 @@ impl Driver {
         let (new, enough) = self.questions(table).found(id, holders.into_iter().filter(|holder| *holder != me));
         for holder in new {
             // The running query still knows their addresses.
-            if let Err(DialError::NoAddresses) = self.dial(holder, Vec::new())
-                && self.questions(table).may_route(&holder)
-                && let Some(id) = self.table(table).map(|dht| dht.get_closest_peers(holder))
-            {
-                self.questions(table).routes.insert(id, holder);
+            match self.dial(holder, Vec::new()) {
+                Ok(id) => drop(self.holder_dials.insert(id, table)),
+                Err(DialError::NoAddresses) => self.look_up_holder(table, holder),
+                Err(_) => {}
             }
         }
         if enough {
@@ -194,11 +219,13 @@ impl Driver {
         }
     }
 
-    fn dial(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) -> Result<(), DialError> {
+    fn dial(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) -> Result<ConnectionId, DialError> {
         let options = DialOpts::peer_id(peer)
             .addresses(addresses)
             .extend_addresses_through_behaviour()
-            .condition(PeerCondition::DisconnectedAndNotDialing);
-        self.swarm.dial(options.build())
+            .condition(PeerCondition::DisconnectedAndNotDialing)
+            .build();
+        let id = options.connection_id();
+        self.swarm.dial(options).map(|()| id)
     }
 }

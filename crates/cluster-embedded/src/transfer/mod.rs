@@ -4,10 +4,9 @@
 //! is still missing. So a transfer can end at any moment, and costs only time.
 //!
 //! Reading order: `serving` (the holder), `receiving` (one stream), `copying` (the streams of a pin, from several holders),
-//! `traffic` (what all streams of a node share), `frames`.
+//! `traffic` (what all streams of a node share).
 
 mod copying;
-mod frames;
 mod receiving;
 mod serving;
 mod traffic;

@@ -1,7 +1,7 @@
 //! Receives one stream of blocks from a holder, and stores them.
 
-use super::frames::{Frames, frames};
 use super::traffic::Credit;
+use crate::frames::{Frames, frames};
 use crate::node::Node;
 use crate::swarm::Purpose;
 use bytes::Bytes;

@@ -1,13 +1,13 @@
 //! Answers the request of another member with the blocks that are stored here.
 
-use super::frames::{Frames, frames};
+use crate::frames::{Frames, frames, next_frame};
 use crate::node::Node;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::{Duplex, in_time};
 use cluster_types::PeerId;
 use dag::transfer::{MESSAGE_MAX, Message, Sender};
+use futures::FutureExt;
 use futures::io::{AsyncReadExt, AsyncWriteExt, WriteHalf};
-use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
@@ -115,9 +115,5 @@ impl Node {
 
 /// `None` at the end of the stream, and for an invalid message.
 async fn next_message(frames: &mut Frames) -> Option<Message> {
-    loop {
-        if let Some(frame) = frames.next().await?.ok()? {
-            return Message::decode(&frame);
-        }
-    }
+    Message::decode(&next_frame(frames).await.ok()?)
 }

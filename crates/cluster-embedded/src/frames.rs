@@ -10,10 +10,10 @@ use unsigned_varint::decode;
 const BUFFER: usize = 16 << 10;
 
 /// A frame; or `None` for a part of one, which shows that the other side is still sending.
-pub(super) type Frames = BoxStream<'static, io::Result<Option<Bytes>>>;
+pub(crate) type Frames = BoxStream<'static, io::Result<Option<Bytes>>>;
 
 /// Reads frames of at most `most` bytes. The end of the stream is an error.
-pub(super) fn frames(reader: impl AsyncRead + Send + Unpin + 'static, most: usize) -> Frames {
+pub(crate) fn frames(reader: impl AsyncRead + Send + Unpin + 'static, most: usize) -> Frames {
     let start = (BufReader::with_capacity(BUFFER, reader), None);
     let frames = stream::try_unfold(start, move |(mut reader, begun): (_, Option<(Vec<u8>, usize)>)| async move {
         let (mut frame, mut filled) = match begun {
@@ -32,6 +32,15 @@ pub(super) fn frames(reader: impl AsyncRead + Send + Unpin + 'static, most: usiz
         }))
     });
     frames.fuse().boxed()
+}
+
+/// Waits for the next whole frame.
+pub(crate) async fn next_frame(frames: &mut Frames) -> io::Result<Bytes> {
+    loop {
+        if let Some(frame) = frames.next().await.ok_or(io::ErrorKind::UnexpectedEof)?? {
+            return Ok(frame);
+        }
+    }
 }
 
 async fn read_length(reader: &mut (impl AsyncRead + Unpin), most: usize) -> io::Result<usize> {

@@ -1,24 +1,26 @@
-//! The DHT of local networks, for a node whose gate refuses private addresses. Only neighbours are in this table, so
-//! the addresses that it learns from them can be dialed.
+//! Watches what a DHT does. The peers that it asks are in use. And only neighbors are in the table of local networks, so
+//! the private addresses that it learns from them can be dialed.
 
-use super::dht;
-use super::gate::Gate;
+use super::Shared;
+use super::dht::{self, Table};
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
 use libp2p::swarm::{
-    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
+    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, THandler, THandlerInEvent,
+    THandlerOutEvent, ToSwarm,
 };
 use libp2p::{Multiaddr, PeerId};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// A DHT that vouches for its addresses.
-pub(super) struct Lan {
+/// A DHT, and whom it notifies.
+pub(super) struct Watched {
     pub(super) dht: dht::Behaviour,
-    pub(super) gate: Arc<Gate>,
+    pub(super) table: Table,
+    pub(super) shared: Arc<Shared>,
 }
 
-impl NetworkBehaviour for Lan {
+impl NetworkBehaviour for Watched {
     type ConnectionHandler = THandler<dht::Behaviour>;
     type ToSwarm = libp2p::kad::Event;
 
@@ -31,7 +33,9 @@ impl NetworkBehaviour for Lan {
         role: Endpoint,
     ) -> Result<Vec<Multiaddr>, ConnectionDenied> {
         let known = self.dht.handle_pending_outbound_connection(id, peer, given, role)?;
-        self.gate.vouch_for(&known);
+        if self.table == Table::Lan {
+            self.shared.gate.vouch_for(&known);
+        }
         Ok(known)
     }
 
@@ -65,6 +69,11 @@ impl NetworkBehaviour for Lan {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
-        self.dht.poll(cx)
+        let event = self.dht.poll(cx);
+        if let Poll::Ready(ToSwarm::NotifyHandler { peer_id, handler: NotifyHandler::Any, .. }) = &event {
+            // The library sends answers on the connection of their question, and its own questions on any.
+            self.shared.uses.note(*peer_id);
+        }
+        event
     }
 }

@@ -1,0 +1,117 @@
+//! What is left to announce, in rows of [`Table::BlockMeta`]. They are not synced: if one is lost, roots are announced
+//! once more. The row of a new pin is written together with the pin.
+
+use super::survey::Place;
+use super::sweep::Root;
+use crate::pins::Pins;
+use cluster_component::PAGE_MAX;
+use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
+use cluster_types::{Cid, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::BinaryHeap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+/// The beginning of the keys of empty rows, which end with a root that does not wait for the next round.
+const WAITING: &[u8] = b"announce/root/";
+
+/// The key of the [`Round`], which is JSON.
+const ROUND: &[u8] = b"announce/round";
+
+/// The latest round, in which all roots are announced in the order of their places.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Round {
+    pub(super) begun: Timestamp,
+    /// The DHTs of which the node knew peers then.
+    pub(super) tables: [bool; 2],
+    /// Where it continues. `None`: it is over.
+    pub(super) next: Option<Place>,
+}
+
+/// Adds a root to those that wait.
+pub(crate) fn note_unannounced(batch: &mut Batch, cid: &Cid) {
+    batch.put(Table::BlockMeta, key_of(cid), Vec::new());
+}
+
+/// Makes the node announce all roots as soon as it can. This is for pins that are not noted one by one.
+pub(crate) fn forget_round(store: &dyn Datastore) -> Result<(), StoreError> {
+    if store.get(Table::BlockMeta, ROUND)?.is_none() {
+        return Ok(());
+    }
+    let mut batch = Batch::new();
+    batch.delete(Table::BlockMeta, ROUND);
+    store.write(batch)
+}
+
+fn key_of(cid: &Cid) -> Vec<u8> {
+    [WAITING, &cid.to_bytes()].concat()
+}
+
+/// The rows. All methods wait for the disk.
+#[derive(Clone)]
+pub(super) struct Backlog {
+    pub(super) store: Arc<dyn Datastore>,
+    pub(super) pins: Pins,
+}
+
+impl Backlog {
+    /// An unreadable row counts as missing.
+    pub(super) fn round(&self) -> Result<Option<Round>, StoreError> {
+        Ok(self.store.get(Table::BlockMeta, ROUND)?.and_then(|row| serde_json::from_slice(&row).ok()))
+    }
+
+    /// Records the progress of a round. The roots that have failed in it wait.
+    pub(super) fn advance(&self, round: Round, failed: &[Cid]) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        failed.iter().for_each(|cid| note_unannounced(&mut batch, cid));
+        batch.put(Table::BlockMeta, ROUND, serde_json::to_vec(&round).expect("it has only plain values"));
+        self.store.write(batch)
+    }
+
+    /// The first pinned roots from this place on, sorted. The pins have another order, so this reads all of them.
+    pub(super) fn roots_from(&self, from: Place, most: usize) -> Result<Vec<Root>, StoreError> {
+        let (mut first, mut page) = (BinaryHeap::new(), self.pins.page(None, PAGE_MAX)?);
+        while let Some(last) = page.last() {
+            for root in page.iter().map(|held| Root::of(held.cid)).filter(|root| root.place >= from) {
+                if first.len() < most {
+                    first.push(root);
+                } else if let Some(mut furthest) = first.peek_mut().filter(|furthest| root < **furthest) {
+                    *furthest = root;
+                }
+            }
+            page = self.pins.page(Some(&last.cid), PAGE_MAX)?;
+        }
+        Ok(first.into_sorted_vec())
+    }
+
+    /// Some of the roots that wait, sorted. Those that were unpinned meanwhile are removed.
+    pub(super) fn waiting(&self, most: usize) -> Result<Vec<Root>, StoreError> {
+        loop {
+            let mut keys = Vec::new();
+            self.store.scan_prefix(Table::BlockMeta, WAITING, &mut |key, _| {
+                keys.push(key.to_vec());
+                if keys.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+            let (mut roots, is_all) = (Vec::new(), keys.len() < most);
+            for key in keys {
+                match Cid::from_bytes(&key[WAITING.len()..]) {
+                    Ok(cid) if self.pins.get(&cid)?.is_some() => roots.push(Root::of(cid)),
+                    Ok(cid) => self.pins.delete_unless_pinned(&cid, key)?,
+                    Err(error) => {
+                        return Err(StoreError::Corrupt(format!("a root that waits to be announced: {error}")));
+                    }
+                }
+            }
+            if is_all || !roots.is_empty() {
+                roots.sort_unstable();
+                return Ok(roots);
+            }
+        }
+    }
+
+    pub(super) fn note_announced(&self, roots: &[Cid]) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        roots.iter().for_each(|cid| batch.delete(Table::BlockMeta, key_of(cid)));
+        self.store.write(batch)
+    }
+}
