@@ -13,6 +13,9 @@ const PUBLIC_BOOTSTRAP: [&str; 4] = [
     "/dnsaddr/bootstrap.libp2p.io/p2p/QmcZf59bWwK5XFi76CZX8cbJ4BhTzzA3gU1ZjYZcYW3dwt",
 ];
 
+/// The router that Kubo asks by default: the index of the large pinning services.
+const PUBLIC_ROUTER: &str = "https://cid.contact";
+
 /// Replaces the secret.
 ///
 /// # Errors
@@ -24,7 +27,8 @@ pub fn set_secret(folder: &Folder, secret: &Secret) -> Result<(), String> {
     })
 }
 
-/// Connects the embedded node to the public IPFS network. Configured bootstrap peers stay. Does nothing for a peer with
+/// Connects the embedded node to the public IPFS network. Configured bootstrap peers stay, and get no router.
+/// Does nothing for a peer with
 /// a Kubo, which connects by itself.
 ///
 /// # Errors
@@ -37,6 +41,9 @@ pub fn join_public_network(folder: &Folder) -> Result<(), String> {
             document.set(&key("enabled"), json!(true));
             if embedded.config.swarm.bootstrap.is_empty() {
                 document.set(&key("bootstrap"), json!(PUBLIC_BOOTSTRAP));
+                if embedded.config.swarm.routers.is_empty() {
+                    document.set(&key("routers"), json!([PUBLIC_ROUTER]));
+                }
             }
         }
         Ok(())
@@ -67,14 +74,17 @@ mod tests {
         let folder = Folder::new(temp.path());
         let own = &PUBLIC_BOOTSTRAP[..1];
         let file = |secret: &str, swarm| json!({"Cluster": {"SECRET": secret, "mine": 1}, "ipfs_connector": {"embedded": {"swarm": swarm}}});
-        for (swarm, bootstrap) in [(json!(null), &PUBLIC_BOOTSTRAP[..]), (json!({"bootstrap": own}), own)] {
+        let public = json!({"enabled": true, "bootstrap": PUBLIC_BOOTSTRAP, "routers": [PUBLIC_ROUTER]});
+        for (swarm, after) in
+            [(json!(null), public), (json!({"bootstrap": own}), json!({"enabled": true, "bootstrap": own}))]
+        {
             std::fs::write(folder.service_json(), file("", swarm).to_string()).unwrap();
 
             set_secret(&folder, &Secret::new([0x11; 32])).unwrap();
             join_public_network(&folder).unwrap();
 
             let edited: serde_json::Value = serde_json::from_str(&read_file(&folder).unwrap()).unwrap();
-            assert_eq!(edited, file(&"1".repeat(64), json!({"enabled": true, "bootstrap": bootstrap})));
+            assert_eq!(edited, file(&"1".repeat(64), after));
         }
     }
 }

@@ -27,6 +27,7 @@ mod silences;
 pub mod streams;
 mod tcp;
 mod web;
+mod web_checked;
 mod web_proxy;
 
 pub use address::{is_dnsaddr, is_named, is_of_this_machine, is_quic, is_relayed, is_supported, split};

@@ -3,6 +3,7 @@
 //! Plain HTTP goes to the proxy with the whole URL. HTTPS goes through a tunnel, which the proxy cannot read.
 
 use crate::root_cause;
+use crate::web_checked::Checked;
 use futures::future::BoxFuture;
 use http::header::PROXY_AUTHORIZATION;
 use http::uri::Scheme;
@@ -42,16 +43,32 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> WebCli
         Self::with_proxies(tcp, tls, Proxies::read(|name| std::env::var(name).ok()))
     }
 
+    /// As [`new`](Self::new), but reaches servers only at the IP addresses that `allows` accepts. A proxy can be anywhere,
+    /// and decides by itself where names can lead.
+    #[must_use]
+    pub fn restricted(
+        tcp: HttpConnector,
+        tls: fn() -> ClientConfig,
+        allows: impl Fn(IpAddr) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        let checked = Checked { tcp: tcp.clone(), allows: Arc::new(allows) };
+        Self::with_all(tcp, tls, Proxies::read(|name| std::env::var(name).ok()), Some(checked))
+    }
+
     /// As [`new`](Self::new), but ignores the environment.
     #[must_use]
     pub fn direct(tcp: HttpConnector, tls: fn() -> ClientConfig) -> Self {
         Self::with_proxies(tcp, tls, Proxies::read(|_| None))
     }
 
-    fn with_proxies(mut tcp: HttpConnector, tls: fn() -> ClientConfig, proxies: Proxies) -> Self {
+    fn with_proxies(tcp: HttpConnector, tls: fn() -> ClientConfig, proxies: Proxies) -> Self {
+        Self::with_all(tcp, tls, proxies, None)
+    }
+
+    fn with_all(mut tcp: HttpConnector, tls: fn() -> ClientConfig, proxies: Proxies, checked: Option<Checked>) -> Self {
         tcp.enforce_http(false);
         let proxies = Arc::new(proxies);
-        let connector = Connector { tcp, tls: Arc::new(LazyLock::new(tls)), proxies: Arc::clone(&proxies) };
+        let connector = Connector { tcp, tls: Arc::new(LazyLock::new(tls)), proxies: Arc::clone(&proxies), checked };
         Self { client: Client::builder(TokioExecutor::new()).build(connector), proxies }
     }
 
@@ -96,7 +113,7 @@ fn without_login(uri: &Uri) -> Option<Uri> {
     Uri::from_parts(parts).ok()
 }
 
-fn port_of(uri: &Uri) -> u16 {
+pub(crate) fn port_of(uri: &Uri) -> u16 {
     uri.port_u16().unwrap_or(if is_https(uri) { 443 } else { 80 })
 }
 
@@ -174,13 +191,20 @@ struct Connector {
     tcp: HttpConnector,
     tls: Arc<LazyLock<ClientConfig>>,
     proxies: Arc<Proxies>,
+    /// Connects to servers, if not all are allowed.
+    checked: Option<Checked>,
 }
 
 impl Connector {
     async fn connect(self, server: Uri) -> Result<Stream, BoxError> {
         let Some(proxy) = self.proxies.choose(&server)? else {
-            return Ok(Stream { io: self.directly(server).await?, is_to_proxy: false });
+            let io: Box<dyn Io> = match &self.checked {
+                Some(checked) => Box::new(self.with_tls(checked.clone()).call(server).await?),
+                None => self.directly(server).await?,
+            };
+            return Ok(Stream { io, is_to_proxy: false });
         };
+        self.checked.iter().try_for_each(|checked| checked.check_literal(&server))?;
         let opened = tokio::time::timeout(PROXY_SETUP_MAX, self.through(&proxy, server)).await;
         // The error has no source, because callers report the innermost one as an error of the server.
         opened.unwrap_or_else(|_| Err("timed out".into())).map_err(|error| {

@@ -131,7 +131,9 @@ impl Node {
     fn stalled(&self, root: Cid, cid: Cid, span: Duration) -> ConnectorError {
         let why = if self.sources.is_empty() {
             "this node is not connected to other nodes: add the content to this node"
-        } else if self.sources.outside.as_ref().is_none_or(|host| host.connected().is_empty()) {
+        } else if self.sources.outside.as_ref().is_none_or(|host| host.connected().is_empty())
+            && self.config.swarm.routers.is_empty()
+        {
             "no member has it, and this peer is not connected to the IPFS network"
         } else {
             "no peer that was asked has it"

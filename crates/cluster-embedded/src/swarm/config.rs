@@ -43,6 +43,8 @@ pub struct SwarmConfig {
     /// IPFS nodes through which it joins the DHT. Each address ends in `/p2p/<id>`. Without any, only connected nodes
     /// are found.
     pub bootstrap: Vec<String>,
+    /// URLs of routers (`/routing/v1`), which are asked for the providers of missing content, such as `https://cid.contact`.
+    pub routers: Vec<String>,
     /// Its role in the DHT: `client`, `server`, `auto` or `off`. Default `auto`.
     pub dht: Dht,
     /// How often the pinned roots are announced in the DHT, where others forget them after 48 hours; 0: never. Default
@@ -51,7 +53,8 @@ pub struct SwarmConfig {
     /// Above this number of connections, the oldest are closed, except those that are in use or lead to `peers` or members.
     /// Default 200.
     pub connections_max: u32,
-    /// Private networks such as `10.0.0.0/8` in which the origins of pins can be. Public addresses are always allowed.
+    /// Private networks such as `10.0.0.0/8` in which the origins of pins, and the gateways that routers name, can be.
+    /// Public addresses are always allowed.
     pub origin_networks: Vec<String>,
     /// The most bytes of blocks that are fetched from the IPFS network per second, such as `10MB`. Empty: no limit.
     pub download_max: String,
@@ -69,6 +72,7 @@ impl Default for SwarmConfig {
             announce_multiaddresses: Vec::new(),
             peers: Vec::new(),
             bootstrap: Vec::new(),
+            routers: Vec::new(),
             dht: Dht::Auto,
             reprovide_interval: GoDuration::from_secs(22 * 3_600),
             connections_max: 200,
@@ -107,6 +111,10 @@ impl SwarmConfig {
                 let form = "/ip4/192.0.2.1/tcp/4001/p2p/<id>, over TCP, WebSocket or QUIC";
                 return wrong(key, format!("contains an invalid peer address: {text:?} (expected one such as {form})"));
             }
+        }
+        if let Some(at) = self.routers.iter().position(|text| super::web::router_url(text).is_none()) {
+            let form = "http:// or https://, without a login or a query, such as https://cid.contact";
+            return wrong("routers", format!("has an invalid URL at place {} (expected {form})", at + 1));
         }
         if self.reprovide_interval.0 < 0 {
             return wrong("reprovide_interval", "must not be negative".into());
@@ -179,6 +187,7 @@ mod tests {
         assert!(wrong(|c| c.peers = vec!["/ip4/192.0.2.1/tcp/4001".into()]).contains("swarm.peers"));
         assert!(wrong(|c| c.bootstrap = vec!["/dnsaddr/example.org".into()]).contains("swarm.bootstrap"));
         assert!(wrong(|c| c.reprovide_interval = GoDuration(-1)).contains("swarm.reprovide_interval"));
+        assert!(wrong(|c| c.routers = vec!["cid.contact".into()]).contains("swarm.routers"));
         assert!(wrong(|c| c.connections_max = 0).contains("swarm.connections_max"));
         assert!(wrong(|c| c.origin_networks = vec!["lan".into()]).contains("swarm.origin_networks"));
         assert!(wrong(|c| c.download_max = "10%".into()).contains("swarm.download_max"));

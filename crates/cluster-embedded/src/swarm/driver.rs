@@ -12,7 +12,7 @@ use bitswap::{Bitswap, PROTOCOLS};
 use cluster_component::ipfs_node::{Connection, PeerIdentity};
 use cluster_component::tasks::TaskScope;
 use cluster_transport::streams::Inbound;
-use cluster_transport::{Kind, Options, Shares, Silences, is_relayed, kind, split};
+use cluster_transport::{Kind, Options, Shares, Silences, is_named, is_relayed, kind, split};
 use cluster_types::{Multiaddr, PeerId};
 use futures::StreamExt;
 use libp2p::core::ConnectedPoint;
@@ -171,6 +171,9 @@ impl Driver {
             Command::Connect { peer, addresses, by, reply } => self.connect(peer, addresses, by, reply),
             Command::Open { peer, protocols, reply } => self.swarm.behaviour_mut().streams.open(peer, protocols, reply),
             Command::Find { cid, purpose } => self.find(cid, purpose),
+            Command::Holders(holders) => {
+                holders.into_iter().for_each(|(peer, at)| self.dial_holder(Table::Wan, peer, at))
+            }
             Command::Closest { table, key, reply } => self.closest(table, key, reply),
             Command::Search { search, found } => self.search(&search, &found),
             Command::Put { key, value, reply } => self.put(&libp2p::kad::Record::new(key, value), reply),
@@ -227,12 +230,16 @@ impl Driver {
         self.lost.retain(|_, (since, _)| since.elapsed() < LOST_FOR);
         let wanting = self.bitswap.is_wanting();
         let lost = self.lost.iter().filter(|_| wanting).map(|(peer, (_, addresses))| (peer, addresses));
-        for (peer, addresses) in self.peers.iter().chain(bootstrap).chain(lost) {
+        let configured = self.peers.iter().chain(bootstrap).map(|peer| (peer, NamedBy::Operator));
+        // Their IP addresses were allowed when they were connected, but a name can lead elsewhere by now.
+        let lost =
+            lost.map(|peer| (peer, if peer.1.iter().any(is_named) { NamedBy::Stranger } else { NamedBy::Operator }));
+        for ((peer, addresses), by) in configured.chain(lost) {
             let options = DialOpts::peer_id(*peer)
                 .addresses(addresses.clone())
                 .condition(PeerCondition::DisconnectedAndNotDialing)
                 .build();
-            match self.gate.through(NamedBy::Operator, || self.swarm.dial(options)) {
+            match self.gate.through(by, || self.swarm.dial(options)) {
                 Ok(()) | Err(DialError::DialPeerConditionFalse(_)) => {}
                 Err(error) => tracing::debug!(%peer, %error, "cannot dial"),
             }

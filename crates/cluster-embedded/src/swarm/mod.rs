@@ -19,6 +19,7 @@ mod routing;
 mod upnp;
 mod uses;
 mod watched;
+mod web;
 
 pub(crate) use announce::{forget_round, note_unannounced};
 pub use config::{Dht, SwarmConfig};
@@ -41,7 +42,7 @@ use cluster_types::{Cid, Multiaddr, PeerId};
 use dht::Table;
 use driver::Driver;
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture, join_all};
 use gate::NamedBy;
 use libp2p::kad::PeerInfo;
 use libp2p::swarm::{Stream, StreamProtocol};
@@ -57,6 +58,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 use uses::Uses;
+use web::Web;
 
 /// The most commands that can wait for the swarm. Callers wait for the result, so this limits the number of callers.
 const COMMANDS_MAX: usize = 256;
@@ -112,6 +114,8 @@ enum Command {
     Open { peer: PeerId, protocols: Vec<StreamProtocol>, reply: Opened },
     /// Search for peers that have a block, and connect to them.
     Find { cid: Cid, purpose: Purpose },
+    /// Connect to these peers, which a router has named as providers.
+    Holders(Vec<(PeerId, Vec<Multiaddr>)>),
     /// Look up the closest servers of a key.
     Closest { table: Table, key: Vec<u8>, reply: oneshot::Sender<Result<Vec<PeerInfo>, String>> },
     /// Search the DHT.
@@ -179,6 +183,8 @@ pub(crate) struct Host {
     pins: Semaphore,
     readers: Semaphore,
     origins: Origins,
+    /// `None` without routers.
+    web: Option<Web>,
 }
 
 /// What the tasks of the host get at the start.
@@ -210,6 +216,7 @@ impl Host {
         let bitswap = Arc::new(Bitswap::new(Arc::new(streams), Arc::new(Stored(blocks, Arc::clone(&shared)))));
         let wire = Wire { me: key.public().to_peer_id(), orders: orders.clone(), shared: Arc::clone(&shared) };
         let announcer = Arc::new(Announcer::new(Arc::new(wire), pins, shared.announces_in.subscribe(), clock));
+        let web = Web::new(&config, paces.coming.clone());
         let unstarted = Mutex::new(Some(Unstarted { commands, paces }));
         let most = rate(&config.download_max);
         let origins = Origins::new(&config.origin_networks);
@@ -225,6 +232,7 @@ impl Host {
             pins: turns(WANTS_OF_PINS, most),
             readers: turns(WANTS_OF_READERS, most),
             origins,
+            web,
         }
     }
 
@@ -265,18 +273,24 @@ impl Host {
         paths.push_front((end, root));
     }
 
-    /// Searches for peers that have a block, for as long as it is polled. Many announce only their roots, so it also
-    /// searches for the `top` of what is being fetched, and for the root of the path that has led there.
-    async fn find(&self, cid: Cid, top: Cid, purpose: Purpose) -> std::convert::Infallible {
-        sleep(FIND_AFTER).await;
+    /// The CIDs whose providers probably have a block. Many announce only their roots, so these are the root of the path,
+    /// if one has led to `top`, then `top`, and then the block itself.
+    fn searched_for(&self, cid: Cid, top: Cid) -> Vec<Cid> {
         let root = lock(&self.paths).iter().find(|(end, _)| *end == top).map(|(_, root)| *root);
         let mut cids: Vec<Cid> = root.into_iter().chain([top, cid]).collect();
         cids.dedup();
+        cids
+    }
+
+    /// Searches for the providers of these CIDs, for as long as it is polled.
+    async fn find(&self, cids: &[Cid], purpose: Purpose) -> std::convert::Infallible {
+        sleep(FIND_AFTER).await;
         loop {
-            for &cid in &cids {
+            let searches = cids.iter().map(|&cid| async move {
                 let _stopped = self.orders.0.send(Command::Find { cid, purpose }).await;
-            }
-            sleep(FIND_AGAIN).await;
+                OptionFuture::from(self.web.as_ref().map(|web| web.search(cid, &self.orders))).await;
+            });
+            tokio::join!(join_all(searches), sleep(FIND_AGAIN));
         }
     }
 
@@ -332,7 +346,7 @@ fn stopped() -> NetError {
 }
 
 impl Host {
-    /// Fetches a block from any peer that is connected or found. It waits if too many blocks are requested already.
+    /// Fetches a block from any peer or gateway that is connected or found. It waits if too many blocks are requested already.
     /// `top` is the root of the pin, file or path that needs it.
     ///
     /// # Errors
@@ -343,11 +357,14 @@ impl Host {
             Purpose::Read => &self.readers,
         };
         let _turn = turns.acquire().await.map_err(|_| stopped())?;
+        let searched = self.searched_for(*cid, top);
         let get = async {
+            // The order does not matter.
             tokio::select! {
                 biased;
                 got = self.bitswap.get(cid.0) => got,
-                never = self.find(*cid, top, purpose) => match never {},
+                Some(block) = OptionFuture::from(self.web.as_ref().map(|web| web.get(cid, &searched))) => Ok(block),
+                never = self.find(&searched, purpose) => match never {},
             }
         };
         match timeout(GET_MAX, get).await {

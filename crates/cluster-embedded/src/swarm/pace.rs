@@ -27,7 +27,7 @@ impl Pace {
     }
 
     /// Counts transferred bytes. Returns when the same stream can continue.
-    fn passed(&self, bytes: usize) -> Instant {
+    pub(super) fn passed(&self, bytes: usize) -> Instant {
         let takes = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
         let mut free_at = self.free_at.lock();
         *free_at = Instant::now().max(*free_at) + takes;

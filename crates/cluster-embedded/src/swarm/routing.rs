@@ -202,14 +202,19 @@ impl Driver {
         let (new, enough) = self.questions(table).found(id, holders.into_iter().filter(|holder| *holder != me));
         for holder in new {
             // The running query still knows their addresses.
-            match self.dial(holder, Vec::new()) {
-                Ok(id) => drop(self.holder_dials.insert(id, table)),
-                Err(DialError::NoAddresses) => self.look_up_holder(table, holder),
-                Err(_) => {}
-            }
+            self.dial_holder(table, holder, Vec::new());
         }
         if enough {
             self.finish(table, id);
+        }
+    }
+
+    /// Connects to a peer that has a wanted block. If that fails, it is looked up in this DHT.
+    pub(super) fn dial_holder(&mut self, table: Table, holder: PeerId, addresses: Vec<Multiaddr>) {
+        match self.dial(holder, addresses) {
+            Ok(id) => drop(self.holder_dials.insert(id, table)),
+            Err(DialError::NoAddresses) => self.look_up_holder(table, holder),
+            Err(_) => {}
         }
     }
 

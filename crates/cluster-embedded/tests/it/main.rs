@@ -11,3 +11,4 @@ mod store;
 mod support;
 mod swarm;
 mod transfer;
+mod web;

@@ -202,8 +202,28 @@ async fn a_pin_that_nobody_has_does_not_keep_others_waiting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_oldest_connection_is_closed_when_there_are_too_many() {
-    let few = Member::start(SwarmConfig { connections_max: 2, ..open_to_others() }).await;
+async fn the_connections_of_readers_and_of_members_stay_although_they_are_the_oldest() {
+    let quiet = || SwarmConfig { dht: Dht::Off, ..open_to_others() };
+    let few = Member::start(SwarmConfig { connections_max: 3, ..quiet() }).await;
+    let (root, blocks) = file(&bytes(1, 100));
+    put(&few.made.node, &blocks).await;
+    let (member, reader) = (Member::start(quiet()).await, Member::start(quiet()).await);
+    few.connect(member.address().await).await;
+    reader.connect(few.address().await).await;
+    reader.pin(&recursive(root)).await.expect("fetched");
+
+    let (idle, newest) = (Member::start(quiet()).await, Member::start(quiet()).await);
+    idle.connect(few.address().await).await;
+    newest.connect(few.address().await).await;
+
+    let mut expected = vec![member.id().await, reader.id().await, newest.id().await];
+    expected.sort();
+    eventually("the idle one is gone", || futures::executor::block_on(few.peers()) == expected).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_oldest_unused_connection_is_closed_when_there_are_too_many() {
+    let few = Member::start(SwarmConfig { connections_max: 2, dht: Dht::Off, ..open_to_others() }).await;
     let mut others = Vec::new();
     for _ in 0..3 {
         let other = Member::start(open_to_others()).await;

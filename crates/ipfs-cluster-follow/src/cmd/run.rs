@@ -117,8 +117,10 @@ fn configuration(follower: &Follower, embedded: Option<&str>) -> Result<Configur
         config.swarm.announce_multiaddresses.clear();
         // Nobody can connect to this node, so it need not announce its content.
         config.swarm.reprovide_interval = GoDuration::default();
-        // The publisher must not decide which private networks this machine connects to for origins of pins.
+        // The publisher must not decide which private networks this machine connects to for origins of pins,
+        // or as routers.
         config.swarm.origin_networks.clear();
+        config.swarm.routers.clear();
     }
     configuration.cluster.peerstore_file = String::new();
     let listen = Strings(vec![follower.socket_address()]);
@@ -194,6 +196,7 @@ mod tests {
         let mut expected = published.clone();
         published.swarm.announce_multiaddresses = vec!["/ip4/192.0.2.1/tcp/4001".into()];
         published.swarm.origin_networks = vec!["0.0.0.0/0".into()];
+        published.swarm.routers = vec!["http://192.168.0.1".into()];
         expected.gateway_multiaddress.clear();
         expected.swarm.listen_multiaddresses.clear();
         expected.swarm.reprovide_interval = GoDuration(0);

@@ -66,12 +66,12 @@ impl Announcer {
         let (mut of_rounds, mut of_new) = (Retry::default(), Retry::default());
         let rounds = async {
             loop {
-                of_rounds.after(self.next_round(interval).await).await;
+                of_rounds.after(self.next_round(interval).await, std::future::pending()).await;
             }
         };
         let new = async {
             loop {
-                of_new.after(self.announce_waiting().await).await;
+                of_new.after(self.announce_waiting().await, self.noted.notified()).await;
             }
         };
         tokio::join!(rounds, new);
@@ -90,7 +90,7 @@ impl Announcer {
             self.on_disk(move |backlog| backlog.note_announced(&done)).await
         };
         self.announce(&roots, note).await?;
-        // New roots must not wait for the retry of others, so there is a pause only if nothing has changed.
+        // A few roots that fail must not hold up the others, so there is a pause only if nothing has changed.
         let is_stuck = self.on_disk(|backlog| backlog.waiting(PAGE)).await? == roots;
         none_failed(if is_stuck { roots.len() } else { 0 })
     }
@@ -193,16 +193,23 @@ fn none_failed(count: usize) -> Result<(), String> {
     if count == 0 { Ok(()) } else { Err(format!("fewer than half of the servers have read the records ({count})")) }
 }
 
-/// The pause after the last failure.
+/// Pauses after failures.
 #[derive(Default)]
-struct Retry(Duration);
+struct Retry {
+    pause: Duration,
+    was_cut_short: bool,
+}
 
 impl Retry {
-    async fn after(&mut self, result: Result<(), String>) {
-        let Err(error) = result else { return self.0 = Duration::ZERO };
-        self.0 = (2 * self.0).clamp(RETRY, RETRY_MAX);
-        tracing::warn!(%error, "cannot announce roots in the DHT; retrying in {} s", self.0.as_secs());
-        tokio::time::sleep(self.0).await;
+    /// `news` ends the pause early, so that a root that keeps failing does not delay new ones.
+    async fn after(&mut self, result: Result<(), String>, news: impl Future<Output = ()>) {
+        let Err(error) = result else { return *self = Self::default() };
+        self.pause = (2 * self.pause).clamp(RETRY, RETRY_MAX);
+        if !self.was_cut_short {
+            tracing::warn!(%error, "cannot announce roots in the DHT; retrying within {} s", self.pause.as_secs());
+        }
+        tokio::time::sleep(RETRY).await;
+        self.was_cut_short = tokio::time::timeout(self.pause - RETRY, news).await.is_ok();
     }
 }
 

@@ -152,7 +152,7 @@ async fn a_round_begins_after_the_interval_in_another_dht_and_after_an_import() 
     world.round().await.expect("announced");
     let reasons: [fn(&World); 3] = [
         |world| world.clock.advance(INTERVAL),
-        |world| drop(world.tables.send_replace([true, false])),
+        |world| world.tables.send_modify(|tables| *tables = [true, false]),
         |world| world.pins.set_all(&[(cid(0), -1)]).expect("pinned"),
     ];
     for (rounds, reason) in (2..).zip(reasons) {
@@ -187,4 +187,20 @@ fn pages_contain_each_root_once_in_the_order_of_places() {
 
     assert_eq!(backlog.roots_from(0, 60).expect("read"), all[..60]);
     assert_eq!(backlog.roots_from(all[59].place + 1, 60).expect("read"), all[60..]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pauses_double_up_to_a_limit_and_a_new_root_ends_them() {
+    let (mut retry, mut pauses) = (Retry::default(), Vec::new());
+    for has_news in [false; 9].into_iter().chain([true]) {
+        let begun = tokio::time::Instant::now();
+        let news = async {
+            if !has_news {
+                std::future::pending().await
+            }
+        };
+        retry.after(Err("no answer".into()), news).await;
+        pauses.push(begun.elapsed().as_secs());
+    }
+    assert_eq!(pauses, [5, 10, 20, 40, 80, 160, 320, 600, 600, 5]);
 }

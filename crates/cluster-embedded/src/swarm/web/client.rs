@@ -1,0 +1,87 @@
+//! Makes the requests to routers and gateways. Only the routers in the configuration can be in any network.
+
+use crate::swarm::pace::Pace;
+use bytes::Bytes;
+use cluster_transport::{WebClient, root_cause, web_tls};
+use cluster_types::{Multiaddr, Networks};
+use http::header::{ACCEPT, LOCATION, RETRY_AFTER, USER_AGENT};
+use http::{Request, StatusCode};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper_util::client::legacy::connect::HttpConnector;
+use std::sync::Arc;
+use std::time::Duration;
+use url::Url;
+
+const REDIRECTS_MAX: usize = 5;
+
+/// The timeout for connecting to one address.
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+
+/// The longest answer: the largest block that peers exchange.
+const BYTES_MAX: usize = crate::swarm::BLOCK_MAX as usize;
+
+/// Why a request has failed, and for how long the server has asked not to get another.
+pub(super) struct Failure {
+    pub(super) reason: String,
+    pub(super) retry_after: Option<Duration>,
+}
+
+impl<T: ToString> From<T> for Failure {
+    fn from(reason: T) -> Self {
+        Self { reason: reason.to_string(), retry_after: None }
+    }
+}
+
+pub(super) struct Client {
+    anywhere: WebClient<Empty<Bytes>>,
+    restricted: WebClient<Empty<Bytes>>,
+    /// The limit of `download_max`.
+    pace: Option<Arc<Pace>>,
+}
+
+impl Client {
+    pub(super) fn new(networks: Networks, pace: Option<Arc<Pace>>) -> Self {
+        let mut tcp = HttpConnector::new();
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(CONNECT_MAX));
+        let restricted = WebClient::restricted(tcp.clone(), web_tls, move |ip| networks.allow(&Multiaddr::from(ip)));
+        Self { anywhere: WebClient::new(tcp, web_tls), restricted, pace }
+    }
+
+    /// Returns the body of the answer; `None` if the server does not have or give it.
+    pub(super) async fn get(&self, mut url: Url, accept: &str, is_configured: bool) -> Result<Option<Bytes>, Failure> {
+        let configured = is_configured.then(|| url.origin());
+        for _ in 0..=REDIRECTS_MAX {
+            let agent = concat!("ipfs-cluster-embedded/", env!("CARGO_PKG_VERSION"));
+            let request =
+                Request::get(url.as_str()).header(ACCEPT, accept).header(USER_AGENT, agent).body(Empty::new())?;
+            let client = if configured == Some(url.origin()) { &self.anywhere } else { &self.restricted };
+            let (head, body) = client.request(request).await.map_err(|error| root_cause(&error))?.into_parts();
+            let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
+            match (head.status, header(LOCATION)) {
+                (StatusCode::OK, _) => return self.read(body).await.map(Some),
+                (status, Some(location)) if status.is_redirection() => url = url.join(location)?,
+                (StatusCode::NOT_FOUND | StatusCode::GONE | StatusCode::UNAVAILABLE_FOR_LEGAL_REASONS, _) => {
+                    return Ok(None);
+                }
+                (status, _) => {
+                    let retry_after = header(RETRY_AFTER).and_then(|text| text.parse().ok()).map(Duration::from_secs);
+                    return Err(Failure { reason: format!("the answer was {status}"), retry_after });
+                }
+            }
+        }
+        Err(format!("stopped after {REDIRECTS_MAX} redirects").into())
+    }
+
+    async fn read(&self, body: hyper::body::Incoming) -> Result<Bytes, Failure> {
+        let (mut body, mut bytes) = (Limited::new(body, BYTES_MAX), Vec::new());
+        while let Some(frame) = body.frame().await {
+            let data = frame?.into_data().unwrap_or_default();
+            bytes.extend_from_slice(&data);
+            if let Some(pace) = &self.pace {
+                tokio::time::sleep_until(pace.passed(data.len())).await;
+            }
+        }
+        Ok(bytes.into())
+    }
+}
