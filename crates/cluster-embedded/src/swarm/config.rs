@@ -138,7 +138,9 @@ const RATE_MIN: u64 = 100_000;
 /// Returns what is wrong with a limit of bytes per second.
 pub(crate) fn check_rate(text: &str) -> Result<(), String> {
     if !text.is_empty() && rate(text).is_none_or(|rate| rate < RATE_MIN) {
-        return Err(format!("is not a rate: {text:?} (such as 10MB, at least 100kB, or empty)"));
+        return Err(format!(
+            "is not a rate of at least 100kB: {text:?} (use bytes per second, such as 10MB, or leave it empty)"
+        ));
     }
     Ok(())
 }

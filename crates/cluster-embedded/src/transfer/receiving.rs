@@ -3,6 +3,7 @@
 use super::traffic::Credit;
 use crate::frames::{Frames, frames};
 use crate::node::Node;
+use crate::store::BlockError;
 use crate::swarm::Purpose;
 use bytes::Bytes;
 use cluster_component::errors::ConnectorError;
@@ -26,6 +27,9 @@ const BATCH_BYTES: usize = 2 << 20;
 
 /// What a section counts in addition to its bytes, because there can be very many small ones.
 const SECTION_BYTES: usize = 256;
+
+/// How many of the next blocks are looked up after a batch that brought nothing new.
+const LOOK_AHEAD: usize = 1_024;
 
 /// How often the holder is notified that a reader waits.
 const NOTIFY_EVERY: Duration = Duration::from_millis(100);
@@ -152,9 +156,14 @@ impl Transfer {
         self.batch_bytes = 0;
         let storing = self.node.blocking(move |node| {
             let mut blocks = Vec::new();
-            let checked = receiver.receive(&sections, |cid| node.has(cid), &mut blocks).map(|()| receiver);
+            let checked = receiver.receive(&sections, |cid| node.has(cid), &mut blocks);
             let blocks: Vec<_> = blocks.into_iter().map(|block| (block.cid, block.data)).collect();
-            node.store.put_counting(&blocks).map(|stored| (stored, !blocks.is_empty(), checked))
+            let stored = node.store.put_counting(&blocks)?;
+            // A reader or another pin is fetching the same blocks, and may be far ahead.
+            if stored.blocks == 0 && !blocks.is_empty() {
+                receiver.skip_stored(LOOK_AHEAD, |cid| node.has(cid));
+            }
+            Ok::<_, BlockError>((stored, !blocks.is_empty(), checked.map(|()| receiver)))
         });
         // The order does not matter: filling never ends.
         let (stored, has_blocks, checked): (_, _, Result<Receiver, WrongBlock>) = tokio::select! {

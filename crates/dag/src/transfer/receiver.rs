@@ -73,6 +73,12 @@ impl Receiver {
         Ok(())
     }
 
+    /// Skips those of the next `most` wants whose blocks were stored since their parents arrived.
+    pub fn skip_stored(&mut self, most: usize, mut is_stored: impl FnMut(&Cid) -> bool) {
+        let next = self.stack.entries.iter_mut().rev().filter(|entry| !entry.is_skipped).take(most);
+        skip(next.filter(|entry| is_stored(&entry.want.cid)), &mut self.skips);
+    }
+
     /// Skips everything before this block. Returns `false`, and skips nothing, if the block is not expected.
     pub fn skip_to(&mut self, cid: &Cid) -> bool {
         let entries = &mut self.stack.entries;

@@ -292,6 +292,26 @@ fn copy_max_limits_pins_with_both_protocols_but_no_reader() {
 }
 
 #[test]
+fn a_limited_pin_skips_what_a_reader_has_fetched_meanwhile() {
+    let (mut world, (root, blocks)) = (World::new(1), file(&bytes(1, 3_000_000)));
+    world.node(&blocks);
+    let node = world.node_with(EmbeddedConfig { copy_max: "100kB".into(), ..EmbeddedConfig::default() }, &[]);
+    let clock = world.scheduler.clock(0);
+
+    let (pinned, secs) = world.run(async move {
+        let reading = async {
+            cluster_component::ports::sleep(&*clock, Duration::from_secs(1)).await;
+            read(&node, root).await
+        };
+        let pin = recursive(root);
+        futures::join!(node.pin(&pin, None), reading).0
+    });
+
+    pinned.expect("pinned");
+    assert!(secs < 15.0, "{secs} s, of 30 that the limit alone would take");
+}
+
+#[test]
 fn a_reader_goes_before_the_pins_of_its_peer_and_of_others() {
     for at_same_peer in [true, false] {
         let files: Vec<_> = (0..4).map(|n| file(&bytes(n, 3_000_000))).collect();
