@@ -3,6 +3,7 @@
 use super::survey::{Place, Survey, Zone, place};
 use crate::swarm::dht::Table;
 use async_trait::async_trait;
+use cluster_component::memory::scaled;
 use cluster_types::Cid;
 use futures::{Stream, StreamExt, stream};
 use libp2p::kad::PeerInfo;
@@ -11,8 +12,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// How many regions are worked on at a time. Each needs about 50 connections.
+/// How many regions are worked on at a time. Each needs about 50 connections, and 20 MB with them.
 const REGIONS_AT_ONCE: usize = 16;
+
+/// The same for each 512 MiB of the peer's memory.
+const REGIONS_PER_UNIT: usize = 4;
 
 /// How many servers of a region are written to at a time.
 const SERVERS_AT_ONCE: usize = 20;
@@ -62,7 +66,8 @@ pub(in crate::swarm) struct Sweep {
 
 impl Sweep {
     pub(super) fn new(requests: Arc<dyn Requests>, table: Table) -> Self {
-        Self { requests, table, bits: Mutex::default(), turns: Semaphore::new(REGIONS_AT_ONCE) }
+        let turns = Semaphore::new(scaled(REGIONS_PER_UNIT).min(REGIONS_AT_ONCE));
+        Self { requests, table, bits: Mutex::default(), turns }
     }
 
     /// Announces sorted roots, and returns the outcomes in their order.
