@@ -62,7 +62,8 @@ impl RaftConsensus {
                 Answer::Done => return Ok(()),
                 Answer::NotLeader(leader) => {
                     said = format!("{asked} is not the leader");
-                    named = leader;
+                    // Until their next election, the members still name a leader that was removed and now joins again.
+                    named = leader.filter(|leader| *leader != self.me());
                 }
                 Answer::Refused(reason) => return Err(ConsensusError::Busy(reason)),
                 _ => said = format!("{asked} sent an unexpected response"),
