@@ -4,7 +4,7 @@ use super::survey::Survey;
 use super::{Choice, Planner};
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
-use cluster_core::allocate::facts::{Facts, Reach};
+use cluster_core::allocate::facts::{Facts, Fate, Reach};
 use cluster_core::allocate::plan::{Case, Goal, Held, Plan, plan};
 use cluster_core::allocate::room::Room;
 use cluster_types::{Cid, Edit, PeerId, Pin, PinInfoShort, TrackerStatus};
@@ -63,8 +63,11 @@ impl<'a> Pass<'a> {
         Ok(plans.filter(|(pin, allocations)| *allocations != pin.allocations).collect())
     }
 
+    /// The errors of a peer that has just started do not count, unless a draining peer waits for the copy.
     fn copies(&self, survey: &Survey, cid: &Cid) -> BTreeMap<PeerId, Held> {
-        let failing = survey.of(cid).filter(|(peer, at)| keeps_failing(at) && self.planner.roster.is_steady(peer));
+        let is_awaited = survey.holders(cid).any(|peer| self.choice.facts.of(peer).fate == Fate::Drains);
+        let counts = |peer: &PeerId| is_awaited || self.planner.roster.is_steady(peer);
+        let failing = survey.of(cid).filter(|(peer, at)| keeps_failing(at) && counts(peer));
         let failing = failing.map(|(peer, _)| (*peer, Held::Failing));
         failing.chain(survey.holders(cid).map(|peer| (*peer, Held::Complete))).collect()
     }

@@ -25,7 +25,7 @@ use std::time::Duration;
 /// up to the interval at which the pins are checked anyway.
 const LOOKED_EVERY: Duration = Duration::from_secs(2);
 
-/// While pins are allocated to draining peers, a pass runs at least this often.
+/// While a peer drains, a pass runs at least this often, and asks for failed pins.
 const DRAINED_EVERY: Duration = Duration::from_secs(30);
 
 /// After this many passes in a row that have left pins to other peers, this peer moves them itself. The closest peer
@@ -48,8 +48,8 @@ struct Repairs<'a> {
     next_pass: Duration,
     backoff: Duration,
     left_to_others: u32,
-    /// When the peers are asked for their failed pins, and how often that was done.
-    next_failures: Duration,
+    /// When the peers were last asked for their failed pins, and how often that was done.
+    asked_at: Duration,
     round: usize,
     /// Since when a majority is present, and whether this peer has had their pinset since.
     majority: Option<(Duration, bool)>,
@@ -85,7 +85,7 @@ impl Planner {
             next_pass: Duration::ZERO,
             backoff: LOOKED_EVERY,
             left_to_others: 0,
-            next_failures: self.clock.now().mono + self.config.state_sync_interval.get(),
+            asked_at: self.clock.now().mono,
             round: 0,
             majority: None,
         };
@@ -139,13 +139,22 @@ impl Repairs<'_> {
             // The peers that could take the pins may not have published their metrics yet.
             _ => self.back_off(),
         }
-        if !config.disable_repinning && self.majority.is_some() {
-            self.next_pass = self.next_pass.min(self.next_failures);
+        if let Some(due) = self.next_failures() {
+            self.next_pass = self.next_pass.min(due);
         }
         if self.seen.draining_pins > 0 {
             self.next_pass = self.next_pass.min(self.now() + DRAINED_EVERY);
         }
         Ok(())
+    }
+
+    /// When the peers are asked for their failed pins. A draining peer waits for the new copies of its pins, so then
+    /// they are asked often, and also without repinning.
+    fn next_failures(&self) -> Option<Duration> {
+        let Planner { roster, config, .. } = self.planner;
+        let usual = (!config.disable_repinning).then(|| config.state_sync_interval.get());
+        let every = usual.into_iter().chain((!roster.draining().is_empty()).then_some(DRAINED_EVERY)).min()?;
+        self.majority.map(|_| self.asked_at + every)
     }
 
     fn back_off(&mut self) {
@@ -186,9 +195,11 @@ impl Repairs<'_> {
             pass.needs_source = self.majority.is_none();
             self.move_placed(&mut pass, &actors, wanted, Goal::Copies, &mut done).await?;
         }
+        let mut pass = Pass::new(planner, facts);
         if repins && self.majority.is_some() {
-            let mut pass = Pass::new(planner, facts);
             self.restore_sites(&mut pass, &actors, &mut done).await?;
+        }
+        if self.next_failures().is_some_and(|due| due <= self.now()) {
             self.leave_failing(&mut pass, &actors, &mut done).await?;
         }
         Ok(done)
@@ -269,15 +280,12 @@ impl Repairs<'_> {
         done: &mut Done,
     ) -> Result<(), ClusterError> {
         let planner = self.planner;
-        if self.now() < self.next_failures {
-            return Ok(());
-        }
-        self.next_failures = self.now() + planner.config.state_sync_interval.get();
+        self.asked_at = self.now();
         self.round += 1;
         // Most failed pins have no provider, so no peer can move them. This peer therefore does not track whether the
         // responsible peer acts: every few rounds, it handles all failed pins itself.
         let actors = if self.round.is_multiple_of(LEFT_TO_OTHERS_MAX as usize) { &None } else { actors };
-        let up: Vec<PeerId> = pass.choice.facts.up().filter(|peer| planner.roster.is_steady(peer)).copied().collect();
+        let up: Vec<PeerId> = pass.choice.facts.up().copied().collect();
         let asked = up.iter().cycle().skip(self.round * ASKED_FOR_FAILURES % up.len().max(1));
         for peer in asked.take(ASKED_FOR_FAILURES.min(up.len())).copied().collect::<Vec<_>>() {
             let mut pages = planner.rpc.stream::<TrackerRpc::StatusAll>(Target::Peer(peer), TrackerStatus::ERROR);

@@ -186,6 +186,26 @@ fn a_pin_leaves_a_peer_at_which_it_keeps_failing_unless_it_fails_everywhere() {
 }
 
 #[test]
+fn a_drain_does_not_wait_for_a_new_holder_that_keeps_failing() {
+    for repins in [false, true] {
+        let cluster = Cluster::of(3, &Setup { repins, ..setup(1, 1) });
+        // Whichever peer gets the pins first, one of them fails there.
+        for (item, number) in [(1, 0), (2, 1), (3, 0), (4, 1)] {
+            cluster.peers[number].daemon.world().unpinnable.insert(cid(item), "no room is left".into());
+            cluster.pin_with(item, &[2], PinOptions::default());
+        }
+        cluster.run(5);
+
+        let leaving = cluster.id(2);
+        cluster.ask(0, move |c| async move { c.peer_remove(leaving).await }).expect("draining");
+        cluster.run(90);
+
+        assert!(cluster.is_removed(2), "repinning: {repins}");
+        assert_eq!([1, 2, 3, 4].map(|item| cluster.allocated(item)), [[1], [0], [1], [0]]);
+    }
+}
+
+#[test]
 fn a_removal_waits_for_a_failed_pin_only_if_the_peer_has_blocks_of_it() {
     for has_blocks in [false, true] {
         let cluster = Cluster::of(3, &setup(-1, -1));
