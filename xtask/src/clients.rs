@@ -9,7 +9,8 @@ use std::process::Command;
 const PYTHON: &str = "schemathesis==4.32.5";
 
 /// Installed from npm.
-const JAVASCRIPT: [&str; 7] = [
+const JAVASCRIPT: [&str; 8] = [
+    "@helia/verified-fetch@8.0.4",
     "@nftstorage/ipfs-cluster@5.0.1",
     "@ipfs-shipyard/pinning-service-compliance@1.8.1",
     "playwright-core@1.64.1",

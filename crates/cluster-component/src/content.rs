@@ -6,7 +6,7 @@ use crate::errors::ConnectorError;
 use crate::ipfs_node::IpfsNode;
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_types::{Cid, GoDuration, IpfsPath, PeerId, Timestamp};
+use cluster_types::{Cid, GoDuration, IpfsPath, Multiaddr, PeerId, Timestamp};
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use std::ops::Range;
@@ -100,6 +100,15 @@ where
 #[must_use]
 pub fn is_missing_link(error: &ConnectorError) -> bool {
     matches!(error, ConnectorError::NotFound(text) if text.starts_with("no link named "))
+}
+
+/// Who serves some content of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Providers {
+    /// The ID of this node, if its gateway does.
+    pub gateway: Option<PeerId>,
+    /// The IPFS nodes that have pinned it, with their addresses.
+    pub nodes: Vec<(PeerId, Vec<Multiaddr>)>,
 }
 
 /// An entry of a directory.
@@ -252,6 +261,22 @@ pub trait Content: Send + Sync + 'static {
     /// could be fetched.
     async fn lookup(&self, name: String) -> Result<NameTarget, ConnectorError> {
         Err(ConnectorError::Forbidden(format!("cannot resolve /ipns/{name}: this node resolves /ipfs/ paths only")))
+    }
+
+    /// Checks a path before its name is looked up. The other methods check CIDs, and paths that begin with one.
+    ///
+    /// # Errors
+    /// [`ConnectorError::Blocked`] when a denylist names it.
+    fn check_allowed(&self, _path: &IpfsPath) -> Result<(), ConnectorError> {
+        Ok(())
+    }
+
+    /// Who in the cluster serves a block. By default nobody is known.
+    ///
+    /// # Errors
+    /// When this could not be determined.
+    async fn providers(&self, _cid: &Cid) -> Result<Providers, ConnectorError> {
+        Ok(Providers::default())
     }
 
     /// The other interfaces of the node that has this content, if it has them.

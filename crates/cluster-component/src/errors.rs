@@ -89,6 +89,9 @@ pub enum ConnectorError {
     /// The requested object does not exist.
     #[error("{0}")]
     NotFound(String),
+    /// A denylist names the content.
+    #[error("{0}")]
+    Blocked(String),
 }
 
 impl ConnectorError {

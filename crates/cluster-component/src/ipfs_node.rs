@@ -84,7 +84,7 @@ pub trait Keys: Send + Sync + 'static {
 /// When a search for the records of a name ends, at the latest. The best record so far is then used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct NameSearch {
-    /// After this many valid records. `None`: any number.
+    /// After this many valid records. `None`: the default of the node.
     pub records: Option<u64>,
     /// After this time. `None`: the node's default.
     pub time: Option<Duration>,

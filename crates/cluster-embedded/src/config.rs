@@ -24,6 +24,10 @@ pub struct EmbeddedConfig {
     /// Whether the gateway needs the login of a user of the cluster or of the REST API. Default `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub gateway_login: bool,
+    /// Whether the gateway serves only blocks that members of the cluster have, and fetches none from the IPFS network.
+    /// Default `false`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub gateway_cluster_only: bool,
     /// How long the gateway waits for a missing block, if `ipfs_request_timeout` is not shorter. Default `25s`.
     pub gateway_timeout: GoDuration,
     /// The DNS servers for DNSLink records, such as `10.0.0.2` or `10.0.0.2:5300`. Empty: those of the system.
@@ -60,6 +64,7 @@ impl Default for EmbeddedConfig {
             gateway_domains: Vec::new(),
             gateway_dnslink: true,
             gateway_login: false,
+            gateway_cluster_only: false,
             gateway_timeout: GoDuration::from_secs(25),
             dnslink_servers: Vec::new(),
             storage_max: "90%".into(),
@@ -96,8 +101,13 @@ fn name_server(text: &str) -> Option<SocketAddr> {
 impl ComponentConfig for EmbeddedConfig {
     const SECTION: Section = Section::IpfsConnector;
     const KEY: &'static str = "embedded";
-    const HIDDEN: &'static [(&'static str, &'static str)] =
-        &[("gateway_domains", "[]"), ("gateway_login", "false"), ("dnslink_servers", "[]"), ("unpin_disable", "false")];
+    const HIDDEN: &'static [(&'static str, &'static str)] = &[
+        ("gateway_domains", "[]"),
+        ("gateway_login", "false"),
+        ("gateway_cluster_only", "false"),
+        ("dnslink_servers", "[]"),
+        ("unpin_disable", "false"),
+    ];
     const MAY_BE_EMPTY: &'static [&'static str] = &["gateway_multiaddress", "copy_max"];
 
     fn validate(&self) -> Result<(), ConfigError> {

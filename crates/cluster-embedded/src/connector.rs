@@ -2,6 +2,7 @@
 
 use crate::config::EmbeddedConfig;
 use crate::delivered::Delivered;
+use crate::deny::Denylists;
 use crate::grace::{Grace, UPLOAD_GRACE};
 use crate::identity;
 use crate::listing;
@@ -26,6 +27,7 @@ use cluster_component::metrics::Metrics;
 use cluster_component::ports::{BlockExchange, Clock, LocalBlocks};
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{Spawn, TaskScope};
+use cluster_types::explain::Announcement;
 use cluster_types::store::{Datastore, StoreError};
 use cluster_types::{Cid, IpfsId, IpfsPath, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
 use futures::stream::BoxStream;
@@ -36,6 +38,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 
 /// The number of pins that are read from the pinset at a time.
 const ROOTS: usize = 1_000;
@@ -54,6 +57,8 @@ const GC_ROWS_MAX: usize = 10_000_000;
 pub struct Parts {
     /// The folder of the node.
     pub folder: PathBuf,
+    /// The folder of the denylists.
+    pub denylists: Option<PathBuf>,
     /// The index of blocks, and the pins.
     pub store: Arc<dyn Datastore>,
     /// The clock.
@@ -71,7 +76,7 @@ pub struct Parts {
 impl Parts {
     /// The parts of a node that belongs to no cluster.
     pub fn alone(folder: PathBuf, store: Arc<dyn Datastore>, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Self {
-        Self { folder, store, clock, spawn, exchange: None, wanted: None, metrics: Arc::default() }
+        Self { folder, denylists: None, store, clock, spawn, exchange: None, wanted: None, metrics: Arc::default() }
     }
 }
 
@@ -109,6 +114,7 @@ impl Embedded {
     pub fn open(config: EmbeddedConfig, parts: Parts) -> Result<Self, StartError> {
         let failed = |reason: String| StartError { component: "embedded", reason };
         let segments = parts.folder.join("segments");
+        let denied = Arc::new(Denylists::open(parts.denylists).map_err(failed)?);
         marker::check_or_make(&parts.folder, &*parts.store).map_err(|e| failed(e.to_string()))?;
         let key = identity::load_or_make(&parts.folder.join("key")).map_err(|e| failed(e.to_string()))?;
         let store = Blockstore::open(&segments, Arc::clone(&parts.store), limits(&config));
@@ -118,7 +124,8 @@ impl Embedded {
         let (keys, datastore) = (Keystore::new(parts.folder.join("keys"), key.clone()), Arc::clone(&parts.store));
         let (editing, reports) = Default::default();
         let traffic = Traffic::new(crate::swarm::rate(&config.copy_max), Arc::clone(&parts.clock));
-        let own = Arc::new(Own { keys, datastore, wanted: parts.wanted, editing, reports, traffic });
+        let statuses = Semaphore::new(crate::providers::STATUSES_AT_ONCE);
+        let own = Arc::new(Own { keys, datastore, wanted: parts.wanted, editing, reports, traffic, denied, statuses });
         let (mut pins, clock) = (Pins::new(Arc::clone(&parts.store)), parts.clock);
         if swarm.announces() {
             pins = pins.announced();
@@ -127,7 +134,8 @@ impl Embedded {
             tracing::warn!(%error, "cannot note that the embedded IPFS node has stopped announcing its roots");
         }
         let rows = (parts.store, pins.clone());
-        let host = || Arc::new(Host::new(key, swarm.clone(), Arc::clone(&store), rows, Arc::clone(&clock)));
+        let blocks = (Arc::clone(&store), Arc::clone(&own.denied));
+        let host = || Arc::new(Host::new(key, swarm.clone(), blocks, rows, Arc::clone(&clock)));
         let outside = swarm.enabled.then(host);
         let (sources, names) = (Sources::new(parts.exchange, outside), Arc::new(Names::new(config.name_servers())));
         let node = Node {
@@ -167,7 +175,15 @@ impl Embedded {
         self.unpins.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Its content, for the gateway.
+    /// Its content, as the configuration lets the gateway read it.
+    #[must_use]
+    pub fn gateway_content(&self) -> Arc<dyn Content> {
+        let config = &self.node.config;
+        let node = if config.gateway_cluster_only { self.node.of_cluster() } else { self.node.for_clients() };
+        Arc::new(crate::content::EmbeddedContent::new(Arc::new(node.within(config.gateway_timeout))))
+    }
+
+    /// Its content, for clients.
     #[must_use]
     pub fn content(&self) -> Arc<dyn Content> {
         Arc::new(crate::content::EmbeddedContent::new(Arc::new(self.node.for_clients())))
@@ -238,7 +254,7 @@ struct OwnBlocks(Arc<Node>);
 
 impl LocalBlocks for OwnBlocks {
     fn get(&self, cid: &Cid) -> Option<Bytes> {
-        self.0.store.get(cid).ok().flatten()
+        self.0.offered(cid)
     }
 
     fn transfers(&self) -> Option<cluster_component::ports::Serve> {
@@ -262,6 +278,7 @@ impl Component for Embedded {
             tasks.spawn_until_stopped("ipfs upkeep", Arc::clone(&self).keep_room());
         }
         tasks.spawn_until_stopped("ipfs damage", Arc::clone(&self.node).watch_for_damage());
+        tasks.spawn_until_stopped("ipfs denylists", Arc::clone(&self.node).watch_denylists());
         let this = Arc::clone(&self);
         tasks.spawn_until_stopped("ipfs uploads", async move { this.delivered.watch(&*this.node.clock).await });
         match &self.node.sources.outside {
@@ -366,6 +383,7 @@ impl IpfsConnector for Embedded {
 
     async fn resolve(&self, path: &str) -> Result<Cid, ConnectorError> {
         let path = IpfsPath::parse_lenient(path).map_err(|e| ConnectorError::Invalid(e.to_string()))?;
+        self.node.own.denied.check_path(&path)?;
         let path = rooted(&path, |name| self.node.lookup(name)).await?;
         Ok(self.node.follow(path.root, &path.names).await?.cid)
     }
@@ -432,6 +450,20 @@ impl IpfsConnector for Embedded {
 
     fn damage(&self) -> BoxStream<'static, Damage> {
         Arc::clone(&self.node).damage()
+    }
+
+    fn check_allowed(&self, cid: &Cid) -> Result<(), ConnectorError> {
+        self.node.own.denied.check(cid).map_err(crate::deny::Denied::with_rule)
+    }
+
+    async fn announcement(&self, root: &Cid) -> Result<Announcement, ConnectorError> {
+        let Some(host) = &self.node.sources.outside else { return Ok(Announcement::default()) };
+        host.announcement(*root).await.map_err(ConnectorError::Unavailable)
+    }
+
+    async fn announces_late(&self) -> Result<bool, ConnectorError> {
+        let Some(host) = &self.node.sources.outside else { return Ok(false) };
+        host.announces_late().await.map_err(ConnectorError::Unavailable)
     }
 }
 

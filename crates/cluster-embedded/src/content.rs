@@ -8,11 +8,12 @@ use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::component::BlockLease;
 use cluster_component::content::{
-    CarScope, Content, ContentBytes, ContentEntry, ContentKind, ContentStat, Duplicates, NameTarget, Resolved,
+    CarScope, Content, ContentBytes, ContentEntry, ContentKind, ContentStat, Duplicates, NameTarget, Providers,
+    Resolved,
 };
 use cluster_component::errors::ConnectorError;
 use cluster_component::ipfs_node::IpfsNode;
-use cluster_types::{Cid, GoDuration, PeerId, Timestamp};
+use cluster_types::{Cid, GoDuration, IpfsPath, PeerId, Timestamp};
 use dag::links::{LinksError, Walk};
 use dag::read::{self, FileReader, List, ReadError, Resolve};
 use dag::transfer::Want;
@@ -54,11 +55,24 @@ fn unreadable(error: ReadError) -> ConnectorError {
 impl Node {
     /// Follows a path below a root.
     pub(crate) async fn follow(self: &Arc<Self>, root: Cid, names: &str) -> Result<Resolved, ConnectorError> {
-        let mut resolve = Resolve::new(*root, names);
+        let mut resolve = self.begin_path(root, names).await?;
         if resolve.need().is_some() {
             resolve = self.blocking(|node| node.follow_stored(resolve)).await?;
         }
         self.follow_seeing(resolve, &mut |_, _| {}).await
+    }
+
+    /// Fails if this reader must not get the path.
+    async fn begin_path(self: &Arc<Self>, root: Cid, names: &str) -> Result<Resolve, ConnectorError> {
+        self.own.denied.check_below(&root, names)?;
+        // Anybody can put a page into a CID. Clients probe gateways with the empty one.
+        let is_inline = root.hash().code() == 0 && !root.hash().digest().is_empty();
+        if is_inline && self.sources.is_cluster_only && self.pinned_form(root).await?.is_none() {
+            return Err(ConnectorError::NotFound(format!(
+                "the content in the CID {root} is not pinned in this cluster"
+            )));
+        }
+        Ok(Resolve::new(*root, names))
     }
 
     /// Follows a path as far as its blocks are stored. Changing threads for each of them would take longer than that.
@@ -84,7 +98,10 @@ impl Node {
             see(Cid(cid), &data);
             resolve.supply(&data).map_err(unreadable)?;
         }
-        self.sources.outside.iter().for_each(|host| host.note_path(root, Cid(resolve.here())));
+        self.own.denied.check(&resolve.here())?;
+        if let Some(host) = self.sources.fetched_outside().filter(|_| resolve.here() != *root) {
+            host.note_path(root, Cid(resolve.here()));
+        }
         Ok(Resolved { cid: Cid(resolve.here()), passed: resolve.passed().iter().copied().map(Cid).collect() })
     }
 
@@ -134,7 +151,7 @@ impl Content for EmbeddedContent {
     }
 
     async fn locate(&self, root: &Cid, names: &str) -> Result<(Cid, Vec<String>), ConnectorError> {
-        let mut resolve = Resolve::new(**root, names);
+        let mut resolve = self.node.begin_path(*root, names).await?;
         while let Some(cid) = resolve.need() {
             match resolve.supply(&self.node.read_block(Cid(cid)).await?) {
                 Err(ReadError::WithinBlock(_)) => break,
@@ -157,6 +174,14 @@ impl Content for EmbeddedContent {
 
     async fn lookup(&self, name: String) -> Result<NameTarget, ConnectorError> {
         self.node.lookup(name).await
+    }
+
+    fn check_allowed(&self, path: &IpfsPath) -> Result<(), ConnectorError> {
+        Ok(self.node.own.denied.check_path(path)?)
+    }
+
+    async fn providers(&self, cid: &Cid) -> Result<Providers, ConnectorError> {
+        self.node.providers(*cid).await
     }
 
     async fn put_record(&self, name: PeerId, record: Bytes) -> Result<(), ConnectorError> {
@@ -213,7 +238,7 @@ impl Content for EmbeddedContent {
         let node = Arc::clone(&self.node);
         let begin = async move {
             let mut way = Vec::new();
-            let resolve = Resolve::new(*root, &names);
+            let resolve = node.begin_path(root, &names).await?;
             let resolved = node.follow_seeing(resolve, &mut |cid, data| way.extend(section(&cid, data))).await?;
             let with_inlined = scope == CarScope::Export;
             let machine = node.car_machine(resolved.cid, scope, duplicates).await?;
@@ -367,7 +392,12 @@ impl Pump {
             }
             let Some(cid) = self.machine.need() else { break };
             let is_walk = matches!(self.machine, Machine::Walk { .. });
-            let stored = if is_walk { self.node.store.get(&cid)? } else { self.node.read_stored(&cid)? };
+            let stored = if is_walk {
+                self.node.own.denied.check(&cid)?;
+                self.node.store.get(&cid)?
+            } else {
+                self.node.read_stored(&cid)?
+            };
             let Some(data) = stored else { return Ok((self, out, Some(cid))) };
             self.take(cid, &data, &mut out)?;
         }

@@ -7,6 +7,7 @@
 //! `marker` (ties the folder to the datastore), [`connector`] (the component), `writing` and `listing`
 //! (storing streams of blocks, and listing pins), `content` (reads files for the gateway), `names` (IPNS and
 //! DNSLink), `files` (the mutable file system), `commands` (all that the proxy asks for, other than content),
+//! `deny` (denylists), `providers` (who serves content, for the gateway's router),
 //! `swarm` (the connection to the IPFS network), `upkeep` (garbage collection when the node is nearly full),
 //! `repository` (the blocks and pins of a node that is not running), [`config`], [`identity`].
 //!
@@ -18,6 +19,7 @@ pub mod config;
 pub mod connector;
 mod content;
 mod delivered;
+mod deny;
 mod fetch;
 mod files;
 mod frames;
@@ -29,6 +31,7 @@ mod marker;
 mod names;
 mod node;
 mod pins;
+mod providers;
 mod repository;
 mod sources;
 pub mod store;
@@ -40,6 +43,8 @@ mod writing;
 
 pub use config::EmbeddedConfig;
 pub use connector::{Embedded, Parts};
+#[cfg(any(test, fuzzing))]
+pub use deny::rules::fuzzing as fuzzing_denylists;
 #[cfg(any(test, fuzzing))]
 pub use names::record::fuzzing as fuzzing_names;
 pub use repository::{CarIntake, Repository};

@@ -3,6 +3,7 @@
 
 use crate::config::EmbeddedConfig;
 use crate::connector::Wanted;
+use crate::deny::Denylists;
 use crate::fetch::Archive;
 use crate::names::{Keystore, Names};
 use crate::pins::Pins;
@@ -17,7 +18,7 @@ use cluster_component::tasks::Spawn;
 use cluster_types::GoDuration;
 use cluster_types::store::{Batch, Datastore, Table};
 use std::sync::Arc;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 /// The node.
 pub(crate) struct Node {
@@ -46,6 +47,9 @@ pub(crate) struct Own {
     pub(crate) editing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) reports: Reports,
     pub(crate) traffic: Traffic,
+    pub(crate) denied: Arc<Denylists>,
+    /// Limits how often clients of the gateway make this peer ask others for the status of a pin.
+    pub(crate) statuses: Semaphore,
 }
 
 impl Own {
@@ -63,7 +67,7 @@ impl Node {
     pub(crate) fn within(&self, wait: GoDuration) -> Self {
         let mut config = self.config.clone();
         config.ipfs_request_timeout = wait.min(config.ipfs_request_timeout);
-        let sources = if wait.get().is_zero() { Sources::new(None, None) } else { self.sources.again() };
+        let sources = if wait.get().is_zero() { self.sources.none() } else { self.sources.again() };
         let (store, pins, clock) = (Arc::clone(&self.store), self.pins.clone(), Arc::clone(&self.clock));
         let (spawn, names, own) = (Arc::clone(&self.spawn), Arc::clone(&self.names), Arc::clone(&self.own));
         Self { config, store, pins, sources, clock, spawn, names, own, gives_up: self.gives_up, archive: None }
@@ -72,6 +76,11 @@ impl Node {
     /// The same node for clients of the gateway and the proxy.
     pub(crate) fn for_clients(&self) -> Self {
         Self { gives_up: true, ..self.within(self.config.ipfs_request_timeout) }
+    }
+
+    /// The same node for readers who get only what the cluster holds.
+    pub(crate) fn of_cluster(&self) -> Self {
+        Self { sources: self.sources.of_cluster(), ..self.for_clients() }
     }
 
     /// Starts work that blocks on the disk outside of the async threads, and returns a future of its result.

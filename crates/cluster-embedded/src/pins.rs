@@ -1,6 +1,6 @@
 //! Stores what is pinned: one row for each root, in the order in which pins are listed.
 
-use crate::swarm::{forget_round, note_unannounced};
+use crate::swarm::{forget_announcement, forget_round, note_unannounced};
 use cluster_component::PAGE_MAX;
 use cluster_component::tasks::lock_blocking;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
@@ -199,6 +199,9 @@ impl Pins {
             }
             let mut batch = Batch::new();
             batch.delete(Table::BlockPins, cid.sort_key());
+            if self.are_announced {
+                forget_announcement(&mut batch, cid);
+            }
             self.store.write(batch)?;
         }
         self.store.sync().map(|()| true)

@@ -21,37 +21,54 @@ pub(crate) struct Sources {
     pub(crate) members: Option<Arc<dyn BlockExchange>>,
     /// The IPFS network, if the operator has enabled it.
     pub(crate) outside: Option<Arc<Host>>,
+    /// Whether no blocks are fetched from the IPFS network. Names are still looked up there.
+    pub(crate) is_cluster_only: bool,
     /// Whether the last block came from the IPFS network. If so, the members are not asked earlier for the next one.
     from_outside: AtomicBool,
 }
 
 impl Sources {
     pub(crate) fn new(members: Option<Arc<dyn BlockExchange>>, outside: Option<Arc<Host>>) -> Self {
-        Self { members, outside, from_outside: AtomicBool::new(false) }
+        Self { members, outside, is_cluster_only: false, from_outside: AtomicBool::new(false) }
     }
 
     /// The same sources for another reader.
     pub(crate) fn again(&self) -> Self {
-        Self::new(self.members.clone(), self.outside.clone())
+        Self { is_cluster_only: self.is_cluster_only, ..Self::new(self.members.clone(), self.outside.clone()) }
+    }
+
+    /// No sources, for the same kind of reader.
+    pub(crate) fn none(&self) -> Self {
+        Self { members: None, outside: None, ..self.again() }
+    }
+
+    /// The same sources without the IPFS network.
+    pub(crate) fn of_cluster(&self) -> Self {
+        Self { is_cluster_only: true, ..self.again() }
+    }
+
+    /// The IPFS network, if blocks are fetched from it.
+    pub(crate) fn fetched_outside(&self) -> Option<&Arc<Host>> {
+        self.outside.as_ref().filter(|_| !self.is_cluster_only)
     }
 
     /// Whether there are no sources.
     pub(crate) fn is_empty(&self) -> bool {
-        self.members.is_none() && self.outside.is_none()
+        self.members.is_none() && self.fetched_outside().is_none()
     }
 
     /// Returns when it is known that a running [`get`](Self::get) finds no peer with the block. In the IPFS network,
     /// this is never known.
     pub(crate) async fn nobody_has(&self, cid: &Cid) {
-        match (&self.members, &self.outside) {
+        match (&self.members, self.fetched_outside()) {
             (Some(members), None) => members.nobody_has(cid).await,
             _ => pending().await,
         }
     }
 
     /// Fetches a block and verifies it against its CID. This never returns if no peer has the block. *Cancel safety:*
-    /// if it is dropped, the block is no longer requested. The peer is the member that sent it. `top` is the root
-    /// of what needs the block.
+    /// if it is dropped, the block is no longer requested. Also returns the member that sent the block, if one did.
+    /// `top` is the root of what needs the block.
     pub(crate) async fn get(
         &self,
         cid: &Cid,
@@ -64,7 +81,7 @@ impl Sources {
             ask(|| members.get_with_sender(cid), cid, clock).await
         };
         let outside = async {
-            let Some(outside) = &self.outside else { return pending().await };
+            let Some(outside) = self.fetched_outside() else { return pending().await };
             if self.members.is_some() && !self.from_outside.load(Ordering::Relaxed) {
                 sleep(clock, HEAD_START).await;
             }
@@ -78,7 +95,8 @@ impl Sources {
                 block
             }
             block = outside => {
-                self.from_outside.store(true, Ordering::Relaxed); (block, None)
+                self.from_outside.store(true, Ordering::Relaxed);
+                (block, None)
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Stores a stream of blocks. While one batch is written, the next one is collected, and the disk syncs the earlier
 //! ones.
 
+use crate::deny::Denied;
 use crate::node::Node;
 use bytes::Bytes;
 use cluster_component::component::Blocks;
@@ -76,8 +77,10 @@ impl Writing {
     fn begin_batch(&mut self, batch: Batch) {
         self.unsynced += batch.bytes;
         let put = move |node: &Node| {
+            let mut cids = batch.claimed.iter().chain(&batch.verified).map(|(cid, _)| cid);
+            cids.try_for_each(|cid| node.own.denied.check(cid)).map_err(Denied::with_rule)?;
             node.store.put(&batch.claimed)?;
-            node.store.put_verified(&batch.verified)
+            Ok::<_, ConnectorError>(node.store.put_verified(&batch.verified)?)
         };
         self.batch = Some(self.node.blocking(put).boxed());
     }

@@ -90,6 +90,7 @@ impl Refusal {
     pub(super) fn unresolved(ask: &Ask, error: &ConnectorError) -> Self {
         let status = match error {
             ConnectorError::NotFound(_) => StatusCode::NOT_FOUND,
+            ConnectorError::Blocked(_) => StatusCode::GONE,
             ConnectorError::Stalled(_) => StatusCode::GATEWAY_TIMEOUT,
             ConnectorError::Unavailable(_) | ConnectorError::Full(_) => StatusCode::SERVICE_UNAVAILABLE,
             ConnectorError::Invalid(_) => StatusCode::BAD_REQUEST,

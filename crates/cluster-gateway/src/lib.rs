@@ -2,13 +2,14 @@
 //!
 //! Reading order: `site` (what the host name of a request means), `ask` (parses a request), `serve` (makes the
 //! response), `redirects` (the `_redirects` file of a website), `answer` (headers and errors), `pages` (HTML for
-//! directories and data), `media` (content types).
+//! directories and data), `media` (content types), `routing` (`/routing/v1`).
 
 mod answer;
 mod ask;
 mod media;
 mod pages;
 mod redirects;
+mod routing;
 mod serve;
 mod site;
 
@@ -29,13 +30,17 @@ use cluster_http::server::{self, AccessLog, Handler, Limits, Listeners, LogName,
 use cluster_types::Multiaddr;
 use http::header::{CACHE_CONTROL, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
-use site::Route;
+use routing::Question;
+use site::{Route, Site};
 use std::fmt;
 use std::sync::Arc;
 
 /// The maximum number of connections. Each holds about one block that waits to be sent: 0.8 MiB with blocks of the
 /// usual size.
 const CONNECTIONS_MAX: usize = 1_024;
+
+/// The largest headers of a request. Browsers send the cookies of all websites that share the host name.
+const HEADER_BYTES_MAX: usize = 256 << 10;
 
 /// The name of the gateway's route in the request metrics.
 const ROUTE: &str = "gateway/ipfs";
@@ -103,7 +108,7 @@ impl Component for Gateway {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
         for listener in self.listeners.take() {
             tracing::info!("gateway: {}", listener.address());
-            let limits = Limits { connections: CONNECTIONS_MAX, ..Limits::default() };
+            let limits = Limits { connections: CONNECTIONS_MAX, header_bytes: HEADER_BYTES_MAX, ..Limits::default() };
             server::serve(listener, limits, Arc::clone(&self.handler), tasks);
         }
         Ok(())
@@ -154,14 +159,16 @@ impl GatewayHandler {
             Route::Serve(site) => site,
             Route::Redirect(to) => return Ok(moved(&to)),
         };
+        if let Some(path) = uri.path().strip_prefix(routing::PREFIX).filter(|_| site == Site::Paths) {
+            let question = Question::read(method, path)?;
+            if let Some(path) = question.path() {
+                self.check_path(user, &path).await?;
+            }
+            return question.answer(&*self.content, request).await;
+        }
         match ask::read(method, site, uri.path(), uri.query().unwrap_or(""), headers)? {
             Reading::Ask(ask) => {
-                if let Some(guard) = &self.options.guard {
-                    guard
-                        .check_path(user, &ask.path)
-                        .await
-                        .map_err(|refused| Refusal::new(refused.status, refused.message))?;
-                }
+                self.check_path(user, &ask.path).await?;
                 serve::answer(&self.content, &ask).await
             }
             Reading::Elsewhere(to) => Ok(moved(&to)),
@@ -169,6 +176,12 @@ impl GatewayHandler {
             Reading::Preflight => Ok(Response::new(server::empty())),
             Reading::Welcome { as_page } => Ok(pages::welcome(as_page)),
         }
+    }
+
+    /// A tenant can read only their own content.
+    async fn check_path(&self, user: Option<&User>, path: &str) -> Result<(), Refusal> {
+        let Some(guard) = &self.options.guard else { return Ok(()) };
+        guard.check_path(user, path).await.map_err(|refused| Refusal::new(refused.status, refused.message))
     }
 }
 

@@ -46,6 +46,14 @@ const BY_FIRST_WORD: [(&str, &str); 5] = [
     ("{\\rtf", "text/rtf"),
 ];
 
+/// Text that begins with a byte order mark, other than UTF-8.
+const BY_ORDER_MARK: [(&[u8], &str); 4] = [
+    (b"\xff\xfe\0\0", "text/plain; charset=utf-32le"),
+    (b"\0\0\xfe\xff", "text/plain; charset=utf-32be"),
+    (b"\xff\xfe", "text/plain; charset=utf-16le"),
+    (b"\xfe\xff", "text/plain; charset=utf-16be"),
+];
+
 /// As in Kubo, without a character set: a page can declare its own.
 const HTML: &str = "text/html";
 
@@ -67,29 +75,33 @@ pub(super) fn of_name(name: &str) -> Option<String> {
 
 /// Returns the type of content that begins with these bytes.
 pub(super) fn of_beginning(bytes: &[u8]) -> &'static str {
+    if let Some((_, media)) = BY_ORDER_MARK.iter().find(|(mark, _)| bytes.starts_with(mark)) {
+        return media;
+    }
     let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
     if let Some((_, media)) = BY_FIRST_WORD.iter().find(|(word, _)| bytes.starts_with(word.as_bytes())) {
         return media;
     }
     // Text comes first, because some binary formats begin with ordinary letters.
     if bytes.iter().any(|byte| *byte < b' ' && !b"\t\n\x0c\r\x1b".contains(byte)) {
-        return of_binary(bytes);
+        return of_binary(bytes).unwrap_or(BINARY);
     }
     // The last character may be cut off.
     let is_utf8 = std::str::from_utf8(bytes).err().is_none_or(|error| error.error_len().is_none());
     let text = String::from_utf8_lossy(bytes);
     match of_markup(&text.trim_start().to_ascii_lowercase()) {
         Some(media) => media,
-        None if !is_utf8 => of_binary(bytes),
+        // Browsers read this character set as its superset, windows-1252.
+        None if !is_utf8 => of_binary(bytes).unwrap_or("text/plain; charset=iso-8859-1"),
         None if text.trim_start().starts_with(['{', '[']) && begins_json(&text) => "application/json",
         None => "text/plain; charset=utf-8",
     }
 }
 
-fn of_binary(bytes: &[u8]) -> &'static str {
-    let Some(kind) = infer::get(bytes) else { return if is_mp3_frame(bytes) { "audio/mpeg" } else { BINARY } };
+fn of_binary(bytes: &[u8]) -> Option<&'static str> {
+    let Some(kind) = infer::get(bytes) else { return of_other_binary(bytes) };
     // For these, `infer` has types that are not the registered ones.
-    match kind.extension() {
+    Some(match kind.extension() {
         "flac" => "audio/flac",
         "ico" => "image/x-icon",
         "m4a" => "audio/mp4",
@@ -100,12 +112,23 @@ fn of_binary(bytes: &[u8]) -> &'static str {
         "woff" => "font/woff",
         "woff2" => "font/woff2",
         _ => kind.mime_type(),
-    }
+    })
 }
 
-/// Whether the bytes begin with a frame of MPEG audio layer 3. `infer` knows only one of its versions.
-fn is_mp3_frame(bytes: &[u8]) -> bool {
-    matches!(bytes, [0xff, 0xfa | 0xfb | 0xf2 | 0xf3 | 0xe2 | 0xe3, ..])
+/// Formats of which `infer` knows no version, or only some.
+fn of_other_binary(bytes: &[u8]) -> Option<&'static str> {
+    match bytes {
+        [0xff, 0xfa | 0xfb | 0xf2 | 0xf3 | 0xe2 | 0xe3, ..] => Some("audio/mpeg"),
+        [b'g', b'l', b'T', b'F', 1 | 2, 0, 0, 0, ..] => Some("model/gltf-binary"),
+        [_, _, _, _, b'f', b't', b'y', b'p', brand @ ..] => Some(match brand.get(..3)? {
+            b"3gp" | b"3gs" | b"3ge" | b"3gg" => "video/3gpp",
+            b"3g2" => "video/3gpp2",
+            b"M4B" | b"M4P" | b"F4A" | b"F4B" => "audio/mp4",
+            b"mif" | b"msf" | b"hei" | b"hev" => "image/heif",
+            _ => "video/mp4",
+        }),
+        _ => None,
+    }
 }
 
 /// Returns the type of a text in lower case, if it is HTML, SVG or XML.
@@ -178,6 +201,10 @@ mod tests {
             (b"\x89PNG\r\n\x1a\n", "image/png"),
             (b"\x1d\xdd\x6c\x89", BINARY),
             (b"a\0b", BINARY),
+            (b"glTF\x02\0\0\0", "model/gltf-binary"),
+            (b"\0\0\0\x1cftypXAVC\0\0\x02\0XAVCmp42iso2", "video/mp4"),
+            (b"Gr\xfc\xdfe aus K\xf6ln\n", "text/plain; charset=iso-8859-1"),
+            (b"\xff\xfeh\0i\0", "text/plain; charset=utf-16le"),
         ];
         for (bytes, media) in cases {
             assert_eq!(of_beginning(bytes), *media, "{}", bytes.escape_ascii());

@@ -29,6 +29,7 @@ const CUT: Ending = Ending { takes_trailers: false, empty_trailer: false, last_l
 /// The response to a request for content.
 pub(super) async fn answer(content: &Arc<dyn Content>, ask: &Ask) -> Result<Answer, Refusal> {
     let failed = |error: ConnectorError| Refusal::unresolved(ask, &error);
+    content.check_allowed(&ask.parsed).map_err(failed)?;
     if ask.form == Form::NameRecord {
         return record(&**content, ask).await;
     }
@@ -298,6 +299,7 @@ impl Serving<'_> {
         match self.content.resolve(&cid, "index.html").await {
             Ok(index) => match self.content.open(&index.cid).await.map_err(|e| self.failed(&e))? {
                 (ContentStat { kind: ContentKind::File(size), mtime, .. }, whole) => {
+                    self.check_index_is_allowed()?;
                     self.file(File { cid: index.cid, size, mtime, whole }, Some(cid)).await
                 }
                 _ => Ok(self.listing()),
@@ -305,6 +307,13 @@ impl Serving<'_> {
             Err(error) if is_missing_link(&error) => Ok(self.listing()),
             Err(error) => Err(self.failed(&error)),
         }
+    }
+
+    /// A rule that names the index by its path also applies when the URL names only the directory.
+    fn check_index_is_allowed(&self) -> Result<(), Refusal> {
+        let rooted = format!("/ipfs/{}/{}", self.target.root, self.target.names);
+        let paths = [self.ask.parsed.as_str(), &rooted].map(|directory| format!("{directory}/index.html").parse());
+        paths.iter().flatten().try_for_each(|path| self.content.check_allowed(path)).map_err(|e| self.failed(&e))
     }
 
     fn listing(&self) -> Answer {

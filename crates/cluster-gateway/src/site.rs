@@ -6,9 +6,11 @@
 use super::GatewayOptions;
 use super::answer::Refusal;
 use cluster_component::content::Content;
+use cluster_component::errors::ConnectorError;
 use cluster_types::{Cid, peer_id};
 use http::{HeaderMap, Method, StatusCode, Uri};
 use multibase::Base;
+use std::net::IpAddr;
 
 /// The maximum length of a label in DNS.
 const LABEL_MAX: usize = 63;
@@ -60,12 +62,39 @@ pub(super) async fn route(
         // Browsers do not follow the redirect of a preflight.
         Some(Route::Redirect(_)) if method == Method::OPTIONS => Ok(Route::Serve(Site::Paths)),
         Some(route) => Ok(route),
-        None if options.dnslink && origin.name.contains('.') && content.lookup(origin.name.clone()).await.is_ok() => {
+        None if options.dnslink && origin.name.contains('.') && has_website(content, &origin.name).await => {
             let Origin { name, port, .. } = origin;
             Ok(Route::Serve(Site::DnsLink { root: format!("/ipns/{name}"), host: name + &port }))
         }
         None => Ok(Route::Serve(Site::Paths)),
     }
+}
+
+/// A domain that is denied counts, so that its readers get the status for that.
+async fn has_website(content: &dyn Content, domain: &str) -> bool {
+    matches!(content.lookup(domain.to_owned()).await, Ok(_) | Err(ConnectorError::Blocked(_)))
+}
+
+/// The address that the client has used, as a multiaddress.
+pub(super) fn own_address(uri: &Uri, headers: &HeaderMap) -> Option<String> {
+    let (is_https, host) = host_of(uri, headers)?;
+    let host: http::uri::Authority = host.parse().ok()?;
+    let place = match host.host().trim_matches(['[', ']']).parse() {
+        Ok(IpAddr::V4(ip)) => format!("ip4/{ip}"),
+        Ok(IpAddr::V6(ip)) => format!("ip6/{ip}"),
+        Err(_) => format!("dns/{}", Some(host.host()).filter(|name| is_name(name))?),
+    };
+    let (usual_port, protocol) = if is_https { (443, "https") } else { (80, "http") };
+    Some(format!("/{place}/tcp/{}/{protocol}", host.port_u16().unwrap_or(usual_port)))
+}
+
+/// Whether the client has used HTTPS, and the host with its port. They come from the headers of a reverse proxy, the URL of
+/// a request to an HTTP proxy, or `Host`.
+fn host_of<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Option<(bool, &'a str)> {
+    // Each proxy on the way can append a value.
+    let first = |name: &str| Some(headers.get(name)?.to_str().ok()?.split(',').next()?.trim());
+    let host = first("x-forwarded-host").or(uri.authority().map(|host| host.as_str())).or_else(|| first("host"))?;
+    Some((first("x-forwarded-proto").or(uri.scheme_str()) == Some("https"), host))
 }
 
 /// The address that the client has used.
@@ -78,13 +107,9 @@ struct Origin {
 }
 
 impl Origin {
-    /// Reads the address from the headers of a reverse proxy, the URL of a request to an HTTP proxy, or `Host`.
     fn of(uri: &Uri, headers: &HeaderMap) -> Option<Self> {
-        // Each proxy on the way can append a value.
-        let first = |name: &str| Some(headers.get(name)?.to_str().ok()?.split(',').next()?.trim());
-        let host = first("x-forwarded-host").or(uri.authority().map(|host| host.as_str())).or_else(|| first("host"))?;
+        let (is_https, host) = host_of(uri, headers)?;
         let (name, port) = host.split_at(host.find(':').unwrap_or(host.len()));
-        let is_https = first("x-forwarded-proto").or(uri.scheme_str()) == Some("https");
         let is_valid = is_name(name) && port.bytes().skip(1).all(|byte| byte.is_ascii_digit());
         let name = name.trim_end_matches('.').to_ascii_lowercase();
         is_valid.then(|| Self { scheme: if is_https { "https" } else { "http" }, name, port: port.to_owned() })
@@ -202,6 +227,18 @@ mod tests {
             assert_eq!(route("gw.test", path), Ok(Some(Route::Serve(Site::Paths))), "{path}");
         }
         assert_eq!(route("localhost", &format!("/ipfs/{OLD}")), Ok(None));
+    }
+
+    #[test]
+    fn the_own_address_is_the_one_that_the_client_has_used() {
+        let address = |host: &str, scheme: &str| {
+            let headers = [("host", host), ("x-forwarded-proto", scheme)];
+            let headers = headers.map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("a value")));
+            own_address(&Uri::from_static("/"), &HeaderMap::from_iter(headers)).unwrap_or_default()
+        };
+        assert_eq!(address("gw.test", "https"), "/dns/gw.test/tcp/443/https");
+        assert_eq!(address("127.0.0.1:8080", ""), "/ip4/127.0.0.1/tcp/8080/http");
+        assert_eq!([address("[::1]", ""), address("a!b", "")], ["/ip6/::1/tcp/80/http", ""]);
     }
 
     #[test]

@@ -36,8 +36,8 @@ pub(crate) struct Parts {
     pub(crate) adder: Arc<dyn Adder>,
     /// The content of an embedded node, if there is one.
     pub(crate) content: Option<Arc<dyn Content>>,
-    /// The address at which the gateway should serve that content.
-    pub(crate) gateway: Option<Multiaddr>,
+    /// The address at which the gateway should listen, and what it serves.
+    pub(crate) gateway: Option<(Multiaddr, Arc<dyn Content>)>,
 }
 
 impl Apis {
@@ -66,7 +66,7 @@ impl Apis {
             tracer: tracer(),
             streams,
         };
-        if let Some((address, content)) = gateway.zip(content.clone())
+        if let Some((address, content)) = gateway
             && let ConnectorChoice::Embedded(node) = &configuration.connector
         {
             let options = GatewayOptions {
@@ -74,8 +74,7 @@ impl Apis {
                 dnslink: node.gateway_dnslink,
                 guard: node.gateway_login.then(|| guards.guard(Login::Required, None)),
             };
-            let gateway =
-                Gateway::bind(&address, options, content.within(node.gateway_timeout), metrics(), tracer()).await?;
+            let gateway = Gateway::bind(&address, options, content, metrics(), tracer()).await?;
             apis.gateway = gateway.listen_addrs().pop();
             apis.list.push(Arc::new(gateway));
         }

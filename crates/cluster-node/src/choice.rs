@@ -33,8 +33,8 @@ pub enum ConnectorChoice {
 #[allow(missing_debug_implementations)] // Its parts are traits that need not implement `Debug`.
 pub(crate) struct BuiltConnector {
     pub(crate) connector: Arc<dyn IpfsConnector>,
-    /// The address at which the gateway should listen.
-    pub(crate) gateway: Option<Multiaddr>,
+    /// The address at which the gateway should listen, and what it serves.
+    pub(crate) gateway: Option<(Multiaddr, Arc<dyn Content>)>,
     /// The content of the embedded node. A Kubo is asked for its content directly.
     pub(crate) content: Option<Arc<dyn Content>>,
     /// The blocks that other peers can fetch. A Kubo serves its blocks itself.
@@ -83,8 +83,9 @@ impl ConnectorChoice {
                 Ok(BuiltConnector { connector, gateway: None, content: None, blocks: None })
             }
             Self::Embedded(config) => {
-                let gateway = config.gateway();
+                let address = config.gateway();
                 let node = Embedded::open(config, embedded)?;
+                let gateway = address.map(|address| (address, node.gateway_content()));
                 let (content, blocks) = (Some(node.content()), Some(node.blocks()));
                 Ok(BuiltConnector { connector: Arc::new(node), gateway, content, blocks })
             }

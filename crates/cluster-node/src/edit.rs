@@ -3,14 +3,18 @@
 use crate::config::{EmbeddedConfig, Secret, read_file};
 use crate::folder::Folder;
 use cluster_component::config::{ComponentConfig, Document, Environment};
+use cluster_embedded::Dht;
 use serde_json::json;
 
-/// The bootstrap peers of the public IPFS network that can be reached by TCP.
-const PUBLIC_BOOTSTRAP: [&str; 4] = [
+/// The bootstrap peers of the public IPFS network. As in Kubo; the last needs no DNS.
+pub const PUBLIC_BOOTSTRAP: [&str; 7] = [
     "/dnsaddr/bootstrap.libp2p.io/p2p/QmNnooDu7bfjPFoTZYxMNLWUQJyrVwtbZg5gBMjTezGAJN",
     "/dnsaddr/bootstrap.libp2p.io/p2p/QmQCU2EcMqAqQPR2i9bChDtGNJchTbq5TbXJJ16u19uLTa",
     "/dnsaddr/bootstrap.libp2p.io/p2p/QmbLHAnMoJPWSCR5Zhtx6BHJX9KiKNN6tpvbUcqanj75Nb",
     "/dnsaddr/bootstrap.libp2p.io/p2p/QmcZf59bWwK5XFi76CZX8cbJ4BhTzzA3gU1ZjYZcYW3dwt",
+    "/dnsaddr/va1.bootstrap.libp2p.io/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8",
+    "/ip4/104.131.131.82/tcp/4001/p2p/QmaCpDMGvV2BGHeYERUEnRQAwe3N8SzbUtfsmvsqQLuvuJ",
+    "/ip4/104.131.131.82/udp/4001/quic-v1/p2p/QmaCpDMGvV2BGHeYERUEnRQAwe3N8SzbUtfsmvsqQLuvuJ",
 ];
 
 /// The router that Kubo asks by default: the index of the large pinning services.
@@ -27,9 +31,8 @@ pub fn set_secret(folder: &Folder, secret: &Secret) -> Result<(), String> {
     })
 }
 
-/// Connects the embedded node to the public IPFS network. Configured bootstrap peers stay, and get no router.
-/// Does nothing for a peer with
-/// a Kubo, which connects by itself.
+/// Connects the embedded node to the public IPFS network. Unless it has bootstrap peers, it gets those of that network, a
+/// router and IPv6, and becomes a client of the DHT. Does nothing for a peer with a Kubo, which connects by itself.
 ///
 /// # Errors
 /// As [`set_secret`].
@@ -39,15 +42,28 @@ pub fn join_public_network(folder: &Folder) -> Result<(), String> {
         let key = |name| [EmbeddedConfig::SECTION.name(), EmbeddedConfig::KEY, "swarm", name];
         if embedded.present {
             document.set(&key("enabled"), json!(true));
-            if embedded.config.swarm.bootstrap.is_empty() {
-                document.set(&key("bootstrap"), json!(PUBLIC_BOOTSTRAP));
-                if embedded.config.swarm.routers.is_empty() {
-                    document.set(&key("routers"), json!([PUBLIC_ROUTER]));
-                }
+        }
+        let swarm = embedded.config.swarm;
+        if embedded.present && swarm.bootstrap.is_empty() {
+            document.set(&key("bootstrap"), json!(PUBLIC_BOOTSTRAP));
+            document.set(&key("listen_multiaddresses"), json!(with_ipv6(swarm.listen_multiaddresses)));
+            if swarm.routers.is_empty() {
+                document.set(&key("routers"), json!([PUBLIC_ROUTER]));
+            }
+            if swarm.dht == Dht::Auto {
+                document.set(&key("dht"), json!(Dht::Client));
             }
         }
         Ok(())
     })
+}
+
+/// Adds the same port in IPv6 for each address that stands for all of IPv4.
+fn with_ipv6(mut addresses: Vec<String>) -> Vec<String> {
+    let twin = |address: &String| Some(format!("/ip6/::/{}", address.strip_prefix("/ip4/0.0.0.0/")?));
+    let twins: Vec<String> = addresses.iter().filter_map(twin).filter(|twin| !addresses.contains(twin)).collect();
+    addresses.extend(twins);
+    addresses
 }
 
 fn edit(folder: &Folder, change: impl FnOnce(&mut Document) -> Result<(), String>) -> Result<(), String> {
@@ -74,7 +90,11 @@ mod tests {
         let folder = Folder::new(temp.path());
         let own = &PUBLIC_BOOTSTRAP[..1];
         let file = |secret: &str, swarm| json!({"Cluster": {"SECRET": secret, "mine": 1}, "ipfs_connector": {"embedded": {"swarm": swarm}}});
-        let public = json!({"enabled": true, "bootstrap": PUBLIC_BOOTSTRAP, "routers": [PUBLIC_ROUTER]});
+        let listen =
+            ["/ip4/0.0.0.0/tcp/4001", "/ip4/0.0.0.0/udp/4001/quic-v1", "/ip6/::/tcp/4001", "/ip6/::/udp/4001/quic-v1"];
+        let public = json!({
+            "enabled": true, "bootstrap": PUBLIC_BOOTSTRAP, "routers": [PUBLIC_ROUTER], "listen_multiaddresses": listen, "dht": "client",
+        });
         for (swarm, after) in
             [(json!(null), public), (json!({"bootstrap": own}), json!({"enabled": true, "bootstrap": own}))]
         {

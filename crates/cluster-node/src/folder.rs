@@ -82,6 +82,12 @@ impl Folder {
         self.0.join("embedded")
     }
 
+    /// Returns the folder of the denylists that the embedded IPFS node obeys.
+    #[must_use]
+    pub fn denylists(&self) -> PathBuf {
+        self.0.join("denylists")
+    }
+
     /// Creates the folder and its parent folders, accessible only to the owner.
     ///
     /// # Errors

@@ -9,6 +9,7 @@ use cluster_component::component::{
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::tasks::TaskScope;
+use cluster_types::explain::Announcement;
 use cluster_types::{Cid, IpfsId, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -145,5 +146,17 @@ impl IpfsConnector for Metered {
 
     fn damage(&self) -> BoxStream<'static, Damage> {
         self.inner.damage()
+    }
+
+    fn check_allowed(&self, cid: &Cid) -> Result<(), ConnectorError> {
+        self.inner.check_allowed(cid)
+    }
+
+    async fn announcement(&self, root: &Cid) -> Result<Announcement, ConnectorError> {
+        self.inner.announcement(root).await
+    }
+
+    async fn announces_late(&self) -> Result<bool, ConnectorError> {
+        self.inner.announces_late().await
     }
 }

@@ -233,7 +233,13 @@ fn webhooks(configuration: &Configuration, base: &Base) -> Webhooks {
     let (store, clock, metrics) = (Arc::clone(&base.store), Arc::clone(&base.clock), Arc::clone(&base.metrics));
     Webhooks::new(
         configuration.webhooks.clone(),
-        cluster_webhooks::Parts { rpc: base.rpc.clone(), store, clock, metrics },
+        cluster_webhooks::Parts {
+            rpc: base.rpc.clone(),
+            store,
+            clock,
+            metrics,
+            entropy: Arc::new(SystemEntropy::new()),
+        },
     )
 }
 
@@ -295,6 +301,7 @@ fn connector(
 ) -> Result<BuiltConnector, StartError> {
     let embedded = cluster_embedded::Parts {
         folder: folder.embedded(),
+        denylists: Some(folder.denylists()),
         store: Arc::clone(&base.store),
         clock: Arc::clone(&base.clock),
         spawn: Arc::new(TokioSpawn::current()),

@@ -60,7 +60,7 @@ struct Key<'a> {
 
 /// Parses an argument as a path, with or without `/ipfs/`. An error quotes the argument as the user wrote it.
 pub(super) fn path(text: &str) -> Result<IpfsPath, String> {
-    text.parse::<IpfsPath>().or_else(|error| format!("/ipfs/{text}").parse().map_err(|_| error.to_string()))
+    IpfsPath::parse_argument(text).map_err(|error| error.to_string())
 }
 
 /// Returns the paths of all arguments. Those in the body come last. If there are no arguments, the error is about an

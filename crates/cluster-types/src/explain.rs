@@ -63,6 +63,19 @@ pub struct ExplainedPeer {
     pub advice: String,
 }
 
+/// Whether a peer has announced a root in the DHT, so that other nodes can find it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Announcement {
+    /// Whether the peer announces its roots, and knows when it has.
+    pub is_enabled: bool,
+    /// When at least half of the root's servers last read the record. `None`: not yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<Timestamp>,
+    /// Whether the root is queued, because it is new or the last attempt has failed.
+    pub is_queued: bool,
+}
+
 /// Explains the state of a CID. `pin` is its entry in the pinset, if it has one.
 #[must_use]
 pub fn explain(cid: Cid, pin: Option<&Pin>, status: &GlobalPinInfo) -> Explanation {
@@ -122,6 +135,10 @@ fn advice(short: &PinInfoShort) -> &'static str {
     match short.status {
         _ if cannot_pin && says(FULL) => {
             "The disk of the IPFS daemon is full: free up space (`ipfs-cluster-ctl ipfs gc`), or pin elsewhere."
+        }
+        _ if cannot_pin && says(&["is blocked and cannot be provided"]) => {
+            "A denylist of this peer names a part of the content. Unpin it, or remove the rule and run `ipfs-cluster-ctl \
+             recover CID`."
         }
         _ if cannot_pin && says(&[DAMAGED]) => {
             "The peer repairs its copy from other copies, and retries until it is whole. If no other peer has the damaged \

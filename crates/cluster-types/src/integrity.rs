@@ -1,6 +1,7 @@
 //! Checks of copies: a peer reads the blocks of a pin and hashes them. It does so before another peer gives up a copy,
 //! in its regular scrub, and when a user asks for it.
 
+use crate::explain::Announcement;
 use crate::{Cid, Explanation, Holding, PeerId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -121,7 +122,7 @@ pub struct LastCheck {
     pub at: Option<Timestamp>,
 }
 
-/// An explanation with the times of the last checks.
+/// An explanation with the times of the last checks and announcements.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedExplanation {
     /// The explanation. In JSON, its fields are next to `checked_at`.
@@ -130,4 +131,7 @@ pub struct CheckedExplanation {
     /// When each peer last found its copy whole. Peers that have not checked theirs are left out.
     #[serde(default)]
     pub checked_at: BTreeMap<PeerId, Timestamp>,
+    /// What the holders have announced in the DHT. Only embedded nodes that announce their roots are listed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub announced: BTreeMap<PeerId, Announcement>,
 }

@@ -24,6 +24,23 @@ impl IpfsPath {
         text.parse().or_else(|_| format!("/ipfs/{text}").parse())
     }
 
+    /// Reads a path as Kubo reads an argument: `/ipfs/` before the CID may be missing, or it is a URL such as
+    /// `ipfs://<cid>/a` or `ipns:<name>`.
+    ///
+    /// # Errors
+    /// When it is not a path in any of these forms. The error shows it as it was written.
+    pub fn parse_argument(text: &str) -> Result<Self, IpfsPathError> {
+        let url = text
+            .split_once(':')
+            .filter(|(scheme, _)| ["ipfs", "ipns"].iter().any(|known| known.eq_ignore_ascii_case(scheme)));
+        match url {
+            Some((scheme, rest)) => {
+                format!("/{}/{}", scheme.to_ascii_lowercase(), rest.trim_start_matches('/')).parse()
+            }
+            None => text.parse().or_else(|error| format!("/ipfs/{text}").parse().map_err(|_| error)),
+        }
+    }
+
     /// The CID of the root. `None` for `/ipns/`, where the root can change.
     #[must_use]
     pub fn root(&self) -> Option<Cid> {
@@ -119,6 +136,16 @@ mod tests {
         assert_eq!(path(&format!("/ipld/{CID}/")).bare_cid(), Some(CID.parse().unwrap()));
         assert_eq!(path(&format!("/ipfs/{CID}/a")).bare_cid(), None);
         assert_eq!(path(&format!("/ipfs/{CID}/a")).root(), Some(CID.parse().unwrap()));
+    }
+
+    #[test]
+    fn arguments_can_be_urls() {
+        let read = |text: String| IpfsPath::parse_argument(&text).map(|path| path.to_string());
+        for text in [format!("ipfs://{CID}/a b"), format!("IPFS:{CID}/a b"), format!("{CID}/a b")] {
+            assert_eq!(read(text), Ok(format!("/ipfs/{CID}/a b")));
+        }
+        assert_eq!(read("ipns://example.org/".into()), Ok("/ipns/example.org/".into()));
+        assert!(read("ipfs://".into()).is_err() && read(format!("https://{CID}")).is_err());
     }
 
     #[test]

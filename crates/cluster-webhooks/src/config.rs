@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use cluster_component::config::{ComponentConfig, ConfigError, Section};
+use cluster_component::config::{ComponentConfig, ConfigError, Section, Strings};
 use cluster_types::GoDuration;
 use cluster_types::event::EventKind;
 use http::Uri;
@@ -15,7 +15,7 @@ const KEY_BYTES_MIN: usize = 24;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WebhooksConfig {
-    /// The receivers: objects with `url`, `secret` (`whsec_` and 24 or more bytes in base64) and `events` (empty: all).
+    /// The receivers: objects with `url`, `secret` (`whsec_` and 24 or more bytes in base64, or a list of these) and `events` (empty: all).
     pub endpoints: Vec<Endpoint>,
     /// How long a receiver can take for an answer. Default `15s`.
     pub timeout: GoDuration,
@@ -29,8 +29,8 @@ pub struct WebhooksConfig {
 pub struct Endpoint {
     /// Where the events are posted.
     pub url: String,
-    /// The key of the signatures.
-    pub secret: String,
+    /// The keys of the signatures. There are two while one replaces the other.
+    pub secret: Strings,
     /// Types of events, or groups of them. Empty: all.
     pub events: Vec<String>,
 }
@@ -38,7 +38,7 @@ pub struct Endpoint {
 /// An endpoint that is valid.
 pub(crate) struct Checked {
     pub(crate) url: Uri,
-    pub(crate) key: Vec<u8>,
+    pub(crate) keys: Vec<Vec<u8>>,
     pub(crate) kinds: Vec<EventKind>,
 }
 
@@ -87,14 +87,16 @@ impl Endpoint {
         if url.authority().is_some_and(|authority| authority.as_str().contains('@')) {
             return Err("url must not contain a user or a password: the signature authenticates requests".into());
         }
-        let key = STANDARD.decode(self.secret.strip_prefix("whsec_").unwrap_or(&self.secret)).unwrap_or_default();
-        if key.len() < KEY_BYTES_MIN {
+        let key =
+            |secret: &String| STANDARD.decode(secret.strip_prefix("whsec_").unwrap_or(secret)).unwrap_or_default();
+        let keys: Vec<Vec<u8>> = self.secret.0.iter().map(key).collect();
+        if keys.is_empty() || keys.iter().any(|key| key.len() < KEY_BYTES_MIN) {
             return Err(format!(
                 "secret must be {KEY_BYTES_MIN} or more bytes in base64: use whsec_$(openssl rand -base64 32)"
             ));
         }
         let kinds: Vec<_> = self.events.iter().map(|name| EventKind::select(name)).collect::<Result<_, _>>()?;
-        Ok(Checked { url, key, kinds: kinds.concat() })
+        Ok(Checked { url, keys, kinds: kinds.concat() })
     }
 }
 
@@ -106,13 +108,13 @@ mod tests {
     fn an_invalid_endpoint_is_reported_with_its_number_and_cause() {
         let good = Endpoint {
             url: "https://example.org/a".into(),
-            secret: STANDARD.encode([1; 24]),
+            secret: Strings(vec![STANDARD.encode([1; 24])]),
             events: vec!["Pin.*".into()],
         };
         for (bad, cause) in [
             (Endpoint { url: "example.org".into(), ..good.clone() }, "url must be"),
             (Endpoint { url: "http://a:b@example.org".into(), ..good.clone() }, "url must not"),
-            (Endpoint { secret: "whsec_c2hvcnQ=".into(), ..good.clone() }, "secret must"),
+            (Endpoint { secret: Strings(vec!["whsec_c2hvcnQ=".into()]), ..good.clone() }, "secret must"),
             (Endpoint { events: vec!["pinned".into()], ..good.clone() }, "unknown event type"),
             (good.clone(), "an earlier entry"),
         ] {

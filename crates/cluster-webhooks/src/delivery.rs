@@ -8,7 +8,7 @@ use cluster_component::burst::Burst;
 use cluster_component::component::Component;
 use cluster_component::errors::{ClusterError, StartError};
 use cluster_component::metrics::Metrics;
-use cluster_component::ports::{Clock, sleep};
+use cluster_component::ports::{Clock, Entropy, sleep};
 use cluster_component::rpc::{Cluster, Rpc, RpcErrorKind, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_types::event::{Cursor, EventKind, FeedRequest, UserEvent};
@@ -19,7 +19,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause after the first failed attempt, which doubles up to the longest one.
+/// The pause after the first failed attempt, which doubles up to the longest one. Up to a quarter is added at random.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
 
 /// The pause after the feed or the datastore has failed.
@@ -37,6 +37,8 @@ pub struct Parts {
     pub clock: Arc<dyn Clock>,
     /// Counts deliveries.
     pub metrics: Arc<Metrics>,
+    /// Varies the pauses, so that the peers of a cluster do not retry together.
+    pub entropy: Arc<dyn Entropy>,
 }
 
 /// The component that sends webhooks.
@@ -69,10 +71,10 @@ impl Component for Webhooks {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
         let endpoints =
             self.config.checked().map_err(|error| StartError { component: "webhooks", reason: error.message })?;
-        for Checked { url, key, kinds } in endpoints {
+        for Checked { url, keys, kinds } in endpoints {
             let delivery = Delivery {
                 row: [b"webhook", digest(&SHA256, url.to_string().as_bytes()).as_ref()].concat(),
-                receiver: Receiver::new(url, &key, self.config.timeout.get()),
+                receiver: Receiver::new(url, &keys, self.config.timeout.get()),
                 parts: self.parts.clone(),
                 retry_for: self.config.retry_for.get(),
                 kinds,
@@ -119,11 +121,17 @@ impl Delivery {
         Err(ClusterError::Shutdown)
     }
 
-    /// Returns when the event is accepted, or too old for another attempt.
+    /// Returns when the event is accepted, or too old for another attempt. It never returns if the receiver is gone: the
+    /// cursor stays before the event, for the next start.
     async fn deliver(&self, event: &UserEvent) {
-        let (Parts { clock, metrics, .. }, mut pause) = (&self.parts, BACKOFF.0);
+        let (Parts { clock, metrics, entropy, .. }, mut pause) = (&self.parts, BACKOFF.0);
         while let Err(failure) = self.receiver.post(event, &**clock).await {
             metrics.webhook_errors.inc();
+            if failure.is_gone {
+                let advice = "remove it from notifications.webhooks, or restart the peer to continue";
+                tracing::error!("webhook at {}: stopped, because it answered 410 Gone: {advice}", self.receiver.host());
+                return std::future::pending().await;
+            }
             let left = event.timestamp.saturating_add(self.retry_for).saturating_since(clock.now().wall);
             if left.is_zero() {
                 self.warn(format_args!(
@@ -134,7 +142,7 @@ impl Delivery {
             }
             pause = pause.max(failure.retry_after).min(BACKOFF.1);
             self.warn(format_args!("cannot deliver event {}, retrying in {pause:?}: {}", event.id, failure.reason));
-            sleep(&**clock, pause.min(left)).await;
+            sleep(&**clock, (pause + pause / 4_000 * (entropy.next_u64() % 1_000) as u32).min(left)).await;
             pause *= 2;
         }
         metrics.webhooks_delivered.inc();

@@ -7,7 +7,7 @@ use cluster_component::errors::root_cause;
 use cluster_component::ports::{Clock, in_time};
 use cluster_types::event::UserEvent;
 use http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
-use http::{Request, Uri};
+use http::{Request, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
@@ -23,7 +23,7 @@ pub(crate) struct Receiver {
     /// This client follows no redirects and uses no proxy, so requests go only to the configured address.
     http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     url: Uri,
-    key: hmac::Key,
+    keys: Vec<hmac::Key>,
     timeout: Duration,
 }
 
@@ -32,13 +32,15 @@ pub(crate) struct Failure {
     pub(crate) reason: String,
     /// The pause that the receiver asked for.
     pub(crate) retry_after: Duration,
+    /// Whether it wants no more events.
+    pub(crate) is_gone: bool,
 }
 
 impl Receiver {
-    pub(crate) fn new(url: Uri, key: &[u8], timeout: Duration) -> Self {
+    pub(crate) fn new(url: Uri, keys: &[Vec<u8>], timeout: Duration) -> Self {
         let https = HttpsConnectorBuilder::new().with_tls_config(cluster_transport::web_tls());
         let http = Client::builder(TokioExecutor::new()).build(https.https_or_http().enable_http1().build());
-        Self { http, url, key: hmac::Key::new(hmac::HMAC_SHA256, key), timeout }
+        Self { http, url, keys: keys.iter().map(|key| hmac::Key::new(hmac::HMAC_SHA256, key)).collect(), timeout }
     }
 
     /// Its name in the log. The rest of a URL can be a secret.
@@ -47,16 +49,17 @@ impl Receiver {
     }
 
     pub(crate) async fn post(&self, event: &UserEvent, clock: &dyn Clock) -> Result<(), Failure> {
-        let failed = |reason| Failure { reason, retry_after: Duration::ZERO };
+        let failed = |reason| Failure { reason, retry_after: Duration::ZERO, is_gone: false };
         let body = serde_json::json!({ "type": event.kind, "timestamp": event.timestamp, "data": event }).to_string();
         let now = clock.now().wall.unix_secs();
-        let signature = hmac::sign(&self.key, format!("{}.{now}.{body}", event.id).as_bytes());
+        let signed = format!("{}.{now}.{body}", event.id);
+        let signature = |key| format!("v1,{}", STANDARD.encode(hmac::sign(key, signed.as_bytes())));
         let request = Request::post(&self.url)
             .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, "ipfs-cluster")
             .header("webhook-id", &event.id)
             .header("webhook-timestamp", now)
-            .header("webhook-signature", format!("v1,{}", STANDARD.encode(signature)))
+            .header("webhook-signature", self.keys.iter().map(signature).collect::<Vec<_>>().join(" "))
             .body(Full::from(body))
             .map_err(|error| failed(error.to_string()))?;
         let answer = in_time(clock, self.timeout, self.http.request(request)).await;
@@ -71,6 +74,7 @@ impl Receiver {
         Err(Failure {
             reason: format!("the answer was {}{advice}", head.status),
             retry_after: Duration::from_secs(seconds.unwrap_or(0)),
+            is_gone: head.status == StatusCode::GONE,
         })
     }
 }

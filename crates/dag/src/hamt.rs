@@ -47,6 +47,11 @@ impl Width {
         format!("{place:0width$X}", width = self.prefix_len())
     }
 
+    /// The position that the prefix of a link names. `None` if it has no valid prefix.
+    pub(crate) fn place_of(self, link: &Link) -> Option<u64> {
+        u64::from_str_radix(link.name.get(..self.prefix_len())?, 16).ok().filter(|place| *place < self.0)
+    }
+
     /// The position of a name in a node that is `level` levels below the root. `None` if the hash has no more bits.
     pub(crate) fn place(self, hash: u64, level: u32) -> Option<u64> {
         let bits = self.0.ilog2();
@@ -115,7 +120,16 @@ impl Trie<'_> {
     /// Builds the directory from one or more entries, which come in the order of their hashes. Two names with the same
     /// hash are an error.
     pub(crate) fn build(mut self, entries: impl Iterator<Item = Result<Named, TreeError>>) -> Result<Entry, TreeError> {
-        self.shard(&mut Ahead { rest: entries, seen: VecDeque::new() }, 0)
+        self.build_below(entries, 0)
+    }
+
+    /// As [`build`](Self::build), for the node at this level that all the entries belong to.
+    pub(crate) fn build_below(
+        &mut self,
+        entries: impl Iterator<Item = Result<Named, TreeError>>,
+        level: u32,
+    ) -> Result<Entry, TreeError> {
+        self.shard(&mut Ahead { rest: entries, seen: VecDeque::new() }, level)
     }
 
     /// Builds the node for all entries whose hashes begin like that of the next entry, up to this level.
@@ -123,16 +137,13 @@ impl Trie<'_> {
     where
         I: Iterator<Item = Result<Named, TreeError>>,
     {
-        let width = self.form.width;
-        let (mut bits, mut links) = (vec![0_u8; width.0 as usize / 8], Vec::new());
+        let (width, mut links) = (self.form.width, Vec::new());
         let first = entries.hash(0)?;
         while let Some(hash) =
             entries.hash(0)?.filter(|hash| first.is_some_and(|first| width.are_alike(first, *hash, level)))
         {
             // If the hashes have no more bits, the names have the same hash and cannot be distinguished.
             let place = width.place(hash, level).ok_or_else(|| TreeError::SameHash(self.path.to_owned()))?;
-            let from_end = bits.len() - 1 - place as usize / 8;
-            bits[from_end] |= 1 << (place % 8);
             let prefix = width.prefix(place);
             let is_several = entries.hash(1)?.is_some_and(|next| width.are_alike(hash, next, level + 1));
             let only = if is_several { None } else { entries.seen.pop_front() };
@@ -141,6 +152,16 @@ impl Trie<'_> {
                 None => (prefix, self.shard(entries, level + 1)?),
             };
             links.push(Link { cid: entry.cid, name, tsize: entry.tsize });
+        }
+        Ok(self.node(links, level))
+    }
+
+    /// Makes a node from its links, which are in the order of their positions.
+    pub(crate) fn node(&mut self, links: Vec<Link>, level: u32) -> Entry {
+        let width = self.form.width;
+        let mut bits = vec![0_u8; width.0 as usize / 8];
+        for place in links.iter().filter_map(|link| width.place_of(link)) {
+            bits[(width.0 - 1 - place) as usize / 8] |= 1 << (place % 8);
         }
         // The bitmap is written as a number, without leading zero bytes.
         let first = bits.iter().position(|byte| *byte != 0).unwrap_or(bits.len());
@@ -151,11 +172,11 @@ impl Trie<'_> {
             attributes: if level == 0 { self.attributes } else { Attributes::NONE },
             ..UnixFs::new(Kind::Shard)
         };
-        let below: u64 = links.iter().map(|link| link.tsize).sum();
+        let below = links.iter().fold(0, |sum: u64, link| sum.saturating_add(link.tsize));
         let data = Node { links, data: unixfs.encode() }.encode();
-        let (cid, tsize) = (self.form.naming.cid(DAG_PB, &data), below + data.len() as u64);
+        let (cid, tsize) = (self.form.naming.cid(DAG_PB, &data), below.saturating_add(data.len() as u64));
         (self.out)(Block { cid, data });
-        Ok(Entry { cid, tsize })
+        Entry { cid, tsize }
     }
 }
 

@@ -4,7 +4,7 @@
 //! [`hash`] (CIDs of blocks; `lanes` hashes several blocks at a time), [mod@file] (builds a file from the bytes that
 //! are pushed; `chunk` cuts it, `leaf` writes its leaves, and the tree above them is built there or by `trickle`),
 //! [`tree`] (directories; `entries` stores their entries in little memory, and `outside` stores them outside of
-//! memory), [`read`] (paths, listings, ranges), [`links`] (walks over a DAG; `inlined` reads long CIDs), [`car`],
+//! memory; `trie_path` changes a large one), [`read`] (paths, listings, ranges), [`links`] (walks over a DAG; `inlined` reads long CIDs), [`car`],
 //! [`shard`], [`cover`] (what a daemon pins to keep a shard), [`data`] (dag-cbor and dag-json), [`transfer`] (sends
 //! DAGs to another peer).
 //!
@@ -40,6 +40,7 @@ pub mod shard;
 pub mod transfer;
 pub mod tree;
 mod trickle;
+mod trie_path;
 
 use bytes::Bytes;
 use cid::Cid;

@@ -7,6 +7,7 @@ use crate::hash::Naming;
 use crate::outside::{Merge, Run};
 pub use crate::outside::{Outside, Scratch};
 use crate::pb::{Attributes, Kind, Link, Node, UnixFs};
+pub use crate::trie_path::TriePath;
 use crate::{Block, DAG_PB};
 use bytes::Bytes;
 use cid::Cid;
@@ -42,6 +43,9 @@ pub enum TreeError {
     /// Two names in a large directory have the same hash, so it cannot contain both.
     #[error("two names in the large directory {0:?} have the same 64-bit hash: rename one of them")]
     SameHash(String),
+    /// A node of a large directory is invalid.
+    #[error("a node of a large directory is malformed")]
+    Malformed,
     /// Entries that were moved out of memory cannot be read.
     #[error("the entries of a large directory cannot be read back: {0}")]
     Outside(String),

@@ -7,7 +7,7 @@ use super::query::{self, bad_request};
 use super::search;
 use super::service::{ApiRequest, RestApi};
 use cluster_component::PageStream;
-use cluster_component::rpc::{Cluster, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::rpc::{Cluster, IPFSConnector, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_types::integrity::{CheckedExplanation, CopyCheck};
 use cluster_types::pin_change::PinChange;
 use cluster_types::{Cid, GlobalPinInfo, IpfsPath, Pin, PinInfo, PinOptions, StateEntry, TrackerStatus, pin_query};
@@ -166,11 +166,18 @@ pub(super) async fn explain(api: &RestApi, hash: &str) -> Answer {
 /// Holders that do not report their last check, such as peers of the reference, are left out of `checked_at`.
 async fn explain_with_checks(rpc: &Rpc, cid: Cid) -> Result<CheckedExplanation, RpcError> {
     let explanation = rpc.call::<Cluster::Explain>(Target::Local, cid).await?;
-    let ask =
+    let check =
         |peer| async move { Some((peer, rpc.call::<PinTracker::LastCheck>(Target::Peer(peer), cid).await.ok()?.at?)) };
-    let holders = explanation.peers.iter().filter(|at| at.status == TrackerStatus::PINNED);
-    let checked_at = join_all(holders.map(|at| ask(at.peer))).await.into_iter().flatten().collect();
-    Ok(CheckedExplanation { explanation, checked_at })
+    let announcement = |peer| async move {
+        let announcement = rpc.call::<IPFSConnector::Announcement>(Target::Peer(peer), cid).await.ok()?;
+        announcement.is_enabled.then_some((peer, announcement))
+    };
+    let holders = explanation.peers.iter().filter(|at| at.status == TrackerStatus::PINNED).map(|at| at.peer);
+    let (checks, announcements) =
+        futures::join!(join_all(holders.clone().map(check)), join_all(holders.map(announcement)));
+    let (checked_at, announced) =
+        (checks.into_iter().flatten().collect(), announcements.into_iter().flatten().collect());
+    Ok(CheckedExplanation { explanation, checked_at, announced })
 }
 
 /// Checks the copies of one pin, or of all pins.

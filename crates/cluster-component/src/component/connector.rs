@@ -6,6 +6,7 @@ use crate::errors::{ClusterError, ConnectorError};
 use crate::ports::Block;
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster_types::explain::Announcement;
 use cluster_types::{Cid, IpfsId, IpfsPin, IpfsPinStatus, Multiaddr, PeerId, Pin, RepoGcKey, RepoStat};
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -149,5 +150,29 @@ pub trait IpfsConnector: Component {
     /// reader, and includes what was noticed before the call. By default there is none.
     fn damage(&self) -> BoxStream<'static, Damage> {
         futures::stream::pending().boxed()
+    }
+
+    /// Checks a CID before it is added to the pinset. This must not wait for the disk. The default allows all.
+    ///
+    /// # Errors
+    /// [`ConnectorError::Blocked`] when a denylist names it.
+    fn check_allowed(&self, _cid: &Cid) -> Result<(), ConnectorError> {
+        Ok(())
+    }
+
+    /// When a pinned root was announced in the DHT. By default, that is not known.
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    async fn announcement(&self, _root: &Cid) -> Result<Announcement, ConnectorError> {
+        Ok(Announcement::default())
+    }
+
+    /// Whether announcing is so late that other nodes may not find the content. By default, that is not known.
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    async fn announces_late(&self) -> Result<bool, ConnectorError> {
+        Ok(false)
     }
 }

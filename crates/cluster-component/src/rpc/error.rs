@@ -70,7 +70,9 @@ impl From<ClusterError> for RpcError {
             ClusterError::NotPinned | ClusterError::Gone(_) | ClusterError::Tracker(TrackerError::NotPinned) => {
                 RpcErrorKind::NotFound
             }
-            ClusterError::Invalid(_) | ClusterError::Body(_) => RpcErrorKind::Invalid,
+            ClusterError::Invalid(_) | ClusterError::Body(_) | ClusterError::Connector(ConnectorError::Blocked(_)) => {
+                RpcErrorKind::Invalid
+            }
             ClusterError::Shutdown | ClusterError::NotReady(_) => RpcErrorKind::NotReady,
             ClusterError::Quota(_) => RpcErrorKind::Quota,
             ClusterError::NotForTenants(_) => RpcErrorKind::Forbidden,

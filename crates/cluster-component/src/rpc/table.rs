@@ -21,6 +21,7 @@ use crate::errors::{ClusterError, OTHER_CLUSTER};
 use crate::ports::Block;
 use cluster_types::account::{Fact, RecordEdits, Records as RecordsOf, Size};
 use cluster_types::event::{FeedRequest, UserEvent};
+use cluster_types::explain::Announcement as AnnouncementOf;
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck as LastCheckOf, ScrubProgress};
 use cluster_types::pin_change::PinChange;
@@ -397,6 +398,10 @@ rpc_table! {
         Trusted unary CheckStored (PinOf) -> () = |c, pin| c.connector.check_stored(&pin);
         /// Protects the blocks that an add has stored from garbage collection. The reference does not have it.
         Trusted unary PinStored (PinOf) -> () = |c, pin| c.connector.pin_stored(&pin);
+        /// When a pinned root was announced in the DHT. The reference does not have it.
+        Trusted unary Announcement (CidOf) -> AnnouncementOf = |c, cid| c.connector.announcement(&cid);
+        /// Whether announcing is late. The reference does not have it.
+        Trusted unary AnnouncesLate (()) -> bool = |c, ()| c.connector.announces_late();
         /// One block.
         Closed unary BlockGet (CidOf) -> bytes::Bytes = |c, cid| c.connector.block_get(&cid),
             for _ => c.connector.block_get(&cid);

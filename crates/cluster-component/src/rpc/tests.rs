@@ -84,6 +84,8 @@ fn method_policies_match_the_reference() {
         "PinTracker.Verify",
         "PinTracker.LastCheck",
         "PinTracker.Scrub",
+        "IPFSConnector.Announcement",
+        "IPFSConnector.AnnouncesLate",
         "Cluster.Release",
         "Accounts.Has",
         "Accounts.Sizes",

@@ -8,7 +8,6 @@ mod singles;
 pub(crate) use reading::{Archive, Reading};
 
 use crate::node::Node;
-use crate::store::BlockError;
 use bytes::Bytes;
 use cluster_component::errors::ConnectorError;
 use cluster_types::Cid;
@@ -26,13 +25,20 @@ fn inlined_blocks(cid: &Cid, data: &Bytes) -> Vec<(cid::Cid, Bytes)> {
 }
 
 impl Node {
-    /// Whether a block need not be fetched. If the index fails, storing the block reports that.
+    /// Whether a block need not be fetched. A denied one is never needed. If the index fails, storing the block reports
+    /// that.
     pub(crate) fn has(&self, cid: &cid::Cid) -> bool {
-        matches!(self.store.look_up(cid), Ok(Some(_)))
+        matches!(self.store.look_up(cid), Ok(Some(_))) || !self.own.denied.allows(cid)
+    }
+
+    /// Returns a block for another member. One that cannot be read is omitted: the store has logged its damage.
+    pub(crate) fn offered(&self, cid: &cid::Cid) -> Option<Bytes> {
+        self.store.get(cid).ok().flatten().filter(|_| self.own.denied.allows(cid))
     }
 
     /// Returns a block for a reader, if it is stored.
-    pub(crate) fn read_stored(&self, cid: &Cid) -> Result<Option<Bytes>, BlockError> {
+    pub(crate) fn read_stored(&self, cid: &Cid) -> Result<Option<Bytes>, ConnectorError> {
+        self.own.denied.check(cid)?;
         let Some(data) = self.store.get(cid)? else { return Ok(None) };
         let inlined = inlined_blocks(cid, &data);
         if !inlined.is_empty() {

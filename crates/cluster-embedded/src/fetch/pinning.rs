@@ -3,6 +3,7 @@
 
 use super::singles::{Late, Singles};
 use super::unwalkable;
+use crate::deny::Denied;
 use crate::node::Node;
 use crate::pins::depth_of;
 use crate::store::{BlockError, Position};
@@ -108,6 +109,7 @@ impl Node {
         let (mut checker, mut done, mut missing) = (self.store.checker(), PinProgress::default(), Vec::new());
         for _ in 0..STEP_BLOCKS {
             let Some(cid) = walk.next() else { break };
+            self.own.denied.check(&cid).map_err(Denied::with_rule)?;
             // This also protects the block from a collection that has already begun.
             let new = self.store.stored_since(&cid, since)?;
             if let Some(leaf) = new.filter(|new| new.leaf || cid.codec() == dag::RAW) {

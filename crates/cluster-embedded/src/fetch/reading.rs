@@ -89,7 +89,10 @@ impl Reading {
                 Some(archive) if archive.bring(cid).await => {}
                 _ => self.bring(node, cid, wants).await?,
             }
-            node.blocking(move |node| node.read_stored(&cid)?.ok_or(BlockError::Damaged(*cid))).await
+            node.blocking(move |node| {
+                node.read_stored(&cid)?.ok_or_else(|| ConnectorError::from(BlockError::Damaged(*cid)))
+            })
+            .await
         });
         let span = node.config.ipfs_request_timeout.get();
         let late = || Err(ConnectorError::Stalled(format!("block {cid} did not come within {} s", span.as_secs())));

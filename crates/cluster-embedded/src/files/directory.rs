@@ -1,4 +1,4 @@
-//! A directory in memory, while it is changed.
+//! A directory in memory, while it is changed. Of a sharded one, only the nodes on the way to the changed entry are read.
 
 use super::{decoded, invalid};
 use crate::content::EmbeddedContent;
@@ -9,7 +9,7 @@ use cluster_component::ipfs_node::{CidForm, FileAttributes};
 use cluster_types::Cid;
 use dag::hash::{HashFunction, Naming};
 use dag::pb::Attributes;
-use dag::tree::{self, Entry, TreeError};
+use dag::tree::{self, Entry, Threshold, TreeError, TriePath};
 use futures::TryStreamExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,7 +54,6 @@ impl Directory {
     pub(super) async fn store(self, node: &Arc<Node>) -> Result<Entry, ConnectorError> {
         let store = node.blocking(move |node| {
             let (mut directory, mut blocks) = (tree::Directory::default(), Vec::new());
-            let refused = |error: TreeError| invalid(error.to_string());
             directory.set_attributes(self.attributes);
             self.entries.iter().try_for_each(|(name, entry)| directory.put(name, *entry)).map_err(refused)?;
             let finished =
@@ -65,6 +64,78 @@ impl Directory {
         });
         store.await
     }
+}
+
+/// The place of a name in a directory.
+pub(super) enum Place {
+    Whole(Directory),
+    Sharded(Cid, TriePath),
+}
+
+impl Place {
+    /// `None` if this is not a directory.
+    pub(super) async fn find(node: &Arc<Node>, cid: Cid, name: &str) -> Result<Option<Self>, ConnectorError> {
+        let root = node.read_block(cid).await?;
+        let Some(mut path) = TriePath::new(&root, name).filter(|_| cid.codec() == dag::DAG_PB) else {
+            return Ok(Directory::read(node, cid).await?.map(Self::Whole));
+        };
+        while let Some(next) = path.need() {
+            path.supply(&node.read_block(Cid(next)).await?).map_err(refused)?;
+        }
+        Ok(Some(Self::Sharded(cid, path)))
+    }
+
+    pub(super) fn entry(&self, name: &str) -> Option<Entry> {
+        match self {
+            Self::Whole(directory) => directory.entries.get(name).copied(),
+            Self::Sharded(_, path) => path.found(),
+        }
+    }
+
+    pub(super) fn naming(&self) -> Naming {
+        match self {
+            Self::Whole(directory) => directory.naming,
+            Self::Sharded(cid, _) => naming_of(cid),
+        }
+    }
+
+    /// Sets or removes the entry, and stores the directory.
+    pub(super) async fn set(self, node: &Arc<Node>, name: &str, entry: Option<Entry>) -> Result<Entry, ConnectorError> {
+        let mut directory = match self {
+            Self::Whole(directory) => directory,
+            Self::Sharded(cid, _) if entry.is_none() && fits_one_node_without(node, cid, name).await? => {
+                Directory::read(node, cid).await?.ok_or_else(|| refused(TreeError::Malformed))?
+            }
+            Self::Sharded(cid, path) => {
+                let mut blocks = Vec::new();
+                let changed = path.set(entry, naming_of(&cid), &mut |block| blocks.push(block)).map_err(refused)?;
+                return node.store_blocks(blocks).await.map(|()| changed);
+            }
+        };
+        match entry {
+            Some(entry) => directory.entries.insert(name.to_owned(), entry),
+            None => directory.entries.remove(name),
+        };
+        directory.store(node).await
+    }
+}
+
+/// Whether a directory is too small to be sharded without this entry. It reads no more entries than that takes.
+async fn fits_one_node_without(node: &Arc<Node>, cid: Cid, name: &str) -> Result<bool, ConnectorError> {
+    let (mut pages, mut bytes) = (Arc::new(EmbeddedContent::new(Arc::clone(node))).list(cid), 0);
+    while let Some(page) = pages.try_next().await? {
+        let others = page.iter().filter(|entry| entry.name != name);
+        bytes += others.map(|entry| entry.name.len() + entry.cid.encoded_len()).sum::<usize>();
+        if bytes > Threshold::default().bytes {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+#[allow(clippy::needless_pass_by_value)] // For `map_err`.
+fn refused(error: TreeError) -> ConnectorError {
+    invalid(error.to_string())
 }
 
 /// The naming that makes CIDs like this one.

@@ -6,7 +6,7 @@
 mod directory;
 mod write;
 
-use self::directory::{Directory, naming, with_attributes};
+use self::directory::{Directory, Place, naming, with_attributes};
 use crate::node::Node;
 use crate::store::{BlockError, Lease};
 use cluster_component::content::{ContentBytes, ContentKind};
@@ -51,7 +51,7 @@ fn exists() -> ConnectorError {
 struct Way<'a> {
     node: &'a Arc<Node>,
     path: &'a [String],
-    directories: Vec<Directory>,
+    places: Vec<Place>,
     /// The entry with the last name of the path; for the empty path, the root.
     found: Option<Entry>,
 }
@@ -65,25 +65,25 @@ impl<'a> Way<'a> {
         path: &'a [String],
         parents: Option<&(dyn Fn(Naming) -> Naming + Sync)>,
     ) -> Result<Self, ConnectorError> {
-        let mut way = Self { node, path, directories: Vec::new(), found: Some(Entry { cid: *root, tsize: 0 }) };
+        let mut way = Self { node, path, places: Vec::new(), found: Some(Entry { cid: *root, tsize: 0 }) };
         for (depth, name) in path.iter().enumerate() {
-            let directory = match (way.found, parents) {
+            let place = match (way.found, parents) {
                 (Some(entry), _) => {
-                    let read = Directory::read(node, Cid(entry.cid)).await?;
+                    let read = Place::find(node, Cid(entry.cid), name).await?;
                     read.ok_or_else(|| invalid(format!("cannot access {}: Not a directory", text(&path[..depth]))))?
                 }
-                (None, Some(naming)) => Directory::new(naming(way.naming())),
+                (None, Some(naming)) => Place::Whole(Directory::new(naming(way.naming()))),
                 (None, None) => return Err(no_such_file()),
             };
-            way.found = directory.entries.get(name).copied();
-            way.directories.push(directory);
+            way.found = place.entry(name);
+            way.places.push(place);
         }
         Ok(way)
     }
 
     /// How the last directory names its blocks.
     fn naming(&self) -> Naming {
-        self.directories.last().map(|directory| directory.naming).unwrap_or_default()
+        self.places.last().map(Place::naming).unwrap_or_default()
     }
 
     async fn is_directory(&self) -> Result<bool, ConnectorError> {
@@ -93,12 +93,8 @@ impl<'a> Way<'a> {
 
     /// Sets or removes the entry at the end. Returns the new root.
     async fn set(self, mut entry: Option<Entry>) -> Result<Cid, ConnectorError> {
-        for (mut directory, name) in self.directories.into_iter().zip(self.path).rev() {
-            match entry {
-                Some(entry) => directory.entries.insert(name.clone(), entry),
-                None => directory.entries.remove(name),
-            };
-            entry = Some(directory.store(self.node).await?);
+        for (place, name) in self.places.into_iter().zip(self.path).rev() {
+            entry = Some(place.set(self.node, name, entry).await?);
         }
         entry.map(|root| Cid(root.cid)).ok_or_else(|| invalid("cannot delete root"))
     }

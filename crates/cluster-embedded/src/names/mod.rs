@@ -43,11 +43,12 @@ const UNANSWERED_FOR: Duration = Duration::from_secs(600);
 /// The timeout of a DNS lookup.
 const DNS_MAX: Duration = Duration::from_secs(5);
 
-/// The timeout of a search in the DHT, the longest one that a client can set, and how long the search goes on for newer
-/// records after the first valid one.
+/// The timeout of a search in the DHT, and the longest one that a client can set.
 const SEARCH_DEFAULT: Duration = Duration::from_secs(20);
 const SEARCH_MAX: Duration = Duration::from_secs(600);
-const SEARCH_AFTER_FIRST: Duration = Duration::from_secs(3);
+
+/// After so many valid records a search ends. As in the specification.
+const QUORUM: u64 = 16;
 
 /// What the node knows about names.
 pub(crate) struct Names {
@@ -155,20 +156,15 @@ fn dht_key(name: PeerId) -> Vec<u8> {
     [KEY_PREFIX, &name.to_bytes()].concat()
 }
 
-/// Reads the results of a search until one of its limits is reached.
-async fn best_of(mut values: Receiver<Vec<u8>>, name: PeerId, search: NameSearch, clock: &dyn Clock) -> Option<Record> {
-    let mut until = clock.now().mono + search.time.unwrap_or(SEARCH_DEFAULT).min(SEARCH_MAX);
-    let (mut best, mut left) = (None::<Record>, search.records.unwrap_or(u64::MAX));
-    while left > 0
+/// Reads the results of a search until one of its limits is reached. Returns the valid ones.
+async fn records_of(mut values: Receiver<Vec<u8>>, name: PeerId, search: NameSearch, clock: &dyn Clock) -> Vec<Record> {
+    let (until, mut records) = (clock.now().mono + search.time.unwrap_or(SEARCH_DEFAULT).min(SEARCH_MAX), Vec::new());
+    while (records.len() as u64) < search.records.unwrap_or(QUORUM)
         && let Some(Some(value)) = in_time(clock, until.saturating_sub(clock.now().mono), values.recv()).await
     {
-        let now = clock.now();
-        if let Ok(record) = Record::verify(name, value.into(), now.wall) {
-            (until, left) = (until.min(now.mono + SEARCH_AFTER_FIRST), left - 1);
-            best = best.into_iter().chain([record]).max_by_key(Record::rank);
-        }
+        records.extend(Record::verify(name, value.into(), clock.now().wall));
     }
-    best
+    records
 }
 
 /// Whether a text is the name of a host, and not an IP address.
@@ -185,6 +181,7 @@ impl Node {
     }
 
     pub(crate) async fn lookup_within(&self, name: String, search: NameSearch) -> Result<NameTarget, ConnectorError> {
+        self.own.denied.check_name(&name)?;
         if let Ok(key) = peer_id::parse(&name) {
             return self.lookup_key(key, &name, search).await;
         }
@@ -218,9 +215,13 @@ impl Node {
         } else {
             // Another lookup may have found a newer record in the meantime.
             let found = self.search(name, search).await;
+            let worst = found.iter().map(Record::rank).min();
             let best = found.into_iter().chain(self.known_record(name).0).max_by_key(Record::rank);
             if let Some(best) = &best {
                 self.names.found.put(name, best.clone(), self.clock.now().mono + best.ttl.min(FRESH_MAX));
+                if worst.is_some_and(|worst| worst < best.rank()) {
+                    self.correct_servers(name, best);
+                }
             }
             best
         };
@@ -244,10 +245,16 @@ impl Node {
         (best, is_fresh)
     }
 
-    /// Returns the best valid record that peers of the DHT send in time.
-    async fn search(&self, name: PeerId, search: NameSearch) -> Option<Record> {
-        let values = self.sources.outside.as_ref()?.search(Search::Values(dht_key(name))).await;
-        best_of(values, name, search, &*self.clock).await
+    /// Returns the valid records that peers of the DHT send in time.
+    async fn search(&self, name: PeerId, search: NameSearch) -> Vec<Record> {
+        let Some(host) = &self.sources.outside else { return Vec::new() };
+        records_of(host.search(Search::Values(dht_key(name))).await, name, search, &*self.clock).await
+    }
+
+    /// Sends the best record to the servers of a name, some of which have an older one. No request waits for that.
+    fn correct_servers(&self, name: PeerId, best: &Record) {
+        let (Some(host), value) = (self.sources.outside.clone(), best.bytes.to_vec()) else { return };
+        self.spawn.spawn("ipns correction", Box::pin(async move { drop(host.put(dht_key(name), value).await) }));
     }
 
     /// Verifies a record from a client, and stores it.
@@ -307,18 +314,18 @@ mod tests {
             let (found, values) = tokio::sync::mpsc::channel(4);
             let records_found = [1, 2, 3].map(|sequence| signed(&key, PATH, sequence).to_vec());
             [vec![0]].into_iter().chain(records_found).for_each(|value| found.try_send(value).expect("room"));
-            let best = best_of(values, key.public().to_peer_id(), NameSearch { records, time }, &clock);
+            let best = records_of(values, key.public().to_peer_id(), NameSearch { records, time }, &clock);
             let (mut best, mut seconds) = (std::pin::pin!(best), 0);
             loop {
                 if let Some(best) = best.as_mut().now_or_never() {
-                    return (best.map(|record| record.sequence), seconds);
+                    return (best.iter().map(|record| record.sequence).max(), seconds);
                 }
                 clock.advance(Duration::from_secs(1));
                 seconds += 1;
             }
         };
 
-        assert_eq!(search(None, None), (Some(3), SEARCH_AFTER_FIRST.as_secs()));
+        assert_eq!(search(None, None), (Some(3), SEARCH_DEFAULT.as_secs()));
         assert_eq!(search(Some(2), Some(Duration::MAX)), (Some(2), 0));
         assert_eq!(search(None, Some(Duration::from_secs(1))), (Some(3), 1));
     }

@@ -35,7 +35,8 @@ impl Node {
         let name = key.public().to_peer_id();
         // The key may have published from another node before.
         let elsewhere =
-            if self.published(name)?.is_none() { self.search(name, NameSearch::default()).await } else { None };
+            if self.published(name)?.is_none() { self.search(name, NameSearch::default()).await } else { Vec::new() };
+        let elsewhere = elsewhere.into_iter().max_by_key(Record::rank);
         let sign = move |node: &Node| {
             node.replace_record(&key, |last| {
                 let last = last.or(elsewhere);

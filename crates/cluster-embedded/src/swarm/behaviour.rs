@@ -4,6 +4,7 @@
 use super::Shared;
 use super::config::{Dht, SwarmConfig};
 use super::dht::{self, Table};
+use super::probes::Probes;
 use super::watched::Watched;
 use bitswap::PROTOCOLS;
 use cluster_transport::streams;
@@ -49,6 +50,7 @@ pub(super) struct Behaviour {
     pub(super) dht: Toggle<Watched>,
     pub(super) lan_dht: Toggle<Watched>,
     pub(super) autonat: autonat::Behaviour,
+    pub(super) probes: Probes,
     relay_client: relay::client::Behaviour,
     pub(super) relay: Toggle<relay::Behaviour>,
     dcutr: dcutr::Behaviour,
@@ -67,7 +69,7 @@ impl Behaviour {
             .with_push_listen_addr_updates(true)
             .with_agent_version(concat!("ipfs-cluster-embedded/", env!("CARGO_PKG_VERSION")).into());
         let dht = |table| {
-            let watched = || Watched { dht: dht::behaviour(me, table), table, shared: Arc::clone(shared) };
+            let watched = || Watched::new(dht::behaviour(me, table), table, Arc::clone(shared));
             (config.dht != Dht::Off).then(watched)
         };
         let probes = autonat::Config {
@@ -84,6 +86,7 @@ impl Behaviour {
             dht: dht(Table::Wan).into(),
             lan_dht: dht(Table::Lan).into(),
             autonat: autonat::Behaviour::new(me, probes),
+            probes: Probes::new(),
             relay_client,
             // The library limits each relayed connection to 2 minutes and 128 KiB, as Kubo does.
             relay: config.relay_service.then(|| relay::Behaviour::new(me, relay::Config::default())).into(),

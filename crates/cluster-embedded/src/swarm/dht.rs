@@ -7,7 +7,7 @@
 use super::Purpose;
 use super::config::Dht;
 use super::gate::is_supported;
-use super::records::Records;
+use super::records::{RECORD_FOR, Records};
 use cluster_transport::{is_named, is_relayed, kind, split};
 use libp2p::kad::{self, BucketInserts, Caching, Config, Mode, PeerInfo, QueryId};
 use libp2p::swarm::StreamProtocol;
@@ -46,9 +46,6 @@ pub(super) const MESSAGE_MAX: usize = 1 << 20;
 /// The timeout of a query.
 const QUERY_MAX: Duration = Duration::from_secs(60);
 
-/// How long the announcements of other peers are stored. As in Kubo.
-const RECORD_FOR: Duration = Duration::from_secs(48 * 3_600);
-
 /// How many blocks are searched for at a time, and how many of them for readers, who may ask for many that nobody has.
 /// Further searches are not started; callers that still wait ask again.
 const FINDS_AT_ONCE: usize = 16;
@@ -79,7 +76,10 @@ pub(super) fn behaviour(me: PeerId, table: Table) -> Behaviour {
         .set_publication_interval(None)
         .set_replication_interval(None)
         .set_provider_publication_interval(None);
-    kad::Behaviour::with_config(me, Records::new(), config)
+    let mut dht = kad::Behaviour::with_config(me, Records::new(), config);
+    // Otherwise the library chooses the mode.
+    dht.set_mode(Some(Mode::Client));
+    dht
 }
 
 /// Returns whether the node answers queries (server), or only sends them (client).

@@ -16,6 +16,7 @@ use cluster_transport::{Kind, Options, Shares, Silences, is_named, is_relayed, k
 use cluster_types::{Multiaddr, PeerId};
 use futures::StreamExt;
 use libp2p::core::ConnectedPoint;
+use libp2p::core::transport::PortUse;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError, SwarmEvent};
 use libp2p::{Swarm, identify, relay};
@@ -49,6 +50,9 @@ const LOST_MAX: usize = 64;
 /// How long after hole punching a peer is greeted. By then, it knows which connections were closed.
 const GREET_AFTER: Duration = Duration::from_secs(1);
 
+/// The most addresses at relays that are stored for one peer.
+const CIRCUITS_MAX: usize = 16;
+
 /// A connected peer.
 pub(super) struct Standing {
     since: Instant,
@@ -80,6 +84,8 @@ pub(super) struct Driver {
     peers: BTreeMap<PeerId, Vec<Multiaddr>>,
     /// The peers through which it joins the DHT.
     pub(super) bootstrap: BTreeMap<PeerId, Vec<Multiaddr>>,
+    /// Whether no server has answered a query since the last dial of these.
+    pub(super) is_unanswered: bool,
     /// The running queries of each DHT.
     pub(super) questions: [Questions; 2],
     pub(super) reach: Reach,
@@ -128,6 +134,7 @@ impl Driver {
             wanted_dht: config.dht,
             peers: named_peers(&config.peers),
             bootstrap: named_peers(&config.bootstrap),
+            is_unanswered: false,
             questions: Default::default(),
             reach: Reach::new(addresses(&config.announce_multiaddresses), !listened.is_empty()),
             dials: HashMap::new(),
@@ -155,6 +162,8 @@ impl Driver {
                 _ = dial.tick() => {
                     self.remember_givers();
                     self.dial_peers();
+                    self.test_addresses();
+                    self.set_dht_modes();
                     self.use_relays();
                     self.forget_unused();
                     self.trim(None);
@@ -222,10 +231,11 @@ impl Driver {
     }
 
     /// Dials peers that are not connected and should be: the configured ones; those for joining the DHT, as long as no
-    /// peers of the public DHT are known; and, while more blocks are wanted, those that sent blocks before, so that a
+    /// peers of the public DHT are known or answer; and, while more blocks are wanted, those that sent blocks before, so that a
     /// pin survives a broken connection.
     fn dial_peers(&mut self) {
-        let alone = self.wanted_dht != Dht::Off && !self.is_in_table(Table::Wan);
+        let alone =
+            self.wanted_dht != Dht::Off && (std::mem::take(&mut self.is_unanswered) || !self.is_in_table(Table::Wan));
         let bootstrap = self.bootstrap.iter().filter(|_| alone);
         self.lost.retain(|_, (since, _)| since.elapsed() < LOST_FOR);
         let wanting = self.bitswap.is_wanting();
@@ -249,7 +259,14 @@ impl Driver {
     fn on_event(&mut self, event: SwarmEvent<BehaviourEvent>, tasks: &TaskScope) {
         match event {
             SwarmEvent::Behaviour(event) => self.on_behaviour(event, tasks),
-            SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
+            SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, num_established, .. } => {
+                // Only AutoNAT dials from a new port, to see whether a connected peer can be reached.
+                if matches!(endpoint, ConnectedPoint::Dialer { port_use: PortUse::New, .. })
+                    && num_established.get() > 1
+                {
+                    self.swarm.close_connection(connection_id);
+                    return;
+                }
                 self.holder_dials.remove(&connection_id);
                 if endpoint.is_dialer() {
                     self.shared.uses.note(peer_id);
@@ -354,7 +371,9 @@ impl Driver {
     /// Closes the oldest unused connections if there are too many. Peers that sent the latest blocks come last. The
     /// newest connection stays, because it may be needed now.
     fn trim(&mut self, newest: Option<PeerId>) {
-        let excess = self.standing.len().saturating_sub(self.connections_max);
+        // As in the hard limits, a peer with two connections counts twice.
+        let connections = self.swarm.network_info().connection_counters().num_established() as usize;
+        let excess = connections.saturating_sub(self.connections_max);
         if excess == 0 {
             return;
         }
@@ -400,7 +419,10 @@ impl Driver {
                 // directly.
                 let is_direct = standing.dialed && !is_relayed(&standing.address);
                 let is_local = kind(&standing.address) != Kind::Public && (is_direct || !self.gate.is_strict());
+                let circuits = info.listen_addrs.iter().filter(|at| is_relayed(at) && kind(at) == Kind::Public);
+                let all: Vec<Multiaddr> = listens.iter().chain(circuits.take(CIRCUITS_MAX)).cloned().collect();
                 for table in Table::BOTH {
+                    self.note_connected(table, peer_id, all.clone());
                     let answers = info.protocols.contains(&table.protocol()) && (table == Table::Wan || is_local);
                     self.note_in_table(table, peer_id, if answers { &listens } else { &[] });
                 }
@@ -409,6 +431,7 @@ impl Driver {
             BehaviourEvent::Identify(identify::Event::Error { peer_id, .. }) => self.answer_dials(peer_id, &Ok(())),
             BehaviourEvent::Identify(_) | BehaviourEvent::Relay(_) | BehaviourEvent::RelayClient(_) => {}
             BehaviourEvent::Autonat(event) => self.on_probe(&event),
+            BehaviourEvent::Probes(event) => self.on_tested(event.tested_addr, event.result.is_ok()),
             BehaviourEvent::Dcutr(event) => tracing::debug!(?event, "tried to connect without a relay"),
             BehaviourEvent::Ping(event) => {
                 if let (Ok(latency), Some(standing)) = (&event.result, self.standing.get_mut(&event.peer)) {

@@ -12,6 +12,7 @@ mod driver;
 mod gate;
 mod origins;
 mod pace;
+mod probes;
 mod reach;
 mod records;
 mod requests;
@@ -21,11 +22,12 @@ mod uses;
 mod watched;
 mod web;
 
-pub(crate) use announce::{forget_round, note_unannounced};
+pub(crate) use announce::{forget_announcement, forget_round, note_unannounced};
 pub use config::{Dht, SwarmConfig};
 pub(crate) use config::{check_rate, rate};
 pub(crate) use requests::Search;
 
+use crate::deny::Denylists;
 use crate::pins::Pins;
 use crate::store::Blockstore;
 use announce::{Announcer, Tables, Wire};
@@ -204,7 +206,7 @@ impl Host {
     pub(crate) fn new(
         key: Keypair,
         config: SwarmConfig,
-        blocks: Arc<Blockstore>,
+        (blocks, denied): (Arc<Blockstore>, Arc<Denylists>),
         pins: (Arc<dyn Datastore>, Pins),
         clock: Arc<dyn Clock>,
     ) -> Self {
@@ -213,7 +215,8 @@ impl Host {
         let pace = |text: &str| rate(text).map(|rate| Arc::new(Pace::new(rate)));
         let paces = Paces { coming: pace(&config.download_max), going: pace(&config.upload_max) };
         let streams = Streams { orders: orders.clone(), shared: Arc::clone(&shared), paces: paces.clone() };
-        let bitswap = Arc::new(Bitswap::new(Arc::new(streams), Arc::new(Stored(blocks, Arc::clone(&shared)))));
+        let bitswap =
+            Arc::new(Bitswap::new(Arc::new(streams), Arc::new(Stored { blocks, denied, shared: Arc::clone(&shared) })));
         let wire = Wire { me: key.public().to_peer_id(), orders: orders.clone(), shared: Arc::clone(&shared) };
         let announcer = Arc::new(Announcer::new(Arc::new(wire), pins, shared.announces_in.subscribe(), clock));
         let web = Web::new(&config, paces.coming.clone());
@@ -275,8 +278,9 @@ impl Host {
 
     /// The CIDs whose providers probably have a block. Many announce only their roots, so these are the root of the path,
     /// if one has led to `top`, then `top`, and then the block itself.
-    fn searched_for(&self, cid: Cid, top: Cid) -> Vec<Cid> {
-        let root = lock(&self.paths).iter().find(|(end, _)| *end == top).map(|(_, root)| *root);
+    fn searched_for(&self, cid: Cid, top: Cid, purpose: Purpose) -> Vec<Cid> {
+        let root_of_path = || lock(&self.paths).iter().find(|(end, _)| *end == top).map(|(_, root)| *root);
+        let root = (purpose == Purpose::Read).then(root_of_path).flatten();
         let mut cids: Vec<Cid> = root.into_iter().chain([top, cid]).collect();
         cids.dedup();
         cids
@@ -357,7 +361,7 @@ impl Host {
             Purpose::Read => &self.readers,
         };
         let _turn = turns.acquire().await.map_err(|_| stopped())?;
-        let searched = self.searched_for(*cid, top);
+        let searched = self.searched_for(*cid, top, purpose);
         let get = async {
             // The order does not matter.
             tokio::select! {
@@ -378,20 +382,26 @@ impl Host {
     }
 }
 
-/// Serves every stored block to any peer.
-struct Stored(Arc<Blockstore>, Arc<Shared>);
+/// Serves every stored block that is not denied to any peer.
+struct Stored {
+    blocks: Arc<Blockstore>,
+    denied: Arc<Denylists>,
+    shared: Arc<Shared>,
+}
 
 impl bitswap::Blocks for Stored {
     fn get(&self, cid: &cid::Cid) -> Option<Bytes> {
-        self.0.get(cid).ok().flatten().inspect(|data| lock(&self.1.exchanged).sent.count(data.len()))
+        let data = self.blocks.get(cid).ok().flatten().filter(|_| self.denied.allows(cid));
+        data.inspect(|data| lock(&self.shared.exchanged).sent.count(data.len()))
     }
 
     fn size(&self, cid: &cid::Cid) -> Option<usize> {
-        self.0.size(cid).ok().flatten().and_then(|bytes| usize::try_from(bytes).ok())
+        let bytes = self.blocks.size(cid).ok().flatten().filter(|_| self.denied.allows(cid));
+        bytes.and_then(|bytes| usize::try_from(bytes).ok())
     }
 
     fn arrivals(&self) -> Option<u64> {
-        Some(self.0.arrivals())
+        Some(self.blocks.arrivals())
     }
 }
 

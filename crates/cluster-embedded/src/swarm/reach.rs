@@ -1,6 +1,6 @@
 //! How other peers reach this node, and which addresses it announces for that.
 //!
-//! The node asks peers to dial it (AutoNAT). Until one succeeds, it also listens at relays. A peer that connects
+//! The node asks peers to dial it (AutoNAT: version 1 tests the node, version 2 each address). Until one succeeds, it also listens at relays. A peer that connects
 //! through a relay agrees with it on a moment at which both dial each other, which opens most routers (DCUtR).
 //!
 //! Until a peer has tried, the node assumes that it can be reached if the operator has announced a public address.
@@ -12,12 +12,17 @@ use cluster_transport::{Kind, is_named, is_relayed, kind, split};
 use cluster_types::{Multiaddr, PeerId};
 use libp2p::autonat::v1::{Event, NatStatus};
 use libp2p::core::transport::ListenerId;
+use libp2p::kad::Mode;
 use libp2p::multiaddr::Protocol;
 use libp2p::relay;
 use std::collections::HashMap;
+use std::time::Instant;
 
 /// The number of relays at which the node listens. As in Kubo.
 const RELAYS: usize = 2;
+
+/// Of how many addresses the result of a test is kept.
+const TESTED_MAX: usize = 16;
 
 /// What is known about the ways to this node.
 pub(super) struct Reach {
@@ -26,6 +31,8 @@ pub(super) struct Reach {
     /// The addresses of the ports that the router forwards.
     forwarded: Vec<Multiaddr>,
     status: NatStatus,
+    /// The latest addresses that version 2 has tested, and whether they could be dialed.
+    tested: Vec<(Multiaddr, bool)>,
     relays: HashMap<ListenerId, PeerId>,
     /// Whether the operator lets other peers connect at all.
     listens: bool,
@@ -33,7 +40,14 @@ pub(super) struct Reach {
 
 impl Reach {
     pub(super) fn new(announced: Vec<Multiaddr>, listens: bool) -> Self {
-        Self { announced, forwarded: Vec::new(), status: NatStatus::Unknown, relays: HashMap::new(), listens }
+        Self {
+            announced,
+            forwarded: Vec::new(),
+            status: NatStatus::Unknown,
+            tested: Vec::new(),
+            relays: HashMap::new(),
+            listens,
+        }
     }
 
     pub(super) fn is_relay(&self, peer: &PeerId) -> bool {
@@ -45,13 +59,20 @@ impl Reach {
         self.relays.remove(&listener).is_some()
     }
 
+    /// The addresses that a peer has dialed.
+    fn confirmed(&self) -> impl Iterator<Item = &Multiaddr> {
+        let by_version_1 = if let NatStatus::Public(address) = &self.status { Some(address) } else { None };
+        by_version_1.into_iter().chain(self.tested.iter().filter(|(_, works)| *works).map(|(address, _)| address))
+    }
+
     /// Whether the node can be dialed from the public network. The operator is believed until a peer has tried it.
+    /// Many peers have no IPv6, so that alone is not enough.
     fn is_reachable(&self) -> bool {
-        match self.status {
-            NatStatus::Public(_) => true,
-            NatStatus::Private => false,
-            NatStatus::Unknown => self.announced.iter().any(|address| kind(address) == Kind::Public),
-        }
+        let is_untried = |address: &&Multiaddr| {
+            self.status == NatStatus::Unknown && self.tested.iter().all(|(tested, _)| tested != *address)
+        };
+        let believed = self.announced.iter().filter(is_untried).any(|address| kind(address) == Kind::Public);
+        believed || self.confirmed().any(|address| !matches!(address.iter().next(), Some(Protocol::Ip6(_))))
     }
 }
 
@@ -65,6 +86,26 @@ impl Driver {
         }
         self.reach.status = new.clone();
         self.report_addresses();
+    }
+
+    /// Handles the test of one address.
+    pub(super) fn on_tested(&mut self, address: Multiaddr, works: bool) {
+        let tested = &mut self.reach.tested;
+        if works && !tested.contains(&(address.clone(), true)) {
+            tracing::info!(%address, "a peer has reached the embedded IPFS node");
+        }
+        tested.retain(|(other, _)| *other != address);
+        tested.insert(0, (address, works));
+        tested.sort_by_key(|(_, works)| !works);
+        tested.truncate(TESTED_MAX);
+        self.report_addresses();
+    }
+
+    /// Has the addresses of this host tested, if that is due. Those that peers observe are tested as they come.
+    pub(super) fn test_addresses(&mut self) {
+        let probes = &mut self.swarm.behaviour_mut().probes;
+        probes.renew();
+        lock(&self.shared.addresses).iter().for_each(|address| probes.test(address));
     }
 
     /// Sets the addresses of the ports that the router forwards.
@@ -100,8 +141,8 @@ impl Driver {
 
     /// Updates the addresses of this host, and its roles in the DHT and as a relay, which depend on them.
     pub(super) fn report_addresses(&mut self) {
-        let Reach { announced, forwarded, status, .. } = &self.reach;
-        let confirmed = if let NatStatus::Public(address) = status { Some(address) } else { None };
+        let Reach { announced, forwarded, .. } = &self.reach;
+        let confirmed = self.reach.confirmed();
         // A relay also reports its private addresses.
         let is_useful =
             |at: &&Multiaddr| !is_relayed(at) || kind(at) == Kind::Public && !is_named(at) && gate::is_supported(at);
@@ -121,23 +162,24 @@ impl Driver {
         }
         external.iter().for_each(|address| self.swarm.add_external_address(address.clone()));
         self.gate.set_strict(gate::is_public(&external, self.bootstrap.values().flatten()));
-        self.set_roles();
+        self.set_dht_modes();
+        let status = if self.reach.is_reachable() { relay::Status::Enable } else { relay::Status::Disable };
+        self.swarm.behaviour_mut().relay.as_mut().into_iter().for_each(|relay| relay.set_status(Some(status)));
         *lock(&self.shared.addresses) = all;
         let has_public = external.iter().any(|address| kind(address) == Kind::Public);
         *lock(&self.shared.announced) = if has_public || !self.gate.is_strict() { external } else { Vec::new() };
         self.report_tables();
     }
 
-    fn set_roles(&mut self) {
-        let is_reachable = self.reach.is_reachable();
-        let modes = [dht::mode(self.wanted_dht, is_reachable), dht::lan_mode(self.wanted_dht, self.gate.is_strict())];
-        for (table, mode) in Table::BOTH.into_iter().zip(modes) {
-            if let Some(table) = self.table(table) {
+    /// A server of the DHT must be able to keep what it is given.
+    pub(super) fn set_dht_modes(&mut self) {
+        let wan = dht::mode(self.wanted_dht, self.reach.is_reachable());
+        for (table, mode) in Table::BOTH.into_iter().zip([wan, dht::lan_mode(self.wanted_dht, self.gate.is_strict())]) {
+            let Some(table) = self.table(table) else { continue };
+            let mode = if table.store_mut().has_room(Instant::now()) { mode } else { Mode::Client };
+            if table.mode() != mode {
                 table.set_mode(Some(mode));
             }
-        }
-        if let Some(relay) = self.swarm.behaviour_mut().relay.as_mut() {
-            relay.set_status(Some(if is_reachable { relay::Status::Enable } else { relay::Status::Disable }));
         }
     }
 }

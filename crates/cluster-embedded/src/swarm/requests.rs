@@ -3,6 +3,7 @@
 use super::{Command, Host, lock};
 use cluster_component::errors::NetError;
 use cluster_component::ipfs_node::{Connection, Traffic};
+use cluster_types::explain::Announcement;
 use cluster_types::{Cid, PeerId};
 use tokio::sync::mpsc;
 
@@ -36,6 +37,17 @@ impl Host {
     /// Announces a block in the DHT now.
     pub(crate) async fn provide(&self, cid: Cid) -> Result<(), NetError> {
         self.announcer.announce_now(cid).await.map_err(NetError::Closed)
+    }
+
+    /// When a pinned root was announced.
+    pub(crate) async fn announcement(&self, root: Cid) -> Result<Announcement, String> {
+        if self.config.announces() { self.announcer.announcement(root).await } else { Ok(Announcement::default()) }
+    }
+
+    /// Whether announcing is late. A node without bootstrap peers need not be in any DHT.
+    pub(crate) async fn announces_late(&self) -> Result<bool, String> {
+        let is_expected = self.config.announces() && (!self.config.bootstrap.is_empty() || self.has_joined());
+        Ok(is_expected && self.announcer.is_late(self.config.reprovide_interval.get()).await?)
     }
 
     /// Waits until the node knows peers of the DHT.

@@ -3,6 +3,7 @@
 use super::announce::SERVERS;
 use super::dht::{self, Questions, Table};
 use super::driver::Driver;
+use super::watched::Watched;
 use super::{Purpose, Search, lock};
 use cluster_types::{Cid, Multiaddr, PeerId};
 use libp2p::kad::{self, GetClosestPeersError, GetProvidersOk, GetRecordOk, PeerInfo, QueryId, QueryResult, RecordKey};
@@ -16,12 +17,22 @@ fn key(cid: &Cid) -> RecordKey {
 }
 
 impl Driver {
-    pub(super) fn table(&mut self, table: Table) -> Option<&mut dht::Behaviour> {
+    fn watched(&mut self, table: Table) -> Option<&mut Watched> {
         match table {
             Table::Wan => self.swarm.behaviour_mut().dht.as_mut(),
             Table::Lan => self.swarm.behaviour_mut().lan_dht.as_mut(),
         }
-        .map(|watched| &mut watched.dht)
+    }
+
+    pub(super) fn table(&mut self, table: Table) -> Option<&mut dht::Behaviour> {
+        self.watched(table).map(|watched| &mut watched.dht)
+    }
+
+    /// Lets other peers look up the addresses of a connected one.
+    pub(super) fn note_connected(&mut self, table: Table, peer: PeerId, addresses: Vec<Multiaddr>) {
+        if let Some(watched) = self.watched(table).filter(|_| !addresses.is_empty()) {
+            watched.connected.insert(peer, addresses);
+        }
     }
 
     fn questions(&mut self, table: Table) -> &mut Questions {
@@ -149,7 +160,9 @@ impl Driver {
     }
 
     pub(super) fn on_table(&mut self, table: Table, event: kad::Event) {
-        let kad::Event::OutboundQueryProgressed { id, result, step, .. } = event else { return };
+        let kad::Event::OutboundQueryProgressed { id, result, step, stats } = event else { return };
+        self.is_unanswered |=
+            table == Table::Wan && step.last && stats.num_successes() == 0 && stats.num_failures() > 0;
         match result {
             QueryResult::GetProviders(result) => {
                 if let Ok(GetProvidersOk::FoundProviders { providers, .. }) = result {

@@ -38,7 +38,10 @@ pub(super) async fn keep_forwarding(shared: Arc<Shared>, orders: mpsc::Sender<Co
     let mut forwarded: Vec<Multiaddr> = Vec::new();
     loop {
         let own = lock(&shared.addresses).clone();
-        let is_direct = |at: &Multiaddr| kind(at) == Kind::Public && !is_relayed(at) && !forwarded.contains(at);
+        // Many peers cannot reach an address in IPv6.
+        let is_public =
+            |at: &Multiaddr| kind(at) == Kind::Public && !matches!(at.iter().next(), Some(Protocol::Ip6(_)));
+        let is_direct = |at: &Multiaddr| is_public(at) && !is_relayed(at) && !forwarded.contains(at);
         let has_private = own.iter().any(|at| kind(at) == Kind::Private);
         if shared.gate.is_strict() && has_private && !own.iter().any(is_direct) {
             let attempt =

@@ -1,23 +1,44 @@
 //! Watches what a DHT does. The peers that it asks are in use. And only neighbors are in the table of local networks, so
-//! the private addresses that it learns from them can be dialed.
+//! the private addresses that it learns from them can be dialed. A server also names the clients that are
+//! connected to it, which the library does not.
 
 use super::Shared;
 use super::dht::{self, Table};
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
+use libp2p::kad::{ConnectionType, KadPeer};
 use libp2p::swarm::{
-    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, THandler, THandlerInEvent,
-    THandlerOutEvent, ToSwarm,
+    ConnectionClosed, ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, THandler,
+    THandlerInEvent, THandlerOutEvent, ToSwarm,
 };
 use libp2p::{Multiaddr, PeerId};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 /// A DHT, and whom it notifies.
 pub(super) struct Watched {
     pub(super) dht: dht::Behaviour,
-    pub(super) table: Table,
-    pub(super) shared: Arc<Shared>,
+    table: Table,
+    shared: Arc<Shared>,
+    /// The addresses of the connected peers.
+    pub(super) connected: HashMap<PeerId, Vec<Multiaddr>>,
+    /// For each unanswered `FIND_NODE`, the connected peer that it is about. The library answers them in order.
+    sought: VecDeque<Option<KadPeer>>,
+}
+
+type Received = THandlerOutEvent<dht::Behaviour>;
+type Sent = THandlerInEvent<dht::Behaviour>;
+
+impl Watched {
+    pub(super) fn new(dht: dht::Behaviour, table: Table, shared: Arc<Shared>) -> Self {
+        Self { dht, table, shared, connected: HashMap::new(), sought: VecDeque::new() }
+    }
+
+    fn connected_peer(&self, key: &[u8]) -> Option<KadPeer> {
+        let (&node_id, addresses) = self.connected.get_key_value(&PeerId::from_bytes(key).ok()?)?;
+        Some(KadPeer { node_id, multiaddrs: addresses.clone(), connection_ty: ConnectionType::Connected })
+    }
 }
 
 impl NetworkBehaviour for Watched {
@@ -61,15 +82,27 @@ impl NetworkBehaviour for Watched {
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
+        if let FromSwarm::ConnectionClosed(ConnectionClosed { peer_id, remaining_established: 0, .. }) = event {
+            self.connected.remove(&peer_id);
+        }
         self.dht.on_swarm_event(event);
     }
 
     fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: THandlerOutEvent<Self>) {
+        if let Received::FindNodeReq { key, .. } = &event {
+            self.sought.push_back(self.connected_peer(key).filter(|sought| sought.node_id != peer));
+        }
         self.dht.on_connection_handler_event(peer, id, event);
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
-        let event = self.dht.poll(cx);
+        let mut event = self.dht.poll(cx);
+        if let Poll::Ready(ToSwarm::NotifyHandler { event: Sent::FindNodeRes { closer_peers, .. }, .. }) = &mut event
+            && let Some(Some(sought)) = self.sought.pop_front()
+            && closer_peers.iter().all(|closer| closer.node_id != sought.node_id)
+        {
+            closer_peers.insert(0, sought);
+        }
         if let Poll::Ready(ToSwarm::NotifyHandler { peer_id, handler: NotifyHandler::Any, .. }) = &event {
             // The library sends answers on the connection of their question, and its own questions on any.
             self.shared.uses.note(*peer_id);

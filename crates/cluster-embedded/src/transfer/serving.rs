@@ -100,14 +100,13 @@ impl Node {
         }
     }
 
-    /// A block that cannot be read is omitted. The store has logged its damage.
     fn read_piece(&self, mut sender: Sender, mut piece: Vec<u8>) -> (Sender, Vec<u8>) {
         piece.clear();
         for _ in 0..PIECE_SECTIONS {
             if piece.len() >= PIECE_BYTES || sender.is_done() {
                 break;
             }
-            sender.answer_next(|cid| self.store.get(cid).ok().flatten(), &mut piece);
+            sender.answer_next(|cid| self.offered(cid), &mut piece);
         }
         (sender, piece)
     }

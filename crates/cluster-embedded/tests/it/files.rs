@@ -34,7 +34,8 @@ impl Held {
 
     fn complete<T>(&self, mut future: BoxFuture<'_, T>) -> T {
         loop {
-            if let Some(result) = (&mut future).now_or_never() {
+            // The test never yields, so its budget in the runtime would run out.
+            if let Some(result) = tokio::task::unconstrained(&mut future).now_or_never() {
                 return result;
             }
             assert!(self.run_latest(), "it waits for something other than the disk");
@@ -54,8 +55,9 @@ async fn an_abandoned_change_does_not_undo_a_later_one() {
         let node = Arc::clone(&content).node().expect("a node");
 
         let mut abandoned = node.edit(vec!["abandoned".into()], mkdir());
-        let has_ended =
-            (0..=steps).any(|step| (&mut abandoned).now_or_never().is_some() || step < steps && !disk.run_latest());
+        let has_ended = (0..=steps).any(|step| {
+            tokio::task::unconstrained(&mut abandoned).now_or_never().is_some() || step < steps && !disk.run_latest()
+        });
         drop(abandoned);
         disk.complete(node.edit(vec!["later".into()], mkdir())).expect("acknowledged");
         while disk.run_latest() {}

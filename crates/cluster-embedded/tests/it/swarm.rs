@@ -320,6 +320,23 @@ async fn providers_are_found_through_the_dht() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_server_names_the_clients_that_are_connected_to_it() {
+    let server = Member::start(SwarmConfig { dht: Dht::Server, ..open_to_others() }).await;
+    let bootstrap = vec![server.address().await.to_string()];
+    let client = || SwarmConfig { dht: Dht::Client, bootstrap: bootstrap.clone(), ..open_to_others() };
+    let (sought, asker) = (Member::start(client()).await, Member::start(client()).await);
+    let (id, address) = (sought.id().await, cluster_transport::split(&sought.address().await).0);
+    let node = asker.made.node.content().node().expect("a node");
+
+    let asking = async {
+        while !node.find_peer(id).await.is_ok_and(|found| found.contains(&address)) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), asking).await.expect("found");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn content_pinned_before_startup_is_announced_too() {
     let (root, blocks) = file(&bytes(15, 5_000));
     let before = node_with(EmbeddedConfig::default(), None, None);

@@ -65,6 +65,7 @@ impl MainCluster {
         now: Timestamp,
     ) -> Result<Pin, ClusterError> {
         self.pin_log.check_writable()?;
+        self.parts.connector.check_allowed(&pin.cid)?;
         if let Some(from) = pin.options.pin_update {
             match self.pinned(&from).await {
                 Ok(combined) => {

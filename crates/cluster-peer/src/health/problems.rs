@@ -95,8 +95,9 @@ impl Health {
     /// What the peers that are up say about their own stores.
     pub(super) async fn warnings(&self, facts: &Facts) -> Problems {
         let asked = facts.up().filter(|peer| self.matters(peer).unwrap_or(true));
-        let ask =
-            |peer: PeerId| async move { <[_; 2]>::from(futures::join!(self.fullness(peer), self.late_scrub(peer))) };
+        let ask = |peer: PeerId| async move {
+            <[_; 3]>::from(futures::join!(self.fullness(peer), self.late_scrub(peer), self.late_announcing(peer)))
+        };
         join_all(asked.copied().map(ask)).await.into_iter().flatten().flatten().collect()
     }
 
@@ -105,6 +106,14 @@ impl Health {
         let scrub = in_time(&*self.clock, REPORT_TIMEOUT, asking).await?.ok()?;
         let advice = "see its log, or raise cluster.scrub_interval if its disk is too slow";
         scrub.is_overdue.then(|| (Degraded, format!("the scrub of {} is overdue: {advice}", self.title(&peer))))
+    }
+
+    async fn late_announcing(&self, peer: PeerId) -> Option<(Condition, String)> {
+        let asking = self.rpc.call::<IPFSConnector::AnnouncesLate>(Target::Peer(peer), ());
+        let is_late = in_time(&*self.clock, REPORT_TIMEOUT, asking).await?.ok()?;
+        let advice =
+            "other IPFS nodes may not find its content: see its log, and check that it can reach the IPFS network";
+        is_late.then(|| (Degraded, format!("{} is late with announcing its roots, so {advice}", self.title(&peer))))
     }
 
     async fn fullness(&self, peer: PeerId) -> Option<(Condition, String)> {

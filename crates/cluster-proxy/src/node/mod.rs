@@ -206,7 +206,9 @@ fn arguments(request: &ProxyRequest, name: &str) -> Result<Vec<String>, Refused>
 
 /// Parses a path, and resolves the name at its beginning if it has one.
 async fn root_of(node: &Node, text: &str) -> Result<RootedPath, Refused> {
-    Ok(rooted(&pins::path(text).map_err(Refused::failed)?, |name| node.lookup(name)).await?)
+    let path = pins::path(text).map_err(Refused::failed)?;
+    node.check_allowed(&path)?;
+    Ok(rooted(&path, |name| node.lookup(name)).await?)
 }
 
 /// Resolves a path to its CID.

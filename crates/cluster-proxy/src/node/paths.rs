@@ -50,7 +50,7 @@ pub(super) async fn resolve_name(node: &Node, request: &ProxyRequest) -> Result<
 
 /// Reads the limits of a search in the DHT. As in Kubo, 0 means that there is none.
 fn search(request: &ProxyRequest) -> Result<NameSearch, Refused> {
-    let records = number(request, "dht-record-count")?.filter(|records| *records > 0);
+    let records = number(request, "dht-record-count")?.map(|records| if records == 0 { u64::MAX } else { records });
     let time = duration(request, "dht-timeout")?.map(|time| if time.is_zero() { Duration::MAX } else { time });
     Ok(NameSearch { records, time })
 }
@@ -58,6 +58,7 @@ fn search(request: &ProxyRequest) -> Result<NameSearch, Refused> {
 /// Resolves the name at the beginning of a path, if it has one, within these limits.
 async fn root_within(node: &Node, path: &IpfsPath, search: NameSearch) -> Result<RootedPath, Refused> {
     let keys = interfaces(node)?;
+    node.check_allowed(path)?;
     Ok(rooted(path, |name| keys.lookup_within(name, search)).await?)
 }
 

@@ -210,6 +210,13 @@ impl Text for CheckedExplanation {
             if let Some(moment) = self.checked_at.get(&peer.peer) {
                 line!(out, "        Last checked at {}", date(*moment, "-"));
             }
+            if let Some(announcement) = self.announced.get(&peer.peer) {
+                let queued = if announcement.is_queued { "; queued to be announced" } else { "" };
+                match announcement.at {
+                    Some(moment) => line!(out, "        Announced in the DHT at {}{queued}", date(moment, "-")),
+                    None => line!(out, "        Not announced in the DHT yet{queued}"),
+                }
+            }
             if !peer.error.is_empty() {
                 line!(out, "        {} (attempts: {})", peer.error, peer.attempts);
             }
@@ -530,7 +537,11 @@ mod tests {
         let explained = cluster_types::explain::explain(CID.parse().expect("cid"), None, &info);
 
         assert!(info.text().contains(" : PINNED | "), "{}", info.text());
-        let explained = CheckedExplanation { explanation: explained, checked_at: Default::default() };
+        let explained = CheckedExplanation {
+            explanation: explained,
+            checked_at: Default::default(),
+            announced: Default::default(),
+        };
         assert!(explained.text().contains(": PINNED (3 blocks, 600000 bytes) since"), "{}", explained.text());
     }
 }

@@ -8,19 +8,12 @@ use cluster_node::choice::ConnectorChoice;
 use cluster_node::config::{
     Configuration, EmbeddedConfig, IpfsHttpConfig, MetricsConfig, RestApiConfig, TracingConfig,
 };
+use cluster_node::edit::PUBLIC_BOOTSTRAP;
 use cluster_node::identity::Identity;
 use cluster_node::run::{self, Signals, until_it_ends};
 use cluster_node::{logging, probe};
 use cluster_types::GoDuration;
 use std::time::Duration;
-
-/// Peers through which a new node joins the DHT of the IPFS network, as in `ipfs bootstrap list`.
-const BOOTSTRAP: [&str; 4] = [
-    "/dnsaddr/bootstrap.libp2p.io/p2p/QmNnooDu7bfjPFoTZYxMNLWUQJyrVwtbZg5gBMjTezGAJN",
-    "/dnsaddr/bootstrap.libp2p.io/p2p/QmQCU2EcMqAqQPR2i9bChDtGNJchTbq5TbXJJ16u19uLTa",
-    "/dnsaddr/bootstrap.libp2p.io/p2p/QmbLHAnMoJPWSCR5Zhtx6BHJX9KiKNN6tpvbUcqanj75Nb",
-    "/dnsaddr/bootstrap.libp2p.io/p2p/QmcZf59bWwK5XFi76CZX8cbJ4BhTzzA3gU1ZjYZcYW3dwt",
-];
 
 /// How often to look for the daemon, once per second.
 const TRIES: u32 = 120;
@@ -146,7 +139,7 @@ fn configuration(follower: &Follower, embedded: Option<&str>) -> Result<Configur
 fn node_on_the_ipfs_network() -> EmbeddedConfig {
     let mut config = EmbeddedConfig::default();
     config.swarm.enabled = true;
-    config.swarm.bootstrap = BOOTSTRAP.map(str::to_owned).to_vec();
+    config.swarm.bootstrap = PUBLIC_BOOTSTRAP.map(str::to_owned).to_vec();
     config
 }
 
@@ -185,14 +178,14 @@ mod tests {
         let node = node(taken);
 
         assert_eq!((node.storage_max.as_str(), node.swarm.enabled), ("5GB", true));
-        assert_eq!(node.swarm.bootstrap, BOOTSTRAP);
+        assert_eq!(node.swarm.bootstrap, PUBLIC_BOOTSTRAP);
         assert_eq!(node.swarm.listen_multiaddresses, Vec::<String>::new());
     }
 
     #[test]
     fn a_published_embedded_section_is_kept_except_for_flags_and_location() {
         let mut published = EmbeddedConfig { storage_max: "1GB".into(), gc_watermark: 50, ..EmbeddedConfig::default() };
-        published.swarm.peers = vec![BOOTSTRAP[0].into()];
+        published.swarm.peers = vec![PUBLIC_BOOTSTRAP[0].into()];
         let mut expected = published.clone();
         published.swarm.announce_multiaddresses = vec!["/ip4/192.0.2.1/tcp/4001".into()];
         published.swarm.origin_networks = vec!["0.0.0.0/0".into()];
@@ -214,7 +207,7 @@ mod tests {
         let mut published = Configuration::new();
         published.webhooks.endpoints.push(Default::default());
         published.webhooks.endpoints[0].url = "http://127.0.0.1:1/hook".into();
-        published.webhooks.endpoints[0].secret = format!("whsec_{}", "A".repeat(32));
+        published.webhooks.endpoints[0].secret = Strings(vec![format!("whsec_{}", "A".repeat(32))]);
 
         assert_eq!(taken(&published, None).webhooks, Configuration::new().webhooks);
     }

@@ -138,6 +138,36 @@ fn proc_a_kubo_finds_and_fetches_content_behind_a_router_by_quic() {
     kubo_fetches_through_a_router("udp/4001/quic-v1");
 }
 
+/// AutoNAT v1 confirms only one address. A Kubo tests none in IPv6 before it has made many such connections.
+#[test]
+fn proc_a_kubo_confirms_each_address_of_a_node_and_reads_its_announcements() {
+    let Some(machines) = RealKubo::program().and_then(|_| Machines::new()).map(Arc::new) else { return };
+    for (number, name) in [("1", "kubo"), ("2", "node")] {
+        machines.add(name, &format!("5.5.5.{number}"));
+        machines.run("ip -n $1 address add 2a00:5::$2/64 dev eth nodad", &[name, number]);
+    }
+    let own = [("Addresses.Swarm", r#"["/ip4/5.5.5.1/tcp/4001", "/ip6/2a00:5::1/tcp/4001"]"#)];
+    let kubo =
+        RealKubo::start_by(Some(&machines.on("kubo", &Command::new("env"))), "dhtserver", &own).expect("it runs");
+    let place = Place::new(&[], "5.5.5.2").on(&machines, "node");
+    place.configure(&[], |file| {
+        let bootstrap = format!("/ip6/2a00:5::1/tcp/4001/p2p/{}", kubo.ask(&["id", "-f", "<id>"]).trim());
+        let listen = ["/ip4/0.0.0.0/tcp/4001", "/ip4/0.0.0.0/tcp/4002", "/ip6/::/tcp/4001"];
+        let swarm =
+            json!({"enabled": true, "listen_multiaddresses": listen, "bootstrap": [bootstrap], "dht": "client"});
+        file["ipfs_connector"] = json!({ "embedded": { "swarm": swarm } });
+    });
+    let node = place.start();
+
+    let lines = [(); 2].map(|()| node.hear("a peer has reached the embedded IPFS node")).concat();
+    let cid = add(&node, &["--wait", place.path().join("service.json").to_str().expect("text")]);
+
+    assert!(lines.contains("/ip4/5.5.5.2/tcp/4001") && lines.contains("/ip4/5.5.5.2/tcp/4002"), "{lines}");
+    until(&node, &["explain", &cid], |text| text.contains("Announced in the DHT at 20"));
+    let provider = kubo.ask(&["routing", "findprovs", "-n", "1", &cid]);
+    assert!(kubo.ask(&["routing", "findpeer", provider.trim()]).contains("/ip6/2a00:5::2/tcp/4001"));
+}
+
 /// A program that is killed when this is dropped.
 struct Running(Child);
 

@@ -42,6 +42,7 @@ mod pins;
 mod pinsvc;
 mod place;
 mod proxy;
+mod public_gateway;
 mod raft;
 mod raft_apart;
 mod raft_cluster;

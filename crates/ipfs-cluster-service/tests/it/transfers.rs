@@ -12,7 +12,7 @@ use std::process::Command;
 use std::time::Instant;
 
 /// Starts a peer with each of these programs.
-fn cluster(programs: &[&dyn Fn() -> Command], edit: fn(&mut Value)) -> (Vec<Place>, Vec<Peer>) {
+pub(crate) fn cluster(programs: &[&dyn Fn() -> Command], edit: fn(&mut Value)) -> (Vec<Place>, Vec<Peer>) {
     let (mut places, mut peers) = (Vec::<Place>::new(), Vec::new());
     for program in programs {
         let place = Place::made_by(program(), &["--embedded"], "127.0.0.1");
@@ -28,7 +28,7 @@ fn cluster(programs: &[&dyn Fn() -> Command], edit: fn(&mut Value)) -> (Vec<Plac
 }
 
 /// Adds a file at these peers only, and returns its CID.
-fn add_at(peer: &Peer, places: &[Place], content: &[u8]) -> String {
+pub(crate) fn add_at(peer: &Peer, places: &[Place], content: &[u8]) -> String {
     let file = places[0].path().join("file");
     std::fs::write(&file, content).expect("written");
     let (count, ids) =

@@ -63,6 +63,9 @@ pub(super) fn schemas() -> Value {
         "Explanation": object(json!({
             "cid": text(), "name": text(), "in_pinset": {"type": "boolean"}, "wanted_min": {"type": "integer"},
             "holders": {"type": "integer"}, "summary": text(), "checked_at": map(json!({"type": "string", "format": "date-time"})),
+            "announced": map(object(json!({
+                "is_enabled": {"type": "boolean"}, "at": {"type": "string", "format": "date-time"}, "is_queued": {"type": "boolean"},
+            }))),
             "peers": {"type": "array", "items": object(json!({
                 "peer": text(), "peername": text(), "should_hold": {"type": "boolean"}, "status": text(),
                 "since": {"type": "string", "format": "date-time"}, "error": text(), "attempts": {"type": "integer"}, "advice": text(),

@@ -5,6 +5,7 @@ use super::survey::Place;
 use super::sweep::Root;
 use crate::pins::Pins;
 use cluster_component::PAGE_MAX;
+use cluster_types::explain::Announcement;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,9 @@ use std::sync::Arc;
 
 /// The beginning of the keys of empty rows, which end with a root that does not wait for the next round.
 const WAITING: &[u8] = b"announce/root/";
+
+/// The beginning of the keys that end with a root. The row has the time of its last announcement, in seconds since 1970.
+const ANNOUNCED: &[u8] = b"announce/time/";
 
 /// The key of the [`Round`], which is JSON.
 const ROUND: &[u8] = b"announce/round";
@@ -43,6 +47,19 @@ pub(crate) fn forget_round(store: &dyn Datastore) -> Result<(), StoreError> {
     store.write(batch)
 }
 
+/// Removes the time of a root that is unpinned.
+pub(crate) fn forget_announcement(batch: &mut Batch, cid: &Cid) {
+    batch.delete(Table::BlockMeta, time_key_of(cid));
+}
+
+fn time_key_of(cid: &Cid) -> Vec<u8> {
+    [ANNOUNCED, &cid.to_bytes()].concat()
+}
+
+fn note_time(batch: &mut Batch, cid: &Cid, now: Timestamp) {
+    batch.put(Table::BlockMeta, time_key_of(cid), now.unix_secs().to_be_bytes().to_vec());
+}
+
 fn key_of(cid: &Cid) -> Vec<u8> {
     [WAITING, &cid.to_bytes()].concat()
 }
@@ -60,10 +77,18 @@ impl Backlog {
         Ok(self.store.get(Table::BlockMeta, ROUND)?.and_then(|row| serde_json::from_slice(&row).ok()))
     }
 
-    /// Records the progress of a round. The roots that have failed in it wait.
-    pub(super) fn advance(&self, round: Round, failed: &[Cid]) -> Result<(), StoreError> {
+    pub(super) fn announcement(&self, root: &Cid) -> Result<Announcement, StoreError> {
+        let time = |row: &[u8]| Some(Timestamp::from_unix(i64::from_be_bytes(row.try_into().ok()?), 0));
+        let at = self.store.get(Table::BlockMeta, &time_key_of(root))?.and_then(|row| time(&row));
+        Ok(Announcement { is_enabled: true, at, is_queued: self.store.get(Table::BlockMeta, &key_of(root))?.is_some() })
+    }
+
+    /// Records the progress of a round, with whether each root was announced. Those that have failed wait.
+    pub(super) fn advance(&self, round: Round, outcome: &[(Root, bool)], now: Timestamp) -> Result<(), StoreError> {
         let mut batch = Batch::new();
-        failed.iter().for_each(|cid| note_unannounced(&mut batch, cid));
+        for (root, is_done) in outcome {
+            if *is_done { note_time(&mut batch, &root.cid, now) } else { note_unannounced(&mut batch, &root.cid) }
+        }
         batch.put(Table::BlockMeta, ROUND, serde_json::to_vec(&round).expect("it has only plain values"));
         self.store.write(batch)
     }
@@ -109,9 +134,12 @@ impl Backlog {
         }
     }
 
-    pub(super) fn note_announced(&self, roots: &[Cid]) -> Result<(), StoreError> {
+    pub(super) fn note_announced(&self, roots: &[Cid], now: Timestamp) -> Result<(), StoreError> {
         let mut batch = Batch::new();
-        roots.iter().for_each(|cid| batch.delete(Table::BlockMeta, key_of(cid)));
+        for cid in roots {
+            batch.delete(Table::BlockMeta, key_of(cid));
+            note_time(&mut batch, cid, now);
+        }
         self.store.write(batch)
     }
 }

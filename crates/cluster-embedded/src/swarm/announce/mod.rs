@@ -8,7 +8,7 @@ mod survey;
 mod sweep;
 mod wire;
 
-pub(crate) use backlog::{forget_round, note_unannounced};
+pub(crate) use backlog::{forget_announcement, forget_round, note_unannounced};
 pub(super) use survey::SERVERS;
 pub(super) use wire::Wire;
 
@@ -17,8 +17,10 @@ use crate::pins::Pins;
 use backlog::{Backlog, Round};
 use cluster_component::ports::{Clock, sleep};
 use cluster_types::Cid;
+use cluster_types::explain::Announcement;
 use cluster_types::store::{Datastore, StoreError};
 use futures::StreamExt;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use sweep::{Outcome, Requests, Root, Sweep};
@@ -31,6 +33,9 @@ const PAGE: usize = 65_536;
 const RETRY: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(600);
 
+/// Announcing counts as late when nothing has succeeded for this long.
+const STUCK_AFTER: Duration = Duration::from_secs(3_600);
+
 /// In which DHTs the node can announce, in the order of [`Table::BOTH`]: it knows peers there, and has an address.
 pub(super) type Tables = [bool; 2];
 
@@ -40,6 +45,8 @@ pub(super) struct Announcer {
     backlog: Backlog,
     tables: watch::Receiver<Tables>,
     clock: Arc<dyn Clock>,
+    /// Since when all attempts have failed, or the node has been unable to make any.
+    failing_since: Mutex<Option<Duration>>,
     /// Notified when a root begins to wait.
     pub(super) noted: Notify,
 }
@@ -52,13 +59,40 @@ impl Announcer {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let sweeps = Table::BOTH.map(|table| Sweep::new(Arc::clone(&requests), table));
-        Self { sweeps, backlog: Backlog { store, pins }, tables, clock, noted: Notify::new() }
+        Self {
+            sweeps,
+            backlog: Backlog { store, pins },
+            tables,
+            clock,
+            failing_since: Mutex::default(),
+            noted: Notify::new(),
+        }
     }
 
     /// Announces one block now.
     pub(super) async fn announce_now(&self, cid: Cid) -> Result<(), String> {
-        let check = async |outcome: Outcome| none_failed(failed(&outcome?).len());
+        let check = async |outcome: Outcome| none_failed(failed(&outcome?));
         self.announce(&[Root::of(cid)], check).await
+    }
+
+    pub(super) async fn announcement(&self, root: Cid) -> Result<Announcement, String> {
+        self.on_disk(move |backlog| backlog.announcement(&root)).await
+    }
+
+    /// Whether a round has taken longer than the interval, or roots are due and nothing succeeds.
+    pub(super) async fn is_late(&self, interval: Duration) -> Result<bool, String> {
+        let read = |backlog: Backlog| Ok((backlog.round()?, backlog.waiting(1)?, backlog.pins.page(None, 1)?));
+        let ((round, waiting, pins), now) = (self.on_disk(read).await?, self.clock.now());
+        let is_old = round.is_some_and(|round| now.wall.saturating_since(round.begun) > interval);
+        let is_running = round.is_some_and(|round| round.next.is_some());
+        let is_due = round.is_none() || is_old || is_running || !waiting.is_empty();
+        let is_stuck = self.failing_since.lock().is_some_and(|since| now.mono >= since + STUCK_AFTER);
+        Ok(!pins.is_empty() && (is_old && is_running || is_due && is_stuck))
+    }
+
+    fn note_attempt(&self, has_succeeded: bool) {
+        let mut since = self.failing_since.lock();
+        *since = (!has_succeeded).then(|| since.unwrap_or_else(|| self.clock.now().mono));
     }
 
     /// Runs for as long as it is polled.
@@ -87,7 +121,8 @@ impl Announcer {
         }
         let note = async |outcome: Outcome| {
             let done: Vec<Cid> = outcome?.iter().filter(|(_, is_done)| *is_done).map(|(root, _)| root.cid).collect();
-            self.on_disk(move |backlog| backlog.note_announced(&done)).await
+            let now = self.clock.now().wall;
+            self.on_disk(move |backlog| backlog.note_announced(&done, now)).await
         };
         self.announce(&roots, note).await?;
         // A few roots that fail must not hold up the others, so there is a pause only if nothing has changed.
@@ -112,7 +147,10 @@ impl Announcer {
                 }
                 Ok(())
             }
-            _ => self.on_disk(move |backlog| backlog.advance(Round { begun: now, tables, next: Some(0) }, &[])).await,
+            _ => {
+                self.on_disk(move |backlog| backlog.advance(Round { begun: now, tables, next: Some(0) }, &[], now))
+                    .await
+            }
         }
     }
 
@@ -121,15 +159,15 @@ impl Announcer {
         let roots = self.on_disk(move |backlog| backlog.roots_from(round.next.unwrap_or(0), PAGE)).await?;
         let note = async |outcome: Outcome| {
             let outcome = outcome?;
-            let (next, failed) = (outcome.last().and_then(|(root, _)| root.place.checked_add(1)), failed(&outcome));
-            let has_failed = !failed.is_empty();
-            self.on_disk(move |backlog| backlog.advance(Round { next, ..round }, &failed)).await?;
+            let (next, now) = (outcome.last().and_then(|(root, _)| root.place.checked_add(1)), self.clock.now().wall);
+            let has_failed = failed(&outcome) > 0;
+            self.on_disk(move |backlog| backlog.advance(Round { next, ..round }, &outcome, now)).await?;
             has_failed.then(|| self.noted.notify_one());
             Ok(())
         };
         self.announce(&roots, note).await?;
         if roots.len() < PAGE {
-            self.on_disk(move |backlog| backlog.advance(Round { next: None, ..round }, &[])).await?;
+            self.on_disk(move |backlog| backlog.advance(Round { next: None, ..round }, &[], round.begun)).await?;
             let took = self.clock.now().wall.saturating_since(round.begun);
             tracing::info!(seconds = took.as_secs(), "announced the pinned roots in the DHT");
             if took > interval {
@@ -154,6 +192,7 @@ impl Announcer {
         let noting = async {
             let mut outcomes = first.announce(roots).await;
             while let Some(outcome) = outcomes.next().await {
+                self.note_attempt(outcome.as_ref().is_ok_and(|roots| roots.is_empty() || failed(roots) < roots.len()));
                 note(outcome).await?;
             }
             Ok(())
@@ -169,6 +208,9 @@ impl Announcer {
     /// Waits until the node can announce.
     async fn joined(&self) -> watch::Receiver<Tables> {
         let mut tables = self.tables.clone();
+        if !tables.borrow().contains(&true) {
+            self.note_attempt(false);
+        }
         if tables.wait_for(|tables| tables.contains(&true)).await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -185,8 +227,8 @@ impl Announcer {
     }
 }
 
-fn failed(outcome: &[(Root, bool)]) -> Vec<Cid> {
-    outcome.iter().filter(|(_, is_done)| !is_done).map(|(root, _)| root.cid).collect()
+fn failed(outcome: &[(Root, bool)]) -> usize {
+    outcome.iter().filter(|(_, is_done)| !is_done).count()
 }
 
 fn none_failed(count: usize) -> Result<(), String> {

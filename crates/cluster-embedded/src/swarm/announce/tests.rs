@@ -180,6 +180,45 @@ async fn roots_wait_until_half_of_their_servers_have_read_them_or_they_are_unpin
     assert_eq!(world.waiting(), [].into());
 }
 
+#[tokio::test]
+async fn each_root_has_the_time_of_its_last_announcement() {
+    let world = World::new(4, 0..1);
+    let (announcer, begun) = (world.announcer(), world.clock.now().wall);
+    let of = async |root| announcer.announcement(cid(root)).await.map(|state| (state.at, state.is_queued));
+    world.round().await.expect("announced");
+    world.clock.advance(Duration::from_secs(60));
+    world.pin(1);
+    assert_eq!(of(1).await, Ok((None, true)));
+
+    announcer.announce_waiting().await.expect("announced");
+
+    assert_eq!([of(0).await, of(1).await], [begun, world.clock.now().wall].map(|time| Ok((Some(time), false))));
+    world.pins.remove(&cid(0)).expect("unpinned");
+    assert_eq!(of(0).await, Ok((None, false)));
+}
+
+#[tokio::test]
+async fn announcing_is_late_while_a_round_takes_too_long_or_nothing_succeeds() {
+    let world = World::new(4, 0..1);
+    let (announcer, day) = (world.announcer(), 24 * INTERVAL);
+    let is_late_after = async |span| {
+        world.clock.advance(span);
+        announcer.is_late(day).await.expect("read")
+    };
+    announcer.next_round(day).await.expect("begun");
+    assert_eq!([is_late_after(day).await, is_late_after(INTERVAL).await], [false, true]);
+    announcer.next_round(day).await.expect("ended");
+    assert!(!is_late_after(Duration::ZERO).await);
+
+    world.pin(1);
+    world.dht.state.lock().lookups_max = Some(0);
+    announcer.announce_waiting().await.expect_err("no answer");
+    assert_eq!([is_late_after(STUCK_AFTER / 2).await, is_late_after(STUCK_AFTER).await], [false, true]);
+    world.dht.state.lock().lookups_max = None;
+    announcer.announce_waiting().await.expect("announced");
+    assert!(!is_late_after(Duration::ZERO).await);
+}
+
 #[test]
 fn pages_contain_each_root_once_in_the_order_of_places() {
     let backlog = World::new(0, 0..100).announcer().backlog;

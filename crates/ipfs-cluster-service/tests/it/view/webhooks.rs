@@ -13,7 +13,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc;
 
-const KEY: [u8; 32] = [9; 32];
+const KEYS: [[u8; 32]; 2] = [[9; 32], [8; 32]];
 
 /// A request with a valid signature, which waits for its answer.
 struct Received {
@@ -36,8 +36,9 @@ impl Received {
 
         assert_eq!(head[0], "POST /hook HTTP/1.1");
         let signed = format!("{}.{}.{body}", headers["webhook-id"], headers["webhook-timestamp"]);
-        let signature = STANDARD.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &KEY), signed.as_bytes()));
-        assert_eq!(headers["webhook-signature"], format!("v1,{signature}"));
+        let [one, other] =
+            KEYS.map(|key| STANDARD.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), signed.as_bytes())));
+        assert_eq!(headers["webhook-signature"], format!("v1,{one} v1,{other}"));
         let body: Value = serde_json::from_str(&body).expect("JSON");
         assert_eq!(body["type"], "pin.added");
         Self {
@@ -59,7 +60,7 @@ impl Received {
 }
 
 fn configure(file: &mut Value, port: u16) {
-    let endpoint = json!({"url": format!("http://127.0.0.1:{port}/hook"), "secret": format!("whsec_{}", STANDARD.encode(KEY)), "events": ["pin.added"]});
+    let endpoint = json!({"url": format!("http://127.0.0.1:{port}/hook"), "secret": KEYS.map(|key| format!("whsec_{}", STANDARD.encode(key))), "events": ["pin.added"]});
     file["notifications"] = json!({"webhooks": {"endpoints": [endpoint], "timeout": "3s"}});
 }
 
@@ -86,6 +87,22 @@ fn proc_events_arrive_signed_and_in_order_through_failures_and_restarts() {
     let _peer = peer.again();
     let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
     assert_eq!([204, 200].map(|status| Received::at(&listener).answer(status)), ["2", "3"]);
+}
+
+#[test]
+fn proc_a_receiver_that_is_gone_gets_its_events_only_after_a_restart() {
+    let port = free_port();
+    let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    let (_place, mut peer) = lone(&[], |file| configure(file, port));
+    pin(&peer, 1);
+    Received::at(&listener).answer(410);
+    peer.hear("stopped, because it answered 410 Gone");
+    pin(&peer, 2);
+
+    assert!(peer.stop().success());
+    let _peer = peer.again();
+
+    assert_eq!([200, 200].map(|status| Received::at(&listener).answer(status)), ["1", "2"]);
 }
 
 #[test]

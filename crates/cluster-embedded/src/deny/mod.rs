@@ -1,0 +1,257 @@
+//! Denylists: content that this node neither serves nor accepts. They are the `.deny` files of one folder, and are read
+//! again when they change. `rules` reads and applies one list.
+
+pub(crate) mod rules;
+
+use crate::node::Node;
+use cluster_component::errors::ConnectorError;
+use cluster_component::ports::sleep;
+use cluster_types::IpfsPath;
+use parking_lot::RwLock;
+use rules::{Root, Rules, Verdict};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+/// How often the folder is looked at.
+const LOOKED_EVERY: Duration = Duration::from_secs(1);
+
+/// The largest list, in bytes. That is 15 million hashes, which take about 800 MB of memory.
+const LIST_BYTES_MAX: u64 = 1 << 30;
+
+/// How many levels of folders are searched. Links can form a loop.
+const DEPTH_MAX: usize = 8;
+
+/// How many invalid lines of a list are logged.
+const LOGGED_MAX: usize = 10;
+
+/// The lists that are in force.
+#[derive(Default)]
+pub(crate) struct Denylists {
+    folder: Option<PathBuf>,
+    lists: RwLock<Arc<Lists>>,
+}
+
+type Lists = BTreeMap<PathBuf, (Stamp, Arc<Rules>)>;
+
+/// What shows that a file has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Stamp {
+    bytes: u64,
+    modified: Option<SystemTime>,
+}
+
+type Files = BTreeMap<PathBuf, Stamp>;
+
+/// Something that a list denies. The text has the words of Kubo, by which clients recognize it.
+#[derive(Debug, thiserror::Error)]
+#[error("{what} is blocked and cannot be provided")]
+pub(crate) struct Denied {
+    what: String,
+    list: PathBuf,
+    line: u32,
+}
+
+impl From<Denied> for ConnectorError {
+    /// Strangers at the gateway do not learn the rule.
+    fn from(denied: Denied) -> Self {
+        tracing::debug!(list = %denied.list.display(), line = denied.line, "{denied}");
+        Self::Blocked(denied.to_string())
+    }
+}
+
+impl Denied {
+    /// The error for somebody who can change the pinset.
+    pub(crate) fn with_rule(self) -> ConnectorError {
+        let list = self.list.file_name().unwrap_or_default().display();
+        ConnectorError::Blocked(format!("{self} (line {} of the denylist {list})", self.line))
+    }
+}
+
+impl Denylists {
+    /// Reads the lists of a folder, which need not exist. A list that cannot be read is an error, because the node
+    /// would serve what it denies.
+    pub(crate) fn open(folder: Option<PathBuf>) -> Result<Self, String> {
+        let this = Self { folder, lists: RwLock::default() };
+        this.update(&this.files()?, |_, _| true).map(|()| this)
+    }
+
+    /// Fails if a block is denied.
+    pub(crate) fn check(&self, cid: &cid::Cid) -> Result<(), Denied> {
+        self.decide(|rules| rules.of_block(cid), || cid.to_string())
+    }
+
+    pub(crate) fn allows(&self, cid: &cid::Cid) -> bool {
+        self.check(cid).is_ok()
+    }
+
+    /// Fails if the path with these names below a CID is denied.
+    pub(crate) fn check_below(&self, root: &cid::Cid, names: &str) -> Result<(), Denied> {
+        let what = || format!("/ipfs/{root}/{names}").trim_end_matches('/').to_owned();
+        self.decide(|rules| rules.of_path(&Root::Content(*root), names), what)
+    }
+
+    /// Fails if an IPNS name or a domain is denied.
+    pub(crate) fn check_name(&self, name: &str) -> Result<(), Denied> {
+        self.decide(|rules| rules.of_path(&Root::named(name), ""), || format!("/ipns/{name}"))
+    }
+
+    /// Fails if a path is denied, without resolving it.
+    pub(crate) fn check_path(&self, path: &IpfsPath) -> Result<(), Denied> {
+        let verdict = |rules: &Rules| {
+            let name = || Root::named(path.segments().nth(1).unwrap_or_default());
+            let names: Vec<&str> = path.segments().skip(2).collect();
+            rules.of_path(&path.root().map_or_else(name, |root| Root::Content(*root)), &names.join("/"))
+        };
+        self.decide(verdict, || path.to_string())
+    }
+
+    /// The last list with a matching rule decides.
+    fn decide(&self, verdict: impl Fn(&Rules) -> Option<Verdict>, what: impl FnOnce() -> String) -> Result<(), Denied> {
+        let lists = Arc::clone(&self.lists.read());
+        match lists.iter().rev().find_map(|(path, (_, rules))| Some((path, verdict(rules)?))) {
+            Some((list, Verdict { line, allows: false })) => Err(Denied { what: what(), list: list.clone(), line }),
+            _ => Ok(()),
+        }
+    }
+
+    fn files(&self) -> Result<Files, String> {
+        let mut files = Files::new();
+        self.folder.iter().try_for_each(|folder| find_lists(folder, 0, &mut files))?;
+        Ok(files)
+    }
+
+    /// Brings the lists up to date, where `is_due` allows it for a file and its former stamp. A list that cannot be read
+    /// keeps its rules.
+    fn update(&self, files: &Files, is_due: impl Fn(&Path, Option<Stamp>) -> bool) -> Result<(), String> {
+        let (mut lists, mut result) = (Lists::clone(&self.lists.read()), Ok(()));
+        lists.retain(|path, (stamp, _)| {
+            let is_removed = !files.contains_key(path) && is_due(path, Some(*stamp));
+            is_removed.then(|| tracing::info!(path = %path.display(), "a denylist was removed"));
+            !is_removed
+        });
+        for (path, stamp) in files {
+            let former = lists.get(path).map(|(stamp, _)| *stamp);
+            if former != Some(*stamp) && is_due(path, former) {
+                match read(path, *stamp) {
+                    Ok(rules) => drop(lists.insert(path.clone(), (*stamp, Arc::new(rules)))),
+                    Err(error) => result = Err(error),
+                }
+            }
+        }
+        *self.lists.write() = Arc::new(lists);
+        result
+    }
+
+    /// Reads what has changed. A file that is being replaced can be missing or half written. So unless it has grown, it
+    /// counts only if it is as it was at the look `before`.
+    fn look(&self, before: &Files) -> (Files, Result<(), String>) {
+        let files = match self.files() {
+            Ok(files) => files,
+            Err(error) => return (before.clone(), Err(error)),
+        };
+        let result = self.update(&files, |path, former| {
+            let has_grown = files.get(path).is_some_and(|now| former.is_none_or(|former| now.bytes > former.bytes));
+            has_grown || files.get(path) == before.get(path)
+        });
+        (files, result)
+    }
+}
+
+impl Node {
+    /// Runs for as long as it is polled.
+    pub(crate) async fn watch_denylists(self: Arc<Self>) {
+        let mut failure = Ok(());
+        let mut files: Files = self.own.denied.lists.read().iter().map(|(path, list)| (path.clone(), list.0)).collect();
+        while self.own.denied.folder.is_some() {
+            sleep(&*self.clock, LOOKED_EVERY).await;
+            let look = self.blocking(move |node| Ok::<_, ConnectorError>(node.own.denied.look(&files)));
+            let Ok((seen, result)) = look.await else { return };
+            if let Err(error) = &result
+                && result != failure
+            {
+                tracing::error!("{error}; the earlier rules stay in force");
+            }
+            (files, failure) = (seen, result);
+        }
+    }
+}
+
+fn unreadable(path: &Path, reason: impl std::fmt::Display) -> String {
+    format!("cannot read the denylist {}: {reason} (correct it, or remove it)", path.display())
+}
+
+fn find_lists(folder: &Path, depth: usize, files: &mut Files) -> Result<(), String> {
+    let entries = match std::fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !folder.is_symlink() => return Ok(()),
+        entries => entries.map_err(|error| unreadable(folder, error))?,
+    };
+    for entry in entries {
+        let path = entry.map_err(|error| unreadable(folder, error))?.path();
+        // Kubernetes keeps the files of a mounted folder in hidden ones, and editors keep their locks in hidden files.
+        if path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")) {
+            continue;
+        }
+        if path.is_dir() && depth < DEPTH_MAX {
+            find_lists(&path, depth + 1, files)?;
+        } else if path.extension().is_some_and(|end| end.eq_ignore_ascii_case("deny")) {
+            // If this fails, so does reading it.
+            let found = std::fs::metadata(&path).ok();
+            let bytes = found.as_ref().map_or(0, std::fs::Metadata::len);
+            files.insert(path, Stamp { bytes, modified: found.and_then(|found| found.modified().ok()) });
+        }
+    }
+    Ok(())
+}
+
+fn read(path: &Path, stamp: Stamp) -> Result<Rules, String> {
+    if stamp.bytes > LIST_BYTES_MAX {
+        return Err(unreadable(path, "it is larger than 1 GiB"));
+    }
+    let bytes = std::fs::read(path).map_err(|error| unreadable(path, error))?;
+    let mut invalid = 0;
+    let rules = Rules::parse(&bytes, &mut |line, reason| {
+        invalid += 1;
+        if invalid <= LOGGED_MAX {
+            tracing::error!(path = %path.display(), line, "skipping an invalid line of a denylist: {reason}");
+        }
+    });
+    let rules = rules.map_err(|reason| unreadable(path, reason))?;
+    tracing::info!(path = %path.display(), rules = rules.count, invalid, "read a denylist");
+    Ok(rules)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CID: &str = "bafkreid7gpqhtjk7g47gdy4mnj3z6zquug5xnoefz33qndkfaqcppe55nm";
+
+    #[test]
+    fn changes_count_without_a_restart_but_a_half_written_or_unreadable_list_frees_nothing() {
+        let home = tempfile::tempdir().expect("a folder");
+        let folder = home.path().join("denylists");
+        let (lists, mut files) = (Denylists::open(Some(folder.clone())).expect("none"), Files::new());
+        let mut is_allowed_after = |name: &str, text: Option<&str>| {
+            match text {
+                _ if name.is_empty() => {}
+                Some(text) => std::fs::write(folder.join(name), text).expect("written"),
+                None => std::fs::remove_file(folder.join(name)).expect("removed"),
+            }
+            files = lists.look(&files).0;
+            lists.allows(&CID.parse().expect("a CID"))
+        };
+        std::fs::create_dir_all(folder.join("z")).expect("made");
+        let rule = format!("/ipfs/{CID}");
+
+        assert!(is_allowed_after("a.txt", Some(&rule)));
+        assert!(!is_allowed_after("a.deny", Some(&rule)));
+        assert!(is_allowed_after("z/later.DENY", Some(&format!("!{rule}"))));
+        assert_eq!([is_allowed_after("z/later.DENY", None), is_allowed_after("", None)], [true, false]);
+        assert_eq!([is_allowed_after("a.deny", Some("version: 2\n---\n")), is_allowed_after("", None)], [false; 2]);
+        assert!(Denylists::open(Some(folder.clone())).is_err_and(|error| error.contains("a.deny: its version")));
+        assert_eq!([is_allowed_after("a.deny", Some("")), is_allowed_after("", None)], [false, true]);
+    }
+}

@@ -1,0 +1,216 @@
+//! One list in the [compact denylist format](https://specs.ipfs.tech/compact-denylist-format/). The last rule that matches
+//! decides. Where the specification and Kubo read a rule differently, both readings count.
+
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+
+use cid::Cid;
+use cid::multibase::Base;
+use cid::multihash::Multihash;
+use cluster_types::{IpfsPath, peer_id};
+use dag::hash::{HashFunction, Naming};
+use percent_encoding::percent_decode_str;
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+/// The line `---` ends a header only within so many bytes. As in the specification.
+const HEADER_BYTES_MAX: usize = 1 << 20;
+
+/// So many bytes of a double hash are kept.
+const DIGEST_BYTES: usize = 16;
+
+/// Blocks that unrelated content has in common, and that have got into published lists by mistake: the empty block, and
+/// an empty directory, file, CBOR map and JSON object. As in Kubo, they cannot be denied.
+const COMMON_BLOCKS: [&[u8]; 5] = [b"", b"\x0a\x02\x08\x01", b"\x0a\x04\x08\x02\x18\x00", b"\xa0", b"{}"];
+
+/// What a path begins with.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Root {
+    Content(Cid),
+    /// An IPNS name.
+    Key(Multihash<64>),
+    /// In lower case.
+    Domain(String),
+}
+
+/// The rule that matches. A later one is greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Verdict {
+    pub(super) line: u32,
+    pub(super) allows: bool,
+}
+
+/// The rules of a list.
+#[derive(Debug, Default)]
+pub(super) struct Rules {
+    pub(super) count: usize,
+    /// By [`Root::key`].
+    by_root: HashMap<Vec<u8>, Vec<PathRule>>,
+    /// For paths below any root.
+    anywhere: Vec<PathRule>,
+    hashed: Vec<(HashFunction, HashMap<[u8; DIGEST_BYTES], Verdict>)>,
+}
+
+#[derive(Debug)]
+struct PathRule {
+    names: String,
+    is_prefix: bool,
+    verdict: Verdict,
+}
+
+impl Root {
+    /// The root of a path that begins with `/ipns/`.
+    pub(super) fn named(name: &str) -> Self {
+        let hash = peer_id::parse(name).map(|id| *id.as_ref()).ok().or_else(|| Some(*name.parse::<Cid>().ok()?.hash()));
+        hash.map_or_else(|| Self::Domain(name.trim_end_matches('.').to_ascii_lowercase()), Self::Key)
+    }
+
+    /// The codec and the version of a CID do not count.
+    fn key(&self) -> Vec<u8> {
+        match self {
+            Self::Content(cid) => [b"c", &cid.hash().to_bytes()[..]].concat(),
+            Self::Key(hash) => [b"k", &hash.to_bytes()[..]].concat(),
+            Self::Domain(domain) => [b"d", domain.as_bytes()].concat(),
+        }
+    }
+
+    /// The texts whose hashes stand for a path. The older form has a whole CID, and anybody can request the same block
+    /// with another codec, so the usual ones are tried too.
+    fn hashed_texts(&self, names: &str) -> Vec<String> {
+        let older = |codec, hash: &Multihash<64>| format!("{}/{names}", Cid::new_v1(codec, *hash));
+        let newer = |root: String| if names.is_empty() { root } else { format!("{root}/{names}") };
+        let base58 = |hash: &Multihash<64>| newer(Base::Base58Btc.encode(hash.to_bytes()));
+        match self {
+            Self::Content(cid) => {
+                let usual =
+                    [dag::DAG_PB, dag::RAW, dag::links::DAG_CBOR].into_iter().filter(|codec| *codec != cid.codec());
+                usual.chain([cid.codec()]).map(|codec| older(codec, cid.hash())).chain([base58(cid.hash())]).collect()
+            }
+            Self::Key(hash) => vec![older(peer_id::LIBP2P_KEY, hash), base58(hash)],
+            Self::Domain(domain) => vec![format!("{domain}/{names}"), newer(format!("/ipns/{domain}"))],
+        }
+    }
+}
+
+impl Rules {
+    /// Reads a list. `invalid` gets the number of each line that is skipped, and the reason.
+    pub(super) fn parse(bytes: &[u8], invalid: &mut dyn FnMut(u32, &str)) -> Result<Self, String> {
+        let (text, mut rules) = (decoded(bytes), Self::default());
+        let beginning = &text[..text.floor_char_boundary(HEADER_BYTES_MAX)];
+        let header_lines = beginning.lines().position(|line| line.trim_end() == "---").map_or(0, |at| at + 1);
+        for (number, line) in (1..).zip(text.lines()) {
+            // A rule in the header counts too, so that a line `---` between rules disables none.
+            if number as usize <= header_lines && !line.trim_start_matches('!').starts_with('/') {
+                check_header(line)?;
+            } else if !line.trim().is_empty() && !line.trim_start().starts_with('#') {
+                match rules.add(line.trim(), number) {
+                    Ok(()) => rules.count += 1,
+                    Err(reason) => invalid(number, &reason),
+                }
+            }
+        }
+        Ok(rules)
+    }
+
+    pub(super) fn of_block(&self, cid: &Cid) -> Option<Verdict> {
+        self.of_path(&Root::Content(*cid), "")
+    }
+
+    pub(super) fn of_path(&self, root: &Root, names: &str) -> Option<Verdict> {
+        let names = &names.split('/').filter(|name| !name.is_empty()).collect::<Vec<_>>().join("/");
+        let anywhere = self.anywhere.iter().filter(|_| !names.is_empty());
+        let plain = self.by_root.get(&root.key()).into_iter().flatten().chain(anywhere);
+        let plain =
+            plain.filter(|rule| if rule.is_prefix { names.starts_with(&rule.names) } else { *names == rule.names });
+        let texts = if self.hashed.is_empty() { Vec::new() } else { root.hashed_texts(names) };
+        let hashed = self.hashed.iter().flat_map(|(function, digests)| {
+            let naming = Naming { version_1: true, hash: *function, inline: None };
+            texts.iter().filter_map(move |text| {
+                digests.get(naming.cid(dag::RAW, text.as_bytes()).hash().digest().first_chunk()?)
+            })
+        });
+        let verdict = plain.map(|rule| &rule.verdict).chain(hashed).max().copied()?;
+        let is_common = |cid| COMMON_BLOCKS.iter().any(|block| dag::hash::verify(cid, block));
+        Some(verdict).filter(|_| !matches!(root, Root::Content(cid) if is_common(cid)))
+    }
+
+    fn add(&mut self, line: &str, number: u32) -> Result<(), String> {
+        let allowed = line.strip_prefix(['!', '+', '-']);
+        let (verdict, line) = (Verdict { line: number, allows: allowed.is_some() }, allowed.unwrap_or(line));
+        // Hints and comments follow the rule. Other words are probably a path whose spaces were not escaped.
+        let mut words = line.split_whitespace();
+        let first = words.next().unwrap_or_default();
+        let more: Vec<&str> = words.take_while(|word| !word.contains([':', '=', '#'])).collect();
+        if let Some(hash) = first.strip_prefix("//") {
+            return self.add_hash(hash, verdict);
+        }
+        self.add_path(first, verdict)?;
+        if !more.is_empty() {
+            let _were_no_path = self.add_path(&format!("{first} {}", more.join(" ")), verdict);
+        }
+        Ok(())
+    }
+
+    fn add_hash(&mut self, text: &str, verdict: Verdict) -> Result<(), String> {
+        let hash = match data_encoding::HEXLOWER_PERMISSIVE.decode(text.as_bytes()) {
+            Ok(digest) if digest.len() == 32 => Multihash::wrap(0x12, &digest).ok(),
+            // Decoding base58 takes the square of its length.
+            _ if text.len() > 128 => None,
+            _ => Base::Base58Btc.decode(text).ok().and_then(|bytes| Multihash::from_bytes(&bytes).ok()),
+        };
+        let hash: Multihash<64> = hash.ok_or("expected a multihash in base58, or 64 hexadecimal digits, after //")?;
+        let function = HashFunction::of(&Cid::new_v1(dag::RAW, hash));
+        let (function, digest) = function.zip(hash.digest().first_chunk()).ok_or("unsupported hash function")?;
+        let at = self.hashed.iter().position(|(known, _)| *known == function).unwrap_or_else(|| {
+            self.hashed.push((function, HashMap::new()));
+            self.hashed.len() - 1
+        });
+        self.hashed[at].1.insert(*digest, verdict);
+        Ok(())
+    }
+
+    fn add_path(&mut self, rule: &str, verdict: Verdict) -> Result<(), String> {
+        let (is_prefix, rule) = rule.strip_suffix('*').map_or((false, rule), |rule| (true, rule));
+        let has_root = ["/ipfs/", "/ipld/", "/ipns/"].iter().any(|start| rule.starts_with(start));
+        let (rules, names) = if has_root || !rule.starts_with('/') {
+            let path = IpfsPath::parse_argument(rule).map_err(|_| "expected /ipfs/CID, /ipns/NAME or //HASH")?;
+            let name = || Root::named(path.segments().nth(1).unwrap_or_default());
+            let key = path.root().map_or_else(name, |root| Root::Content(*root)).key();
+            let rules = self.by_root.entry(key).or_insert_with(|| Vec::with_capacity(1));
+            (rules, path.segments().skip(2).collect::<Vec<_>>().join("/"))
+        } else {
+            (&mut self.anywhere, rule.to_owned())
+        };
+        // Kubo reads a plus as a space.
+        let spaced = names.contains('+').then(|| names.replace('+', " "));
+        for names in spaced.iter().chain([&names]) {
+            let names = percent_decode_str(names).decode_utf8_lossy().trim_matches('/').to_owned();
+            rules.push(PathRule { names, is_prefix, verdict });
+        }
+        Ok(())
+    }
+}
+
+/// The header is YAML, of which only the version matters.
+fn check_header(line: &str) -> Result<(), String> {
+    let version = line.strip_prefix("version:").and_then(|rest| rest.split('#').next());
+    match version.map(|version| version.trim().trim_matches(['"', '\''])) {
+        None | Some("" | "1") => Ok(()),
+        Some(_) => Err("its version is unsupported: only version 1 is".into()),
+    }
+}
+
+/// Lists should be UTF-8, but some editors and shells write a byte order mark, or UTF-16.
+fn decoded(bytes: &[u8]) -> Cow<'_, str> {
+    let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        Cow::Owned(String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()))
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest),
+    }
+}
+
+#[cfg(test)]
+mod tests;
