@@ -69,7 +69,7 @@ impl Directory {
 /// The place of a name in a directory.
 pub(super) enum Place {
     Whole(Directory),
-    Sharded(Cid, TriePath),
+    Sharded(Cid, Box<TriePath>),
 }
 
 impl Place {
@@ -82,7 +82,7 @@ impl Place {
         while let Some(next) = path.need() {
             path.supply(&node.read_block(Cid(next)).await?).map_err(refused)?;
         }
-        Ok(Some(Self::Sharded(cid, path)))
+        Ok(Some(Self::Sharded(cid, Box::new(path))))
     }
 
     pub(super) fn entry(&self, name: &str) -> Option<Entry> {
