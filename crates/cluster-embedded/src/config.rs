@@ -34,8 +34,11 @@ pub struct EmbeddedConfig {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub dnslink_servers: Vec<String>,
     /// The most disk space for blocks: a size such as `10GB` or `500GiB`, or a share of the file system such as `90%`.
-    /// Default `90%`.
+    /// `0`, with `disks`: none in the node's own folder. Default `90%`.
     pub storage_max: String,
+    /// Further folders for blocks: objects with `path` and `capacity` (as `storage_max`; `0` empties the disk).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub disks: Vec<DiskConfig>,
     /// The disk space that must stay free, written in the same way; `0`: none. Default `1%`.
     pub storage_reserved: String,
     /// The percentage of `storage_max` above which garbage is collected automatically; 0: never. Default 90.
@@ -57,6 +60,22 @@ pub struct EmbeddedConfig {
     pub swarm: SwarmConfig,
 }
 
+/// A further folder for blocks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct DiskConfig {
+    /// The folder, as an absolute path.
+    pub path: String,
+    /// The most space for blocks in it.
+    pub capacity: String,
+}
+
+impl Default for DiskConfig {
+    fn default() -> Self {
+        Self { path: String::new(), capacity: "90%".into() }
+    }
+}
+
 impl Default for EmbeddedConfig {
     fn default() -> Self {
         Self {
@@ -68,6 +87,7 @@ impl Default for EmbeddedConfig {
             gateway_timeout: GoDuration::from_secs(25),
             dnslink_servers: Vec::new(),
             storage_max: "90%".into(),
+            disks: Vec::new(),
             storage_reserved: "1%".into(),
             gc_watermark: 90,
             unpin_grace: GoDuration::from_secs(24 * 60 * 60),
@@ -85,6 +105,18 @@ impl EmbeddedConfig {
     #[must_use]
     pub fn gateway(&self) -> Option<Multiaddr> {
         cluster_types::address::parse(&self.gateway_multiaddress).ok()
+    }
+
+    /// For the node's own folder and each disk, whether it must not have any blocks.
+    fn emptied(&self) -> impl Iterator<Item = bool> {
+        let capacities = [&self.storage_max].into_iter().chain(self.disks.iter().map(|disk| &disk.capacity));
+        capacities.map(|text| Size::parse_or_zero(text) == Some(Size::Bytes(0)))
+    }
+
+    /// Whether the node's own folder or one of its disks has the capacity 0.
+    #[must_use]
+    pub fn empties_disks(&self) -> bool {
+        self.emptied().any(|is_emptied| is_emptied)
     }
 
     /// The DNS servers for DNSLink records.
@@ -106,6 +138,7 @@ impl ComponentConfig for EmbeddedConfig {
         ("gateway_login", "false"),
         ("gateway_cluster_only", "false"),
         ("dnslink_servers", "[]"),
+        ("disks", "[]"),
         ("unpin_disable", "false"),
     ];
     const MAY_BE_EMPTY: &'static [&'static str] = &["gateway_multiaddress", "copy_max"];
@@ -128,9 +161,22 @@ impl ComponentConfig for EmbeddedConfig {
             let text = format!("embedded.dnslink_servers: {server:?} is not an IP address (such as 10.0.0.2:53)");
             return wrong("dnslink_servers", text);
         }
-        if Size::parse(&self.storage_max).is_none() {
-            let text =
-                format!("embedded.storage_max is not a size: {:?} (such as 10GB, 500GiB or 90%)", self.storage_max);
+        for (number, DiskConfig { path, capacity }) in (1..).zip(&self.disks) {
+            if !std::path::Path::new(path).is_absolute() {
+                return wrong("disks", format!("embedded.disks, entry {number}: path must be absolute, not {path:?}"));
+            }
+            if Size::parse_or_zero(capacity).is_none() {
+                let text = format!(
+                    "embedded.disks, entry {number}: capacity is not a size: {capacity:?} (such as 4TB, 90% or 0)"
+                );
+                return wrong("disks", text);
+            }
+        }
+        if Size::parse_or_zero(&self.storage_max).is_none() || self.emptied().all(|is_emptied| is_emptied) {
+            let text = format!(
+                "embedded.storage_max is not a size: {:?} (such as 10GB, 500GiB or 90%; 0 only if one of the disks has a capacity)",
+                self.storage_max
+            );
             return wrong("storage_max", text);
         }
         if self.storage_reserved != "0" && Size::parse(&self.storage_reserved).is_none() {
@@ -161,6 +207,13 @@ impl ComponentConfig for EmbeddedConfig {
 }
 
 impl Size {
+    /// As [`parse`](Self::parse), and `0` with any unit.
+    pub(crate) fn parse_or_zero(text: &str) -> Option<Self> {
+        let is_zero = |unit: &&str| !unit.starts_with(|c: char| c.is_ascii_digit() || c == '.');
+        let zero = text.trim().strip_prefix('0').filter(is_zero).and_then(|unit| Self::parse(&format!("1{unit}")));
+        zero.map(|_| Self::Bytes(0)).or_else(|| Self::parse(text))
+    }
+
     /// Parses a size such as `10GB`, `1.5 GiB`, `4096` or `90%`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let text = text.trim();

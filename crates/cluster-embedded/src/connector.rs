@@ -3,15 +3,15 @@
 use crate::config::EmbeddedConfig;
 use crate::delivered::Delivered;
 use crate::deny::Denylists;
+use crate::disks::{Accept, open_blocks};
 use crate::grace::{Grace, UPLOAD_GRACE};
 use crate::identity;
 use crate::listing;
-use crate::marker;
 use crate::names::{Keystore, Names};
 use crate::node::{Node, Own};
 use crate::pins::{Pins, depth_of};
 use crate::sources::Sources;
-use crate::store::{BlockError, Blockstore, Collected, Limits, Root, Size};
+use crate::store::{BlockError, Collected, Root};
 use crate::swarm::{Host, forget_round};
 use crate::transfer::Traffic;
 use crate::writing::Writing;
@@ -113,19 +113,26 @@ impl Embedded {
     /// When the folder or the datastore cannot be used, or they do not belong together.
     pub fn open(config: EmbeddedConfig, parts: Parts) -> Result<Self, StartError> {
         let failed = |reason: String| StartError { component: "embedded", reason };
-        let segments = parts.folder.join("segments");
         let denied = Arc::new(Denylists::open(parts.denylists).map_err(failed)?);
-        marker::check_or_make(&parts.folder, &*parts.store).map_err(|e| failed(e.to_string()))?;
+        let store = open_blocks(&config, &parts.folder, &parts.store, Accept::Own).map_err(failed)?;
         let key = identity::load_or_make(&parts.folder.join("key")).map_err(|e| failed(e.to_string()))?;
-        let store = Blockstore::open(&segments, Arc::clone(&parts.store), limits(&config));
-        let store = store.map_err(|e| failed(e.to_string()))?;
         let (store, id) = (Arc::new(store), key.public().to_peer_id());
         let swarm = config.swarm.clone();
         let (keys, datastore) = (Keystore::new(parts.folder.join("keys"), key.clone()), Arc::clone(&parts.store));
-        let (editing, reports) = Default::default();
+        let (editing, reports, emptying_failure) = Default::default();
         let traffic = Traffic::new(crate::swarm::rate(&config.copy_max), Arc::clone(&parts.clock));
         let statuses = Semaphore::new(crate::providers::STATUSES_AT_ONCE);
-        let own = Arc::new(Own { keys, datastore, wanted: parts.wanted, editing, reports, traffic, denied, statuses });
+        let own = Arc::new(Own {
+            keys,
+            datastore,
+            wanted: parts.wanted,
+            editing,
+            reports,
+            traffic,
+            denied,
+            statuses,
+            emptying_failure,
+        });
         let (mut pins, clock) = (Pins::new(Arc::clone(&parts.store)), parts.clock);
         if swarm.announces() {
             pins = pins.announced();
@@ -263,14 +270,6 @@ impl LocalBlocks for OwnBlocks {
     }
 }
 
-/// Returns how much space the blocks can take.
-pub(crate) fn limits(config: &EmbeddedConfig) -> Limits {
-    Limits {
-        most: Size::parse(&config.storage_max).unwrap_or(Limits::NONE.most),
-        reserved: Size::parse(&config.storage_reserved).unwrap_or(Limits::NONE.reserved),
-    }
-}
-
 #[async_trait]
 impl Component for Embedded {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
@@ -278,6 +277,9 @@ impl Component for Embedded {
             tasks.spawn_until_stopped("ipfs upkeep", Arc::clone(&self).keep_room());
         }
         tasks.spawn_until_stopped("ipfs damage", Arc::clone(&self.node).watch_for_damage());
+        if self.node.config.empties_disks() {
+            tasks.spawn_until_stopped("ipfs disks", Arc::clone(&self.node).empty_disks());
+        }
         tasks.spawn_until_stopped("ipfs denylists", Arc::clone(&self.node).watch_denylists());
         let this = Arc::clone(&self);
         tasks.spawn_until_stopped("ipfs uploads", async move { this.delivered.watch(&*this.node.clock).await });
@@ -461,9 +463,15 @@ impl IpfsConnector for Embedded {
         host.announcement(*root).await.map_err(ConnectorError::Unavailable)
     }
 
-    async fn announces_late(&self) -> Result<bool, ConnectorError> {
-        let Some(host) = &self.node.sources.outside else { return Ok(false) };
-        host.announces_late().await.map_err(ConnectorError::Unavailable)
+    async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
+        let mut warnings = self.node.blocking(|node| Ok::<_, BlockError>(node.disk_warnings())).await?;
+        if let Some(host) = &self.node.sources.outside
+            && host.announces_late().await.map_err(ConnectorError::Unavailable)?
+        {
+            let advice = "see its log, and check that it can reach the IPFS network";
+            warnings.push(format!("announcing is late, so other IPFS nodes may not find its content: {advice}"));
+        }
+        Ok(warnings)
     }
 }
 

@@ -4,7 +4,8 @@
 //! Reading order: [`store`] (blocks on disk), `pins` (what is pinned), `node` (ties these together with the sources of
 //! missing blocks), `fetch` (gets what pins and readers lack), `transfer` (DAGs in one stream between members),
 //! `verify` (checks copies, and traces damage to pins),
-//! `marker` (ties the folder to the datastore), [`connector`] (the component), `writing` and `listing`
+//! `marker` (ties the folder to the datastore), `disks` (further folders),
+//! [`connector`] (the component), `writing` and `listing`
 //! (storing streams of blocks, and listing pins), `content` (reads files for the gateway), `names` (IPNS and
 //! DNSLink), `files` (the mutable file system), `commands` (all that the proxy asks for, other than content),
 //! `deny` (denylists), `providers` (who serves content, for the gateway's router),
@@ -20,6 +21,7 @@ pub mod connector;
 mod content;
 mod delivered;
 mod deny;
+mod disks;
 mod fetch;
 mod files;
 mod frames;
@@ -41,7 +43,7 @@ mod upkeep;
 mod verify;
 mod writing;
 
-pub use config::EmbeddedConfig;
+pub use config::{DiskConfig, EmbeddedConfig};
 pub use connector::{Embedded, Parts};
 #[cfg(any(test, fuzzing))]
 pub use deny::rules::fuzzing as fuzzing_denylists;

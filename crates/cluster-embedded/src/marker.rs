@@ -11,7 +11,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The name of the file in the folder, and the key of the row in [`Table::BlockMeta`].
-const MARKER: &str = "marker";
+pub(crate) const MARKER: &str = "marker";
+
+/// The folder of the segments, next to that file.
+pub(crate) const SEGMENTS: &str = "segments";
 
 /// The row while the index is being discarded. It matches no file, so an interrupted rebuild must be repeated.
 const REBUILDING: &[u8] = b"rebuilding";
@@ -36,9 +39,10 @@ pub(crate) enum MarkerError {
 }
 
 /// Checks that the folder is the one that the datastore describes, and changes nothing if it is not. Creates a new
-/// folder, and gives the marker to a folder or a datastore that has none yet.
-pub(crate) fn check_or_make(folder: &Path, store: &dyn Datastore) -> Result<(), MarkerError> {
-    let (path, segments) = (folder.join(MARKER), folder.join("segments"));
+/// folder, and gives the marker to a folder or a datastore that has none yet. `others_have_blocks` is about the further
+/// disks.
+pub(crate) fn check_or_make(folder: &Path, store: &dyn Datastore, others_have_blocks: bool) -> Result<(), MarkerError> {
+    let (path, segments) = (folder.join(MARKER), folder.join(SEGMENTS));
     let name = |path: &Path| path.display().to_string();
     let file = match std::fs::read(&path) {
         Ok(id) => Some(id),
@@ -54,7 +58,7 @@ pub(crate) fn check_or_make(folder: &Path, store: &dyn Datastore) -> Result<(), 
         (None, _) => return Err(MarkerError::Missing(name(&segments.join("*.seg")))),
     }
     std::fs::create_dir_all(&segments).map_err(|e| MarkerError::Io(name(&segments), e))?;
-    if has_segments(&segments) && is_new(store)? {
+    if (has_segments(&segments) || others_have_blocks) && is_new(store)? {
         crate::lost::note(folder).map_err(|e| MarkerError::Io(name(folder), e))?;
     }
     // Reads must work on a full disk, so the node starts in any case.

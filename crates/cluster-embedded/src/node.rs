@@ -47,6 +47,8 @@ pub(crate) struct Own {
     pub(crate) editing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) reports: Reports,
     pub(crate) traffic: Traffic,
+    /// Why the last pass could not empty the disks.
+    pub(crate) emptying_failure: parking_lot::Mutex<Option<String>>,
     pub(crate) denied: Arc<Denylists>,
     /// Limits how often clients of the gateway make this peer ask others for the status of a pin.
     pub(crate) statuses: Semaphore,

@@ -4,7 +4,7 @@
 //! collection removes. It can be repeated, and blocks that are stored already are not written again.
 
 use crate::config::EmbeddedConfig;
-use crate::connector::limits;
+use crate::disks::{Accept, open_blocks};
 use crate::fetch::unwalkable;
 use crate::marker;
 use crate::pins::{Held, Pins};
@@ -37,11 +37,18 @@ impl Repository {
     /// # Errors
     /// When the folder or the datastore cannot be used.
     pub fn open(config: &EmbeddedConfig, folder: &Path, store: Arc<dyn Datastore>) -> Result<Self, StartError> {
-        let failed = |reason: String| StartError { component: "embedded", reason };
-        let segments = folder.join("segments");
-        marker::check_or_make(folder, &*store).map_err(|e| failed(e.to_string()))?;
-        let blocks = Blockstore::open(&segments, Arc::clone(&store), limits(config));
-        Ok(Self { store: blocks.map_err(|e| failed(e.to_string()))?, pins: Pins::new(store) })
+        Self::open_with(config, folder, store, Accept::Own)
+    }
+
+    fn open_with(
+        config: &EmbeddedConfig,
+        folder: &Path,
+        store: Arc<dyn Datastore>,
+        accept: Accept,
+    ) -> Result<Self, StartError> {
+        let blocks =
+            open_blocks(config, folder, &store, accept).map_err(|reason| StartError { component: "embedded", reason });
+        Ok(Self { store: blocks?, pins: Pins::new(store) })
     }
 
     /// Opens the folder as it is, also if the datastore describes another one, and builds the index from its segments.
@@ -51,7 +58,7 @@ impl Repository {
     /// When the folder or the datastore cannot be used.
     pub fn rebuild(config: &EmbeddedConfig, folder: &Path, store: Arc<dyn Datastore>) -> Result<Self, StartError> {
         marker::forget_folder(&store).map_err(|e| StartError { component: "embedded", reason: e.to_string() })?;
-        Self::open(config, folder, store)
+        Self::open_with(config, folder, store, Accept::AnyBlocks)
     }
 
     /// The size of all segments in bytes.

@@ -156,7 +156,7 @@ impl IpfsConnector for Metered {
         self.inner.announcement(root).await
     }
 
-    async fn announces_late(&self) -> Result<bool, ConnectorError> {
-        self.inner.announces_late().await
+    async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
+        self.inner.warnings().await
     }
 }

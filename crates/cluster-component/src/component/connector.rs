@@ -168,11 +168,11 @@ pub trait IpfsConnector: Component {
         Ok(Announcement::default())
     }
 
-    /// Whether announcing is so late that other nodes may not find the content. By default, that is not known.
+    /// What needs the operator's attention, such as a failed disk, one sentence each. By default nothing.
     ///
     /// # Errors
-    /// When it cannot be read.
-    async fn announces_late(&self) -> Result<bool, ConnectorError> {
-        Ok(false)
+    /// When it cannot be determined.
+    async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
+        Ok(Vec::new())
     }
 }

@@ -400,8 +400,8 @@ rpc_table! {
         Trusted unary PinStored (PinOf) -> () = |c, pin| c.connector.pin_stored(&pin);
         /// When a pinned root was announced in the DHT. The reference does not have it.
         Trusted unary Announcement (CidOf) -> AnnouncementOf = |c, cid| c.connector.announcement(&cid);
-        /// Whether announcing is late. The reference does not have it.
-        Trusted unary AnnouncesLate (()) -> bool = |c, ()| c.connector.announces_late();
+        /// What needs the operator's attention. The reference does not have it.
+        Trusted unary Warnings (()) -> Vec<String> = |c, ()| c.connector.warnings();
         /// One block.
         Closed unary BlockGet (CidOf) -> bytes::Bytes = |c, cid| c.connector.block_get(&cid),
             for _ => c.connector.block_get(&cid);

@@ -85,7 +85,7 @@ fn method_policies_match_the_reference() {
         "PinTracker.LastCheck",
         "PinTracker.Scrub",
         "IPFSConnector.Announcement",
-        "IPFSConnector.AnnouncesLate",
+        "IPFSConnector.Warnings",
         "Cluster.Release",
         "Accounts.Has",
         "Accounts.Sizes",

@@ -89,10 +89,13 @@ impl Reading {
                 Some(archive) if archive.bring(cid).await => {}
                 _ => self.bring(node, cid, wants).await?,
             }
-            node.blocking(move |node| {
-                node.read_stored(&cid)?.ok_or_else(|| ConnectorError::from(BlockError::Damaged(*cid)))
-            })
-            .await
+            let read = || node.blocking(move |node| node.read_stored(&cid));
+            if let Some(data) = read().await? {
+                return Ok(data);
+            }
+            // Its disk has just failed, or had failed unnoticed. Another one gets it now.
+            self.bring(node, cid, std::iter::empty()).await?;
+            read().await?.ok_or_else(|| BlockError::Damaged(*cid).into())
         });
         let span = node.config.ipfs_request_timeout.get();
         let late = || Err(ConnectorError::Stalled(format!("block {cid} did not come within {} s", span.as_secs())));

@@ -4,7 +4,7 @@
 use super::error::BlockError;
 use super::lease::short;
 use super::log::{Entry, sync_folder};
-use super::segment::{Key, Location, Record, Scan, path, record_len};
+use super::segment::{Key, Location, Record, Scan, record_len};
 use super::{Blockstore, Present, is_leaf, lock};
 use cid::Cid;
 use dag::links::Walk;
@@ -185,7 +185,7 @@ impl Blockstore {
         self.index.sync()?;
         for (live, number) in worth {
             // An incomplete copy would take space without freeing any.
-            if live > 0 && self.room.on_device()? < live + ROOM_SPARE {
+            if live > 0 && self.free_for_copies(live + ROOM_SPARE)? < live + ROOM_SPARE {
                 let needed = live + ROOM_SPARE;
                 let text =
                     format!("the device is too full to rewrite a segment: {needed} bytes of free space are needed");
@@ -197,15 +197,22 @@ impl Blockstore {
         Ok(())
     }
 
+    /// The free bytes on the device that copies of this size would go to.
+    fn free_for_copies(&self, bytes: u64) -> Result<u64, BlockError> {
+        let log = lock(&self.log);
+        self.disks.all[self.disks.for_copies(log.held(), log.disk(), bytes)?].room.on_device()
+    }
+
     /// Copies the blocks of a segment that are still needed, and removes the segment. If some of these blocks are
     /// damaged, they count as missing from now on, and a text that says so is returned.
     fn rewrite(&self, number: u32) -> Result<Option<String>, BlockError> {
-        let path = path(&self.folder, number);
+        let _does_not_move = lock(&self.moving);
+        let path = self.disks.path(number);
         let refused = |e| BlockError::io(&path, &e);
         // Another caller's sync may include the copies, and fail. Then the index refers to this segment again, and the
         // lease reports the failure.
         let lease = self.lease();
-        let mut scan = Scan::open(&path).map_err(refused)?;
+        let mut scan = self.disks.with_file(number, Scan::open).map_err(refused)?;
         let mut copy = Copy::default();
         while let Some(record) = scan.next_good().map_err(refused)? {
             let offset = scan.offset() - record.bytes.len() as u64;
@@ -241,7 +248,7 @@ impl Blockstore {
     fn rescue(&self, number: u32, offset: u64, copy: &mut Copy) -> Result<u64, BlockError> {
         // After this, the rows of blocks that were copied before refer to the copies.
         self.sync()?;
-        let (path, mut checker, mut damaged) = (path(&self.folder, number), self.checker(), 0);
+        let (path, mut checker, mut damaged) = (self.disks.path(number), self.checker(), 0);
         for (key, location) in self.index.behind(number, offset)? {
             match checker.read(&key, location) {
                 Ok(Some(record)) => copy.take(self, record)?,
@@ -261,11 +268,12 @@ impl Blockstore {
 
     fn remove_segment(&self, number: u32, path: &Path) -> Result<(), BlockError> {
         let _not_lost = lock(&self.suspects);
+        let disk = self.disks.of(number);
         self.index.forget_length(number)?;
-        std::fs::remove_file(path).map_err(|e| BlockError::io(path, &e))?;
+        self.disks.with_file(number, |path| std::fs::remove_file(path)).map_err(|e| BlockError::io(path, &e))?;
         self.files.close(number);
         lock(&self.log).forget(number);
-        sync_folder(&self.folder)
+        sync_folder(&disk.segments)
     }
 }
 
@@ -292,7 +300,7 @@ impl Copy {
         let entries: Vec<Entry<'_>> = self.batch.iter().map(Record::entry).collect();
         // The copies cannot be taken for new blocks before their end is recorded.
         let (mut log, mut copied_to) = (lock(&store.log), lock(&store.copied_to));
-        store.append(&mut log, &entries)?;
+        store.append(&mut log, &entries, 0)?;
         *copied_to = log.end();
         drop((entries, copied_to, log));
         self.batch.clear();

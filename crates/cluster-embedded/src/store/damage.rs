@@ -3,17 +3,18 @@
 //! A damaged block keeps its row in the index, with a flag. It counts as missing, so that it is fetched or added again.
 //! The row still says whether the block has links, and where it was: if its file comes back, a read clears the flag.
 
+use super::disks::{Disk, is_loss};
 use super::error::BlockError;
 use super::files::Files;
-use super::segment::{DAMAGED, Key, Location, Record, path};
+use super::segment::{DAMAGED, Key, Location, Record};
 use super::{Blockstore, lock, own};
 use bytes::Bytes;
 use cid::Cid;
-use rustix::io::Errno;
 use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// A check drops the page cache in pieces of this many bytes. Smaller ones would undo what the system reads ahead.
@@ -61,7 +62,7 @@ impl Checker<'_> {
 impl Blockstore {
     /// Begins to check blocks.
     pub(crate) fn checker(&self) -> Checker<'_> {
-        Checker { store: self, files: Files::new(self.folder.clone()), uncached: None }
+        Checker { store: self, files: Files::new(Arc::clone(&self.disks)), uncached: None }
     }
 
     /// Reads a block, and compares it with its checksum. A damaged one counts as missing from then on, so that it can
@@ -90,8 +91,9 @@ impl Blockstore {
                 self.set_damaged(cid.hash(), location, false)?;
                 return Ok(Some(Bytes::from(record.bytes).slice(record.data_at..)));
             }
-            if self.set_damaged(cid.hash(), location, true)? {
-                let segment = path(&self.folder, location.segment);
+            // The loss of a whole disk is logged once.
+            if self.set_damaged(cid.hash(), location, true)? && !self.disks.of(location.segment).is_lost() {
+                let segment = self.disks.path(location.segment);
                 tracing::error!(%cid, segment = %segment.display(), "a stored block is damaged: check the disk");
             }
             // Only a block that was moved or stored again in the meantime is read once more.
@@ -103,13 +105,8 @@ impl Blockstore {
     /// Turns the errors that mean a lost block into `None`.
     fn unless_damaged(&self, at: Location, read: io::Result<Option<Record>>) -> Result<Option<Record>, BlockError> {
         read.or_else(|error| {
-            let is_gone = matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof);
-            let is_unreadable = matches!(Errno::from_io_error(&error), Some(Errno::IO | Errno::BADMSG));
-            if is_gone || is_unreadable {
-                Ok(None)
-            } else {
-                Err(BlockError::io(&path(&self.folder, at.segment), &error))
-            }
+            self.disks.of(at.segment).check_marker();
+            if is_loss(&error) { Ok(None) } else { Err(BlockError::io(&self.disks.path(at.segment), &error)) }
         })
     }
 
@@ -118,8 +115,11 @@ impl Blockstore {
         if location.is_damaged() == is_damaged {
             return Ok(false);
         }
-        if self.fresh.read().contains_key(key) {
-            self.sync()?;
+        if self.fresh.read().contains_key(key)
+            && let Err(error) = self.sync()
+            && self.row(key)?.is_some()
+        {
+            return Err(error);
         }
         {
             // While these locks are held, the block is neither stored again nor swept.
@@ -177,6 +177,7 @@ impl Blockstore {
     /// # Errors
     /// When the folder or the index cannot be read.
     pub fn check_segments(&self) -> Result<(), BlockError> {
+        self.disks.check();
         let mut suspects = lock(&self.suspects);
         let short = self.short_segments()?;
         for (&number, &length) in &short {
@@ -199,15 +200,17 @@ impl Blockstore {
     fn short_segments(&self) -> Result<BTreeMap<u32, Option<u64>>, BlockError> {
         let mut short = BTreeMap::new();
         for (number, synced) in self.index.lengths()? {
-            let path = path(&self.folder, number);
-            let length = match std::fs::metadata(&path) {
+            let path = self.disks.path(number);
+            let length = match self.disks.with_file(number, |path| std::fs::metadata(path)) {
                 Ok(metadata) => Some(metadata.len()),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+                Err(error) if is_loss(&error) => None,
                 Err(error) => return Err(BlockError::io(&path, &error)),
             };
             if length.unwrap_or(0) < synced {
                 let what = if length.is_some() { "truncated" } else { "missing" };
-                tracing::error!(segment = %path.display(), "a segment of blocks is {what}: check the disk");
+                if !self.disks.all.iter().any(Disk::is_lost) {
+                    tracing::error!(segment = %path.display(), "a segment of blocks is {what}: check the disk");
+                }
                 short.insert(number, length);
             }
         }

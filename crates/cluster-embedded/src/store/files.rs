@@ -1,18 +1,17 @@
 //! Keeps a limited number of segment files open. The least recently used one is closed first.
 
-use super::segment::path;
+use super::disks::Disks;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The most files that are kept open: a quarter of what systems commonly allow for a process.
 const OPEN_MAX: usize = 256;
 
 pub(super) struct Files {
-    folder: PathBuf,
+    disks: Arc<Disks>,
     open: Mutex<Open>,
 }
 
@@ -23,8 +22,8 @@ struct Open {
 }
 
 impl Files {
-    pub(super) fn new(folder: PathBuf) -> Self {
-        Self { folder, open: Mutex::default() }
+    pub(super) fn new(disks: Arc<Disks>) -> Self {
+        Self { disks, open: Mutex::default() }
     }
 
     /// Returns the file of a segment for reading.
@@ -36,7 +35,7 @@ impl Files {
             *used = now;
             return Ok(Arc::clone(file));
         }
-        let file = Arc::new(File::open(path(&self.folder, segment))?);
+        let file = Arc::new(self.disks.with_file(segment, |path| File::open(path))?);
         if open.files.len() >= OPEN_MAX {
             let oldest = open.files.iter().min_by_key(|(_, (_, used))| *used).map(|(number, _)| *number);
             oldest.and_then(|number| open.files.remove(&number));

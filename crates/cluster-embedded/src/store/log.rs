@@ -1,5 +1,6 @@
 //! Appends blocks to the last segment, and keeps track of what was appended since the last sync.
 
+use super::disks::Disks;
 use super::error::BlockError;
 use super::lease::Position;
 use super::records::Records;
@@ -7,7 +8,7 @@ use super::segment::{Key, Location, MAGIC, path, record_len};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 /// A block that is to be written to a segment.
@@ -18,11 +19,13 @@ pub(super) struct Entry<'a> {
 }
 
 pub(super) struct Log {
-    folder: PathBuf,
+    disks: Arc<Disks>,
     /// When a segment has this many bytes, a new one is started.
     segment_max: u64,
     /// The size of each segment in bytes.
     sizes: BTreeMap<u32, u64>,
+    /// Their sum on each disk.
+    held: Vec<u64>,
     active: Option<Active>,
     /// The segments that were written to since the last sync. The active one is the last.
     unsynced: Vec<(u32, Arc<File>)>,
@@ -49,8 +52,10 @@ struct Active {
 impl Active {
     /// Whether the file was neither deleted, replaced nor truncated. What is appended otherwise is lost, or hides the
     /// loss.
-    fn is_intact(&self, folder: &Path) -> bool {
-        let both = std::fs::metadata(path(folder, self.number)).and_then(|named| Ok((named, self.file.metadata()?)));
+    fn is_intact(&self, disks: &Disks) -> bool {
+        let both = disks
+            .with_file(self.number, |path| std::fs::metadata(path))
+            .and_then(|named| Ok((named, self.file.metadata()?)));
         both.is_ok_and(|(named, open)| named.ino() == open.ino() && open.len() >= self.len)
     }
 }
@@ -67,10 +72,13 @@ pub(super) struct Unsynced {
 impl Log {
     /// Starts with these segments, which are not written to any more. The next segment has at least the number
     /// `next_min`, even if the segments before that are gone.
-    pub(super) fn new(folder: PathBuf, sizes: BTreeMap<u32, u64>, next_min: u32, segment_max: u64) -> Self {
+    pub(super) fn new(disks: Arc<Disks>, sizes: BTreeMap<u32, u64>, next_min: u32, segment_max: u64) -> Self {
         let next = sizes.last_key_value().map_or(0, |(number, _)| number + 1).max(next_min);
+        let mut held = vec![0; disks.all.len()];
+        sizes.iter().for_each(|(number, size)| held[disks.place(*number)] += size);
         Self {
-            folder,
+            disks,
+            held,
             segment_max,
             sizes,
             next,
@@ -89,9 +97,16 @@ impl Log {
     /// a crash.
     pub(super) fn resume(&mut self, checkpoint: u32) -> Result<(), BlockError> {
         let Some((&number, &len)) = self.sizes.last_key_value() else { return Ok(()) };
-        if len < self.segment_max / 2 && number >= checkpoint && number + 1 == self.next {
-            let path = path(&self.folder, number);
-            let file = OpenOptions::new().write(true).open(&path).map_err(|e| BlockError::io(&path, &e))?;
+        let (disk, path) = (self.disks.place(number), self.disks.path(number));
+        if len < self.segment_max / 2
+            && number >= checkpoint
+            && number + 1 == self.next
+            && !self.disks.all[disk].is_emptied
+        {
+            let file = match OpenOptions::new().write(true).open(&path).map_err(|e| BlockError::io(&path, &e)) {
+                Err(error) if self.disks.note_failure(disk, &error) => return Ok(()),
+                file => file?,
+            };
             self.active = Some(Active { number, file: Arc::new(file), len });
         }
         Ok(())
@@ -99,7 +114,38 @@ impl Log {
 
     /// The size of all segments in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        self.sizes.values().sum()
+        self.held.iter().sum()
+    }
+
+    /// The size of the segments on each disk.
+    pub(super) fn held(&self) -> &[u64] {
+        &self.held
+    }
+
+    /// The disk of the segment that the next block goes to, unless it needs a new one.
+    pub(super) fn disk(&self) -> Option<usize> {
+        self.active
+            .as_ref()
+            .filter(|active| active.len < self.segment_max)
+            .map(|active| self.disks.place(active.number))
+    }
+
+    /// Sets the size of a segment, or removes it from the list.
+    fn set_size(&mut self, segment: u32, size: Option<u64>) {
+        let former = match size {
+            Some(size) => self.sizes.insert(segment, size),
+            None => self.sizes.remove(&segment),
+        };
+        let held = &mut self.held[self.disks.place(segment)];
+        *held = *held - former.unwrap_or(0) + size.unwrap_or(0);
+    }
+
+    /// Records that a segment is on another disk.
+    pub(super) fn set_place(&mut self, segment: u32, disk: usize) {
+        let size = self.sizes.get(&segment).copied();
+        self.set_size(segment, None);
+        self.disks.set_place(segment, disk);
+        self.set_size(segment, size);
     }
 
     pub(super) fn sizes(&self) -> &BTreeMap<u32, u64> {
@@ -120,10 +166,10 @@ impl Log {
         (self.fresh.len(), self.unsynced_bytes)
     }
 
-    /// Appends blocks with as few writes as possible. After an error none of them is stored.
-    pub(super) fn append(&mut self, entries: &[Entry<'_>]) -> Result<Vec<(Key, Location)>, BlockError> {
-        if self.active.as_ref().is_none_or(|active| active.len >= self.segment_max || !active.is_intact(&self.folder)) {
-            self.begin_segment()?;
+    /// Appends blocks to a segment on this disk, with as few writes as possible. After an error none of them is stored.
+    pub(super) fn append(&mut self, disk: usize, entries: &[Entry<'_>]) -> Result<Vec<(Key, Location)>, BlockError> {
+        if self.disk() != Some(disk) || self.active.as_ref().is_none_or(|active| !active.is_intact(&self.disks)) {
+            self.begin_segment(disk)?;
         }
         let Some(active) = &mut self.active else { return Ok(Vec::new()) };
         let mut placed = Vec::with_capacity(entries.len());
@@ -135,7 +181,7 @@ impl Log {
             records.push(entry);
         }
         // The next write overwrites what a failed one has left behind.
-        let path = || path(&self.folder, active.number);
+        let path = || self.disks.path(active.number);
         let written = records.write(&active.file, active.len, &mut self.uncached);
         let bytes = written.map_err(|e| BlockError::io(&path(), &e))?;
         if self.unsynced.last().is_none_or(|(number, _)| *number != active.number) {
@@ -143,22 +189,28 @@ impl Log {
         }
         active.len += bytes;
         self.unsynced_bytes += bytes;
-        self.sizes.insert(active.number, active.len);
+        let (number, len) = (active.number, active.len);
+        self.set_size(number, Some(len));
         self.fresh.extend_from_slice(&placed);
         self.ticket += 1;
         Ok(placed)
     }
 
-    fn begin_segment(&mut self) -> Result<(), BlockError> {
-        let number = self.next;
+    fn begin_segment(&mut self, at: usize) -> Result<(), BlockError> {
+        let (number, disks) = (self.next, Arc::clone(&self.disks));
         self.next += 1;
-        let path = path(&self.folder, number);
+        let (disk, path) = (&disks.all[at], path(&disks.all[at].segments, number));
+        disk.check_marker();
+        if disk.is_lost() {
+            return Err(BlockError::Io(format!("the disk {} has failed", disk.name())));
+        }
         let refused = |e| BlockError::io(&path, &e);
         let file = OpenOptions::new().write(true).create_new(true).open(&path).map_err(refused)?;
         // The segment is recorded before anything can fail, so that its number is not used again.
-        self.sizes.insert(number, MAGIC.len() as u64);
+        disks.set_place(number, at);
+        self.set_size(number, Some(MAGIC.len() as u64));
         file.write_all_at(&MAGIC, 0).map_err(refused)?;
-        sync_folder(&self.folder)?;
+        sync_folder(&disk.segments)?;
         self.active = Some(Active { number, file: Arc::new(file), len: MAGIC.len() as u64 });
         self.rolled = true;
         Ok(())
@@ -195,15 +247,13 @@ impl Log {
     /// Records that a segment has lost its end, or is missing (`None`). Nothing more is written to it.
     pub(super) fn shorten(&mut self, segment: u32, length: Option<u64>) {
         self.active.take_if(|active| active.number == segment);
-        match length {
-            Some(length) => self.sizes.extend([(segment, length)]),
-            None => self.forget(segment),
-        }
+        self.set_size(segment, length);
     }
 
     /// Removes a deleted segment from the list.
     pub(super) fn forget(&mut self, segment: u32) {
-        self.sizes.remove(&segment);
+        self.set_size(segment, None);
+        self.disks.set_place(segment, 0);
     }
 }
 

@@ -7,6 +7,8 @@
 
 mod collect;
 mod damage;
+mod disks;
+mod emptying;
 mod error;
 mod files;
 mod group;
@@ -20,6 +22,8 @@ mod segment;
 mod unindexed;
 
 pub use collect::{Collected, Root};
+pub(crate) use disks::{Folder, Marker};
+pub(crate) use emptying::DiskState;
 pub use error::BlockError;
 pub use lease::Lease;
 pub(crate) use lease::Position;
@@ -33,17 +37,17 @@ use bytes::Bytes;
 use cid::Cid;
 use cluster_component::tasks::lock_blocking as lock;
 use cluster_types::PinProgress;
+use disks::Disks;
 use files::Files;
 use group::Group;
 use index::Index;
 use lease::Leases;
 use log::{Entry, Log, Unsynced, bytes_of};
 use parking_lot::{Mutex, RwLock};
-use room::Room;
 use segment::{Key, LEAF, Location};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
-use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
 
@@ -55,8 +59,7 @@ const WAITING_BYTES_MAX: u64 = 256 << 20;
 
 /// The blocks of the embedded node.
 pub struct Blockstore {
-    folder: PathBuf,
-    room: Room,
+    disks: Arc<Disks>,
     index: Index,
     log: Mutex<Log>,
     /// The end of the log after the last write.
@@ -72,6 +75,8 @@ pub struct Blockstore {
     group: Group,
     /// Held during a collection, so that there is only one at a time.
     collecting: Mutex<()>,
+    /// Held while a segment is rewritten, or moves to another disk.
+    moving: Mutex<()>,
     arrived: AtomicU64,
     /// How often damage was noticed since the start. It changes while `log` is locked.
     damages: AtomicU64,
@@ -94,7 +99,7 @@ pub struct Present {
 
 impl fmt::Debug for Blockstore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Blockstore").field("folder", &self.folder).finish_non_exhaustive()
+        f.debug_struct("Blockstore").field("folder", &self.disks.all[0].segments).finish_non_exhaustive()
     }
 }
 
@@ -140,15 +145,16 @@ impl Blockstore {
 
     /// How often blocks were refused since the start because there was no space.
     pub(crate) fn refusals(&self) -> u64 {
-        self.room.refusals()
+        self.disks.refusals()
     }
 
-    /// The most bytes that the segments may have: their present size and the free space on the device, up to the limit.
+    /// The most bytes that the segments may have: their present size and the free space on the devices, up to the limits.
     ///
     /// # Errors
     /// When the free space cannot be read.
     pub fn bytes_max(&self) -> Result<u64, BlockError> {
-        self.room.most(self.bytes())
+        let held = lock(&self.log).held().to_vec();
+        self.disks.most(&held)
     }
 
     /// Stores blocks, after checking each against its CID. They can be read when this returns, and are durable after
@@ -197,10 +203,7 @@ impl Blockstore {
         if new.is_empty() {
             return Ok(stored);
         }
-        if coming > 0 {
-            self.room.check(log.bytes(), coming)?;
-        }
-        self.append(&mut log, &new)?;
+        self.append(&mut log, &new, coming)?;
         let (blocks, bytes) = log.waiting();
         drop(log);
         self.report_arrival(new.iter().map(|entry| &entry.key));
@@ -225,8 +228,18 @@ impl Blockstore {
         *lock(&self.end)
     }
 
-    fn append(&self, log: &mut Log, entries: &[Entry<'_>]) -> Result<(), BlockError> {
-        let placed = log.append(entries)?;
+    /// `new_bytes` of the entries need room within the limits; the others replace blocks. If a disk fails, the next is tried.
+    fn append(&self, log: &mut Log, entries: &[Entry<'_>], new_bytes: u64) -> Result<(), BlockError> {
+        let placed = loop {
+            let disk = match new_bytes {
+                0 => self.disks.for_copies(log.held(), log.disk(), bytes_of(entries))?,
+                _ => self.disks.with_room(log.held(), log.disk(), new_bytes)?,
+            };
+            match log.append(disk, entries) {
+                Err(error) if self.disks.note_failure(disk, &error) => {}
+                placed => break placed?,
+            }
+        };
         *lock(&self.end) = log.end();
         self.fresh.write().extend(placed);
         Ok(())
@@ -278,7 +291,10 @@ impl Blockstore {
 
     fn sync_files(&self, unsynced: &Unsynced) -> Result<(), BlockError> {
         for (number, file) in &unsynced.files {
-            file.sync_data().map_err(|e| BlockError::io(&segment::path(&self.folder, *number), &e))?;
+            if let Err(error) = file.sync_data().map_err(|e| BlockError::io(&self.disks.path(*number), &e)) {
+                self.disks.note_failure(self.disks.place(*number), &error);
+                return Err(error);
+            }
         }
         self.index.put_synced(&unsynced.fresh).inspect_err(|_| self.note_unindexed(&unsynced.fresh))?;
         unsynced.checkpoint.map_or(Ok(()), |segment| self.advance_checkpoint(segment))

@@ -1,12 +1,13 @@
 //! Opens the store. Incomplete records at the end are cut off after a crash, and missing rows are added to the index.
 
+use super::disks::{Disks, Folder};
 use super::error::BlockError;
 use super::files::Files;
 use super::group::Group;
 use super::index::Index;
 use super::lease::Leases;
 use super::log::{Log, sync_folder};
-use super::room::{Limits, Room};
+use super::room::Limits;
 use super::segment::{Location, MAGIC, Scan, number_of, path};
 use super::{Blockstore, lock};
 use cluster_types::store::{Datastore, StoreError};
@@ -24,7 +25,7 @@ use tokio::sync::Notify;
 const ROWS: usize = 10_000;
 
 /// The name of a segment's copy until it is complete.
-const COPY: &str = "segment.new";
+pub(super) const COPY: &str = "segment.new";
 
 impl Blockstore {
     /// Opens the blocks in this folder, and creates it if it does not exist. Their index is in `store`.
@@ -32,12 +33,26 @@ impl Blockstore {
     /// # Errors
     /// When the folder or the store cannot be used.
     pub fn open(folder: &Path, store: Arc<dyn Datastore>, limits: Limits) -> Result<Self, BlockError> {
-        let refused = |e| BlockError::io(folder, &e);
-        DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(refused)?;
-        let mut sizes = sizes(folder).map_err(refused)?;
-        let index = Index::new(store);
-        let suspects = recover(folder, &index, &mut sizes)?;
-        let (checkpoint, synced, room) = (index.checkpoint()?, index.lengths()?, Room::new(folder, limits));
+        Self::open_on(vec![Folder { segments: folder.to_path_buf(), limits, marker: None }], store)
+    }
+
+    /// As [`open`](Self::open), with further disks after the first folder. If one of those fails, the others are used.
+    pub(crate) fn open_on(folders: Vec<Folder>, store: Arc<dyn Datastore>) -> Result<Self, BlockError> {
+        let (disks, index) = (Arc::new(Disks::new(folders)), Index::new(store));
+        let own = &disks.all[0].segments;
+        DirBuilder::new().recursive(true).mode(0o700).create(own).map_err(|e| BlockError::io(own, &e))?;
+        let mut sizes = find_segments(&disks, &index)?;
+        let suspects = loop {
+            let mut at = 0;
+            match recover(&disks, &index, &mut sizes, &mut at) {
+                Err(BlockError::Io(reason)) if disks.place(at) > 0 && !disks.of(at).is_lost() => {
+                    disks.of(at).lose(reason)
+                }
+                suspects => break suspects?,
+            }
+            sizes.retain(|number, _| !disks.of(*number).is_lost());
+        };
+        let (checkpoint, synced) = (index.checkpoint()?, index.lengths()?);
         let grown = sizes.iter().filter(|(number, size)| synced.get(number).is_none_or(|synced| synced < size));
         // Reads must work on a full disk.
         if let Err(error) = index.set_lengths(grown.map(|(number, size)| (*number, *size))) {
@@ -48,19 +63,19 @@ impl Blockstore {
         let resumes = sizes.last_key_value().is_some_and(is_whole);
         // Segments before the checkpoint are not checked after a crash, and rows can refer to a missing segment.
         let next_min = synced.last_key_value().map_or(0, |(number, _)| number + 1).max(checkpoint);
-        let mut log = Log::new(folder.to_path_buf(), sizes, next_min, room.segment_max()?);
+        let mut log = Log::new(Arc::clone(&disks), sizes, next_min, disks.segment_max()?);
         if resumes {
             log.resume(checkpoint)?;
         }
         Ok(Self {
-            folder: folder.to_path_buf(),
-            room,
             index,
             end: Mutex::new(log.end()),
             log: Mutex::new(log),
             fresh: RwLock::new(HashMap::new()),
             unindexed: Mutex::default(),
-            files: Files::new(folder.to_path_buf()),
+            files: Files::new(Arc::clone(&disks)),
+            disks,
+            moving: Mutex::new(()),
             leases: Leases::default(),
             group: Group::default(),
             collecting: Mutex::new(()),
@@ -106,22 +121,71 @@ fn sizes(folder: &Path) -> io::Result<BTreeMap<u32, u64>> {
     Ok(sizes)
 }
 
+/// Finds the segments of all disks, and returns their sizes.
+///
+/// The index may lack the blocks of a disk that was away, and its numbers may have been used again. A move that was
+/// interrupted leaves a number on two disks, too. Such segments get new numbers, so that they are read like the latest.
+fn find_segments(disks: &Disks, index: &Index) -> Result<BTreeMap<u32, u64>, BlockError> {
+    let mut found = BTreeMap::<u32, Vec<(usize, u64)>>::new();
+    for (at, disk) in disks.all.iter().enumerate().filter(|(_, disk)| !disk.is_lost()) {
+        let _missing = std::fs::remove_file(disk.segments.join(COPY));
+        match sizes(&disk.segments).map_err(|e| BlockError::io(&disk.segments, &e)) {
+            Ok(sizes) => sizes.into_iter().for_each(|(number, size)| found.entry(number).or_default().push((at, size))),
+            Err(error) if at == 0 => return Err(error),
+            Err(error) => disk.lose(error.to_string()),
+        }
+    }
+    let (checkpoint, known) = (index.checkpoint()?, index.lengths()?);
+    let mut last = found.keys().chain(known.keys()).fold(checkpoint, |last, number| last.max(*number));
+    let mut sizes = BTreeMap::new();
+    for (number, files) in found {
+        let is_twice = files.len() > 1;
+        for (at, size) in files {
+            let (folder, mut new) = (&disks.all[at].segments, number);
+            // A length that differs from that of the last sync means damage, or another segment. That of a lost one is 0.
+            let is_unknown =
+                at > 0 && number < checkpoint && known.get(&number).is_none_or(|known| ![0, size].contains(known));
+            if is_twice || is_unknown {
+                last += 1;
+                new = last;
+                let renamed = std::fs::rename(path(folder, number), path(folder, new));
+                match renamed.map_err(|e| BlockError::io(folder, &e)).and_then(|()| sync_folder(folder)) {
+                    Ok(()) => {}
+                    Err(error) if at == 0 => return Err(error),
+                    Err(error) => disks.all[at].lose(error.to_string()),
+                }
+            }
+            disks.set_place(new, at);
+            sizes.insert(new, size);
+        }
+    }
+    sizes.retain(|number, _| !disks.of(*number).is_lost());
+    Ok(sizes)
+}
+
 /// Checks and repairs the segments from the checkpoint on. Returns those that are damaged, each with the offset at
-/// which the damage begins.
-fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Result<BTreeMap<u32, u64>, BlockError> {
+/// which the damage begins. After an error, `at` is the segment that has caused it.
+fn recover(
+    disks: &Disks,
+    index: &Index,
+    sizes: &mut BTreeMap<u32, u64>,
+    at: &mut u32,
+) -> Result<BTreeMap<u32, u64>, BlockError> {
     let mut damaged = BTreeMap::new();
     let checkpoint = index.checkpoint()?;
     let last = sizes.last_key_value().map(|(number, _)| *number);
-    let (mut removed, mut rows, mut blocks) = (Vec::new(), Vec::new(), 0_u64);
-    for (&number, size) in sizes.range_mut(checkpoint..) {
-        let path = path(folder, number);
+    let (mut rows, mut blocks) = (Vec::new(), 0_u64);
+    for (number, size) in sizes.clone().split_off(&checkpoint) {
+        *at = number;
+        let (folder, path) = (&disks.of(number).segments, disks.path(number));
         let refused = |e| BlockError::io(&path, &e);
         let mut scan = match Scan::open(&path) {
             Ok(scan) => scan,
             // The segment was created, but nothing in it was synced before the crash.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 std::fs::remove_file(&path).map_err(refused)?;
-                removed.push(number);
+                sizes.remove(&number);
+                sync_folder(folder)?;
                 continue;
             }
             Err(error) => return Err(refused(error)),
@@ -138,7 +202,7 @@ fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Resu
             let location = Location { segment: number, offset, length, flags: record.flags };
             // After an interrupted collection, a block can be in two places. The later one counts.
             let is_current = |row: Location| {
-                row == location || (row.segment, row.offset) > (number, offset) && Some(row.segment) <= last
+                row == location || (row.segment, row.offset) > (number, offset) && sizes.contains_key(&row.segment)
             };
             if index.get(&record.key)?.is_some_and(is_current) {
                 continue;
@@ -159,16 +223,16 @@ fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Resu
             tracing::error!(segment = %path.display(), at, "a segment of blocks is damaged: check the disk");
             damaged.insert(number, at);
         }
-        if scan.offset() < *size {
+        if scan.offset() < size {
             let kept = scan.offset();
-            let rest = *size - kept;
+            let rest = size - kept;
             if Some(number) != last {
                 tracing::warn!(segment = %path.display(), kept, rest, "the end of a segment is incomplete");
                 damaged.entry(number).or_insert(kept);
             } else if index.behind(number, kept)?.is_empty() {
                 tracing::warn!(segment = %path.display(), kept, cut = rest, "truncating an incomplete segment");
                 cut(&path, kept).map_err(refused)?;
-                *size = kept;
+                sizes.insert(number, kept);
             } else {
                 // The index has rows for what lies behind this place, so it was synced once. This is not an incomplete
                 // write, but damage.
@@ -177,9 +241,7 @@ fn recover(folder: &Path, index: &Index, sizes: &mut BTreeMap<u32, u64>) -> Resu
             }
         }
     }
-    sizes.retain(|number, _| !removed.contains(number));
-    if blocks > 0 || !removed.is_empty() {
-        sync_folder(folder)?;
+    if blocks > 0 {
         tracing::debug!(blocks, from = checkpoint, "the end of the block index was checked");
     }
     Ok(damaged)
@@ -206,7 +268,7 @@ fn renew(folder: &Path, segment: &Path) -> Result<(), BlockError> {
 }
 
 /// Not `io::copy`: with that, a file system can share the extents instead of writing them.
-fn write_again(segment: &Path, to: &File) -> io::Result<()> {
+pub(super) fn write_again(segment: &Path, to: &File) -> io::Result<()> {
     let (mut from, mut buffer, mut at) = (File::open(segment)?, vec![0; 1 << 20], 0);
     while let read @ 1.. = from.read(&mut buffer)? {
         to.write_all_at(&buffer[..read], at)?;

@@ -57,7 +57,6 @@ pub(super) struct Room {
     unlooked: AtomicU64,
     /// The most bytes that blocks can take, when the device was last measured.
     most: AtomicU64,
-    refusals: AtomicU64,
 }
 
 /// The space of the device at one moment, in bytes.
@@ -73,7 +72,7 @@ struct Measured {
 impl Room {
     pub(super) fn new(folder: &Path, limits: Limits) -> Self {
         let zero = || AtomicU64::new(0);
-        Self { folder: folder.to_path_buf(), limits, unlooked: zero(), most: zero(), refusals: zero() }
+        Self { folder: folder.to_path_buf(), limits, unlooked: zero(), most: zero() }
     }
 
     fn measure(&self) -> Result<Measured, BlockError> {
@@ -84,9 +83,11 @@ impl Room {
         Ok(Measured { size, free, reserved: self.limits.reserved.bytes(size), most: self.limits.most.bytes(size) })
     }
 
-    /// The size at which a segment is full.
-    pub(super) fn segment_max(&self) -> Result<u64, BlockError> {
-        Ok(segment_max(self.measure()?.size))
+    /// The size at which a segment is full. That of one disk among several also follows its capacity, so that the disks
+    /// fill evenly.
+    pub(super) fn segment_max(&self, is_one_of_several: bool) -> Result<u64, BlockError> {
+        let Measured { size, most, .. } = self.measure()?;
+        Ok(segment_max(if is_one_of_several { size.min(most) } else { size }))
     }
 
     /// The free bytes on the device. A collection can also use the reserved ones, because it frees more than it takes.
@@ -100,20 +101,9 @@ impl Room {
         Ok(most.min(held.saturating_add(free.saturating_sub(reserved))))
     }
 
-    /// How often there was no space since the start.
-    pub(super) fn refusals(&self) -> u64 {
-        self.refusals.load(Ordering::Relaxed)
-    }
-
     /// Checks that there is space for `coming` more bytes, besides the `held` bytes of the present blocks. Callers must
     /// not run at the same time.
     pub(super) fn check(&self, held: u64, coming: u64) -> Result<(), BlockError> {
-        self.find(held, coming).inspect_err(|_| {
-            self.refusals.fetch_add(1, Ordering::Relaxed);
-        })
-    }
-
-    fn find(&self, held: u64, coming: u64) -> Result<(), BlockError> {
         let (unlooked, then) = (self.unlooked.load(Ordering::Relaxed), held.saturating_add(coming));
         if coming <= unlooked && then <= self.most.load(Ordering::Relaxed) {
             self.unlooked.store(unlooked - coming, Ordering::Relaxed);
@@ -163,7 +153,6 @@ mod tests {
         assert!(matches!(&full, BlockError::Full(text) if text.contains("storage_reserved")), "{full}");
         let room = room(free / 2);
         assert!(room.check(0, free).is_err());
-        assert_eq!(room.refusals(), 1);
     }
 
     #[test]

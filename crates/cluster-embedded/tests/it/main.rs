@@ -3,6 +3,7 @@
 mod connector;
 mod content;
 mod damage;
+mod disks;
 mod files;
 mod kubo;
 mod liar;

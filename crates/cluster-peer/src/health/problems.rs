@@ -16,6 +16,10 @@ use futures::future::join_all;
 /// From this part of its space on, in percent, a peer is nearly full.
 const NEARLY_FULL: u128 = 90;
 
+/// How many warnings of one peer are reported, and how much of each. Followers are run by strangers.
+const WARNINGS_MAX: usize = 64;
+const WARNING_CHARS_MAX: usize = 1_000;
+
 type Problems = Vec<(Condition, String)>;
 
 impl Health {
@@ -96,9 +100,10 @@ impl Health {
     pub(super) async fn warnings(&self, facts: &Facts) -> Problems {
         let asked = facts.up().filter(|peer| self.matters(peer).unwrap_or(true));
         let ask = |peer: PeerId| async move {
-            <[_; 3]>::from(futures::join!(self.fullness(peer), self.late_scrub(peer), self.late_announcing(peer)))
+            let (full, scrub, of_node) = futures::join!(self.fullness(peer), self.late_scrub(peer), self.of_node(peer));
+            full.into_iter().chain(scrub).chain(of_node)
         };
-        join_all(asked.copied().map(ask)).await.into_iter().flatten().flatten().collect()
+        join_all(asked.copied().map(ask)).await.into_iter().flatten().collect()
     }
 
     async fn late_scrub(&self, peer: PeerId) -> Option<(Condition, String)> {
@@ -108,12 +113,11 @@ impl Health {
         scrub.is_overdue.then(|| (Degraded, format!("the scrub of {} is overdue: {advice}", self.title(&peer))))
     }
 
-    async fn late_announcing(&self, peer: PeerId) -> Option<(Condition, String)> {
-        let asking = self.rpc.call::<IPFSConnector::AnnouncesLate>(Target::Peer(peer), ());
-        let is_late = in_time(&*self.clock, REPORT_TIMEOUT, asking).await?.ok()?;
-        let advice =
-            "other IPFS nodes may not find its content: see its log, and check that it can reach the IPFS network";
-        is_late.then(|| (Degraded, format!("{} is late with announcing its roots, so {advice}", self.title(&peer))))
+    async fn of_node(&self, peer: PeerId) -> Problems {
+        let asking = self.rpc.call::<IPFSConnector::Warnings>(Target::Peer(peer), ());
+        let warnings = in_time(&*self.clock, REPORT_TIMEOUT, asking).await.and_then(Result::ok).unwrap_or_default();
+        let problem = |text: &String| (Degraded, format!("at {}, {text:.WARNING_CHARS_MAX$}", self.title(&peer)));
+        warnings.iter().take(WARNINGS_MAX).map(problem).collect()
     }
 
     async fn fullness(&self, peer: PeerId) -> Option<(Condition, String)> {

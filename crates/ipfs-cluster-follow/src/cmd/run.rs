@@ -114,6 +114,11 @@ fn configuration(follower: &Follower, embedded: Option<&str>) -> Result<Configur
         // or as routers.
         config.swarm.origin_networks.clear();
         config.swarm.routers.clear();
+        // Nor where it writes.
+        config.disks.clear();
+        if config.empties_disks() {
+            config.storage_max = EmbeddedConfig::default().storage_max;
+        }
     }
     configuration.cluster.peerstore_file = String::new();
     let listen = Strings(vec![follower.socket_address()]);
@@ -190,6 +195,8 @@ mod tests {
         published.swarm.announce_multiaddresses = vec!["/ip4/192.0.2.1/tcp/4001".into()];
         published.swarm.origin_networks = vec!["0.0.0.0/0".into()];
         published.swarm.routers = vec!["http://192.168.0.1".into()];
+        published.disks = vec![Default::default()];
+        published.disks[0].path = "/home".into();
         expected.gateway_multiaddress.clear();
         expected.swarm.listen_multiaddresses.clear();
         expected.swarm.reprovide_interval = GoDuration(0);

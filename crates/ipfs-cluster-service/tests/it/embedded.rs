@@ -34,7 +34,11 @@ pub(crate) fn init_where(folder: &Path, keys: &[(&str, &str)]) {
 
 /// Reads a path through the gateway.
 pub(crate) fn get(peer: &Peer, path: &str) -> Vec<u8> {
-    let url = format!("{}{path}", peer.gateway.as_deref().expect("a gateway"));
+    get_at(peer.gateway.as_deref(), path)
+}
+
+pub(crate) fn get_at(gateway: Option<&str>, path: &str) -> Vec<u8> {
+    let url = format!("{}{path}", gateway.expect("a gateway"));
     let client = hyper_util::client::legacy::Client::builder(hyper_util::rt::TokioExecutor::new()).build_http();
     let request = http::Request::get(url).body(Empty::<bytes::Bytes>::new()).expect("a request");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -55,6 +55,7 @@ mod requests;
 mod restarts;
 mod reverse_proxies;
 mod same_identity;
+mod several_disks;
 mod sharded;
 mod state;
 mod tenants;

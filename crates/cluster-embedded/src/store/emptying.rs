@@ -1,0 +1,76 @@
+//! Empties the disks whose capacity is 0, by moving the files of their segments to other disks, and says what the operator
+//! must know about the disks. The index does not name disks, so it does not change.
+
+use super::disks::Fault;
+use super::error::BlockError;
+use super::log::sync_folder;
+use super::open::{COPY, write_again};
+use super::{Blockstore, lock, segment};
+use std::fs::File;
+
+/// A disk that needs attention, by the folder that the configuration names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum DiskState {
+    /// Why it cannot be used.
+    Lost(String),
+    /// Why it cannot be written.
+    Unwritable(String),
+    /// Its capacity is 0, and it still has so many bytes.
+    Emptying(u64),
+}
+
+impl Blockstore {
+    /// The disks that have a fault, or are emptied.
+    pub(crate) fn disk_states(&self) -> Vec<(String, DiskState)> {
+        let held = lock(&self.log).held().to_vec();
+        let states = self.disks.all.iter().zip(held).enumerate().filter_map(|(at, (disk, held))| {
+            let state = match disk.fault() {
+                Some(Fault::Lost(reason)) => DiskState::Lost(reason),
+                Some(Fault::Unwritable(reason)) => DiskState::Unwritable(reason),
+                // The node's own folder cannot be removed from the configuration.
+                None if disk.is_emptied && (at > 0 || held > 0) => DiskState::Emptying(held),
+                None => return None,
+            };
+            Some((disk.name().to_string(), state))
+        });
+        states.collect()
+    }
+
+    /// The segments that must move.
+    pub(crate) fn segments_to_move(&self) -> Vec<u32> {
+        let must_move = |number: &u32| self.disks.of(*number).is_emptied && !self.disks.of(*number).is_lost();
+        lock(&self.log).sizes().keys().copied().filter(must_move).collect()
+    }
+
+    /// Moves a segment to the disk with the most room. After a crash it can be on both, which the next start resolves.
+    pub(crate) fn move_segment(&self, number: u32) -> Result<(), BlockError> {
+        let _not_rewritten = lock(&self.moving);
+        let target = {
+            let log = lock(&self.log);
+            let Some(size) = log.sizes().get(&number) else { return Ok(()) };
+            self.disks.with_room(log.held(), None, *size)?
+        };
+        let (source, disk) = (self.disks.of(number), &self.disks.all[target]);
+        let (from, copy) = (self.disks.path(number), disk.segments.join(COPY));
+        disk.check_marker();
+        if disk.is_lost() {
+            return Err(BlockError::Busy(format!("the disk {} has just failed", disk.name())));
+        }
+        let copied = File::create(&copy).and_then(|to| write_again(&from, &to));
+        if let Err(error) = copied.and_then(|()| std::fs::rename(&copy, segment::path(&disk.segments, number))) {
+            let _missing = std::fs::remove_file(&copy);
+            return Err(BlockError::Io(format!("cannot copy {} to {}: {error}", from.display(), disk.name())));
+        }
+        sync_folder(&disk.segments)?;
+        lock(&self.log).set_place(number, target);
+        self.files.close(number);
+        // A disk that is emptied because it fails may be read-only by now.
+        if let Err(error) = std::fs::remove_file(&from)
+            .map_err(|e| BlockError::io(&from, &e))
+            .and_then(|()| sync_folder(&source.segments))
+        {
+            tracing::warn!(%error, "a segment was copied to another disk, but cannot be removed from this one");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,78 @@
+//! A real peer with three disks loses one while its gateway is read.
+
+use crate::crdt_cluster::{can_choose, talkative, until};
+use crate::embedded::{add, get, get_at};
+use crate::place::Place;
+use crate::tree;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+const FILES: u64 = 12;
+const FILE_BYTES: usize = 700_000;
+
+fn segments(disk: &Path) -> BTreeMap<PathBuf, u64> {
+    let entries = std::fs::read_dir(disk.join("segments")).expect("listed").map(|entry| entry.expect("an entry"));
+    entries.map(|entry| (entry.path(), entry.metadata().expect("a file").len())).collect()
+}
+
+#[test]
+fn proc_no_read_fails_when_one_of_three_disks_does_and_only_its_blocks_are_fetched_again() {
+    let disks = [(); 3].map(|()| tempfile::tempdir().expect("a folder"));
+    let places = [(); 2].map(|()| Place::new(&["--embedded"], "127.0.0.1"));
+    places[0].configure(&[], talkative);
+    places[1].configure(std::slice::from_ref(&places[0].address), |file| {
+        talkative(file);
+        let node = &mut file["ipfs_connector"]["embedded"];
+        node["storage_max"] = json!("0");
+        node["disks"] = disks.iter().map(|disk| json!({"path": disk.path(), "capacity": "30MB"})).collect();
+    });
+    let [mut other, peer] = places.each_ref().map(Place::start);
+    can_choose(&other, 2);
+    let add_file = |seed: u64| {
+        let file = places[0].path().join("file");
+        std::fs::write(&file, tree::bytes(seed, FILE_BYTES)).expect("written");
+        format!("/ipfs/{}", add(&other, &["--wait", file.to_str().expect("a path")]))
+    };
+    let mut paths: Vec<String> = (1..=FILES).map(add_file).collect();
+    until(&peer, &["status", "--local", "--filter", "pinned"], |pins| pins.matches("PINNED").count() == paths.len());
+    let before = disks.each_ref().map(|disk| segments(disk.path()));
+    assert!(before.iter().all(|segments| !segments.is_empty()));
+
+    let (is_over, gateway) = (AtomicBool::new(false), peer.gateway.clone());
+    std::thread::scope(|scope| {
+        let read = || {
+            while !is_over.load(Ordering::Relaxed) {
+                (1..).zip(&paths).for_each(|(seed, path)| {
+                    assert!(get_at(gateway.as_deref(), path) == tree::bytes(seed, FILE_BYTES))
+                });
+            }
+        };
+        let (_readers, _end) = ([(); 2].map(|()| scope.spawn(read)), End(&is_over));
+        // Files that are open must fail too.
+        before[1].keys().for_each(|file| std::fs::write(file, "").expect("emptied"));
+        std::fs::remove_file(disks[1].path().join("marker")).expect("removed");
+        until(&other, &["health"], |health| {
+            health.contains(&format!("the disk {} cannot be used", disks[1].path().display()))
+        });
+        add_file(FILES + 1);
+    });
+    (1..).zip(&paths).for_each(|(seed, path)| assert!(get(&peer, path) == tree::bytes(seed, FILE_BYTES)));
+    paths.push(add_file(FILES + 1));
+
+    until(&peer, &["status", "--local", "--filter", "pinned"], |pins| pins.matches("PINNED").count() == paths.len());
+    other.kill();
+    (1..).zip(&paths).for_each(|(seed, path)| assert!(get(&peer, path) == tree::bytes(seed, FILE_BYTES)));
+    let stored: u64 = [0, 2].iter().flat_map(|at| segments(disks[*at].path()).into_values()).sum();
+    assert_eq!(stored / FILE_BYTES as u64, FILES + 1, "each block is stored once");
+}
+
+/// Ends the readers, also if the test fails.
+struct End<'a>(&'a AtomicBool);
+
+impl Drop for End<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
