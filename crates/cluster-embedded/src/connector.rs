@@ -385,6 +385,10 @@ impl IpfsConnector for Embedded {
 
     async fn resolve(&self, path: &str) -> Result<Cid, ConnectorError> {
         let path = IpfsPath::parse_lenient(path).map_err(|e| ConnectorError::Invalid(e.to_string()))?;
+        // A denied CID can still be unpinned.
+        if let Some(cid) = path.bare_cid() {
+            return Ok(cid);
+        }
         self.node.own.denied.check_path(&path)?;
         let path = rooted(&path, |name| self.node.lookup(name)).await?;
         Ok(self.node.follow(path.root, &path.names).await?.cid)
@@ -458,6 +462,11 @@ impl IpfsConnector for Embedded {
         self.node.own.denied.check(cid).map_err(crate::deny::Denied::with_rule)
     }
 
+    async fn check_path(&self, path: &str) -> Result<(), ConnectorError> {
+        let path = IpfsPath::parse_lenient(path).map_err(|e| ConnectorError::Invalid(e.to_string()))?;
+        Ok(self.node.own.denied.check_path(&path)?)
+    }
+
     async fn announcement(&self, root: &Cid) -> Result<Announcement, ConnectorError> {
         let Some(host) = &self.node.sources.outside else { return Ok(Announcement::default()) };
         host.announcement(*root).await.map_err(ConnectorError::Unavailable)
@@ -465,6 +474,7 @@ impl IpfsConnector for Embedded {
 
     async fn warnings(&self) -> Result<Vec<String>, ConnectorError> {
         let mut warnings = self.node.blocking(|node| Ok::<_, BlockError>(node.disk_warnings())).await?;
+        warnings.extend(self.node.own.denied.failure());
         if let Some(host) = &self.node.sources.outside
             && host.announces_late().await.map_err(ConnectorError::Unavailable)?
         {

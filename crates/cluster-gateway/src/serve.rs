@@ -15,6 +15,7 @@ use cluster_component::content::{
 use cluster_component::errors::ConnectorError;
 use cluster_http::archive::pack;
 use cluster_http::server::{Ending, ResponseBody, buffered, chunked, empty};
+use cluster_types::explain::BLOCKED;
 use cluster_types::{Cid, GoDuration, Timestamp};
 use dag::hash::Naming;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -60,6 +61,8 @@ async fn by_rules(content: &Arc<dyn Content>, ask: &Ask, target: RootedPath) -> 
         }
         Some(Action::Serve(status, path)) => (status, path),
     };
+    let by_site = ask.site.root().and_then(|root| format!("{root}/{path}").parse().ok());
+    by_site.iter().try_for_each(|path| content.check_allowed(path)).map_err(|e| Refusal::unresolved(ask, &e))?;
     let target = RootedPath { names: [top, below_root(&path)].concat().join("/"), ..target.clone() };
     let found = content.resolve(&target.root, &target.names).await.map_err(|e| Refusal::unresolved(ask, &e))?;
     // An error page is always sent as a whole.
@@ -421,10 +424,10 @@ impl Serving<'_> {
             empty()
         } else {
             let packed = pack(self.content, cid.to_string(), cid).await;
-            chunked(
-                packed.map_err(|text| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, text).of(&self.ask.path))?,
-                CUT,
-            )
+            // The errors of an archive are texts.
+            let status =
+                |text: &str| if text.ends_with(BLOCKED) { StatusCode::GONE } else { StatusCode::INTERNAL_SERVER_ERROR };
+            chunked(packed.map_err(|text| Refusal::new(status(&text), text).of(&self.ask.path))?, CUT)
         };
         let name = self.ask.filename.clone().unwrap_or_else(|| format!("{cid}.tar"));
         let mut response = Response::new(body);

@@ -152,6 +152,10 @@ impl IpfsConnector for Metered {
         self.inner.check_allowed(cid)
     }
 
+    async fn check_path(&self, path: &str) -> Result<(), ConnectorError> {
+        self.inner.check_path(path).await
+    }
+
     async fn announcement(&self, root: &Cid) -> Result<Announcement, ConnectorError> {
         self.inner.announcement(root).await
     }

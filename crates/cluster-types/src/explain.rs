@@ -5,6 +5,9 @@ use crate::integrity::{DAMAGED, KEPT_DAMAGED};
 use crate::{Cid, GlobalPinInfo, PeerId, Pin, PinInfoShort, PinProgress, PinType, Timestamp, TrackerStatus};
 use serde::{Deserialize, Serialize};
 
+/// What follows the name of content that a denylist denies, in an error. As in Kubo: clients recognize these words.
+pub const BLOCKED: &str = "is blocked and cannot be provided";
+
 /// Parts of error messages that mean "no space left": from the embedded node, a daemon, or the operating system.
 const FULL: &[&str] = &["node is full", "no room is left", "no space left", "quota exceeded", "storage limit exceeded"];
 
@@ -136,7 +139,7 @@ fn advice(short: &PinInfoShort) -> &'static str {
         _ if cannot_pin && says(FULL) => {
             "The disk of the IPFS daemon is full: free up space (`ipfs-cluster-ctl ipfs gc`), or pin elsewhere."
         }
-        _ if cannot_pin && says(&["is blocked and cannot be provided"]) => {
+        _ if cannot_pin && says(&[BLOCKED]) => {
             "A denylist of this peer names a part of the content. Unpin it, or remove the rule and run `ipfs-cluster-ctl \
              recover CID`."
         }

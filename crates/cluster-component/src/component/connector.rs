@@ -160,6 +160,14 @@ pub trait IpfsConnector: Component {
         Ok(())
     }
 
+    /// The same for a path that is read block by block.
+    ///
+    /// # Errors
+    /// [`ConnectorError::Blocked`] when a denylist names it.
+    async fn check_path(&self, _path: &str) -> Result<(), ConnectorError> {
+        Ok(())
+    }
+
     /// When a pinned root was announced in the DHT. By default, that is not known.
     ///
     /// # Errors

@@ -402,6 +402,9 @@ rpc_table! {
         Trusted unary Announcement (CidOf) -> AnnouncementOf = |c, cid| c.connector.announcement(&cid);
         /// What needs the operator's attention. The reference does not have it.
         Trusted unary Warnings (()) -> Vec<String> = |c, ()| c.connector.warnings();
+        /// Fails if a denylist names a path. The reference does not have it.
+        Closed unary CheckPath (String) -> () = |c, path| c.connector.check_path(&path),
+            for _ => c.connector.check_path(&path);
         /// One block.
         Closed unary BlockGet (CidOf) -> bytes::Bytes = |c, cid| c.connector.block_get(&cid),
             for _ => c.connector.block_get(&cid);

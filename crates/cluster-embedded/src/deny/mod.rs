@@ -7,7 +7,8 @@ use crate::node::Node;
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::sleep;
 use cluster_types::IpfsPath;
-use parking_lot::RwLock;
+use cluster_types::explain::BLOCKED;
+use parking_lot::{Mutex, RwLock};
 use rules::{Root, Rules, Verdict};
 use std::collections::BTreeMap;
 use std::io;
@@ -32,6 +33,8 @@ const LOGGED_MAX: usize = 10;
 pub(crate) struct Denylists {
     folder: Option<PathBuf>,
     lists: RwLock<Arc<Lists>>,
+    /// Why the last look has failed.
+    failure: Mutex<Option<String>>,
 }
 
 type Lists = BTreeMap<PathBuf, (Stamp, Arc<Rules>)>;
@@ -45,9 +48,9 @@ struct Stamp {
 
 type Files = BTreeMap<PathBuf, Stamp>;
 
-/// Something that a list denies. The text has the words of Kubo, by which clients recognize it.
+/// Something that a list denies.
 #[derive(Debug, thiserror::Error)]
-#[error("{what} is blocked and cannot be provided")]
+#[error("{what} {BLOCKED}")]
 pub(crate) struct Denied {
     what: String,
     list: PathBuf,
@@ -74,8 +77,13 @@ impl Denylists {
     /// Reads the lists of a folder, which need not exist. A list that cannot be read is an error, because the node
     /// would serve what it denies.
     pub(crate) fn open(folder: Option<PathBuf>) -> Result<Self, String> {
-        let this = Self { folder, lists: RwLock::default() };
+        let this = Self { folder, ..Self::default() };
         this.update(&this.files()?, |_, _| true).map(|()| this)
+    }
+
+    /// Why a list is not up to date.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.failure.lock().clone()
     }
 
     /// Fails if a block is denied.
@@ -163,18 +171,16 @@ impl Denylists {
 impl Node {
     /// Runs for as long as it is polled.
     pub(crate) async fn watch_denylists(self: Arc<Self>) {
-        let mut failure = Ok(());
         let mut files: Files = self.own.denied.lists.read().iter().map(|(path, list)| (path.clone(), list.0)).collect();
         while self.own.denied.folder.is_some() {
             sleep(&*self.clock, LOOKED_EVERY).await;
             let look = self.blocking(move |node| Ok::<_, ConnectorError>(node.own.denied.look(&files)));
             let Ok((seen, result)) = look.await else { return };
-            if let Err(error) = &result
-                && result != failure
-            {
-                tracing::error!("{error}; the earlier rules stay in force");
+            let failure = result.err().map(|error| format!("{error}; the earlier rules stay in force"));
+            if std::mem::replace(&mut *self.own.denied.failure.lock(), failure.clone()) != failure {
+                failure.iter().for_each(|error| tracing::error!("{error}"));
             }
-            (files, failure) = (seen, result);
+            files = seen;
         }
     }
 }

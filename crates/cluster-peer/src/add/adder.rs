@@ -95,7 +95,7 @@ impl BlockAdder {
         let to = if params.local { &me[..] } else { &allocations };
         let (blocks, stored) = Destinations::open(&self.rpc, to);
         let mut entries = Entries::new(&params, (options, form), Sink::Whole(blocks, &allocations), &told);
-        entries.meter = meter;
+        (entries.meter, entries.connector) = (meter, Some(&*self.connector));
         let cut = async move {
             let roots = entries.read(parts).await;
             (roots, entries.have_ended(), entries.meter.take())
@@ -134,7 +134,10 @@ impl BlockAdder {
     ) -> Result<(), ClusterError> {
         let _lease = self.connector.lease();
         let mut shards = Shards::new(self.for_user.clone(), self.tasks.clone(), self.owner(), params);
-        let roots = Entries::new(params, options, Sink::Sharded(&mut shards), told).read(parts).await?;
+        let mut entries = Entries::new(params, options, Sink::Sharded(&mut shards), told);
+        entries.connector = Some(&*self.connector);
+        let roots = entries.read(parts).await?;
+        drop(entries);
         let [root] = roots[..] else {
             return Err(ClusterError::Body("there is nothing to shard".into()));
         };

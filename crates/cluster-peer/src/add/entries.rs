@@ -8,6 +8,7 @@ use super::scratch::Room;
 use super::sharded::Shards;
 use bytes::Bytes;
 use cluster_component::allowance::Allowance;
+use cluster_component::component::IpfsConnector;
 use cluster_component::component::{Part, PartKind};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
@@ -56,6 +57,8 @@ pub(super) struct Entries<'a> {
     options: Options,
     form: Form,
     pub(super) meter: Option<Meter>,
+    /// Its denylists apply, wherever the blocks go.
+    pub(super) connector: Option<&'a dyn IpfsConnector>,
     sink: Sink<'a>,
     told: &'a mpsc::Sender<Result<Added, ClusterError>>,
     threads: usize,
@@ -69,7 +72,17 @@ impl<'a> Entries<'a> {
         sink: Sink<'a>,
         told: &'a mpsc::Sender<Result<Added, ClusterError>>,
     ) -> Self {
-        Self { params, options, form, meter: None, sink, told, threads: threads(), allowance: Allowance::default() }
+        Self {
+            params,
+            options,
+            form,
+            meter: None,
+            connector: None,
+            sink,
+            told,
+            threads: threads(),
+            allowance: Allowance::default(),
+        }
     }
 
     /// Whether no peer accepts blocks any more.
@@ -233,6 +246,7 @@ impl<'a> Entries<'a> {
     pub(super) async fn send(&mut self, blocks: impl IntoIterator<Item = dag::Block>) -> Result<(), ClusterError> {
         for block in blocks {
             self.meter.iter_mut().try_for_each(|meter| meter.count(block.data.len()))?;
+            self.connector.iter().try_for_each(|connector| connector.check_allowed(&Cid(block.cid)))?;
             let block = Block::verified(Cid(block.cid), block.data);
             let told = match &mut self.sink {
                 Sink::Whole(blocks, _) => blocks.send(block).await.map(|()| None)?,

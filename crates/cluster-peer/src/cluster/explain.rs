@@ -23,6 +23,9 @@ impl MainCluster {
             };
             explanation.summary = format!("{shards} {}", explanation.summary);
         }
+        if let Err(denied) = self.parts.connector.check_allowed(&cid) {
+            explanation.summary = format!("{} At this peer, {denied}.", explanation.summary);
+        }
         Ok(explanation)
     }
 

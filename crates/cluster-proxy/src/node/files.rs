@@ -6,6 +6,7 @@ use crate::request::{Answer, ProxyRequest};
 use bytes::Bytes;
 use cluster_component::allowance::Allowance;
 use cluster_component::content::{ContentBytes, ContentEntry, ContentKind, ContentStat};
+use cluster_component::errors::ConnectorError;
 use cluster_types::{Cid, Timestamp};
 use dag::pb;
 use futures::stream::{self, BoxStream};
@@ -158,7 +159,10 @@ async fn link(node: &Node, entry: ContentEntry, look: Look) -> Result<Link, Stri
     let stat = match (look.resolves, cid.codec()) {
         (false, _) => None,
         (true, dag::RAW) => Some(ContentStat { kind: ContentKind::File(size), mode: None, mtime: None }),
-        (true, _) => Some(node.stat(&cid).await.map_err(|error| format!("{name}: {error}"))?),
+        (true, _) => match node.stat(&cid).await {
+            Err(ConnectorError::Blocked(_)) => None,
+            stat => Some(stat.map_err(|error| format!("{name}: {error}"))?),
+        },
     };
     let (mode, mtime) = stat.as_ref().map_or((None, None), |stat| (stat.mode.and(go_mode(stat)), stat.mtime));
     let (kind, size, target) = match stat.map(|stat| stat.kind) {

@@ -20,9 +20,9 @@ use std::time::SystemTime;
 /// The bytes of an entry of `ls` in memory, in addition to its name.
 const ENTRY_BYTES: usize = 500;
 
-/// Returns the CID at a path of the file system, or at one that begins with `/ipfs/`.
+/// Returns the CID at a path of the file system, or at one that begins with `/ipfs/`, `ipfs:` or `ipns:`.
 pub(super) async fn find(node: &Node, text: &str) -> Result<Cid, Refused> {
-    if text.starts_with("/ipfs/") {
+    if ["/ipfs/", "ipfs:", "ipns:"].iter().any(|start| text.starts_with(start)) {
         return resolve(node, text).await;
     }
     let (path, root) = (names(text)?.join("/"), interfaces(node)?.root().await?);
@@ -111,7 +111,7 @@ pub(super) async fn copy(node: &Node, request: &ProxyRequest) -> Result<Answer, 
     let failed = |doing: String| move |Refused(status, text)| Refused(status, format!("cp: cannot {doing}: {text}"));
     let cid = find(node, &from).await.map_err(failed(format!("get node from path {from}")))?;
     if to.ends_with('/') {
-        path.extend(names(&from)?.pop());
+        path.extend(names(&format!("/{}", from.split_once("://").map_or(&from[..], |(_, rest)| rest)))?.pop());
     }
     let link = Edit::Link { cid, parents: request.flag("parents", false), force: request.flag("force", false) };
     interfaces(node)?

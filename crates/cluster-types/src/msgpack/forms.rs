@@ -45,6 +45,12 @@ impl Unpack for Bytes {
     }
 }
 
+impl Pack for String {
+    fn pack(&self, out: &mut Writer) {
+        self.as_str().pack(out);
+    }
+}
+
 impl Unpack for String {
     fn unpack(input: &mut Reader<'_>) -> Result<Self, Malformed> {
         input.text()

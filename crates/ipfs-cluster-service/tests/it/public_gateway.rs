@@ -98,6 +98,11 @@ fn proc_denied_content_is_not_served_or_pinned_until_its_rule_is_removed() {
         assert!(run.code != 0 && format!("{run:?}").contains("is blocked and cannot be provided"), "{run:?}");
     }
 
+    assert_eq!(status(&peers[1], &format!("/ipfs/{bad}"), &[]), 404, "the refused add has sent it nowhere");
+    assert_ne!(peers[0].ctl(&["cat", &format!("{site}/page/index.html")]).code, 0);
+    assert!(peers[0].ctl(&["explain", &bad]).stdout.contains("line 1 of the denylist own.deny"));
+    assert_eq!(peers[0].ctl(&["pin", "rm", &bad]).code, 0);
+
     deny(&places[0], "");
     until_status(&peers[1], &format!("/ipfs/{bad}"), 200);
     assert!(get(&peers[1], &format!("/ipfs/{bad}")) == tree::bytes(1, 600_000));

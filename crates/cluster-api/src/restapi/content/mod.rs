@@ -20,7 +20,7 @@ use bytes::Bytes;
 use cluster_component::PAGE_MAX;
 use cluster_component::content::{Content, ContentEntry, ContentKind};
 use cluster_component::errors::ConnectorError;
-use cluster_component::rpc::{Cluster, RpcError, Target};
+use cluster_component::rpc::{Cluster, IPFSConnector, RpcError, Target};
 use cluster_http::archive;
 use cluster_http::server::{Ending, chunked};
 use cluster_types::{Cid, IpfsPath};
@@ -91,6 +91,10 @@ async fn open(api: &RestApi, path: &str, request: &ApiRequest) -> Result<Opened,
     let root = path.root().ok_or_else(|| bad_request("the path must begin with /ipfs/ and the CID of a pin"))?;
     let pin = api.rpc.call::<Cluster::PinGet>(Target::Local, root).await;
     pins::naming_pinned_form(api, root, pin).await.map_err(|error| answer::failure(&error))?;
+    api.rpc
+        .call::<IPFSConnector::CheckPath>(Target::Local, path.to_string())
+        .await
+        .map_err(|error| answer::failure(&error))?;
     request
         .admission
         .hold(&api.downloads)
