@@ -136,7 +136,7 @@ fn claim(disk: &Path, id: &[u8], is_known: bool, accept: Accept) -> Result<Marke
     let lock = lock()?;
     let made = DirBuilder::new().recursive(true).mode(0o700).create(&segments);
     made.and_then(|()| File::open(disk)?.sync_all()).map_err(|error| failed(&segments, error))?;
-    Ok(Marker { path, id: id.to_vec(), _lock: lock })
+    Ok(Marker { path, id: id.to_vec(), lock })
 }
 
 impl Node {

@@ -29,7 +29,7 @@ pub(crate) struct Folder {
 pub(crate) struct Marker {
     pub(crate) path: PathBuf,
     pub(crate) id: Vec<u8>,
-    pub(crate) _lock: File,
+    pub(crate) lock: File,
 }
 
 /// What is wrong with a disk.
@@ -158,6 +158,12 @@ impl Disks {
         for disk in &self.all {
             disk.check_marker();
             disk.probe();
+        }
+    }
+
+    pub(super) fn unlock(&self) {
+        for disk in &self.all {
+            let _ends_with_the_process = disk.marker.lock().as_ref().map(|marker| marker.lock.unlock());
         }
     }
 

@@ -93,7 +93,7 @@ impl Blockstore {
         Index::new(store).clear()
     }
 
-    /// Makes everything durable.
+    /// Makes everything durable, and lets the next node use the disks.
     ///
     /// # Errors
     /// When the device reports an error.
@@ -101,7 +101,9 @@ impl Blockstore {
         self.sync()?;
         self.retry_unindexed()?;
         let last = lock(&self.log).sizes().last_key_value().map_or(0, |(number, _)| *number);
-        self.advance_checkpoint(last)
+        self.advance_checkpoint(last)?;
+        self.disks.unlock();
+        Ok(())
     }
 }
 
