@@ -1,3 +1,5 @@
+//! Each kind of rule, in the forms in which people write it.
+
 use super::*;
 
 fn cid(codec: u64, data: &str) -> Cid {
