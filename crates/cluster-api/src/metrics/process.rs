@@ -1,28 +1,22 @@
-//! Metrics of this process from the operating system, under the names that all exporters use.
+//! Metrics of this process from the operating system, under the names that all exporters use. Only the limits are
+//! known on a system without `/proc`.
 
 use super::exposition::Page;
+use rustix::process::{Resource, getrlimit};
 
 /// Clock ticks per second. In the kernel's interface, this is a constant.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// The size of a memory page on the machines for which this program is built.
-const PAGE_BYTES: u64 = 4096;
-
 pub(super) fn write(page: &mut Page) {
     if let Ok(stat) = std::fs::read_to_string("/proc/self/stat") {
-        from_stat(&stat, page);
+        from_stat(&stat, rustix::param::page_size() as u64, page);
     }
     if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
         page.gauge("process_open_fds", "Number of open file descriptors.", open.count() as f64);
     }
-    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    if let Some(limit) = soft_limit(&limits, "Max open files") {
-        page.gauge("process_max_fds", "Maximum number of open file descriptors.", limit as f64);
-    }
-    if let Some(limit) = soft_limit(&limits, "Max address space") {
-        let help = "Maximum amount of virtual memory available in bytes.";
-        page.gauge("process_virtual_memory_max_bytes", help, limit as f64);
-    }
+    page.gauge("process_max_fds", "Maximum number of open file descriptors.", soft_limit(Resource::Nofile));
+    let help = "Maximum amount of virtual memory available in bytes.";
+    page.gauge("process_virtual_memory_max_bytes", help, soft_limit(Resource::As));
     if let Ok(counts) = std::fs::read_to_string("/proc/self/net/netstat") {
         for (name, key, help) in [
             ("receive", "InOctets", "Number of bytes received by the process over the network."),
@@ -34,12 +28,9 @@ pub(super) fn write(page: &mut Page) {
     }
 }
 
-/// Returns a soft limit from `/proc/self/limits`. If there is no limit, it returns the largest number.
-fn soft_limit(limits: &str, name: &str) -> Option<u64> {
-    match limits.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next())? {
-        "unlimited" => Some(u64::MAX),
-        text => text.parse().ok(),
-    }
+/// If there is no limit, this returns the largest number.
+fn soft_limit(resource: Resource) -> f64 {
+    getrlimit(resource).current.unwrap_or(u64::MAX) as f64
 }
 
 /// Returns a count from `/proc/self/net/netstat`, in which a line of names comes before a line of counts. It is the
@@ -57,8 +48,9 @@ fn boot_time() -> Option<f64> {
     stat.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()
 }
 
-/// Reads `/proc/self/stat`, beginning with the field after the program's name.
-fn from_stat(stat: &str, page: &mut Page) {
+/// Reads `/proc/self/stat`, beginning with the field after the program's name. It counts resident memory in pages,
+/// which have 4, 16 or 64 KiB on arm64.
+fn from_stat(stat: &str, page_bytes: u64, page: &mut Page) {
     let fields: Vec<&str> = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().collect();
     let number = |at: usize| fields.get(at).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
     #[allow(clippy::cast_precision_loss)] // The number of ticks stays exact for thousands of years.
@@ -67,7 +59,7 @@ fn from_stat(stat: &str, page: &mut Page) {
     page.counter("process_cpu_seconds_total", help, seconds);
     page.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.", number(20) as f64);
     let help = "Resident memory size in bytes.";
-    page.gauge("process_resident_memory_bytes", help, (number(21) * PAGE_BYTES) as f64);
+    page.gauge("process_resident_memory_bytes", help, (number(21) * page_bytes) as f64);
     if let Some(boot) = boot_time() {
         #[allow(clippy::cast_precision_loss)] // As above.
         let begun = boot + number(19) as f64 / TICKS_PER_SECOND;
@@ -100,11 +92,17 @@ mod tests {
     }
 
     #[test]
-    fn counters_and_limits_are_found_by_name() {
+    fn counters_are_found_by_name() {
         let counts = "TcpExt: A B\nTcpExt: 1 2\nIpExt: InOctets OutOctets\nIpExt: 3 4\n";
         assert_eq!((ip_count(counts, "OutOctets"), ip_count(counts, "B")), (Some(4), None));
-        let limits = "Max address space  unlimited  unlimited  bytes\nMax open files  1024  4096  files\n";
-        assert_eq!(soft_limit(limits, "Max address space"), Some(u64::MAX));
-        assert_eq!(soft_limit(limits, "Max open files"), Some(1024));
+    }
+
+    #[test]
+    fn resident_memory_follows_the_page_size() {
+        let mut page = Page::default();
+
+        from_stat(&format!("1 (a b) S {}3", "0 ".repeat(20)), 65_536, &mut page);
+
+        assert!(page.text().contains("\nprocess_resident_memory_bytes 196608\n"));
     }
 }

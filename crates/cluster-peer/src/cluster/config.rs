@@ -263,7 +263,7 @@ impl Default for ClusterConfig {
 
 /// The name of the machine, as the kernel reports it; `peer` if it has none.
 fn hostname() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let name = name.trim();
     if name.is_empty() { "peer".to_owned() } else { name.to_owned() }
 }
