@@ -55,8 +55,14 @@ impl Configuration {
             login: proxy.login,
             has_users: false,
         });
-        let ports: Vec<Port> =
-            [self.restapi.as_ref().map(port), proxy, self.pinsvcapi.as_ref().map(port)].into_iter().flatten().collect();
+        let ports: Vec<Port> = [
+            self.restapi.as_ref().map(|api| port(api, self)),
+            proxy,
+            self.pinsvcapi.as_ref().map(|api| port(api, self)),
+        ]
+        .into_iter()
+        .flatten()
+        .collect();
         let has_users = cluster_has_users || ports.iter().any(|port| port.has_users);
         let is_guarded = |port: &Port| match port.login {
             Login::Section => port.has_users,
@@ -93,8 +99,9 @@ impl Configuration {
     }
 }
 
-fn port<K: Kind>(api: &ApiConfig<K>) -> Port {
+fn port<K: Kind>(api: &ApiConfig<K>, configuration: &Configuration) -> Port {
     let over_libp2p = api.own_host().ok().flatten().into_iter().flat_map(|host| host.listen);
+    let over_libp2p = over_libp2p.filter(|address| !configuration.is_cluster_port(address));
     let addresses = api.listen_addresses().unwrap_or_default().into_iter().chain(over_libp2p).collect();
     Port { section: K::KEY, addresses, login: api.login, has_users: api.has_users() }
 }

@@ -82,7 +82,7 @@ impl Apis {
             if config.pinning_url.is_empty() {
                 config.pinning_url = configuration.pinsvcapi.as_ref().and_then(ApiConfig::url).unwrap_or_default();
             }
-            let streams = apis.bind_host(config).await?.or_else(|| base.streams.clone());
+            let streams = apis.bind_host(config, configuration).await?.or_else(|| base.streams.clone());
             let api = restapi::bind(
                 config,
                 folder,
@@ -109,7 +109,7 @@ impl Apis {
             apis.list.push(Arc::new(IpfsProxy::bind(config, folder, parts).await?));
         }
         if let Some(config) = &configuration.pinsvcapi {
-            let streams = apis.bind_host(config).await?;
+            let streams = apis.bind_host(config, configuration).await?;
             apis.list.push(Arc::new(
                 pinsvcapi::bind(config, folder, with(guards.guard(config.login, guards.of_pinsvc.as_ref()), streams))
                     .await?,
@@ -122,9 +122,24 @@ impl Apis {
     }
 
     /// Creates the API's own libp2p host, if its section asks for one. Returns the streams that arrive there.
-    async fn bind_host<K: Kind>(&mut self, config: &ApiConfig<K>) -> Result<Option<Streams>, StartError> {
+    async fn bind_host<K: Kind>(
+        &mut self,
+        config: &ApiConfig<K>,
+        configuration: &Configuration,
+    ) -> Result<Option<Streams>, StartError> {
         let own = config.own_host().map_err(|error| failed(K::KEY, error.message))?;
-        let Some(own) = own else { return Ok(None) };
+        let Some(mut own) = own else { return Ok(None) };
+        // The reference binds both with `SO_REUSEPORT`, and the kernel then gives each connection to one of them at random.
+        for address in own.listen.extract_if(.., |address| configuration.is_cluster_port(address)) {
+            tracing::warn!(
+                "{}.libp2p_listen_multiaddress: {address} is ignored, because cluster.listen_multiaddress uses that port \
+                 (to serve the API over libp2p, choose another port)",
+                K::KEY
+            );
+        }
+        if own.listen.is_empty() {
+            return Ok(None);
+        }
         let streams = Streams::default();
         let options = ApiHostOptions {
             key: own.key,

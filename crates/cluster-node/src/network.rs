@@ -1,11 +1,15 @@
 //! Turns the section `cluster` of the configuration into the options of the libp2p host.
 
+use crate::config::Configuration;
 use crate::folder::Folder;
 use crate::identity::Identity;
 use cluster_net::{Connections, Options, PubSubOptions, Resources};
 use cluster_peer::cluster::ClusterConfig;
 use cluster_peer::cluster::config::{ConnectionManager, Pubsub, ResourceManager};
 use cluster_types::Multiaddr;
+use multiaddr::Protocol;
+use rustix::process::{Resource, getrlimit};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 /// The agent version that other peers see. The reference sends its module name here. No peer makes a decision based on
@@ -35,6 +39,26 @@ pub(crate) fn options(config: &ClusterConfig, identity: &Identity, folder: &Fold
         dial_timeout: config.dial_peer_timeout.get(),
         pubsub: pubsub(&config.pubsub),
         ..Options::new(identity.key().clone())
+    }
+}
+
+impl Configuration {
+    /// Whether the cluster's host listens on the TCP port of this address.
+    pub(crate) fn is_cluster_port(&self, address: &Multiaddr) -> bool {
+        let Some(other) = tcp_socket(address).filter(|other| other.port() != 0) else { return false };
+        addresses(&self.cluster.listen_multiaddress.0).iter().filter_map(tcp_socket).any(|own| {
+            let overlaps = own.ip() == other.ip() || own.ip().is_unspecified() || other.ip().is_unspecified();
+            own.port() == other.port() && own.is_ipv4() == other.is_ipv4() && overlaps
+        })
+    }
+}
+
+fn tcp_socket(address: &Multiaddr) -> Option<SocketAddr> {
+    let mut parts = address.iter();
+    match (parts.next()?, parts.next()?) {
+        (Protocol::Ip4(ip), Protocol::Tcp(port)) => Some(SocketAddr::new(IpAddr::V4(ip), port)),
+        (Protocol::Ip6(ip), Protocol::Tcp(port)) => Some(SocketAddr::new(IpAddr::V6(ip), port)),
+        _ => None,
     }
 }
 
@@ -68,10 +92,9 @@ fn memory_bytes() -> Option<u64> {
     line.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// Returns how many file descriptors this process can have, as Linux reports it.
+/// Returns how many file descriptors this process can have, if there is a limit.
 fn descriptors() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/self/limits").ok()?;
-    text.lines().find_map(|line| line.strip_prefix("Max open files"))?.split_whitespace().next()?.parse().ok()
+    getrlimit(Resource::Nofile).current
 }
 
 /// The shortest time between two heartbeats of pubsub, and the longest history. Other values would only cost time and
@@ -94,6 +117,23 @@ fn pubsub(config: &Pubsub) -> PubSubOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_address_that_cannot_be_bound_next_to_the_cluster_is_its_port() {
+        let mut configuration = Configuration::new();
+        configuration.cluster.listen_multiaddress.0 =
+            ["/ip4/10.0.0.1/tcp/9096", "/ip4/0.0.0.0/tcp/0", "/ip4/0.0.0.0/udp/9100/quic"].map(String::from).into();
+        for (address, is_taken) in [
+            ("/ip4/0.0.0.0/tcp/9096", true),
+            ("/ip4/10.0.0.1/tcp/9096/ws", true),
+            ("/ip4/10.0.0.2/tcp/9096", false),
+            ("/ip6/::/tcp/9096", false),
+            ("/ip4/0.0.0.0/tcp/0", false),
+            ("/ip4/0.0.0.0/tcp/9100", false),
+        ] {
+            assert_eq!(configuration.is_cluster_port(&address.parse().unwrap()), is_taken, "{address}");
+        }
+    }
 
     #[test]
     fn unset_limits_are_derived_from_the_machine() {
