@@ -62,7 +62,7 @@ fn explained(peer: PeerId, error: &CallError) -> String {
             "{error}: {peer} does not serve its API over libp2p: set id, private_key and libp2p_listen_multiaddress in its \
              section api.restapi"
         ),
-        CallError::Unreachable(reason) => format!("failed to dial {peer}: {reason}"),
+        CallError::Unreachable(reason) | CallError::OtherPeer(_, reason) => format!("failed to dial {peer}: {reason}"),
         CallError::OtherSecret(_) => format!("failed to dial {peer}: {error}"),
     }
 }

@@ -1,10 +1,13 @@
 //! The whole configuration of a peer: all sections of `service.json`. The sections that the file contains decide which
 //! components the peer has.
 
+mod files;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod variables;
 
+pub(crate) use self::files::with_variable_files;
+pub use self::files::{VariableFiles, variable_files_of_process};
 pub use self::variables::unknown_variables;
 use crate::choice::{AllocatorChoice, ConnectorChoice, StateChoice, TrackerChoice, one_of};
 pub use crate::datastore::FjallConfig;
@@ -150,12 +153,13 @@ impl Configuration {
         Ok(configuration)
     }
 
-    /// Returns the secret in `service.json`, without applying variables or fetching a URL. `None`: the file is missing
+    /// Returns the secret in `service.json` or the file that it names, without applying variables or fetching a URL. `None`: the file is missing
     /// or invalid, or only contains a URL.
     #[must_use]
     pub fn saved_secret(folder: &Folder) -> Option<Secret> {
         let document = Document::parse(&read_file(folder).ok()?).ok()?;
-        let cluster = document.load::<ClusterConfig>(&Environment::default()).ok()?;
+        let cluster =
+            document.load::<ClusterConfig>(&with_variable_files(&document, &Environment::default()).ok()?).ok()?;
         cluster.present.then_some(cluster.config.secret)
     }
 
@@ -166,6 +170,7 @@ impl Configuration {
     ) -> Result<(Self, Option<(String, Document)>), ConfigError> {
         let mut text = read_file(folder).map_err(|e| ConfigError::new("", e))?;
         let mut document = Document::parse(&text)?;
+        let environment = &with_variable_files(&document, environment)?;
         let url = document.source().map(str::to_owned);
         if let Some(url) = &url {
             document = source::fetch_or_last(url, folder)?;
@@ -310,6 +315,13 @@ impl Configuration {
             }
         }
         Ok(())
+    }
+
+    /// Points the proxy to the connector's daemon.
+    pub fn proxy_the_connectors_daemon(&mut self) {
+        if let (Some(proxy), ConnectorChoice::IpfsHttp(connector)) = (&mut self.ipfsproxy, &self.connector) {
+            proxy.node_multiaddress.clone_from(&connector.node_multiaddress);
+        }
     }
 
     /// Gives the gateway a free port if another program uses the configured one.

@@ -27,6 +27,9 @@ const PUBLIC_ROUTER: &str = "https://cid.contact";
 pub fn set_secret(folder: &Folder, secret: &Secret) -> Result<(), String> {
     edit(folder, |document| {
         document.set(&["cluster", "secret"], json!(secret));
+        if document.variable_files().any(|(name, _)| name == "CLUSTER_SECRET") {
+            document.set(&[Document::VARIABLE_FILES, "CLUSTER_SECRET"], json!(null));
+        }
         Ok(())
     })
 }

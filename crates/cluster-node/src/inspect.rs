@@ -6,7 +6,7 @@ mod page;
 pub use self::page::page;
 
 use crate::choice::AllocatorChoice;
-use crate::config::{Configuration, NO_SECRET, RaftConfig, needs_cluster, peer_id_of, read_file};
+use crate::config::{Configuration, NO_SECRET, RaftConfig, needs_cluster, peer_id_of, read_file, with_variable_files};
 use crate::datastore::{FjallConfig, OTHER_STORES};
 use crate::folder::Folder;
 use crate::informers::Informers;
@@ -113,6 +113,10 @@ pub fn findings(folder: &Folder, environment: &Environment) -> Result<Vec<Findin
     let document = match Document::parse(&text) {
         Ok(document) => document,
         Err(error) => return Ok(vec![mistake(&text, "", error.message)]),
+    };
+    let environment = &match with_variable_files(&document, environment) {
+        Ok(environment) => environment,
+        Err(error) => return Ok(vec![mistake(&text, &error.key, error.message)]),
     };
     Ok(match document.source().map(|url| source::fetch_or_last(url, folder)) {
         None => findings_in(&document, &text, folder, environment),
@@ -350,6 +354,7 @@ pub fn values(folder: &Folder, environment: &Environment, secrets: bool) -> Resu
         }
     }
     let document = Document::parse(&read_file(folder)?).map_err(|e| e.message)?;
+    let environment = &with_variable_files(&document, environment).map_err(|e| e.message)?;
     let (document, file) = match document.source() {
         None => (document, "service.json".to_owned()),
         Some(url) => (

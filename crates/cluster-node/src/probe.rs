@@ -8,6 +8,10 @@ use cluster_ipfs::{IpfsHttp, IpfsHttpConfig};
 use cluster_transport::{CallError, Caller, CallerOptions};
 use cluster_types::{Multiaddr, PeerId};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long [`member_at`] waits. A script that starts a peer also tries the addresses of machines that are off.
+const FOUND_WITHIN: Duration = Duration::from_secs(10);
 
 /// Whether a Kubo answers at its default address on this machine. This blocks until there is an answer, so do not call
 /// it in async code.
@@ -59,9 +63,32 @@ pub async fn member(address: &Multiaddr, secret: &Secret) -> Result<Multiaddr, N
         let (place, Some(peer)) = cluster_transport::split(&member) else { continue };
         failure = match caller.open(peer, vec![place], cluster_net::RPC_PROTOCOL).await {
             Ok(_stream) => return Ok(member),
-            Err(CallError::Unreachable(reason)) => NoMember::Unreachable(reason),
+            Err(CallError::Unreachable(reason) | CallError::OtherPeer(_, reason)) => NoMember::Unreachable(reason),
             Err(CallError::OtherSecret(_) | CallError::Unsupported(_)) => NoMember::OtherSecret,
         };
     }
     Err(failure)
+}
+
+/// Returns the address with the ID of the member that answers there. Only the secret shows that it is a member.
+///
+/// # Errors
+/// As [`NoMember`] says.
+pub async fn member_at(address: &Multiaddr, secret: &Secret) -> Result<Multiaddr, NoMember> {
+    let (place, named) = cluster_transport::split(address);
+    let finding = async {
+        if named.is_some() || cluster_transport::is_dnsaddr(address) {
+            return member(address, secret).await;
+        }
+        let options = CallerOptions { secret: secret.bytes().copied() };
+        let caller = Caller::start(&options).map_err(|e| NoMember::Unreachable(e.to_string()))?;
+        // The handshake reveals the ID of the other side, which then differs from the expected one.
+        match caller.open(PeerId::random(), vec![place.clone()], cluster_net::RPC_PROTOCOL).await {
+            Err(CallError::OtherPeer(peer, _)) => member(&place.with(multiaddr::Protocol::P2p(*peer)), secret).await,
+            Err(CallError::Unreachable(reason)) => Err(NoMember::Unreachable(reason)),
+            Ok(_) | Err(CallError::OtherSecret(_) | CallError::Unsupported(_)) => Err(NoMember::OtherSecret),
+        }
+    };
+    let late = |_| NoMember::Unreachable(format!("no answer within {FOUND_WITHIN:?}"));
+    tokio::time::timeout(FOUND_WITHIN, finding).await.map_err(late)?
 }

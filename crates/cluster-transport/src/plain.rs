@@ -128,9 +128,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_different_peer_at_the_address_is_rejected() {
-        let (_, addresses) = echo(None).await;
+        let (there, addresses) = echo(None).await;
         let error = ask(&caller(None), (PeerId::random(), addresses)).await.expect_err("somebody else");
-        assert!(matches!(&error, CallError::Unreachable(reason) if reason.contains("another peer")), "{error}");
+        assert!(
+            matches!(&error, CallError::OtherPeer(peer, reason) if **peer == there && reason.contains("another peer")),
+            "{error}"
+        );
     }
 
     #[tokio::test]

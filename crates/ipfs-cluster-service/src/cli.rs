@@ -64,6 +64,8 @@ pub(crate) enum Command {
     Daemon(Daemon),
     /// Set up a peer if there is none, run it, and print the next steps
     Up(Up),
+    /// Print the addresses, with peer IDs, of the members that answer; needs only the cluster secret
+    Find(Find),
     /// Manage the pinset of a stopped peer
     #[command(subcommand)]
     State(State),
@@ -114,6 +116,16 @@ pub(crate) struct Up {
     /// With --peers: use free ports for the first peer too, instead of the default ones
     #[arg(long, requires = "peers")]
     pub(crate) randomports: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Find {
+    /// Cluster addresses without peer IDs, such as /dns4/peer1/tcp/9096
+    #[arg(value_name = "ADDRESS", required = true)]
+    pub(crate) addresses: Vec<String>,
+
+    #[command(flatten)]
+    pub(crate) secret: SecretFlags,
 }
 
 #[derive(Debug, Args)]

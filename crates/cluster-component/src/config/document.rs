@@ -22,6 +22,9 @@ pub struct Loaded<C> {
 }
 
 impl Document {
+    /// The key of [`variable_files`](Self::variable_files).
+    pub const VARIABLE_FILES: &'static str = "variable_files";
+
     /// An empty file.
     #[must_use]
     pub fn new() -> Self {
@@ -67,6 +70,12 @@ impl Document {
         find(&self.root, "source").and_then(Value::as_str).filter(|url| !url.is_empty())
     }
 
+    /// The variables whose values are in files, each with the path of its file.
+    pub fn variable_files(&self) -> impl Iterator<Item = (&str, &str)> {
+        let files = find(&self.root, Self::VARIABLE_FILES).and_then(Value::as_object).into_iter().flatten();
+        files.filter_map(|(name, path)| Some((name.as_str(), path.as_str()?)))
+    }
+
     /// Whether the file contains the section, with a value other than `null`.
     #[must_use]
     pub fn has(&self, section: Section, key: &str) -> bool {
@@ -83,7 +92,7 @@ impl Document {
     /// Names in the file that are not sections, each with the most similar known name, if one is similar.
     #[must_use]
     pub fn unknown_sections(&self) -> Vec<(&str, Option<&'static str>)> {
-        let known = || Section::ALL.into_iter().map(Section::name).chain(["source"]);
+        let known = || Section::ALL.into_iter().map(Section::name).chain(["source", Self::VARIABLE_FILES]);
         let unknown = self.root.keys().filter(|key| !known().any(|name| name.eq_ignore_ascii_case(key)));
         unknown.map(|key| (key.as_str(), nearest(key, known()))).collect()
     }
@@ -162,6 +171,13 @@ fn wrong_type(root: &Map<String, Value>) -> Option<ConfigError> {
         if find(root, name).is_some_and(|value| !value.is_object() && !value.is_null()) {
             return Some(ConfigError::new(name, format!("error parsing {name}: it must be an object: {{ … }}")));
         }
+    }
+    // If this were ignored, the peer would start without its secret or its users.
+    let (key, is_path) = (Document::VARIABLE_FILES, |path: &Value| path.is_string() || path.is_null());
+    let is_valid = |files: &Value| files.as_object().map_or(files.is_null(), |files| files.values().all(is_path));
+    if !find(root, key).is_none_or(is_valid) {
+        let text = format!("error parsing {key}: it must be an object with the path of a file for each variable");
+        return Some(ConfigError::new(key, text));
     }
     let source = find(root, "source").filter(|value| !value.is_string() && !value.is_null())?;
     Some(ConfigError::new("source", format!("error parsing source: expected a URL string, found {source}")))

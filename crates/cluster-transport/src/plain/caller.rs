@@ -33,6 +33,9 @@ pub enum CallError {
     /// The peer cannot be reached, for this reason.
     #[error("{0}")]
     Unreachable(String),
+    /// The peer with this ID answers at the address instead, as the text says.
+    #[error("{1}")]
+    OtherPeer(Box<PeerId>, String),
     /// The peer answers, but it has a different secret, or none.
     #[error(
         "failed to negotiate security protocol: the peer has a different secret, or none: use its \
@@ -155,11 +158,13 @@ impl Driver {
 
     fn fail(&mut self, peer: PeerId, error: &DialError) {
         let reason = dial_reason(error);
-        let stranger = is_stranger(error);
+        let error = match error {
+            DialError::WrongPeerId { obtained, .. } => CallError::OtherPeer(Box::new(*obtained), reason),
+            _ if is_stranger(error) => CallError::OtherSecret(reason),
+            _ => CallError::Unreachable(reason),
+        };
         for order in self.waiting.remove(&peer).into_iter().flatten() {
-            let reason = reason.clone();
-            let error = if stranger { CallError::OtherSecret(reason) } else { CallError::Unreachable(reason) };
-            let _caller_is_gone = order.opened.send(Err(error));
+            let _caller_is_gone = order.opened.send(Err(error.clone()));
         }
     }
 

@@ -5,7 +5,7 @@ use crate::cli::Init;
 use crate::failure::{Doing, Failure};
 use crate::prompt;
 use cluster_component::config::{Document, Environment};
-use cluster_node::config::{Configuration, RaftConfig, Secret, peer_id_of};
+use cluster_node::config::{Configuration, RaftConfig, Secret, VariableFiles, peer_id_of};
 use cluster_node::folder::Folder;
 use cluster_node::free_ports::FreePorts;
 use cluster_node::identity::Identity;
@@ -98,8 +98,13 @@ fn write_peerstore(folder: &Folder, file: &str, peers: &[Multiaddr]) -> Result<(
 
 /// Writes both files. An existing identity is kept.
 pub(super) fn write(folder: &Folder, configuration: &Configuration) -> Result<(), Failure> {
+    write_with(folder, configuration, &VariableFiles::new())
+}
+
+/// As [`write()`], for a configuration that leaves some values in their files.
+pub(super) fn write_with(folder: &Folder, configuration: &Configuration, files: &VariableFiles) -> Result<(), Failure> {
     configuration.validate().doing("generating default configuration")?;
-    write_files(folder, &configuration.to_text())
+    write_files(folder, &configuration.to_text_with(files))
 }
 
 fn write_files(folder: &Folder, text: &str) -> Result<(), Failure> {

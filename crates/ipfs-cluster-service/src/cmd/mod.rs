@@ -3,6 +3,7 @@
 mod config;
 mod daemon;
 mod embedded;
+mod find;
 mod init;
 mod join;
 mod output;
@@ -41,6 +42,7 @@ pub(crate) fn run(cli: Cli, command: Command) -> Result<(), Failure> {
         Command::Daemon(args) => daemon::run(&folder, &args, cli.force),
         Command::Up(Up { peers: Some(count), randomports, .. }) => together::run(&folder, count, randomports),
         Command::Up(args) => up::run(&folder, &args, cli.force),
+        Command::Find(args) => find::run(&folder, &args),
         Command::State(command) => state::run(&folder, command, cli.force),
         Command::Embedded(Embedded::Import(args)) => embedded::import(&folder, &args),
         Command::Embedded(Embedded::Rebuild) => embedded::rebuild(&folder),

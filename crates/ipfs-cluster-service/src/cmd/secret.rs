@@ -9,7 +9,7 @@ use cluster_node::config::Secret;
 /// The description of the operation in errors about variables, in the reference's words.
 pub(super) const OF_VARIABLES: &str = "applying environment variables to configuration";
 
-const VARIABLE: &str = "CLUSTER_SECRET";
+pub(super) const VARIABLE: &str = "CLUSTER_SECRET";
 
 /// Applies the flags to the variables.
 pub(super) fn with_flags(mut environment: Environment, flags: &SecretFlags) -> Result<Environment, Failure> {

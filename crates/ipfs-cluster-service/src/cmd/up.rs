@@ -7,7 +7,7 @@ use super::{init, join};
 use crate::cli::Up;
 use crate::failure::{Doing, Failure};
 use cluster_component::config::Environment;
-use cluster_node::config::{Configuration, RaftConfig};
+use cluster_node::config::{Configuration, RaftConfig, VariableFiles, variable_files_of_process};
 use cluster_node::folder::{Folder, FolderLock};
 use cluster_types::Multiaddr;
 
@@ -24,9 +24,9 @@ pub(crate) fn run(folder: &Folder, args: &Up, force: bool) -> Result<(), Failure
     let _lock = lock(folder)?;
     // Another process can have set up the peer while this one asked for the secret.
     let is_new = !folder.service_json().exists();
-    if let Some((configuration, member)) = new.filter(|_| is_new) {
+    if let Some((configuration, files, member)) = new.filter(|_| is_new) {
         member.map_or(Ok(()), |member| join::remember(folder, &configuration, member))?;
-        init::write(folder, &configuration)?;
+        init::write_with(folder, &configuration, &files)?;
     } else {
         refuse_other_consensus(folder, args, &environment)?;
         if let Some(member) = joining.member() {
@@ -77,20 +77,30 @@ fn lock(folder: &Folder) -> Result<FolderLock, Failure> {
     })
 }
 
-/// Returns the configuration of a new peer, and the member that has accepted its secret. This writes nothing.
+/// Returns the configuration of a new peer, the files that it refers to, and the member that has accepted its secret.
+/// This writes nothing.
 fn new_configuration(
     args: &Up,
     member: Option<&Multiaddr>,
     environment: &Environment,
-) -> Result<(Configuration, Option<Multiaddr>), Failure> {
+) -> Result<(Configuration, VariableFiles, Option<Multiaddr>), Failure> {
     let mut configuration =
         Configuration { raft: wants_raft(args).then(RaftConfig::default), ..with_ipfs_node(environment)? };
     configuration.guard_all_ports();
-    configuration.apply(environment).doing(OF_VARIABLES)?;
-    let Some(member) = member else { return Ok((configuration, None)) };
+    let mut files = variable_files_of_process();
+    if args.secret.no_secret || args.secret.secret_file.is_some() {
+        files.remove(secret::VARIABLE);
+    }
+    let files = configuration.apply_except(environment, files).doing(OF_VARIABLES)?;
+    if environment.get("CLUSTER_IPFSPROXY_NODEMULTIADDRESS").is_none_or(str::is_empty) {
+        configuration.proxy_the_connectors_daemon();
+    }
+    let Some(member) = member else { return Ok((configuration, files, None)) };
     let invitation = join::check(member, environment, None)?;
-    configuration.cluster.secret = invitation.secret;
-    Ok((configuration, Some(invitation.member)))
+    if !files.contains_key(secret::VARIABLE) {
+        configuration.cluster.secret = invitation.secret;
+    }
+    Ok((configuration, files, Some(invitation.member)))
 }
 
 /// A configuration for a Kubo, if one answers on its default port or the user names one. Otherwise one with an embedded
