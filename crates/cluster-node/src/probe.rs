@@ -83,9 +83,12 @@ pub async fn member_at(address: &Multiaddr, secret: &Secret) -> Result<Multiaddr
         let options = CallerOptions { secret: secret.bytes().copied() };
         let caller = Caller::start(&options).map_err(|e| NoMember::Unreachable(e.to_string()))?;
         // The handshake reveals the ID of the other side, which then differs from the expected one.
-        match caller.open(PeerId::random(), vec![place.clone()], cluster_net::RPC_PROTOCOL).await {
+        let expected = PeerId::random();
+        match caller.open(expected, vec![place.clone()], cluster_net::RPC_PROTOCOL).await {
             Err(CallError::OtherPeer(peer, _)) => member(&place.with(multiaddr::Protocol::P2p(*peer)), secret).await,
-            Err(CallError::Unreachable(reason)) => Err(NoMember::Unreachable(reason)),
+            Err(CallError::Unreachable(reason)) => {
+                Err(NoMember::Unreachable(reason.replace(&format!("/p2p/{expected}"), "")))
+            }
             Ok(_) | Err(CallError::OtherSecret(_) | CallError::Unsupported(_)) => Err(NoMember::OtherSecret),
         }
     };
