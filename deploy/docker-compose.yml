@@ -21,6 +21,7 @@ services:
       <<: *settings
       CLUSTER_PEERNAME: cluster0
       CLUSTER_IPFSHTTP_NODEMULTIADDRESS: /dns4/ipfs0/tcp/5001
+      CLUSTER_IPFSPROXY_NODEMULTIADDRESS: /dns4/ipfs0/tcp/5001
       CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS: /ip4/0.0.0.0/tcp/9094
     ports: ["127.0.0.1:9094:9094"]
     volumes: ["cluster0:/data/ipfs-cluster"]
@@ -31,6 +32,7 @@ services:
       <<: *settings
       CLUSTER_PEERNAME: cluster1
       CLUSTER_IPFSHTTP_NODEMULTIADDRESS: /dns4/ipfs1/tcp/5001
+      CLUSTER_IPFSPROXY_NODEMULTIADDRESS: /dns4/ipfs1/tcp/5001
     volumes: ["cluster1:/data/ipfs-cluster"]
   cluster2:
     <<: *peer
@@ -39,5 +41,6 @@ services:
       <<: *settings
       CLUSTER_PEERNAME: cluster2
       CLUSTER_IPFSHTTP_NODEMULTIADDRESS: /dns4/ipfs2/tcp/5001
+      CLUSTER_IPFSPROXY_NODEMULTIADDRESS: /dns4/ipfs2/tcp/5001
     volumes: ["cluster2:/data/ipfs-cluster"]
 volumes: {ipfs0: , ipfs1: , ipfs2: , cluster0: , cluster1: , cluster2: }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Sets up a peer in $IPFS_CLUSTER_PATH if there is none, then runs ipfs-cluster-service with the arguments.
+# Runs ipfs-cluster-service with the arguments. For `up` and `daemon`, it first prepares a new peer if there is none.
 set -e
 [ -z "$DOCKER_DEBUG" ] || set -x
 if [ "$(id -u)" = 0 ]; then
@@ -9,10 +9,29 @@ if [ "$(id -u)" = 0 ]; then
     export HOME="$IPFS_CLUSTER_PATH"
     exec $as_ipfs "$0" "$@"
 fi
+
+# Finds the command and the folder. Options can come before the command, with one dash or two.
+command='' folder=$IPFS_CLUSTER_PATH option=''
+for argument; do
+    case $option in
+        config) folder=$argument option='' && continue ;;
+        loglevel) option='' && continue ;;
+    esac
+    case $argument in
+        -c | --c | -config | --config) option=config ;;
+        -c=* | --c=* | -config=* | --config=*) folder=${argument#*=} ;;
+        -l | --l | -loglevel | --loglevel) option=loglevel ;;
+        -h | --h | -help | --help | -v | --v | -version | --version) command=help ;;
+        -*) ;;
+        *) command=${command:-$argument} ;;
+    esac
+done
+[ "$command" = up ] || [ "$command" = daemon ] || exec ipfs-cluster-service "$@"
+
 ipfs-cluster-service --version
-if [ -e "$IPFS_CLUSTER_PATH/service.json" ]; then
-    echo "Found IPFS cluster configuration at $IPFS_CLUSTER_PATH"
-elif [ "$1" = up ]; then
+if [ -e "$folder/service.json" ]; then
+    echo "Found IPFS cluster configuration at $folder"
+elif [ "$command" = up ]; then
     # `docker run -p` forwards to the container's network address, not to its loopback interface. `up` saves these values.
     export CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS="${CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS:-/ip4/0.0.0.0/tcp/9094}"
     export CLUSTER_IPFSPROXY_LISTENMULTIADDRESS="${CLUSTER_IPFSPROXY_LISTENMULTIADDRESS:-/ip4/0.0.0.0/tcp/9095}"
@@ -22,6 +41,12 @@ elif [ "$1" = up ]; then
 else
     echo "This container only runs ipfs-cluster-service. ipfs needs to be run separately!"
     echo "Initializing default configuration..."
-    ipfs-cluster-service init --consensus "$IPFS_CLUSTER_CONSENSUS"
+    (
+        # The proxy forwards to the connector's Kubo, unless it has a variable of its own.
+        if [ -z "$CLUSTER_IPFSPROXY_NODEMULTIADDRESS$CLUSTER_IPFSPROXY_NODEMULTIADDRESS_FILE" ]; then
+            export CLUSTER_IPFSPROXY_NODEMULTIADDRESS="$CLUSTER_IPFSHTTP_NODEMULTIADDRESS"
+        fi
+        ipfs-cluster-service --config "$folder" init --consensus "${IPFS_CLUSTER_CONSENSUS:-crdt}"
+    )
 fi
 exec ipfs-cluster-service "$@"
