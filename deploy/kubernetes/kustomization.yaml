@@ -9,7 +9,7 @@ resources:
   - network.yaml
 configMapGenerator:
   - name: ipfs-cluster
-    files: [start.sh]
+    files: [start.sh, kubo.sh]
 images:
   - name: ipfs-cluster
     newTag: latest

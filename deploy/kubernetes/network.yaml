@@ -24,7 +24,8 @@ spec:
     - {name: api, port: 9094}
 ---
 # The REST API and Kubo's API have no login here. Only pods with the label `ipfs-cluster-client: "true"` can reach the first,
-# and no pod the second. The network plugin must support policies.
+# and no pod the second. Pods of any namespace with `ipfs-cluster-metrics: "true"` can reach the metrics, if they are enabled.
+# The network plugin must support policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -49,3 +50,9 @@ spec:
             matchLabels: {ipfs-cluster-client: "true"}
       ports:
         - {port: 9094}
+    - from:
+        - namespaceSelector: {}
+          podSelector:
+            matchLabels: {ipfs-cluster-metrics: "true"}
+      ports:
+        - {port: 8888}

@@ -20,6 +20,8 @@ spec:
         runAsUser: 1000
         runAsGroup: 100
         fsGroup: 100
+        # Otherwise each start changes the owner of every file.
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: peer
@@ -35,9 +37,15 @@ spec:
           ports:
             - {name: api, containerPort: 9094}
             - {name: swarm, containerPort: 9096}
+          # A start can take long, such as the first one after an upgrade that converts the datastore.
+          startupProbe:
+            httpGet: {path: /health, port: api}
+            periodSeconds: 5
+            failureThreshold: 720
           livenessProbe:
             httpGet: {path: /health, port: api}
             periodSeconds: 10
+            timeoutSeconds: 5
           # Ready: the pinset can be changed, and the Kubo has answered.
           readinessProbe:
             httpGet: {path: /health/ready, port: api}
@@ -52,6 +60,9 @@ spec:
             - {name: start, mountPath: /start, readOnly: true}
         - name: kubo
           image: ipfs/kubo:release
+          env:
+            # 90% of the volume `ipfs`.
+            - {name: STORAGE_MAX, value: 90GiB}
           ports:
             - {name: ipfs, containerPort: 4001}
           resources:
@@ -59,6 +70,7 @@ spec:
           securityContext: *confined
           volumeMounts:
             - {name: ipfs, mountPath: /data/ipfs}
+            - {name: start, mountPath: /container-init.d/storage.sh, subPath: kubo.sh, readOnly: true}
       volumes:
         - name: start
           configMap: {name: ipfs-cluster}
