@@ -1,0 +1,68 @@
+# The number of peers. Lower it with `helm upgrade`, which drains the others first. `kubectl scale` does not.
+replicas: 3
+
+# Build deploy/Dockerfile, and push the image to your registry. Required.
+image: ""
+imagePullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# A Secret with the keys `secret` (64 hexadecimal digits) and `credentials` (`USER:PASSWORD` of an admin, without another
+# colon or a comma). Empty: the chart generates one, which needs `helm install`: each `helm template` generates another.
+existingSecret: ""
+
+# The copies of a pin that does not set its own. -1: every peer.
+replication:
+  min: -1
+  max: -1
+
+# The volume of each peer, for its identity, its pinset and the blocks of its embedded node. Fixed after the installation.
+storage:
+  size: 100Gi
+  className: ""
+
+# Whether the embedded node joins the public IPFS network, where everybody can read its content.
+public: false
+
+gateway:
+  # Whether the gateway needs a login. Kubo's has none, so it then listens only inside its pod.
+  login: true
+
+# A Kubo in each pod, instead of the embedded node. Fixed after the installation. A `storage.size` of 5Gi is then enough.
+kubo:
+  enabled: false
+  image: ipfs/kubo:release
+  size: 100Gi
+  # Datastore.StorageMax. Keep it below `size`.
+  storageMax: 90GiB
+  resources:
+    requests: {cpu: 250m, memory: 1Gi}
+
+metrics:
+  # Whether each peer serves metrics at port 8888. They need no login, and include the names of users.
+  enabled: false
+
+# Who can connect, as the `from` of a NetworkPolicy. The network plugin must support policies.
+networkPolicy:
+  enabled: true
+  # To the three APIs and the gateway.
+  clients:
+    - podSelector:
+        matchLabels: {ipfs-cluster-client: "true"}
+  # To the metrics.
+  scrapers:
+    - namespaceSelector: {}
+      podSelector:
+        matchLabels: {ipfs-cluster-metrics: "true"}
+
+# More variables of the peers, such as `CLUSTER_EMBEDDED_COPYMAX: 50MB`. A peer saves them at its first start, so to undo one, set it to
+# its default.
+env: {}
+
+resources:
+  requests: {cpu: 100m, memory: 512Mi}
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+# Empty: peers prefer different nodes.
+affinity: {}
+clusterDomain: cluster.local
