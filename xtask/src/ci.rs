@@ -3,7 +3,7 @@
 
 use crate::clients::{self, Clients};
 use crate::tally::Tally;
-use crate::{package, tidy};
+use crate::{deploy, package, tidy};
 use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -70,6 +70,7 @@ fn folder_in_memory() -> Option<&'static str> {
 pub(crate) fn ci() -> Result<()> {
     let (mut steps, mut tally) = (Steps::default(), Tally::new()?);
     lint(&mut steps)?;
+    let unchecked = steps.run("deploy", deploy::check)?;
     steps.run("build", build)?;
     let seeds = SEEDS.map(|(variable, _, many)| (variable, many));
     steps.run("test", || tally.run(&["--", "--skip", PROCESSES], &seeds))?;
@@ -88,6 +89,7 @@ pub(crate) fn ci() -> Result<()> {
     })?;
     steps.print();
     clients.print_skipped();
+    deploy::print_skipped(&unchecked);
     tally.print()
 }
 

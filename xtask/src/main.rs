@@ -1,9 +1,10 @@
-//! The tasks of this repository: `cargo xtask check | ci | fix | tidy | sim | fuzz | faults | clients | docs | man |
-//! package | bench`.
+//! The tasks of this repository: `cargo xtask check | ci | fix | tidy | sim | fuzz | faults | clients | deploy | docs |
+//! man | package | bench`.
 
 mod bench;
 mod ci;
 mod clients;
+mod deploy;
 mod faults;
 mod fuzz;
 mod package;
@@ -27,6 +28,7 @@ fn main() -> Result<()> {
         Some("fuzz") => fuzz::fuzz(std::env::args().skip(2)),
         Some("faults") => faults::faults(std::env::args().skip(2)),
         Some("clients") => clients::test(),
+        Some("deploy") => deploy::check().map(|skipped| deploy::print_skipped(&skipped)),
         Some("docs") => ci::docs(),
         Some("man") => ci::man(&std::env::args().nth(2).context("missing output folder: cargo xtask man FOLDER")?),
         Some("package") => package::package(std::env::args().skip(2)),
@@ -41,6 +43,7 @@ fn main() -> Result<()> {
              or one reader, guided by coverage: --guided READER [SECONDS | FILE]\n  \
              faults   Inject faults into real peers: [--consensus raft|crdt] [--peers N] [--minutes N] [--seed N]\n  \
              clients  Install third-party clients in `target` and test the peer with them\n  \
+             deploy   Check the shell scripts, the alert rules and the Helm chart\n  \
              docs     Regenerate the pages that are derived from the code\n  \
              man      Write manual pages and shell completions for packages: FOLDER\n  \
              package  Build a tarball and a .deb in target/package: [--from FOLDER]\n  \

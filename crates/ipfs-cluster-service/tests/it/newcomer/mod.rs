@@ -1,6 +1,7 @@
 //! What a new user does: `up` on machines with default ports, the README's commands, packages, and files from any
 //! editor.
 
+mod deploy;
 mod files;
 mod join;
 mod operating;

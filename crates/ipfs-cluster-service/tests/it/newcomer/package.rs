@@ -18,7 +18,7 @@ fn package(extension: &str) -> Option<PathBuf> {
 }
 
 /// A shell that finds the programs in this folder.
-fn shell(programs: &Path) -> Command {
+pub(super) fn shell(programs: &Path) -> Command {
     let mut command = Command::new("sh");
     command.env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").expect("set")));
     command.env("CLUSTER_MDNSINTERVAL", "0s");
