@@ -4,7 +4,18 @@
 import os
 import sys
 
-from lab import add, ctl, isolated, new_host, read_back, run, step, text, until, until_healthy
+from lab import (
+    add,
+    ctl,
+    isolated,
+    new_host,
+    read_back,
+    run,
+    step,
+    text,
+    until,
+    until_healthy,
+)
 
 
 def start(image, folder, number, *arguments, options=()):

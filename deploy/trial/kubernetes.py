@@ -10,7 +10,19 @@ import json
 import os
 import sys
 
-from lab import DEPLOY, add, ctl, isolated, read_back, request, run, step, text, until, until_healthy
+from lab import (
+    DEPLOY,
+    add,
+    ctl,
+    isolated,
+    read_back,
+    request,
+    run,
+    step,
+    text,
+    until,
+    until_healthy,
+)
 from node import cluster
 
 SET = "trial-ipfs-cluster"

@@ -19,7 +19,7 @@ _numbers = itertools.count(2)
 
 
 def run(*command, check=True, input=None):
-    done = subprocess.run([str(word) for word in command], input=input, capture_output=True)
+    done = subprocess.run([str(word) for word in command], input=input, capture_output=True, check=False)
     if check and done.returncode != 0:
         raise RuntimeError(f"{command}: {done.stdout.decode()}{done.stderr.decode()}")
     return done
