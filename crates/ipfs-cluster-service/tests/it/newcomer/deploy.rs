@@ -12,14 +12,16 @@ use std::process::Command;
 const KUBO: &str = "/ip4/10.0.0.9/tcp/5001";
 
 fn shell_with_programs() -> Command {
-    shell(sibling_program("ipfs-cluster-ctl").parent().unwrap())
+    shell(sibling_program("ipfs-cluster-ctl").parent().expect("a folder"))
 }
 
 /// The entry point, for the default folder of this host. The namespace has only one user, so it must not change to another.
 fn entry_point(host: &Host) -> Command {
-    let script = std::fs::read_to_string(repository("deploy/entrypoint.sh")).unwrap().replace("$(id -u)", "1000");
+    let script = std::fs::read_to_string(repository("deploy/entrypoint.sh")).expect("read").replace("$(id -u)", "1000");
     let mut command = shell_with_programs();
-    command.args(["-c", &script, "entrypoint.sh"]).env("IPFS_CLUSTER_PATH", host.service_json().parent().unwrap());
+    command
+        .args(["-c", &script, "entrypoint.sh"])
+        .env("IPFS_CLUSTER_PATH", host.service_json().parent().expect("a folder"));
     command
 }
 
@@ -99,12 +101,12 @@ fn proc_find_needs_the_secret_but_no_login() {
 /// Starts the container of the pod `set-<number>`. `tmp` lasts as long as the pod.
 fn start_container(host: &Host, number: u8, tmp: &Path) -> Terminal {
     let mut command = shell_with_programs();
-    std::fs::write(host.home.path().join("secret"), SECRET).unwrap();
+    std::fs::write(host.home.path().join("secret"), SECRET).expect("written");
     command.env("CLUSTER_SECRET_FILE", host.home.path().join("secret")).env("DOMAIN", "set.test").env("TMPDIR", tmp);
-    command.env("IPFS_CLUSTER_PATH", host.service_json().parent().unwrap());
+    command.env("IPFS_CLUSTER_PATH", host.service_json().parent().expect("a folder"));
     command.env("CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS", "/ip4/0.0.0.0/tcp/9094");
     let start = format!("export CLUSTER_PEERNAME=set-{number}; exec sh \"$0\"");
-    host.start(command, &["-c", &start, repository("deploy/helm/scripts/start.sh").to_str().unwrap()], "")
+    host.start(command, &["-c", &start, repository("deploy/helm/scripts/start.sh").to_str().expect("a path")], "")
 }
 
 #[test]
