@@ -8,6 +8,7 @@
 //! Reading order: [`host`] (addresses), [`Client`] and its calls, [`upload`] (the body of an add), [`error`].
 //! [`pinning_service`] reads the pins of another service, for an import.
 
+mod backups;
 mod calls;
 mod client;
 mod content;

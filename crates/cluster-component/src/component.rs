@@ -5,6 +5,7 @@
 
 mod accounts;
 mod adder;
+mod backups;
 mod cluster;
 mod connector;
 mod consensus;
@@ -15,6 +16,7 @@ mod verify;
 
 pub use self::accounts::{Accounts, Tenant, Upload};
 pub use self::adder::{AddTurn, Adder, DirectorySharding, Part, PartKind};
+pub use self::backups::{BackupReports, Backups};
 pub use self::cluster::Cluster;
 pub use self::connector::{BlockLease, Blocks, IpfsConnector, PinProgress, ProgressSink};
 pub use self::consensus::{Consensus, Leadership, PinsetChange};

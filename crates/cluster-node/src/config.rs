@@ -17,6 +17,7 @@ use crate::source;
 pub use cluster_api::metrics::MetricsConfig;
 pub use cluster_api::pinsvcapi::PinSvcApiConfig;
 pub use cluster_api::restapi::RestApiConfig;
+use cluster_backup::BackupConfig;
 use cluster_component::config::{ComponentConfig, ConfigError, Document, Environment, Section};
 use cluster_component::errors::io_text;
 use cluster_component::text::read_text_file;
@@ -74,6 +75,8 @@ pub struct Configuration {
     pub tracing: TracingConfig,
     /// Section `notifications.webhooks`.
     pub webhooks: WebhooksConfig,
+    /// Section `maintenance.backup`.
+    pub backup: BackupConfig,
     /// The store.
     pub datastore: FjallConfig,
     /// The members that are asked to let this peer join. Not part of the file.
@@ -109,6 +112,7 @@ impl Configuration {
             metrics: MetricsConfig::default(),
             tracing: TracingConfig::default(),
             webhooks: WebhooksConfig::default(),
+            backup: BackupConfig::default(),
             datastore: FjallConfig::default(),
             bootstrap: Vec::new(),
             fills_space: false,
@@ -208,6 +212,7 @@ impl Configuration {
             metrics: document.load(environment)?.config,
             tracing: document.load(environment)?.config,
             webhooks: document.load(environment)?.config,
+            backup: document.load(environment)?.config,
             datastore: document.load(environment)?.config,
             bootstrap: Vec::new(),
             fills_space: false,
@@ -252,6 +257,7 @@ impl Configuration {
         document.store(&self.tracing);
         document.store(&self.datastore);
         store_if_some(&mut document, Some(&self.webhooks).filter(|webhooks| !webhooks.endpoints.is_empty()));
+        store_if_some(&mut document, Some(&self.backup).filter(|backup| **backup != BackupConfig::default()));
         document
     }
 

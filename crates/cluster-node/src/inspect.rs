@@ -14,6 +14,7 @@ use crate::source;
 use cluster_api::metrics::MetricsConfig;
 use cluster_api::pinsvcapi::PinSvcApiConfig;
 use cluster_api::restapi::RestApiConfig;
+use cluster_backup::BackupConfig;
 use cluster_component::config::{
     ComponentConfig, ConfigError, Document, Effective, Environment, Origin, Section, nearest, section_path, variable,
 };
@@ -65,6 +66,7 @@ pub fn each(visitor: &mut impl Visit) {
     visitor.section::<TracingConfig>();
     visitor.section::<FjallConfig>();
     visitor.section::<WebhooksConfig>();
+    visitor.section::<BackupConfig>();
 }
 
 /// How serious a finding is.

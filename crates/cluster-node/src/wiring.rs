@@ -14,6 +14,7 @@ use crate::state::admit_raft_start;
 use crate::state::keep_only_statuses_of;
 use crate::unblocking::UnblockingStore;
 use cluster_api::restapi;
+use cluster_backup::BackupComponent;
 use cluster_component::component::{Cluster, Component, Consensus, IpfsConnector, PeerMonitor, PinTracker, StateRead};
 use cluster_component::errors::StartError;
 use cluster_component::metrics::Metrics;
@@ -142,12 +143,14 @@ pub(crate) async fn build(
     if let Err(error) = cluster.open_feed(&SystemEntropy::new()) {
         tracing::error!(%error, "the change feed and the search indexes are off until the next start");
     }
+    let backups = backups(configuration, folder, base);
     base.rpc.bind(Components {
         cluster: Arc::clone(&cluster) as Arc<dyn Cluster>,
         consensus: Arc::clone(&consensus),
         tracker: Arc::clone(&tracker) as Arc<dyn PinTracker>,
         connector: Arc::clone(&connector),
         monitor: Arc::clone(&monitor) as Arc<dyn PeerMonitor>,
+        backups: backups.clone().map(|backups| backups as _),
     });
     // Other members can fetch these blocks from this peer: those of the pinset, and those of an embedded node.
     base.exchange.add(Arc::new(ReplicaBlocks(Arc::clone(&base.store))));
@@ -169,7 +172,8 @@ pub(crate) async fn build(
         Arc::clone(&cluster) as _,
         Arc::new(webhooks(configuration, base)),
     ];
-    let components = traces.into_iter().chain(network).chain(api_hosts).chain(rest).collect();
+    let backups = backups.map(|backups| backups as Arc<dyn Component>);
+    let components = traces.into_iter().chain(network).chain(api_hosts).chain(rest).chain(backups).collect();
     Ok(Wired { components, apis, cluster, consensus })
 }
 
@@ -241,6 +245,14 @@ fn webhooks(configuration: &Configuration, base: &Base) -> Webhooks {
             entropy: Arc::new(SystemEntropy::new()),
         },
     )
+}
+
+/// `None`: the peer has no backup location.
+fn backups(configuration: &Configuration, folder: &Folder, base: &Base) -> Option<Arc<BackupComponent>> {
+    let config = Some(configuration.backup.clone()).filter(|config| !config.location.is_empty())?;
+    let (store, clock) = (Arc::clone(&base.store), Arc::clone(&base.clock));
+    let parts = cluster_backup::Parts { rpc: base.rpc.clone(), store, clock, scratch: folder.path().to_owned() };
+    Some(Arc::new(BackupComponent::new(config, parts)))
 }
 
 fn monitor(configuration: &Configuration, base: &Base) -> PubsubMonitor {

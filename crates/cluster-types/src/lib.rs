@@ -11,6 +11,7 @@ pub mod access;
 pub mod account;
 pub mod add;
 pub mod address;
+pub mod backup;
 pub mod block;
 pub mod bulk;
 pub mod cid;

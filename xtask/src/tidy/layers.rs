@@ -20,6 +20,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("cluster-raft", &["cluster-types", "cluster-component"]),
     ("cluster-otlp", &["cluster-types", "cluster-component", "cluster-transport"]),
     ("cluster-webhooks", &["cluster-types", "cluster-component", "cluster-transport"]),
+    ("cluster-backup", &["cluster-types", "cluster-core", "cluster-component", "cluster-transport", "dag"]),
     ("cluster-http", &["cluster-types", "cluster-component", "cluster-transport"]),
     ("cluster-api", &["cluster-types", "cluster-component", "cluster-http", "dag"]),
     ("cluster-proxy", &["cluster-types", "cluster-component", "cluster-http", "cluster-transport", "dag"]),
@@ -43,6 +44,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "cluster-net",
             "cluster-otlp",
             "cluster-webhooks",
+            "cluster-backup",
             "cluster-embedded",
             "cluster-raft",
             "cluster-transport",
@@ -71,6 +73,7 @@ const GUARDED: &[(&str, &[&str])] = &[
     ("lsm-tree", &["cluster-datastore"]),
     ("libp2p", &["cluster-transport", "cluster-net", "cluster-embedded"]),
     ("openraft", &["cluster-raft"]),
+    ("object_store", &["cluster-backup"]),
     ("opentelemetry_sdk", &["cluster-otlp"]),
     ("opentelemetry-otlp", &["cluster-otlp"]),
 ];

@@ -6,6 +6,7 @@
 
 mod add;
 mod answer;
+mod backups;
 mod bulk;
 mod changes;
 pub mod config;

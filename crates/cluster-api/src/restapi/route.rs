@@ -10,6 +10,11 @@ use http::Method;
 // The names are those of the reference's handlers. The order is the one in which the reference tries its routes: it
 // decides between 404 and 405.
 table::routes! {
+    Backups: GET [Is("backups")] ADMIN,
+    BackupCreate: POST [Is("backups")] ADMIN,
+    BackupVerify: POST [Is("backups"), Is("verify")] ADMIN,
+    BackupPrune: POST [Is("backups"), Is("prune")] ADMIN,
+    BackupRestore: POST [Is("backups"), Is("restore")] ADMIN,
     Users: GET [Is("users")] ADMIN,
     UserAdd: POST [Is("users"), Any] ADMIN,
     UserSet: PATCH [Is("users"), Any] ADMIN,

@@ -3,7 +3,7 @@
 use super::answer::{self, Answer};
 use super::config::RestApiConfig;
 use super::route::{self, Found, Route};
-use super::{add, bulk, changes, content, dashboard, openapi, peers, pins};
+use super::{add, backups, bulk, changes, content, dashboard, openapi, peers, pins};
 use super::{trash, users};
 pub(super) use crate::common::http_api::ApiRequest;
 use crate::common::http_api::{Access, HttpApi, Parts, Routes};
@@ -131,6 +131,9 @@ impl RestApi {
     ) -> Answer {
         let refuse = |refused: Refused| answer::error(refused.status, refused.message);
         match route {
+            Route::Backups | Route::BackupCreate | Route::BackupVerify | Route::BackupPrune | Route::BackupRestore => {
+                backups::run(self, route, &request).await
+            }
             Route::Users => users::list(access).await.unwrap_or_else(refuse),
             Route::UserAdd | Route::UserSet => {
                 users::set(access, &request, argument, body).await.unwrap_or_else(refuse)

@@ -91,7 +91,8 @@ impl Choice {
     }
 }
 
-fn time(text: &str, now: Timestamp) -> Option<Timestamp> {
+/// Reads an age, a date or a time.
+pub(super) fn time(text: &str, now: Timestamp) -> Option<Timestamp> {
     let age = text.parse::<GoDuration>().ok().filter(|age| age.0 >= 0);
     let ago = age.map(|age| Timestamp::from_unix_nanos(now.unix_nanos().saturating_sub(age.0)));
     ago.or_else(|| text.parse().or_else(|_| format!("{text}T00:00:00Z").parse()).ok())

@@ -31,11 +31,13 @@ pub enum Section {
     Datastore,
     /// Webhooks.
     Notifications,
+    /// Backups.
+    Maintenance,
 }
 
 impl Section {
     /// All sections, in the order of the file.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Cluster,
         Self::Consensus,
         Self::Api,
@@ -48,6 +50,7 @@ impl Section {
         Self::Observations,
         Self::Datastore,
         Self::Notifications,
+        Self::Maintenance,
     ];
 
     /// The name of the section in the file.
@@ -66,6 +69,7 @@ impl Section {
             Section::Observations => "observations",
             Section::Datastore => "datastore",
             Section::Notifications => "notifications",
+            Section::Maintenance => "maintenance",
         }
     }
 }

@@ -36,6 +36,8 @@ pub struct Components {
     pub connector: Arc<dyn component::IpfsConnector>,
     /// The metrics of all peers.
     pub monitor: Arc<dyn component::PeerMonitor>,
+    /// The backups, if this peer has a location for them.
+    pub backups: Option<Arc<dyn component::Backups>>,
 }
 
 fn not_for_tenants() -> RpcError {
@@ -49,6 +51,17 @@ impl Components {
     /// When the main component has none.
     pub fn accounts(&self) -> Result<Arc<dyn component::Accounts>, ClusterError> {
         Arc::clone(&self.cluster).accounts()
+    }
+
+    /// The backups.
+    ///
+    /// # Errors
+    /// When this peer has no location for them.
+    pub fn backups(&self) -> Result<Arc<dyn component::Backups>, ClusterError> {
+        let advice = "set maintenance.backup.location or CLUSTER_BACKUP_LOCATION and restart it, or use another peer";
+        self.backups
+            .clone()
+            .ok_or_else(|| ClusterError::Invalid(format!("this peer has no backup location ({advice})")))
     }
 
     /// Checks whether a peer can call this method.

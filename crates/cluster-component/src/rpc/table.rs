@@ -15,11 +15,13 @@ use super::client::Components;
 use super::error::RpcError;
 use super::method::{Form, Method, MethodInfo, Policy, Shape, StreamMethod, UnaryMethod, UploadMethod};
 use super::server::{self, Run, Served};
+use super::stored;
 use crate::PageStream;
-use crate::component::{self, Leadership, Tenant, Upload as UploadOf};
+use crate::component::{self, BackupReports, Leadership, Tenant, Upload as UploadOf};
 use crate::errors::{ClusterError, OTHER_CLUSTER};
 use crate::ports::Block;
 use cluster_types::account::{Fact, RecordEdits, Records as RecordsOf, Size};
+use cluster_types::backup::{BackupHealth, BackupOrder};
 use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::explain::Announcement as AnnouncementOf;
 use cluster_types::health::BelowMinimum;
@@ -342,6 +344,13 @@ rpc_table! {
         Closed unary Restore ((Removed, bool)) -> Restored = |c, (removed, is_dry_run)| c.accounts()?.restore(removed, is_dry_run),
             for t => t.restore(removed, is_dry_run);
     }
+    /// Backups. The reference has none.
+    Backups {
+        /// Begins to list, make, verify, prune or restore backups.
+        Closed unary Run (BackupOrder) -> BackupReports = |c, order| async move { c.backups()?.run(order) };
+        /// What is wrong with the backups of this peer.
+        Trusted unary Health (()) -> BackupHealth = |c, ()| value(c.backups.as_ref().map(|all| all.health()).unwrap_or_default());
+    }
     /// The pin tracker.
     PinTracker {
         /// Records that a pin was added or changed.
@@ -402,6 +411,8 @@ rpc_table! {
         Trusted unary Announcement (CidOf) -> AnnouncementOf = |c, cid| c.connector.announcement(&cid);
         /// Whether announcing is late. The reference does not have it.
         Trusted unary AnnouncesLate (()) -> bool = |c, ()| c.connector.announces_late();
+        /// Those of these blocks that are stored at this peer. The reference does not have it.
+        Trusted stream StoredBlocks (Vec<CidOf>) -> Block = |c, cids| stored::blocks(Arc::clone(&c.connector), cids);
         /// One block.
         Closed unary BlockGet (CidOf) -> bytes::Bytes = |c, cid| c.connector.block_get(&cid),
             for _ => c.connector.block_get(&cid);

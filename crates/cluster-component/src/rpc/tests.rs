@@ -89,6 +89,8 @@ fn method_policies_match_the_reference() {
         "Cluster.Release",
         "Accounts.Has",
         "Accounts.Sizes",
+        "Backups.Health",
+        "IPFSConnector.StoredBlocks",
     ];
     for method in METHODS {
         let expected = match method.name {

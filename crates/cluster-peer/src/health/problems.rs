@@ -5,7 +5,7 @@ use super::{Health, REPORT_TIMEOUT};
 use crate::cluster::REMOVED;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
-use cluster_component::rpc::{Cluster, IPFSConnector, PinTracker, Target};
+use cluster_component::rpc::{Backups, Cluster, IPFSConnector, PinTracker, Target};
 use cluster_core::allocate::facts::{Facts, Reach};
 use cluster_core::allocate::plan::is_crowded;
 use cluster_types::Condition::{self, Critical, Degraded};
@@ -96,9 +96,21 @@ impl Health {
     pub(super) async fn warnings(&self, facts: &Facts) -> Problems {
         let asked = facts.up().filter(|peer| self.matters(peer).unwrap_or(true));
         let ask = |peer: PeerId| async move {
-            <[_; 3]>::from(futures::join!(self.fullness(peer), self.late_scrub(peer), self.late_announcing(peer)))
+            let (fullness, scrub, announcing, backups) = futures::join!(
+                self.fullness(peer),
+                self.late_scrub(peer),
+                self.late_announcing(peer),
+                self.backups(peer)
+            );
+            [fullness, scrub, announcing].into_iter().flatten().chain(backups)
         };
-        join_all(asked.copied().map(ask)).await.into_iter().flatten().flatten().collect()
+        join_all(asked.copied().map(ask)).await.into_iter().flatten().collect()
+    }
+
+    async fn backups(&self, peer: PeerId) -> Problems {
+        let asking = self.rpc.call::<Backups::Health>(Target::Peer(peer), ());
+        let health = in_time(&*self.clock, REPORT_TIMEOUT, asking).await.and_then(Result::ok).unwrap_or_default();
+        health.problems.into_iter().map(|problem| (Degraded, format!("at {}, {problem}", self.title(&peer)))).collect()
     }
 
     async fn late_scrub(&self, peer: PeerId) -> Option<(Condition, String)> {

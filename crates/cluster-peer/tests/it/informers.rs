@@ -72,7 +72,7 @@ impl World {
             tracer: Tracer::default(),
         };
         let cluster = Arc::new(MainCluster::new(ClusterConfig::default(), parts));
-        rpc.bind(Components { cluster, consensus, tracker, connector, monitor });
+        rpc.bind(Components { cluster, consensus, tracker, connector, monitor, backups: None });
         Self { rpc, daemon, consensus: fake, clock }
     }
 

@@ -4,6 +4,7 @@ use super::read::{Known, Malformed, Reader};
 use super::write::{Fields, Writer};
 use super::{Pack, Unpack};
 use crate::account::{Fact, Size};
+use crate::backup::BackupHealth;
 use crate::explain::Announcement;
 use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
 use crate::metric::nanos;
@@ -150,6 +151,7 @@ macro_rules! as_json {
 
 as_json! {
     Announcement, "announcement";
+    BackupHealth, "state of backups";
     ConfirmRequest, "confirmation request";
     Confirmation, "confirmation";
     CopyCheck, "check of a copy";

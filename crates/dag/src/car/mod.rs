@@ -44,7 +44,8 @@ pub fn raw_section_start(hash: &cid::multihash::Multihash<64>, data_bytes: usize
 }
 
 /// What comes before the data in the section of a block.
-pub(crate) fn section_start(cid: &Cid, data_bytes: usize) -> Bytes {
+#[must_use]
+pub fn section_start(cid: &Cid, data_bytes: usize) -> Bytes {
     let cid = cid.to_bytes();
     [encode::u64((cid.len() + data_bytes) as u64, &mut encode::u64_buffer()), &cid].concat().into()
 }

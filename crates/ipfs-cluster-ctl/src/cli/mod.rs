@@ -1,5 +1,6 @@
 //! The command line, as users type it: names, aliases and defaults of the reference.
 
+mod backup;
 mod content;
 mod pin_import;
 mod pin_set;
@@ -7,6 +8,7 @@ mod search;
 mod trash;
 mod user;
 
+pub(crate) use self::backup::{Backup, BackupRestore};
 pub(crate) use self::content::{Get, Source};
 pub(crate) use self::pin_import::PinImport;
 pub(crate) use self::pin_set::{PinSet, Where};
@@ -201,6 +203,9 @@ pub(crate) enum Command {
         /// Only this user
         name: Option<String>,
     },
+    /// Create, list, verify, restore and prune backups, at the location that the peer is configured with
+    #[command(subcommand, arg_required_else_help = true)]
+    Backup(Backup),
     /// Print help; the same as `help`
     #[command(hide = true)]
     H {

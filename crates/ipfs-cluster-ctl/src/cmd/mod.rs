@@ -1,6 +1,7 @@
 //! The commands, one file for each group.
 
 mod add;
+mod backup;
 mod bulk;
 mod content;
 mod gc;
@@ -100,6 +101,7 @@ async fn command(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Watch(args) => watch::run(context, args).await?,
         Command::Token(args) => token::run(context, args).await?,
         Command::User(args) => user::run(context, args).await?,
+        Command::Backup(args) => backup::run(context, args).await?,
         Command::Usage { name } => user::usage(context, name).await?,
         Command::Health { command: None } => health::cluster(context).await?,
         Command::Health { command: Some(command) } => health::run(context, command).await?,

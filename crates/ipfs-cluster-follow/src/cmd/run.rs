@@ -123,6 +123,8 @@ fn configuration(follower: &Follower, embedded: Option<&str>) -> Result<Configur
     configuration.pinsvcapi = None;
     // The publisher must not make this machine post to addresses of its choice.
     configuration.webhooks = Default::default();
+    // Nor write to its folders, or use its credentials for a bucket.
+    configuration.backup = Default::default();
     let doing = "error applying environmental variables to restapi configuration";
     let environment = Environment::of_process();
     environment.and_then(|environment| configuration.apply(&environment)).map_err(|e| e.message).doing(doing)?;
@@ -210,6 +212,14 @@ mod tests {
         published.webhooks.endpoints[0].secret = Strings(vec![format!("whsec_{}", "A".repeat(32))]);
 
         assert_eq!(taken(&published, None).webhooks, Configuration::new().webhooks);
+    }
+
+    #[test]
+    fn a_published_backup_location_is_ignored() {
+        let mut published = Configuration::new();
+        (published.backup.location, published.backup.interval) = ("/home/user".into(), GoDuration::from_secs(1));
+
+        assert_eq!(taken(&published, None).backup, Configuration::new().backup);
     }
 
     /// Otherwise the publisher could overwrite any file with the peerstore, or make the follower serve metrics.

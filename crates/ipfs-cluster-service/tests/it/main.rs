@@ -1,6 +1,7 @@
 //! Tests the real programs from outside.
 
 mod adds;
+mod backups;
 mod clients;
 mod content;
 mod crash;

@@ -4,6 +4,7 @@
 //! described here has no effect, and requests with it are answered with a warning.
 
 mod accounts;
+mod backups;
 mod parameters;
 mod schemas;
 
@@ -94,6 +95,13 @@ const ADD: &[&str] = &[
 fn row(route: Route) -> Row {
     use Answer::{Array, File, Lines, Nothing, One, Page};
     let (summary, query, answer): (_, &'static [&'static str], _) = match route {
+        Route::Backups => ("List the backups at this peer's location, the oldest first", &[], Lines("BackupReport")),
+        Route::BackupCreate => ("Back up the pinset, the users and all content", &[], Lines("BackupReport")),
+        Route::BackupVerify => ("Read and hash all backups", &[], Lines("BackupReport")),
+        Route::BackupPrune => ("Remove old backups", super::backups::PRUNE, Lines("BackupReport")),
+        Route::BackupRestore => {
+            ("Restore pins with their content from a backup", super::backups::RESTORE, Lines("BackupReport"))
+        }
         Route::Users => ("List the users of the cluster", &[], Array("User")),
         Route::UserAdd => ("Add a user to the cluster", &[], One("User")),
         Route::UserSet => ("Change the given fields of a user", &[], One("User")),
@@ -236,7 +244,7 @@ pub(super) fn document() -> Value {
                 "basic": {"type": "http", "scheme": "basic"},
                 "bearer": {"type": "http", "scheme": "bearer", "bearerFormat": "JWT"},
             },
-            "schemas": accounts::with_schemas(schemas()),
+            "schemas": backups::with_schemas(accounts::with_schemas(schemas())),
         },
     })
 }

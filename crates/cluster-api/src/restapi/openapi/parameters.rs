@@ -13,6 +13,7 @@ pub(super) fn special(route: Route, name: &str) -> Option<Value> {
         }
         (Route::PinSet, "expire-at") => (json!({"type": "string"}), "An RFC 3339 time, or `never`"),
         (Route::Trash | Route::Restore, _) => super::accounts::of_trash(name)?,
+        (Route::BackupPrune | Route::BackupRestore, _) => super::backups::parameter(name)?,
         (Route::Changes, "cursor") => (json!({"type": "string"}), "Continue after the event with this cursor"),
         (_, "name") if is_search(route) => {
             (json!({"type": "string", "minLength": 1}), "Only pins with this name; see `match`")

@@ -76,6 +76,7 @@ impl Played {
     fn answer(self: &Arc<Self>, call: &RecordedCall) -> Vec<u8> {
         let (rpc, sent) = among_recordings(Vec::new());
         rpc.bind(Components {
+            backups: None,
             cluster: Arc::clone(self) as _,
             consensus: Arc::clone(self) as _,
             tracker: Arc::clone(self) as _,

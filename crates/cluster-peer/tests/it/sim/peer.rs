@@ -309,6 +309,7 @@ impl Peer {
         let cluster = Arc::new(MainCluster::new(self.cluster_config(), parts));
         let _off_if_the_disk_fails = cluster.open_feed(&Chance::new(0));
         rpc.bind(Components {
+            backups: None,
             cluster: Arc::clone(&cluster) as Arc<dyn Cluster>,
             consensus: Arc::clone(&consensus),
             tracker: Arc::clone(&tracker) as Arc<dyn PinTracker>,

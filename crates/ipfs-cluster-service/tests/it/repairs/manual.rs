@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// The numbered steps below a heading.
-pub(super) struct Procedure(Vec<String>);
+pub(crate) struct Procedure(Vec<String>);
 
 /// A command of a step.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(super) struct Step {
 impl Procedure {
     /// Fails unless there are as many steps as the test follows.
     #[track_caller]
-    pub(super) fn of(page: &str, heading: &str, count: usize) -> Self {
+    pub(crate) fn of(page: &str, heading: &str, count: usize) -> Self {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
         let text = std::fs::read_to_string(path).expect("the page exists");
         let (_, below) = text.split_once(&format!("# {heading}\n")).expect("the page has this heading");
@@ -42,7 +42,7 @@ impl Procedure {
 
     /// The block of code in the step with this number.
     #[track_caller]
-    pub(super) fn block(&self, number: usize) -> &str {
+    pub(crate) fn block(&self, number: usize) -> &str {
         let block = self.0[number - 1].split("```").nth(1).and_then(|block| block.split_once('\n'));
         block.expect("the step has a block of code").1.trim()
     }

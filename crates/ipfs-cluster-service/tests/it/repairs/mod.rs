@@ -6,7 +6,7 @@ mod collecting;
 mod datastore;
 mod kubo;
 mod machines;
-mod manual;
+pub(crate) mod manual;
 mod raft;
 mod shards;
 mod switching;

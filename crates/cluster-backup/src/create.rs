@@ -1,0 +1,188 @@
+//! Makes a backup: copies the pinset to a temporary file, uploads the blocks that the location lacks, and then the pins
+//! and the manifest. Every pack that was uploaded counts for the next backup, which so continues an interrupted one.
+
+use crate::catalog::{Catalog, Purpose};
+use crate::error::{Error, Result};
+use crate::job::Job;
+use crate::manifest::{self, Checksum, INCOMPLETE, MANIFEST, Manifest, PINS, RECORDS, STARTED, VERSION};
+use crate::packer::{BATCH_MAX, Packer, packing};
+use crate::retired;
+use crate::source::Source;
+use crate::walk::{Walk, Want};
+use bytes::Bytes;
+use cluster_types::backup::{Backup, BackupReport, BackupState};
+use cluster_types::{Cid, Pin, PinType, StateEntry};
+use futures::{TryStreamExt, stream};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
+
+/// Each of them has one batch of blocks in memory.
+const PINS_AT_ONCE: usize = 4;
+
+/// A file of pins ends with the line with which it reaches this size. It is read into memory.
+const FILE_BYTES: usize = if cfg!(test) { 1_000 } else { 4 << 20 };
+
+/// Lines of an export, in a temporary file.
+struct Spool(RefCell<BufWriter<File>>);
+
+struct Creation<'a, S> {
+    job: &'a Job,
+    source: &'a S,
+    catalog: Catalog,
+    whole: Spool,
+    incomplete: Spool,
+}
+
+pub(crate) async fn run(job: &Job, source: &impl Source) -> Result<Backup> {
+    let id = manifest::new_id(job.started_at);
+    // Refuses a location with a newer format.
+    manifest::list(&job.bucket).await?;
+    job.bucket.put(&manifest::path(&id, STARTED), Bytes::new()).await?;
+    let [others, sharded, records] = read_state(job, source).await?;
+    let catalog = Catalog::load(job, Purpose::Backup).await?;
+    let this = Creation { job, source, catalog, whole: Spool::new(job)?, incomplete: Spool::new(job)? };
+    packing(job, &id, &this.catalog, async |packer| {
+        // The pins of shards come before their roots, because only they name the holders.
+        for pins in [others, sharded] {
+            stream::iter(pins.lines()?)
+                .err_into()
+                .try_for_each_concurrent(PINS_AT_ONCE, |line| this.save(packer, line))
+                .await?;
+        }
+        Ok(())
+    })
+    .await?;
+
+    let mut files = BTreeMap::new();
+    for (kind, lines) in [(PINS, this.whole), (INCOMPLETE, this.incomplete), (RECORDS, records)] {
+        files.extend(upload(job, &id, kind, lines).await?);
+    }
+    if let Err(error) = retired::check(&job.bucket, &this.catalog.needed()).await {
+        manifest::remove(&job.bucket, &id, files.keys()).await?;
+        return Err(error);
+    }
+    finish(job, id, files).await
+}
+
+/// Returns the pins except the roots of sharded content, these roots, and the records.
+async fn read_state(job: &Job, source: &impl Source) -> Result<[Spool; 3]> {
+    let (others, sharded, records) = (Spool::new(job)?, Spool::new(job)?, Spool::new(job)?);
+    let mut pages = source.export();
+    while let Some(page) = pages.try_next().await? {
+        for entry in page {
+            let is_root = matches!(&entry, StateEntry::Pin(pin) if pin.kind == PinType::Meta);
+            if is_root { &sharded } else { &others }.add(&entry)?;
+        }
+        tokio::task::yield_now().await;
+    }
+    source.records().await?.into_iter().try_for_each(|(key, value)| records.add(&StateEntry::Record(key, value)))?;
+    Ok([others, sharded, records])
+}
+
+async fn upload(job: &Job, id: &str, kind: &str, lines: Spool) -> Result<BTreeMap<String, Checksum>> {
+    let (mut files, mut bytes, mut lines) = (BTreeMap::new(), Vec::new(), lines.lines()?.peekable());
+    while let Some(line) = lines.next() {
+        bytes.extend(line?);
+        bytes.push(b'\n');
+        if bytes.len() >= FILE_BYTES || lines.peek().is_none() {
+            let name = format!("{kind}{:06}.json", files.len() + 1);
+            files.insert(name.clone(), Checksum::of(&bytes));
+            job.bucket.put(&manifest::path(id, &name), std::mem::take(&mut bytes)).await?;
+        }
+    }
+    Ok(files)
+}
+
+async fn finish(job: &Job, id: String, files: BTreeMap<String, Checksum>) -> Result<Backup> {
+    let totals = job.totals();
+    let (pins, pins_incomplete, uploaded_bytes) = (totals.pins + totals.pins_failed, totals.pins_failed, totals.bytes);
+    let manifest = Manifest { version: VERSION, pins, pins_incomplete, uploaded_bytes, files };
+    let text = serde_json::to_vec_pretty(&manifest).expect("a manifest has only numbers and texts");
+    job.bucket.put(&manifest::path(&id, MANIFEST), text).await?;
+    let state = if pins_incomplete == 0 { BackupState::Complete } else { BackupState::Incomplete };
+    let backup = Backup { id, state, started_at: job.started_at, pins, pins_incomplete, uploaded_bytes };
+    job.report(BackupReport::Backup(backup.clone())).await;
+    Ok(backup)
+}
+
+impl<S: Source> Creation<'_, S> {
+    async fn save(&self, packer: &Packer<'_>, line: Vec<u8>) -> Result<()> {
+        let unreadable = || Error::Scratch(io::Error::other("a line of the pinset cannot be read back"));
+        let entry = manifest::parse_line(&line).ok_or_else(unreadable)?;
+        let pin = entry.clone().into_pin().ok_or_else(unreadable)?;
+        match self.save_content(packer, &pin).await? {
+            None => {
+                self.job.count(|totals| totals.pins += 1);
+                self.whole.add(&entry)?;
+            }
+            Some(lack) if self.source.is_pinned(pin.cid).await? => {
+                self.job.pin_failed(&pin, lack).await;
+                self.incomplete.add(&entry)?;
+            }
+            Some(_) => {
+                self.job.note(format!("{} is left out: it was unpinned, and its content is gone", pin.cid)).await
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what is lacking.
+    async fn save_content(&self, packer: &Packer<'_>, pin: &Pin) -> Result<Option<String>> {
+        let mut walk = Walk::new(&self.catalog, pin);
+        loop {
+            let wanted = self.next_batch(&mut walk).await?;
+            if wanted.is_empty() {
+                return Ok(walk.lack());
+            }
+            let cids: Vec<Cid> = wanted.iter().map(|want| want.cid).collect();
+            let mut found = self.source.blocks(pin, &cids).await?;
+            let blocks: Vec<_> = cids.iter().filter_map(|cid| found.blocks.remove_entry(cid)).collect();
+            packer.add(&blocks).await?;
+            let cause = found.failure.map(|failure| format!(" ({failure})")).unwrap_or_default();
+            // In reverse, so that the links of the first block come first.
+            for want in wanted.into_iter().rev() {
+                match self.catalog.get(want.cid)? {
+                    Some(placed) => walk.follow(want, &placed),
+                    None => walk.lacks(want.cid, &format!("was found at no peer{cause}")),
+                }
+            }
+        }
+    }
+
+    /// The next blocks that the location lacks.
+    async fn next_batch(&self, walk: &mut Walk<'_>) -> Result<Vec<Want>> {
+        let mut wanted = Vec::new();
+        while wanted.len() < BATCH_MAX
+            && let Some((want, placed)) = walk.next().await?
+        {
+            match placed {
+                Some(placed) => {
+                    self.catalog.need(&placed);
+                    walk.follow(want, &placed);
+                }
+                None => wanted.push(want),
+            }
+        }
+        Ok(wanted)
+    }
+}
+
+impl Spool {
+    fn new(job: &Job) -> io::Result<Self> {
+        Ok(Self(BufWriter::new(tempfile::tempfile_in(&job.scratch)?).into()))
+    }
+
+    fn add(&self, entry: &StateEntry) -> io::Result<()> {
+        let mut line = Vec::new();
+        entry.write_line(&mut line);
+        self.0.borrow_mut().write_all(&line)
+    }
+
+    fn lines(self) -> io::Result<io::Split<BufReader<File>>> {
+        let mut file = self.0.into_inner().into_inner()?;
+        file.rewind()?;
+        Ok(BufReader::new(file).split(b'\n'))
+    }
+}

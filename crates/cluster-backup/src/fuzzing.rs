@@ -1,0 +1,48 @@
+//! Checks that hold for the readers of packs, indexes, manifests, lines and AWS profiles, whatever they get.
+
+use crate::location::profile;
+use crate::manifest::{self, Checksum, Manifest, VERSION};
+use crate::{index, pack};
+use bytes::Bytes;
+use cluster_types::{Cid, Pin, StateEntry};
+
+/// One input of each kind. The index lacks its checksum, which [`check`] adds.
+#[must_use]
+pub fn samples() -> Vec<Vec<u8>> {
+    let leaf = dag::shard::node(&[]);
+    let (node, mut pack, mut line) = (dag::shard::node(&[leaf.cid]), pack::Builder::default(), Vec::new());
+    StateEntry::Pin(Pin::new(Cid(node.cid), Default::default())).write_line(&mut line);
+    for block in [node, leaf] {
+        pack.add(Cid(block.cid), &block.data);
+    }
+    let mut index = index::encode(&pack.entries);
+    index.truncate(index.len() - ring::digest::SHA256_OUTPUT_LEN);
+    let files = [("pins-000001.json".to_owned(), Checksum::of(&line))].into();
+    let manifest = Manifest { version: VERSION, pins: 1, pins_incomplete: 0, uploaded_bytes: 1, files };
+    let (name, profile) = (b"20301231T180000.000Z-1a2b3c4d-000001", b"[default]\nregion = a\ns3 =\n  b = c\n");
+    vec![pack.bytes, index, serde_json::to_vec(&manifest).unwrap_or_default(), line, name.into(), profile.into()]
+}
+
+/// # Panics
+/// When a reader returns a block that is not in its input, or an index that changes when it is written again.
+pub fn check(input: &[u8]) {
+    let bytes = Bytes::copy_from_slice(input);
+    let (entries, damage) = pack::scan(input);
+    assert!(entries.iter().all(|entry| entry.checked_data(&bytes, 0).is_some()));
+    assert!(damage.is_some() || entries.last().is_some_and(|last| last.range().end == input.len() as u64));
+
+    if let Some(entries) = index::decode(&index::with_checksum(input.to_vec()).into()) {
+        for entry in &entries {
+            let _any = (entry.linked(), entry.checked_data(&bytes, 1));
+        }
+        assert_eq!(index::decode(&index::encode(&entries).into()), Some(entries));
+    }
+    let text = String::from_utf8_lossy(input);
+    let _any =
+        (Manifest::parse(input), manifest::parse_line(input), pack::job_of(&text), profile::section(&text, "default"));
+}
+
+#[test]
+fn fuzz_backups() {
+    cluster_testkit::mutate::fuzz("the readers of backups", &samples(), check);
+}

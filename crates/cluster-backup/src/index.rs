@@ -1,0 +1,98 @@
+//! The index of a pack: where its blocks are, and what they link to. So a DAG can be walked without reading content.
+//! An index can be rebuilt from its pack.
+//!
+//! ```text
+//! "ipfs-cluster backup index 1\n" │ entry … │ SHA-256 of all bytes before
+//! entry: offset │ length │ size of the links │ CID │ the CIDs of the links
+//! ```
+//!
+//! Numbers have four bytes, big-endian. A size of 2³² - 1 means that the links are unknown.
+
+use bytes::{Buf, BufMut, Bytes};
+use cluster_types::Cid;
+use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use std::ops::Range;
+
+pub(crate) const FOLDER: &str = "index";
+pub(crate) const SUFFIX: &str = ".idx";
+const MAGIC: &[u8] = b"ipfs-cluster backup index 1\n";
+pub(crate) const UNKNOWN_LINKS: u32 = u32::MAX;
+
+/// A block in a pack.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub(crate) cid: Cid,
+    /// Where its data begins in the pack.
+    pub(crate) offset: u32,
+    pub(crate) length: u32,
+    /// Binary CIDs. `None`: its codec is unknown, or the block is not valid in it.
+    pub(crate) links: Option<Bytes>,
+}
+
+impl Entry {
+    pub(crate) fn new(cid: Cid, data: &Bytes, offset: usize) -> Self {
+        let links = dag::links::links_of(&cid, data).ok();
+        let links = links.map(|links| links.iter().flat_map(cid::Cid::to_bytes).collect());
+        Self { cid, offset: offset as u32, length: data.len() as u32, links }
+    }
+
+    pub(crate) fn range(&self) -> Range<u64> {
+        u64::from(self.offset)..u64::from(self.offset) + u64::from(self.length)
+    }
+
+    /// Its data, if that matches its CID. `bytes` are those of the pack from `start` on.
+    pub(crate) fn checked_data(&self, bytes: &Bytes, start: u64) -> Option<Bytes> {
+        let from = usize::try_from(u64::from(self.offset).checked_sub(start)?).ok()?;
+        let data = bytes.get(from..)?.get(..self.length as usize)?;
+        dag::hash::verify(&self.cid, data).then(|| bytes.slice_ref(data))
+    }
+
+    pub(crate) fn linked(&self) -> Option<Vec<Cid>> {
+        let (mut rest, mut cids) = (self.links.as_deref()?, Vec::new());
+        while !rest.is_empty() {
+            cids.push(Cid(cid::Cid::read_bytes(&mut rest).ok()?));
+        }
+        Some(cids)
+    }
+
+    pub(crate) fn links_size(&self) -> u32 {
+        self.links.as_ref().map_or(UNKNOWN_LINKS, |links| links.len() as u32)
+    }
+}
+
+pub(crate) fn path(pack: &str) -> String {
+    format!("{FOLDER}/{pack}{SUFFIX}")
+}
+
+pub(crate) fn encode(entries: &[Entry]) -> Vec<u8> {
+    let mut out = MAGIC.to_vec();
+    for entry in entries {
+        [entry.offset, entry.length, entry.links_size()].into_iter().for_each(|number| out.put_u32(number));
+        out.extend(entry.cid.to_bytes());
+        out.extend_from_slice(entry.links.as_deref().unwrap_or_default());
+    }
+    with_checksum(out)
+}
+
+pub(crate) fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
+    let checksum = digest(&SHA256, &bytes);
+    bytes.extend_from_slice(checksum.as_ref());
+    bytes
+}
+
+/// `None`: it is damaged, or has another version.
+pub(crate) fn decode(bytes: &Bytes) -> Option<Vec<Entry>> {
+    let (body, checksum) = bytes.split_last_chunk::<SHA256_OUTPUT_LEN>()?;
+    let mut rest = body.strip_prefix(MAGIC).filter(|_| digest(&SHA256, body).as_ref() == checksum)?;
+    let mut entries = Vec::new();
+    while !rest.is_empty() {
+        let (offset, length, size) = (rest.try_get_u32().ok()?, rest.try_get_u32().ok()?, rest.try_get_u32().ok()?);
+        let cid = Cid(cid::Cid::read_bytes(&mut rest).ok()?);
+        let links = match size {
+            UNKNOWN_LINKS => None,
+            size => Some(bytes.slice_ref(rest.split_off(..size as usize)?)),
+        };
+        entries.push(Entry { cid, offset, length, links });
+    }
+    Some(entries)
+}

@@ -1,0 +1,73 @@
+//! What all jobs have: the location, a folder for temporary files, and a reader of their reports.
+//!
+//! A job runs on a thread of its own, where it hashes and uses its temporary files between its `.await`s.
+
+use crate::bucket::Bucket;
+use crate::error::{Error, Result};
+use cluster_component::rpc::RpcError;
+use cluster_types::backup::{BackupReport, BackupTotals};
+use cluster_types::{Pin, Timestamp};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use tokio::sync::mpsc;
+
+pub(crate) type Reports = mpsc::Sender<Result<BackupReport, RpcError>>;
+
+pub(crate) struct Job {
+    pub(crate) bucket: Bucket,
+    pub(crate) scratch: PathBuf,
+    pub(crate) started_at: Timestamp,
+    reports: Reports,
+    totals: Cell<BackupTotals>,
+    /// The objects that were reported.
+    damaged: RefCell<BTreeSet<String>>,
+}
+
+impl Job {
+    pub(crate) fn new(bucket: Bucket, scratch: PathBuf, started_at: Timestamp, reports: Reports) -> Self {
+        Self { bucket, scratch, started_at, reports, totals: Cell::default(), damaged: RefCell::default() }
+    }
+
+    pub(crate) fn totals(&self) -> BackupTotals {
+        self.totals.get()
+    }
+
+    pub(crate) fn count(&self, change: impl FnOnce(&mut BackupTotals)) {
+        let mut totals = self.totals.get();
+        change(&mut totals);
+        self.totals.set(totals);
+    }
+
+    pub(crate) async fn report(&self, report: BackupReport) {
+        let _cancelled = self.reports.send(Ok(report)).await; // Without a reader, the job is about to be dropped.
+    }
+
+    pub(crate) async fn note(&self, text: impl Into<String>) {
+        self.report(BackupReport::Note { text: text.into() }).await;
+    }
+
+    pub(crate) async fn pin_failed(&self, pin: &Pin, error: String) {
+        self.count(|totals| totals.pins_failed += 1);
+        self.report(BackupReport::Pin { cid: pin.cid, name: pin.options.name.clone(), error }).await;
+    }
+
+    /// Reports each object once.
+    pub(crate) async fn object_damaged(&self, name: String, error: impl Into<String>) {
+        if self.damaged.borrow_mut().insert(name.clone()) {
+            self.count(|totals| totals.objects_damaged += 1);
+            self.report(BackupReport::Object { name, error: error.into() }).await;
+        }
+    }
+
+    /// Reports a damaged object, for a job that continues without it.
+    pub(crate) async fn unless_damaged<T>(&self, result: Result<T>) -> Result<Option<T>> {
+        match result {
+            Err(Error::Damaged { name, problem }) => {
+                self.object_damaged(name, problem).await;
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Restores pins with their content, and users. A restore only adds: requests and users that exist stay as they are.
+//! So it can be repeated, and then continues where it was interrupted. It never writes to the location.
+//!
+//! This file chooses the backup and the requests. `pins` restores them, with blocks from `reading`, which go through
+//! `sending`; `users` restores the records.
+
+mod pins;
+pub(crate) mod reading;
+mod sending;
+mod users;
+
+use self::pins::Restorer;
+use crate::catalog::{Catalog, Purpose};
+use crate::error::{Error, Result};
+use crate::job::Job;
+use crate::manifest::{self, PINS, Stored};
+use cluster_component::rpc::Rpc;
+use cluster_types::backup::{BackupReport, RestoreOrder};
+use cluster_types::search::PinQuery;
+use cluster_types::{Owner, Pin, PinType, Requests, StateEntry};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
+
+/// Each of them has up to three windows of blocks in memory. They share the syncs of the pinset.
+const PINS_AT_ONCE: usize = 8;
+
+pub(crate) async fn run(job: &Job, rpc: &Rpc, order: &RestoreOrder) -> Result<()> {
+    let backup = choose(manifest::list(&job.bucket).await?, order)?;
+    job.report(BackupReport::Backup(backup.summary())).await;
+    job.unless_damaged(backup.check_manifest()).await?;
+    let catalog = Catalog::load(job, Purpose::Reading).await?;
+    let restorer = Restorer { job, rpc, catalog: &catalog, is_dry_run: order.is_dry_run };
+    let (mut unmatched, mut has_match) = (BTreeSet::from_iter(order.cids.iter().copied()), false);
+    for file in backup.files(PINS) {
+        let entries = job.unless_damaged(backup.read(&job.bucket, file).await).await?.unwrap_or_default();
+        let chosen = entries.into_iter().filter_map(|entry| matching(entry, order)).inspect(|requests| {
+            unmatched.retain(|cid| requests.cid() != Some(*cid));
+            has_match = true;
+        });
+        let current = stream::iter(chosen.filter_map(|requests| adjusted(job, requests, order)));
+        current.map(Ok).try_for_each_concurrent(PINS_AT_ONCE, |requests| restorer.restore(requests)).await?;
+    }
+    let is_search = order.query != PinQuery::default() || !order.cids.is_empty() || order.user.is_some();
+    if is_search && !has_match {
+        return Err(Error::Invalid(format!("no pin in the backup {} matches (try an earlier one)", backup.id)));
+    }
+    for cid in unmatched {
+        job.pin_failed(&Pin::new(cid, Default::default()), "no such pin in this backup matches".into()).await;
+    }
+    // Users come last, because with the first of them the APIs need a login.
+    if order.adds_users || !is_search {
+        users::restore(job, rpc, &backup, order).await?;
+    }
+    Ok(())
+}
+
+fn choose(all: Vec<Stored>, order: &RestoreOrder) -> Result<Stored> {
+    let is_wanted = |backup: &Stored| {
+        backup.manifest.is_some()
+            && order.backup.as_ref().is_none_or(|id| *id == backup.id)
+            && order.at.is_none_or(|at| backup.summary().started_at <= at)
+    };
+    all.into_iter().rfind(is_wanted).ok_or_else(|| {
+        let id = order.backup.as_ref().map(|id| format!(" {id:?}")).unwrap_or_default();
+        let time = order.at.map(|at| format!(" from {} or earlier", at.trunc_secs())).unwrap_or_default();
+        Error::Invalid(format!("there is no finished backup{id}{time} (see `ipfs-cluster-ctl backup ls`)"))
+    })
+}
+
+/// The requests that the order asks for. The parts of sharded content are restored with their root.
+fn matching(entry: StateEntry, order: &RestoreOrder) -> Option<Requests> {
+    let mut requests = match entry {
+        StateEntry::Pin(pin) => Requests::shared(pin),
+        StateEntry::Requests(requests) => requests,
+        StateEntry::Record(..) => return None,
+    };
+    let is_wanted = |owner: &Owner, pin: &Pin| {
+        matches!(pin.kind, PinType::Data | PinType::Meta)
+            && order.query.matches(pin)
+            && (order.cids.is_empty() || order.cids.contains(&pin.cid))
+            && order.user.as_deref().is_none_or(|user| owner.user_name() == Some(user))
+    };
+    requests.by_owner.retain(|owner, pin| is_wanted(owner, pin));
+    requests.cid().map(|_| requests)
+}
+
+/// Drops expired requests, and gives the others the copies of the order.
+fn adjusted(job: &Job, mut requests: Requests, order: &RestoreOrder) -> Option<Requests> {
+    requests.by_owner.retain(|_, pin| !pin.is_expired(job.started_at));
+    if let Some(copies) = order.replication {
+        for pin in requests.by_owner.values_mut() {
+            (pin.options.replication_factor_min, pin.options.replication_factor_max) = (copies, copies);
+        }
+    }
+    job.count(|totals| totals.pins_expired += u64::from(requests.by_owner.is_empty()));
+    requests.cid().map(|_| requests)
+}

@@ -1,0 +1,182 @@
+//! Restores the requests for one CID in the order of an add: chooses peers, stores the blocks there, logs the requests,
+//! and has one holder protect the blocks from garbage collection.
+
+use super::reading::Reader;
+use super::sending::send;
+use crate::catalog::Catalog;
+use crate::error::{Error, Result};
+use crate::job::Job;
+use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_core::pinset::sharded;
+use cluster_types::backup::BackupReport;
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, TrackerStatus};
+
+pub(super) struct Restorer<'a> {
+    pub(super) job: &'a Job,
+    pub(super) rpc: &'a Rpc,
+    pub(super) catalog: &'a Catalog,
+    pub(super) is_dry_run: bool,
+}
+
+/// From the best to the worst.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Unchanged,
+    Restored,
+    /// It is pinned, so the peers still look for the content elsewhere.
+    Lacking(String),
+}
+
+impl Restorer<'_> {
+    /// Reports the outcome. Only a failure that is not about this pin is returned.
+    pub(super) async fn restore(&self, saved: Requests) -> Result<()> {
+        let Some(pin) = saved.pin() else { return Ok(()) };
+        let outcome = match pin.reference.filter(|_| pin.kind == PinType::Meta) {
+            Some(list) => self.restore_sharded(pin.clone(), list).await,
+            None => self.restore_requests(saved).await,
+        };
+        match outcome {
+            Ok(Outcome::Unchanged) => self.job.count(|totals| totals.pins_unchanged += 1),
+            Ok(Outcome::Restored) => {
+                self.job.count(|totals| totals.pins += 1);
+                self.job.report(BackupReport::Pin { cid: pin.cid, name: pin.options.name, error: String::new() }).await;
+            }
+            Ok(Outcome::Lacking(lack)) => self.job.pin_failed(&pin, format!("its content is incomplete: {lack}")).await,
+            Err(Error::Cluster(error)) => self.job.pin_failed(&pin, error.message).await,
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// The root comes last, so that it never stands for shards that are not pinned.
+    async fn restore_sharded(&self, saved: Pin, list: Cid) -> Result<Outcome> {
+        let existing = self.existing(&saved).await?.pin();
+        let root = existing.clone().unwrap_or(saved);
+        let Some(shards) = self.catalog.get(list)?.and_then(|placed| placed.entry.linked()) else {
+            return Err(failure(format!("the list of its shards, {list}, is not in the backup")));
+        };
+        let mut outcome = Outcome::Unchanged;
+        for (number, cid) in shards.iter().enumerate() {
+            let shard =
+                sharded::shard(*cid, number, shards[..number].last().copied(), self.size_of(*cid)?, &root.options);
+            outcome = outcome.max(self.restore_requests(Requests::shared(shard)).await?);
+        }
+        outcome =
+            outcome.max(self.restore_requests(Requests::shared(sharded::list(list, root.cid, &root.options))).await?);
+        if existing.is_some() {
+            return Ok(outcome);
+        }
+        if !self.is_dry_run {
+            self.rpc.call::<Cluster::PinSharded>(Target::Local, (root, Default::default())).await?;
+        }
+        Ok(outcome.max(Outcome::Restored))
+    }
+
+    /// The size of the blocks of a shard.
+    fn size_of(&self, shard: Cid) -> Result<u64> {
+        let blocks = self.catalog.get(shard)?.and_then(|placed| placed.entry.linked()).unwrap_or_default();
+        blocks
+            .into_iter()
+            .map(|cid| Ok(self.catalog.get(cid)?.map_or(0, |placed| u64::from(placed.entry.length))))
+            .sum()
+    }
+
+    async fn restore_requests(&self, saved: Requests) -> Result<Outcome> {
+        let Some(combined) = saved.pin() else { return Ok(Outcome::Unchanged) };
+        let existing = self.existing(&combined).await?;
+        let mut to_log: Vec<_> =
+            saved.by_owner.into_iter().filter(|(owner, _)| !existing.by_owner.contains_key(owner)).collect();
+        let mut all = Requests { allocations: saved.allocations, by_owner: existing.by_owner.clone() };
+        all.by_owner.extend(to_log.iter().cloned());
+        let pin = all.pin().unwrap_or(combined);
+        let (mut peers, is_stored) = self.holders(&existing, &pin).await?;
+        if is_stored {
+            let outcome = if to_log.is_empty() { Outcome::Unchanged } else { Outcome::Restored };
+            return self.log(to_log, &existing.allocations).await.map(|()| outcome);
+        }
+        if peers.is_empty() {
+            peers = self.allocate(pin.clone()).await?;
+            // If the pin exists, none of its holders is left. Logging a request again moves it.
+            to_log.extend(existing.by_owner.clone().pop_first());
+        }
+        self.store(&pin, &peers, to_log, existing.cid().is_some()).await
+    }
+
+    async fn store(&self, pin: &Pin, peers: &[PeerId], to_log: Vec<(Owner, Pin)>, existed: bool) -> Result<Outcome> {
+        let mut reader = Reader::new(self.job, self.catalog, pin);
+        if self.is_dry_run {
+            reader.skip_all().await?;
+            return Ok(reader.lack().map_or(Outcome::Restored, Outcome::Lacking));
+        }
+        // Other peers protect the blocks that they receive by themselves.
+        let _lease = self.rpc.local()?.connector.lease();
+        let stored = send(self.rpc, &mut reader, peers).await?;
+        self.log(to_log, &stored).await?;
+        if let Some(lack) = reader.lack() {
+            return Ok(Outcome::Lacking(lack));
+        }
+        self.protect(pin, &stored).await?;
+        if existed {
+            self.rpc.call::<Cluster::Recover>(Target::Local, pin.cid).await?;
+        }
+        Ok(Outcome::Restored)
+    }
+
+    /// The requests that the cluster has for the CID of a saved pin.
+    async fn existing(&self, saved: &Pin) -> Result<Requests> {
+        let requests = self.rpc.call::<Cluster::Requests>(Target::Local, saved.cid).await?;
+        let differs =
+            |pin: &Pin| pin.kind != saved.kind || (pin.kind == PinType::Meta && pin.reference != saved.reference);
+        if requests.by_owner.values().any(differs) {
+            return Err(failure("it is already pinned, as a whole or in other shards (unpin it first)".into()));
+        }
+        Ok(requests)
+    }
+
+    /// The peers that should hold an existing pin and that answer, and whether one of them has all that `pin` needs.
+    async fn holders(&self, existing: &Requests, pin: &Pin) -> Result<(Vec<PeerId>, bool)> {
+        let Some(existing) = existing.pin() else { return Ok((Vec::new(), false)) };
+        let mut statuses = self.rpc.call::<Cluster::Status>(Target::Local, pin.cid).await?.peer_map;
+        statuses.retain(|_, at| !at.status.intersects(TrackerStatus::REMOTE | TrackerStatus::CLUSTER_ERROR));
+        let is_pinned = statuses.values().any(|at| at.status == TrackerStatus::PINNED);
+        Ok((statuses.into_keys().collect(), is_pinned && existing.max_depth == pin.max_depth))
+    }
+
+    /// Prefers the former holders, if they are members.
+    async fn allocate(&self, mut pin: Pin) -> Result<Vec<PeerId>> {
+        pin.options.user_allocations = Some(std::mem::take(&mut pin.allocations));
+        let allocated = self.rpc.call::<Cluster::BlockAllocate>(Target::Local, pin).await;
+        allocated.map_err(|error| failure(format!("{error} (if the cluster has too few peers, use --replication)")))
+    }
+
+    /// The request with the most copies comes first, so that no holder loses the pin in between.
+    async fn log(&self, mut requests: Vec<(Owner, Pin)>, holders: &[PeerId]) -> Result<()> {
+        requests.sort_by_key(|(_, pin)| std::cmp::Reverse(pin.options.replication_factor_max.cast_unsigned()));
+        for (owner, pin) in requests.into_iter().filter(|_| !self.is_dry_run) {
+            let pin = Pin { allocations: holders.to_vec(), ..pin };
+            self.rpc.call::<Cluster::Request>(Target::Local, (owner, pin, Purpose::Verbatim)).await?;
+        }
+        Ok(())
+    }
+
+    async fn protect(&self, pin: &Pin, stored: &[PeerId]) -> Result<()> {
+        // With raft, this peer may not have applied the request yet.
+        let local = self.rpc.local()?;
+        local.consensus.wait_for_sync().await.map_err(RpcError::from)?;
+        let logged = self.rpc.call::<Cluster::PinGet>(Target::Local, pin.cid).await?;
+        let mut protected = Ok(());
+        // No tracker would remove a pin at another peer.
+        for peer in stored.iter().filter(|peer| logged.allocations.is_empty() || logged.allocations.contains(peer)) {
+            protected = match self.rpc.call::<IPFSConnector::PinStored>(Target::Peer(*peer), logged.clone()).await {
+                // Peers of the reference do not have the call, and leave it to their tracker.
+                Err(error) if error.kind != RpcErrorKind::NoSuchMethod => Err(error),
+                _ => return Ok(()),
+            };
+        }
+        Ok(protected?)
+    }
+}
+
+fn failure(text: String) -> Error {
+    RpcError::new(RpcErrorKind::Failed, text).into()
+}

@@ -1,0 +1,117 @@
+//! Reads the blocks of a pin from the packs, and checks their hashes. Blocks that are next to each other in a pack are
+//! read with one request.
+
+use crate::catalog::{Catalog, Placed};
+use crate::error::Result;
+use crate::job::Job;
+use crate::pack;
+use crate::walk::Walk;
+use cluster_types::{Block, Pin};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::ops::Range;
+
+/// A window of blocks, which are read together, ends at this size or at this count.
+const WINDOW_BYTES: u64 = 4 << 20;
+const WINDOW_BLOCKS: usize = 512;
+
+/// A request also covers unneeded bytes between two blocks, up to this many.
+const GAP_BYTES: u64 = 16 << 10;
+
+const REQUESTS_AT_ONCE: usize = 4;
+
+pub(crate) struct Reader<'a> {
+    job: &'a Job,
+    catalog: &'a Catalog,
+    walk: Walk<'a>,
+}
+
+/// The blocks of one request.
+struct Run {
+    pack: u32,
+    range: Range<u64>,
+    blocks: Vec<Placed>,
+}
+
+impl<'a> Reader<'a> {
+    pub(crate) fn new(job: &'a Job, catalog: &'a Catalog, pin: &Pin) -> Self {
+        Self { job, catalog, walk: Walk::new(catalog, pin) }
+    }
+
+    /// The next good blocks: at least one, or `None` at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Block>>> {
+        loop {
+            let window = self.next_window().await?;
+            if window.is_empty() {
+                return Ok(None);
+            }
+            let blocks = self.read(window).await?;
+            if !blocks.is_empty() {
+                return Ok(Some(blocks));
+            }
+        }
+    }
+
+    /// Counts the blocks without reading them.
+    pub(super) async fn skip_all(&mut self) -> Result<()> {
+        while let Some(block) = self.walk.next_placed().await? {
+            self.job.count(|totals| totals.bytes += u64::from(block.entry.length));
+        }
+        Ok(())
+    }
+
+    /// What was missing or damaged so far.
+    pub(crate) fn lack(&self) -> Option<String> {
+        self.walk.lack()
+    }
+
+    async fn next_window(&mut self) -> Result<Vec<Placed>> {
+        let (mut window, mut bytes) = (Vec::new(), 0);
+        while bytes < WINDOW_BYTES
+            && window.len() < WINDOW_BLOCKS
+            && let Some(block) = self.walk.next_placed().await?
+        {
+            bytes += u64::from(block.entry.length);
+            window.push(block);
+        }
+        Ok(window)
+    }
+
+    async fn read(&mut self, window: Vec<Placed>) -> Result<Vec<Block>> {
+        let (job, catalog, mut blocks) = (self.job, self.catalog, Vec::new());
+        let request = async |run: Run| {
+            let name = pack::path(&catalog.packs()[run.pack as usize].name);
+            job.bucket.get_range(&name, run.range.clone()).await.map(|bytes| (run, name, bytes))
+        };
+        let mut answers = stream::iter(runs(window)).map(request).buffered(REQUESTS_AT_ONCE);
+        while let Some((run, name, bytes)) = answers.try_next().await? {
+            let problem = if bytes.is_some() { "is damaged" } else { "is missing" };
+            for Placed { entry, .. } in run.blocks {
+                if let Some(data) = bytes.as_ref().and_then(|bytes| entry.checked_data(bytes, run.range.start)) {
+                    job.count(|totals| totals.bytes += data.len() as u64);
+                    blocks.push(Block::verified(entry.cid, data));
+                } else {
+                    self.walk.lacks(entry.cid, &format!("{problem} in {name}"));
+                    job.object_damaged(name.clone(), problem).await;
+                }
+            }
+        }
+        Ok(blocks)
+    }
+}
+
+fn runs(mut blocks: Vec<Placed>) -> Vec<Run> {
+    blocks.sort_by_key(|block| (block.pack, block.entry.offset));
+    let mut runs = Vec::<Run>::new();
+    for block in blocks {
+        let Range { start, end } = block.entry.range();
+        match runs.last_mut().filter(|run| run.pack == block.pack && start <= run.range.end + GAP_BYTES) {
+            Some(run) => {
+                run.range.end = run.range.end.max(end);
+                run.blocks.push(block);
+            }
+            // A range must not be empty, and a block can be. Its CID is before it.
+            None => runs.push(Run { pack: block.pack, range: start.saturating_sub(1)..end, blocks: vec![block] }),
+        }
+    }
+    runs
+}

@@ -1,0 +1,137 @@
+//! What a backup reads: the pinset and the records at this peer, and blocks at the peers that have them. This peer's
+//! node stores none of them.
+
+use crate::error::Result;
+use crate::pack::BLOCK_BYTES_MAX;
+use bytes::Bytes;
+use cluster_component::PageStream;
+use cluster_component::rpc::{Accounts, Cluster, Consensus, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_types::account::Records;
+use cluster_types::{Block, Cid, PeerId, Pin, StateEntry};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long a peer can take for a batch of blocks. That is 8 MiB with the default chunker.
+const BATCH_WITHIN: Duration = Duration::from_secs(300);
+
+/// How long this peer's node can search for a block.
+const FETCHED_WITHIN: Duration = Duration::from_secs(60);
+const FETCHED_AT_ONCE: usize = 8;
+
+pub(crate) trait Source {
+    fn export(&self) -> PageStream<StateEntry, RpcError>;
+
+    async fn records(&self) -> Result<Records>;
+
+    async fn is_pinned(&self, cid: Cid) -> Result<bool>;
+
+    /// Reads blocks of a pin.
+    async fn blocks(&self, pin: &Pin, cids: &[Cid]) -> Result<Found>;
+}
+
+/// Blocks whose hashes were checked.
+#[derive(Default)]
+pub(crate) struct Found {
+    pub(crate) blocks: HashMap<Cid, Bytes>,
+    /// The first failure, which may be why others are missing.
+    pub(crate) failure: Option<String>,
+}
+
+pub(crate) struct Members {
+    rpc: Rpc,
+    /// Peers that have failed are asked last.
+    failed: RefCell<BTreeSet<PeerId>>,
+}
+
+impl Found {
+    fn add(&mut self, peer: PeerId, Block { cid, data, .. }: Block) {
+        if data.len() > BLOCK_BYTES_MAX {
+            self.failure.get_or_insert(format!("{cid} is larger than 2 MiB"));
+        } else if dag::hash::verify(&cid, &data) {
+            self.blocks.insert(cid, data);
+        } else {
+            self.failure.get_or_insert(format!("{cid} is damaged at {peer}, or its hash function is unsupported"));
+        }
+    }
+
+    fn lacking(&self, cids: &[Cid]) -> Vec<Cid> {
+        cids.iter().filter(|cid| !self.blocks.contains_key(cid)).copied().collect()
+    }
+}
+
+impl Members {
+    pub(crate) fn new(rpc: Rpc) -> Self {
+        Self { rpc, failed: RefCell::default() }
+    }
+
+    /// The holders of a pin, and then the other trusted members, because the content may have moved.
+    async fn peers_for(&self, pin: &Pin) -> Result<Vec<PeerId>> {
+        let (mut peers, local) = (self.rpc.call::<Consensus::Peers>(Target::Local, ()).await?, self.rpc.local()?);
+        peers.retain(|peer| local.consensus.trusts(peer));
+        peers.extend(pin.allocations.iter().copied().chain([self.rpc.me()]));
+        let (mut peers, failed) = (Vec::from_iter(peers), self.failed.borrow());
+        peers.sort_by_key(|peer| (failed.contains(peer), !pin.allocations.contains(peer), *peer != self.rpc.me()));
+        Ok(peers)
+    }
+
+    async fn ask(&self, peer: PeerId, cids: Vec<Cid>, found: &mut Found) -> Result<(), RpcError> {
+        let mut pages = self.rpc.stream::<IPFSConnector::StoredBlocks>(Target::Peer(peer), cids.clone());
+        let read = async {
+            while let Some(page) = pages.try_next().await? {
+                page.into_iter().filter(|block| cids.contains(&block.cid)).for_each(|block| found.add(peer, block));
+            }
+            Ok(())
+        };
+        timeout(BATCH_WITHIN, read).await.unwrap_or_else(|_| Err(RpcError::new(RpcErrorKind::Unreachable, "timed out")))
+    }
+
+    /// Has this peer's node fetch the blocks. It keeps them until its next garbage collection.
+    async fn fetch(&self, cids: Vec<Cid>, found: &mut Found) {
+        let get = async |cid| {
+            (cid, timeout(FETCHED_WITHIN, self.rpc.call::<IPFSConnector::BlockGet>(Target::Local, cid)).await)
+        };
+        let mut answers = stream::iter(cids).map(get).buffer_unordered(FETCHED_AT_ONCE);
+        while let Some((cid, answer)) = answers.next().await {
+            if let Ok(Ok(data)) = answer {
+                found.add(self.rpc.me(), Block::claimed(cid, data));
+            }
+        }
+    }
+}
+
+impl Source for Members {
+    fn export(&self) -> PageStream<StateEntry, RpcError> {
+        self.rpc.stream::<Cluster::Export>(Target::Local, ())
+    }
+
+    async fn records(&self) -> Result<Records> {
+        Ok(self.rpc.call::<Accounts::Records>(Target::Local, String::new()).await?)
+    }
+
+    async fn is_pinned(&self, cid: Cid) -> Result<bool> {
+        Ok(self.rpc.call::<Cluster::Requests>(Target::Local, cid).await?.cid().is_some())
+    }
+
+    async fn blocks(&self, pin: &Pin, cids: &[Cid]) -> Result<Found> {
+        let (mut found, mut must_fetch) = (Found::default(), false);
+        for peer in self.peers_for(pin).await? {
+            if let Err(error) = self.ask(peer, found.lacking(cids), &mut found).await {
+                // Peers of the reference and of earlier versions do not have the call.
+                let refuses = matches!(error.kind, RpcErrorKind::NoSuchMethod | RpcErrorKind::Unauthorized);
+                must_fetch |= refuses && (pin.allocations.is_empty() || pin.allocations.contains(&peer));
+                found.failure.get_or_insert(format!("{peer}: {error}"));
+                self.failed.borrow_mut().insert(peer);
+            }
+            if found.lacking(cids).is_empty() {
+                return Ok(found);
+            }
+        }
+        if must_fetch {
+            self.fetch(found.lacking(cids), &mut found).await;
+        }
+        Ok(found)
+    }
+}

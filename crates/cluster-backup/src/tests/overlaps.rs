@@ -1,0 +1,108 @@
+//! Jobs are interrupted at each request, and run at the same time. Every finished backup must stay readable.
+
+use super::world::World;
+use crate::pack;
+use futures::future::join;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Two backups. A prune removes some packs of the first, and rewrites others.
+async fn prunable() -> World {
+    let world = World::with(&[1, 2, 3, 4, 5, 6]);
+    world.create(1).await.unwrap();
+    world.set(&[2, 5]);
+    world.create(1).await.unwrap();
+    world
+}
+
+async fn after<T>(millis: u64, job: impl Future<Output = T>) -> T {
+    sleep(Duration::from_millis(millis)).await;
+    job.await
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interrupted_backup_harms_none_and_is_continued() {
+    let before = World::with(&[1]);
+    before.create(1).await.unwrap();
+    before.set(&[1, 2, 3, 4, 5, 6]);
+    let (whole, mut least) = (before.fork().create(1).await.unwrap().uploaded_bytes, u64::MAX);
+    for millis in (5..).step_by(10) {
+        let world = before.fork();
+        if timeout(Duration::from_millis(millis), world.create(10)).await.is_ok() {
+            break;
+        }
+        assert_eq!(world.read_back().await, 1, "after {millis} ms");
+        world.prune(1).await.unwrap();
+
+        let rest = world.create(1).await.unwrap().uploaded_bytes;
+        assert!(rest <= least.min(whole), "after {millis} ms");
+        assert_eq!(world.read_back().await, 2, "after {millis} ms");
+        least = rest;
+    }
+    assert_eq!(least, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interrupted_prune_harms_no_backup_and_the_next_one_completes_it() {
+    let before = prunable().await;
+    let pruned = before.fork();
+    pruned.prune(1).await.unwrap();
+    for millis in (5..).step_by(10) {
+        let world = before.fork();
+        if timeout(Duration::from_millis(millis), world.prune(10)).await.is_ok() {
+            break;
+        }
+        assert!(world.read_back().await >= 1, "after {millis} ms");
+        assert_eq!(world.verify().await.0, Vec::<String>::new(), "after {millis} ms");
+
+        world.now.set(world.now.get() + 2 * 24 * 3600);
+        world.prune(1).await.unwrap();
+        assert_eq!(world.read_back().await, 1, "after {millis} ms");
+        assert!(world.stored_bytes().await < before.stored_bytes().await, "after {millis} ms");
+        assert_eq!(world.names("backups").await, pruned.names("backups").await, "after {millis} ms");
+    }
+}
+
+/// The backup needs content that only the old backup has, and that the prune wants to remove.
+#[tokio::test(start_paused = true)]
+async fn a_prune_never_harms_a_backup_that_runs_at_the_same_time() {
+    let (before, mut outcomes) = (prunable().await, std::collections::BTreeSet::new());
+    before.set(&[1, 3, 4, 7]);
+    for (backup_pace, prune_pace) in [(10, 10), (1, 10), (10, 1)] {
+        for lead in (-300..200_i64).step_by(7) {
+            let (world, wait) = (before.fork(), |lead: i64| lead.max(0).unsigned_abs());
+            let (backup, prune) =
+                join(after(wait(-lead), world.create(backup_pace)), after(wait(lead), world.prune(prune_pace))).await;
+            let case = format!("paces {backup_pace} and {prune_pace}, lead {lead}: {backup:?}, {prune:?}");
+
+            assert_eq!(world.try_read_back().await.map(|count| count > 0), Ok(true), "{case}");
+            world.prune(1).await.expect(&case);
+            assert_eq!(world.try_read_back().await, Ok(1), "{case}");
+            outcomes.insert((backup.is_ok(), prune.is_ok()));
+        }
+    }
+    assert!(outcomes.is_superset(&[(true, true), (true, false), (false, true)].into()), "{outcomes:?}");
+}
+
+/// Two backups at the same time have stored each block twice. A verification retires one copy while a prune removes the
+/// other, and then a second prune wants to remove the retired one.
+#[tokio::test(start_paused = true)]
+async fn two_prunes_never_remove_both_copies_of_a_block() {
+    let before = World::with(&[1, 2, 3]);
+    let (one, other) = join(before.create(10), before.create(10)).await;
+    let (first, _) = (one.unwrap().id, other.unwrap());
+    for lead in (0..250).step_by(5) {
+        let world = before.fork();
+        let second = async {
+            for name in pack::list(&world.bucket(0), pack::FOLDER, pack::SUFFIX).await.unwrap().keys() {
+                if name.starts_with(&first) {
+                    crate::retired::retire(&world.bucket(0), name).await.unwrap();
+                }
+            }
+            world.prune(1).await
+        };
+        let ended = join(world.prune(10), after(lead, second)).await;
+
+        assert_eq!(world.try_read_back().await, Ok(1), "lead {lead}: {ended:?}");
+    }
+}

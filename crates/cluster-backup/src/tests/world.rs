@@ -1,0 +1,167 @@
+//! A pinset with its blocks, and a location.
+
+use crate::bucket::Bucket;
+use crate::catalog::{Catalog, Purpose};
+use crate::error::Result;
+use crate::job::Job;
+use crate::manifest::{self, PINS};
+use crate::restore::reading::Reader;
+use crate::source::{Found, Source};
+use crate::{create, pack, prune, verify};
+use bytes::Bytes;
+use cluster_component::PageStream;
+use cluster_component::rpc::RpcError;
+use cluster_types::account::Records;
+use cluster_types::backup::{Backup, BackupReport, BackupState};
+use cluster_types::{Cid, Pin, StateEntry, Timestamp};
+use futures::{StreamExt, stream};
+use object_store::memory::InMemory;
+use object_store::throttle::{ThrottleConfig, ThrottledStore};
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, HashSet};
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::sync::mpsc;
+
+pub(super) struct World {
+    store: Arc<InMemory>,
+    pub(super) pins: RefCell<Vec<Pin>>,
+    pub(super) blocks: RefCell<HashMap<Cid, Bytes>>,
+    /// The number of blocks that were asked for.
+    pub(super) reads: Cell<usize>,
+    /// The time of the last job, in seconds.
+    pub(super) now: Cell<i64>,
+}
+
+pub(super) fn block(file: u8, number: u8) -> (Cid, Bytes) {
+    let data = Bytes::from([file, number].repeat(40));
+    (Cid(dag::hash::Naming { version_1: true, ..Default::default() }.cid(dag::RAW, &data)), data)
+}
+
+/// The root comes first. All files share a block.
+fn blocks_of(file: u8) -> Vec<(Cid, Bytes)> {
+    let leaves = [block(file, 0), block(file, 1), block(0, 0)];
+    let root = dag::shard::node(&leaves.each_ref().map(|(cid, _)| **cid));
+    [(Cid(root.cid), root.data)].into_iter().chain(leaves).collect()
+}
+
+pub(super) fn pin(file: u8) -> Pin {
+    Pin::new(blocks_of(file)[0].0, Default::default())
+}
+
+impl World {
+    pub(super) fn with(files: &[u8]) -> Self {
+        let (store, pins, blocks, reads) = Default::default();
+        let world = Self { store, pins, blocks, reads, now: Cell::new(UNIX_EPOCH.elapsed().unwrap().as_secs() as i64) };
+        world.set(files);
+        world
+    }
+
+    pub(super) fn set(&self, files: &[u8]) {
+        *self.pins.borrow_mut() = files.iter().map(|file| pin(*file)).collect();
+        self.blocks.borrow_mut().extend(files.iter().flat_map(|file| blocks_of(*file)));
+    }
+
+    pub(super) fn fork(&self) -> Self {
+        let (pins, blocks) = (self.pins.clone(), self.blocks.clone());
+        Self { store: Arc::new(self.store.fork()), pins, blocks, reads: Cell::new(0), now: self.now.clone() }
+    }
+
+    /// Each request takes this long.
+    pub(super) fn bucket(&self, millis: u64) -> Bucket {
+        let wait = Duration::from_millis(millis);
+        let config = ThrottleConfig {
+            wait_delete_per_call: wait,
+            wait_get_per_call: wait,
+            wait_list_per_call: wait,
+            wait_put_per_call: wait,
+            ..ThrottleConfig::default()
+        };
+        Bucket::new(Arc::new(ThrottledStore::new(Arc::clone(&self.store), config)), "memory")
+    }
+
+    fn job(&self, millis: u64) -> (Job, mpsc::Receiver<Result<BackupReport, RpcError>>) {
+        let (tx, rx) = mpsc::channel(1_000);
+        self.now.set(self.now.get() + 1);
+        (Job::new(self.bucket(millis), std::env::temp_dir(), Timestamp::from_unix(self.now.get(), 0), tx), rx)
+    }
+
+    pub(super) async fn create(&self, millis: u64) -> Result<Backup> {
+        create::run(&self.job(millis).0, self).await
+    }
+
+    /// Keeps one complete backup.
+    pub(super) async fn prune(&self, millis: u64) -> Result<()> {
+        prune::run(&self.job(millis).0, NonZeroU32::MIN, false).await
+    }
+
+    /// The damaged objects, and the state of each backup.
+    pub(super) async fn verify(&self) -> (Vec<String>, Vec<BackupState>) {
+        let ((job, mut reports), mut objects, mut states) = (self.job(0), Vec::new(), Vec::new());
+        verify::run(&job).await.unwrap();
+        while let Ok(report) = reports.try_recv() {
+            match report.unwrap() {
+                BackupReport::Object { name, .. } => objects.push(name),
+                BackupReport::Backup(backup) => states.push(backup.state),
+                _ => {}
+            }
+        }
+        (objects, states)
+    }
+
+    /// Reads all finished backups as a restore does, and compares the bytes. Returns their number, or what is lacking.
+    pub(super) async fn try_read_back(&self) -> Result<usize, String> {
+        let job = self.job(0).0;
+        let catalog = Catalog::load(&job, Purpose::Reading).await.unwrap();
+        let mut backups = manifest::list(&job.bucket).await.unwrap();
+        backups.retain(|backup| backup.manifest.is_some());
+        for backup in &backups {
+            for file in backup.files(PINS) {
+                let entries = backup.read(&job.bucket, file).await.map_err(|error| error.to_string())?;
+                for pin in entries.into_iter().filter_map(StateEntry::into_pin) {
+                    let (mut reader, mut read) = (Reader::new(&job, &catalog, &pin), HashSet::new());
+                    while let Some(blocks) = reader.next().await.unwrap() {
+                        assert!(blocks.iter().all(|block| self.blocks.borrow()[&block.cid] == block.data));
+                        read.extend(blocks.iter().map(|block| block.cid));
+                    }
+                    reader.lack().map_or(Ok(()), Err)?;
+                    assert_eq!(read.len(), if pin.max_depth == 0 { 1 } else { 4 });
+                }
+            }
+        }
+        Ok(backups.len())
+    }
+
+    pub(super) async fn read_back(&self) -> usize {
+        self.try_read_back().await.unwrap()
+    }
+
+    pub(super) async fn names(&self, folder: &str) -> Vec<String> {
+        self.bucket(0).list(folder).await.unwrap().into_keys().map(|name| format!("{folder}/{name}")).collect()
+    }
+
+    pub(super) async fn stored_bytes(&self) -> u64 {
+        self.bucket(0).list(pack::FOLDER).await.unwrap().values().map(|object| object.size).sum()
+    }
+}
+
+impl Source for World {
+    fn export(&self) -> PageStream<StateEntry, RpcError> {
+        stream::iter([Ok(self.pins.borrow().iter().cloned().map(StateEntry::Pin).collect())]).boxed()
+    }
+
+    async fn records(&self) -> Result<Records> {
+        Ok([("users".to_owned(), vec![1])].into())
+    }
+
+    async fn is_pinned(&self, cid: Cid) -> Result<bool> {
+        Ok(self.pins.borrow().iter().any(|pin| pin.cid == cid))
+    }
+
+    async fn blocks(&self, _: &Pin, cids: &[Cid]) -> Result<Found> {
+        self.reads.set(self.reads.get() + cids.len());
+        let blocks = cids.iter().filter_map(|cid| Some((*cid, self.blocks.borrow().get(cid)?.clone()))).collect();
+        Ok(Found { blocks, failure: None })
+    }
+}

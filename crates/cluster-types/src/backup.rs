@@ -1,0 +1,146 @@
+//! Backups of a cluster: what a peer can be ordered to do with them, and what it reports meanwhile.
+
+use crate::search::PinQuery;
+use crate::{Cid, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// What a peer should do with its backup location.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BackupOrder {
+    /// List the backups.
+    List,
+    /// Make a backup.
+    Create,
+    /// Read and check all backups.
+    Verify,
+    /// Remove old backups, and the content that only they need.
+    Prune {
+        /// How many complete backups stay. `None`: as configured.
+        keep: Option<u32>,
+        /// Whether to report only.
+        is_dry_run: bool,
+    },
+    /// Restore pins with their content.
+    Restore(Box<RestoreOrder>),
+}
+
+/// What to restore, and how. The default is everything in the latest backup.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RestoreOrder {
+    /// The ID of the backup.
+    pub backup: Option<String>,
+    /// Use the latest backup that began at or before this time.
+    pub at: Option<Timestamp>,
+    /// Only the requests that match.
+    pub query: PinQuery,
+    /// Only these CIDs. Empty: all.
+    pub cids: Vec<Cid>,
+    /// Only the requests of this user.
+    pub user: Option<String>,
+    /// Replaces the replication factors of the restored requests.
+    pub replication: Option<i32>,
+    /// Whether to add missing users even to a cluster that has users, or after a search.
+    pub adds_users: bool,
+    /// Whether to report only.
+    pub is_dry_run: bool,
+}
+
+/// A backup of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Backup {
+    /// Its name. IDs sort by time.
+    pub id: String,
+    /// Whether it can be relied on.
+    pub state: BackupState,
+    /// When it began, which is when the pinset was read.
+    pub started_at: Timestamp,
+    /// The number of its pins.
+    pub pins: u64,
+    /// How many of them lack content.
+    pub pins_incomplete: u64,
+    /// The size of the blocks that no earlier backup had.
+    pub uploaded_bytes: u64,
+}
+
+/// Whether a backup can be relied on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupState {
+    /// It has all content of all its pins.
+    Complete,
+    /// No peer had all content of some pins.
+    Incomplete,
+    /// It is running, or was interrupted. It cannot be restored.
+    #[default]
+    Unfinished,
+    /// Something that it had is missing or has changed.
+    Damaged,
+}
+
+/// A line of the answer to a [`BackupOrder`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum BackupReport {
+    /// The work so far. It comes once a second.
+    Progress(BackupTotals),
+    /// A backup that was listed, made, verified or removed, or that is being restored.
+    Backup(Backup),
+    /// A pin that was restored, or that has failed.
+    Pin {
+        /// Its CID.
+        cid: Cid,
+        /// Its name.
+        name: String,
+        /// Empty if it was restored.
+        error: String,
+    },
+    /// An object that is damaged or missing.
+    Object {
+        /// Its path below the backup location.
+        name: String,
+        /// What is wrong.
+        error: String,
+    },
+    /// Something else that the user should know.
+    Note {
+        /// A sentence.
+        text: String,
+    },
+    /// The last line, unless the work has failed.
+    Done(BackupTotals),
+    /// A line of a later version.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The work that was done for a [`BackupOrder`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupTotals {
+    /// Pins that were saved, checked or restored.
+    pub pins: u64,
+    /// Pins that lack content, or could not be restored.
+    pub pins_failed: u64,
+    /// Pins that needed no restore.
+    pub pins_unchanged: u64,
+    /// Pins that were not restored because they have expired.
+    pub pins_expired: u64,
+    /// Users that were restored.
+    pub users: u64,
+    /// The size of the blocks that were uploaded, checked or restored.
+    pub bytes: u64,
+    /// Objects that are damaged or missing.
+    pub objects_damaged: u64,
+    /// The size of the CAR files that were removed.
+    pub removed_bytes: u64,
+}
+
+/// What is wrong with the backups that a peer makes.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupHealth {
+    /// One sentence each, with what to do.
+    pub problems: Vec<String>,
+}

@@ -1,0 +1,113 @@
+//! Backups in a folder: restores into the same cluster, the schedule, and the first version of the format.
+
+use super::{Cluster, Files, cid_of, in_folder, values};
+use crate::crdt_cluster::until;
+use crate::tree;
+use std::fs;
+use std::path::Path;
+
+/// No peer has its content.
+const UNKNOWN: &str = "QmZULkCELmmk5XNfCgTnCyFgAVxBRBXyDHGGMVoLFLiXEN";
+
+fn unpin(cluster: &Cluster, files: &Files) {
+    cluster.ctl(0, &format!("pin rm {}", cid_of(files)));
+    until(&cluster.peers[0], &["--enc", "json", "ipfs", "gc"], |removed| removed.contains("\"key\""));
+}
+
+#[test]
+fn proc_a_search_in_an_earlier_backup_restores_only_what_matches() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    assert!(cluster.peers[0].ctl(&["backup", "restore"]).code != 0);
+    let [wanted, other, kept] = [(1, "report-1"), (2, "photo"), (3, "report-2")]
+        .map(|(seed, name)| cluster.add(seed, 300_000, &format!("--name={name}")));
+    let first = values(&cluster.ctl(0, "--enc json backup create")).remove(0);
+    [&wanted, &other].into_iter().for_each(|files| unpin(&cluster, files));
+    cluster.ctl(0, &format!("pin set --name renamed {}", cid_of(&kept)));
+    cluster.totals("create");
+    let search = format!("restore --name report --match prefix --at {}", first["started_at"].as_str().expect("a time"));
+
+    for refused in ["--name=photo", "--at=2020-01-01", "--at=never", "--name=", "--replication=0", "--backup=x"] {
+        assert!(matches!(cluster.peers[0].ctl(&["backup", "restore", refused]).code, 1 | 2), "{refused}");
+    }
+    assert!(cluster.ctl(3, &format!("backup {search} --replication 2")).contains("use --replication"));
+    assert_eq!(cluster.totals(&format!("{search} --dry-run"))["pins"], 1);
+    assert_eq!(cluster.ctl(0, "pin ls").lines().count(), 1);
+    let totals = cluster.totals(&search);
+
+    assert_eq!([&totals["pins"], &totals["pins_unchanged"]], [1, 1]);
+    let pins = cluster.ctl(0, "pin ls");
+    assert!(pins.lines().count() == 2 && pins.contains("| report-1 |") && pins.contains("| renamed |"), "{pins}");
+    cluster.compare(&wanted);
+}
+
+#[test]
+fn proc_a_damaged_block_is_not_restored_and_a_second_restore_completes_its_pin() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    let files = cluster.add(1, 600_000, "--name=file");
+    cluster.totals("create");
+    unpin(&cluster, &files);
+    let pack =
+        fs::read_dir(folder.path().join("packs")).expect("there").next().expect("a pack").expect("listed").path();
+    let good = fs::read(&pack).expect("read");
+    fs::write(&pack, [&good[..300_000], &[!good[300_000]], &good[300_001..]].concat()).expect("written");
+
+    let failed = cluster.ctl(3, "backup restore");
+
+    assert!(
+        failed.contains(&format!("FAILED {}", cid_of(&files))) && failed.contains("is damaged in packs/"),
+        "{failed}"
+    );
+    fs::write(&pack, good).expect("written");
+    assert_eq!(cluster.totals("restore")["pins"], 1);
+    cluster.compare(&files);
+}
+
+#[test]
+fn proc_health_reports_scheduled_backups_that_fail_or_lack_content() {
+    let home = tempfile::tempdir().expect("a folder");
+    let (folder, schedule) =
+        (home.path().join("disk"), [("CLUSTER_BACKUP_INTERVAL", "1s"), ("CLUSTER_BACKUP_KEEP", "2")]);
+    let variables = [in_folder(&folder), schedule.map(|(name, value)| (name, value.into())).into()].concat();
+    let cluster = Cluster::start("crdt", 1, &variables);
+    let (peer, files) = (&cluster.peers[0], cluster.add(1, 1_000, "--name=file"));
+    until(peer, &["health"], |health| {
+        health.starts_with("degraded") && health.contains("no such folder") && health.contains("backup is late")
+    });
+
+    fs::create_dir(&folder).expect("created");
+    let first = until(peer, &["backup", "ls"], |list| list.contains("| complete |"));
+    until(peer, &["backup", "ls"], |list| list.matches("| complete |").count() == 2 && !list.contains(&first[..29]));
+    until(peer, &["health"], |health| !health.contains("has failed"));
+
+    cluster.ctl(0, &format!("pin add --no-status {UNKNOWN}"));
+    until(peer, &["health"], |health| health.contains("the last backup is incomplete"));
+    drop(cluster);
+    let new = Cluster::start("crdt", 1, &in_folder(&folder));
+    assert!(new.ctl(3, "backup verify").contains("| INCOMPLETE: lacks content of 1 pin | 2 pins |"));
+    assert!(new.ctl(3, "backup restore").contains(&format!("FAILED {UNKNOWN}")));
+    assert!(new.ctl(3, "backup create").contains(&format!("FAILED {UNKNOWN}")));
+    new.ctl(0, &format!("pin rm {UNKNOWN}"));
+    new.compare(&files);
+}
+
+/// It has a file, a sharded file, and the admin `ada`. A tenant has a request for the first file.
+#[test]
+fn proc_a_backup_of_version_1_is_restored() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let archive = fs::File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/formats/1-backup.tar.gz"));
+    tar::Archive::new(flate2::read::GzDecoder::new(archive.expect("there"))).unpack(&folder).expect("unpacked");
+    let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));
+    cluster.totals("verify");
+
+    let reports = values(&cluster.ctl(0, "--enc json backup restore"));
+
+    for (name, seed, bytes) in [("file", 1, 1_000), ("sharded", 2, 3_000)] {
+        let cid = reports.iter().find(|report| report["name"] == name).and_then(|report| report["cid"].as_str());
+        assert!(
+            crate::embedded::get(&cluster.peers[0], &format!("/ipfs/{}", cid.expect(name))) == tree::bytes(seed, bytes)
+        );
+    }
+    assert!(cluster.ctl(0, "--force-http --basic-auth ada:pw --owner ann pin ls").contains("| anns |"));
+}

@@ -1,0 +1,62 @@
+//! A real Kubo reads a backup alone, and is the node of a peer that makes and restores one.
+
+use super::{Cluster, expect, in_folder, start};
+use crate::peer::{CtlRun, Peer};
+use crate::place::Place;
+use crate::repairs::manual::Procedure;
+use cluster_testkit::RealKubo;
+use serde_json::json;
+use std::path::Path;
+use std::process::Command;
+
+fn compare(kubo: &RealKubo, files: &super::Files) {
+    kubo.run(&["repo", "gc"]);
+    for (path, bytes) in files {
+        let read = kubo.command(&["cat", "--offline", &path.replace("%20", " ")]).output().expect("ipfs runs");
+        assert!(read.stdout == *bytes, "{path}: {}", String::from_utf8_lossy(&read.stderr));
+    }
+}
+
+fn peer_of(kubo: &RealKubo, backups: &Path) -> (Peer, Place) {
+    let place = Place::new(&[], "127.0.0.1");
+    place.configure(&[], |file| file["ipfs_connector"]["ipfshttp"]["node_multiaddress"] = json!(kubo.api()));
+    let peer = start(place.path(), &in_folder(backups));
+    crate::crdt_cluster::can_choose(&peer, 1);
+    (peer, place)
+}
+
+#[test]
+fn proc_a_backup_goes_from_embedded_nodes_to_a_peer_with_kubo_and_on_to_kubo_alone() {
+    let Some(kubo) = RealKubo::start("none") else { return };
+    let [first, second] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let old = Cluster::start("crdt", 3, &in_folder(first.path()));
+    let files = old.fill();
+    old.totals("create");
+    drop(old);
+
+    let (peer, _place) = peer_of(&kubo, first.path());
+    expect(0, peer.ctl(&["backup", "restore", "--replication=1"]));
+    compare(&kubo, &files);
+
+    // The next backup must read all content from this Kubo.
+    std::fs::rename(first.path(), second.path()).expect("moved");
+    std::fs::create_dir(first.path()).expect("created");
+    let id = expect(0, peer.ctl(&["backup", "create"])).stdout[..29].to_owned();
+    let alone = RealKubo::start("none").expect("a Kubo");
+    let (steps, program) =
+        (Procedure::of("backup.md", "Reading a backup with Kubo alone", 3), RealKubo::program().expect("a Kubo"));
+    for step in [2, 3] {
+        let script = steps
+            .block(step)
+            .replace("ipfs ", &format!("'{}' ", program.display()))
+            .replace("/ID/", &format!("/{id}/"));
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-c", &script])
+            .current_dir(first.path())
+            .env("IPFS_PATH", alone.folder())
+            .env("IPFS_TELEMETRY", "off");
+        expect(0, CtlRun::of(&mut shell));
+    }
+    compare(&alone, &files);
+}
