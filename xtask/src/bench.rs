@@ -7,6 +7,7 @@
 //! that, two crdt peers and three raft peers are measured, only with our program.
 
 mod adds;
+mod backup;
 mod churn;
 mod cluster;
 mod content;
@@ -73,8 +74,8 @@ struct Options {
 
 /// The parts that can be measured separately: one peer, two peers with crdt, three peers with raft, adds, searches, the
 /// cost of what is derived from pins, the removal of a peer, a large pinset that keeps changing, with crdt and with
-/// raft, checks of copies, the pages of tenants, content on long links, the gateway, and many idle peers.
-const PARTS: [&str; 14] = [
+/// raft, checks of copies, the pages of tenants, content on long links, the gateway, many idle peers, and backups.
+const PARTS: [&str; 15] = [
     "peer",
     "crdt",
     "raft",
@@ -89,6 +90,7 @@ const PARTS: [&str; 14] = [
     "links",
     "gateway",
     "fleet",
+    "backup",
 ];
 
 impl Options {
@@ -206,6 +208,9 @@ pub(crate) fn bench(args: impl Iterator<Item = String>) -> Result<()> {
     if options.wants("scrub") {
         columns[0].extend(scrub::measure(&contestants[0])?);
     }
+    if options.wants("backup") {
+        columns[0].extend(backup::measure(&contestants[0])?);
+    }
     if options.wants("tenants") {
         columns[0].extend(tenants::measure(&contestants[0], options.tenant_pins)?);
     }
@@ -236,7 +241,7 @@ pub(crate) fn isolated(args: impl Iterator<Item = String>) -> Result<()> {
 /// Builds the tools, and the optimized program unless another one is measured. Returns the tools and that program.
 fn build(options: &Options) -> Result<(Tools, PathBuf)> {
     // These parts need no tools.
-    if !matches!(options.only.as_deref(), Some("scrub" | "tenants" | "links" | "gateway" | "fleet")) {
+    if !matches!(options.only.as_deref(), Some("scrub" | "tenants" | "links" | "gateway" | "fleet" | "backup")) {
         cargo(&["build", "--release", "--locked", "-p", "cluster-testkit", "--examples"], &[])?;
     }
     let examples = target_folder().join("release/examples");

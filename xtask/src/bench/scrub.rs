@@ -47,13 +47,13 @@ pub(super) fn measure(contestant: &Contestant) -> Result<Vec<Figure>> {
     Ok(figures)
 }
 
-fn ctl(peer: &Peer) -> Command {
+pub(super) fn ctl(peer: &Peer) -> Command {
     let mut command = Command::new(peer.service.with_file_name("ipfs-cluster-ctl"));
     command.args(["--host", &multiaddr(&peer.api)]);
     command
 }
 
-fn output(command: &mut Command) -> Result<String> {
+pub(super) fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("cannot run {command:?}"))?;
     ensure!(output.status.success(), "{command:?} ended with {}", output.status);
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
