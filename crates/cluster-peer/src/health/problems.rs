@@ -5,7 +5,7 @@ use super::{Health, REPORT_TIMEOUT};
 use crate::cluster::REMOVED;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
-use cluster_component::rpc::{Cluster, IPFSConnector, PinTracker, Target};
+use cluster_component::rpc::{Backups, Cluster, IPFSConnector, PinTracker, Target};
 use cluster_core::allocate::facts::{Facts, Reach};
 use cluster_core::allocate::plan::is_crowded;
 use cluster_types::Condition::{self, Critical, Degraded};
@@ -100,10 +100,17 @@ impl Health {
     pub(super) async fn warnings(&self, facts: &Facts) -> Problems {
         let asked = facts.up().filter(|peer| self.matters(peer).unwrap_or(true));
         let ask = |peer: PeerId| async move {
-            let (full, scrub, of_node) = futures::join!(self.fullness(peer), self.late_scrub(peer), self.of_node(peer));
-            full.into_iter().chain(scrub).chain(of_node)
+            let (full, scrub, of_node, backups) =
+                futures::join!(self.fullness(peer), self.late_scrub(peer), self.of_node(peer), self.backups(peer));
+            full.into_iter().chain(scrub).chain(of_node).chain(backups)
         };
         join_all(asked.copied().map(ask)).await.into_iter().flatten().collect()
+    }
+
+    async fn backups(&self, peer: PeerId) -> Problems {
+        let asking = self.rpc.call::<Backups::Health>(Target::Peer(peer), ());
+        let health = in_time(&*self.clock, REPORT_TIMEOUT, asking).await.and_then(Result::ok).unwrap_or_default();
+        self.reported_by(peer, &health.problems)
     }
 
     async fn late_scrub(&self, peer: PeerId) -> Option<(Condition, String)> {
@@ -116,6 +123,10 @@ impl Health {
     async fn of_node(&self, peer: PeerId) -> Problems {
         let asking = self.rpc.call::<IPFSConnector::Warnings>(Target::Peer(peer), ());
         let warnings = in_time(&*self.clock, REPORT_TIMEOUT, asking).await.and_then(Result::ok).unwrap_or_default();
+        self.reported_by(peer, &warnings)
+    }
+
+    fn reported_by(&self, peer: PeerId, warnings: &[String]) -> Problems {
         let problem = |text: &String| (Degraded, format!("at {}, {text:.WARNING_CHARS_MAX$}", self.title(&peer)));
         warnings.iter().take(WARNINGS_MAX).map(problem).collect()
     }
