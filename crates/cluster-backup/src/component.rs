@@ -120,6 +120,9 @@ impl BackupComponent {
             BackupOrder::Create => {
                 // A peer that is still receiving the pinset would save a part of it as the whole.
                 rpc.call::<Cluster::Ready>(Target::Local, ()).await?;
+                if self.status().last_backup.is_some() {
+                    location::check_is_mounted(&self.config)?;
+                }
                 let backup = create::run(job, &Members::new(rpc.clone())).await?;
                 tracing::info!(id = backup.id, state = ?backup.state, pins = backup.pins, bytes = backup.uploaded_bytes, "backup finished");
                 self.remember(|status| status.last_backup = Some(backup.started_at));

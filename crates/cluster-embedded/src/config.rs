@@ -165,18 +165,21 @@ impl ComponentConfig for EmbeddedConfig {
             if !std::path::Path::new(path).is_absolute() {
                 return wrong("disks", format!("embedded.disks, entry {number}: path must be absolute, not {path:?}"));
             }
-            if Size::parse_or_zero(capacity).is_none() {
+            // A few bytes are probably a share without its sign.
+            if matches!(Size::parse_or_zero(capacity), None | Some(Size::Bytes(1..1_000_000))) {
                 let text = format!(
-                    "embedded.disks, entry {number}: capacity is not a size: {capacity:?} (such as 4TB, 90% or 0)"
+                    "embedded.disks, entry {number}: capacity is not a size of 1MB or more: {capacity:?} (such as 4TB, 90% or 0)"
                 );
                 return wrong("disks", text);
             }
         }
-        if Size::parse_or_zero(&self.storage_max).is_none() || self.emptied().all(|is_emptied| is_emptied) {
-            let text = format!(
-                "embedded.storage_max is not a size: {:?} (such as 10GB, 500GiB or 90%; 0 only if one of the disks has a capacity)",
-                self.storage_max
-            );
+        if self.emptied().all(|is_emptied| is_emptied) {
+            let text = "embedded.storage_max can be 0 only if one of embedded.disks has a capacity above 0";
+            return wrong("storage_max", text.into());
+        }
+        if Size::parse_or_zero(&self.storage_max).is_none() {
+            let text =
+                format!("embedded.storage_max is not a size: {:?} (such as 10GB, 500GiB or 90%)", self.storage_max);
             return wrong("storage_max", text);
         }
         if self.storage_reserved != "0" && Size::parse(&self.storage_reserved).is_none() {

@@ -126,7 +126,10 @@ fn claim(disk: &Path, id: &[u8], is_known: bool, accept: Accept) -> Result<Marke
     if found.as_ref().is_none_or(|found| found.trim_ascii() != id.trim_ascii()) {
         match &found {
             _ if has_blocks && accept == Accept::AnyBlocks => drop(found.as_ref().map(|_| lock()).transpose()?),
-            Some(_) => return Err(format!("{} is that of another peer", path.display())),
+            Some(_) => {
+                let advice = "if that peer is lost, `ipfs-cluster-service embedded rebuild` takes over its blocks";
+                return Err(format!("{} is that of another peer; {advice}", path.display()));
+            }
             None if is_known || has_blocks => return Err(format!("{} is missing", path.display())),
             None if !disk.is_dir() => return Err("the folder does not exist".into()),
             None => {}
@@ -169,8 +172,8 @@ impl Node {
         let failure = self.own.emptying_failure.lock().as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
         let text = |(disk, state)| match state {
             DiskState::Lost(reason) => format!(
-                "the disk {disk} cannot be used ({reason}), so its blocks are fetched from other peers: mount, replace or \
-                 remove it, and restart the peer"
+                "the disk {disk} cannot be used ({reason}), so its blocks count as missing here: mount it, or if it is \
+                 broken replace or remove it, and restart the peer"
             ),
             DiskState::Unwritable(reason) => format!("the disk {disk} gets no new blocks ({reason}): check it"),
             DiskState::Emptying(0) => format!("the disk {disk} is empty: remove it from ipfs_connector.embedded.disks"),

@@ -26,6 +26,17 @@ pub(crate) fn open(config: &BackupConfig) -> Result<Bucket> {
     Ok(Bucket::new(store, &config.location))
 }
 
+/// Fails if a folder in which this peer has made a backup has none now. It is probably an empty mount point.
+pub(crate) fn check_is_mounted(config: &BackupConfig) -> Result<()> {
+    match config.parsed_location() {
+        Some(Location::Folder(path)) if !path.join("backups").is_dir() => Err(Error::Invalid(format!(
+            "the earlier backups are not in {0}: mount their disk, or to begin again, create the folder {0}/backups",
+            path.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// The folder is not created: if it is missing, its disk may not be mounted.
 fn folder(path: &Path) -> Result<Arc<dyn ObjectStore>, String> {
     if !path.is_dir() {

@@ -3,7 +3,7 @@
 
 use super::singles::Singles;
 use crate::node::Node;
-use crate::store::BlockError;
+use crate::store::{BlockError, check_names};
 use crate::swarm::Purpose;
 use crate::transfer::{SILENCE_MAX, Transfer};
 use bytes::Bytes;
@@ -36,6 +36,8 @@ pub(crate) struct Reading {
     transfer: Option<Box<(Transfer, OwnedSemaphorePermit)>>,
     /// Set after the first missing block.
     singles: Option<Box<Singles>>,
+    /// Whether the node was full, or its disk has failed.
+    cannot_store: bool,
 }
 
 /// Fetches for a reader of all files below a root, who asks for one after the other, by a walk of its own.
@@ -54,7 +56,7 @@ impl Node {
 
 impl Reading {
     pub(crate) fn of(top: Cid) -> Self {
-        Self { top, holder: None, transfer: None, singles: None }
+        Self { top, holder: None, transfer: None, singles: None, cannot_store: false }
     }
 
     /// Returns a block, and fetches it if necessary. `wants` is what the reader needs, beginning with this block.
@@ -83,23 +85,35 @@ impl Reading {
             return Err(ConnectorError::NotFound(text));
         }
         let fetching = Box::pin(async {
-            // A collection must not remove the block before it is read.
-            let _lease = node.store.lease_below(*cid);
-            match &node.archive {
-                Some(archive) if archive.bring(cid).await => {}
-                _ => self.bring(node, cid, wants).await?,
+            if !self.cannot_store {
+                match self.store_and_read(node, cid, wants).await {
+                    Ok(Some(data)) => return Ok(data),
+                    // Its disk has just failed.
+                    Ok(None) => {}
+                    Err(ConnectorError::Full(_) | ConnectorError::Unavailable(_)) => self.cannot_store = true,
+                    Err(error) => return Err(error),
+                }
             }
-            let read = || node.blocking(move |node| node.read_stored(&cid));
-            if let Some(data) = read().await? {
-                return Ok(data);
-            }
-            // Its disk has just failed, or had failed unnoticed. Another one gets it now.
-            self.bring(node, cid, std::iter::empty()).await?;
-            read().await?.ok_or_else(|| BlockError::Damaged(*cid).into())
+            pass_through(node, cid, self.top).await
         });
         let span = node.config.ipfs_request_timeout.get();
         let late = || Err(ConnectorError::Stalled(format!("block {cid} did not come within {} s", span.as_secs())));
         in_time(&*node.clock, span, fetching).await.unwrap_or_else(late)
+    }
+
+    async fn store_and_read(
+        &mut self,
+        node: &Arc<Node>,
+        cid: Cid,
+        wants: impl Iterator<Item = Want> + Send,
+    ) -> Result<Option<Bytes>, ConnectorError> {
+        // A collection must not remove the block before it is read.
+        let _lease = node.store.lease_below(*cid);
+        match &node.archive {
+            Some(archive) if archive.bring(cid).await => {}
+            _ => self.bring(node, cid, wants).await?,
+        }
+        node.blocking(move |node| node.read_stored(&cid)).await
     }
 
     /// Returns when the block is stored.
@@ -186,11 +200,7 @@ impl Reading {
             let arrivals = tokio::select! {
                 biased;
                 arrivals = in_time(&*node.clock, patience, singles.next()).map(|next| next?.ok()) => arrivals,
-                () = node.sources.nobody_has(&cid), if node.gives_up && patience.is_none() => {
-                    // Clients recognize a missing block by "not found", or by the last words.
-                    let text = format!("block was not found at any connected member of the cluster: ipld: could not find {cid}");
-                    return Err(ConnectorError::NotFound(text));
-                }
+                () = node.sources.nobody_has(&cid), if node.gives_up && patience.is_none() => return Err(at_no_member(cid)),
             };
             let Some(arrivals) = arrivals else { break };
             singles.store(&arrivals).await?;
@@ -202,6 +212,24 @@ impl Reading {
         self.singles = Some(singles);
         Ok(())
     }
+}
+
+/// Fetches one block for a reader, without storing it.
+async fn pass_through(node: &Arc<Node>, cid: Cid, top: Cid) -> Result<Bytes, ConnectorError> {
+    // The request comes first, because the answers of the members refer to it.
+    let block = tokio::select! {
+        biased;
+        (block, _) = node.sources.get(&cid, top, Purpose::Read, &*node.clock) => [(*cid, block.data)],
+        () = node.sources.nobody_has(&cid), if node.gives_up => return Err(at_no_member(cid)),
+    };
+    node.blocking(move |_| check_names(&block).map(|()| block[0].1.clone())).await
+}
+
+/// Clients recognize a missing block by "not found", or by the last words.
+fn at_no_member(cid: Cid) -> ConnectorError {
+    ConnectorError::NotFound(format!(
+        "block was not found at any connected member of the cluster: ipld: could not find {cid}"
+    ))
 }
 
 /// Bitswap needs one round trip less for a single block.

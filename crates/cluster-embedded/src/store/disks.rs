@@ -215,7 +215,14 @@ impl Disks {
             }
         }
         self.refusals.fetch_add(1, Ordering::Relaxed);
-        Err(refusal.ok_or_else(no_disk)?)
+        Err(match refusal.ok_or_else(no_disk)? {
+            BlockError::Full(_) if self.all.len() > 1 => BlockError::Full(
+                "the embedded IPFS node is full on all its disks: free space on one, raise its capacity, add one, or unpin \
+                 and run `ipfs-cluster-ctl ipfs gc`"
+                    .into(),
+            ),
+            error => error,
+        })
     }
 
     /// Chooses a disk for `coming` bytes that replace others, and so can exceed its limits. They take only what is free on
@@ -233,9 +240,18 @@ impl Disks {
         if let [only] = &self.all[..] {
             return only.room.most(held[0]);
         }
-        let most = |(disk, held): (&Disk, &u64)| match disk.fault() {
-            None => disk.room.most(*held).unwrap_or(*held),
-            Some(_) => *held,
+        // Folders on one device share its free space.
+        let mut spare = HashMap::new();
+        let most = |(disk, &held): (&Disk, &u64)| {
+            let (None, Ok(most), Ok((device, bytes))) =
+                (disk.fault(), disk.room.most(held), disk.room.spare_on_device())
+            else {
+                return held;
+            };
+            let spare = spare.entry(device).or_insert(bytes);
+            let more = most.saturating_sub(held).min(*spare);
+            *spare -= more;
+            most.min(held) + more
         };
         Ok(self.all.iter().zip(held).map(most).fold(0, u64::saturating_add))
     }

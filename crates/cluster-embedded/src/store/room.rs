@@ -3,6 +3,7 @@
 
 use super::error::BlockError;
 use cluster_component::tasks::blocking;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -93,6 +94,13 @@ impl Room {
     /// The free bytes on the device. A collection can also use the reserved ones, because it frees more than it takes.
     pub(super) fn on_device(&self) -> Result<u64, BlockError> {
         Ok(self.measure()?.free)
+    }
+
+    /// The ID of the device, and the bytes that blocks can still take there.
+    pub(super) fn spare_on_device(&self) -> Result<(u64, u64), BlockError> {
+        let Measured { free, reserved, .. } = self.measure()?;
+        let folder = blocking(|| std::fs::metadata(&self.folder)).map_err(|e| BlockError::io(&self.folder, &e))?;
+        Ok((folder.dev(), free.saturating_sub(reserved)))
     }
 
     /// The most bytes that blocks can take on the device, if those that are there take `held` bytes.

@@ -128,6 +128,16 @@ async fn an_existing_node_fills_added_disks_up_to_their_capacities() {
 }
 
 #[tokio::test]
+async fn folders_on_one_file_system_share_its_space() {
+    let shelf = Shelf::new();
+    let most = async |config| filled(config, 0).await.node.repo_stat().await.expect("known").storage_max;
+
+    let (one, three) = (most(shelf.config("100%", &[])).await, most(shelf.config("100%", &["100%"; 2])).await);
+
+    assert!(three < one + one / 2, "{three} of {one}");
+}
+
+#[tokio::test]
 async fn a_disk_that_is_away_costs_only_its_blocks_and_they_count_again_when_it_is_back() {
     let (shelf, capacities) = (Shelf::new(), ["20MB"; 3]);
     let made = filled(shelf.config("0", &capacities), 12).await;

@@ -115,7 +115,9 @@ impl Health {
         let pinsets: BTreeMap<PeerId, PinsetState> = present.iter().copied().zip(pinsets).collect();
         let health = |peer: PeerId| {
             let is_present = present.contains(&peer);
-            let space = self.monitor.latest_for("freespace", &peer);
+            // A full peer stops reporting its space.
+            let space =
+                self.monitor.latest_for("freespace", &peer).filter(|space| !space.is_expired(self.clock.now().wall));
             let heard = self.monitor.latest_for("ping", &peer).map(|ping| ping.received_at);
             MemberHealth {
                 peer: Some(peer),

@@ -2,7 +2,9 @@
 
 use crate::crdt_cluster::{can_choose, talkative, until};
 use crate::embedded::{add, get, get_at};
+use crate::peer::service;
 use crate::place::Place;
+use crate::transfers::{add_at, cluster};
 use crate::tree;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -66,6 +68,20 @@ fn proc_no_read_fails_when_one_of_three_disks_does_and_only_its_blocks_are_fetch
     (1..).zip(&paths).for_each(|(seed, path)| assert!(get(&peer, path) == tree::bytes(seed, FILE_BYTES)));
     let stored: u64 = [0, 2].iter().flat_map(|at| segments(disks[*at].path()).into_values()).sum();
     assert_eq!(stored / FILE_BYTES as u64, FILES + 1, "each block is stored once");
+}
+
+#[test]
+fn proc_a_peer_without_room_passes_on_the_content_of_another() {
+    let (places, peers) = cluster(&[&service, &service], |file| {
+        let is_second = file["cluster"]["peer_addresses"].as_array().is_some_and(|others| !others.is_empty());
+        file["ipfs_connector"]["embedded"]["storage_max"] = json!(if is_second { "1MB" } else { "90%" });
+    });
+    let content = tree::bytes(1, 5_000_000);
+    let cid = add_at(&peers[0], &places[..1], &content);
+
+    for _ in 0..2 {
+        assert!(get(&peers[1], &format!("/ipfs/{cid}")) == content);
+    }
 }
 
 /// Ends the readers, also if the test fails.

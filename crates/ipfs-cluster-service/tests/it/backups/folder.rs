@@ -42,6 +42,24 @@ fn proc_a_search_in_an_earlier_backup_restores_only_what_matches() {
 }
 
 #[test]
+fn proc_no_backup_is_written_to_the_empty_mount_point_of_earlier_ones() {
+    let home = tempfile::tempdir().expect("a folder");
+    let (folder, away) = (home.path().join("disk"), home.path().join("away"));
+    fs::create_dir(&folder).expect("created");
+    let cluster = Cluster::start("crdt", 1, &in_folder(&folder));
+    cluster.add(1, 1_000, "--name=file");
+    cluster.totals("create");
+    fs::rename(&folder, away).and_then(|()| fs::create_dir(&folder)).expect("moved");
+
+    assert_ne!(cluster.peers[0].ctl(&["backup", "create"]).code, 0);
+
+    assert!(fs::read_dir(&folder).expect("listed").next().is_none());
+    until(&cluster.peers[0], &["health"], |health| health.contains("mount their disk"));
+    fs::create_dir(folder.join("backups")).expect("created");
+    assert_eq!(cluster.totals("create")["pins"], 1);
+}
+
+#[test]
 fn proc_a_damaged_block_is_not_restored_and_a_second_restore_completes_its_pin() {
     let folder = tempfile::tempdir().expect("a folder");
     let cluster = Cluster::start("crdt", 1, &in_folder(folder.path()));

@@ -98,7 +98,7 @@ fn proc_a_lone_peer_names_the_missing_network_and_public_enables_it() {
 
     assert!(host.up(&["up", "--public"], "").text().contains("embedded node, in the public IPFS network"));
     let swarm = &read(host.service_json())["ipfs_connector"]["embedded"]["swarm"];
-    assert_eq!((&swarm["enabled"], swarm["bootstrap"].as_array().map(Vec::len)), (&true.into(), Some(4)));
+    assert_eq!((&swarm["enabled"], swarm["bootstrap"].as_array().map(Vec::len)), (&true.into(), Some(7)));
 }
 
 #[test]
