@@ -112,7 +112,7 @@ fn build() -> Result<()> {
 
 /// Writes the pages that are generated from the code. Tests fail if these are out of date.
 pub(crate) fn docs() -> Result<()> {
-    page("docs/config.md", &["ipfs-cluster-service", "--", "config", "reference"])?;
+    page("docs/reference/config.md", &["ipfs-cluster-service", "--", "config", "reference"])?;
     page("docs/openapi.json", &["ipfs-cluster-service", "--", "config", "openapi"])
 }
 

@@ -88,7 +88,7 @@ fn install(programs: &Path, prefix: &Path) -> Result<()> {
         })
     })?;
     run(Command::new("gzip").args(["-9", "--no-name", "--recursive"]).arg(share.join("man")))?;
-    let pages = fs::read_dir("docs")?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    let pages = files_below(Path::new("docs"))?;
     let others = ["README.md", "CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT", "deploy/README.md"].map(PathBuf::from);
     for page in pages.into_iter().chain(others) {
         copy(&page, &share.join("doc/ipfs-cluster").join(&page), 0o644)?;
@@ -96,6 +96,17 @@ fn install(programs: &Path, prefix: &Path) -> Result<()> {
     copy("deploy/systemd/ipfs-cluster.service", &prefix.join("lib/systemd/system/ipfs-cluster.service"), 0o644)?;
     // Folders and pages got their modes from the umask.
     run(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(prefix)).map(drop)
+}
+
+fn files_below(path: &Path) -> Result<Vec<PathBuf>> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let mut files = Vec::new();
+    for entry in fs::read_dir(path)? {
+        files.extend(files_below(&entry?.path())?);
+    }
+    Ok(files)
 }
 
 fn write_deb(prefix: &Path, root: &Path, architecture: &str, out: &Path) -> Result<PathBuf> {

@@ -33,7 +33,7 @@ pub struct IpfsProxyConfig {
     /// `pin ls` without a type includes indirect pins, and errors have only Kubo's text. Default `false`.
     #[serde(skip_serializing_if = "is_false")]
     pub like_kubo: bool,
-    /// Which [users](security.md#who-must-log-in) guard the proxy: `section` (none), `cluster`, `any` or `required`.
+    /// Which [users](../operations/security.md#who-must-log-in) guard the proxy: `section` (none), `cluster`, `any` or `required`.
     /// Default `cluster`; `up` writes `any`.
     #[serde(skip_serializing_if = "Login::is_default")]
     pub login: Login,

@@ -227,7 +227,7 @@ pub(crate) struct Daemon {
 pub(crate) enum Config {
     /// Report all errors with their line numbers; exit with 1 if there are any
     Check,
-    /// Print the reference of all keys (docs/config.md)
+    /// Print the reference of all keys (docs/reference/config.md)
     #[command(hide = true)]
     Reference,
     /// Print the OpenAPI description of the REST API (docs/openapi.json)

@@ -73,7 +73,7 @@ pub struct ApiConfig<K: Kind> {
     /// `admin`).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub users: BTreeMap<String, UserConfig>,
-    /// Which [users](security.md#who-must-log-in) guard this API: `section`, `cluster`, `any` or `required`. Default
+    /// Which [users](../operations/security.md#who-must-log-in) guard this API: `section`, `cluster`, `any` or `required`. Default
     /// `cluster`; `up` writes `any`.
     #[serde(skip_serializing_if = "Login::is_default")]
     pub login: Login,

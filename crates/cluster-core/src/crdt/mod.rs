@@ -1,4 +1,4 @@
-//! The CRDT replica: an observed-remove set whose additions have permanent names. `docs/replication.md` has the rules.
+//! The CRDT replica: an observed-remove set whose additions have permanent names. `docs/design/replication.md` has the rules.
 //!
 //! Reading order: [`set`] (the set, its log and its merge), [`replica`] (the state machine that a peer runs), [`keys`]
 //! (the layout on disk). [`bridge`] shows the set to peers of the reference and of earlier versions, as their Merkle

@@ -1,5 +1,5 @@
 //! The slots that a request needs for its body and its response. They bound the memory of the process, so all routes
-//! of all ports share them. `docs/limits.md` has the numbers too.
+//! of all ports share them. `docs/reference/limits.md` has the numbers too.
 
 use super::body::{ResponseBody, buffered};
 use super::remote::Remote;

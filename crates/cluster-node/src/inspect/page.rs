@@ -1,4 +1,4 @@
-//! The reference page of all keys: `docs/config.md`.
+//! The reference page of all keys: `docs/reference/config.md`.
 
 use super::{Visit, each};
 use cluster_component::config::{ComponentConfig, Document, Environment, section_path};
@@ -7,7 +7,7 @@ use std::any::type_name;
 /// For each field of a configuration: its struct, its name, its type, and its meaning. `build.rs` collects them.
 static FIELDS: &[(&str, &str, &str, &str)] = include!(concat!(env!("OUT_DIR"), "/fields.rs"));
 
-/// Returns the reference page of all keys, as Markdown: `docs/config.md`.
+/// Returns the reference page of all keys, as Markdown: `docs/reference/config.md`.
 #[must_use]
 pub fn page() -> String {
     struct Page(String);
@@ -93,7 +93,7 @@ mod tests {
     fn the_page_of_all_keys_is_current_and_explains_each() {
         let page = super::page();
         assert!(!page.contains("` |  |"), "a field of a configuration has no comment");
-        let written = include_str!("../../../../docs/config.md");
-        assert!(written == page, "docs/config.md is stale: run `cargo xtask docs`");
+        let written = include_str!("../../../../docs/reference/config.md");
+        assert!(written == page, "docs/reference/config.md is stale: run `cargo xtask docs`");
     }
 }

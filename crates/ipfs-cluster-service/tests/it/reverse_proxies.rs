@@ -252,7 +252,8 @@ fn proc_uploads_arrive_whole_through_traefik() {
 
 #[test]
 fn proc_uploads_arrive_whole_through_nginx_by_default_and_as_in_the_manual() {
-    let manual = include_str!("../../../../docs/production.md").split("```nginx").nth(1).expect("an example");
+    let manual =
+        include_str!("../../../../docs/operations/production.md").split("```nginx").nth(1).expect("an example");
     let default = "location / { proxy_pass http://127.0.0.1:9094; client_max_body_size 0; }";
     for location in [default, manual.split("```").next().expect("its end")] {
         check_real("nginx", |command, folder, ports| {

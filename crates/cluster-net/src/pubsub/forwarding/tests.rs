@@ -113,7 +113,7 @@ fn followers_that_reach_only_three_members_hear_each_other() {
     assert_eq!(Network::new(200, 0, |one, _| one < 3).spread(100, 1, &[]).0.len(), 200);
 }
 
-/// The figure is in "Sizing" of docs/production.md.
+/// The figure is in "Sizing" of docs/operations/production.md.
 #[test]
 fn a_thousand_peers_with_a_hundred_connections_get_at_most_27_copies_each() {
     let network = Network::new(1_000, 0, |one, other| noise(one, other).is_multiple_of(10));

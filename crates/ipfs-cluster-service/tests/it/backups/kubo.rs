@@ -43,8 +43,10 @@ fn proc_a_backup_goes_from_embedded_nodes_to_a_peer_with_kubo_and_on_to_kubo_alo
     std::fs::create_dir(first.path()).expect("created");
     let id = expect(0, peer.ctl(&["backup", "create"])).stdout[..29].to_owned();
     let alone = RealKubo::start("none").expect("a Kubo");
-    let (steps, program) =
-        (Procedure::of("backup.md", "Reading a backup with Kubo alone", 3), RealKubo::program().expect("a Kubo"));
+    let (steps, program) = (
+        Procedure::of("operations/backup.md", "Reading a backup with Kubo alone", 3),
+        RealKubo::program().expect("a Kubo"),
+    );
     for step in [2, 3] {
         let script = steps
             .block(step)

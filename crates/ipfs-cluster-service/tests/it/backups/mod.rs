@@ -1,4 +1,4 @@
-//! docs/backup.md: clusters are backed up to a real S3 server or to a folder, and restored. Each test ends by comparing
+//! docs/operations/backup.md: clusters are backed up to a real S3 server or to a folder, and restored. Each test ends by comparing
 //! all bytes.
 
 mod bucket;

@@ -1,4 +1,4 @@
-//! docs/integrity.md: what a garbage collection keeps, and when it is refused.
+//! docs/design/integrity.md: what a garbage collection keeps, and when it is refused.
 
 use super::Cluster;
 use crate::crdt_cluster::until;

@@ -1,4 +1,4 @@
-//! docs/integrity.md: damage at a real Kubo shows at every pin that it affects.
+//! docs/design/integrity.md: damage at a real Kubo shows at every pin that it affects.
 
 use crate::crdt_cluster::until;
 use crate::peer::Peer;

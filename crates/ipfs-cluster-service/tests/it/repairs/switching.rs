@@ -1,4 +1,4 @@
-//! docs/kubo.md: a peer switches from the embedded node to a real Kubo, and back.
+//! docs/start/kubo.md: a peer switches from the embedded node to a real Kubo, and back.
 
 use super::Cluster;
 use super::manual::Procedure;
@@ -14,7 +14,7 @@ fn use_section(cluster: &Cluster, section: &str) {
 }
 
 fn to_kubo(cluster: &mut Cluster, kubo: &RealKubo) {
-    let switch = Procedure::of("kubo.md", "From the embedded node to Kubo", 7);
+    let switch = Procedure::of("start/kubo.md", "From the embedded node to Kubo", 7);
     let special = cluster.attempt(0, &switch.script(2, &[]));
     assert_eq!((special.code, special.stdout.as_str()), (0, ""), "{special:?}");
 
@@ -47,7 +47,7 @@ fn to_kubo(cluster: &mut Cluster, kubo: &RealKubo) {
 }
 
 fn to_embedded(cluster: &mut Cluster, kubo: RealKubo) {
-    let switch = Procedure::of("kubo.md", "From Kubo to the embedded node", 5);
+    let switch = Procedure::of("start/kubo.md", "From Kubo to the embedded node", 5);
     cluster.stop(0);
     use_section(cluster, switch.block(2));
     cluster.edit(0, |file| file["api"]["gateway"]["listen_multiaddress"] = "/ip4/127.0.0.1/tcp/0".into());

@@ -1,4 +1,4 @@
-//! docs/integrity.md: `verify` finds a damaged copy, and repairs it or says that it cannot.
+//! docs/design/integrity.md: `verify` finds a damaged copy, and repairs it or says that it cannot.
 
 use super::Cluster;
 use crate::crdt_cluster::until;
