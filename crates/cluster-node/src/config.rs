@@ -92,6 +92,17 @@ pub struct Configuration {
     pub warnings: Vec<String>,
 }
 
+/// Why the configuration of a folder could not be loaded.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LoadError {
+    /// The file or a variable is missing or invalid.
+    #[error(transparent)]
+    Invalid(#[from] ConfigError),
+    /// The file names a URL, from which no configuration could be fetched.
+    #[error(transparent)]
+    Source(#[from] source::SourceError),
+}
+
 impl Configuration {
     /// Returns a new configuration with the defaults and a random secret.
     #[must_use]
@@ -134,7 +145,7 @@ impl Configuration {
     ///
     /// # Errors
     /// When the file is missing or is invalid; the text says what to do.
-    pub fn load(folder: &Folder, environment: &Environment) -> Result<Self, ConfigError> {
+    pub fn load(folder: &Folder, environment: &Environment) -> Result<Self, LoadError> {
         Self::load_document(folder, environment).map(|(configuration, _)| configuration)
     }
 
@@ -143,7 +154,7 @@ impl Configuration {
     ///
     /// # Errors
     /// As [`load`](Self::load).
-    pub fn load_to_start(folder: &Folder, environment: &Environment) -> Result<Self, ConfigError> {
+    pub fn load_to_start(folder: &Folder, environment: &Environment) -> Result<Self, LoadError> {
         let (configuration, fetched) = Self::load_document(folder, environment)?;
         if configuration.cluster.secret.bytes().is_none() {
             tracing::warn!("cluster.secret: {NO_SECRET}");
@@ -171,7 +182,7 @@ impl Configuration {
     fn load_document(
         folder: &Folder,
         environment: &Environment,
-    ) -> Result<(Self, Option<(String, Document)>), ConfigError> {
+    ) -> Result<(Self, Option<(String, Document)>), LoadError> {
         let mut text = read_file(folder).map_err(|e| ConfigError::new("", e))?;
         let mut document = Document::parse(&text)?;
         let environment = &with_variable_files(&document, environment)?;

@@ -88,14 +88,21 @@ impl Identity {
     /// # Errors
     /// As [`from_texts`](Self::from_texts), and when the text is not a JSON object.
     pub fn parse(text: &str, environment: &Environment) -> Result<Self, IdentityError> {
+        Self::of_file(text)?.with_variables(environment)
+    }
+
+    fn of_file(text: &str) -> Result<Self, IdentityError> {
         let invalid = |e| IdentityError(format!("it is not valid JSON: {}", json_problem(text.as_bytes(), 0, &e)));
         let file: File = serde_json::from_str(text).map_err(invalid)?;
-        let own = Self::from_texts(&file.id, &file.private_key)?;
+        Self::from_texts(&file.id, &file.private_key)
+    }
+
+    fn with_variables(self, environment: &Environment) -> Result<Self, IdentityError> {
         let (id, private_key) = given(environment);
         if id.is_none() && private_key.is_none() {
-            return Ok(own);
+            return Ok(self);
         }
-        Self::from_texts(id.unwrap_or(&file.id), private_key.unwrap_or(&file.private_key))
+        Self::from_texts(id.unwrap_or(&self.id.to_string()), private_key.unwrap_or(&self.key_text))
             .map_err(|e| IdentityError(format!("{OF_VARIABLES}{e}")))
     }
 
@@ -121,11 +128,11 @@ impl Identity {
         if !path.exists() && Self::is_given(environment) {
             return Self::given_or_new(environment).map_err(|e| IdentityError(format!("{OF_VARIABLES}{e}")));
         }
-        let text = read_text_file(path).map_err(|e| e.to_string());
-        text.and_then(|text| Self::parse(&text, environment).map_err(|e| e.0)).map_err(|reason| {
-            let of_file = format!("error loading identity from {}: {reason}", path.display());
-            IdentityError(if reason.starts_with(OF_VARIABLES) { reason } else { of_file })
-        })
+        let of_file = |reason: &dyn fmt::Display| {
+            IdentityError(format!("error loading identity from {}: {reason}", path.display()))
+        };
+        let text = read_text_file(path).map_err(|error| of_file(&error))?;
+        Self::of_file(&text).map_err(|error| of_file(&error))?.with_variables(environment)
     }
 
     /// Returns the text of `identity.json`.

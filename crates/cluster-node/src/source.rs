@@ -5,7 +5,7 @@ use crate::folder::Folder;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use cluster_component::config::{ConfigError, Document};
+use cluster_component::config::Document;
 use cluster_component::errors::root_cause;
 use cluster_component::text::read_text;
 use http::header::{AUTHORIZATION, HOST, LOCATION, USER_AGENT};
@@ -30,15 +30,12 @@ const ANSWER_MAX: Duration = Duration::from_secs(120);
 /// The same if there is an earlier configuration. Service managers wait 90 seconds for a start.
 const NEWER_ANSWER_MAX: Duration = Duration::from_secs(45);
 
-/// The beginning of the error text if the server cannot be reached.
-pub const UNREACHABLE: &str = "could not fetch configuration from source";
-
 /// Why no configuration could be fetched from a URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SourceError {
     /// The server cannot be reached.
-    #[error("{UNREACHABLE}: {url} ({reason})")]
+    #[error("could not fetch configuration from source: {url} ({reason})")]
     Unreachable {
         /// The URL, without user and password.
         url: String,
@@ -56,12 +53,6 @@ pub enum SourceError {
     /// The answer is not a valid configuration.
     #[error("{0}")]
     Unparsable(String),
-}
-
-impl From<SourceError> for ConfigError {
-    fn from(error: SourceError) -> Self {
-        ConfigError::new("source", error.to_string())
-    }
 }
 
 /// The last configuration that was fetched, as it is kept in the folder.

@@ -2,7 +2,8 @@
 
 use crate::failure::{Doing, Failure};
 use cluster_client::{Client, ClientError, Host};
-use cluster_component::config::{ConfigError, Document, Environment};
+use cluster_component::config::{Document, Environment};
+use cluster_node::config::LoadError;
 use cluster_node::config::{Configuration, FjallConfig};
 use cluster_node::folder::Folder;
 use std::future::Future;
@@ -63,19 +64,19 @@ impl Follower {
 
     /// Returns the configuration, from its URL or from the folder. The folder of the datastore is not taken from there:
     /// somebody else wrote the configuration, and could name the datastore of another peer on this machine.
-    pub(crate) fn configuration(&self) -> Result<Configuration, ConfigError> {
+    pub(crate) fn configuration(&self) -> Result<Configuration, LoadError> {
         self.load_by(Configuration::load)
     }
 
     /// The same, for a start.
-    pub(crate) fn configuration_to_start(&self) -> Result<Configuration, ConfigError> {
+    pub(crate) fn configuration_to_start(&self) -> Result<Configuration, LoadError> {
         self.load_by(Configuration::load_to_start)
     }
 
     fn load_by(
         &self,
-        load: fn(&Folder, &Environment) -> Result<Configuration, ConfigError>,
-    ) -> Result<Configuration, ConfigError> {
+        load: fn(&Folder, &Environment) -> Result<Configuration, LoadError>,
+    ) -> Result<Configuration, LoadError> {
         let environment = Environment::of_process()?;
         let mut configuration = load(&self.folder, &environment)?;
         configuration.datastore = FjallConfig::default();

@@ -131,7 +131,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let folder = Folder::new(temp.path());
         set_up(&folder);
-        let refused = || Configuration::load(&folder, &Environment::default()).unwrap_err().message;
+        let refused = || Configuration::load(&folder, &Environment::default()).unwrap_err().to_string();
 
         std::fs::write(temp.path().join(USERS), "\n").unwrap();
         assert!(refused().contains("which is empty"));

@@ -3,8 +3,9 @@
 use crate::failure::{Doing, Failure};
 use crate::follower::{Follower, in_time, runtime};
 use cluster_node::choice::ConnectorChoice;
-use cluster_node::config::Configuration;
-use cluster_node::{probe, source};
+use cluster_node::config::{Configuration, LoadError};
+use cluster_node::probe;
+use cluster_node::source::SourceError;
 
 pub(crate) fn run(follower: &Follower) -> Result<(), Failure> {
     follower.must_be_initialized()?;
@@ -12,14 +13,14 @@ pub(crate) fn run(follower: &Follower) -> Result<(), Failure> {
     let (configuration, found) = match follower.configuration() {
         Ok(configuration) => (configuration, format!("Available ({url})")),
         // No answer from the source is part of the information. Any other error is a failure.
-        Err(error) if error.message.starts_with(source::UNREACHABLE) => {
+        Err(LoadError::Source(SourceError::Unreachable { .. })) => {
             let mut configuration = Configuration::new();
             let environment = cluster_component::config::Environment::of_process();
             let applied = environment.and_then(|environment| configuration.apply(&environment));
             applied.map_err(|e| e.message).doing(follower.reading())?;
             (configuration, format!("failed retrieving configuration source ({url})"))
         }
-        Err(error) => return Err(error.message).doing(follower.reading()),
+        Err(error) => return Err(error).doing(follower.reading()),
     };
     let client = follower.client()?;
     let (peer, daemon) = runtime()?.block_on(async {

@@ -88,7 +88,7 @@ fn wait_for_daemon() -> Result<(), Failure> {
 /// in its folder, unless variables say otherwise. Somebody else wrote this configuration, so it must not choose files
 /// outside the folder.
 fn configuration(follower: &Follower, embedded: Option<&str>) -> Result<Configuration, Failure> {
-    let mut configuration = follower.configuration_to_start().map_err(|e| e.message).doing(follower.reading())?;
+    let mut configuration = follower.configuration_to_start().doing(follower.reading())?;
     if configuration.raft.is_some() {
         return Err("a follower needs consensus crdt, but this configuration uses raft").doing(follower.reading());
     }

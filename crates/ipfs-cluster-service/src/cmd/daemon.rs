@@ -209,8 +209,8 @@ fn not_started(error: StartError) -> Failure {
 }
 
 pub(super) fn load(folder: &Folder) -> Result<Configuration, Failure> {
-    let environment = Environment::of_process();
-    environment.and_then(|environment| Configuration::load(folder, &environment)).doing("loading configurations")
+    let doing = "loading configurations";
+    Configuration::load(folder, &Environment::of_process().doing(doing)?).doing(doing)
 }
 
 pub(super) fn load_identity(folder: &Folder) -> Result<Identity, Failure> {
