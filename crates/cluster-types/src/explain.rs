@@ -1,24 +1,13 @@
 //! Explains why a CID is not pinned everywhere it should be, and what to do about it. It uses only the pin and
 //! the status that each peer has reported, and sends no requests.
 
-use crate::integrity::{DAMAGED, KEPT_DAMAGED};
+use crate::integrity::KEPT_DAMAGED;
+use crate::status_cause::StatusCause;
 use crate::{Cid, GlobalPinInfo, PeerId, Pin, PinInfoShort, PinProgress, PinType, Timestamp, TrackerStatus};
 use serde::{Deserialize, Serialize};
 
 /// What follows the name of content that a denylist denies, in an error. As in Kubo: clients recognize these words.
 pub const BLOCKED: &str = "is blocked and cannot be provided";
-
-/// Parts of error messages that mean "no space left": from the embedded node, a daemon, or the operating system.
-const FULL: &[&str] = &["node is full", "no room is left", "no space left", "quota exceeded", "storage limit exceeded"];
-
-/// Parts of error messages that mean "no peer sent the content".
-const NOT_FOUND: &[&str] = &["made no progress", "did not come within", "could not find", "merkledag: not found"];
-
-/// Parts of error messages that mean "the daemon did not answer", or that the response was not the daemon's own.
-const DAEMON_SILENT: &[&str] = &["post \"http", "is it running?", "the daemon sent nothing"];
-
-/// Parts of error messages that mean "a peer did not answer".
-const PEER_SILENT: &[&str] = &["failed to dial", "deadline exceeded", "does not answer", "broke off"];
 
 /// The state of a pin, explained in words.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,37 +119,37 @@ fn explained(peer: PeerId, short: &PinInfoShort, should_hold: bool) -> Explained
 
 /// What a user can do about a pin with this status.
 fn advice(short: &PinInfoShort) -> &'static str {
-    let error = short.error.to_ascii_lowercase();
-    let says = |phrases: &[&str]| phrases.iter().any(|phrase| error.contains(phrase));
+    let causes = StatusCause::all_in(&short.error);
+    let has = |cause: StatusCause| causes.contains(&cause);
     // A retry that has fetched nothing yet has the same problem as the attempt before it.
     let cannot_pin = short.status == TrackerStatus::PIN_ERROR || short.is_retrying() && short.progress.is_none();
     let has_failed = cannot_pin || matches!(short.status, TrackerStatus::UNPIN_ERROR | TrackerStatus::CLUSTER_ERROR);
     match short.status {
-        _ if cannot_pin && says(FULL) => {
+        _ if cannot_pin && has(StatusCause::Full) => {
             "The disk of the IPFS daemon is full: free up space (`ipfs-cluster-ctl ipfs gc`), or pin elsewhere."
         }
-        _ if cannot_pin && says(&[BLOCKED]) => {
+        _ if cannot_pin && has(StatusCause::Blocked) => {
             "A denylist of this peer names a part of the content. Unpin it, or remove the rule and run `ipfs-cluster-ctl \
              recover CID`."
         }
-        _ if cannot_pin && says(&[DAMAGED]) => {
+        _ if cannot_pin && has(StatusCause::Damaged) => {
             "The peer repairs its copy from other copies, and retries until it is whole. If no other peer has the damaged \
              blocks, add the content again with `ipfs-cluster-ctl add`."
         }
-        _ if cannot_pin && says(&["not connected to the ipfs network"]) => {
+        _ if cannot_pin && has(StatusCause::NotConnected) => {
             "No member has the content. Upload it with `ipfs-cluster-ctl add`, or connect the peer to the public IPFS \
              network with `ipfs-cluster-service up --public`. The pin is retried automatically."
         }
-        _ if cannot_pin && says(NOT_FOUND) => {
+        _ if cannot_pin && has(StatusCause::NoProvider) => {
             "No provider was found for the content: check that a node that has it is online, or pass its address in the \
              `origins` option of `POST /pins/{cid}`. A Kubo and an embedded node can fetch from each other only if that node has \
              joined the IPFS network. The pin is retried automatically."
         }
-        _ if has_failed && says(DAEMON_SILENT) => {
+        _ if has_failed && has(StatusCause::DaemonSilent) => {
             "The IPFS daemon does not answer: check that it is running at the address set in `ipfs_connector`. The \
              operation is retried automatically."
         }
-        TrackerStatus::CLUSTER_ERROR if says(PEER_SILENT) => {
+        TrackerStatus::CLUSTER_ERROR if has(StatusCause::PeerSilent) => {
             "The peer does not answer: check that it is running and reachable. If it is gone permanently, remove it \
              with `ipfs-cluster-ctl peers rm`."
         }
@@ -196,6 +185,7 @@ fn advice(short: &PinInfoShort) -> &'static str {
 mod tests {
     use super::*;
     use crate::PinOptions;
+    use crate::integrity::DAMAGED;
 
     fn short(status: TrackerStatus, error: &str) -> PinInfoShort {
         PinInfoShort { status, error: error.into(), ..PinInfoShort::default() }

@@ -47,6 +47,7 @@ pub mod request;
 pub mod search;
 pub mod state;
 pub mod status;
+mod status_cause;
 pub mod store;
 mod text_map;
 pub mod time;
