@@ -36,4 +36,11 @@ impl ClientError {
             _ => 0,
         }
     }
+
+    /// Whether the peer has answered that a pin does not exist. The status alone does not show that, because an unknown
+    /// route has the same one.
+    #[must_use]
+    pub fn is_not_pinned(&self) -> bool {
+        matches!(self, Self::Api { code: 404, message } if message.contains("not part of the pinset"))
+    }
 }

@@ -117,7 +117,7 @@ async fn look_up(client: &Client, pin: RemotePin) -> Result<(RemotePin, Option<P
     match client.allocation(&pin.cid).await {
         Ok(existing) => Ok((pin, Some(existing))),
         // A reverse proxy can answer 404 for a pin that exists.
-        Err(ClientError::Api { code: 404, message }) if message.contains("not part of the pinset") => Ok((pin, None)),
+        Err(error) if error.is_not_pinned() => Ok((pin, None)),
         Err(error) => Err(error),
     }
 }
