@@ -99,7 +99,7 @@ where
 /// Whether an error of [`Content::resolve`] means that the path does not exist, and not that a block is missing.
 #[must_use]
 pub fn is_missing_link(error: &ConnectorError) -> bool {
-    matches!(error, ConnectorError::NotFound(text) if text.starts_with("no link named "))
+    matches!(error, ConnectorError::MissingLink { .. })
 }
 
 /// Who serves some content of the cluster.
@@ -177,7 +177,7 @@ pub trait Content: Send + Sync + 'static {
     /// Follows the names of a path, beginning at its root.
     ///
     /// # Errors
-    /// [`ConnectorError::NotFound`] when a name or a block does not exist. The message says which one.
+    /// [`ConnectorError::MissingLink`] when a name does not exist, [`ConnectorError::NotFound`] when a block does not.
     async fn resolve(&self, root: &Cid, names: &str) -> Result<Resolved, ConnectorError>;
 
     /// Returns the kind of this content.

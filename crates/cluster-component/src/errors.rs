@@ -1,19 +1,19 @@
 //! The errors of each interface. Their variants differ by what the caller can do about them.
 
-use cluster_types::PeerId;
+use crate::refusal::{DaemonRefusal, RefusalCause};
 use cluster_types::store::StoreError;
+use cluster_types::{Cid, PeerId};
 
 /// The reference's answer if a pin does not exist. Clients compare this text.
 pub const NOT_PINNED: &str = "pin is not part of the pinset";
 
-/// This is in the error message of a consensus whose members do not send messages to each other.
+/// This is in the error of a consensus that gets a message of another kind. Other peers recognize it by this text.
 pub const TAKES_NO_MESSAGES: &str = "takes no messages";
 
-/// The error for a peer of another cluster that gives orders. Callers recognise it by this text.
+/// The error for a peer of another cluster that gives orders. Other peers recognize it by this text.
 pub const OTHER_CLUSTER: &str = "this peer is a member of another cluster";
 
-/// This is in the error message if a peer uses a different consensus. Callers look for this text, because only the text
-/// of an error is sent over the network.
+/// This is in the error for a new member that uses a different consensus. Other peers recognize it by this text.
 pub const OTHER_CONSENSUS: &str = "has not the same consensus";
 
 /// Why a component did not start.
@@ -59,6 +59,9 @@ pub enum ConsensusError {
     /// This consensus can never do this.
     #[error("{0}")]
     Unsupported(String),
+    /// The other peer uses a different consensus. The text contains [`TAKES_NO_MESSAGES`] or [`OTHER_CONSENSUS`].
+    #[error("{0}")]
+    OtherConsensus(String),
     /// There is no leader that could do it.
     #[error("timed out waiting for leader: {0}")]
     NoLeader(String),
@@ -71,7 +74,10 @@ pub enum ConnectorError {
     /// The daemon could not be reached, or the connection broke: retry later.
     #[error("{0}")]
     Unavailable(String),
-    /// The daemon answered with an error.
+    /// The daemon answered with an error, whose cause says what the caller can do.
+    #[error(transparent)]
+    Daemon(DaemonRefusal),
+    /// The request failed for another reason, such as a damaged block.
     #[error("{0}")]
     Refused(String),
     /// There was no progress for too long, so the request was aborted: retry later.
@@ -89,6 +95,14 @@ pub enum ConnectorError {
     /// The requested object does not exist.
     #[error("{0}")]
     NotFound(String),
+    /// A path leads to a name that its directory or node does not have.
+    #[error("no link named {name:?} under {parent}")]
+    MissingLink {
+        /// The name.
+        name: String,
+        /// The node in which it was looked for.
+        parent: Box<Cid>,
+    },
     /// A denylist names the content.
     #[error("{0}")]
     Blocked(String),
@@ -98,7 +112,16 @@ impl ConnectorError {
     /// Whether the same request can succeed later, without anybody doing something about it.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        matches!(self, Self::Unavailable(_) | Self::Refused(_) | Self::Stalled(_) | Self::Full(_) | Self::NotFound(_))
+        !matches!(self, Self::Invalid(_) | Self::Forbidden(_) | Self::Blocked(_))
+    }
+
+    /// Why the daemon has refused. `None`: this error is not an answer of a daemon.
+    #[must_use]
+    pub fn refusal(&self) -> Option<RefusalCause> {
+        match self {
+            Self::Daemon(refusal) => Some(refusal.cause),
+            _ => None,
+        }
     }
 }
 
@@ -155,6 +178,12 @@ pub enum ClusterError {
     /// The pin does not exist.
     #[error("{}", NOT_PINNED)]
     NotPinned,
+    /// A CID that is pinned recursively cannot be pinned directly: unpin it first.
+    #[error("{0}")]
+    PinnedRecursively(String),
+    /// The peer that gave an order is not a member of this peer's cluster.
+    #[error("{}", OTHER_CLUSTER)]
+    OtherCluster,
     /// This peer is a follower, which cannot change the pinset.
     #[error("this peer is configured to be in follower mode. Write operations are disabled")]
     Follower,

@@ -4,7 +4,7 @@
 //! Reading order: [`component`] (the components), [`ports`] (network, clock, random numbers), [`rpc`] (the table of
 //! calls, and its client), [`content`] (reading files), [`config`] (sections of the configuration), [`tasks`] (starting
 //! tasks and waiting for their end), [`metrics`] (counters for Prometheus), [`trace`] (spans about single pins and
-//! requests), [`burst`] (limits for the log), [`spool`] (writing it), [`errors`].
+//! requests), [`burst`] (limits for the log), [`spool`] (writing it), [`errors`], [`refusal`] (those of a daemon).
 //!
 //! The implementations are in other crates, one layer above this one.
 
@@ -18,6 +18,7 @@ pub mod ipfs_node;
 pub mod memory;
 pub mod metrics;
 pub mod ports;
+pub mod refusal;
 pub mod rpc;
 pub mod spool;
 pub mod tasks;

@@ -158,7 +158,7 @@ impl CrdtConsensus {
 
     async fn serve(&self, space: Space, message: &[u8]) -> Result<Bytes, ConsensusError> {
         let foreign = || format!("the consensus here is crdt, which {TAKES_NO_MESSAGES} of this kind");
-        let request = read_request(message).ok_or_else(|| ConsensusError::Unsupported(foreign()))?;
+        let request = read_request(message).ok_or_else(|| ConsensusError::OtherConsensus(foreign()))?;
         let orders = self.serving.lock().clone().ok_or(ConsensusError::NotRunning)?;
         let (_slot, (reply, replied)) = (self.slots.acquire().await, oneshot::channel());
         orders.send(Order::Serve(space, Box::new(request), reply)).await;

@@ -4,7 +4,6 @@ use crate::calling::Caller;
 use crate::writer::{Order, Orders};
 use bytes::Bytes;
 use cluster_component::ports::{PubSub, Topic, in_time};
-use cluster_component::rpc::RpcErrorKind;
 use cluster_component::tasks::TaskScope;
 use cluster_core::crdt::bridge::roster::{Peers, REPORTS, Report};
 use cluster_core::crdt::set::Space;
@@ -68,11 +67,11 @@ impl Reports {
     }
 }
 
-/// The reference answers an unknown call as unauthorized.
+/// Finds the peers that do not know the calls of this version.
 async fn ask_for_versions(caller: Caller, mut peers: mpsc::Receiver<PeerId>, orders: Orders) {
     let ask = async |peer| {
-        let refusal = caller.call(peer, Space::Pins, &Request::default()).await.err().map(|error| error.kind);
-        if matches!(refusal, Some(RpcErrorKind::NoSuchMethod | RpcErrorKind::Unauthorized)) {
+        let refusal = caller.call(peer, Space::Pins, &Request::default()).await.err();
+        if refusal.is_some_and(|error| error.is_unknown_call()) {
             orders.send(Order::event(Event::Report(peer, Report::default()))).await;
         }
     };

@@ -46,7 +46,7 @@ impl EmbeddedContent {
 fn unreadable(error: ReadError) -> ConnectorError {
     let text = error.to_string();
     match error {
-        ReadError::NoLink { .. } => ConnectorError::NotFound(text),
+        ReadError::NoLink { name, parent } => ConnectorError::MissingLink { name, parent: Box::new(Cid(parent)) },
         ReadError::WithinBlock(_) => ConnectorError::Forbidden(text),
         _ => ConnectorError::Invalid(text),
     }

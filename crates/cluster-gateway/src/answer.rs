@@ -89,7 +89,7 @@ impl Refusal {
     /// The response when the path of a request cannot be resolved.
     pub(super) fn unresolved(ask: &Ask, error: &ConnectorError) -> Self {
         let status = match error {
-            ConnectorError::NotFound(_) => StatusCode::NOT_FOUND,
+            ConnectorError::NotFound(_) | ConnectorError::MissingLink { .. } => StatusCode::NOT_FOUND,
             ConnectorError::Blocked(_) => StatusCode::GONE,
             ConnectorError::Stalled(_) => StatusCode::GATEWAY_TIMEOUT,
             ConnectorError::Unavailable(_) | ConnectorError::Full(_) => StatusCode::SERVICE_UNAVAILABLE,

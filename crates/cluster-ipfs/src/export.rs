@@ -165,6 +165,6 @@ mod tests {
         assert!(source.answers().await);
         kubo.world().lost.insert(cid.into());
         let refused = source.block(&first.cid).await.expect_err("it has no blocks");
-        assert!(matches!(&refused, ConnectorError::Refused(text) if text.contains("block was not found")), "{refused}");
+        assert!(refused.refusal() == Some(cluster_component::refusal::RefusalCause::MissingBlock), "{refused}");
     }
 }

@@ -11,7 +11,7 @@ use crate::wiring::{self, Base, Wired};
 use cluster_component::component::Consensus;
 use cluster_component::errors::{ConsensusError, NetError, StartError};
 use cluster_component::ports::{Clock, Network, sleep};
-use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, RpcCause, RpcError, RpcErrorKind, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_net::Host;
 use cluster_types::{Multiaddr, PeerId};
@@ -298,7 +298,7 @@ impl NotJoined {
     fn of(address: &Multiaddr, error: &RpcError) -> Self {
         let text = format!("bootstrap to {address} failed: {error}");
         match error.kind {
-            _ if error.is_other_consensus() => Self::OtherConsensus(text),
+            _ if error.cause == Some(RpcCause::OtherConsensus) => Self::OtherConsensus(text),
             RpcErrorKind::Unreachable => {
                 Self::Yet(format!("{text}. Check that the other peer is running and has the same cluster.secret"))
             }

@@ -2,7 +2,7 @@
 //! theirs.
 
 use cluster_component::ports::{Clock, in_time};
-use cluster_component::rpc::{Components, PinTracker as TrackerRpc, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::rpc::{Components, PinTracker as TrackerRpc, Rpc, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::leaving::Report;
 use cluster_types::integrity::ConfirmRequest;
@@ -96,15 +96,10 @@ async fn confirm(rpc: &Rpc, clock: &dyn Clock, peer: PeerId, request: ConfirmReq
                 |copy: Holding| if answer.checking.contains(&copy.cid) { Report::Checking } else { report(copy) };
             (answer.copies.into_iter().map(report).collect(), answer.daemon)
         }
-        Some(Err(error)) if is_unknown_call(&error) => (ask(rpc, clock, peer, cids).await, None),
+        // After any other error, such as that of a busy peer, its word must not count.
+        Some(Err(error)) if error.is_unknown_call() => (ask(rpc, clock, peer, cids).await, None),
         Some(Ok(_) | Err(_)) | None => (vec![Report::Silent; cids.len()], None),
     }
-}
-
-/// Whether the peer does not have the call. After any other error, such as that of a busy peer, its word must not
-/// count.
-fn is_unknown_call(error: &RpcError) -> bool {
-    matches!(error.kind, RpcErrorKind::NoSuchMethod | RpcErrorKind::Unauthorized)
 }
 
 /// Changes the reports of a peer whose daemon is also that of this peer, or of another holder.

@@ -36,7 +36,7 @@ pub(super) async fn add(
         // then.
         let probe = Pin::new(Cid(Default::default()), params.pin.clone());
         if let Err(error) = rpc.call::<Cluster::BlockAllocate>(Target::Local, probe).await
-            && error.kind == RpcErrorKind::Invalid
+            && matches!(error.kind, RpcErrorKind::Invalid | RpcErrorKind::Blocked)
         {
             return request.failure(&error);
         }

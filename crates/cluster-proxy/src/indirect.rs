@@ -6,6 +6,7 @@ use super::forward::Upstream;
 use super::put::objects;
 use bytes::Bytes;
 use cluster_component::allowance::Allowance;
+use cluster_component::refusal::RefusalCause;
 use cluster_component::rpc::{Cluster, Rpc, Target};
 use cluster_types::{Cid, PinMode};
 use dag::links::short;
@@ -23,8 +24,24 @@ const SEEN_BYTES: usize = 36;
 /// The most rows of a daemon that are passed on together.
 const PAGE: usize = 1_024;
 
-/// Kubo's words for a block that it does not have.
-pub(super) const MISSING: &str = "ipld: could not find";
+/// Why a walk over the stored blocks of a DAG has ended early.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WalkError {
+    #[error("{0}")]
+    MissingBlock(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl WalkError {
+    /// Classifies an error of the daemon.
+    pub(super) fn of_daemon(message: String) -> Self {
+        match RefusalCause::of_message(&message) {
+            RefusalCause::MissingBlock => Self::MissingBlock(message),
+            _ => Self::Failed(message),
+        }
+    }
+}
 
 type Pages = BoxStream<'static, Result<Vec<Cid>, String>>;
 
@@ -90,8 +107,9 @@ fn below(access: &Access, root: Cid) -> Pages {
             pages.map_ok(|page| page.stored).map_err(|error| error.to_string()).boxed()
         }
         Access::Daemon(daemon) => {
-            let is_missing = |row: &Result<Cid, String>| row.as_ref().is_err_and(|error| error.contains(MISSING));
-            let stored = refs(Arc::clone(daemon), root).filter(move |row| ready(!is_missing(row)));
+            let rows =
+                refs(Arc::clone(daemon), root).filter(|row| ready(!matches!(row, Err(WalkError::MissingBlock(_)))));
+            let stored = rows.map_err(|error| error.to_string());
             stored.ready_chunks(PAGE).map(|page| page.into_iter().collect()).boxed()
         }
     }
@@ -108,7 +126,7 @@ struct Row {
 }
 
 /// Asks the daemon for the blocks below a root. It ends with an error at the first block that it does not have.
-pub(super) fn refs(daemon: Arc<(Upstream, HeaderMap)>, root: Cid) -> BoxStream<'static, Result<Cid, String>> {
+pub(super) fn refs(daemon: Arc<(Upstream, HeaderMap)>, root: Cid) -> BoxStream<'static, Result<Cid, WalkError>> {
     let command = format!("refs?arg={root}&recursive=true&unique=true&offline=true");
     let lines = async move { daemon.0.stream(&command, &daemon.1).await.map(objects) };
     let read = |line: Bytes| {
@@ -119,5 +137,5 @@ pub(super) fn refs(daemon: Arc<(Upstream, HeaderMap)>, root: Cid) -> BoxStream<'
             Ok(row) => Ok(row.cid.parse::<Cid>().ok()),
         })
     };
-    stream::once(lines).try_flatten().try_filter_map(read).boxed()
+    stream::once(lines).try_flatten().try_filter_map(read).map_err(WalkError::of_daemon).boxed()
 }

@@ -2,9 +2,11 @@
 //! that is stored here becomes a new pin.
 
 use super::access::Access;
+use super::indirect::WalkError;
 use super::request::ProxyRequest;
 use super::service::Proxy;
 use super::{indirect, node, pins};
+use cluster_component::refusal::MISSING_BLOCK;
 use cluster_component::rpc::{Cluster, Target};
 use cluster_types::{Cid, GoDuration, IpfsPath, PinMode};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -65,23 +67,26 @@ async fn resolve(access: &Access, path: &IpfsPath) -> Result<Cid, String> {
 }
 
 /// Fails at the first block of a pin that this peer does not have.
-async fn check_stored(access: &Access, root: Cid, mode: PinMode) -> Result<(), String> {
+async fn check_stored(access: &Access, root: Cid, mode: PinMode) -> Result<(), WalkError> {
     match (access, mode) {
-        (Access::Daemon(daemon), PinMode::Direct) => {
-            daemon.0.call(&format!("block/stat?arg={root}&offline=true"), &daemon.1).await.map(drop)
-        }
+        (Access::Daemon(daemon), PinMode::Direct) => daemon
+            .0
+            .call(&format!("block/stat?arg={root}&offline=true"), &daemon.1)
+            .await
+            .map(drop)
+            .map_err(WalkError::of_daemon),
         (Access::Daemon(daemon), PinMode::Recursive) => {
             indirect::refs(Arc::clone(daemon), root).try_for_each(|_| ready(Ok(()))).await
         }
         (Access::Node(node), PinMode::Direct) => {
             let node = Arc::clone(node).within(GoDuration::default());
-            node.block(&root).await.map(drop).map_err(|error| error.to_string())
+            node.block(&root).await.map(drop).map_err(|error| WalkError::Failed(error.to_string()))
         }
         (Access::Node(node), PinMode::Recursive) => {
             let mut pages = stream::iter(Arc::clone(node).node()).flat_map(move |node| node.survey(root)).boxed();
-            while let Some(page) = pages.try_next().await.map_err(|error| error.to_string())? {
+            while let Some(page) = pages.try_next().await.map_err(|error| WalkError::Failed(error.to_string()))? {
                 if let Some(cid) = page.missing.first() {
-                    return Err(format!("{} {cid}", indirect::MISSING));
+                    return Err(WalkError::MissingBlock(format!("{MISSING_BLOCK} {cid}")));
                 }
             }
             Ok(())

@@ -111,7 +111,7 @@ pub(super) async fn add(proxy: &Proxy, request: &ProxyRequest, body: RequestBody
         let options =
             PinOptions { mode, name: request.value("name").to_owned(), user_allocations, ..PinOptions::default() };
         let pinned = proxy.rpc.call::<Cluster::PinPath>(Target::Local, (path.clone(), options)).await;
-        pinned.map_err(|error| request.wording.of_pin(&error.message, &path))
+        pinned.map_err(|error| request.wording.of_pin(&error, &path))
     };
     each(request, body, pin).await
 }
@@ -123,7 +123,7 @@ pub(super) async fn remove(proxy: &Proxy, request: &ProxyRequest, body: RequestB
             true => proxy.rpc.call::<Cluster::UnpinPath>(Target::Local, path).await,
             false => unpin_direct(&proxy.rpc, path).await,
         };
-        unpinned.map_err(|error| request.wording.of_unpin(&error.message))
+        unpinned.map_err(|error| request.wording.of_unpin(&error))
     };
     each(request, body, unpin).await.map_or_else(|refusal| *refusal, |cids| request.object(&Pins::new(request, &cids)))
 }
@@ -148,10 +148,10 @@ pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Result<Vec<
         }),
     };
     let (from, to) = (next("from-path")?, next("to-path")?);
-    let failed = |error: String| request.error(StatusCode::INTERNAL_SERVER_ERROR, request.wording.of_update(&error));
+    let failed = |error: String| request.error(StatusCode::INTERNAL_SERVER_ERROR, error);
     let from = offline::path(proxy, request, &from).await.map_err(failed)?;
     let (to, _) = offline::path_to_pin(proxy, request, &to, PinMode::Recursive).await.map_err(failed)?;
-    Ok(exchange(proxy, request, from, to).await.map_err(|error| failed(error.message))?)
+    Ok(exchange(proxy, request, from, to).await.map_err(|error| failed(request.wording.of_update(&error)))?)
 }
 
 async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: String) -> Result<Vec<Cid>, RpcError> {

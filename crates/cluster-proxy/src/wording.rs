@@ -1,8 +1,9 @@
 //! The errors for which Kubo and the reference have different texts. Programs compare these texts, some of them as a
 //! whole.
 
-use super::indirect::MISSING;
-use cluster_component::errors::NOT_PINNED;
+use super::indirect::WalkError;
+use cluster_component::refusal::{DaemonRefusal, OFFLINE};
+use cluster_component::rpc::{RpcCause, RpcError};
 use cluster_types::{AddParams, Cid};
 use dag::hash::HashFunction;
 
@@ -24,32 +25,34 @@ impl Wording {
     }
 
     /// `pin add` has failed for this path.
-    pub(super) fn of_pin(self, error: &str, path: &str) -> String {
-        if !error.contains("already pinned in recursive mode") {
-            return self.of_daemon(error);
+    pub(super) fn of_pin(self, error: &RpcError, path: &str) -> String {
+        if error.cause != Some(RpcCause::PinnedRecursively) {
+            return self.of_daemon(&error.message);
         }
-        self.both(&format!("pin: {} already pinned recursively", path.trim_start_matches("/ipfs/")), error)
+        self.both(&format!("pin: {} already pinned recursively", path.trim_start_matches("/ipfs/")), &error.message)
     }
 
     /// `pin rm` has failed.
-    pub(super) fn of_unpin(self, error: &str) -> String {
-        if error == NOT_PINNED { self.both("not pinned or pinned indirectly", error) } else { self.of_daemon(error) }
+    pub(super) fn of_unpin(self, error: &RpcError) -> String {
+        if error.is_not_pinned() {
+            return self.both("not pinned or pinned indirectly", &error.message);
+        }
+        self.of_daemon(&error.message)
     }
 
     /// `pin update` has failed.
-    pub(super) fn of_update(self, error: &str) -> String {
-        match (self, error) {
-            (Self::Kubo, NOT_PINNED) => NOT_RECURSIVE.into(),
-            _ => self.of_daemon(error),
-        }
+    pub(super) fn of_update(self, error: &RpcError) -> String {
+        if self == Self::Kubo && error.is_not_pinned() { NOT_RECURSIVE.into() } else { self.of_daemon(&error.message) }
     }
 
     /// An offline `pin add` has not found all blocks.
-    pub(super) fn of_offline_pin(self, cid: Cid, error: &str) -> String {
-        match self {
-            Self::Reference => format!("cannot pin {cid} offline: {error}"),
-            Self::Kubo if error.starts_with(MISSING) => format!("pin: block was not found locally (offline): {error}"),
-            Self::Kubo => format!("pin: {error}"),
+    pub(super) fn of_offline_pin(self, cid: Cid, error: &WalkError) -> String {
+        match (self, error) {
+            (Self::Reference, _) => format!("cannot pin {cid} offline: {error}"),
+            (Self::Kubo, WalkError::MissingBlock(text)) => {
+                format!("pin: {OFFLINE}{}", text.trim_start_matches(OFFLINE))
+            }
+            (Self::Kubo, WalkError::Failed(text)) => format!("pin: {text}"),
         }
     }
 
@@ -67,8 +70,7 @@ impl Wording {
 
     /// An error that can come from the daemon. The reference puts the request and the status before it.
     pub(super) fn of_daemon(self, error: &str) -> String {
-        let own = error.strip_prefix("IPFS error (").and_then(|rest| rest.split_once(". Message: "));
-        own.filter(|_| self == Self::Kubo).map_or(error, |(_, message)| message).to_owned()
+        if self == Self::Kubo { DaemonRefusal::message_in(error) } else { error }.to_owned()
     }
 
     fn both(self, kubos: &str, references: &str) -> String {
@@ -79,13 +81,18 @@ impl Wording {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cluster_component::errors::{ClusterError, NOT_PINNED};
+    use cluster_component::rpc::RpcErrorKind;
 
     #[test]
     fn errors_have_only_kubos_text_or_contain_that_of_the_reference() {
         let resolve = "IPFS error (resolve?arg=x). Code: 500. Message: no link";
+        let unresolved = RpcError::new(RpcErrorKind::Failed, resolve);
+        let recursive = ClusterError::PinnedRecursively("already pinned in recursive mode".into()).into();
+        let not_pinned = ClusterError::NotPinned.into();
         let texts = |wording: Wording| {
-            let direct = wording.of_pin("already pinned in recursive mode", "/ipfs/Qm");
-            [direct, wording.of_pin(resolve, "x"), wording.of_unpin(NOT_PINNED), wording.of_update(NOT_PINNED)]
+            let direct = wording.of_pin(&recursive, "/ipfs/Qm");
+            [direct, wording.of_pin(&unresolved, "x"), wording.of_unpin(&not_pinned), wording.of_update(&not_pinned)]
         };
 
         let kubos = ["pin: Qm already pinned recursively", "no link", "not pinned or pinned indirectly"];

@@ -7,8 +7,8 @@ use crate::runtime::in_time;
 use crate::types::{FormError, LogId, Member, TypeConfig, decode, encode_as, entry_has_edits, has_edits};
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_component::errors::{NetError, OTHER_CONSENSUS, TAKES_NO_MESSAGES};
-use cluster_component::rpc::{Consensus, Rpc, RpcErrorKind, Target};
+use cluster_component::errors::{NetError, OTHER_CONSENSUS};
+use cluster_component::rpc::{Consensus, Rpc, RpcCause, Target};
 use cluster_types::PeerId;
 use openraft::error::{Fatal, RaftError};
 use openraft::raft::{AppendEntriesResponse, SnapshotResponse, VoteResponse};
@@ -39,8 +39,7 @@ impl Courier for RpcCourier {
         asked.map_err(|error| {
             // Members trust each other and know this method. So a peer that answers one of these errors uses another
             // consensus.
-            let other = matches!(error.kind, RpcErrorKind::Unauthorized | RpcErrorKind::NoSuchMethod);
-            if other || error.message.contains(TAKES_NO_MESSAGES) {
+            if error.is_unknown_call() || error.cause == Some(RpcCause::OtherConsensus) {
                 return NetError::Unsupported { peer: *peer, names: format!("raft ({})", error.message) };
             }
             NetError::Unreachable { peer: *peer, reason: error.message }

@@ -44,7 +44,7 @@ pub(super) fn bad_request(details: impl Into<String>) -> Answer {
 pub(super) fn failure(failed: &RpcError) -> Answer {
     let status = match failed.kind {
         _ if is_not_found(failed) => StatusCode::NOT_FOUND,
-        RpcErrorKind::Invalid => StatusCode::BAD_REQUEST,
+        RpcErrorKind::Invalid | RpcErrorKind::Blocked => StatusCode::BAD_REQUEST,
         RpcErrorKind::Forbidden => StatusCode::FORBIDDEN,
         RpcErrorKind::Quota => StatusCode::CONFLICT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
@@ -54,5 +54,5 @@ pub(super) fn failure(failed: &RpcError) -> Answer {
 
 /// Whether the call failed because the pin does not exist.
 pub(super) fn is_not_found(failed: &RpcError) -> bool {
-    failed.kind == RpcErrorKind::NotFound || failed.is_not_pinned()
+    failed.kind == RpcErrorKind::NotFound
 }

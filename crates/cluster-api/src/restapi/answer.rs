@@ -64,9 +64,8 @@ pub(super) fn refusal(status: StatusCode, message: String) -> Answer {
 /// The response for a failed call: 404 if the resource does not exist, 400 if the request is invalid, otherwise 500.
 pub(super) fn failure(failed: &RpcError) -> Answer {
     let status = match failed.kind {
-        _ if failed.is_not_pinned() => StatusCode::NOT_FOUND,
         RpcErrorKind::NotFound => StatusCode::NOT_FOUND,
-        RpcErrorKind::Invalid => StatusCode::BAD_REQUEST,
+        RpcErrorKind::Invalid | RpcErrorKind::Blocked => StatusCode::BAD_REQUEST,
         RpcErrorKind::Forbidden => StatusCode::FORBIDDEN,
         RpcErrorKind::Quota => StatusCode::CONFLICT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,

@@ -203,7 +203,7 @@ pub trait Consensus: Component {
     /// # Errors
     /// When the message cannot be read, or this kind of consensus has no messages.
     async fn message(&self, _message: Bytes) -> Result<Bytes, ConsensusError> {
-        Err(ConsensusError::Unsupported(format!("the consensus here is {}, which {TAKES_NO_MESSAGES}", self.key())))
+        Err(ConsensusError::OtherConsensus(format!("the consensus here is {}, which {TAKES_NO_MESSAGES}", self.key())))
     }
 
     /// As [`message`](Self::message), for a peer that may be untrusted, such as a follower that fetches the pinset.
@@ -211,7 +211,7 @@ pub trait Consensus: Component {
     /// # Errors
     /// When the message cannot be read, or this kind of consensus has no such messages.
     async fn public_message(&self, _message: Bytes) -> Result<Bytes, ConsensusError> {
-        Err(ConsensusError::Unsupported(format!("the consensus here is {}, which {TAKES_NO_MESSAGES}", self.key())))
+        Err(ConsensusError::OtherConsensus(format!("the consensus here is {}, which {TAKES_NO_MESSAGES}", self.key())))
     }
 
     /// Returns, with the reason, if the consensus has failed permanently; the peer should stop then. By default it

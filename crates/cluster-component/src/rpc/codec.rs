@@ -6,7 +6,6 @@
 //! the request; if the callee then ends the other half, the call has succeeded.
 
 use super::error::{RpcError, RpcErrorKind};
-use crate::errors::NOT_PINNED;
 use bytes::{Buf, Bytes, BytesMut};
 use cluster_types::msgpack::{Fields, Known, Malformed, Pack, Reader, Unpack, Writer, measure_one};
 use futures::io::{AsyncRead, AsyncReadExt};
@@ -96,8 +95,7 @@ impl Response {
             UNAUTHORIZED => RpcErrorKind::Unauthorized,
             SERVER if self.error.starts_with("rpc: can't find") => RpcErrorKind::NoSuchMethod,
             SERVER => RpcErrorKind::Invalid,
-            _ if self.error == NOT_PINNED => RpcErrorKind::NotFound,
-            _ => RpcErrorKind::Failed,
+            _ => return Err(RpcError::of_other_peer(self.error)),
         };
         Err(RpcError::new(kind, self.error))
     }

@@ -18,7 +18,7 @@ mod table;
 
 pub use caller::Caller;
 pub use client::{Components, Others, Rpc, Target};
-pub use error::{RpcError, RpcErrorKind};
+pub use error::{RpcCause, RpcError, RpcErrorKind};
 pub use method::{Form, Method, MethodInfo, Policy, Shape, StreamMethod, UnaryMethod, UploadMethod};
 pub use server::turn_away;
 pub use table::{Accounts, Backups, Cluster, Consensus, IPFSConnector, METHODS, PeerMonitor, PinTracker};

@@ -18,7 +18,7 @@ use super::server::{self, Run, Served};
 use super::stored;
 use crate::PageStream;
 use crate::component::{self, BackupReports, Leadership, Tenant, Upload as UploadOf};
-use crate::errors::{ClusterError, OTHER_CLUSTER};
+use crate::errors::ClusterError;
 use crate::ports::Block;
 use cluster_types::account::{Fact, RecordEdits, Records as RecordsOf, Size};
 use cluster_types::backup::{BackupHealth, BackupOrder};
@@ -171,7 +171,7 @@ async fn check_member(consensus: &dyn component::Consensus, peer: &PeerId) -> Re
     // The caller removes a peer of another cluster at once, so this answer must not come from a list that is out of date.
     consensus.wait_for_sync().await?;
     let is_member = consensus.peers().await?.contains(peer);
-    if is_member { Ok(()) } else { Err(ClusterError::Invalid(OTHER_CLUSTER.into())) }
+    if is_member { Ok(()) } else { Err(ClusterError::OtherCluster) }
 }
 
 rpc_table! {

@@ -23,11 +23,19 @@ pub const PIN_BYTES_MAX: usize = 512 << 10;
 
 /// Why a pin is not allowed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Refusal(pub String);
+pub enum Refusal {
+    /// A direct pin would replace a recursive one.
+    #[error(
+        "cannot repin a CID which is already pinned in recursive mode (new pin is pinned as direct). Unpin it first."
+    )]
+    PinnedRecursively,
+    /// It breaks another rule.
+    #[error("{0}")]
+    Invalid(String),
+}
 
 fn refuse<T>(text: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal(text.into()))
+    Err(Refusal::Invalid(text.into()))
 }
 
 /// The peer's default replication factors.
@@ -118,9 +126,7 @@ fn check_change(pin: &Pin, existing: &Pin) -> Result<(), Refusal> {
         ));
     }
     if existing.options.mode == PinMode::Recursive && pin.options.mode != PinMode::Recursive {
-        return refuse(
-            "cannot repin a CID which is already pinned in recursive mode (new pin is pinned as direct). Unpin it first.",
-        );
+        return Err(Refusal::PinnedRecursively);
     }
     Ok(())
 }

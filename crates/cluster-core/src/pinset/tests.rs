@@ -14,7 +14,7 @@ fn pin(min: i32, max: i32) -> Pin {
 }
 
 fn refused(pin: Pin, existing: Option<&Pin>) -> String {
-    prepare(pin, existing, DEFAULTS, now()).expect_err("refused").0
+    prepare(pin, existing, DEFAULTS, now()).expect_err("refused").to_string()
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn an_update_copies_everything_but_name_and_expiry() {
 
     existing.kind = PinType::Shard;
     assert_eq!(
-        update(&existing, to, &PinOptions::default(), now()).expect_err("refused").0,
+        update(&existing, to, &PinOptions::default(), now()).expect_err("refused").to_string(),
         "this pin type cannot be updated"
     );
     assert!(check_unpin(&existing).is_err());
@@ -87,7 +87,7 @@ fn a_pin_above_the_size_limit_is_refused_also_as_an_update() {
 
     large.options.name = "n".repeat(100);
 
-    let refusal = update(&stored, stored.cid, &large.options, now()).expect_err("refused").0;
+    let refusal = update(&stored, stored.cid, &large.options, now()).expect_err("refused").to_string();
     assert!(refusal.contains("have 524305 bytes, and the limit is 524288"), "{refusal}");
     assert_eq!(refused(large, None), refusal);
 }

@@ -45,7 +45,7 @@ async fn paths_listings_and_ranges_are_read() {
     assert!(all(Arc::clone(&content).read(root, 999..1_234_567)).await.expect("part") == text[999..1_234_567]);
 
     let error = content.resolve(&top, "sub/none").await.expect_err("missing");
-    assert!(matches!(&error, ConnectorError::NotFound(text) if text.starts_with("no link named \"none\" under")));
+    assert!(matches!(&error, ConnectorError::MissingLink { name, .. } if name == "none"), "{error:?}");
 }
 
 #[tokio::test]

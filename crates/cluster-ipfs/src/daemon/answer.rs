@@ -4,6 +4,7 @@
 use super::figures::Followed;
 use bytes::{Buf, Bytes, BytesMut};
 use cluster_component::errors::ConnectorError;
+use cluster_component::refusal::DaemonRefusal;
 use http::{HeaderMap, Response};
 use http_body_util::{BodyExt, Limited};
 use serde::de::DeserializeOwned;
@@ -20,7 +21,7 @@ pub(super) async fn read_whole(response: Response<Followed>, shown: &str) -> Res
     let broken = |e: &dyn std::fmt::Display| ConnectorError::Unavailable(format!("{shown}: response broke off: {e}"));
     let collected = Limited::new(response.into_body(), WHOLE_MAX).collect().await.map_err(|e| broken(&e))?;
     match collected.trailers().and_then(late_error) {
-        Some(error) => Err(ConnectorError::Refused(format!("{shown}: {error}"))),
+        Some(error) => Err(ConnectorError::Daemon(DaemonRefusal::of_trailer(shown, &error))),
         None => Ok(collected.to_bytes()),
     }
 }
@@ -56,7 +57,7 @@ impl Pieces {
                     Ok(data) => return Ok(Some(data)),
                     Err(frame) => {
                         if let Some(error) = frame.trailers_ref().and_then(late_error) {
-                            return Err(ConnectorError::Refused(format!("{}: {error}", self.shown)));
+                            return Err(ConnectorError::Daemon(DaemonRefusal::of_trailer(&self.shown, &error)));
                         }
                     }
                 },

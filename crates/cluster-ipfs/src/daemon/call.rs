@@ -9,6 +9,7 @@ use bytes::Bytes;
 use cluster_component::errors::{ConnectorError, root_cause};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, in_time, sleep};
+use cluster_component::refusal::DaemonRefusal;
 use futures::FutureExt;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, TE};
 use http::{HeaderValue, Method, Request, Response, Uri, Version};
@@ -17,7 +18,6 @@ use http_body_util::{BodyExt, Empty};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{Connected, Connection, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use serde::Deserialize;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -46,12 +46,6 @@ pub(crate) struct Daemon {
     connections: Arc<AtomicU32>,
     metrics: Arc<Metrics>,
     credentials: Option<HeaderValue>,
-}
-
-#[derive(Deserialize)]
-struct ErrorBody {
-    #[serde(rename = "Message", default)]
-    message: String,
 }
 
 impl Daemon {
@@ -198,18 +192,11 @@ pub(crate) fn no_body() -> RequestBody {
 
 /// The error for a request that the daemon refused. It has the daemon's message, in the format of the reference.
 async fn refusal(path: &str, response: Response<Followed>) -> ConnectorError {
-    let code = response.status().as_u16();
-    let body = match read_whole(response, path).await {
-        Ok(body) => body,
-        Err(error) => return error,
-    };
-    ConnectorError::Refused(match serde_json::from_slice::<ErrorBody>(&body) {
-        Ok(error) => format!("IPFS error ({path}). Code: {code}. Message: {}", error.message),
-        Err(_) => {
-            let text = String::from_utf8_lossy(&body);
-            format!("IPFS request failed (is it running?) ({path}). Code {code}: {text}")
-        }
-    })
+    let status = response.status().as_u16();
+    match read_whole(response, path).await {
+        Ok(body) => ConnectorError::Daemon(DaemonRefusal::of_response(path, status, &body)),
+        Err(error) => error,
+    }
 }
 
 /// Opens connections for the pool.

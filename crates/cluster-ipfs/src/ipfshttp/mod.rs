@@ -304,7 +304,7 @@ impl IpfsConnector for IpfsHttp {
                     Ok(Some(_)) => {}
                     Ok(None) => return Ok(rows),
                     // After rows with errors, the daemon reports once more that there were errors.
-                    Err(ConnectorError::Refused(_)) if rows.iter().any(|row| !row.error.is_empty()) => return Ok(rows),
+                    Err(ConnectorError::Daemon(_)) if rows.iter().any(|row| !row.error.is_empty()) => return Ok(rows),
                     Err(error) => return Err(error),
                 }
             }
@@ -376,7 +376,7 @@ impl IpfsConnector for IpfsHttp {
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {
         match self.daemon.call(&stat_call(cid), self.timeout()).await {
             Ok(_) => Ok(true),
-            Err(ConnectorError::Refused(_)) => Ok(false),
+            Err(ConnectorError::Daemon(refusal)) if refusal.cause.is_absent() => Ok(false),
             Err(error) => Err(error),
         }
     }

@@ -6,6 +6,7 @@ use crate::daemon::Lines;
 use cluster_component::component::{PinProgress, ProgressSink};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::in_time;
+use cluster_component::refusal::RefusalCause;
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_types::cid::CidError;
 use cluster_types::{Cid, IpfsPin, IpfsPinStatus, Multiaddr, Pin};
@@ -73,8 +74,7 @@ impl IpfsHttp {
         match row.await {
             Ok(Some(row)) => Ok(IpfsPinStatus::from_daemon(&row.kind)),
             Ok(None) => Ok(IpfsPinStatus::Unpinned),
-            // This is how Kubo answers if a CID is not pinned.
-            Err(ConnectorError::Refused(text)) if text.ends_with("not pinned") => Ok(IpfsPinStatus::Unpinned),
+            Err(error) if error.refusal() == Some(RefusalCause::NotPinned) => Ok(IpfsPinStatus::Unpinned),
             Err(error) => Err(error),
         }
     }
@@ -122,7 +122,7 @@ impl IpfsHttp {
         self.count_trigger();
         match done {
             // Kubo refuses to pin directly what it has pinned recursively, which includes the direct pin.
-            Err(ConnectorError::Refused(_))
+            Err(ConnectorError::Daemon(_))
                 if pin.max_depth == 0 && self.held_how(&pin.cid, 0).await?.satisfies(pin.max_depth) =>
             {
                 Ok(())
@@ -174,7 +174,7 @@ impl IpfsHttp {
         let call = format!("pin/update?arg={from}&arg={}&unpin=false", pin.cid);
         match in_time(&*self.clock, self.config.pin_timeout.get(), self.daemon.call(&call, Duration::ZERO)).await {
             // Clients remove the old pin right after an update, so the daemon can have unpinned it meanwhile.
-            Some(Err(ConnectorError::Refused(_))) if !self.updatable(from, pin).await => self.add(pin, progress).await,
+            Some(Err(ConnectorError::Daemon(_))) if !self.updatable(from, pin).await => self.add(pin, progress).await,
             Some(updated) => updated.map(drop),
             // The update can have ended just now, and a second pin could lose the first.
             None if self.held_how(&pin.cid, pin.max_depth).await?.satisfies(pin.max_depth) => Ok(()),
@@ -267,9 +267,7 @@ impl IpfsHttp {
                 self.metrics.ipfs_pins.add(-1);
                 Ok(true)
             }
-            Err(ConnectorError::Refused(text)) if text.ends_with("Message: not pinned or pinned indirectly") => {
-                Ok(false)
-            }
+            Err(error) if error.refusal() == Some(RefusalCause::NotPinned) => Ok(false),
             Err(error) => Err(error),
         }
     }

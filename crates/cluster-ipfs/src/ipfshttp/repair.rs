@@ -106,7 +106,7 @@ impl IpfsHttp {
                 }
                 Ok(Some(_)) => {}
                 // The daemon ends with an error if corrupt blocks remain.
-                Ok(None) | Err(ConnectorError::Refused(_)) => return Ok(has_found && !has_tried),
+                Ok(None) | Err(ConnectorError::Daemon(_)) => return Ok(has_found && !has_tried),
                 Err(error) => return Err(error),
             }
         }

@@ -2,8 +2,8 @@
 //! that were stored before it, and a sample shows that.
 
 use super::IpfsHttp;
-use super::verify::is_not_found;
 use cluster_component::errors::ConnectorError;
+use cluster_component::refusal::RefusalCause;
 use cluster_types::Cid;
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -40,11 +40,13 @@ impl IpfsHttp {
     pub(super) async fn check_sample(&self, sample: Sample) -> Result<(), ConnectorError> {
         let check = |cid: Cid| async move {
             match self.daemon.call(&super::stat_call(&cid), self.timeout()).await {
-                Err(ConnectorError::Refused(text)) if is_not_found(&text) => Err(ConnectorError::Refused(format!(
-                    "the IPFS daemon removed the block {cid} during the add, probably in a garbage collection: add it again"
-                ))),
+                Err(error) if error.refusal() == Some(RefusalCause::MissingBlock) => {
+                    Err(ConnectorError::Refused(format!(
+                        "the IPFS daemon removed the block {cid} during the add, probably in a garbage collection: add it again"
+                    )))
+                }
                 // The daemon may allow this peer only some commands.
-                Ok(_) | Err(ConnectorError::Refused(_)) => Ok(()),
+                Ok(_) | Err(ConnectorError::Daemon(_)) => Ok(()),
                 Err(error) => Err(error),
             }
         };

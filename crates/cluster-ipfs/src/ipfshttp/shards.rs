@@ -27,7 +27,7 @@ impl IpfsHttp {
     pub(super) async fn cover_here(&self, cid: &Cid) -> Result<Option<Cover>, ConnectorError> {
         match self.daemon.call(&format!("block/get?arg={cid}&offline=true"), self.timeout()).await {
             Ok(data) => cover_of(cid, data),
-            Err(ConnectorError::Refused(_)) => Ok(None),
+            Err(ConnectorError::Daemon(refusal)) if refusal.cause.is_absent() => Ok(None),
             Err(error) => Err(error),
         }
     }

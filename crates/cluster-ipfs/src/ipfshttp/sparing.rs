@@ -50,10 +50,12 @@ impl IpfsHttp {
         }
     }
 
-    /// Other roots protect nothing, and one whose hash function Kubo refuses would fail the collection.
+    /// Returns a root unless it is absent. An absent one protects nothing, and one whose hash function Kubo refuses would fail the collection.
     async fn if_stored(&self, cid: Cid) -> Result<Option<Cid>, ConnectorError> {
         match self.has_block(&cid).await {
             Ok(is_stored) => Ok(is_stored.then_some(cid)),
+            // The daemon may have a block about which it refuses to answer.
+            Err(ConnectorError::Daemon(_)) => Ok(Some(cid)),
             // As in the reference, the error for a daemon that is down names the collection.
             Err(ConnectorError::Unavailable(text)) => {
                 Err(ConnectorError::Unavailable(text.replace(&stat_call(&cid), COLLECT)))

@@ -6,6 +6,7 @@ use super::shards::is_shard;
 use bytes::Bytes;
 use cluster_component::component::{Pace, Verified};
 use cluster_component::errors::ConnectorError;
+use cluster_component::refusal::RefusalCause;
 use cluster_component::tasks::blocking;
 use cluster_types::{Cid, IpfsPinStatus, Pin};
 use dag::hash::{HashFunction, Naming};
@@ -19,9 +20,6 @@ const READS_AT_ONCE: usize = 8;
 
 /// Blocks of this size are hashed without holding up the other tasks of the thread.
 const LARGE_BYTES: usize = 512 << 10;
-
-/// Errors of Kubo that say nothing about the block.
-const TRANSIENT: [&str; 4] = ["context canceled", "deadline exceeded", "closed", "too many open files"];
 
 /// What the daemon has of a block.
 #[derive(Debug)]
@@ -74,10 +72,12 @@ impl IpfsHttp {
         let call = format!("block/get?arg={cid}&offline=true");
         match self.unless_halted(self.daemon.call(&call, Duration::ZERO)).await? {
             Ok(data) => Ok(Stored::of(&cid, data)),
-            Err(ConnectorError::Refused(text)) if is_not_found(&text) => Ok(Stored::Missing),
-            Err(ConnectorError::Refused(text)) if text.contains("Code 403: ") => Ok(Stored::Hidden),
-            Err(ConnectorError::Refused(text)) if is_unreadable(&text) => Ok(Stored::Corrupt),
-            Err(error) => Err(error),
+            Err(error) => match error.refusal() {
+                Some(cause) if cause.is_absent() => Ok(Stored::Missing),
+                Some(RefusalCause::Forbidden) => Ok(Stored::Hidden),
+                Some(RefusalCause::Failed | RefusalCause::Blocked) => Ok(Stored::Corrupt),
+                _ => Err(error),
+            },
         }
     }
 
@@ -136,16 +136,6 @@ pub(super) async fn walk<F: Future<Output = Result<Stored, ConnectorError>>>(
         }
     }
     Ok((is_checked || !verified.is_whole()).then_some(verified))
-}
-
-/// Whether this is Kubo's error for a block that it does not have.
-pub(super) fn is_not_found(error: &str) -> bool {
-    ["block was not found locally", "ipld: could not find", "block not found"].iter().any(|text| error.contains(text))
-}
-
-/// Whether Kubo itself, and no proxy before it, has failed to read a block.
-fn is_unreadable(error: &str) -> bool {
-    error.contains("Code: 500. ") && !TRANSIENT.iter().any(|text| error.contains(text))
 }
 
 /// Whether the hash in this CID can be computed here. Kubo also accepts SHA-1 and shortened hashes.

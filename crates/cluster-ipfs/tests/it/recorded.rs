@@ -368,7 +368,7 @@ async fn play(exchange: &Exchange, recording: &Recording) -> Result<(), String> 
     let is_understood = match (&made, &told) {
         (Ok(None), Ok(_)) => exchange.call() != "version",
         (Ok(Some(made)), Ok(told)) => is_within(&json!(made), &json!(told)),
-        (Err(ConnectorError::Refused(made)), Err(told)) => made.contains(told.as_str()),
+        (Err(ConnectorError::Daemon(made)), Err(told)) => made.to_string().contains(told.as_str()),
         _ => false,
     };
     if !is_understood {

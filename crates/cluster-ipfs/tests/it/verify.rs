@@ -7,10 +7,11 @@ use bytes::Bytes;
 use cluster_component::component::{Component, Damage, IpfsConnector, Pace, Verified};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::Block;
+use cluster_component::refusal::RefusalCause;
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::TaskScope;
 use cluster_ipfs::{IpfsHttp, IpfsHttpConfig, Parts};
-use cluster_testkit::kubo::FakeKubo;
+use cluster_testkit::kubo::{FakeKubo, Scripted};
 use cluster_testkit::{ManualClock, TokioSpawn, eventually};
 use cluster_types::{Cid, IpfsPinStatus, PeerId, Pin, PinOptions};
 use dag::hash::Naming;
@@ -134,6 +135,23 @@ async fn an_add_fails_if_a_collection_removes_its_first_blocks() {
     let failed = connector.block_put(blocks.boxed()).await.expect_err("blocks are lost");
 
     assert!(matches!(&failed, ConnectorError::Refused(text) if text.contains("garbage collection")), "{failed}");
+}
+
+#[tokio::test]
+async fn a_block_counts_as_absent_only_if_the_daemon_says_so() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let (pin, _) = pinned(&connector).await;
+    let answer = async |status: u16, body: &str| {
+        let call = format!("POST /api/v0/block/stat?arg={}&offline=true", pin.cid);
+        kubo.world().scripted.insert(call, Scripted { status, headers: Vec::new(), body: body.to_owned().into() });
+        connector.has_block(&pin.cid).await.map_err(|error| error.refusal())
+    };
+
+    assert_eq!(answer(403, "Forbidden").await, Err(Some(RefusalCause::Forbidden)));
+    assert_eq!(answer(502, "Bad Gateway").await, Err(Some(RefusalCause::Other)));
+    assert_eq!(answer(500, r#"{"Message":"permission denied"}"#).await, Err(Some(RefusalCause::Failed)));
+    assert_eq!(answer(500, r#"{"Message":"ipld: could not find it"}"#).await, Ok(false));
 }
 
 #[tokio::test]

@@ -352,7 +352,7 @@ impl ComponentConfig for ClusterConfig {
             return Err(ConfigError::new("cluster.pin_only_on_trusted_peers", text));
         }
         check_factors(self.replication_factor_min, self.replication_factor_max)
-            .map_err(|e| ConfigError::new("cluster.replication_factor_min", e.0))
+            .map_err(|e| ConfigError::new("cluster.replication_factor_min", e.to_string()))
     }
 }
 

@@ -9,10 +9,10 @@ use super::MainCluster;
 use super::common::CommonPins;
 use super::membership::SAID_AFTER;
 use crate::backoff::backoff_after;
-use crate::placement::TOO_FEW;
-use cluster_component::errors::{ClusterError, OTHER_CLUSTER};
+use crate::placement::Obstacles;
+use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, in_time, sleep};
-use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
+use cluster_component::rpc::{Cluster as ClusterRpc, RpcCause, RpcErrorKind, Target};
 use cluster_core::pinset::handover::{Left, Pace};
 use cluster_types::drain::REASONS_MAX;
 use cluster_types::store::{Batch, StoreError, Table};
@@ -123,7 +123,7 @@ impl From<DrainRefused> for ClusterError {
             DrainRefused::Cannot => Self::Invalid(
                 "that peer cannot be drained: it runs an earlier version, or Go IPFS Cluster. Update it first".into(),
             ),
-            DrainRefused::IsElsewhere => Self::Invalid(OTHER_CLUSTER.into()),
+            DrainRefused::IsElsewhere => Self::OtherCluster,
             DrainRefused::Failed(error) => error,
         }
     }
@@ -138,6 +138,8 @@ struct Measured {
     is_receiving: bool,
     /// Whether something is left that can be handed over. If not, waiting is of no use.
     can_go_on: bool,
+    /// Whether some pins cannot be moved, because too few other peers can take them.
+    lacks_peers: bool,
 }
 
 impl Measured {
@@ -274,7 +276,7 @@ impl MainCluster {
                 "{} ({peer}) does not trust this peer. Ask a peer that it trusts, or that peer itself",
                 self.roster.name_of(&peer)
             )))),
-            _ if error.message.contains(OTHER_CLUSTER) => Err(DrainRefused::IsElsewhere),
+            _ if error.cause == Some(RpcCause::OtherCluster) => Err(DrainRefused::IsElsewhere),
             _ => Err(DrainRefused::Failed(error.into())),
         })
     }
@@ -351,7 +353,6 @@ impl MainCluster {
     fn note_progress(&self, drain: Drain, pace: &Pace, measured: Measured, elapsed: Duration, is_drained: bool) {
         let (left, done) = (measured.left, pace.done());
         let state = if is_drained { DrainState::Drained } else { DrainState::Draining };
-        let is_blocked = measured.waiting.iter().any(|waiting| waiting.reason.starts_with(TOO_FEW));
         let mut progress = self.own_drain.progress.lock();
         if is_drained && progress.state != DrainState::Drained {
             tracing::info!(pins = done.pins, bytes = done.bytes, "drained: other peers hold all content of this peer");
@@ -370,7 +371,7 @@ impl MainCluster {
             bytes_left: left.bytes,
             bytes_done: done.bytes,
             bytes_per_second: pace.bytes_per_second(elapsed),
-            seconds_left: pace.seconds_left(elapsed).filter(|_| !is_blocked),
+            seconds_left: pace.seconds_left(elapsed).filter(|_| !measured.lacks_peers),
             waiting: measured.waiting,
         };
     }
@@ -387,7 +388,8 @@ impl MainCluster {
         }
         let surplus = tracker.surplus().await?;
         let shared = common.check(self).await?;
-        let (mut waiting, movable) = if allocated > 0 { self.planner.examine(me).await? } else { (Vec::new(), 0) };
+        let Obstacles { mut waiting, movable, lacks_peers } =
+            if allocated > 0 { self.planner.examine(me).await? } else { Obstacles::default() };
         waiting.extend(surplus.waiting);
         waiting.extend(shared.waiting);
         waiting.truncate(REASONS_MAX);
@@ -396,6 +398,7 @@ impl MainCluster {
             left: Left { pins: allocated + surplus.pins + shared.pins, bytes: surplus.bytes },
             waiting,
             is_receiving,
+            lacks_peers,
             can_go_on: movable + surplus.pins + shared.pins > 0 || is_receiving || shared.is_unfinished,
         })
     }

@@ -12,7 +12,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(super) fn invalid(refusal: Refusal) -> ClusterError {
-    ClusterError::Invalid(refusal.0)
+    match refusal {
+        Refusal::PinnedRecursively => ClusterError::PinnedRecursively(refusal.to_string()),
+        Refusal::Invalid(text) => ClusterError::Invalid(text),
+    }
 }
 
 impl MainCluster {

@@ -27,7 +27,7 @@ use cluster_component::ports::{Clock, Entropy, sleep};
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{SharedBlocking, TaskScope, blocking, lock_blocking};
 use cluster_component::trace::{self, Begun, SpanKind, TraceId, Tracer, Value};
-use cluster_core::pinset::leaving::{KEPT, Release};
+use cluster_core::pinset::leaving::Release;
 use cluster_core::pinset::share::Reach;
 use cluster_core::tracker::machine::{Aim, Config, Effect, Event, Failure, Kind, OpId, Tracker, read};
 use cluster_core::tracker::row::{Class, attention_key};
@@ -331,9 +331,13 @@ impl TrackerShell {
         let work = async move {
             let Some(result) = token.run_until_cancelled(this.work(kind, &cid)).await else { return };
             this.aborts.lock().remove(&op);
-            if let Some(failure) = result.as_ref().err().filter(|failure| !is_expected(failure)) {
-                tracing::warn!(%cid, ?kind, error = failure.message, "pin or unpin failed: will retry later");
-            }
+            let result = result.map_err(|error| match error {
+                WorkError::Postponed(reason) => failure(reason),
+                WorkError::Failed(failure) => {
+                    tracing::warn!(%cid, ?kind, error = failure.message, "pin or unpin failed: will retry later");
+                    failure
+                }
+            });
             let _tracker_has_ended = this.ends.send(Event::Done(op, result)); // After a restart the work begins again.
         };
         if let Some(tasks) = self.tasks() {
@@ -343,21 +347,22 @@ impl TrackerShell {
 
     /// Does a piece of work. For a pin it returns how much the daemon had fetched at the end, if the daemon reported
     /// it.
-    async fn work(self: &Arc<Self>, kind: Kind, cid: &Cid) -> Result<Option<PinProgress>, Failure> {
+    async fn work(self: &Arc<Self>, kind: Kind, cid: &Cid) -> Result<Option<PinProgress>, WorkError> {
         match kind {
             Kind::Pin => self.pin(cid).await,
             Kind::Unpin => {
                 self.unpin(cid).await?;
-                self.unmark(cid).map(|()| None).map_err(failure)
+                self.unmark(cid).map_err(failure)?;
+                Ok(None)
             }
         }
     }
 
-    async fn pin(&self, cid: &Cid) -> Result<Option<PinProgress>, Failure> {
+    async fn pin(&self, cid: &Cid) -> Result<Option<PinProgress>, WorkError> {
         // If the pin is missing, the CID was unpinned in the meantime, and the machine will soon receive that change.
         // It counts as a failure, because the daemon was not asked to pin it.
         let pin = self.pin_cache.take(cid).map_err(failure)?;
-        let pin = pin.ok_or_else(|| failure(UNPINNED_MEANWHILE))?;
+        let pin = pin.ok_or_else(|| WorkError::Postponed(UNPINNED_MEANWHILE.into()))?;
         let may_be_repair = self.driven().machine.may_be_repair(cid);
         let is_damaged = || Ok::<_, StoreError>(read(&self.driven().rows, cid)?.is_some_and(|row| row.is_damaged()));
         let is_repair = may_be_repair && (is_damaged().map_err(failure)? || self.is_marked(cid).map_err(failure)?);
@@ -396,11 +401,11 @@ impl TrackerShell {
         }
     }
 
-    async fn unpin(self: &Arc<Self>, cid: &Cid) -> Result<(), Failure> {
+    async fn unpin(self: &Arc<Self>, cid: &Cid) -> Result<(), WorkError> {
         let pin = self.read_about(*cid, |this, cid| this.state.get(cid)).await.map_err(failure)?;
         // The machine is about to receive that change. Until then, this may be the only copy.
         if pin.as_ref().is_some_and(|pin| matches!(self.aim(pin), Aim::Pinned(_))) {
-            return Err(failure(PINNED_MEANWHILE));
+            return Err(WorkError::Postponed(PINNED_MEANWHILE.into()));
         }
         if let Some(pin) = pin.filter(|pin| self.aim(pin) == Aim::Remote && !pin.is_everywhere()) {
             // If the daemon does not have the content, the others need not be asked. After the index was lost, this is
@@ -409,7 +414,7 @@ impl TrackerShell {
             match if is_held { self.may_let_go(&pin) } else { Some(Release::Unpin) } {
                 Some(Release::Unpin) => {}
                 Some(Release::HandOver) => return Ok(()),
-                None => return Err(failure(self.reason_to_keep(cid))),
+                None => return Err(WorkError::Postponed(self.reason_to_keep(cid))),
             }
         }
         let span = self.begin_span(|| TraceId::of_unpin(cid), "tracker/Unpin", cid);
@@ -421,7 +426,7 @@ impl TrackerShell {
                 tracing::info!(%cid, reason, "content that is no longer needed stays pinned at the IPFS daemon");
                 Ok(())
             }
-            unpinned => unpinned.map_err(failure),
+            unpinned => Ok(unpinned.map_err(failure)?),
         }
     }
 
@@ -665,7 +670,15 @@ fn failure(reason: impl fmt::Display) -> Failure {
     Failure { message: reason.to_string(), lacks_content: false }
 }
 
-/// Whether a failure needs no warning. Waiting for the copies of other peers is part of every move.
-fn is_expected(failure: &Failure) -> bool {
-    [KEPT, UNPINNED_MEANWHILE, PINNED_MEANWHILE].iter().any(|reason| failure.message.starts_with(reason))
+/// Why a piece of work was not done. The machine retries it in both cases.
+enum WorkError {
+    /// Its pin has changed, or other peers lack their copies. That is part of every move, and needs no warning.
+    Postponed(String),
+    Failed(Failure),
+}
+
+impl From<Failure> for WorkError {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
 }

@@ -15,7 +15,7 @@ mod survey;
 
 pub(crate) use choice::Choice;
 pub(crate) use ping::Notes;
-pub(crate) use removal::TOO_FEW;
+pub(crate) use removal::Obstacles;
 pub(crate) use roster::Roster;
 
 use crate::cluster::{ClusterConfig, Parts};

@@ -13,8 +13,15 @@ use futures::StreamExt;
 /// How many pins of a draining peer are examined for the reasons why they stay.
 const EXAMINED_MAX: usize = 1_000;
 
-/// How the reason begins for pins that only the operator can free.
-pub(crate) const TOO_FEW: &str = "too few other peers";
+/// Why pins are still allocated to a draining peer.
+#[derive(Debug, Default)]
+pub(crate) struct Obstacles {
+    pub(crate) waiting: Vec<Waiting>,
+    /// How many of the pins can be moved.
+    pub(crate) movable: u64,
+    /// Whether too few other peers can take some of them.
+    pub(crate) lacks_peers: bool,
+}
 
 impl Planner {
     async fn pass_without(&self, peer: PeerId, fate: Fate) -> Result<Pass<'_>, ClusterError> {
@@ -62,26 +69,27 @@ impl Planner {
         )))
     }
 
-    /// Why pins are still allocated to a draining peer, and how many of them can be moved.
-    pub(crate) async fn examine(&self, peer: PeerId) -> Result<(Vec<Waiting>, u64), ClusterError> {
-        let (mut pass, problem) = (self.pass_without(peer, Fate::Drains).await?, self.roster.quorum().await?.problem());
-        let (mut waiting, mut movable, mut examined, mut pages) = (Vec::new(), 0, 0, self.pins_of(peer));
+    /// Finds out why pins are still allocated to a draining peer.
+    pub(crate) async fn examine(&self, peer: PeerId) -> Result<Obstacles, ClusterError> {
+        let mut pass = self.pass_without(peer, Fate::Drains).await?;
+        let problem = self.roster.quorum().await?.problem();
+        let mut obstacles = Obstacles::default();
+        let mut examined = 0;
+        let mut pages = self.pins_of(peer);
         while examined < EXAMINED_MAX
             && let Some(page) = pages.next().await
         {
             let page = page?;
             examined += page.len();
             for (pin, plan) in pass.plans(page, Goal::Copies).await? {
+                obstacles.lacks_peers |= plan.shortage.is_some();
                 let reason = plan.shortage.map(too_few).or_else(|| problem.clone());
-                movable += u64::from(reason.is_none());
-                count_waiting(
-                    &mut waiting,
-                    reason.as_deref().unwrap_or("other members are about to take them"),
-                    pin.cid,
-                );
+                obstacles.movable += u64::from(reason.is_none());
+                let reason = reason.as_deref().unwrap_or("other members are about to take them");
+                count_waiting(&mut obstacles.waiting, reason, pin.cid);
             }
         }
-        Ok((waiting, movable))
+        Ok(obstacles)
     }
 
     /// For a peer that unpins a CID as soon as it is allocated to others: allocates its pins to others, too. Returns
@@ -123,7 +131,7 @@ impl Planner {
 /// The reason why pins cannot be moved.
 fn too_few(Shortage { needed, available, .. }: Shortage) -> String {
     format!(
-        "{TOO_FEW} ({available} of {needed}) can take them: add a peer, or pin them again with a lower replication \
+        "too few other peers ({available} of {needed}) can take them: add a peer, or pin them again with a lower replication \
          factor (sharded content must be unpinned and added again)"
     )
 }

@@ -1,12 +1,13 @@
 //! `block get`, `block stat`, `block put`, `block rm`, `dag get` and `dag put`: single blocks.
 
-use super::{Node, Refused, arguments, as_bytes, as_lines, as_stored, interfaces, line, locate, parts, resolve};
+use super::{Node, Refused, arguments, as_bytes, as_lines, as_stored, interfaces, line, parts, resolve, root_of};
 use crate::put::{DagLink, pin_here};
 use crate::request::{Answer, ProxyRequest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::{Bytes, BytesMut};
 use cluster_component::component::{Part, PartKind};
+use cluster_component::errors::ConnectorError;
 use cluster_component::ipfs_node::Removal;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, Target};
@@ -173,7 +174,8 @@ async fn hold(rpc: &Rpc, node: &Node, block: &Block) -> Result<(), String> {
 /// Responds with a node of a DAG, or a value in it: in the codec in which it is stored, or as DAG-JSON or DAG-CBOR if
 /// this program can convert it.
 pub(super) async fn dag_get(node: &Node, request: &ProxyRequest) -> Result<Answer, Refused> {
-    let (cid, keys) = locate(node, &arguments(request, "ref")?[0]).await.map_err(if_missing_key)?;
+    let path = root_of(node, &arguments(request, "ref")?[0]).await?;
+    let (cid, keys) = node.locate(&path.root, &path.names).await.map_err(if_missing_key)?;
     let mut data = node.block(&cid).await?;
     let mut stored = CODECS.iter().find(|(_, codec)| *codec == cid.codec()).map_or("unknown", |(name, _)| name);
     if !keys.is_empty() {
@@ -192,10 +194,13 @@ pub(super) async fn dag_get(node: &Node, request: &ProxyRequest) -> Result<Answe
 }
 
 /// As in Kubo: `dag get` reports a missing key, not a missing link, unless the block is one of dag-pb.
-fn if_missing_key(Refused(status, text): Refused) -> Refused {
-    let missing = text.strip_prefix("no link named ").and_then(|rest| rest.rsplit_once(" under "));
-    let key = missing.filter(|(_, parent)| parent.parse::<Cid>().is_ok_and(|parent| parent.codec() != DAG_PB));
-    Refused(status, key.map_or_else(|| text.clone(), |(key, _)| format!("key not found: {key}")))
+fn if_missing_key(error: ConnectorError) -> Refused {
+    match error {
+        ConnectorError::MissingLink { name, parent } if parent.codec() != DAG_PB => {
+            Refused::failed(format!("key not found: {name:?}"))
+        }
+        other => other.into(),
+    }
 }
 
 #[derive(Serialize)]

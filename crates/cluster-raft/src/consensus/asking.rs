@@ -47,7 +47,7 @@ impl RaftConsensus {
                 match ask(&*self.parts.courier, asked, &message, MEMBERS_MAX).await {
                     Ok(answer) => answer,
                     Err(error @ AskError::Other { .. }) if others + 1 >= outside.len() => {
-                        return Err(ConsensusError::Unsupported(error.to_string()));
+                        return Err(ConsensusError::OtherConsensus(error.to_string()));
                     }
                     Err(error) => {
                         others += usize::from(matches!(error, AskError::Other { .. }));

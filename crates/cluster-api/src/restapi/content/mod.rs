@@ -138,7 +138,9 @@ fn cut_on_error(bytes: impl Stream<Item = Result<Bytes, String>> + Send + 'stati
 
 fn refusal(error: ConnectorError) -> Answer {
     match error {
-        ConnectorError::NotFound(text) => answer::error(StatusCode::NOT_FOUND, text),
+        ConnectorError::NotFound(_) | ConnectorError::MissingLink { .. } => {
+            answer::error(StatusCode::NOT_FOUND, error.to_string())
+        }
         ConnectorError::Invalid(text) => bad_request(text),
         ConnectorError::Stalled(text) => answer::refusal(StatusCode::GATEWAY_TIMEOUT, text),
         other => answer::refusal(StatusCode::BAD_GATEWAY, other.to_string()),

@@ -162,7 +162,7 @@ fn reserve(budget: &Arc<Semaphore>, bytes: usize, problem: &str) -> Result<Owned
 fn unreadable(error: ReadError) -> ConnectorError {
     let text = error.to_string();
     match error {
-        ReadError::NoLink { .. } => ConnectorError::NotFound(text),
+        ReadError::NoLink { name, parent } => ConnectorError::MissingLink { name, parent: Box::new(Cid(parent)) },
         _ => ConnectorError::Invalid(text),
     }
 }
