@@ -21,7 +21,7 @@ use tokio::sync::broadcast;
 /// Advice for users: what to do with a peer whose disk returned other data than was written.
 pub const ADVICE: &str = "If a majority of the members is running without this peer: run state cleanup here, \
  then daemon --bootstrap with the address of another member. If not, or if another member is damaged too, do not \
- remove anything: see docs/operations/raft.md";
+ remove anything: see docs/operations/recovery.md";
 
 /// Why an operation of this module failed.
 #[derive(Debug, thiserror::Error)]

@@ -43,7 +43,7 @@ pub(super) fn repair(store: &Path) -> String {
     format!(
         "Check the disk. Then restore a backup into an empty folder, or move {} away and join the cluster again with \
          `up --join ADDRESS` (with raft, a majority must run without this peer). For the steps, or if neither is \
-         possible, see \"A damaged datastore\" in docs/design/durability.md",
+         possible, see \"The datastore is damaged\" in docs/operations/recovery.md",
         store.display()
     )
 }

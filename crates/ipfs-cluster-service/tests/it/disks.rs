@@ -159,7 +159,7 @@ async fn proc_a_flipped_bit_among_acknowledged_changes_keeps_the_peer_from_start
     let (_, rest) = said.split_once("0.jnl is damaged at byte ").unwrap_or_else(|| panic!("{said}"));
     assert!(!refused.status.success() && rest.contains("restore a backup"), "{said}");
 
-    // The last resort of docs/design/durability.md.
+    // The last resort of docs/operations/recovery.md.
     let length: usize = rest.split(',').next().and_then(|number| number.parse().ok()).expect("a number");
     std::fs::write(&path, &journal[..length]).expect("written");
     let export = service().arg("--config").arg(home.path()).args(["state", "export"]).output().expect("it runs");

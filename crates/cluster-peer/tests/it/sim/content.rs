@@ -212,7 +212,7 @@ impl World {
         Ok(())
     }
 
-    /// A bit flips in synced data, so the datastore is refused. As docs/design/durability.md says, the peer joins again
+    /// A bit flips in synced data, so the datastore is refused. As docs/operations/recovery.md says, the peer joins again
     /// without it.
     fn damage_datastore(&mut self, number: usize) {
         let is_calm = |peer: &Peer| {

@@ -1,4 +1,4 @@
-//! docs/operations/production.md: restores from exports and backups.
+//! docs/operations/recovery.md: restores from exports and copies of folders.
 
 use super::manual::Procedure;
 use super::{Cluster, FILES_OF_A_PEER, copy};
@@ -16,7 +16,7 @@ fn unpin(cluster: &Cluster, files: usize) {
 }
 
 fn restore_folder(cluster: &mut Cluster, at: usize, backup: &Path) {
-    let restore = Procedure::of("operations/production.md", "Restoring a peer's folder", 4);
+    let restore = Procedure::of("operations/recovery.md", "Restoring a peer's folder", 4);
     cluster.stop(at);
     fs::rename(cluster.folder(at), backup.with_extension("replaced")).expect("moved away");
     copy(backup, cluster.folder(at));
@@ -32,7 +32,7 @@ fn restore_folder(cluster: &mut Cluster, at: usize, backup: &Path) {
 #[test]
 fn proc_unpinned_content_returns_to_its_peers_from_an_export() {
     let cluster = Cluster::filled("crdt", 3, 1);
-    let restore = Procedure::of("operations/production.md", "Restoring pins after a mistaken unpin", 3);
+    let restore = Procedure::of("operations/recovery.md", "Restoring pins after a mistaken unpin", 3);
     cluster.export(0);
     unpin(&cluster, cluster.files.len());
 
@@ -48,7 +48,7 @@ fn proc_unpinned_content_returns_to_its_peers_from_an_export() {
 
 fn collected_content_returns_from_backups(consensus: &'static str) {
     let mut cluster = Cluster::filled(consensus, 3, 1);
-    let restore = Procedure::of("operations/production.md", "Restoring pins after a mistaken unpin", 3);
+    let restore = Procedure::of("operations/recovery.md", "Restoring pins after a mistaken unpin", 3);
     let backups = [1, 2].map(|at| (at, cluster.back_up(at)));
     cluster.export(0);
     unpin(&cluster, cluster.files.len());
@@ -89,7 +89,7 @@ fn proc_a_single_peer_is_restored_from_its_folder() {
 fn from_its_settings(consensus: &'static str) {
     let mut cluster = Cluster::filled(consensus, 3, 2);
     let (restore, lost) = (
-        Procedure::of("operations/production.md", "Restoring a peer from its settings", 2),
+        Procedure::of("operations/recovery.md", "Restoring a peer from its settings", 2),
         cluster.shelf.path().join("lost"),
     );
     cluster.stop(2);
@@ -116,7 +116,7 @@ fn proc_a_raft_peer_is_restored_from_its_settings() {
 
 fn the_whole_pinset(consensus: &'static str) {
     let mut cluster = Cluster::filled(consensus, 3, 1);
-    let restore = Procedure::of("operations/production.md", "Restoring the whole pinset", 4);
+    let restore = Procedure::of("operations/recovery.md", "Restoring the whole pinset", 4);
     cluster.export(0);
     unpin(&cluster, 6);
 

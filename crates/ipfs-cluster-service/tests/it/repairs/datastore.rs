@@ -1,4 +1,4 @@
-//! docs/design/durability.md: a datastore that is damaged, or on a disk that is not mounted.
+//! docs/operations/recovery.md: a datastore that is damaged, or on a disk that is not mounted.
 
 use super::manual::Procedure;
 use super::{Cluster, FILES_OF_A_PEER};
@@ -29,7 +29,7 @@ fn flip(file: &Path, at: usize) {
 
 fn from_the_other_members(consensus: &'static str) {
     let mut cluster = Cluster::filled(consensus, 3, 1);
-    let repair = Procedure::of("design/durability.md", "From the other members", 3);
+    let repair = Procedure::of("operations/recovery.md", "From the other members", 3);
     cluster.stop(2);
     lose_a_file(&cluster, 2);
 
@@ -60,7 +60,7 @@ fn exported(consensus: &'static str) -> Cluster {
 }
 
 fn from_an_export(mut cluster: Cluster) {
-    let repair = Procedure::of("design/durability.md", "From an export", 5);
+    let repair = Procedure::of("operations/recovery.md", "From an export", 5);
     cluster.edit(0, |file| file["ipfs_connector"]["embedded"]["gc_watermark"] = 0.into());
     cluster.run(0, &repair.step(2, "mv fjall fjall.damaged"));
     cluster.run(0, &repair.step(3, "ipfs-cluster-service state import --alone pins.json"));
@@ -89,7 +89,7 @@ fn proc_a_single_peer_keeps_the_pins_before_the_damage_in_its_journal() {
     for consensus in ["crdt", "raft"] {
         let mut cluster = Cluster::empty(consensus, 1);
         let (repair, journal) =
-            (Procedure::of("design/durability.md", "From what is left", 5), cluster.folder(0).join("fjall/0.jnl"));
+            (Procedure::of("operations/recovery.md", "From what is left", 5), cluster.folder(0).join("fjall/0.jnl"));
         (1..FILES_OF_A_PEER).for_each(|_| cluster.add(vec![0]));
         let intact = journal.metadata().expect("its length").len() as usize;
         cluster.add(vec![0]);

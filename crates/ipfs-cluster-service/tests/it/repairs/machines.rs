@@ -1,4 +1,4 @@
-//! docs/operations/operating.md and docs/design/durability.md: machines that are replaced, or were copied.
+//! docs/operations/recovery.md: machines that are replaced, or were copied.
 
 use super::manual::Procedure;
 use super::{Cluster, copy};
@@ -8,7 +8,7 @@ use crate::place::read;
 /// A machine that runs hands over its only copies. One that is dead needs others.
 fn replace(consensus: &'static str, is_dead: bool) {
     let mut cluster = Cluster::filled(consensus, 3, if is_dead { 2 } else { 1 });
-    let (replacing, new) = (Procedure::of("operations/operating.md", "Replacing a machine", 2), cluster.add_machine());
+    let (replacing, new) = (Procedure::of("operations/recovery.md", "Replacing a machine", 2), cluster.add_machine());
     if is_dead {
         cluster.kill(2);
         until(cluster.peer(0), &["health"], |health| health.contains("peer2 | missing"));
@@ -42,7 +42,8 @@ fn proc_a_dead_raft_machine_is_replaced() {
 fn proc_a_copied_machine_becomes_a_peer_of_its_own() {
     for consensus in ["crdt", "raft"] {
         let mut cluster = Cluster::filled(consensus, 1, 1);
-        let (repair, original) = (Procedure::of("design/durability.md", "Copied machines", 5), cluster.back_up(0));
+        let (repair, original) =
+            (Procedure::of("operations/recovery.md", "Two peers have one identity", 5), cluster.back_up(0));
         // It keeps its own `service.json`, because both share the ports of this machine.
         let new = cluster.add_machine();
         ["identity.json", "fjall", "embedded"].iter().for_each(|part| copy(&original.join(part), cluster.folder(new)));

@@ -1,4 +1,4 @@
-//! docs/operations/raft.md: members that are damaged or lost.
+//! docs/operations/recovery.md: members that are damaged or lost.
 
 use super::datastore::lose_a_file;
 use super::manual::Procedure;
@@ -20,7 +20,7 @@ fn damage_the_log(cluster: &Cluster, at: usize) {
 
 /// Steps 3 and 4 for a lost majority.
 fn begin_again(cluster: &mut Cluster, first: usize, others: &[usize]) {
-    let repair = Procedure::of("operations/raft.md", "A majority is lost for good", 5);
+    let repair = Procedure::of("operations/recovery.md", "A majority is lost for good", 5);
     cluster.run(first, &repair.step(3, "ipfs-cluster-service state import --alone pins.json"));
     cluster.start(first, repair.step(3, "ipfs-cluster-service daemon"));
     for &at in others {
@@ -32,7 +32,7 @@ fn begin_again(cluster: &mut Cluster, first: usize, others: &[usize]) {
 #[test]
 fn proc_a_damaged_member_joins_again() {
     let mut cluster = Cluster::filled("raft", 3, 1);
-    let repair = Procedure::of("operations/raft.md", "A member's disk is damaged", 3);
+    let repair = Procedure::of("operations/recovery.md", "A member's disk is damaged", 3);
     for (at, damage) in [(1, damage_the_log as fn(&Cluster, usize)), (2, lose_a_file)] {
         cluster.stop(at);
         damage(&cluster, at);
@@ -50,7 +50,7 @@ fn proc_a_damaged_member_joins_again() {
 #[test]
 fn proc_a_pin_that_only_two_damaged_members_have_is_kept() {
     let (mut cluster, repair) =
-        (Cluster::empty("raft", 3), Procedure::of("operations/raft.md", "Several members are damaged", 4));
+        (Cluster::empty("raft", 3), Procedure::of("operations/recovery.md", "Several members are damaged", 4));
     (1..3 * FILES_OF_A_PEER).for_each(|number| cluster.add(vec![2 - number % 3]));
     cluster.wait_until_pinned();
     cluster.stop(0);
@@ -81,7 +81,7 @@ fn proc_a_pin_that_only_two_damaged_members_have_is_kept() {
 #[test]
 fn proc_the_last_member_continues_with_a_new_one() {
     let mut cluster = Cluster::filled("raft", 2, 2);
-    let repair = Procedure::of("operations/raft.md", "A majority is lost for good", 5);
+    let repair = Procedure::of("operations/recovery.md", "A majority is lost for good", 5);
     cluster.kill(0);
 
     cluster.stop_all();

@@ -82,7 +82,7 @@ fn proc_sharded_content_that_is_added_again_has_only_its_new_shards_and_copies()
 #[test]
 fn proc_sharded_content_returns_from_an_export_only_as_a_whole() {
     let (cluster, content) = (Cluster::empty("raft", 2), tree::bytes(5, 2_000_000));
-    let restore = Procedure::of("operations/production.md", "Restoring pins after a mistaken unpin", 3);
+    let restore = Procedure::of("operations/recovery.md", "Restoring pins after a mistaken unpin", 3);
     let matching = |text: &str| restore.step(1, "grep CID pins.json | ipfs-cluster-ctl pin add -f -").with("CID", text);
     let root = add_sharded(&cluster, &content, &["--replication=1", "--allocations=peer1"]);
     let before = pinset(&cluster);
