@@ -1,5 +1,5 @@
 //! Backups of a whole cluster in a folder or an S3 bucket: the pinset as an export, the users, and the content as CAR
-//! files. `docs/operations/backup.md` has the format and the rules.
+//! files. `docs/design/backups.md` has the format and the invariants.
 //!
 //! Reading order: the format (`pack`, `index`, `manifest`); `catalog` (where each block is) and `walk` (which blocks a
 //! pin needs); the jobs (`create`, `restore`, `verify`, `prune`), and `retired` (why they can run at the same time);
