@@ -83,7 +83,8 @@ The sections in the file decide which components the peer uses: `consensus.crdt`
 `ipfs_connector.ipfshttp` or `ipfs_connector.embedded`, and so on. APIs and informers are started if their section is
 present. Sections of unsupported datastores (`badger`, `badger3`, `leveldb`, `pebble`) are accepted.
 
-The defaults are those of new files. If the section of an API has no `cors_…` keys, their lists are empty and
+The defaults are those of new files, unless the meaning of a key names another value for them. `up` also writes an empty
+`cors_allowed_origins`. If the section of an API has no `cors_…` keys, their lists are empty and
 `cors_allow_credentials` is `false`, as with the reference: pages of any origin can then read and write, without credentials.
 ";
 

@@ -146,7 +146,7 @@ pub struct Pubsub {
     #[serde(default)]
     pub history_length: i64,
     /// Whether this peer's own messages are sent to every peer, and not only to those in the mesh. Such peers forward
-    /// far fewer messages. If the key is missing, `false`.
+    /// far fewer messages. New files have `true`; if the key is missing, `false`.
     #[serde(default)]
     pub flood_publish: bool,
 }
