@@ -216,9 +216,9 @@ fn read(path: &Path, stamp: Stamp) -> Result<Rules, String> {
     if stamp.bytes > LIST_BYTES_MAX {
         return Err(unreadable(path, "it is larger than 1 GiB"));
     }
-    let bytes = std::fs::read(path).map_err(|error| unreadable(path, error))?;
+    let file = std::fs::File::open(path).map_err(|error| unreadable(path, error))?;
     let mut invalid = 0;
-    let rules = Rules::parse(&bytes, &mut |line, reason| {
+    let rules = Rules::parse(file, &mut |line, reason| {
         invalid += 1;
         if invalid <= LOGGED_MAX {
             tracing::error!(path = %path.display(), line, "skipping an invalid line of a denylist: {reason}");

@@ -7,11 +7,12 @@ pub mod fuzzing;
 use cid::Cid;
 use cid::multibase::Base;
 use cid::multihash::Multihash;
+use cluster_component::text::{utf8_or_windows, utf8_reader};
 use cluster_types::{IpfsPath, peer_id};
 use dag::hash::{HashFunction, Naming};
 use percent_encoding::percent_decode_str;
-use std::borrow::Cow;
 use std::collections::HashMap;
+use std::io::{self, Read};
 
 /// The line `---` ends a header only within so many bytes. As in the specification.
 const HEADER_BYTES_MAX: usize = 1 << 20;
@@ -94,8 +95,9 @@ impl Root {
 
 impl Rules {
     /// Reads a list. `invalid` gets the number of each line that is skipped, and the reason.
-    pub(super) fn parse(bytes: &[u8], invalid: &mut dyn FnMut(u32, &str)) -> Result<Self, String> {
-        let (text, mut rules) = (decoded(bytes), Self::default());
+    pub(super) fn parse(input: impl Read, invalid: &mut dyn FnMut(u32, &str)) -> Result<Self, String> {
+        let text = decode(input).map_err(|error| error.to_string())?;
+        let mut rules = Self::default();
         let beginning = &text[..text.floor_char_boundary(HEADER_BYTES_MAX)];
         let header_lines = beginning.lines().position(|line| line.trim_end() == "---").map_or(0, |at| at + 1);
         for (number, line) in (1..).zip(text.lines()) {
@@ -200,16 +202,13 @@ fn check_header(line: &str) -> Result<(), String> {
     }
 }
 
-/// Lists should be UTF-8, but some editors and shells write a byte order mark, or UTF-16.
-fn decoded(bytes: &[u8]) -> Cow<'_, str> {
-    let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        Cow::Owned(String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>()))
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest),
-    }
+/// Lists should be UTF-8, but some editors and shells write UTF-16 or Windows-1252. Each line is judged alone, so that an
+/// invalid byte in one does not change the paths in others.
+fn decode(input: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    utf8_reader(input)?.read_to_end(&mut bytes)?;
+    Ok(String::from_utf8(bytes)
+        .unwrap_or_else(|mixed| mixed.as_bytes().split_inclusive(|byte| *byte == b'\n').map(utf8_or_windows).collect()))
 }
 
 #[cfg(test)]

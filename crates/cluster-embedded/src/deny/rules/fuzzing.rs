@@ -16,7 +16,7 @@ pub fn samples() -> Vec<Vec<u8>> {
 /// When earlier lines make a list ignore a rule at its end.
 pub fn check(bytes: &[u8]) {
     let list = [b"# in UTF-8\n", bytes, b"\n/ipfs/", CID.as_bytes()].concat();
-    let Ok(rules) = Rules::parse(&list, &mut |_, _| {}) else { return };
+    let Ok(rules) = Rules::parse(&list[..], &mut |_, _| {}) else { return };
     rules.of_path(&Root::named("example.org"), "a b");
     assert!(rules.of_block(&CID.parse().expect("a CID")).is_some_and(|verdict| !verdict.allows));
 }

@@ -34,13 +34,26 @@ fn a_cid_is_denied_in_every_form_however_the_rule_and_its_file_are_written() {
     ];
     for line in lines {
         let text = format!("version: 1\r\nname: a\r\nhints:\r\n  a: b\r\n---\r\n\r\n# text\r\n{line}");
-        let wide = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for bytes in [text.into_bytes(), format!("\u{feff}{line}\n").into_bytes(), wide] {
-            let rules = Rules::parse(&bytes, &mut |_, reason| panic!("{line}: {reason}")).expect("a list");
+        let encodings = |text: String| {
+            let utf16 = |order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect::<Vec<u8>>();
+            [utf16(u16::to_le_bytes), utf16(u16::to_be_bytes), text.into_bytes()]
+        };
+        let texts = [format!("\u{feff}{text}"), text, format!("\u{feff}{line}\n"), format!("{line}\n")];
+        for bytes in texts.into_iter().flat_map(encodings) {
+            let rules = Rules::parse(&bytes[..], &mut |_, reason| panic!("{line}: {reason}")).expect("a list");
             let denied = [v0, v1, raw, cid(dag::RAW, "b")].map(|cid| rules.of_block(&cid).is_some());
             assert_eq!(denied, [true, true, true, false], "{line}");
         }
     }
+}
+
+#[test]
+fn lines_in_utf8_and_in_windows_1252_can_be_mixed() {
+    let list = ["/Köln\n".as_bytes(), b"/Z\xfcrich\n"].concat();
+    let rules = Rules::parse(&list[..], &mut |line, reason| panic!("line {line}: {reason}")).expect("a list");
+    let root = Root::Content(cid(dag::DAG_PB, "a"));
+
+    assert_eq!(["Köln", "Zürich", "Bern"].map(|name| denies(&rules, &root, name)), [true, true, false]);
 }
 
 #[test]
