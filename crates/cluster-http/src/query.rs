@@ -1,5 +1,8 @@
 //! Query parameters, as all APIs read them.
 
+use cluster_types::pin_query::parse_boolean;
+use percent_encoding::percent_decode_str;
+
 /// Decoded names and values, in order.
 pub type Pairs = Vec<(String, String)>;
 
@@ -11,4 +14,56 @@ pub fn parse(query: &str) -> Pairs {
 /// Returns the first value with this name, or an empty text.
 pub fn first<'a>(pairs: &'a Pairs, name: &str) -> &'a str {
     pairs.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
+}
+
+/// Whether a query asks for a dry run. A request that changes something is carried out only with [`Off`](Self::Off).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DryRun {
+    /// The parameter `dry-run` is missing, or all its values are false.
+    Off,
+    /// All its values are true.
+    On,
+    /// A value is empty or invalid, the values differ, or the name is misspelled, as in `dry_run=true`.
+    Unclear,
+}
+
+impl DryRun {
+    /// Reads a query that is not decoded yet, so that it also sees the malformed pairs that [`parse`] drops.
+    #[must_use]
+    pub fn of(query: &str) -> Self {
+        let mut values = query.split(['&', ';']).filter_map(Self::of_pair);
+        let first = values.next().unwrap_or(Self::Off);
+        if values.all(|value| value == first) { first } else { Self::Unclear }
+    }
+
+    fn of_pair(pair: &str) -> Option<Self> {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let letters =
+            percent_decode_str(name).filter(u8::is_ascii_alphabetic).map(|letter| letter.to_ascii_lowercase());
+        letters.eq(*b"dryrun").then(|| match parse_boolean(&percent_decode_str(value).decode_utf8_lossy()) {
+            Some(false) => Self::Off,
+            Some(true) if percent_decode_str(name).eq(*b"dry-run") => Self::On,
+            _ => Self::Unclear,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dry_run_is_off_only_if_nothing_in_the_query_could_mean_one() {
+        let off = ["", "a=dry-run", "meta-dry-run=1", "dry-run=false", "dry-run=0&dry-run=F", "dry_run=false"];
+        let on = ["dry-run=true", "a=b&dry-run=1", "dry%2Drun=%54RUE", "dry-run=t&dry-run=1", "a=b;dry-run=true"];
+        let invalid = ["dry-run", "dry-run=", "dry-run=yes", "dry-run=%zz", "dry-run=true+"];
+        let contradictory = ["dry-run=false&dry-run=true", "dry-run=true&dry-run=false", "dry-run=0&dry-run"];
+        let misspelled = ["dry_run=true", "dryRun=1", "DRY-RUN=true", "--dry-run", "?dry-run=true"];
+
+        assert_eq!(off.map(DryRun::of), [DryRun::Off; 6]);
+        assert_eq!(on.map(DryRun::of), [DryRun::On; 5]);
+        for query in invalid.into_iter().chain(contradictory).chain(misspelled) {
+            assert_eq!(DryRun::of(query), DryRun::Unclear, "{query}");
+        }
+    }
 }

@@ -4,6 +4,7 @@ use crate::options;
 use crate::route::{COMMANDS, Ours};
 use cluster_http::access::{Guard, Need, Refused, User};
 use cluster_http::query::Pairs;
+use cluster_types::access::Role;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -32,6 +33,11 @@ const TABLE: &[(Need, &str)] = &[
 /// The commands that need no admin, with what they require of a user.
 pub fn permissions() -> impl Iterator<Item = (&'static str, Need)> {
     TABLE.iter().flat_map(|(need, commands)| commands.split(' ').map(|command| (command, *need)))
+}
+
+/// Whether a command is known to change nothing.
+pub(super) fn only_reads(command: &str) -> bool {
+    permissions().any(|(listed, need)| listed == command && need.role == Role::Read)
 }
 
 /// Returns the user of a request. `path` and `query` are decoded.

@@ -3,9 +3,10 @@
 use super::forward::with_error_line;
 use super::options::{self, CidFormat};
 use super::wording::Wording;
+use super::{commands, permissions};
 use bytes::Bytes;
 use cluster_component::rpc::RpcError;
-use cluster_http::query;
+use cluster_http::query::{self, DryRun};
 use cluster_http::server::{self, Ending, ResponseBody, buffered, chunked};
 use cluster_types::GoDuration;
 use futures::{Stream, StreamExt, stream};
@@ -57,6 +58,12 @@ impl ProxyRequest {
             timeout: None,
             deadline: None,
         };
+        // Kubo would ignore the option, and make the change.
+        let is_dry_run = DryRun::of(request.parts.uri.query().unwrap_or("")) != DryRun::Off;
+        if is_dry_run && commands::options(command).is_some() && !permissions::only_reads(command) {
+            let text = format!("{command} has no dry run, and nothing was changed: remove the option dry-run");
+            return Err(request.error(StatusCode::BAD_REQUEST, text).into());
+        }
         let read = options::normalized(command, pairs).map_err(|invalid| match command {
             // As in the reference.
             "add" => {
@@ -186,4 +193,29 @@ pub(super) fn error_line(message: &str) -> Vec<u8> {
     let mut line = error_object(message.to_owned());
     line.push(b'\n');
     line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_that_can_change_something_refuses_a_dry_run() {
+        let refusal = |command: &str, query: &str| {
+            let (head, ()) = http::Request::post(format!("/api/v0/{command}?{query}")).body(()).unwrap().into_parts();
+            let read = ProxyRequest::new(command, head, &query::parse(query), HeaderMap::new(), Wording::Kubo);
+            read.err().map(|answer| answer.status())
+        };
+        let admins = ["repo/gc", "block/rm", "key/rm"];
+        for command in permissions::permissions().map(|(command, _)| command).chain(admins) {
+            let expected = (!permissions::only_reads(command)).then_some(StatusCode::BAD_REQUEST);
+            assert_eq!(
+                ["dry-run", "dry-run=1", "dry-run=%zz"].map(|query| refusal(command, query)),
+                [expected; 3],
+                "{command}"
+            );
+            assert_eq!(refusal(command, "dry-run=false"), None, "{command}");
+        }
+        assert_eq!(["pin/rm", "pin/ls"].map(permissions::only_reads), [false, true]);
+    }
 }

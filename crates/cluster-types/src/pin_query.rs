@@ -26,6 +26,16 @@ pub fn parse_query(query: &str) -> Vec<(String, String)> {
     query.split('&').filter_map(pair).collect()
 }
 
+/// Parses a boolean in the spellings that the reference accepts. `None` for any other text.
+#[must_use]
+pub fn parse_boolean(text: &str) -> Option<bool> {
+    match text {
+        "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
+        "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
+        _ => None,
+    }
+}
+
 fn unescape(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
@@ -83,9 +93,7 @@ impl<'a> Query<'a> {
     fn boolean(&self, name: &str, default: bool) -> Result<bool, QueryError> {
         match self.text(name) {
             "" => Ok(default),
-            "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
-            "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),
-            _ => Err(QueryError(format!("parameter {name} invalid"))),
+            text => parse_boolean(text).ok_or_else(|| QueryError(format!("parameter {name} invalid"))),
         }
     }
 }

@@ -4,6 +4,7 @@
 use super::answer::Answer;
 use super::config::{ApiConfig, Kind};
 use super::cors::Cors;
+use super::parameter::{InvalidQuery, Parameters};
 
 use async_trait::async_trait;
 use cluster_component::component::{Api, Component};
@@ -15,7 +16,7 @@ use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
 use cluster_http::access::{Guard, Need, Refused, User};
 use cluster_http::path::without_dots;
-use cluster_http::query;
+use cluster_http::query::{self, DryRun};
 use cluster_http::server::{self, AccessLog, Handler, Limits, Listeners, Recorder, RequestBody, Streams, Tls};
 use cluster_types::Multiaddr;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, LOCATION};
@@ -49,6 +50,7 @@ pub(crate) struct ApiRequest {
     pub(crate) method: Method,
     /// Decoded pairs of the query, in order.
     pub(crate) query: query::Pairs,
+    dry_run: DryRun,
     /// Whether the client accepts trailers.
     pub(crate) takes_trailers: bool,
     /// The slots that the request holds.
@@ -56,6 +58,18 @@ pub(crate) struct ApiRequest {
     pub(crate) headers: HeaderMap,
     /// The user who sent it; `None` if the API needs no credentials.
     pub(crate) user: Option<User>,
+}
+
+impl ApiRequest {
+    /// Checks the query against the parameters of the route. Every API does this before it calls a handler.
+    pub(crate) fn check(&self, parameters: Parameters) -> Result<(), InvalidQuery> {
+        parameters.check(self.method.is_safe(), &self.query, self.dry_run)
+    }
+
+    /// Whether the handler must change nothing.
+    pub(crate) fn is_dry_run(&self) -> bool {
+        self.dry_run != DryRun::Off
+    }
 }
 
 /// Returns what an operator should know about the setup of this peer.
@@ -213,7 +227,8 @@ impl ApiHandler {
             return preflight;
         }
         let lets_in = self.access.cors.lets_in(request.method(), request.headers());
-        let (method, origin) = (request.method().clone(), request.headers().get(http::header::ORIGIN).cloned());
+        let method = request.method().clone();
+        let origin = request.headers().get(http::header::ORIGIN).cloned();
         let mut response = if lets_in {
             let answer = self.access.guard.until_revoked(user.clone(), self.route(path, request, user)).await;
             answer.unwrap_or_else(|refused| self.with_headers(self.routes.refusal(refused.status, &refused.message)))
@@ -241,9 +256,11 @@ impl ApiHandler {
             return elsewhere;
         }
         let (parts, body) = request.into_parts();
+        let query = parts.uri.query().unwrap_or("");
         let request = ApiRequest {
             method: parts.method,
-            query: query::parse(parts.uri.query().unwrap_or("")),
+            query: query::parse(query),
+            dry_run: DryRun::of(query),
             admission: body.admission(),
             takes_trailers: server::takes_trailers(&parts.headers),
             headers: parts.headers,

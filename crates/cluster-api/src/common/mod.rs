@@ -7,6 +7,7 @@ pub(crate) mod answer;
 pub mod config;
 mod cors;
 pub(crate) mod http_api;
+pub(crate) mod parameter;
 
 pub(crate) mod table;
 

@@ -21,10 +21,15 @@ pub(crate) type Row<R> = (Method, &'static [Part], R);
 
 /// Declares the routes of an API, each as `Name: METHOD [parts of its path] NEED`: the enum `Route`, and the table
 /// `ROUTES` in the same order. `NEED` is a constant of `Need`, or `ANYONE` for routes that contain no data.
+///
+/// A row can end with `takes [groups of parameters]`, or with `only [groups]` if it refuses unknown and empty ones.
 macro_rules! routes {
     (@need ANYONE) => { None };
     (@need $need:ident) => { Some(::cluster_http::access::Need::$need) };
-    ($( $route:ident: $method:ident [$( $part:expr ),*] $role:ident, )*) => {
+    (@parameters) => { $crate::common::table::routes!(@parameters takes []) };
+    (@parameters takes $groups:tt) => { $crate::common::parameter::Parameters { groups: &$groups, is_strict: false } };
+    (@parameters only $groups:tt) => { $crate::common::parameter::Parameters { groups: &$groups, is_strict: true } };
+    ($( $route:ident: $method:ident [$( $part:expr ),*] $role:ident $( $rule:ident $groups:tt )?, )*) => {
         /// The routes of this API.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(super) enum Route {
@@ -43,6 +48,13 @@ macro_rules! routes {
             pub(super) fn need(self) -> Option<::cluster_http::access::Need> {
                 match self {
                     $( Self::$route => $crate::common::table::routes!(@need $role), )*
+                }
+            }
+
+            /// Its query parameters.
+            pub(super) fn parameters(self) -> $crate::common::parameter::Parameters {
+                match self {
+                    $( Self::$route => const { $crate::common::table::routes!(@parameters $( $rule $groups )?) }, )*
                 }
             }
         }

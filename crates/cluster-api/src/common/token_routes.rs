@@ -2,13 +2,22 @@
 
 use super::answer::{Answer, json, line, no_content};
 use super::http_api::{Access, ApiRequest};
+use super::parameter::{Group, OneOf, Parameter, Text, text};
 use cluster_http::access::{Refused, User};
-use cluster_http::query::first;
 use cluster_types::access::TokenInfo;
 use cluster_types::{GoDuration, Timestamp};
 use http::StatusCode;
 
 const NAME_BYTES_MAX: usize = 255;
+
+const NAME: Parameter<Text> = text("name", "What the token is for");
+const ROLE: Parameter<OneOf> =
+    Parameter::new("role", OneOf(&["read", "pin", "admin"]), "Default and maximum: the user's role");
+const LIFETIME: Parameter<Text> = text("lifetime", "Such as `720h`; `0s`: no limit. Default: `token_lifetime`");
+const USER: Parameter<Text> = text("user", "For an admin: the user of the cluster who gets it");
+
+/// The parameters of [`create`].
+pub(crate) const PARAMETERS: Group = &[&NAME, &ROLE, &LIFETIME, &USER];
 
 /// `POST /token`: a token that is signed with the user's password, or a random one if only a hash of that is known.
 pub(crate) async fn sign(access: &Access, request: &ApiRequest) -> Result<Answer, Refused> {
@@ -21,28 +30,29 @@ pub(crate) async fn sign(access: &Access, request: &ApiRequest) -> Result<Answer
 }
 
 pub(crate) async fn create(access: &Access, request: &ApiRequest) -> Result<Answer, Refused> {
-    let (caller, now) = (caller(request)?, access.guard.now());
-    let given = |name| Some(first(&request.query, name)).filter(|text| !text.is_empty());
+    let caller = caller(request)?;
+    let now = access.guard.now();
     let invalid = |text: String| Refused::new(StatusCode::BAD_REQUEST, text);
     // Otherwise a stolen token could outlive its revocation.
     if caller.token_id().is_some() {
         return Err(Refused::new(StatusCode::FORBIDDEN, "a token cannot create another one: log in with the password"));
     }
-    let user = match given("user").filter(|name| *name != caller.name) {
+    let user = match USER.given(&request.query).filter(|name| *name != caller.name) {
         Some(name) => &access.guard.managed_user(caller, name).await?,
         None => caller,
     };
-    let role = given("role").map_or(Ok(user.role), str::parse).map_err(invalid)?;
+    let role = ROLE.given(&request.query).map_or(Ok(user.role), str::parse).map_err(invalid)?;
     if role > user.role {
         let text = format!("a user with the role {} cannot create a token with the role {role}", user.role);
         return Err(Refused::new(StatusCode::FORBIDDEN, text));
     }
-    let lifetime =
-        given("lifetime").map(|text| text.parse().ok().filter(|span: &GoDuration| span.0 >= 0).map(GoDuration::get));
+    let lifetime = LIFETIME
+        .given(&request.query)
+        .map(|text| text.parse().ok().filter(|span: &GoDuration| span.0 >= 0).map(GoDuration::get));
     let lifetime = lifetime.unwrap_or(Some(access.token_lifetime));
     let lifetime =
         lifetime.ok_or_else(|| invalid("invalid lifetime: use a duration such as 720h, or 0s for no limit".into()))?;
-    let name = given("name").unwrap_or_default().to_owned();
+    let name = NAME.given(&request.query).unwrap_or_default().to_owned();
     if name.len() > NAME_BYTES_MAX {
         return Err(invalid(format!("the name of a token can have at most {NAME_BYTES_MAX} bytes")));
     }

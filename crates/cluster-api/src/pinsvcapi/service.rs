@@ -18,9 +18,10 @@ use cluster_types::Owner;
 use http::{Method, StatusCode};
 use std::path::Path;
 
-// As in the REST API: the names of the reference's handlers, in the order in which it tries them.
+// As in the REST API: the names of the reference's handlers, in the order in which it tries them. No route has a dry
+// run. The parameters of a list are those of the specification, and `query.rs` reads them.
 table::routes! {
-    TokenCreate: POST [Is("tokens")] READ_OWN,
+    TokenCreate: POST [Is("tokens")] READ_OWN takes [token_routes::PARAMETERS],
     Tokens: GET [Is("tokens")] READ_OWN,
     TokenRevoke: DELETE [Is("tokens"), Any] READ_OWN,
     ListPins: GET [Is("pins")] READ_OWN,
@@ -64,21 +65,25 @@ impl Routes for PinningService {
         let refuse = |refused: Refused| answer::error(refused.status, refused.message);
         let rpc = access.guard.rpc_for(request.user.as_ref());
         let caller = request.user.as_ref().map_or(Owner::SHARED, |user| Owner::user(&user.name));
-        match table::find(ROUTES, &request.method, path) {
-            Found::Nothing => answer::error(StatusCode::NOT_FOUND, "not found"),
-            Found::MethodNotAllowed => answer::bare(StatusCode::METHOD_NOT_ALLOWED),
-            Found::Route(Route::ListPins, _) => list::list(&rpc, &caller, &request.query).await,
-            Found::Route(Route::AddPin, _) => pins::add(&rpc, &caller, body).await,
-            Found::Route(Route::GetPin, id) => pins::get(&rpc, &caller, id).await,
-            Found::Route(Route::ReplacePin, id) => pins::replace(&rpc, &caller, id, body).await,
-            Found::Route(Route::RemovePin, id) => pins::remove(&rpc, &caller, id).await,
-            Found::Route(Route::Token, _) => token_routes::sign(access, &request).await.unwrap_or_else(refuse),
-            Found::Route(Route::TokenCreate, _) => token_routes::create(access, &request).await.unwrap_or_else(refuse),
-            Found::Route(Route::Tokens, _) => token_routes::list(access, &request).await.unwrap_or_else(refuse),
-            Found::Route(Route::TokenRevoke, id) => {
-                token_routes::revoke(access, &request, id).await.unwrap_or_else(refuse)
-            }
-            Found::Route(Route::Health, _) => answer::no_content(),
+        let (route, id) = match table::find(ROUTES, &request.method, path) {
+            Found::Nothing => return answer::error(StatusCode::NOT_FOUND, "not found"),
+            Found::MethodNotAllowed => return answer::bare(StatusCode::METHOD_NOT_ALLOWED),
+            Found::Route(route, id) => (route, id),
+        };
+        if let Err(invalid) = request.check(route.parameters()) {
+            return answer::error(StatusCode::BAD_REQUEST, invalid.0);
+        }
+        match route {
+            Route::ListPins => list::list(&rpc, &caller, &request.query).await,
+            Route::AddPin => pins::add(&rpc, &caller, body).await,
+            Route::GetPin => pins::get(&rpc, &caller, id).await,
+            Route::ReplacePin => pins::replace(&rpc, &caller, id, body).await,
+            Route::RemovePin => pins::remove(&rpc, &caller, id).await,
+            Route::Token => token_routes::sign(access, &request).await.unwrap_or_else(refuse),
+            Route::TokenCreate => token_routes::create(access, &request).await.unwrap_or_else(refuse),
+            Route::Tokens => token_routes::list(access, &request).await.unwrap_or_else(refuse),
+            Route::TokenRevoke => token_routes::revoke(access, &request, id).await.unwrap_or_else(refuse),
+            Route::Health => answer::no_content(),
         }
     }
 

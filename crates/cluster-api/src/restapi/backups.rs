@@ -1,10 +1,11 @@
 //! The routes below `/backups`. The location is that of the peer's configuration: a client cannot choose it.
 
 use super::answer::{self, Answer};
-use super::query::{Pairs, bad_request};
+use super::parameters::backup::{AT, CID, ID, KEEP, REPLICATION, USER, USERS};
 use super::route::Route;
 use super::service::{ApiRequest, RestApi};
 use super::trash;
+use crate::common::parameter::InvalidQuery;
 use cluster_component::component::BackupReports;
 use cluster_component::rpc::{Backups, RpcError, Target};
 use cluster_types::Timestamp;
@@ -12,35 +13,17 @@ use cluster_types::backup::{BackupOrder, RestoreOrder};
 use cluster_types::search::PinQuery;
 use futures::{StreamExt, TryStreamExt, stream};
 
-pub(super) const PRUNE: &[&str] = &["keep", "dry-run"];
-
-/// The parameters of a restore. `metadata` stands for `meta-KEY`.
-pub(super) const RESTORE: &[&str] = &[
-    "backup",
-    "at",
-    "cid",
-    "user",
-    "name",
-    "match",
-    "metadata",
-    "created-after",
-    "created-before",
-    "replication",
-    "users",
-    "dry-run",
-];
-
 pub(super) async fn run(api: &RestApi, route: Route, request: &ApiRequest) -> Answer {
     let order = match route {
         Route::BackupCreate => Ok(BackupOrder::Create),
         Route::BackupVerify => Ok(BackupOrder::Verify),
-        Route::BackupPrune => prune(&request.query),
-        Route::BackupRestore => restore(&request.query, api.clock.now().wall),
+        Route::BackupPrune => prune(request),
+        Route::BackupRestore => restore(request, api.clock.now().wall),
         _ => Ok(BackupOrder::List),
     };
     let reports = match order {
         Ok(order) => begin(api, order).await,
-        Err(text) => return bad_request(text),
+        Err(invalid) => return invalid.into(),
     };
     match reports {
         Ok(reports) => {
@@ -57,59 +40,28 @@ async fn begin(api: &RestApi, order: BackupOrder) -> Result<BackupReports, RpcEr
     Ok(stream::iter(first.map(Ok)).chain(reports).boxed())
 }
 
-fn prune(pairs: &Pairs) -> Result<BackupOrder, String> {
-    check_names(pairs, PRUNE)?;
-    Ok(BackupOrder::Prune { keep: parsed(pairs, "keep", "a number")?, is_dry_run: flag(pairs, "dry-run")? })
+fn prune(request: &ApiRequest) -> Result<BackupOrder, InvalidQuery> {
+    Ok(BackupOrder::Prune { keep: KEEP.read(&request.query)?, is_dry_run: request.is_dry_run() })
 }
 
-fn restore(pairs: &Pairs, now: Timestamp) -> Result<BackupOrder, String> {
-    check_names(pairs, RESTORE)?;
-    let text = |name: &str| pairs.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone());
+fn restore(request: &ApiRequest, now: Timestamp) -> Result<BackupOrder, InvalidQuery> {
+    let pairs = &request.query;
     // A date alone means the end of that day.
-    let time = |text: String| {
-        let time = format!("{text}T23:59:59.999Z").parse().ok().or_else(|| trash::time(&text, now));
-        time.ok_or("invalid at value: use an age such as 48h, a date, or a time such as 2030-12-31T18:00:00Z")
+    let time = |text: &str| {
+        let time = format!("{text}T23:59:59.999Z").parse().ok().or_else(|| trash::time(text, now));
+        time.ok_or_else(|| AT.invalid("an age such as 48h, a date, or a time such as 2030-12-31T18:00:00Z"))
     };
-    let cids = pairs.iter().filter(|(name, _)| name == "cid").map(|(_, cid)| cid.parse());
-    let copies = "a number above 0, or -1 for every peer";
-    let replication = parsed(pairs, "replication", copies)?;
-    if replication.is_some_and(|copies: i32| copies == 0 || copies < -1) {
-        return Err(format!("invalid replication value: use {copies}"));
-    }
+    let cids = pairs.iter().filter(|(name, _)| name == CID.name).map(|(_, cid)| cid.parse());
+    let replication = REPLICATION.read(pairs).ok().filter(|copies| *copies != Some(0));
+    let replication = replication.ok_or_else(|| REPLICATION.invalid("a number above 0, or -1 for every peer"))?;
     Ok(BackupOrder::Restore(Box::new(RestoreOrder {
-        backup: text("backup"),
-        at: text("at").map(time).transpose()?,
-        query: PinQuery::from_pairs(pairs).map_err(|error| error.to_string())?,
-        cids: cids.collect::<Result<_, _>>().map_err(|_| "invalid cid value: use a CID")?,
-        user: text("user"),
+        backup: ID.given(pairs).map(str::to_owned),
+        at: AT.given(pairs).map(time).transpose()?,
+        query: PinQuery::from_pairs(pairs).map_err(|error| InvalidQuery(error.to_string()))?,
+        cids: cids.collect::<Result<_, _>>().map_err(|_| CID.invalid("a CID"))?,
+        user: USER.given(pairs).map(str::to_owned),
         replication,
-        adds_users: flag(pairs, "users")?,
-        is_dry_run: flag(pairs, "dry-run")?,
+        adds_users: USERS.read(pairs)?,
+        is_dry_run: request.is_dry_run(),
     })))
-}
-
-/// An empty or unknown parameter is refused, because without it more would be done than was meant.
-fn check_names(pairs: &Pairs, known: &[&str]) -> Result<(), String> {
-    for (name, value) in pairs {
-        let is_metadata = name.starts_with("meta-") && known.contains(&"metadata");
-        if !is_metadata && (name == "metadata" || !known.contains(&name.as_str())) {
-            return Err(format!(
-                "unknown parameter {name:?}: use {}",
-                known.join(", ").replace("metadata", "meta-KEY")
-            ));
-        }
-        if !is_metadata && value.is_empty() {
-            return Err(format!("invalid {name} value: it is empty (give a value, or leave the parameter out)"));
-        }
-    }
-    Ok(())
-}
-
-fn parsed<T: std::str::FromStr>(pairs: &Pairs, name: &str, expected: &str) -> Result<Option<T>, String> {
-    let value = pairs.iter().find(|(key, _)| key == name).map(|(_, value)| value.parse());
-    value.transpose().map_err(|_| format!("invalid {name} value: use {expected}"))
-}
-
-fn flag(pairs: &Pairs, name: &str) -> Result<bool, String> {
-    Ok(parsed(pairs, name, "true or false")?.unwrap_or(false))
 }

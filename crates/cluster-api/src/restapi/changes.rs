@@ -1,7 +1,8 @@
 //! `GET /changes`: the change feed, as JSON lines or server-sent events.
 
 use super::answer::{self, Answer, JSON};
-use super::query::{self, bad_request, first};
+use super::parameters::feed::{CID, CURSOR, EVENTS, LAST};
+use super::query::{self, bad_request};
 use super::service::{ApiRequest, RestApi};
 use crate::common::http_api::Access;
 use cluster_component::memory::scaled;
@@ -53,18 +54,16 @@ pub(super) async fn follow(api: &RestApi, access: &Access, request: ApiRequest) 
 }
 
 fn read(request: &ApiRequest) -> Result<FeedRequest, Answer> {
-    let given = |name| Some(first(&request.query, name)).filter(|text| !text.is_empty());
+    let pairs = &request.query;
     // An `EventSource` reconnects to its first URL, so the header is newer than the parameter.
-    let cursor = request.headers.get("last-event-id").and_then(|id| id.to_str().ok()).or_else(|| given("cursor"));
+    let cursor = request.headers.get("last-event-id").and_then(|id| id.to_str().ok()).or_else(|| CURSOR.given(pairs));
     let kinds: Result<Vec<_>, _> =
-        given("events").iter().flat_map(|names| names.split(',')).map(EventKind::select).collect();
+        EVENTS.given(pairs).iter().flat_map(|names| names.split(',')).map(EventKind::select).collect();
     Ok(FeedRequest {
         cursor: cursor.map(str::parse).transpose().map_err(bad_request)?,
-        last: given("last")
-            .map_or(Ok(0), str::parse)
-            .map_err(|_| bad_request("invalid last value: it must be a number of events"))?,
+        last: LAST.read(pairs)?.unwrap_or(0),
         kinds: kinds.map_err(bad_request)?.concat(),
-        cid: given("cid").map(query::cid).transpose()?,
+        cid: CID.given(pairs).map(query::cid).transpose()?,
     })
 }
 

@@ -1,8 +1,8 @@
 //! The REST API of the reference: its clients get the routes, parameters, answers and errors that they know.
 //!
-//! Reading order: [`config`], `route` (the table of routes), `service` (calls the function of a route), then one file
-//! for each group of routes, `query` (parameters), `answer` (the form of responses), and [`openapi`] (the description
-//! of the API). The server that calls the routes is [`super::common::HttpApi`].
+//! Reading order: [`config`], `route` (the table of routes), `parameters`, `service` (calls the function of a route),
+//! then one file for each group of routes, `answer` (the form of responses), and [`openapi`] (the description of the
+//! API). The server that calls the routes is [`super::common::HttpApi`].
 
 mod add;
 mod answer;
@@ -13,6 +13,7 @@ pub mod config;
 mod content;
 mod dashboard;
 pub mod openapi;
+mod parameters;
 mod peers;
 pub mod pin_list;
 mod pins;

@@ -1,6 +1,8 @@
 //! Routes about peers: identity, membership, connections, health, metrics, and garbage collection.
 
 use super::answer::{self, Answer};
+use super::parameters::LOCAL;
+use super::parameters::peer::{FORMAT, STOP};
 use super::query;
 use super::service::{ApiRequest, RestApi};
 use cluster_component::ports::in_time;
@@ -91,7 +93,7 @@ pub(super) async fn remove(api: &RestApi, name: &str) -> Answer {
 pub(super) async fn graph(api: &RestApi, request: &ApiRequest) -> Answer {
     let graph = api.rpc.call::<Cluster::ConnectGraph>(Target::Local, ()).await;
     let accept = request.headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let picture = query::first(&request.query, "format") == "svg" || accept.starts_with("image/svg+xml");
+    let picture = FORMAT.given(&request.query) == Some("svg") || accept.starts_with("image/svg+xml");
     match graph {
         Ok(graph) if picture => answer::svg(graph_svg::svg(&graph)),
         graph => answer::object(graph),
@@ -122,11 +124,11 @@ pub(super) async fn cluster_health(api: &RestApi) -> Answer {
 
 /// Moves copies to peers with more free space. `dry-run=true` only reports the plan; `stop=true` stops rebalancing.
 pub(super) async fn rebalance(api: &RestApi, request: &ApiRequest) -> Answer {
-    let is_set = |name: &str| query::first(&request.query, name) == "true";
-    let order = match (is_set("dry-run"), is_set("stop")) {
-        (true, _) => RebalanceOrder::DryRun,
-        (_, true) => RebalanceOrder::Stop,
-        _ => RebalanceOrder::Start,
+    let order = match STOP.read(&request.query) {
+        Err(invalid) => return invalid.into(),
+        Ok(_) if request.is_dry_run() => RebalanceOrder::DryRun,
+        Ok(true) => RebalanceOrder::Stop,
+        Ok(false) => RebalanceOrder::Start,
     };
     answer::object(api.rpc.call::<Cluster::Rebalance>(Target::Local, order).await)
 }
@@ -170,7 +172,7 @@ pub(super) async fn metric_names(api: &RestApi) -> Answer {
 }
 
 pub(super) async fn repo_gc(api: &RestApi, request: &ApiRequest) -> Answer {
-    if !query::is_local(&request.query) {
+    if !LOCAL.read(&request.query) {
         return answer::object(api.rpc.call::<Cluster::RepoGC>(Target::Local, ()).await);
     }
     let local = api.rpc.call::<Cluster::RepoGCLocal>(Target::Local, ()).await;

@@ -3,6 +3,8 @@
 //! A request with a wrong parameter is refused before anything is done. (The reference answers 400, but continues.)
 
 use super::answer::{self, Answer};
+use super::parameters::LOCAL;
+use super::parameters::search::{CIDS, FILTER, REQUESTS};
 use super::query::{self, bad_request};
 use super::search;
 use super::service::{ApiRequest, RestApi};
@@ -27,10 +29,14 @@ const FORMS_MAX: usize = 64;
 const WARNINGS_MAX: usize = 8;
 
 pub(super) async fn allocations(api: &RestApi, request: &ApiRequest) -> Answer {
-    let Ok(filter) = cluster_types::pin::PinTypeFilter::parse(query::first(&request.query, "filter")) else {
+    let Ok(filter) = cluster_types::pin::PinTypeFilter::parse(FILTER.given(&request.query).unwrap_or_default()) else {
         return bad_request("invalid filter value");
     };
-    if query::first(&request.query, "requests") == "true" {
+    let is_export = match REQUESTS.read(&request.query) {
+        Ok(is_export) => is_export,
+        Err(invalid) => return invalid.into(),
+    };
+    if is_export {
         if !filter.is_all() || search::is_asked(&request.query) {
             return bad_request("requests=true lists the whole pinset: remove the other parameters");
         }
@@ -78,11 +84,11 @@ pub(super) async fn shards(api: &RestApi, hash: &str, request: &ApiRequest) -> A
 }
 
 pub(super) async fn status_all(api: &RestApi, request: &ApiRequest) -> Answer {
-    let (local, cids) = (query::is_local(&request.query), query::first(&request.query, "cids"));
-    if !cids.is_empty() {
+    let local = LOCAL.read(&request.query);
+    if let Some(cids) = CIDS.given(&request.query) {
         return status_of(api, request, cids, local).await;
     }
-    let text = query::first(&request.query, "filter");
+    let text = FILTER.given(&request.query).unwrap_or_default();
     let filter = TrackerStatus::parse_filter(text);
     if filter == TrackerStatus::UNDEFINED && !text.is_empty() {
         return bad_request("invalid filter value");
@@ -107,7 +113,8 @@ async fn status_of(api: &RestApi, request: &ApiRequest, cids: &str, local: bool)
         Ok(cids) => cids,
         Err(refusal) => return refusal,
     };
-    let (rpc, first) = (api.rpc.clone(), cids[..cids.len().min(FORMS_MAX)].to_vec());
+    let rpc = api.rpc.clone();
+    let first = cids[..cids.len().min(FORMS_MAX)].to_vec();
     let items = futures::stream::iter(cids)
         .map(move |cid| {
             let rpc = rpc.clone();
@@ -149,7 +156,7 @@ fn write_local(item: &PinInfo, out: &mut Vec<u8>) {
 pub(super) async fn status(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {
     match query::cid(hash) {
         Ok(cid) => {
-            let status = status_one(&api.rpc, cid, query::is_local(&request.query)).await;
+            let status = status_one(&api.rpc, cid, LOCAL.read(&request.query)).await;
             warning_of_pinned_forms(api, &[cid], answer::object(status)).await
         }
         Err(refusal) => refusal,
@@ -175,8 +182,8 @@ async fn explain_with_checks(rpc: &Rpc, cid: Cid) -> Result<CheckedExplanation, 
     let holders = explanation.peers.iter().filter(|at| at.status == TrackerStatus::PINNED).map(|at| at.peer);
     let (checks, announcements) =
         futures::join!(join_all(holders.clone().map(check)), join_all(holders.map(announcement)));
-    let (checked_at, announced) =
-        (checks.into_iter().flatten().collect(), announcements.into_iter().flatten().collect());
+    let checked_at = checks.into_iter().flatten().collect();
+    let announced = announcements.into_iter().flatten().collect();
     Ok(CheckedExplanation { explanation, checked_at, announced })
 }
 
@@ -200,7 +207,7 @@ pub(super) async fn recover(api: &RestApi, hash: &str, request: &ApiRequest) -> 
         Ok(cid) => cid,
         Err(refusal) => return refusal,
     };
-    let info = if query::is_local(&request.query) {
+    let info = if LOCAL.read(&request.query) {
         api.rpc.call::<Cluster::RecoverLocal>(Target::Local, cid).await.map(global)
     } else {
         api.rpc.call::<Cluster::Recover>(Target::Local, cid).await
@@ -209,7 +216,7 @@ pub(super) async fn recover(api: &RestApi, hash: &str, request: &ApiRequest) -> 
 }
 
 pub(super) async fn recover_all(api: &RestApi, request: &ApiRequest) -> Answer {
-    if query::is_local(&request.query) {
+    if LOCAL.read(&request.query) {
         let items = api.rpc.stream::<Cluster::RecoverAllLocal>(Target::Local, ());
         return answer::stream(items, request.takes_trailers, write_local).await;
     }

@@ -1,14 +1,10 @@
-//! Query parameters of the REST API.
+//! Responses to invalid parameters.
 
 use super::answer::{self, Answer};
+use crate::common::parameter::InvalidQuery;
 pub(super) use cluster_http::query::{Pairs, first};
 use cluster_types::Cid;
 use http::StatusCode;
-
-/// Whether the request is only for this peer. No other value than `true` counts.
-pub(super) fn is_local(pairs: &Pairs) -> bool {
-    first(pairs, "local") == "true"
-}
 
 /// Parses a CID. The error is a response that explains what is wrong.
 pub(super) fn cid(text: &str) -> Result<Cid, Answer> {
@@ -17,4 +13,10 @@ pub(super) fn cid(text: &str) -> Result<Cid, Answer> {
 
 pub(super) fn bad_request(message: impl Into<String>) -> Answer {
     answer::error(StatusCode::BAD_REQUEST, message)
+}
+
+impl From<InvalidQuery> for Answer {
+    fn from(invalid: InvalidQuery) -> Self {
+        bad_request(invalid.0)
+    }
 }

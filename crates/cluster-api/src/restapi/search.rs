@@ -5,9 +5,12 @@
 //! checked.
 
 use super::answer::{self, Answer};
+use super::parameters::LOCAL;
+use super::parameters::search::{CONDITIONS, COUNT, LIMIT, LIMIT_MAX, SEARCH, SIZE_MAX, SIZE_MIN, STATUS};
 use super::pins::{global, status_one, write_global, write_pin};
-use super::query::{self, Pairs, bad_request, first};
+use super::query::Pairs;
 use super::service::{ApiRequest, RestApi};
+use crate::common::parameter::InvalidQuery;
 use cluster_component::allowance::Allowance;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_component::{PAGE_MAX, PageStream};
@@ -20,28 +23,6 @@ use http::HeaderValue;
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::ops::RangeInclusive;
-
-/// The parameters of a search. `metadata` stands for `meta-KEY`.
-pub(super) const PARAMETERS: &[&str] = &[
-    "name",
-    "match",
-    "metadata",
-    "peer",
-    "created-after",
-    "created-before",
-    "expires-after",
-    "expires-before",
-    "status",
-    "size-min",
-    "size-max",
-    "sort",
-    "limit",
-    "cursor",
-    "count",
-];
-
-/// The most pins of a page, and of a list that is sorted here. Both are kept in memory.
-const LIMIT_MAX: usize = 10_000;
 
 /// For how many pins the status is requested at a time.
 const STATUS_AT_ONCE: usize = 32;
@@ -66,9 +47,10 @@ struct Search {
 }
 
 pub(super) fn is_asked(pairs: &Pairs) -> bool {
-    pairs.iter().any(|(name, value)| {
-        name == "name" || name.starts_with("meta-") || (!value.is_empty() && PARAMETERS.contains(&name.as_str()))
-    })
+    let is_of_search = |name: &str| CONDITIONS.iter().chain(SEARCH).any(|parameter| parameter.name == name);
+    pairs
+        .iter()
+        .any(|(name, value)| name == "name" || name.starts_with("meta-") || (!value.is_empty() && is_of_search(name)))
 }
 
 pub(super) async fn pins(api: &RestApi, request: &ApiRequest, types: PinTypeFilter) -> Answer {
@@ -77,7 +59,7 @@ pub(super) async fn pins(api: &RestApi, request: &ApiRequest, types: PinTypeFilt
             search.query.types = types;
             search.answer(request, |(pin, _), out| write_pin(pin, out)).await
         }
-        Err(text) => bad_request(text),
+        Err(invalid) => invalid.into(),
     }
 }
 
@@ -87,39 +69,36 @@ pub(super) async fn statuses(api: &RestApi, request: &ApiRequest, filter: Tracke
             let search = Search { status: search.status | filter, shows_status: !search.only_counts, ..search };
             search.answer(request, |(_, info), out| write_global(info, out)).await
         }
-        Err(text) => bad_request(text),
+        Err(invalid) => invalid.into(),
     }
 }
 
 impl Search {
-    fn read(api: &RestApi, pairs: &Pairs) -> Result<Self, String> {
+    fn read(api: &RestApi, pairs: &Pairs) -> Result<Self, InvalidQuery> {
         // An empty variable in a script must not select every pin.
         if pairs.iter().any(|(name, value)| name == "name" && value.is_empty()) {
-            return Err("invalid name value: it is empty (give a name, or leave the parameter out for all pins)".into());
+            let text = "invalid name value: it is empty (give a name, or leave the parameter out for all pins)";
+            return Err(InvalidQuery(text.into()));
         }
-        let number = |name: &str, allowed: RangeInclusive<u64>| match first(pairs, name) {
-            "" => Ok(None),
-            text => text.parse().ok().filter(|number| allowed.contains(number)).map(Some).ok_or_else(|| {
-                format!("invalid {name} value: it must be a number from {} to {}", allowed.start(), allowed.end())
-            }),
-        };
+        let statuses = STATUS.given(pairs).unwrap_or_default();
         let is_unknown =
             |word: &&str| !word.is_empty() && TrackerStatus::parse_filter(word) == TrackerStatus::UNDEFINED;
-        if let Some(word) = first(pairs, "status").split(',').find(is_unknown) {
-            return Err(format!(
+        if let Some(word) = statuses.split(',').find(is_unknown) {
+            return Err(InvalidQuery(format!(
                 "invalid status value: {word:?} is not a status such as pinned, pinning, queued or error"
-            ));
+            )));
         }
-        let (min, max) = (number("size-min", 0..=u64::MAX)?, number("size-max", 0..=u64::MAX)?);
+        let min: Option<u64> = SIZE_MIN.read(pairs)?;
+        let max: Option<u64> = SIZE_MAX.read(pairs)?;
         Ok(Self {
             rpc: api.rpc.clone(),
-            query: PinQuery::from_pairs(pairs).map_err(|error| error.to_string())?,
-            status: TrackerStatus::parse_filter(first(pairs, "status")),
+            query: PinQuery::from_pairs(pairs).map_err(|error| InvalidQuery(error.to_string()))?,
+            status: TrackerStatus::parse_filter(statuses),
             size_bytes: min.or(max).map(|_| min.unwrap_or(0)..=max.unwrap_or(u64::MAX)),
-            is_local: query::is_local(pairs),
+            is_local: LOCAL.read(pairs),
             shows_status: false,
-            only_counts: first(pairs, "count") == "true",
-            limit: number("limit", 1..=LIMIT_MAX as u64)?.and_then(|limit| limit.try_into().ok()),
+            only_counts: COUNT.read(pairs)?,
+            limit: LIMIT.read(pairs)?,
         })
     }
 

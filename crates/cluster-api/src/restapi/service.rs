@@ -59,15 +59,13 @@ pub async fn bind(
 ) -> Result<HttpApi, StartError> {
     let clock = Arc::clone(&parts.clock);
     cluster_http::spool::use_folder(folder);
-    let (gateway_url, lists, feeds) =
-        (dashboard::gateway_url(config, gateway), bulk::Lists::default(), changes::slots());
     let routes = RestApi {
         rpc: parts.rpc.clone(),
         adder,
         clock,
-        gateway_url,
-        lists,
-        feeds,
+        gateway_url: dashboard::gateway_url(config, gateway),
+        lists: bulk::Lists::default(),
+        feeds: changes::slots(),
         pinning_url: config.pinning_url.as_str().into(),
         downloads: content::slots(),
         warned: Arc::default(),
@@ -95,8 +93,16 @@ impl Routes for RestApi {
                     Ok(rpc) => rpc,
                     Err(refused) => return answer::error(refused.status, refused.message),
                 };
-                let warnings = openapi::warnings(route, &request.query);
-                let answer = Self { rpc, ..self.clone() }.dispatch(access, route, argument, request, body).await;
+                let parameters = route.parameters();
+                if let Err(invalid) = request.check(parameters) {
+                    return invalid.into();
+                }
+                let warnings = parameters.warnings(request.method.is_safe(), &request.query);
+                let is_dry_run = request.is_dry_run() && !request.method.is_safe();
+                let mut answer = Self { rpc, ..self.clone() }.dispatch(access, route, argument, request, body).await;
+                if is_dry_run && answer.status().is_success() {
+                    answer.headers_mut().insert("x-dry-run", HeaderValue::from_static("true"));
+                }
                 self.with_warnings(answer, route, &warnings)
             }
         }

@@ -1,17 +1,15 @@
 //! `GET /trash` and `POST /trash/restore`.
 
 use super::answer::{self, Answer};
+use super::parameters::trash::{ALL, BEFORE, CID, LIMIT, SINCE, UNTIL, USER};
 use super::query::bad_request;
 use super::service::{ApiRequest, RestApi};
-
+use crate::common::parameter::{InvalidQuery, Parameter, Text};
 use cluster_component::rpc::{Accounts, RpcError, Target};
 use cluster_types::trash::{Removed, TrashQuery};
 use cluster_types::{GoDuration, Timestamp};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use http::StatusCode;
-
-/// The parameters of a restore. A list has all but the first two.
-pub(super) const PARAMETERS: &[&str] = &["all", "dry-run", "cid", "user", "since", "until", "before", "limit"];
 
 /// How many pins are restored at a time. Each asks its holders, and they share a sync.
 const RESTORED_AT_ONCE: usize = 32;
@@ -21,13 +19,12 @@ struct Choice {
     query: TrashQuery,
     limit: Option<usize>,
     is_all: bool,
-    is_dry_run: bool,
 }
 
 pub(super) async fn list(api: &RestApi, request: &ApiRequest) -> Answer {
     match Choice::read(api, request) {
         Ok(choice) => lines(choice.entries(api), request).await,
-        Err(text) => bad_request(text),
+        Err(invalid) => invalid.into(),
     }
 }
 
@@ -35,9 +32,11 @@ pub(super) async fn restore(api: &RestApi, request: &ApiRequest) -> Answer {
     let choice = match Choice::read(api, request) {
         Ok(choice) if choice.is_all || choice.query != TrashQuery::default() => choice,
         Ok(_) => return bad_request("choose what to restore, with cid, user or since, or give all=true"),
-        Err(text) => return bad_request(text),
+        Err(invalid) => return invalid.into(),
     };
-    let (rpc, cid, is_dry_run) = (api.rpc.clone(), choice.query.cid, choice.is_dry_run);
+    let rpc = api.rpc.clone();
+    let cid = choice.query.cid;
+    let is_dry_run = request.is_dry_run();
     let restored = choice.entries(api).map_ok(move |removed| {
         let rpc = rpc.clone();
         async move { rpc.call::<Accounts::Restore>(Target::Local, (removed, is_dry_run)).await }
@@ -60,29 +59,28 @@ async fn lines<T: serde::Serialize + Send + 'static>(
 }
 
 impl Choice {
-    /// An empty or unknown parameter is refused, because without it more would be restored than was meant.
-    fn read(api: &RestApi, request: &ApiRequest) -> Result<Self, String> {
-        let (mut this, now) = (Self::default(), api.clock.now().wall);
+    /// The last value of a name counts.
+    fn read(api: &RestApi, request: &ApiRequest) -> Result<Self, InvalidQuery> {
+        let mut choice = Self::default();
+        let now = api.clock.now().wall;
         for (name, value) in &request.query {
-            let invalid = |expected: &str| format!("invalid {name} value: use {expected}");
-            let time = || {
-                time(value, now)
-                    .ok_or_else(|| invalid("an age such as 2h, a date, or a time such as 2030-12-31T18:00:00Z"))
+            let time = |parameter: &Parameter<Text>| {
+                let expected = "an age such as 2h, a date, or a time such as 2030-12-31T18:00:00Z";
+                time(value, now).ok_or_else(|| parameter.invalid(expected))
             };
-            match name.as_str() {
-                "cid" => this.query.cid = Some(value.parse().map_err(|_| invalid("a CID"))?),
-                "user" if value.is_empty() => return Err(invalid("the name of the user who removed the pins")),
-                "user" => this.query.user = Some(value.clone()),
-                "since" => this.query.since = Some(time()?),
-                "until" => this.query.until = Some(time()?),
-                "before" => this.query.before = Some(value.parse().map_err(|_| invalid("the number of an entry"))?),
-                "limit" => this.limit = Some(value.parse().map_err(|_| invalid("a number"))?),
-                "all" => this.is_all = value.parse().map_err(|_| invalid("true or false"))?,
-                "dry-run" => this.is_dry_run = value.parse().map_err(|_| invalid("true or false"))?,
-                _ => return Err(format!("unknown parameter {name:?}: use {}", PARAMETERS.join(", "))),
+            match name {
+                _ if name == CID.name => choice.query.cid = Some(value.parse().map_err(|_| CID.invalid("a CID"))?),
+                _ if name == USER.name => choice.query.user = Some(value.clone()),
+                _ if name == SINCE.name => choice.query.since = Some(time(&SINCE)?),
+                _ if name == UNTIL.name => choice.query.until = Some(time(&UNTIL)?),
+                _ if name == BEFORE.name => choice.query.before = Some(BEFORE.parse(value)?),
+                _ if name == LIMIT.name => choice.limit = Some(LIMIT.parse(value)?),
+                _ if name == ALL.name => choice.is_all = ALL.parse(value)?,
+                // `dry-run`. The row of the route has refused all other names.
+                _ => {}
             }
         }
-        Ok(this)
+        Ok(choice)
     }
 
     fn entries(self, api: &RestApi) -> BoxStream<'static, Result<Removed, RpcError>> {

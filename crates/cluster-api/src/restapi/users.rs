@@ -1,6 +1,7 @@
 //! Routes about the users of the cluster, and the choice of whose pins a request is about.
 
 use super::answer::{self, Answer};
+use super::parameters::OWNER;
 use super::route::Route;
 use super::service::{ApiRequest, RestApi};
 use crate::common::http_api::Access;
@@ -18,7 +19,7 @@ const BODY_MAX: usize = 8 << 10;
 /// The calls of a request. Takes `owner` out of its query: with that, anybody who can see all pins gets a tenant's view.
 pub(super) fn rpc_for(access: &Access, route: Route, request: &mut ApiRequest) -> Result<Rpc, Refused> {
     let (user, rpc) = (request.user.as_ref(), access.guard.rpc_for(request.user.as_ref()));
-    let owners: Vec<_> = request.query.extract_if(.., |(key, _)| key == "owner" && route.takes_owner()).collect();
+    let owners: Vec<_> = request.query.extract_if(.., |(key, _)| key == OWNER.name && route.takes_owner()).collect();
     let Some((_, name)) = owners.first() else { return Ok(rpc) };
     check_name(name).map_err(|text| invalid(format!("owner: {text}")))?;
     if user.is_some_and(|user| user.is_tenant && user.name != *name) {

@@ -75,7 +75,8 @@ pub(super) async fn change(api: &RestApi, request: ApiRequest, body: RequestBody
 }
 
 async fn try_change(api: &RestApi, request: ApiRequest, body: RequestBody) -> Result<Answer, Answer> {
-    let (action, now) = (action(&request)?, api.clock.now().wall);
+    let action = action(&request);
+    let now = api.clock.now().wall;
     pin_query::options_from_query(&request.query, now).map_err(|error| bad_request(error.to_string()))?;
     let (mut list, defaults) = (receive(&api.lists, body).await?, Defaults::new(&request.query, now));
     let surveyed = on_thread(move |wanted| {
@@ -91,21 +92,14 @@ async fn try_change(api: &RestApi, request: ApiRequest, body: RequestBody) -> Re
     for warning in notes.warnings().iter().flat_map(|warning| HeaderValue::try_from(format!("299 - \"{warning}\""))) {
         response.headers_mut().append(WARNING, warning);
     }
-    if action == Action::DryRun {
-        response.headers_mut().insert("x-dry-run", HeaderValue::from_static("true"));
-    }
     Ok(response)
 }
 
-/// An unclear `dry-run` must not lead to a removal.
-fn action(request: &ApiRequest) -> Result<Action, Answer> {
-    let dry_run = request.query.iter().find(|(name, _)| name == "dry-run").map_or("false", |(_, value)| value);
-    match (request.method == Method::DELETE, dry_run) {
-        (false, "false") => Ok(Action::Pin),
-        (false, _) => Err(bad_request("only the removal of a list has a dry run: remove the parameter dry-run")),
-        (true, "false") => Ok(Action::Unpin),
-        (true, "true") => Ok(Action::DryRun),
-        (true, _) => Err(bad_request("invalid dry-run value: use true or false")),
+fn action(request: &ApiRequest) -> Action {
+    match request.method {
+        Method::DELETE if request.is_dry_run() => Action::DryRun,
+        Method::DELETE => Action::Unpin,
+        _ => Action::Pin,
     }
 }
 

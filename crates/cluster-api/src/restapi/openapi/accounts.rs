@@ -1,10 +1,11 @@
-//! The objects and parameters about users and the trash.
+//! The objects about users and the trash.
 
 use serde_json::{Value, json};
 
 pub(super) fn with_schemas(mut schemas: Value) -> Value {
     let [text, number, flag] = ["string", "integer", "boolean"].map(|kind| json!({"type": kind}));
-    let (quota, role) = (json!({"type": ["integer", "null"]}), json!({"enum": ["read", "pin", "admin"]}));
+    let quota = json!({"type": ["integer", "null"]});
+    let role = json!({"enum": ["read", "pin", "admin"]});
     let object = |properties: Value| json!({"type": "object", "properties": properties});
     schemas["User"] = object(json!({
         "name": text, "role": role, "tenant": flag, "quota_bytes": quota, "quota_pins": quota,
@@ -29,21 +30,4 @@ pub(super) fn with_schemas(mut schemas: Value) -> Value {
         "peers": {"type": "array", "items": text}, "was_expired": flag, "error": text,
     }));
     schemas
-}
-
-/// The schema and the description of a parameter of the trash.
-pub(super) fn of_trash(name: &str) -> Option<(Value, &'static str)> {
-    let (kind, description) = match name {
-        "all" => ("boolean", "Restore without any condition"),
-        "dry-run" => ("boolean", "Only report what would be restored, and which content is gone"),
-        "cid" => ("string", "Only the requests for this CID"),
-        "user" => ("string", "Only what this user has removed"),
-        "since" | "until" => {
-            ("string", "The time of the removal, inclusive: an age such as `2h`, a date, or an RFC 3339 time")
-        }
-        "before" => ("integer", "Only entries with a smaller `number`. Each peer has its own numbers"),
-        "limit" => ("integer", "The most entries"),
-        _ => return None,
-    };
-    Some((json!({"type": kind}), description))
 }

@@ -1,4 +1,4 @@
-//! The objects and parameters about backups.
+//! The objects about backups.
 
 use serde_json::{Value, json};
 
@@ -17,21 +17,4 @@ pub(super) fn with_schemas(mut schemas: Value) -> Value {
         },
     });
     schemas
-}
-
-/// The schema and the description of a parameter.
-pub(super) fn parameter(name: &str) -> Option<(Value, &'static str)> {
-    let (kind, description) = match name {
-        "keep" => ("integer", "How many complete backups stay. Default: `backup.keep`"),
-        "dry-run" => ("boolean", "Only report what would be done"),
-        "backup" => ("string", "The ID of the backup. Default: the latest"),
-        "at" => ("string", "Use the latest backup until then: an age such as `48h`, a date, or an RFC 3339 time"),
-        "cid" => ("string", "Only this CID; can be repeated"),
-        "user" => ("string", "Only the requests of this user"),
-        "name" => ("string", "Only requests with this name; see `match`"),
-        "replication" => ("integer", "Replaces the replication factors. -1: every peer"),
-        "users" => ("boolean", "Add missing users even if the cluster has users"),
-        _ => return None,
-    };
-    Some((json!({"type": kind}), description))
 }

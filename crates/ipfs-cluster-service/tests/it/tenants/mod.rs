@@ -2,6 +2,7 @@
 
 mod balancer;
 mod defaults;
+mod dry_runs;
 mod quotas;
 mod revocation;
 mod routes;

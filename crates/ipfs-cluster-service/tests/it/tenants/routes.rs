@@ -52,7 +52,7 @@ fn routes(member: &Member, admin: &str, kubo: Option<&RealKubo>) -> Vec<Route> {
     all
 }
 
-fn filled(request: &str, cid: &str) -> String {
+pub(super) fn filled(request: &str, cid: &str) -> String {
     let values = [
         ("{cid}", cid),
         ("{path}", cid),
