@@ -14,6 +14,7 @@ pub mod component;
 pub mod config;
 pub mod content;
 pub mod errors;
+pub mod file;
 pub mod ipfs_node;
 pub mod memory;
 pub mod metrics;

@@ -5,10 +5,10 @@
 //! new disk can be told from one that is not mounted.
 
 use crate::config::EmbeddedConfig;
-use crate::identity::write_secret;
 use crate::marker::{self, MARKER, SEGMENTS};
 use crate::node::Node;
 use crate::store::{BlockError, Blockstore, DiskState, Folder, Limits, Marker, Size, has_segments};
+use cluster_component::file::{self, PRIVATE};
 use cluster_component::ports::sleep;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use std::collections::{BTreeSet, HashSet};
@@ -134,7 +134,7 @@ fn claim(disk: &Path, id: &[u8], is_known: bool, accept: Accept) -> Result<Marke
             None if !disk.is_dir() => return Err("the folder does not exist".into()),
             None => {}
         }
-        write_secret(&path, id).map_err(|error| failed(&path, error))?;
+        file::replace(&path, id, PRIVATE).map_err(|error| failed(&path, error))?;
     }
     let lock = lock()?;
     let made = DirBuilder::new().recursive(true).mode(0o700).create(&segments);

@@ -1,10 +1,9 @@
 //! The identity of the embedded node: a key in a file of its own, which is created at the first start. It differs from
 //! the key of the cluster peer, because the two take part in different networks.
 
+use cluster_component::file::{self, PRIVATE};
 use libp2p_identity::Keypair;
-use std::fs::OpenOptions;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::Path;
 
 /// Reads the node's key from this file, or creates the file with a new key if it does not exist.
@@ -27,17 +26,8 @@ pub fn load_or_make(path: &Path) -> io::Result<Keypair> {
 
 fn make(path: &Path) -> io::Result<Keypair> {
     let key = Keypair::generate_ed25519();
-    write_secret(path, &key.to_protobuf_encoding().map_err(io::Error::other)?)?;
+    file::replace(path, &key.to_protobuf_encoding().map_err(io::Error::other)?, PRIVATE)?;
     Ok(key)
-}
-
-/// Writes a file that only its owner can read, completely or not at all.
-pub(crate) fn write_secret(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&new, path)
 }
 
 #[cfg(test)]

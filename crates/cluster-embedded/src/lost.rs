@@ -2,8 +2,8 @@
 //! collected until the pinset is back. The note is a file with the time of the loss, which the operator can delete.
 
 use crate::connector::Embedded;
-use crate::identity::write_secret;
 use cluster_component::errors::ConnectorError;
+use cluster_component::file::{self, PRIVATE};
 use cluster_types::Timestamp;
 use std::io;
 use std::path::Path;
@@ -18,9 +18,10 @@ pub(crate) fn note(folder: &Path) -> io::Result<()> {
     let path = folder.join(PINS_LOST);
     if !path.try_exists()? {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        write_secret(&path, format!("{}\n", now.as_secs()).as_bytes())?;
+        file::replace(&path, format!("{}\n", now.as_secs()).as_bytes(), PRIVATE)?;
     }
     tracing::warn!("the embedded IPFS node has blocks but no pins: it collects no garbage until the pinset is back");
+    // An earlier start can have ended before it synced the folder.
     std::fs::File::open(folder)?.sync_all()
 }
 

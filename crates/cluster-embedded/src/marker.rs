@@ -1,9 +1,9 @@
 //! Ties the node's folder to the datastore that has its index: both contain the same random ID. Without that, a start
 //! on an empty mount point, or with another peer's disk, would take every block for lost.
 
-use crate::identity::write_secret;
 use crate::pins::Pins;
 use crate::store::{Blockstore, has_segments};
+use cluster_component::file::{self, PRIVATE};
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
 use std::io;
 use std::ops::Bound;
@@ -90,8 +90,9 @@ fn make(folder: &Path, file: Option<Vec<u8>>, store: &dyn Datastore) -> Result<(
         let mut random = [0; 16];
         aws_lc_rs::rand::fill(&mut random).map_err(|_| io::Error::other("no random numbers"))?;
         let id = format!("{}\n", data_encoding::HEXLOWER.encode(&random)).into_bytes();
-        write_secret(&path, &id).map(|()| id)
+        file::replace(&path, &id, PRIVATE).map(|()| id)
     };
+    // An earlier start can have ended before it synced the folder.
     let id = file.map_or_else(write, Ok).and_then(|id| std::fs::File::open(folder)?.sync_all().map(|()| id));
     Ok(set_row(store, Some(id.map_err(|e| MarkerError::Io(path.display().to_string(), e))?))?)
 }

@@ -1,6 +1,7 @@
 //! The folder of a peer: where its files are, and the lock that prevents a second process from using it.
 
 use cluster_component::errors::io_text;
+use cluster_component::file::{self, PRIVATE};
 use cluster_component::text::read_text_file;
 use cluster_types::{Multiaddr, PeerId};
 use rustix::fs::{FlockOperation, fcntl_lock};
@@ -105,27 +106,8 @@ impl Folder {
     /// When a system call fails; the text names the file. Unless it is overwritten, the old file is then
     /// unchanged.
     pub fn write_private(&self, path: &Path, text: &str) -> io::Result<()> {
-        let written = self.write_file(path, text);
+        let written = write_file(path, text);
         written.map_err(|e| io::Error::new(e.kind(), format!("cannot write {}: {}", path.display(), io_text(&e))))
-    }
-
-    fn write_file(&self, path: &Path, text: &str) -> io::Result<()> {
-        if path.is_symlink() {
-            return overwrite(path, text);
-        }
-        let new = path.with_extension("new");
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        io::Write::write_all(&mut file, text.as_bytes())?;
-        file.sync_all()?;
-        match std::fs::rename(&new, path) {
-            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                overwrite(path, text)?;
-                std::fs::remove_file(&new)?;
-            }
-            renamed => renamed?,
-        }
-        // The rename is only durable after a sync of the folder.
-        File::open(&self.0)?.sync_all()
     }
 
     /// Locks the folder for this process, until the returned lock is dropped.
@@ -154,9 +136,19 @@ impl Folder {
     }
 }
 
+fn write_file(path: &Path, text: &str) -> io::Result<()> {
+    if path.is_symlink() {
+        return overwrite(path, text);
+    }
+    match file::replace(path, text.as_bytes(), PRIVATE) {
+        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => overwrite(path, text),
+        replaced => replaced,
+    }
+}
+
 fn overwrite(path: &Path, text: &str) -> io::Result<()> {
     // The mode only matters if the path is a link to a file that does not exist yet.
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(PRIVATE).open(path)?;
     io::Write::write_all(&mut file, text.as_bytes())?;
     file.sync_all()
 }

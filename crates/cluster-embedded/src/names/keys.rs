@@ -4,6 +4,7 @@ use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::rsa;
 use bytes::Bytes;
 use cluster_component::errors::ConnectorError;
+use cluster_component::file::{self, PRIVATE};
 use cluster_component::ipfs_node::{NewKey, OWN_KEY};
 use cluster_types::protobuf::Writer;
 use cluster_types::{PeerId, peer_id};
@@ -87,7 +88,7 @@ impl Keystore {
             return Err(invalid(format!("key with name '{name}' already exists")));
         }
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.folder);
-        created.and_then(|()| crate::identity::write_secret(&path, &bytes)).map_err(|error| self.failed(&error))?;
+        created.and_then(|()| file::replace(&path, &bytes, PRIVATE)).map_err(|error| self.failed(&error))?;
         self.sync().map(|()| id(&key))
     }
 

@@ -6,6 +6,7 @@
 use super::{Refused, failed, random_hex};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use cluster_component::file::{self, PRIVATE};
 use cluster_component::tasks::blocking;
 use cluster_types::Timestamp;
 use cluster_types::access::TokenInfo;
@@ -14,9 +15,8 @@ use parking_lot::{Mutex, RwLock};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io;
 use std::path::PathBuf;
 
 /// How a token begins. Its ID and its random part follow.
@@ -116,12 +116,7 @@ impl TokenFile {
     }
 
     fn save(&self, by_id: &BTreeMap<String, Stored>) -> io::Result<()> {
-        let new = self.path.with_extension("new");
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        file.write_all(&serde_json::to_vec_pretty(by_id)?)?;
-        file.sync_all()?;
-        fs::rename(new, &self.path)?;
-        File::open(self.path.with_file_name("."))?.sync_all()
+        file::replace(&self.path, &serde_json::to_vec_pretty(by_id)?, PRIVATE)
     }
 }
 

@@ -1,9 +1,10 @@
 //! The file of known peer addresses. As in the reference, each line is an address that ends with `/p2p/<id>`.
 
 use super::{Book, Lasting, is_named, is_relayed, split};
+use cluster_component::file::{self, SHARED};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 use tokio::task::JoinHandle;
@@ -92,22 +93,17 @@ pub(crate) fn read(path: &Path, book: &mut Book, now: Instant) -> io::Result<()>
 /// # Errors
 /// When it cannot be written.
 fn write(path: &Path, peers: &[(PeerId, Vec<Multiaddr>)]) -> io::Result<()> {
-    let temporary = path.with_extension("new");
-    let mut file = io::BufWriter::new(std::fs::File::create(&temporary)?);
     let lines = peers.iter().flat_map(|(peer, addresses)| {
         worth_keeping(addresses).map(move |address| format!("{}\n", address.clone().with(Protocol::P2p(*peer))))
     });
-    let mut bytes = 0;
+    let mut text = String::new();
     for line in lines {
-        bytes += line.len() as u64;
-        if bytes > BYTES_MAX {
+        if (text.len() + line.len()) as u64 > BYTES_MAX {
             break;
         }
-        file.write_all(line.as_bytes())?;
+        text.push_str(&line);
     }
-    let file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
-    file.sync_all()?;
-    std::fs::rename(temporary, path)
+    file::replace(path, text.as_bytes(), SHARED)
 }
 
 /// As go: `pstoremgr.PeerInfos` and `SavePeerstore`: if a peer has addresses with DNS names, those with IP addresses
