@@ -134,8 +134,8 @@ pub(crate) fn bottom_reason(target: Option<(&str, u16)>, error: &(dyn Error + 's
 }
 
 async fn over_unix(path: &Path, request: Request<RequestBody>) -> Result<Response<Incoming>, String> {
-    let stream = tokio::net::UnixStream::connect(path).await;
-    let stream = stream.map_err(|e| format!("dial unix {}: connect: {}", path.display(), go_reason(&e)))?;
+    let stream =
+        cluster_transport::Endpoint::Unix(path.to_owned()).connect().await.map_err(|error| error.to_string())?;
     over(TokioIo::new(stream), "localhost", request, ()).await
 }
 
@@ -156,14 +156,6 @@ async fn over<I: Read + Write + Send + Unpin + 'static>(
     let name = HeaderValue::try_from(name).map_err(|e| e.to_string())?;
     parts.headers.entry(http::header::HOST).or_insert(name);
     sender.send_request(Request::from_parts(parts, body)).await.map_err(|e| e.to_string())
-}
-
-fn go_reason(error: &std::io::Error) -> String {
-    match error.kind() {
-        std::io::ErrorKind::ConnectionRefused => "connection refused".into(),
-        std::io::ErrorKind::NotFound => "no such file or directory".into(),
-        _ => error.to_string(),
-    }
 }
 
 /// A TLS configuration that accepts any certificate. It is used only if the user asks for it.

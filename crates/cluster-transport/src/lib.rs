@@ -1,5 +1,5 @@
 //! How libp2p connections are made: TCP or WebSocket, the private network, noise or TLS, and yamux; or QUIC. Also the
-//! TLS settings for connections to web servers (`web`).
+//! client of web servers ([`WebClient`]), and plain connections to an IPFS daemon ([`Endpoint`]).
 //!
 //! The host of a peer, the embedded IPFS node and HTTP over libp2p all use this crate. It contains what every swarm
 //! needs: listening, streams for protocols that live outside of the swarm ([`streams`]), and questions about addresses
@@ -10,6 +10,7 @@ mod address;
 mod bandwidth;
 mod cancellation;
 mod dial;
+mod endpoint;
 mod expanded;
 mod filtered;
 mod guard;
@@ -33,6 +34,7 @@ mod web_proxy;
 pub use address::{is_dnsaddr, is_named, is_of_this_machine, is_quic, is_relayed, is_supported, split};
 pub use bandwidth::{Meter, Totals};
 pub use dial::{dial_reason, is_stranger};
+pub use endpoint::{ByteStream, Endpoint, EndpointError, Family, PlainSocket};
 pub use guard::{HungUp, WrongSecret, is_hung_up, is_wrong_secret, root_cause};
 pub use kind::{Kind, kind};
 pub use listen::{bind, listen, listen_where};

@@ -12,7 +12,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("cluster-datastore", &["cluster-types"]),
     ("cluster-peer", &["cluster-types", "cluster-core", "cluster-component", "dag"]),
     ("cluster-crdt", &["cluster-types", "cluster-core", "cluster-component"]),
-    ("cluster-ipfs", &["cluster-types", "cluster-component", "dag"]),
+    ("cluster-ipfs", &["cluster-types", "cluster-component", "cluster-transport", "dag"]),
     ("bitswap", &[]),
     ("cluster-transport", &[]),
     ("cluster-net", &["cluster-types", "cluster-component", "bitswap", "cluster-transport"]),

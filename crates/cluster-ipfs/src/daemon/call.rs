@@ -3,20 +3,20 @@
 
 use super::address::NodeAddress;
 use super::answer::{Lines, Pieces, read_whole};
-use super::dial::{Socket, dial};
 use super::figures::{Asked, Followed};
 use bytes::Bytes;
 use cluster_component::errors::{ConnectorError, root_cause};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::refusal::DaemonRefusal;
+use cluster_transport::PlainSocket;
 use futures::FutureExt;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, TE};
 use http::{HeaderValue, Method, Request, Response, Uri, Version};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Empty};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::{Connected, Connection, capture_connection};
+use hyper_util::client::legacy::connect::{Connected, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::future::Future;
 use std::io;
@@ -199,6 +199,9 @@ async fn refusal(path: &str, response: Response<Followed>) -> ConnectorError {
     }
 }
 
+/// The timeout for opening a connection, as in Go's default transport.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Opens connections for the pool.
 #[derive(Clone)]
 struct Dialer {
@@ -208,9 +211,9 @@ struct Dialer {
 }
 
 impl Service<Uri> for Dialer {
-    type Response = TokioIo<Socket>;
+    type Response = TokioIo<PlainSocket>;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<TokioIo<Socket>, io::Error>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = Result<TokioIo<PlainSocket>, io::Error>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), io::Error>> {
         Poll::Ready(Ok(()))
@@ -220,14 +223,9 @@ impl Service<Uri> for Dialer {
         let this = self.clone();
         this.count.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
-            let socket = dial(&this.address.target, &*this.clock).await.map_err(io::Error::other)?;
-            Ok(TokioIo::new(socket))
+            let endpoint = &this.address.endpoint;
+            let socket = in_time(&*this.clock, DIAL_TIMEOUT, endpoint.connect()).await;
+            socket.unwrap_or_else(|| Err(endpoint.timed_out())).map(TokioIo::new)
         })
-    }
-}
-
-impl Connection for Socket {
-    fn connected(&self) -> Connected {
-        Connected::new()
     }
 }

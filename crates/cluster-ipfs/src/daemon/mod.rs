@@ -4,7 +4,6 @@
 mod address;
 mod answer;
 mod call;
-mod dial;
 mod figures;
 
 pub(crate) use address::NodeAddress;
