@@ -12,7 +12,7 @@ use cluster_types::ErrorBody;
 use futures::future::BoxFuture;
 use http::header::{AUTHORIZATION, LOCATION, TE, WARNING};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Empty, Full, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 use std::fmt;
@@ -335,10 +335,6 @@ fn warning_text(value: &HeaderValue) -> String {
 
 pub(crate) fn body_of(bytes: Bytes) -> RequestBody {
     Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
-}
-
-pub(crate) fn no_body() -> RequestBody {
-    Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
 /// Reads a response as a whole.

@@ -4,6 +4,7 @@ use crate::error::ClientError;
 use crate::host::Host;
 use crate::over_libp2p::{Opened, OverLibp2p};
 use bytes::Bytes;
+use cluster_transport::GetError;
 use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
@@ -103,8 +104,16 @@ fn reason(host: &Host, error: &(dyn Error + 'static)) -> String {
     }
 }
 
+/// As [`reason`], for a request to this URL.
+pub(crate) fn get_reason(url: &url::Url, error: &GetError) -> String {
+    match error {
+        GetError::Request(error) => bottom_reason(url.host_str().zip(url.port_or_known_default()), error),
+        other => other.to_string(),
+    }
+}
+
 /// As [`reason`], for a request to this host name and port.
-pub(crate) fn bottom_reason(target: Option<(&str, u16)>, error: &(dyn Error + 'static)) -> String {
+fn bottom_reason(target: Option<(&str, u16)>, error: &(dyn Error + 'static)) -> String {
     let mut bottom = error;
     while let Some(source) = bottom.source() {
         bottom = source;

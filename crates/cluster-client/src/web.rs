@@ -1,19 +1,14 @@
 //! Content from the web, which is passed on while it is fetched.
 
-use crate::client::basic_auth;
-use crate::transport::{bottom_reason, web_client};
+use crate::transport::{get_reason, web_client};
 use bytes::Bytes;
+use cluster_transport::Redirects;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use http::header::{AUTHORIZATION, LOCATION};
-use http::{Request, StatusCode};
+use http::HeaderMap;
 use http_body_util::BodyExt;
-use percent_encoding::percent_decode_str;
 use std::io;
 use url::Url;
-
-/// The maximum number of redirects, as in Go's client.
-pub(crate) const REDIRECTS_MAX: usize = 10;
 
 /// Fetches the content of a URL.
 pub(crate) fn fetch(url: Url) -> BoxStream<'static, io::Result<Bytes>> {
@@ -21,47 +16,13 @@ pub(crate) fn fetch(url: Url) -> BoxStream<'static, io::Result<Bytes>> {
 }
 
 async fn open(mut url: Url) -> io::Result<BoxStream<'static, io::Result<Bytes>>> {
-    let client = web_client();
-    for _ in 0..=REDIRECTS_MAX {
-        let (shown, user) = without_user(&url);
-        let failed = |reason: String| io::Error::other(format!("Get \"{shown}\": {reason}"));
-        let mut request = Request::get(shown.as_str());
-        if let Some(user) = user {
-            request = request.header(AUTHORIZATION, user);
-        }
-        let request = request.body(crate::client::no_body()).map_err(|e| failed(e.to_string()))?;
-        let target = url.host_str().zip(url.port_or_known_default());
-        let response = client.request(request).await.map_err(|e| failed(bottom_reason(target, &e)))?;
-        if response.status().is_success() {
-            return Ok(response.into_body().into_data_stream().map_err(io::Error::other).boxed());
-        }
-        let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
-        match location.filter(|_| leads_on(response.status())) {
-            Some(location) => url = url.join(location).map_err(|e| failed(format!("redirected to {location}: {e}")))?,
-            None => {
-                let status = response.status().as_u16();
-                return Err(io::Error::other(format!("got non-2XX status code {status}: {shown}")));
-            }
-        }
+    let response = web_client().get(&mut url, &HeaderMap::new(), Redirects::Anywhere).await;
+    let response =
+        response.map_err(|error| io::Error::other(format!("Get \"{url}\": {}", get_reason(&url, &error))))?;
+    if !response.status().is_success() {
+        return Err(io::Error::other(format!("got non-2XX status code {}: {url}", response.status().as_u16())));
     }
-    let (shown, _) = without_user(&url);
-    Err(io::Error::other(format!("Get \"{shown}\": stopped after {REDIRECTS_MAX} redirects")))
-}
-
-/// The URL without user and password, and these as the value of an `Authorization` header.
-fn without_user(url: &Url) -> (Url, Option<String>) {
-    let text = |part: &str| percent_decode_str(part).decode_utf8_lossy().into_owned();
-    let (user, password) = (text(url.username()), url.password().map(text));
-    let mut bare = url.clone();
-    // This fails only for URLs without a host, which have no user either.
-    let _cannot_fail = bare.set_username("").and_then(|()| bare.set_password(None));
-    let is_given = !user.is_empty() || password.is_some();
-    (bare, is_given.then(|| basic_auth(&user, &password.unwrap_or_default())))
-}
-
-pub(crate) fn leads_on(status: StatusCode) -> bool {
-    let found = [StatusCode::MOVED_PERMANENTLY, StatusCode::FOUND, StatusCode::SEE_OTHER];
-    found.contains(&status) || [StatusCode::TEMPORARY_REDIRECT, StatusCode::PERMANENT_REDIRECT].contains(&status)
+    Ok(response.into_body().into_data_stream().map_err(io::Error::other).boxed())
 }
 
 #[cfg(test)]

@@ -2,27 +2,20 @@
 //! at every start. If that fails, a peer uses the last one that it has fetched.
 
 use crate::folder::Folder;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use cluster_component::config::Document;
-use cluster_component::errors::root_cause;
 use cluster_component::text::read_text;
-use http::header::{AUTHORIZATION, HOST, LOCATION, USER_AGENT};
-use http::uri::InvalidUri;
-use http::{Request, Response, StatusCode, Uri};
+use cluster_transport::{Redirects, WebClient};
+use http::header::USER_AGENT;
+use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::client::legacy::connect::HttpConnector;
-use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use url::Url;
 
 /// The largest configuration, in bytes. A real one has a few thousand.
 const BYTES_MAX: usize = 1 << 20;
-
-/// How many redirects are followed, as in the reference.
-const REDIRECTS_MAX: usize = 10;
 
 /// How long fetching can take: an IPNS name has to be resolved first.
 const ANSWER_MAX: Duration = Duration::from_secs(120);
@@ -99,7 +92,8 @@ pub(crate) fn keep(url: &str, configuration: &Document, folder: &Folder) {
 /// # Errors
 /// When it cannot be fetched or read, or only contains another URL.
 fn fetch(url: &str, answer_max: Duration) -> Result<Document, SourceError> {
-    let (target, shown) = (with_scheme(url), without_user(url));
+    let target = with_scheme(url);
+    let shown = without_user(url);
     tracing::info!("loading configuration from {shown}");
     let fetched = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -136,58 +130,16 @@ fn with_scheme(url: &str) -> String {
     if url.contains("://") { url.to_owned() } else { format!("http://{url}") }
 }
 
-type Http = cluster_transport::WebClient<Empty<Bytes>>;
-
 async fn get(url: &str) -> Result<(StatusCode, Bytes), String> {
-    let client = Http::new(HttpConnector::new(), cluster_transport::web_tls);
-    let mut uri: Uri = url.parse().map_err(|e| format!("invalid URL: {e}"))?;
-    for _ in 0..=REDIRECTS_MAX {
-        let answer = ask(&client, &uri).await?;
-        match redirect(&uri, &answer)? {
-            Some(next) => uri = next,
-            None => {
-                let status = answer.status();
-                let body = Limited::new(answer.into_body(), BYTES_MAX).collect().await;
-                return Ok((
-                    status,
-                    body.map_err(|e| format!("the response is truncated or too large: {e}"))?.to_bytes(),
-                ));
-            }
-        }
-    }
-    Err(format!("stopped after {REDIRECTS_MAX} redirects"))
-}
-
-async fn ask(client: &Http, uri: &Uri) -> Result<Response<hyper::body::Incoming>, String> {
-    let authority = uri.authority().map_or("", |authority| authority.as_str());
-    let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host));
+    let client = WebClient::<Empty<Bytes>>::new(HttpConnector::new(), cluster_transport::web_tls);
+    let mut url: Url = url.parse().map_err(|e| format!("invalid URL: {e}"))?;
     // Some servers refuse requests without a user agent.
-    let agent = format!("ipfs-cluster/{}", crate::VERSION);
-    let mut request = Request::get(uri.clone()).header(HOST, host).header(USER_AGENT, agent);
-    if let Some(user) = user {
-        request = request.header(AUTHORIZATION, basic_authentication(user));
-    }
-    let request = request.body(Empty::new()).map_err(|e| e.to_string())?;
-    client.request(request).await.map_err(|error| root_cause(&error))
-}
-
-/// Returns the value of the `Authorization` header for the `user:password` in a URL.
-fn basic_authentication(user: &str) -> String {
-    let colon = if user.contains(':') { "" } else { ":" };
-    format!("Basic {}", STANDARD.encode(percent_decode_str(&format!("{user}{colon}")).collect::<Vec<u8>>()))
-}
-
-/// Returns the target of a redirect, if the answer is one. It may be relative. As in the client of the reference, user
-/// and password are kept if the redirect only has a path, which stays on the same host. They are not sent to the host
-/// of a complete URL.
-fn redirect(from: &Uri, answer: &Response<hyper::body::Incoming>) -> Result<Option<Uri>, String> {
-    let Some(location) = answer.headers().get(LOCATION).filter(|_| answer.status().is_redirection()) else {
-        return Ok(None);
-    };
-    let location = String::from_utf8_lossy(location.as_bytes());
-    let failed = |reason: String| format!("a redirect to {location}: {reason}");
-    let target = Url::parse(&from.to_string()).and_then(|from| from.join(&location));
-    target.map_err(|e| failed(e.to_string()))?.as_str().parse().map(Some).map_err(|e: InvalidUri| failed(e.to_string()))
+    let agent = HeaderValue::try_from(format!("ipfs-cluster/{}", crate::VERSION)).map_err(|e| e.to_string())?;
+    let headers = HeaderMap::from_iter([(USER_AGENT, agent)]);
+    let response = client.get(&mut url, &headers, Redirects::Anywhere).await.map_err(|e| e.to_string())?;
+    let status = response.status();
+    let body = Limited::new(response.into_body(), BYTES_MAX).collect().await;
+    Ok((status, body.map_err(|e| format!("the response is truncated or too large: {e}"))?.to_bytes()))
 }
 
 #[cfg(test)]

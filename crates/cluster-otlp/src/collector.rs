@@ -3,12 +3,10 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::errors::root_cause;
+use cluster_transport::{WebClient, web_tls};
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use opentelemetry_http::{HttpClient, HttpError};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use parking_lot::Mutex;
@@ -26,7 +24,7 @@ const REQUEST_MAX: Duration = Duration::from_secs(5);
 /// Sends requests to the collector.
 #[derive(Clone)]
 pub(crate) struct Collector {
-    http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    http: WebClient<Full<Bytes>>,
     last: Arc<Mutex<Outcome>>,
 }
 
@@ -47,9 +45,7 @@ impl fmt::Debug for Collector {
 
 impl Collector {
     pub(crate) fn new() -> Self {
-        let https = HttpsConnectorBuilder::new().with_tls_config(cluster_transport::web_tls());
-        let connector = https.https_or_http().enable_http1().build();
-        Self { http: Client::builder(TokioExecutor::new()).build(connector), last: Arc::default() }
+        Self { http: WebClient::direct(HttpConnector::new(), web_tls), last: Arc::default() }
     }
 
     /// The outcome of the last request.

@@ -30,6 +30,7 @@ mod tcp;
 mod web;
 mod web_checked;
 mod web_proxy;
+mod web_redirects;
 
 pub use address::{is_dnsaddr, is_named, is_of_this_machine, is_quic, is_relayed, is_supported, split};
 pub use bandwidth::{Meter, Totals};
@@ -46,6 +47,7 @@ pub use shares::{Share, Shares};
 pub use silences::Silences;
 pub use web::{web_tls, web_tls_trusting};
 pub use web_proxy::WebClient;
+pub use web_redirects::{GetError, Redirects};
 
 use expanded::Expanded;
 use filtered::filtered;

@@ -5,14 +5,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use cluster_component::errors::root_cause;
 use cluster_component::ports::{Clock, in_time};
+use cluster_transport::{WebClient, web_tls};
 use cluster_types::event::UserEvent;
 use http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
 use http::{Request, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use ring::hmac;
 use std::time::Duration;
 
@@ -21,7 +19,7 @@ const BODY_MAX: (usize, Duration) = (64 << 10, Duration::from_secs(1));
 
 pub(crate) struct Receiver {
     /// This client follows no redirects and uses no proxy, so requests go only to the configured address.
-    http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    http: WebClient<Full<Bytes>>,
     url: Uri,
     keys: Vec<hmac::Key>,
     timeout: Duration,
@@ -38,8 +36,7 @@ pub(crate) struct Failure {
 
 impl Receiver {
     pub(crate) fn new(url: Uri, keys: &[Vec<u8>], timeout: Duration) -> Self {
-        let https = HttpsConnectorBuilder::new().with_tls_config(cluster_transport::web_tls());
-        let http = Client::builder(TokioExecutor::new()).build(https.https_or_http().enable_http1().build());
+        let http = WebClient::direct(HttpConnector::new(), web_tls);
         Self { http, url, keys: keys.iter().map(|key| hmac::Key::new(hmac::HMAC_SHA256, key)).collect(), timeout }
     }
 

@@ -2,12 +2,11 @@
 
 use super::ServiceError;
 use super::paging::{LIMIT, Window};
-use crate::client::no_body;
-use crate::transport::{WebClient, bottom_reason, web_client};
-use crate::web::{REDIRECTS_MAX, leads_on};
+use crate::transport::{WebClient, get_reason, web_client};
 use bytes::Bytes;
-use http::header::{ACCEPT, AUTHORIZATION, LOCATION, RETRY_AFTER, USER_AGENT};
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use cluster_transport::{GetError, Redirects};
+use http::header::{ACCEPT, AUTHORIZATION, RETRY_AFTER, USER_AGENT};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use std::time::{Duration, SystemTime};
 use url::Url;
@@ -61,7 +60,8 @@ impl Fetcher {
             value.set_sensitive(true);
             headers.insert(AUTHORIZATION, value);
         }
-        let (token, first_pause) = (token.map(str::to_owned), Duration::from_secs(1));
+        let token = token.map(str::to_owned);
+        let first_pause = Duration::from_secs(1);
         Ok(Self { client: web_client(), url, token, headers, has_answered: false, first_pause })
     }
 
@@ -71,7 +71,9 @@ impl Fetcher {
         window: Window,
         on_retry: impl Fn(&str, Duration),
     ) -> Result<Bytes, ServiceError> {
-        let (mut attempts, mut failures, mut paused) = (0, 0, Duration::ZERO);
+        let mut attempts = 0;
+        let mut failures = 0;
+        let mut paused = Duration::ZERO;
         loop {
             let attempt = tokio::time::timeout(ANSWER_MAX, self.attempt(window)).await;
             let (reason, asked) = match attempt.unwrap_or_else(|_| Err(Setback::Failed("timed out".into(), None))) {
@@ -84,7 +86,8 @@ impl Fetcher {
                 }
             };
             let pause = (self.first_pause * (1 << attempts.min(RETRIES_MAX))).max(asked.unwrap_or_default());
-            (attempts, paused) = (attempts + 1, paused.saturating_add(pause));
+            attempts += 1;
+            paused = paused.saturating_add(pause);
             if failures > RETRIES_MAX || paused > PAUSES_MAX {
                 let advice = asked.map_or("later".into(), |asked| format!("in {} s", asked.as_secs()));
                 return Err(ServiceError::Unavailable(format!("{reason} (retry {advice})")));
@@ -99,28 +102,18 @@ impl Fetcher {
         let times = [("after", window.after), ("before", window.before)];
         url.query_pairs_mut()
             .extend_pairs(times.into_iter().filter_map(|(name, time)| Some((name, time?.to_string()))));
-        for _ in 0..=REDIRECTS_MAX {
-            let response = self.get(&url).await?;
-            match response.headers().get(LOCATION).filter(|_| leads_on(response.status())) {
-                Some(location) => url = self.redirected(&url, &String::from_utf8_lossy(location.as_bytes()))?,
-                None if response.status() == StatusCode::OK => return Ok(response.into_body()),
-                None => return Err(self.refusal(&response)),
-            }
+        match self.get(&url).await? {
+            response if response.status() == StatusCode::OK => Ok(response.into_body()),
+            response => Err(self.refusal(&response)),
         }
-        Err(invalid(format!("stopped after {REDIRECTS_MAX} redirects")))
     }
 
     async fn get(&mut self, url: &Url) -> Result<Response<Bytes>, Setback> {
-        let mut request = Request::get(url.as_str()).body(no_body()).map_err(|error| invalid(error.to_string()))?;
-        request.headers_mut().clone_from(&self.headers);
         tracing::debug!("GET {}", self.without_token(url.as_str()));
-        let response = self.client.request(request).await.map_err(|error| {
-            let reason = bottom_reason(url.host_str().zip(url.port_or_known_default()), &error);
-            match error.is_connect() && !self.has_answered {
-                true => Setback::Final(ServiceError::Unavailable(reason)),
-                false => Setback::Failed(reason, None),
-            }
-        })?;
+        let mut last = url.clone();
+        let response = self.client.get(&mut last, &self.headers, Redirects::SameOrigin).await;
+        self.has_answered |= last != *url;
+        let response = response.map_err(|error| self.setback(&last, &error))?;
         self.has_answered = true;
         let (head, body) = response.into_parts();
         match Limited::new(body, PAGE_BYTES_MAX).collect().await {
@@ -132,14 +125,18 @@ impl Fetcher {
         }
     }
 
-    /// Follows a redirect only with the same scheme, host and port. The filters stay, even if the service drops them.
-    fn redirected(&self, from: &Url, location: &str) -> Result<Url, Setback> {
-        let Some(mut to) = from.join(location).ok().filter(|to| to.origin() == from.origin()) else {
-            let to = self.shown(location.split('?').next().unwrap_or_default());
-            return Err(invalid(format!("the service redirects to {to}: use that URL if you trust it with the token")));
-        };
-        to.set_query(from.query());
-        Ok(to)
+    fn setback(&self, url: &Url, error: &GetError) -> Setback {
+        match error {
+            GetError::Request(cause) if cause.is_connect() && !self.has_answered => {
+                Setback::Final(ServiceError::Unavailable(get_reason(url, error)))
+            }
+            GetError::Request(_) => Setback::Failed(get_reason(url, error), None),
+            GetError::OtherOrigin(location) | GetError::InvalidLocation(location, _) => {
+                let to = self.shown(location.split('?').next().unwrap_or_default());
+                invalid(format!("the service redirects to {to}: use that URL if you trust it with the token"))
+            }
+            GetError::Invalid(_) | GetError::TooManyRedirects(_) => invalid(error.to_string()),
+        }
     }
 
     fn refusal(&self, response: &Response<Bytes>) -> Setback {

@@ -2,10 +2,10 @@
 
 use crate::swarm::pace::Pace;
 use bytes::Bytes;
-use cluster_transport::{WebClient, root_cause, web_tls};
+use cluster_transport::{Redirects, WebClient, web_tls};
 use cluster_types::{Multiaddr, Networks};
-use http::header::{ACCEPT, LOCATION, RETRY_AFTER, USER_AGENT};
-use http::{Request, StatusCode};
+use http::header::{ACCEPT, RETRY_AFTER, USER_AGENT};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::client::legacy::connect::HttpConnector;
 use std::sync::Arc;
@@ -50,31 +50,27 @@ impl Client {
 
     /// Returns the body of the answer; `None` if the server does not have or give it.
     pub(super) async fn get(&self, mut url: Url, accept: &str, is_configured: bool) -> Result<Option<Bytes>, Failure> {
-        let configured = is_configured.then(|| url.origin());
-        for _ in 0..=REDIRECTS_MAX {
-            let agent = concat!("ipfs-cluster-embedded/", env!("CARGO_PKG_VERSION"));
-            let request =
-                Request::get(url.as_str()).header(ACCEPT, accept).header(USER_AGENT, agent).body(Empty::new())?;
-            let client = if configured == Some(url.origin()) { &self.anywhere } else { &self.restricted };
-            let (head, body) = client.request(request).await.map_err(|error| root_cause(&error))?.into_parts();
-            let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
-            match (head.status, header(LOCATION)) {
-                (StatusCode::OK, _) => return self.read(body).await.map(Some),
-                (status, Some(location)) if status.is_redirection() => url = url.join(location)?,
-                (StatusCode::NOT_FOUND | StatusCode::GONE | StatusCode::UNAVAILABLE_FOR_LEGAL_REASONS, _) => {
-                    return Ok(None);
-                }
-                (status, _) => {
-                    let retry_after = header(RETRY_AFTER).and_then(|text| text.parse().ok()).map(Duration::from_secs);
-                    return Err(Failure { reason: format!("the answer was {status}"), retry_after });
-                }
+        let agent = HeaderValue::from_static(concat!("ipfs-cluster-embedded/", env!("CARGO_PKG_VERSION")));
+        let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::try_from(accept)?), (USER_AGENT, agent)]);
+        let client = if is_configured { &self.anywhere } else { &self.restricted };
+        let redirects = Redirects::Through { client: &self.restricted, max: REDIRECTS_MAX };
+        let (head, body) = client.get(&mut url, &headers, redirects).await?.into_parts();
+        match head.status {
+            StatusCode::OK => self.read(body).await.map(Some),
+            StatusCode::NOT_FOUND | StatusCode::GONE | StatusCode::UNAVAILABLE_FOR_LEGAL_REASONS => Ok(None),
+            status => {
+                let seconds = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+                Err(Failure {
+                    reason: format!("the answer was {status}"),
+                    retry_after: seconds.map(Duration::from_secs),
+                })
             }
         }
-        Err(format!("stopped after {REDIRECTS_MAX} redirects").into())
     }
 
     async fn read(&self, body: hyper::body::Incoming) -> Result<Bytes, Failure> {
-        let (mut body, mut bytes) = (Limited::new(body, BYTES_MAX), Vec::new());
+        let mut body = Limited::new(body, BYTES_MAX);
+        let mut bytes = Vec::new();
         while let Some(frame) = body.frame().await {
             let data = frame?.into_data().unwrap_or_default();
             bytes.extend_from_slice(&data);
