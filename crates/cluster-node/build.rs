@@ -34,15 +34,19 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
 }
 
 /// Appends a row for each public field: its struct, its name, its type, and its comment. The layout is that of rustfmt.
-/// For a struct around another one, such as `MapTrackerConfig(StatelessConfig)`, the name is empty.
+/// For a struct around another one, such as `MapTrackerConfig(StatelessConfig)`, and for a flattened field, the name
+/// is empty.
 fn read(text: &str, fields: &mut String) {
-    let (mut within, mut comment) = (None, Vec::new());
+    let mut within = None;
+    let mut comment = Vec::new();
+    let mut is_flattened = false;
     for line in text.lines() {
         if let Some(text) = line.trim_start().strip_prefix("///") {
             comment.push(text.trim());
             continue;
         }
         if line.trim_start().starts_with("#[") {
+            is_flattened |= line.trim() == "#[serde(flatten)]";
             continue;
         }
         if let Some(rest) = line.strip_prefix("pub struct ") {
@@ -57,9 +61,10 @@ fn read(text: &str, fields: &mut String) {
         } else if let (Some(name), Some((field, kind))) =
             (within, line.strip_prefix("    pub ").and_then(|rest| rest.split_once(": ")))
         {
-            let row = (name, field, kind.trim_end_matches(','), comment.join(" "));
+            let row = (name, if is_flattened { "" } else { field }, kind.trim_end_matches(','), comment.join(" "));
             fields.push_str(&format!("{row:?},\n"));
         }
         comment.clear();
+        is_flattened = false;
     }
 }

@@ -3,8 +3,8 @@
 use super::dial::Dialer;
 use cluster_component::config::{ComponentConfig, ConfigError, Section, Strings, header_value};
 use cluster_http::access::Login;
+use cluster_http::config::{HEADER_BYTES_MIN, ServerConfig};
 use cluster_http::server::check_address;
-use cluster_http::timeouts::{HEADER_BYTES_MIN, Timeouts, default_stall, is_default_stall};
 use cluster_types::{GoDuration, Multiaddr};
 use http::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
@@ -42,20 +42,9 @@ pub struct IpfsProxyConfig {
     pub allowed_hosts: Vec<String>,
     /// The access log file, relative to the peer's folder. Empty: requests go to the main log.
     pub log_file: String,
-    /// The timeout from the end of a request's headers to the end of its body; 0: none. Default `0s`.
-    pub read_timeout: GoDuration,
-    /// The timeout from the first byte of a request to the end of its headers. Default `5s`.
-    pub read_header_timeout: GoDuration,
-    /// The timeout from the end of a request's headers to the end of the response; 0: none. Default `0s`.
-    pub write_timeout: GoDuration,
-    /// How long a client can stall while sending a request body or reading a response; 0: no limit, as in the
-    /// reference. Default `5m`.
-    #[serde(skip_serializing_if = "is_default_stall")]
-    pub stall_timeout: GoDuration,
-    /// How long a connection can be idle between two requests. Default `1m`.
-    pub idle_timeout: GoDuration,
-    /// The maximum size of a request's headers, in bytes: 4096 or more. Default 4096.
-    pub max_header_bytes: i64,
+    /// The timeouts, and the size of headers.
+    #[serde(flatten)]
+    pub server: ServerConfig<60>,
     /// Headers to copy from the daemon's responses to the proxy's own, in addition to the CORS headers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub extract_headers_extra: Option<Vec<String>>,
@@ -79,12 +68,7 @@ impl Default for IpfsProxyConfig {
             login: Login::default(),
             allowed_hosts: Vec::new(),
             log_file: String::new(),
-            read_timeout: GoDuration(0),
-            read_header_timeout: GoDuration::from_secs(5),
-            write_timeout: GoDuration(0),
-            stall_timeout: default_stall(),
-            idle_timeout: GoDuration::from_secs(60),
-            max_header_bytes: HEADER_BYTES_MIN,
+            server: ServerConfig::default(),
             extract_headers_extra: None,
             extract_headers_path: default_path(),
             extract_headers_ttl: default_ttl(),
@@ -114,16 +98,6 @@ fn is_default_ttl(ttl: &GoDuration) -> bool {
 }
 
 impl IpfsProxyConfig {
-    pub(crate) fn timeouts(&self) -> Timeouts {
-        Timeouts([
-            self.read_timeout,
-            self.read_header_timeout,
-            self.write_timeout,
-            self.idle_timeout,
-            self.stall_timeout,
-        ])
-    }
-
     /// Returns the addresses to listen on.
     ///
     /// # Errors
@@ -191,10 +165,10 @@ impl ComponentConfig for IpfsProxyConfig {
     fn validate(&self) -> Result<(), ConfigError> {
         self.listen_addresses()?;
         self.node_address()?;
-        if let Some((key, words)) = self.timeouts().invalid(&[("extract_headers_ttl", self.extract_headers_ttl)]) {
+        if let Some((key, words)) = self.server.invalid_duration(&[("extract_headers_ttl", self.extract_headers_ttl)]) {
             return Err(ConfigError::new(format!("ipfsproxy.{key}"), format!("ipfsproxy.{key} {words}")));
         }
-        if self.max_header_bytes != 0 && self.max_header_bytes < HEADER_BYTES_MIN {
+        if !self.server.has_valid_header_size() {
             let message = format!("ipfsproxy.max_header_size must be greater or equal to {HEADER_BYTES_MIN}");
             return Err(ConfigError::new("ipfsproxy.max_header_bytes", message));
         }

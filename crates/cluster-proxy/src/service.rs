@@ -153,7 +153,7 @@ impl IpfsProxy {
         let addresses = listeners.addresses().to_vec();
         Ok(Self {
             listeners,
-            limits: config.timeouts().limits(config.max_header_bytes),
+            limits: config.server.limits(),
             backend: named.to_owned(),
             handler: Arc::new(Proxy {
                 rpc,

@@ -4,8 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cluster_component::config::{ComponentConfig, ConfigError, Section, Strings};
 use cluster_http::access::{Accounts, Configured, Login, Password};
+use cluster_http::config::{HEADER_BYTES_MIN, ServerConfig};
 use cluster_http::server::{ListenError, LogName, Tls, check_address};
-use cluster_http::timeouts::{HEADER_BYTES_MIN, Timeouts, default_stall, is_default_stall};
 use cluster_types::access::Role;
 use cluster_types::{GoDuration, Multiaddr};
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -42,20 +42,9 @@ pub struct ApiConfig<K: Kind> {
     /// The TLS private key file, relative to the peer's folder.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ssl_key_file: String,
-    /// The timeout from the end of a request's headers to the end of its body; 0: none. Default `0s`.
-    pub read_timeout: GoDuration,
-    /// The timeout from the first byte of a request to the end of its headers. Default `5s`.
-    pub read_header_timeout: GoDuration,
-    /// The timeout from the end of a request's headers to the end of the response; 0: none. Default `0s`.
-    pub write_timeout: GoDuration,
-    /// How long a client can stall while sending a request body or reading a response; 0: no limit, as in the
-    /// reference. Default `5m`.
-    #[serde(skip_serializing_if = "is_default_stall")]
-    pub stall_timeout: GoDuration,
-    /// How long a connection can be idle between two requests. Default `2m`.
-    pub idle_timeout: GoDuration,
-    /// The maximum size of a request's headers, in bytes: 4096 or more. Default 4096.
-    pub max_header_bytes: i64,
+    /// The timeouts, and the size of headers.
+    #[serde(flatten)]
+    pub server: ServerConfig<120>,
     /// The listen addresses of the API's own libp2p host, for clients that use HTTP over libp2p. Requires `id` and
     /// `private_key`. If empty, the API is reachable over libp2p only with raft, through the cluster's host.
     #[serde(skip_serializing_if = "is_empty")]
@@ -138,12 +127,7 @@ impl<K: Kind> Default for ApiConfig<K> {
             http_listen_multiaddress: default_listen::<K>(),
             ssl_cert_file: String::new(),
             ssl_key_file: String::new(),
-            read_timeout: GoDuration(0),
-            read_header_timeout: GoDuration::from_secs(5),
-            write_timeout: GoDuration(0),
-            stall_timeout: default_stall(),
-            idle_timeout: GoDuration::from_secs(120),
-            max_header_bytes: HEADER_BYTES_MIN,
+            server: ServerConfig::default(),
             libp2p_listen_multiaddress: Strings::default(),
             id: String::new(),
             private_key: String::new(),
@@ -272,8 +256,8 @@ impl<K: Kind> ApiConfig<K> {
     /// # Errors
     /// When a user is invalid, or the tokens cannot be read.
     pub fn configured(&self, folder: &Path) -> Result<Option<Configured>, String> {
-        let (users, tokens) =
-            (self.accounts().map_err(|error| error.message)?, folder.join(format!("{}-tokens.json", K::KEY)));
+        let users = self.accounts().map_err(|error| error.message)?;
+        let tokens = folder.join(format!("{}-tokens.json", K::KEY));
         (!users.is_empty()).then(|| Configured::open(users, tokens, K::MANAGES_USERS)).transpose()
     }
 
@@ -294,18 +278,11 @@ impl<K: Kind> ApiConfig<K> {
         Ok(accounts)
     }
 
-    pub(crate) fn timeouts(&self) -> Timeouts {
-        Timeouts([
-            self.read_timeout,
-            self.read_header_timeout,
-            self.write_timeout,
-            self.idle_timeout,
-            self.stall_timeout,
-        ])
-    }
-
     fn check_durations(&self) -> Result<(), ConfigError> {
-        match self.timeouts().invalid(&[("token_lifetime", self.token_lifetime), ("cors_max_age", self.cors_max_age)]) {
+        match self
+            .server
+            .invalid_duration(&[("token_lifetime", self.token_lifetime), ("cors_max_age", self.cors_max_age)])
+        {
             Some((key, words)) => Err(mistake::<K>(key, |key| format!("{key} {words}"))),
             None => Ok(()),
         }
@@ -429,7 +406,7 @@ impl<K: Kind> ComponentConfig for ApiConfig<K> {
             let message = format!("{}.basic_auth_creds should be null or have at least one entry", K::KEY);
             return Err(mistake::<K>("basic_auth_credentials", |_| message));
         }
-        if self.max_header_bytes != 0 && self.max_header_bytes < HEADER_BYTES_MIN {
+        if !self.server.has_valid_header_size() {
             let text = |key: &str| format!("{key} must be not less then {HEADER_BYTES_MIN}");
             return Err(mistake::<K>("max_header_bytes", text));
         }

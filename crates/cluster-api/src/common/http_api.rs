@@ -157,7 +157,7 @@ impl HttpApi {
         };
         Ok(Self {
             listeners,
-            limits: config.timeouts().limits(config.max_header_bytes),
+            limits: config.server.limits(),
             streams,
             tls,
             handler: Arc::new(ApiHandler {

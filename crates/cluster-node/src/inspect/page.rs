@@ -38,21 +38,22 @@ pub fn page() -> String {
     page.0
 }
 
+/// A field of a type, or of the type that this one wraps or flattens.
 fn field(within: &str, name: &str) -> Option<&'static (&'static str, &'static str, &'static str, &'static str)> {
-    FIELDS.iter().find(|(of, field, ..)| *of == within && *field == name)
+    // Without path and parameters.
+    let within = within.split('<').next()?.rsplit("::").next()?;
+    let own = |name: &str| FIELDS.iter().find(|(of, field, ..)| *of == within && *field == name);
+    own(name).or_else(|| field(own("")?.2, name))
 }
 
 /// Returns what a key means, given the type of its section.
 fn meaning(section: &str, key: &str) -> String {
-    let (mut within, mut meaning) = (section, "");
+    let mut within = section;
+    let mut meaning = "";
     for name in key.split('.') {
-        // Without path and parameters.
-        within = within.split('<').next().and_then(|path| path.rsplit("::").next()).unwrap_or_default();
-        if let Some((_, _, inner, _)) = field(within, "") {
-            within = inner;
-        }
         let Some((_, _, kind, text)) = field(within, name) else { break };
-        (within, meaning) = (kind, text);
+        within = kind;
+        meaning = text;
     }
     // The default has a column of its own.
     let meaning = match meaning.rsplit_once(" Default ") {
