@@ -409,7 +409,7 @@ fn lacking(root: &str, world: &World) -> Vec<String> {
 fn links(cid: &str, world: &World) -> Option<Vec<String>> {
     // CIDs that contain their data can be longer than others.
     let cid: CidGeneric<128> = cid.parse().ok()?;
-    let data = if cid.hash().code() == 0 {
+    let data = if dag::is_inline(&cid) {
         Bytes::copy_from_slice(cid.hash().digest())
     } else {
         let hash = Multihash::<64>::wrap(cid.hash().code(), cid.hash().digest()).ok()?;

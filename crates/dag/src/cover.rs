@@ -15,14 +15,12 @@
 use crate::hash::Naming;
 use crate::links::{DAG_CBOR, LinksError};
 use crate::{Block, RAW, shard};
+use crate::{IDENTITY, is_inline};
 use bytes::Bytes;
 use cid::multihash::Multihash;
 use cid::{Cid, CidGeneric};
 use ipld_core::ipld::Ipld;
 use std::collections::BTreeMap;
-
-/// The code of the identity hash: the "hash" is the data itself.
-const IDENTITY: u64 = 0;
 
 /// The maximum number of bytes that Kubo accepts in an identity hash. A root has 96, or more if the shard's node has an
 /// unusual hash.
@@ -60,7 +58,7 @@ impl Cover {
 #[must_use]
 pub fn shard_of(root: &str) -> Option<Cid> {
     let root: CidGeneric<ROOT_MAX> = root.parse().ok()?;
-    if (root.codec(), root.hash().code()) != (DAG_CBOR, IDENTITY) {
+    if root.codec() != DAG_CBOR || !is_inline(&root) {
         return None;
     }
     let links: BTreeMap<String, Ipld> = serde_ipld_dagcbor::from_slice(root.hash().digest()).ok()?;

@@ -23,7 +23,7 @@ impl Target {
         if let Ok(cid) = Cid::try_from(bytes) {
             return Some(Self::Cid(cid));
         }
-        let long = CidGeneric::<BYTES_MAX>::try_from(bytes).ok().filter(|cid| cid.hash().code() == 0)?;
+        let long = CidGeneric::<BYTES_MAX>::try_from(bytes).ok().filter(crate::is_inline)?;
         let data = Bytes::copy_from_slice(long.hash().digest());
         let cid = Naming { version_1: true, ..Naming::default() }.cid(long.codec(), &data);
         Some(Self::Long(Block { cid, data }))

@@ -43,7 +43,7 @@ mod trickle;
 mod trie_path;
 
 use bytes::Bytes;
-use cid::Cid;
+use cid::{Cid, CidGeneric};
 
 /// A block and its CID.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +52,22 @@ pub struct Block {
     pub cid: Cid,
     /// Its bytes.
     pub data: Bytes,
+}
+
+/// The largest block in bytes that peers exchange, as the specification of bitswap says. Kubo imports no larger ones by
+/// default.
+pub const BLOCK_MAX: usize = 2 << 20;
+
+/// The largest block in bytes that the embedded node stores. It is part of the format of segments.
+pub const STORED_BLOCK_MAX: usize = 4 << 20;
+
+/// The code of the identity hash: the "hash" is the data itself.
+const IDENTITY: u64 = 0;
+
+/// Whether a CID contains its block, so that the block is neither stored nor fetched.
+#[must_use]
+pub fn is_inline<const SIZE: usize>(cid: &CidGeneric<SIZE>) -> bool {
+    cid.hash().code() == IDENTITY
 }
 
 /// The codec of raw blocks: plain bytes without links.

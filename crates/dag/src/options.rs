@@ -30,7 +30,7 @@ pub enum Layout {
 
 /// The largest piece in bytes. Every peer accepts blocks of up to 2 MiB, and a leaf may need some bytes for the node
 /// around its data. As in Kubo.
-const SIZE_MAX: usize = (2 << 20) - 256;
+const SIZE_MAX: usize = crate::BLOCK_MAX - 256;
 
 /// The number of bytes that a Rabin fingerprint covers. No piece can be smaller.
 const WINDOW_MIN: usize = 16;

@@ -29,7 +29,6 @@ pub use lease::Lease;
 pub(crate) use lease::Position;
 pub(crate) use open::has_segments;
 pub use room::{Limits, Size};
-pub(crate) use segment::BLOCK_MAX;
 #[cfg(any(test, fuzzing))]
 pub use segment::fuzzing;
 
@@ -37,6 +36,7 @@ use bytes::Bytes;
 use cid::Cid;
 use cluster_component::tasks::lock_blocking as lock;
 use cluster_types::PinProgress;
+use dag::{STORED_BLOCK_MAX, is_inline};
 use disks::Disks;
 use files::Files;
 use group::Group;
@@ -105,7 +105,7 @@ impl fmt::Debug for Blockstore {
 
 /// Returns the content of a block if its CID contains it.
 fn own(cid: &Cid) -> Option<Bytes> {
-    (cid.hash().code() == 0).then(|| Bytes::copy_from_slice(cid.hash().digest()))
+    is_inline(cid).then(|| Bytes::copy_from_slice(cid.hash().digest()))
 }
 
 impl Blockstore {
@@ -186,7 +186,7 @@ impl Blockstore {
         let mut log = lock(&self.log);
         let (mut new, mut seen) = (Vec::with_capacity(blocks.len()), HashSet::with_capacity(blocks.len()));
         let mut coming = 0;
-        for (cid, data) in blocks.iter().filter(|(cid, _)| cid.hash().code() != 0 && seen.insert(*cid.hash())) {
+        for (cid, data) in blocks.iter().filter(|(cid, _)| !is_inline(cid) && seen.insert(*cid.hash())) {
             let key = *cid.hash();
             let row = if self.row(&key)?.is_some() { self.touch(&key)? } else { None };
             if row.is_some_and(|row| !row.is_damaged()) {
@@ -306,7 +306,7 @@ impl Blockstore {
     /// # Errors
     /// When the index cannot be read.
     pub fn present(&self, cid: &Cid) -> Result<Option<Present>, BlockError> {
-        if cid.hash().code() != 0 {
+        if !is_inline(cid) {
             self.leases.lock().touch(cid.hash());
         }
         self.look_up(cid)
@@ -374,8 +374,8 @@ impl Blockstore {
 }
 
 fn check_size(cid: &Cid, data: &Bytes) -> Result<(), BlockError> {
-    if data.len() > BLOCK_MAX {
-        return Err(BlockError::Invalid(format!("the block {cid} has more than {BLOCK_MAX} bytes")));
+    if data.len() > STORED_BLOCK_MAX {
+        return Err(BlockError::Invalid(format!("the block {cid} has more than {STORED_BLOCK_MAX} bytes")));
     }
     Ok(())
 }

@@ -22,9 +22,6 @@ pub(super) const MAGIC: [u8; 8] = *b"ICSEG\0\0\x01";
 /// The length of a record's header before the multihash, in bytes.
 const HEAD: usize = 10;
 
-/// The largest block in bytes: twice the size that peers exchange.
-pub(crate) const BLOCK_MAX: usize = 4 << 20;
-
 /// Flag: the block is a dag-pb node without links.
 pub(super) const LEAF: u8 = 1;
 
@@ -126,7 +123,7 @@ impl Record {
 /// Reads the lengths of the data and of the multihash. Returns `None` if they are impossible.
 fn lengths(head: &[u8; HEAD]) -> Option<(usize, usize)> {
     let length = u32::from_le_bytes([head[4], head[5], head[6], head[7]]) as usize;
-    (length <= BLOCK_MAX && head[8] > 0).then_some((length, usize::from(head[8])))
+    (length <= dag::STORED_BLOCK_MAX && head[8] > 0).then_some((length, usize::from(head[8])))
 }
 
 /// The path of a segment's file.

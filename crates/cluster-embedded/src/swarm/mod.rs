@@ -79,13 +79,13 @@ const WANTS_OF_READERS: usize = 512;
 /// Limits how many blocks are requested at a time. If the bandwidth is limited, no more are requested than can arrive
 /// before the timeout, even if all of them have the largest size.
 fn turns(most: usize, bytes_per_second: Option<u64>) -> Semaphore {
-    let in_time = |rate: u64| rate * GET_MAX.as_secs() * 2 / 3 / BLOCK_MAX;
+    let in_time = |rate: u64| rate * GET_MAX.as_secs() * 2 / 3 / dag::BLOCK_MAX as u64;
     let bearable = bytes_per_second.map_or(usize::MAX, |rate| usize::try_from(in_time(rate)).unwrap_or(usize::MAX));
     Semaphore::new(most.min(bearable).max(1))
 }
 
-/// The largest block that peers exchange, in bytes.
-const BLOCK_MAX: u64 = 2 << 20;
+// `bitswap` imports none of our crates, so it has its own constant.
+const _: () = assert!(bitswap::BLOCK_MAX == dag::BLOCK_MAX);
 
 /// The timeout for a block. After it, the next waiting request gets its turn, and the block can be requested again.
 const GET_MAX: Duration = Duration::from_secs(30);

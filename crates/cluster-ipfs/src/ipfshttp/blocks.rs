@@ -34,9 +34,6 @@ const BEFORE_IMPORT: usize = 16;
 /// The number of blocks that are looked up in the daemon at a time, before they are sent.
 const LOOKUPS_AT_ONCE: usize = 4;
 
-/// The multicodec of the identity hash: the "hash" is the data itself.
-pub(super) const IDENTITY: u64 = 0x00;
-
 pub(super) const BOUNDARY: &str = "------------------------cluster7d1b9f0c4e2a";
 
 /// Blocks to be stored.
@@ -105,7 +102,7 @@ impl IpfsHttp {
         };
         // A block whose data is in its CID need not be stored.
         let is_stored = |block: &Result<Block, _>| {
-            futures::future::ready(!matches!(block, Ok(block) if block.cid.hash().code() == IDENTITY))
+            futures::future::ready(!matches!(block, Ok(block) if dag::is_inline(&block.cid)))
         };
         let mut sample = Sample::default();
         let blocks = stream::iter([first]).chain(blocks).filter(is_stored).map_err(cut);

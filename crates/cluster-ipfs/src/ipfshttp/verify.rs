@@ -1,7 +1,6 @@
 //! Checks copies. Kubo returns the bytes on its disk without hashing them, so each block is read and hashed here.
 
 use super::IpfsHttp;
-use super::blocks::IDENTITY;
 use super::shards::is_shard;
 use bytes::Bytes;
 use cluster_component::component::{Pace, Verified};
@@ -66,7 +65,7 @@ impl IpfsHttp {
 
     /// Reads a block without the network.
     pub(super) async fn stored(&self, cid: Cid) -> Result<Stored, ConnectorError> {
-        if cid.hash().code() == IDENTITY {
+        if dag::is_inline(&cid) {
             return Ok(Stored::Good(Bytes::copy_from_slice(cid.hash().digest())));
         }
         let call = format!("block/get?arg={cid}&offline=true");

@@ -20,12 +20,6 @@ use serde::Serialize;
 use serde_json::json;
 use std::sync::Arc;
 
-/// The maximum size of a new block. Bitswap cannot carry larger ones.
-pub(super) const BLOCK_MAX: usize = 2 << 20;
-
-/// The maximum with `allow-big-block`. The node cannot store larger ones.
-const BIG_BLOCK_MAX: usize = 4 << 20;
-
 /// Codecs, by the names that users know.
 const CODECS: [(&str, u64); 7] = [
     ("dag-jose", links::DAG_JOSE),
@@ -144,7 +138,7 @@ pub(super) async fn put(rpc: &Rpc, node: &Node, request: &ProxyRequest, body: Re
 }
 
 fn bytes_max(request: &ProxyRequest) -> usize {
-    if request.flag("allow-big-block", false) { BIG_BLOCK_MAX } else { BLOCK_MAX }
+    if request.flag("allow-big-block", false) { dag::STORED_BLOCK_MAX } else { dag::BLOCK_MAX }
 }
 
 pub(super) async fn data_of(part: Part, bytes_max: usize) -> Result<Bytes, String> {

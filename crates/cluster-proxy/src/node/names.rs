@@ -1,6 +1,6 @@
 //! Keys and IPNS names: `key`, `name publish`, and `routing get` and `routing put` for their records.
 
-use super::blocks::{BLOCK_MAX, data_of};
+use super::blocks::data_of;
 use super::{Node, Refused, arguments, duration, exactly, first_part, interfaces, locate, number};
 use crate::pins;
 use crate::request::{Answer, ProxyRequest};
@@ -130,7 +130,7 @@ fn key_of(request: &ProxyRequest) -> String {
 }
 
 async fn data(request: &ProxyRequest, body: RequestBody, name: &str) -> Result<Bytes, Refused> {
-    data_of(first_part(request, body, name).await?, BLOCK_MAX).await.map_err(Refused::failed)
+    data_of(first_part(request, body, name).await?, dag::BLOCK_MAX).await.map_err(Refused::failed)
 }
 
 /// Returns a function that writes IDs and IPNS names in the base that this option names.

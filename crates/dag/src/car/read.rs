@@ -3,6 +3,7 @@
 //!
 //! A file of version 2 contains a whole file of version 1, which is called the inner file here.
 
+use crate::BLOCK_MAX;
 use crate::hash::{named_as, verify};
 use crate::inlined::Target;
 use crate::{Block, cbor};
@@ -13,9 +14,6 @@ use unsigned_varint::decode;
 
 /// The largest header in bytes: enough for 16,000 roots.
 const HEADER_MAX: usize = 1 << 20;
-
-/// The largest block in bytes. Peers cannot exchange larger ones.
-const BLOCK_MAX: usize = 2 << 20;
 
 /// The longest CID in bytes. One with a hash of 64 bytes is shorter.
 pub(crate) const CID_MAX: usize = 128;

@@ -19,4 +19,4 @@ pub use sender::Sender;
 pub use want::{Scope, Want};
 
 /// The longest section in bytes: a CID, and the largest block that can be stored.
-pub const SECTION_MAX: usize = crate::car::read::CID_MAX + (4 << 20);
+pub const SECTION_MAX: usize = crate::car::read::CID_MAX + crate::STORED_BLOCK_MAX;

@@ -17,9 +17,6 @@ const REDIRECTS_MAX: usize = 5;
 /// The timeout for connecting to one address.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
-/// The longest answer: the largest block that peers exchange.
-const BYTES_MAX: usize = crate::swarm::BLOCK_MAX as usize;
-
 /// Why a request has failed, and for how long the server has asked not to get another.
 pub(super) struct Failure {
     pub(super) reason: String,
@@ -69,7 +66,7 @@ impl Client {
     }
 
     async fn read(&self, body: hyper::body::Incoming) -> Result<Bytes, Failure> {
-        let mut body = Limited::new(body, BYTES_MAX);
+        let mut body = Limited::new(body, dag::BLOCK_MAX);
         let mut bytes = Vec::new();
         while let Some(frame) = body.frame().await {
             let data = frame?.into_data().unwrap_or_default();
