@@ -4,7 +4,10 @@
 //! implementations are in `cluster-datastore`.
 
 use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::fmt;
+use std::marker::PhantomData;
 use std::ops::{Bound, ControlFlow};
 
 /// A table with its own rows, sorted by the bytes of their keys. A key has 1 to 65,535 bytes.
@@ -367,6 +370,49 @@ pub trait DatastoreExt: Datastore {
 }
 
 impl<T: Datastore + ?Sized> DatastoreExt for T {}
+
+/// A single row with a small state as JSON, such as the position of the scrub. It is for state that its owner can do
+/// without: a row that cannot be parsed counts as missing.
+#[derive(Debug)]
+pub struct StoredValue<T> {
+    table: Table,
+    key: &'static [u8],
+    value: PhantomData<fn() -> T>,
+}
+
+impl<T: Serialize + DeserializeOwned> StoredValue<T> {
+    /// The row with this key.
+    #[must_use]
+    pub const fn new(table: Table, key: &'static [u8]) -> Self {
+        Self { table, key, value: PhantomData }
+    }
+
+    /// Reads the value.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn get(&self, store: &dyn Datastore) -> Result<Option<T>, StoreError> {
+        Ok(store.get(self.table, self.key)?.and_then(|row| serde_json::from_slice(&row).ok()))
+    }
+
+    /// Writes the value, or removes it with `None`. This is durable after the next sync.
+    ///
+    /// # Errors
+    /// When the store cannot be written.
+    pub fn set(&self, store: &dyn Datastore, value: Option<&T>) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        self.set_in(&mut batch, value);
+        store.write(batch)
+    }
+
+    /// As [`set`](Self::set), together with the other changes of a batch.
+    pub fn set_in(&self, batch: &mut Batch, value: Option<&T>) {
+        match value {
+            Some(value) => batch.put(self.table, self.key, crate::json::to_go_json(value)),
+            None => batch.delete(self.table, self.key),
+        }
+    }
+}
 
 impl fmt::Debug for dyn Datastore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -6,3 +6,4 @@ mod damage;
 mod fjall;
 mod fuzz;
 mod journal;
+mod stored_value;

@@ -15,7 +15,7 @@ use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcCause, RpcErrorKind, Target};
 use cluster_core::pinset::handover::{Left, Pace};
 use cluster_types::drain::REASONS_MAX;
-use cluster_types::store::{Batch, StoreError, Table};
+use cluster_types::store::{StoreError, StoredValue, Table};
 use cluster_types::{DrainOrder, DrainProgress, DrainRequest, DrainState, PeerId, Timestamp, Waiting};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// The row in which a peer stores that it is draining.
-const KEY: &[u8] = b"drain";
+const ROW: StoredValue<Drain> = StoredValue::new(Table::Peer, b"drain");
 
 /// The wait between two measurements. After a long one, the wait is longer, too.
 const MEASURED_EVERY: Duration = Duration::from_secs(2);
@@ -156,8 +156,7 @@ impl MainCluster {
 
     /// Continues a drain that was interrupted by a restart.
     pub(super) fn resume_drain(&self) -> Result<(), StoreError> {
-        let stored = self.parts.store.get(Table::Peer, KEY)?;
-        let drain = stored.and_then(|stored| serde_json::from_slice::<Drain>(&stored).ok());
+        let drain = ROW.get(&*self.parts.store)?;
         if drain.is_some() && self.parts.consensus.has_left(&self.parts.rpc.me()) {
             self.forget_drain();
         } else {
@@ -168,12 +167,7 @@ impl MainCluster {
 
     /// Stores whether this peer is draining. Durable when this returns.
     fn store_drain(&self, drain: Option<Drain>) -> Result<(), StoreError> {
-        let mut batch = Batch::new();
-        match drain {
-            Some(drain) => batch.put(Table::Peer, KEY, serde_json::to_vec(&drain).unwrap_or_default()),
-            None => batch.delete(Table::Peer, KEY),
-        }
-        self.parts.store.write(batch)?;
+        ROW.set(&*self.parts.store, drain.as_ref())?;
         self.parts.store.sync()
     }
 

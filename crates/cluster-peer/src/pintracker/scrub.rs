@@ -9,7 +9,7 @@ use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::blocking;
 use cluster_core::tracker::machine::{Aim, read};
 use cluster_core::tracker::scrub::{COPY_BYTES, Schedule};
-use cluster_types::store::{Batch, Table};
+use cluster_types::store::{StoredValue, Table};
 use cluster_types::{Cid, Pin, ScrubProgress, Timestamp, TrackerStatus};
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -19,8 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The row of the table `Peer`.
-const KEY: &[u8] = b"scrub";
+const ROW: StoredValue<Stored> = StoredValue::new(Table::Peer, b"scrub");
 
 /// How often the position is stored.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
@@ -162,7 +161,7 @@ impl TrackerShell {
             return Ok(stored);
         }
         // With an invalid row, the scrub starts over.
-        let row = self.durable.get(Table::Peer, KEY)?.and_then(|row| serde_json::from_slice(&row).ok());
+        let row = ROW.get(&*self.durable)?;
         let stored = row.unwrap_or(Stored { since: self.now(), last: None, current: None });
         self.save_scrub(stored);
         Ok(stored)
@@ -172,9 +171,7 @@ impl TrackerShell {
     fn save_scrub(&self, stored: Stored) {
         *self.scrub.stored.lock() = Some(stored);
         self.parts.metrics.last_scrub.set(stored.last.map_or(0, |(_, ended)| ended.unix_secs()));
-        let mut batch = Batch::new();
-        batch.put(Table::Peer, KEY, serde_json::to_vec(&stored).unwrap_or_default());
-        if let Err(error) = self.durable.write(batch) {
+        if let Err(error) = ROW.set(&*self.durable, Some(&stored)) {
             tracing::warn!(%error, "cannot store the position of the scrub");
         }
     }

@@ -6,7 +6,7 @@ use super::sweep::Root;
 use crate::pins::Pins;
 use cluster_component::PAGE_MAX;
 use cluster_types::explain::Announcement;
-use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
+use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, StoredValue, Table};
 use cluster_types::{Cid, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BinaryHeap;
@@ -19,8 +19,7 @@ const WAITING: &[u8] = b"announce/root/";
 /// The beginning of the keys that end with a root. The row has the time of its last announcement, in seconds since 1970.
 const ANNOUNCED: &[u8] = b"announce/time/";
 
-/// The key of the [`Round`], which is JSON.
-const ROUND: &[u8] = b"announce/round";
+const ROUND: StoredValue<Round> = StoredValue::new(Table::BlockMeta, b"announce/round");
 
 /// The latest round, in which all roots are announced in the order of their places.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,12 +38,10 @@ pub(crate) fn note_unannounced(batch: &mut Batch, cid: &Cid) {
 
 /// Makes the node announce all roots as soon as it can. This is for pins that are not noted one by one.
 pub(crate) fn forget_round(store: &dyn Datastore) -> Result<(), StoreError> {
-    if store.get(Table::BlockMeta, ROUND)?.is_none() {
+    if ROUND.get(store)?.is_none() {
         return Ok(());
     }
-    let mut batch = Batch::new();
-    batch.delete(Table::BlockMeta, ROUND);
-    store.write(batch)
+    ROUND.set(store, None)
 }
 
 /// Removes the time of a root that is unpinned.
@@ -74,7 +71,7 @@ pub(super) struct Backlog {
 impl Backlog {
     /// An unreadable row counts as missing.
     pub(super) fn round(&self) -> Result<Option<Round>, StoreError> {
-        Ok(self.store.get(Table::BlockMeta, ROUND)?.and_then(|row| serde_json::from_slice(&row).ok()))
+        ROUND.get(&*self.store)
     }
 
     pub(super) fn announcement(&self, root: &Cid) -> Result<Announcement, StoreError> {
@@ -89,7 +86,7 @@ impl Backlog {
         for (root, is_done) in outcome {
             if *is_done { note_time(&mut batch, &root.cid, now) } else { note_unannounced(&mut batch, &root.cid) }
         }
-        batch.put(Table::BlockMeta, ROUND, serde_json::to_vec(&round).expect("it has only plain values"));
+        ROUND.set_in(&mut batch, Some(&round));
         self.store.write(batch)
     }
 
