@@ -2,6 +2,7 @@
 
 use crate::embedded;
 use crate::peer::{DEADLINE, Peer, READY, run_by, service};
+use cluster_testkit::ControlGroup;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
@@ -35,15 +36,20 @@ fn status(stream: &TcpStream) -> String {
     line.split(' ').nth(1).unwrap_or_default().to_owned()
 }
 
-fn small_peer(folder: &Path) -> Option<Peer> {
+/// A peer that believes that it has 512 MiB. Only a control group enforces that: Linux ignores `ulimit -m`.
+fn small_peer(folder: &Path, group: Option<&ControlGroup>) -> Option<Peer> {
     if !cfg!(target_os = "linux") {
         cluster_testkit::skip("a peer reads its memory limit only on Linux");
         return None;
     }
     cluster_node::limits::raise_open_files();
     embedded::init(folder);
-    let mut shell = Command::new("sh");
-    shell.args(["-c", "ulimit -m 524288 && exec \"$0\" \"$@\""]);
+    let with_ulimit = || {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "ulimit -m 524288 && exec \"$0\" \"$@\""]);
+        shell
+    };
+    let shell = group.map_or_else(with_ulimit, ControlGroup::shell);
     Some(Peer::start_by(run_by(shell, &service()), folder, &[], READY))
 }
 
@@ -54,8 +60,14 @@ fn part(name: &str, content: &str) -> String {
 #[test]
 fn proc_the_worst_requests_at_once_fit_into_512_mib() {
     let home = tempfile::tempdir().unwrap();
-    let Some(peer) = small_peer(home.path()) else { return };
-    let (api, gateway, file) = (&peer.api, peer.gateway.as_ref().unwrap(), home.path().join("file"));
+    let group = ControlGroup::with_memory(512 << 20);
+    let Some(peer) = small_peer(home.path(), group.as_ref().ok()) else { return };
+    if let Err(error) = &group {
+        cluster_testkit::skip(format_args!("only the peak is checked, because no control group can be made: {error}"));
+    }
+    let api = &peer.api;
+    let gateway = peer.gateway.as_ref().unwrap();
+    let file = home.path().join("file");
     std::fs::write(&file, vec![7; 16 << 20]).unwrap();
     let download = format!("GET /ipfs/{}", embedded::add(&peer, &[file.to_str().unwrap()]));
     let array = |count| format!("{{\"cid\":\"bafkqaaa\",\"name\":[{}0]}}", "{\"\":0},".repeat(count));
@@ -82,6 +94,7 @@ fn proc_the_worst_requests_at_once_fit_into_512_mib() {
         }
     });
 
+    assert_eq!(status(&send(api, "GET /id", "", 0)), "200");
     let peak_mib = peer.memory_peak().unwrap() >> 20;
     println!("peak memory: {peak_mib} MiB");
     assert!(peak_mib < 512);
@@ -90,8 +103,9 @@ fn proc_the_worst_requests_at_once_fit_into_512_mib() {
 #[test]
 fn proc_idle_and_stalled_clients_make_room_for_others() {
     let home = tempfile::tempdir().unwrap();
-    let Some(peer) = small_peer(home.path()) else { return };
-    let (api, gateway) = (&peer.api, peer.gateway.as_ref().unwrap());
+    let Some(peer) = small_peer(home.path(), None) else { return };
+    let api = &peer.api;
+    let gateway = peer.gateway.as_ref().unwrap();
     let large = format!("#{}\nbafkqaaa\n", "x".repeat(300_000));
 
     let _idle: Vec<_> = (0..1_100).map(|_| connect(gateway)).collect();
@@ -110,7 +124,7 @@ fn proc_idle_and_stalled_clients_make_room_for_others() {
 #[test]
 fn proc_one_address_gets_all_streams_of_changes_and_then_a_refusal() {
     let home = tempfile::tempdir().unwrap();
-    let Some(peer) = small_peer(home.path()) else { return };
+    let Some(peer) = small_peer(home.path(), None) else { return };
     let follow = || send(&peer.api, "GET /changes", "", 0);
     let mut streams: Vec<_> = (0..128).map(|_| follow()).collect();
     assert!(streams.iter().all(|stream| status(stream) == "200"));
