@@ -44,7 +44,8 @@ pub(crate) fn open_blocks(
 ) -> Result<Blockstore, String> {
     let others_have_blocks = config.disks.iter().any(|disk| has_segments(&Path::new(&disk.path).join(SEGMENTS)));
     marker::check_or_make(folder, &**store, others_have_blocks).map_err(|error| error.to_string())?;
-    let (id, known) = (std::fs::read(folder.join(MARKER)), known(&**store).map_err(|error| error.to_string())?);
+    let id = std::fs::read(folder.join(MARKER));
+    let known = known(&**store).map_err(|error| error.to_string())?;
     check_list(config, folder, &known, id.as_deref().unwrap_or_default())?;
     let limits = |most: &str| Limits {
         most: Size::parse_or_zero(most).unwrap_or(Limits::NONE.most),
@@ -54,7 +55,8 @@ pub(crate) fn open_blocks(
         vec![Folder { segments: folder.join(SEGMENTS), limits: limits(&config.storage_max), marker: None }];
     let mut changes = Batch::new();
     for disk in &config.disks {
-        let (path, is_known) = (Path::new(&disk.path), known.contains(&disk.path));
+        let path = Path::new(&disk.path);
+        let is_known = known.contains(&disk.path);
         let id = id.as_deref().map_err(|error| format!("cannot read the marker of the node: {error}"));
         let marker = id.and_then(|id| claim(path, id, is_known, accept));
         if marker.is_ok() && !is_known {
@@ -111,7 +113,8 @@ fn check_list(config: &EmbeddedConfig, own: &Path, known: &BTreeSet<String>, id:
 
 /// Checks the marker of a disk, or gives it one. The error says why the disk cannot be used, and what to do.
 fn claim(disk: &Path, id: &[u8], is_known: bool, accept: Accept) -> Result<Marker, String> {
-    let (path, segments) = (disk.join(MARKER), disk.join(SEGMENTS));
+    let path = disk.join(MARKER);
+    let segments = disk.join(SEGMENTS);
     let failed = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
     let found = match std::fs::read(&path) {
         Ok(found) => Some(found),

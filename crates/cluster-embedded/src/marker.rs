@@ -42,7 +42,8 @@ pub(crate) enum MarkerError {
 /// folder, and gives the marker to a folder or a datastore that has none yet. `others_have_blocks` is about the further
 /// disks.
 pub(crate) fn check_or_make(folder: &Path, store: &dyn Datastore, others_have_blocks: bool) -> Result<(), MarkerError> {
-    let (path, segments) = (folder.join(MARKER), folder.join(SEGMENTS));
+    let path = folder.join(MARKER);
+    let segments = folder.join(SEGMENTS);
     let name = |path: &Path| path.display().to_string();
     let file = match std::fs::read(&path) {
         Ok(id) => Some(id),

@@ -217,7 +217,8 @@ mod tests {
     #[test]
     fn a_file_is_written_through_a_link() {
         let temp = tempfile::tempdir().expect("temp folder");
-        let (folder, elsewhere) = (Folder::new(temp.path()), temp.path().join("elsewhere.json"));
+        let folder = Folder::new(temp.path());
+        let elsewhere = temp.path().join("elsewhere.json");
         std::os::unix::fs::symlink(&elsewhere, folder.service_json()).expect("linked");
 
         for text in ["one, and longer", "two"] {

@@ -148,8 +148,9 @@ impl IpfsProxy {
         let guard = parts.guard.clone().listening_at(&addresses, &config.allowed_hosts);
         let Parts { rpc, adder, clock, metrics, tracer, .. } = parts;
         let recorder = Arc::new(Recorder::new(log, metrics, tracer));
-        let (folder, imports_as_daemon, is_like_kubo) =
-            (folder.to_owned(), config.node_import_defaults, config.like_kubo);
+        let folder = folder.to_owned();
+        let imports_as_daemon = config.node_import_defaults;
+        let is_like_kubo = config.like_kubo;
         let addresses = listeners.addresses().to_vec();
         Ok(Self {
             listeners,
@@ -277,7 +278,8 @@ impl Proxy {
             (Backend::Daemon(daemon), Some(ours)) => {
                 let (upstream, extracted) = &**daemon;
                 let (parts, body) = request.into_parts();
-                let (name, headers) = (ours.name(), extracted.of(&parts, upstream).await);
+                let name = ours.name();
+                let headers = extracted.of(&parts, upstream).await;
                 let request = match headers.and_then(|headers| self.request(name, parts, &pairs, headers)) {
                     Ok(request) => request,
                     Err(refusal) => return *refusal,

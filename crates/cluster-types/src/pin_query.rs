@@ -43,7 +43,8 @@ fn unescape(text: &str) -> Option<String> {
         bytes.push(match byte {
             b'+' => b' ',
             b'%' => {
-                let (high, low) = (digit(rest.next()?)?, digit(rest.next()?)?);
+                let high = digit(rest.next()?)?;
+                let low = digit(rest.next()?)?;
                 high << 4 | low
             }
             byte => byte,
@@ -132,7 +133,8 @@ fn user_allocations(text: &str) -> Option<Vec<PeerId>> {
 const EXPIRE_IN_MIN: GoDuration = GoDuration::from_secs(1);
 
 fn expire_at(query: &Query<'_>, now: Timestamp) -> Result<Timestamp, QueryError> {
-    let (at, span) = (query.text("expire-at"), query.text("expire-in"));
+    let at = query.text("expire-at");
+    let span = query.text("expire-in");
     if !at.is_empty() {
         return at.parse().map_err(|e| QueryError(format!("expire-at cannot be parsed: {e}")));
     }
@@ -226,7 +228,8 @@ pub fn add_params_from_query(pairs: &[(String, String)], now: Timestamp) -> Resu
 /// # Errors
 /// When a parameter cannot be read. The error is about the first one.
 pub fn kubo_add_params_from_query(pairs: &[(String, String)], now: Timestamp) -> Result<AddParams, QueryError> {
-    let (query, mut params) = (Query(pairs), add_params_from_query(pairs, now)?);
+    let query = Query(pairs);
+    let mut params = add_params_from_query(pairs, now)?;
     if query.text("trickle") == "true" {
         params.layout = AddLayout::Trickle;
     }

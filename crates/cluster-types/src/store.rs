@@ -353,7 +353,8 @@ pub trait DatastoreExt: Datastore {
     fn remove_range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Result<(), StoreError> {
         let mut from = from.map(Bytes::copy_from_slice);
         loop {
-            let (mut batch, mut last) = (Batch::new(), None);
+            let mut batch = Batch::new();
+            let mut last = None;
             self.scan_keys(table, from.as_ref().map(|key| &key[..]), to, &mut |key| {
                 let key = Bytes::copy_from_slice(key);
                 batch.delete(table, key.clone());

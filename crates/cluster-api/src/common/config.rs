@@ -439,8 +439,10 @@ mod tests {
     #[test]
     fn a_libp2p_host_needs_all_its_keys_and_they_must_match() {
         let key = Keypair::generate_ed25519();
-        let (id, other) = (key.public().to_peer_id(), Keypair::generate_ed25519().public().to_peer_id());
-        let (id, other) = (id.to_string(), other.to_string());
+        let id = key.public().to_peer_id();
+        let other = Keypair::generate_ed25519().public().to_peer_id();
+        let id = id.to_string();
+        let other = other.to_string();
         let text = STANDARD.encode(key.to_protobuf_encoding().expect("an Ed25519 key"));
         let listen = "/ip4/127.0.0.1/tcp/9100";
 

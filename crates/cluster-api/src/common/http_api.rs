@@ -358,12 +358,12 @@ mod tests {
             let answer = redirect(&Method::GET, &uri, &path)?;
             Some((answer.status().as_u16(), answer.headers()[LOCATION].to_str().expect("text").to_owned()))
         };
-        let told = |status: u16, text: &str| Some((status, text.to_owned()));
-        assert_eq!(to("/id/?x=1"), told(307, "/id?x=1"));
-        assert_eq!(to("/id%2F"), told(307, "/id"));
-        assert_eq!(to("//other.example/"), told(307, "/other.example"));
-        assert_eq!(to("//other.example"), told(301, "/other.example"));
-        assert_eq!(to("/\\other.example/"), told(307, "/%5Cother.example"));
+        let redirect_to = |status: u16, text: &str| Some((status, text.to_owned()));
+        assert_eq!(to("/id/?x=1"), redirect_to(307, "/id?x=1"));
+        assert_eq!(to("/id%2F"), redirect_to(307, "/id"));
+        assert_eq!(to("//other.example/"), redirect_to(307, "/other.example"));
+        assert_eq!(to("//other.example"), redirect_to(301, "/other.example"));
+        assert_eq!(to("/\\other.example/"), redirect_to(307, "/%5Cother.example"));
         assert_eq!((to("/"), to("/id")), (None, None));
     }
 

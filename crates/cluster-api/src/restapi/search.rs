@@ -128,8 +128,10 @@ impl Search {
 
     /// The results, and the cursor of the next page.
     async fn pages(self) -> Result<(PageStream<Found, RpcError>, String), RpcError> {
-        let (order, limit) = (self.query.order, self.limit);
-        let (mut results, mut cursor) = (self.results().await?, String::new());
+        let order = self.query.order;
+        let limit = self.limit;
+        let mut results = self.results().await?;
+        let mut cursor = String::new();
         if let Some(limit) = limit {
             let mut memory = Allowance::default();
             let mut page: Vec<Found> =
@@ -169,7 +171,8 @@ impl Search {
     }
 
     fn with_status(&self, results: Results) -> Results {
-        let (rpc, is_local) = (self.rpc.clone(), self.is_local);
+        let rpc = self.rpc.clone();
+        let is_local = self.is_local;
         let asked = results.map_ok(move |(pin, _)| {
             let rpc = rpc.clone();
             async move { status_one(&rpc, pin.cid, is_local).await.map(|info| (pin, info)) }
@@ -178,7 +181,9 @@ impl Search {
     }
 
     async fn listed_by_members(self) -> Result<Results, RpcError> {
-        let (rpc, order, limit) = (self.rpc.clone(), self.query.order, self.limit);
+        let rpc = self.rpc.clone();
+        let order = self.query.order;
+        let limit = self.limit;
         let infos = match self.is_local {
             true => each(rpc.stream::<Cluster::StatusAllLocal>(Target::Local, self.status)).map_ok(global).boxed(),
             false => each(rpc.stream::<Cluster::StatusAll>(Target::Local, self.status)),
@@ -186,7 +191,8 @@ impl Search {
         let found = infos.try_filter_map(move |info| with_pin(rpc.clone(), info)).try_filter(move |(pin, info)| {
             ready(self.query.matches(pin) && self.accepts(pin, info) && order.position(pin) > self.query.after)
         });
-        let (mut found, mut sorted) = (found.boxed(), BTreeMap::new());
+        let mut found = found.boxed();
+        let mut sorted = BTreeMap::new();
         if order == PinOrder::Cid {
             return Ok(found);
         }

@@ -18,7 +18,8 @@ const BODY_MAX: usize = 8 << 10;
 
 /// The calls of a request. Takes `owner` out of its query: with that, anybody who can see all pins gets a tenant's view.
 pub(super) fn rpc_for(access: &Access, route: Route, request: &mut ApiRequest) -> Result<Rpc, Refused> {
-    let (user, rpc) = (request.user.as_ref(), access.guard.rpc_for(request.user.as_ref()));
+    let user = request.user.as_ref();
+    let rpc = access.guard.rpc_for(request.user.as_ref());
     let owners: Vec<_> = request.query.extract_if(.., |(key, _)| key == OWNER.name && route.takes_owner()).collect();
     let Some((_, name)) = owners.first() else { return Ok(rpc) };
     check_name(name).map_err(|text| invalid(format!("owner: {text}")))?;
@@ -39,7 +40,8 @@ pub(super) async fn set(
     name: &str,
     body: RequestBody,
 ) -> Result<Answer, Refused> {
-    let (by, change) = (request.user.as_ref(), read(request, body).await?);
+    let by = request.user.as_ref();
+    let change = read(request, body).await?;
     let user = match request.method {
         Method::POST => access.guard.add_user(by, name, &change).await?,
         _ => access.guard.change_user(by, name, &change).await?,
@@ -48,7 +50,8 @@ pub(super) async fn set(
 }
 
 pub(super) async fn password(access: &Access, request: &ApiRequest, body: RequestBody) -> Result<Answer, Refused> {
-    let (by, mut change) = (request.user.as_ref(), read(request, body).await?);
+    let by = request.user.as_ref();
+    let mut change = read(request, body).await?;
     let password = change.password.take().filter(|_| change == UserChange::default());
     let password = password.ok_or_else(|| invalid(r#"the body must be {"password": "…"}, and nothing else"#))?;
     Ok(changed(by, &access.guard.change_password(by, password).await?, true))

@@ -134,7 +134,8 @@ impl Denylists {
     /// Brings the lists up to date, where `is_due` allows it for a file and its former stamp. A list that cannot be read
     /// keeps its rules.
     fn update(&self, files: &Files, is_due: impl Fn(&Path, Option<Stamp>) -> bool) -> Result<(), String> {
-        let (mut lists, mut result) = (Lists::clone(&self.lists.read()), Ok(()));
+        let mut lists = Lists::clone(&self.lists.read());
+        let mut result = Ok(());
         lists.retain(|path, (stamp, _)| {
             let is_removed = !files.contains_key(path) && is_due(path, Some(*stamp));
             is_removed.then(|| tracing::info!(path = %path.display(), "a denylist was removed"));
@@ -239,7 +240,8 @@ mod tests {
     fn changes_count_without_a_restart_but_a_half_written_or_unreadable_list_frees_nothing() {
         let home = tempfile::tempdir().expect("a folder");
         let folder = home.path().join("denylists");
-        let (lists, mut files) = (Denylists::open(Some(folder.clone())).expect("none"), Files::new());
+        let lists = Denylists::open(Some(folder.clone())).expect("none");
+        let mut files = Files::new();
         let mut is_allowed_after = |name: &str, text: Option<&str>| {
             match text {
                 _ if name.is_empty() => {}

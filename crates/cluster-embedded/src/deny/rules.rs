@@ -138,7 +138,8 @@ impl Rules {
 
     fn add(&mut self, line: &str, number: u32) -> Result<(), String> {
         let allowed = line.strip_prefix(['!', '+', '-']);
-        let (verdict, line) = (Verdict { line: number, allows: allowed.is_some() }, allowed.unwrap_or(line));
+        let verdict = Verdict { line: number, allows: allowed.is_some() };
+        let line = allowed.unwrap_or(line);
         // Hints and comments follow the rule. Other words are probably a path whose spaces were not escaped.
         let mut words = line.split_whitespace();
         let first = words.next().unwrap_or_default();

@@ -75,7 +75,8 @@ impl Keystore {
     }
 
     pub(crate) fn add(&self, name: &str, key: NewKey) -> Result<PeerId, ConnectorError> {
-        let (_one_at_a_time, path) = (self.changing.lock(), self.path_to("create", name)?);
+        let _one_at_a_time = self.changing.lock();
+        let path = self.path_to("create", name)?;
         let bytes = match key {
             NewKey::Imported(bytes) => bytes,
             NewKey::Generated { kind, bits } => generated(&kind, bits)?,
@@ -93,7 +94,8 @@ impl Keystore {
     }
 
     pub(crate) fn remove(&self, name: &str) -> Result<PeerId, ConnectorError> {
-        let (_one_at_a_time, path) = (self.changing.lock(), self.path_to("remove", name)?);
+        let _one_at_a_time = self.changing.lock();
+        let path = self.path_to("remove", name)?;
         let key = self.existing(name)?;
         fs::remove_file(path).map_err(|error| self.failed(&error))?;
         self.sync().map(|()| id(&key))
@@ -101,8 +103,10 @@ impl Keystore {
 
     pub(crate) fn rename(&self, from: &str, to: &str, force: bool) -> Result<(PeerId, bool), ConnectorError> {
         let _one_at_a_time = self.changing.lock();
-        let (old, new) = (self.path_to("rename", from)?, self.path_to("overwrite", to)?);
-        let (key, replaces) = (self.existing(from)?, from != to && self.named(to)?.is_some());
+        let old = self.path_to("rename", from)?;
+        let new = self.path_to("overwrite", to)?;
+        let key = self.existing(from)?;
+        let replaces = from != to && self.named(to)?.is_some();
         if replaces && !force {
             return Err(invalid("key by that name already exists, refusing to overwrite"));
         }

@@ -156,7 +156,8 @@ mod tests {
     fn an_oversized_file_is_never_written_and_is_ignored_when_read() {
         let temp = tempfile::tempdir().expect("temp folder");
         let path = temp.path().join("peerstore");
-        let (peer, now) = (PeerId::random(), Instant::now());
+        let peer = PeerId::random();
+        let now = Instant::now();
         let long = parse(&format!("/dns4/{}/tcp/1", "x".repeat(1 << 20)));
 
         write(&path, &[(peer, vec![long.clone(); 20])]).expect("written");
@@ -171,32 +172,33 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(32))]
+            #![proptest_config(ProptestConfig::with_cases(32))]
 
-        #[test]
-        fn any_book_round_trips_and_any_text_is_accepted(
-            peers in proptest::collection::vec(proptest::collection::btree_set(any::<(u32, u16)>(), 1..4), 0..5),
-            text in "(/|/ip4/1[.]2[.]3[.]4/tcp/[0-9]{1,6}|/p2p/Qm[A-Za-z0-9]{0,44}|\\PC|\n){0,12}",
-        ) {
-            let temp = tempfile::tempdir().expect("temp folder");
-            let path = temp.path().join("peerstore");
-            let address = |(ip, port): &(u32, u16)| parse(&format!("/ip4/{}/tcp/{port}", std::net::Ipv4Addr::from(*ip)));
-            let given: Vec<(PeerId, Vec<Multiaddr>)> =
-                peers.iter().map(|all| (PeerId::random(), all.iter().map(address).collect())).collect();
-            write(&path, &given).expect("written");
-            let (now, mut book) = (Instant::now(), Book::default());
-            read(&path, &mut book, now).expect("read");
-            let sorted = |peers: Vec<(PeerId, Vec<Multiaddr>)>| {
-                let sort = |(peer, mut addresses): (PeerId, Vec<Multiaddr>)| {
-                    addresses.sort();
-                    (peer, addresses)
+            #[test]
+            fn any_book_round_trips_and_any_text_is_accepted(
+                peers in proptest::collection::vec(proptest::collection::btree_set(any::<(u32, u16)>(), 1..4), 0..5),
+                text in "(/|/ip4/1[.]2[.]3[.]4/tcp/[0-9]{1,6}|/p2p/Qm[A-Za-z0-9]{0,44}|\\PC|\n){0,12}",
+            ) {
+                let temp = tempfile::tempdir().expect("temp folder");
+                let path = temp.path().join("peerstore");
+                let address = |(ip, port): &(u32, u16)| parse(&format!("/ip4/{}/tcp/{port}", std::net::Ipv4Addr::from(*ip)));
+                let given: Vec<(PeerId, Vec<Multiaddr>)> =
+                    peers.iter().map(|all| (PeerId::random(), all.iter().map(address).collect())).collect();
+                write(&path, &given).expect("written");
+                let now = Instant::now();
+    let mut book = Book::default();
+                read(&path, &mut book, now).expect("read");
+                let sorted = |peers: Vec<(PeerId, Vec<Multiaddr>)>| {
+                    let sort = |(peer, mut addresses): (PeerId, Vec<Multiaddr>)| {
+                        addresses.sort();
+                        (peer, addresses)
+                    };
+                    peers.into_iter().map(sort).collect::<Vec<_>>()
                 };
-                peers.into_iter().map(sort).collect::<Vec<_>>()
-            };
-            prop_assert_eq!(sorted(book.by_priority(now)), sorted(given));
+                prop_assert_eq!(sorted(book.by_priority(now)), sorted(given));
 
-            std::fs::write(&path, text).expect("written");
-            read(&path, &mut Book::default(), now).expect("invalid lines are skipped");
+                std::fs::write(&path, text).expect("written");
+                read(&path, &mut Book::default(), now).expect("invalid lines are skipped");
+            }
         }
-    }
 }

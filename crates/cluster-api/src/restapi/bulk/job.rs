@@ -94,7 +94,8 @@ impl Job {
     }
 
     async fn pin(&self, cid: Cid, pairs: Pairs) -> Result<(), String> {
-        let (requests, pin) = (self.requests(&pairs)?, self.defaults.pin(cid, pairs)?);
+        let requests = self.requests(&pairs)?;
+        let pin = self.defaults.pin(cid, pairs)?;
         if pin.kind != PinType::Data {
             let error = self.sharded.get(&cid).map_or(WITHOUT_ROOT, String::as_str);
             return if error.is_empty() { Ok(()) } else { Err(error.to_owned()) };
@@ -133,7 +134,8 @@ pub(super) async fn restore_sharded(rpc: &Rpc, pins: Vec<Pin>) -> Outcomes {
     let restore = |root: Pin| async move {
         (root.cid, rpc.call::<Cluster::PinSharded>(Target::Local, (root, Arc::clone(parts))).await)
     };
-    let (mut restored, mut outcomes) = (stream::iter(roots).map(restore).buffered(ROOTS_AT_ONCE), Outcomes::new());
+    let mut restored = stream::iter(roots).map(restore).buffered(ROOTS_AT_ONCE);
+    let mut outcomes = Outcomes::new();
     while let Some((root, result)) = restored.next().await {
         outcomes.extend(result.iter().flatten().map(|part| (*part, String::new())));
         outcomes.insert(root, result.err().map(|error| error.message).unwrap_or_default());

@@ -78,7 +78,8 @@ async fn try_change(api: &RestApi, request: ApiRequest, body: RequestBody) -> Re
     let action = action(&request);
     let now = api.clock.now().wall;
     pin_query::options_from_query(&request.query, now).map_err(|error| bad_request(error.to_string()))?;
-    let (mut list, defaults) = (receive(&api.lists, body).await?, Defaults::new(&request.query, now));
+    let mut list = receive(&api.lists, body).await?;
+    let defaults = Defaults::new(&request.query, now);
     let surveyed = on_thread(move |wanted| {
         let found = survey(Cancellable(list.reader()?, wanted), action, &defaults)?;
         Ok((found, list, defaults))
@@ -105,7 +106,8 @@ fn action(request: &ApiRequest) -> Action {
 
 async fn receive(lists: &Lists, mut body: RequestBody) -> Result<Spool, Answer> {
     let busy = |busy: Busy| answer::refusal(StatusCode::SERVICE_UNAVAILABLE, busy.to_string());
-    let (admission, mut list) = (body.admission(), Spool::default());
+    let admission = body.admission();
+    let mut list = Spool::default();
     while body.size_hint().lower().saturating_add(list.used_bytes() as u64) <= LIST_BYTES_MAX as u64 {
         let is_small = list.used_bytes() <= LARGE_BYTES;
         let piece = match body.frame().await {
@@ -130,7 +132,9 @@ async fn receive(lists: &Lists, mut body: RequestBody) -> Result<Spool, Answer> 
 
 /// Returns the warnings about a list, and its pins of sharded content.
 fn survey(list: impl Read, action: Action, defaults: &Defaults) -> io::Result<(Notes, Vec<Pin>)> {
-    let (mut sharded, mut sharded_bytes, mut overriding) = (Vec::new(), 0, 0);
+    let mut sharded = Vec::new();
+    let mut sharded_bytes = 0;
+    let mut overriding = 0;
     let mut notes = pin_list::read(list, action == Action::Pin, &mut |line| {
         let Ok((content, pairs)) = line.fields else { return Ok(()) };
         overriding += usize::from(defaults.is_overridden(&pairs));

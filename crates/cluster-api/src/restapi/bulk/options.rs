@@ -64,8 +64,8 @@ mod tests {
     use cluster_types::PeerId;
 
     fn pin(fields: &str, query: &str) -> (Pin, bool) {
-        let (defaults, mut pairs) =
-            (Defaults::new(&pin_query::parse_query(query), Timestamp::from_unix(1, 0)), Pairs::new());
+        let defaults = Defaults::new(&pin_query::parse_query(query), Timestamp::from_unix(1, 0));
+        let mut pairs = Pairs::new();
         let line = format!(r#"{{"cid":"bafkqaaa",{fields}}}"#);
         pin_list::read(line.as_bytes(), true, &mut |line| {
             pairs = line.fields.unwrap().1;

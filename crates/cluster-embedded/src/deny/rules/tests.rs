@@ -16,7 +16,8 @@ fn denies(rules: &Rules, root: &Root, names: &str) -> bool {
 
 #[test]
 fn a_cid_is_denied_in_every_form_however_the_rule_and_its_file_are_written() {
-    let (v1, raw) = (cid(dag::DAG_PB, "a"), cid(dag::RAW, "a"));
+    let v1 = cid(dag::DAG_PB, "a");
+    let raw = cid(dag::RAW, "a");
     let v0 = Cid::new_v0(*v1.hash()).expect("SHA2-256");
     let double =
         |hash, text: String| *Naming { version_1: true, hash, inline: None }.cid(dag::RAW, text.as_bytes()).hash();
@@ -62,7 +63,8 @@ fn the_last_matching_rule_decides_about_a_path() {
     let list = format!(
         "/ipfs/{top}/a/*\n!/ipfs/{top}/ab\n!/ipfs/{top}/c\n/ipfs/{top}/c/\n/ipfs/{top}/d+e%21\n/ipfs/{top}/f g\n/x/y"
     );
-    let (rules, root) = (rules(&list), Root::Content(top));
+    let rules = rules(&list);
+    let root = Root::Content(top);
 
     for names in ["a", "a/b", "abc", "/c//", "d+e!", "d e!", "f g", "x/y"] {
         assert!(denies(&rules, &root, names), "{names}");
@@ -93,8 +95,10 @@ fn names_are_denied_in_every_form() {
 
 #[test]
 fn invalid_lines_are_reported_and_empty_content_cannot_be_denied() {
-    let (empty, other) = (cid(dag::RAW, ""), cid(dag::RAW, "a"));
-    let (list, mut lines) = (format!("/ipfs/{other}\n---\n/ipfs/Qm\n//xyz\nexample.org\n/ipfs/{empty}"), Vec::new());
+    let empty = cid(dag::RAW, "");
+    let other = cid(dag::RAW, "a");
+    let list = format!("/ipfs/{other}\n---\n/ipfs/Qm\n//xyz\nexample.org\n/ipfs/{empty}");
+    let mut lines = Vec::new();
 
     let rules = Rules::parse(list.as_bytes(), &mut |line, _| lines.push(line)).expect("a list");
 

@@ -92,7 +92,8 @@ impl Backlog {
 
     /// The first pinned roots from this place on, sorted. The pins have another order, so this reads all of them.
     pub(super) fn roots_from(&self, from: Place, most: usize) -> Result<Vec<Root>, StoreError> {
-        let (mut first, mut page) = (BinaryHeap::new(), self.pins.page(None, PAGE_MAX)?);
+        let mut first = BinaryHeap::new();
+        let mut page = self.pins.page(None, PAGE_MAX)?;
         while let Some(last) = page.last() {
             for root in page.iter().map(|held| Root::of(held.cid)).filter(|root| root.place >= from) {
                 if first.len() < most {
@@ -114,7 +115,8 @@ impl Backlog {
                 keys.push(key.to_vec());
                 if keys.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
-            let (mut roots, is_all) = (Vec::new(), keys.len() < most);
+            let mut roots = Vec::new();
+            let is_all = keys.len() < most;
             for key in keys {
                 match Cid::from_bytes(&key[WAITING.len()..]) {
                     Ok(cid) if self.pins.get(&cid)?.is_some() => roots.push(Root::of(cid)),
