@@ -3,12 +3,14 @@
 //!
 //! Reading order: [`component`] (the components), [`ports`] (network, clock, random numbers), [`rpc`] (the table of
 //! calls, and its client), [`content`] (reading files), [`config`] (sections of the configuration), [`tasks`] (starting
-//! tasks and waiting for their end), [`metrics`] (counters for Prometheus), [`trace`] (spans about single pins and
+//! tasks and waiting for their end), [`worker`] and [`backoff`] (background work and its retries),
+//! [`metrics`] (counters for Prometheus), [`trace`] (spans about single pins and
 //! requests), [`burst`] (limits for the log), [`spool`] (writing it), [`errors`], [`refusal`] (those of a daemon).
 //!
 //! The implementations are in other crates, one layer above this one.
 
 pub mod allowance;
+pub mod backoff;
 pub mod burst;
 pub mod component;
 pub mod config;
@@ -25,6 +27,7 @@ pub mod spool;
 pub mod tasks;
 pub mod text;
 pub mod trace;
+pub mod worker;
 
 use futures::stream::BoxStream;
 

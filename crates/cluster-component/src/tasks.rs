@@ -1,17 +1,21 @@
-//! Starts the tasks of components, and waits for their end.
+//! Starts the tasks of components, and waits for their end. A panic in one of them is reported, so that the peer stops
+//! instead of running on without that work.
 
+use crate::worker::Workers;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
-use pin_project_lite::pin_project;
+use std::any::Any;
 use std::fmt;
 use std::future::Future;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 /// If a mutex is locked for longer than this, its holder may be waiting for the disk. Shorter waits are common, and
@@ -101,6 +105,9 @@ pub struct TaskScope {
     spawn: Arc<dyn Spawn>,
     token: CancellationToken,
     running: Arc<Running>,
+    /// The first panic in a task of the peer.
+    panic: watch::Sender<Option<String>>,
+    workers: Workers,
 }
 
 #[derive(Default)]
@@ -119,34 +126,56 @@ impl Drop for CountOut {
     }
 }
 
-pin_project! {
-    /// A task that is included in the number of running tasks.
-    struct Counted<F> {
-        #[pin]
-        task: F,
-        _out: CountOut,
+/// A task that is included in the number of running tasks. It is dropped before it is counted out.
+struct Counted {
+    task: BoxFuture<'static, ()>,
+    _out: CountOut,
+}
+
+impl Future for Counted {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        self.task.poll_unpin(cx)
     }
 }
 
-impl<F: Future<Output = ()>> Future for Counted<F> {
-    type Output = ();
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        self.project().task.poll(cx)
-    }
+/// The message of a panic.
+#[must_use]
+pub fn panic_message(payload: &(dyn Any + Send)) -> &str {
+    let formatted = payload.downcast_ref::<String>().map(String::as_str);
+    formatted.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }
 
 impl TaskScope {
     /// An empty scope whose tasks run on `spawn`.
     #[must_use]
     pub fn new(spawn: Arc<dyn Spawn>) -> Self {
-        Self { spawn, token: CancellationToken::new(), running: Arc::default() }
+        Self {
+            spawn,
+            token: CancellationToken::new(),
+            running: Arc::default(),
+            panic: watch::Sender::default(),
+            workers: Workers::default(),
+        }
+    }
+
+    /// An empty scope of the same peer, which is stopped separately. It shares the panics and the workers.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self { token: CancellationToken::new(), running: Arc::default(), ..self.clone() }
     }
 
     /// Starts a task. It should end soon after [`stopping`](Self::stopping) is cancelled. Tasks that only wait for
     /// something outside can use [`spawn_until_stopped`](Self::spawn_until_stopped) instead.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.spawn.spawn(name, Box::pin(Counted { task, _out: self.count_in() }));
+        self.spawn.spawn(name, self.supervised(name, Box::pin(task)));
+    }
+
+    /// As [`spawn`](Self::spawn), for a task that serves one connection, stream or request. Its panic ends only the
+    /// task, so that no client can stop the peer.
+    pub fn spawn_isolated(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn.spawn(name, self.counted(Box::pin(task)));
     }
 
     /// As [`spawn`](Self::spawn), for a task that waits for the disk: it gets a thread of its own.
@@ -158,7 +187,7 @@ impl TaskScope {
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> std::io::Result<()> {
-        self.spawn.spawn_thread(name, Box::pin(Counted { task, _out: self.count_in() }))
+        self.spawn.spawn_thread(name, self.supervised(name, Box::pin(task)))
     }
 
     /// Runs work that waits for the disk on another thread, and returns its result; `None` if it panicked. *Cancel
@@ -169,18 +198,44 @@ impl TaskScope {
         done.await.ok()
     }
 
-    fn count_in(&self) -> CountOut {
-        self.running.tasks.fetch_add(1, Ordering::SeqCst);
-        CountOut(Arc::clone(&self.running))
-    }
-
     /// Starts a task that is dropped at its next `.await` when the scope is stopped.
     pub fn spawn_until_stopped(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        // An async block takes twice the memory for a future that is moved into it, so the task is boxed.
-        let (token, task) = (self.token.clone(), Box::pin(task));
-        self.spawn(name, async move {
-            let _cut = token.run_until_cancelled(task).await;
-        });
+        self.spawn.spawn(name, self.supervised(name, self.until_stopped(Box::pin(task))));
+    }
+
+    /// Returns a future that ends with the task, or when the scope is stopped.
+    #[must_use]
+    pub fn until_stopped(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        Box::pin(self.token.clone().run_until_cancelled_owned(task).map(drop))
+    }
+
+    /// Returns when a task of the peer has panicked, with its name and its message.
+    pub async fn panicked(&self) -> String {
+        let mut panic = self.panic.subscribe();
+        let reported = panic.wait_for(Option::is_some).await.expect("this scope is a sender");
+        reported.clone().unwrap_or_default()
+    }
+
+    /// The workers of the peer.
+    #[must_use]
+    pub fn workers(&self) -> &Workers {
+        &self.workers
+    }
+
+    fn counted(&self, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        self.running.tasks.fetch_add(1, Ordering::SeqCst);
+        Box::pin(Counted { task, _out: CountOut(Arc::clone(&self.running)) })
+    }
+
+    /// Counts a task, and reports its panic. The panic then goes on, so that it also fails a simulation.
+    fn supervised(&self, name: &'static str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        let panic = self.panic.clone();
+        self.counted(Box::pin(AssertUnwindSafe(task).catch_unwind().map(move |ended| {
+            let Err(payload) = ended else { return };
+            let report = format!("the task {name} has panicked: {}", panic_message(&*payload));
+            panic.send_modify(|first| *first = first.take().or(Some(report)));
+            resume_unwind(payload);
+        })))
     }
 
     /// The signal to stop, for tasks that must finish something first.
@@ -212,6 +267,37 @@ impl fmt::Debug for TaskScope {
 mod tests {
     use super::*;
     use std::sync::mpsc;
+
+    struct OnTokio;
+
+    impl Spawn for OnTokio {
+        fn spawn(&self, _: &'static str, task: BoxFuture<'static, ()>) {
+            drop(tokio::spawn(task));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_panic_is_reported_to_the_whole_peer_unless_its_task_is_isolated() {
+        let tasks = TaskScope::new(Arc::new(OnTokio));
+        let api_tasks = tasks.sibling();
+        api_tasks.spawn_isolated("connection", async { panic!("a bad request") });
+        api_tasks.stop().await;
+        assert_eq!(tasks.panicked().now_or_never(), None);
+
+        tasks.sibling().spawn_until_stopped("planner", async { panic!("no plan for {}", std::hint::black_box(7)) });
+
+        assert_eq!(tasks.panicked().await, "the task planner has panicked: no plan for 7");
+    }
+
+    #[tokio::test]
+    async fn a_panic_on_a_thread_of_its_own_is_reported_and_the_scope_can_stop() {
+        let tasks = TaskScope::new(Arc::new(OnTokio));
+
+        tasks.spawn_thread("writer", async { panic!("broken") }).unwrap();
+
+        assert_eq!(tasks.panicked().await, "the task writer has panicked: broken");
+        tasks.stop().await;
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn work_that_hangs_delays_neither_the_runtime_nor_later_work() {

@@ -88,10 +88,13 @@ impl Component for ApiHost {
             loop {
                 let (peer, stream, share) = callee.next().await;
                 let served = serve(peer, Box::new(stream));
-                inner.spawn_until_stopped("stream", async move {
-                    let _share = share;
-                    served.await;
-                });
+                inner.spawn_isolated(
+                    "stream",
+                    inner.until_stopped(Box::pin(async move {
+                        let _share = share;
+                        served.await;
+                    })),
+                );
             }
         });
         Ok(())

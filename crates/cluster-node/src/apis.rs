@@ -170,6 +170,7 @@ fn metric_sources(base: &Base) -> Sources {
         metrics: Arc::clone(&base.metrics),
         rpc: base.rpc.clone(),
         clock: Arc::clone(&base.clock),
+        workers: base.tasks.workers().clone(),
         store_bytes: Arc::new(move || store.disk_bytes()),
         spans_lost: base.traces.clone().map(lost),
     }

@@ -5,7 +5,6 @@ use crate::config::Configuration;
 use crate::datastore::Store;
 use crate::folder::Folder;
 use crate::identity::Identity;
-use crate::ports::TokioSpawn;
 use crate::state::{forget_statuses, note_left};
 use crate::wiring::{self, Base, Wired};
 use cluster_component::component::Consensus;
@@ -47,6 +46,8 @@ pub enum Ended {
     Removed,
     /// The pinset can no longer be used, for this reason.
     Failed(String),
+    /// One of its tasks has panicked. The text names the task, and says what to do.
+    Panicked(String),
 }
 
 impl fmt::Debug for Node {
@@ -62,7 +63,7 @@ impl Node {
     /// When a component cannot be created or started. The first such error is returned.
     pub async fn start(configuration: Configuration, identity: Identity, folder: Folder) -> Result<Self, StartError> {
         let base = Base::open(&configuration, &identity, &folder).await?;
-        let (tasks, api_tasks) = (scope(), scope());
+        let api_tasks = base.tasks.sibling();
         let wired = match wiring::build(&configuration, &folder, &base, &api_tasks).await {
             Ok(wired) => wired,
             Err(error) => {
@@ -77,7 +78,7 @@ impl Node {
             host: base.host,
             store: base.engine,
             api_tasks,
-            tasks,
+            tasks: base.tasks,
             wired,
             daemon_address: configuration.connector.address().to_owned(),
             uses_raft: configuration.raft.is_some(),
@@ -153,13 +154,14 @@ impl Node {
 
     /// Returns when this peer should stop by itself.
     pub async fn ended(&self) -> Ended {
-        let (mut removal, mut failure) = (self.wired.cluster.removal(), self.wired.cluster.failure());
-        // Order: if the peer was removed from its cluster, it does not matter whether the pinset can be used.
+        let mut removal = self.wired.cluster.removal();
+        let mut failure = self.wired.cluster.failure();
+        // Order: if the peer was removed from its cluster, nothing else matters. A panic can make the pinset fail.
         tokio::select! {
             biased;
             Ok(_) = removal.wait_for(|removed| *removed) => Ended::Removed,
+            panic = self.tasks.panicked() => Ended::Panicked(format!("{panic} (start the peer again, and report this fault)")),
             Ok(reason) = failure.wait_for(Option::is_some) => Ended::Failed(reason.clone().unwrap_or_default()),
-            else => std::future::pending().await,
         }
     }
 
@@ -246,6 +248,15 @@ impl Node {
         close(&self.store);
     }
 
+    /// Stops the peer after a panic. It does not leave its cluster, since it is to be started again. Components can wait
+    /// for the task that has died, so they are not shut down; what they have acknowledged is durable.
+    pub async fn abort(self) {
+        let stopped = futures::future::join(self.api_tasks.stop(), self.tasks.stop());
+        let _in_time_or_not = tokio::time::timeout(ABORTED_WITHIN, stopped).await;
+        self.rpc.unbind();
+        close(&self.store);
+    }
+
     async fn halt(&self) {
         for api in &self.wired.apis.list {
             api.shutdown().await;
@@ -264,6 +275,9 @@ pub(crate) fn close(store: &Store) {
         tracing::error!(%error, "cannot close the datastore cleanly");
     }
 }
+
+/// How long the other tasks can take to end after a panic.
+const ABORTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// How long the IPFS daemon can take to answer a simple question.
 const DAEMON_ANSWERS: Duration = Duration::from_secs(5);
@@ -313,6 +327,41 @@ async fn join_raft(host: &Host, consensus: &dyn Consensus, address: &Multiaddr) 
     Ok(consensus.add_peer(host.me()).await?)
 }
 
-pub(crate) fn scope() -> TaskScope {
-    TaskScope::new(Arc::new(TokioSpawn::current()))
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run::{Signals, Trouble, until_it_ends};
+
+    async fn start(folder: &Folder, identity: &Identity) -> Node {
+        let mut configuration = Configuration::new_embedded();
+        configuration.restapi = None;
+        configuration.ipfsproxy = None;
+        configuration.pinsvcapi = None;
+        configuration.cluster.listen_multiaddress.0 = vec!["/ip4/127.0.0.1/tcp/0".parse().expect("an address")];
+        configuration.cluster.mdns_interval = Default::default();
+        if let crate::choice::ConnectorChoice::Embedded(embedded) = &mut configuration.connector {
+            embedded.gateway_multiaddress = Default::default();
+        }
+        Node::start(configuration, identity.clone(), folder.clone()).await.expect("started")
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_panic_stops_the_peer_with_an_error_and_keeps_its_pins() {
+        let temporary = tempfile::tempdir().expect("a folder");
+        let folder = Folder::new(temporary.path());
+        let identity = Identity::generate().expect("an identity");
+        let node = start(&folder, &identity).await;
+        node.ready().await;
+        let pin = cluster_types::Pin::new(cluster_testkit::chance::numbered_cid(1), Default::default());
+        let pin = node.rpc.call::<ClusterRpc::Pin>(Target::Local, pin).await.expect("pinned");
+
+        node.tasks.spawn_until_stopped("planner", async { panic!("no plan") });
+        let ended = until_it_ends(node, &mut Signals::new().expect("handled")).await;
+
+        let text = "the task planner has panicked: no plan (start the peer again, and report this fault)";
+        assert_eq!(ended, Err(Trouble::Panicked(text.into())));
+        let node = start(&folder, &identity).await;
+        assert_eq!(node.rpc.call::<ClusterRpc::PinGet>(Target::Local, pin.cid).await.map(|pin| pin.cid), Ok(pin.cid));
+        node.stop().await;
+    }
 }

@@ -20,6 +20,9 @@ pub enum Trouble {
     /// The pinset can no longer be used, for this reason.
     #[error("{0}")]
     Unusable(String),
+    /// One of its tasks has panicked.
+    #[error("{0}")]
+    Panicked(String),
     /// A third signal came before the peer had stopped.
     #[error("exiting cluster NOW")]
     ForcedStop,
@@ -97,6 +100,11 @@ pub async fn until_it_ends(node: Node, signals: &mut Signals) -> Result<(), Trou
         Some(Ended::Failed(reason)) if why_not.is_some() => {
             stop(node.stop(), signals).await?;
             Err(Trouble::Unusable(format!("{reason}. {}", why_not.map(|why| why.to_string()).unwrap_or_default())))
+        }
+        Some(Ended::Panicked(reason)) => {
+            tracing::error!("{reason}");
+            stop(node.abort(), signals).await?;
+            Err(Trouble::Panicked(reason))
         }
         None | Some(Ended::Removed) => stop(node.stop(), signals).await,
         Some(Ended::Failed(reason)) => {

@@ -57,6 +57,8 @@ pub(crate) struct Base {
     pub(crate) tracer: Tracer,
     pub(crate) traces: Option<Arc<Traces>>,
     pub(crate) metrics: Arc<Metrics>,
+    /// The scope in which the components will run.
+    pub(crate) tasks: TaskScope,
 }
 
 impl Base {
@@ -107,7 +109,8 @@ impl Base {
             streams.reached_at(with_peer_id(&host.addresses(), me));
         }
         let store = Arc::new(UnblockingStore { inner: Arc::clone(&engine), metrics: Arc::clone(&metrics) });
-        Ok(Self { me, rpc, clock, store, engine, host, exchange, streams, tracer, traces, metrics })
+        let tasks = TaskScope::new(Arc::new(TokioSpawn::current()));
+        Ok(Self { me, rpc, clock, store, engine, host, exchange, streams, tracer, traces, metrics, tasks })
     }
 }
 

@@ -14,11 +14,17 @@ impl Page {
         self.0.extend(gauge.collect());
     }
 
-    /// A gauge with a value for each user. Without users, it is left out.
-    pub(super) fn per_user<'a>(&mut self, name: &str, help: &str, values: impl Iterator<Item = (&'a str, u64)>) {
+    /// A gauge with a value for each value of a label. Without values, it is left out.
+    pub(super) fn labelled<'a>(
+        &mut self,
+        label: &str,
+        name: &str,
+        help: &str,
+        values: impl Iterator<Item = (&'a str, u64)>,
+    ) {
         let gauges =
-            prometheus::GaugeVec::new(prometheus::Opts::new(name, help), &["user"]).expect("names are constants");
-        values.for_each(|(user, value)| gauges.with_label_values(&[user]).set(value as f64));
+            prometheus::GaugeVec::new(prometheus::Opts::new(name, help), &[label]).expect("names are constants");
+        values.for_each(|(of, value)| gauges.with_label_values(&[of]).set(value as f64));
         self.0.extend(gauges.collect().into_iter().filter(|family| !family.get_metric().is_empty()));
     }
 

@@ -15,9 +15,10 @@ use cluster_component::ports::Clock;
 use cluster_component::rpc::Accounts;
 use cluster_component::rpc::{Cluster, PeerMonitor, PinTracker, Rpc, RpcError, Target};
 use cluster_component::tasks::TaskScope;
+use cluster_component::worker::{WorkerStatus, Workers};
 use cluster_http::server::{self, Handler, Limits, Listeners, RequestBody, ResponseBody};
 use cluster_types::user::Usage;
-use cluster_types::{Multiaddr, PinInfo, TrackerStatus};
+use cluster_types::{Multiaddr, PinInfo, Timestamp, TrackerStatus};
 pub use config::MetricsConfig;
 use exposition::Page;
 use futures::StreamExt;
@@ -42,6 +43,8 @@ pub struct Sources {
     pub rpc: Rpc,
     /// The clock.
     pub clock: Arc<dyn Clock>,
+    /// The statuses of the workers.
+    pub workers: Workers,
     /// Returns the size of the datastore on disk, in bytes.
     pub store_bytes: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// Returns how many spans of traces were dropped, and how many rejected. `None` if no traces are sent.
@@ -116,12 +119,31 @@ impl Sources {
     async fn users(&self, page: &mut Page) {
         let users = self.rpc.call::<Accounts::Usage>(Target::Local, ()).await.unwrap_or_default();
         let mut add = |name, help, value: fn(&Usage) -> Option<u64>| {
-            page.per_user(name, help, users.iter().filter_map(|usage| Some((&*usage.user, value(usage)?))))
+            page.labelled("user", name, help, users.iter().filter_map(|usage| Some((&*usage.user, value(usage)?))))
         };
         add("ipfscluster_user_pins", "Pins of a user", |usage| Some(usage.pins));
         add("ipfscluster_user_bytes", "Bytes of one copy of a user's content", |usage| Some(usage.bytes));
         add("ipfscluster_user_quota_pins", "The most pins of a tenant", |usage| usage.quota_pins);
         add("ipfscluster_user_quota_bytes", "The most bytes of a tenant", |usage| usage.quota_bytes);
+    }
+
+    fn workers(&self, page: &mut Page) {
+        let workers = self.workers.statuses();
+        let mut add = |name, help, value: fn(&WorkerStatus) -> u64| {
+            page.labelled("worker", name, help, workers.iter().map(|(worker, status)| (&**worker, value(status))))
+        };
+        fn seconds(time: Option<Timestamp>) -> u64 {
+            time.map_or(0, |time| time.unix_secs().unsigned_abs())
+        }
+        let help = "When a step of a worker last succeeded, in seconds since 1970; 0 before the first one";
+        add("ipfscluster_worker_last_success_timestamp_seconds", help, |status| seconds(status.last_success));
+        let help = "When a step of a worker last failed, in seconds since 1970; 0 if none has";
+        add("ipfscluster_worker_last_error_timestamp_seconds", help, |status| {
+            seconds(status.last_error.as_ref().map(|(at, _)| *at))
+        });
+        add("ipfscluster_worker_failures", "Steps of a worker that have failed since its last success", |status| {
+            status.failures
+        });
     }
 
     /// Pins without enough copies, and the progress of this peer's draining.
@@ -148,6 +170,7 @@ impl Sources {
         self.disk(&mut page).await;
         self.users(&mut page).await;
         self.store(&mut page);
+        self.workers(&mut page);
         process::write(&mut page);
         // Tools list the available metrics by these comments.
         let announced = self.metrics.without_values().into_iter().map(|family| {

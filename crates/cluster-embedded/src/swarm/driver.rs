@@ -349,10 +349,11 @@ impl Driver {
     /// Kubo may have sent its wants already. It sends them again when it is greeted.
     fn greet_later(&self, peer: PeerId, tasks: &TaskScope) {
         let bitswap = Arc::clone(&self.bitswap);
-        tasks.spawn_until_stopped("ipfs greeting", async move {
+        let serving = async move {
             tokio::time::sleep(GREET_AFTER).await;
             bitswap.greet(peer);
-        });
+        };
+        tasks.spawn_isolated("ipfs greeting", tasks.until_stopped(Box::pin(serving)));
     }
 
     /// Answers those who wait for a connection to this peer. That happens when its protocols are known, so that their
@@ -454,10 +455,11 @@ impl Driver {
             return;
         };
         let served = Arc::clone(&self.bitswap).serve(peer, self.paces.keep(stream));
-        tasks.spawn_until_stopped("ipfs stream", async move {
+        let serving = async move {
             let _share = share;
             served.await;
-        });
+        };
+        tasks.spawn_isolated("ipfs stream", tasks.until_stopped(Box::pin(serving)));
     }
 }
 

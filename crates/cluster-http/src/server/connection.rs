@@ -161,7 +161,7 @@ async fn accept_loop<H: Handler>(listener: BoundListener, manner: Manner, handle
         match accepted {
             Ok((connection, from)) => {
                 let (handler, stopping, manner) = (Arc::clone(&handler), stopping.clone(), manner.clone());
-                tasks.spawn("http-connection", async move {
+                tasks.spawn_isolated("http-connection", async move {
                     let from = Remote::from(&*from);
                     match connection {
                         Connection::Tcp(io) => admit(io, from, manner, handler, stopping).await,

@@ -68,7 +68,7 @@ impl Streams {
                 return std::future::ready(()).boxed();
             }
             let (end, ended) = oneshot::channel::<()>();
-            tasks.spawn("http-stream", async move {
+            tasks.spawn_isolated("http-stream", async move {
                 let _end = end;
                 serve_stream(stream, peer.to_string().into(), limits, handler, stopping).await;
             });

@@ -48,7 +48,7 @@ impl Served {
             return;
         };
         let (served, over) = (serve(peer, Box::new(stream)), self.over.clone());
-        tasks.spawn("stream", async move {
+        tasks.spawn_isolated("stream", async move {
             let _out = out;
             let _cut = over.run_until_cancelled(served).await;
         });

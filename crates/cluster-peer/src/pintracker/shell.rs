@@ -25,7 +25,7 @@ use cluster_component::errors::{ConnectorError, StartError, StateError, TrackerE
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, Entropy, sleep};
 use cluster_component::rpc::Rpc;
-use cluster_component::tasks::{SharedBlocking, TaskScope, blocking, lock_blocking};
+use cluster_component::tasks::{SharedBlocking, TaskScope, blocking, lock_blocking, panic_message};
 use cluster_component::trace::{self, Begun, SpanKind, TraceId, Tracer, Value};
 use cluster_core::pinset::leaving::Release;
 use cluster_core::pinset::share::Reach;
@@ -36,10 +36,12 @@ use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{
     Cid, IpfsId, IpfsPinStatus, PeerId, Pin, PinInfo, PinProgress, PinType, Surplus, Timestamp, TrackerStatus,
 };
+use futures::FutureExt;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::{Bound, ControlFlow};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -329,7 +331,11 @@ impl TrackerShell {
         let Some(token) = token else { return }; // It was cancelled in the meantime.
         let this = Arc::clone(self);
         let work = async move {
-            let Some(result) = token.run_until_cancelled(this.work(kind, &cid)).await else { return };
+            // A panic fails this pin only. Its row would stop the peer again after each start, and at every holder.
+            let work = AssertUnwindSafe(this.work(kind, &cid)).catch_unwind();
+            let Some(ended) = token.run_until_cancelled(work).await else { return };
+            let result = ended
+                .unwrap_or_else(|payload| Err(failure(format!("internal error: {}", panic_message(&*payload))).into()));
             this.aborts.lock().remove(&op);
             let result = result.map_err(|error| match error {
                 WorkError::Postponed(reason) => failure(reason),

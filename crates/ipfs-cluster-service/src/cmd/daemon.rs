@@ -100,6 +100,7 @@ pub(super) fn run_then(
         run::until_it_ends(node, &mut signals).await.map_err(|ended| match ended {
             Trouble::NotAdmitted(reason) => Failure::new(JOINING, reason),
             Trouble::Unusable(reason) => Failure::new("waiting for the pinset", reason),
+            Trouble::Panicked(reason) => Failure::new("running the peer", reason),
             Trouble::ForcedStop => Failure::new("shutting down cluster", "exiting cluster NOW"),
         })
     })

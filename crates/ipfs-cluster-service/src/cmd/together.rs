@@ -9,7 +9,7 @@ use cluster_node::config::{Configuration, Secret};
 use cluster_node::folder::{Folder, FolderLock};
 use cluster_node::free_ports::FreePorts;
 use cluster_node::identity::Identity;
-use cluster_node::node::Node;
+use cluster_node::node::{Ended, Node};
 use cluster_node::run::{self, Signals};
 use cluster_types::GoDuration;
 use futures::FutureExt;
@@ -142,21 +142,24 @@ async fn attend(members: &mut [Member], signals: &mut Signals) -> Result<(), Fai
             biased;
             () = signals.next() => return Ok(()),
             Some(line) = lines.recv() => obey(&line, members, signals).await?,
-            place = first_ended(members) => {
-                println!("peer {} was removed from the cluster and is stopping", members[place].number);
-                if let Some(node) = members[place].node.take() {
-                    node.stop().await;
+            (place, ended) = first_ended(members) => {
+                let member = &mut members[place];
+                let Some(node) = member.node.take() else { continue };
+                match &ended {
+                    Ended::Removed => println!("peer {} was removed from the cluster and is stopping", member.number),
+                    Ended::Failed(reason) | Ended::Panicked(reason) => println!("peer {} is stopping: {reason}", member.number),
                 }
+                if matches!(ended, Ended::Panicked(_)) { node.abort().await } else { node.stop().await }
             }
         }
     }
 }
 
-/// Returns the index of the first peer that must stop, because it was removed from the cluster.
-async fn first_ended(members: &[Member]) -> usize {
+/// Returns the index of the first peer that must stop, and the reason.
+async fn first_ended(members: &[Member]) -> (usize, Ended) {
     let running = members.iter().enumerate().filter_map(|(place, member)| {
         let node = member.node.as_ref()?;
-        Some(node.ended().map(move |_| place).boxed_local())
+        Some(node.ended().map(move |ended| (place, ended)).boxed_local())
     });
     let running: Vec<_> = running.collect();
     if running.is_empty() {

@@ -108,7 +108,8 @@ impl TenantView {
             this.count_now(logged.cid, size).await.map(|()| logged)
         };
         let work = Caller::current().unwrap_or_default().scope(work).map(|logged| drop(answer.send(logged)));
-        self.cluster.tasks.get().ok_or(ClusterError::Shutdown)?.spawn_until_stopped("tenant-request", work);
+        let tasks = self.cluster.tasks.get().ok_or(ClusterError::Shutdown)?;
+        tasks.spawn_isolated("tenant-request", tasks.until_stopped(Box::pin(work)));
         answered.await.unwrap_or(Err(ClusterError::Shutdown))
     }
 

@@ -1,0 +1,118 @@
+//! Background work that is done in steps. All workers run in the same loop, which retries a failed step after a pause,
+//! and records the last success and the last error.
+
+use crate::backoff::Backoff;
+use crate::errors::ClusterError;
+use crate::ports::{Clock, sleep};
+use crate::tasks::TaskScope;
+use async_trait::async_trait;
+use cluster_types::Timestamp;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+/// Work that a component repeats for as long as it runs.
+#[async_trait]
+pub trait Worker: Send + 'static {
+    /// Returns when the next step is due. It is not called before a retry.
+    async fn wait(&mut self);
+
+    /// Does the work once.
+    ///
+    /// # Errors
+    /// When it must be retried.
+    async fn step(&mut self) -> Result<(), ClusterError>;
+
+    /// Logs the error of a step. The worker does that itself, because the module of a line decides its log level.
+    fn log(&self, error: &ClusterError);
+}
+
+/// How the last steps of a worker have ended.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct WorkerStatus {
+    /// When a step last succeeded.
+    pub last_success: Option<Timestamp>,
+    /// When a step last failed, and why.
+    pub last_error: Option<(Timestamp, String)>,
+    /// How many steps have failed since the last success.
+    pub failures: u64,
+}
+
+/// The statuses of a peer's workers, by name. The code and the configuration fix their number.
+#[derive(Debug, Clone, Default)]
+pub struct Workers(Arc<Mutex<BTreeMap<Arc<str>, WorkerStatus>>>);
+
+impl Workers {
+    /// Adds a worker, and returns the means to record its steps.
+    #[must_use]
+    pub fn add(&self, name: &str, clock: &Arc<dyn Clock>) -> WorkerRecord {
+        let name = Arc::<str>::from(name);
+        self.0.lock().entry(Arc::clone(&name)).or_default();
+        WorkerRecord { workers: self.clone(), name, clock: Arc::clone(clock) }
+    }
+
+    /// The present statuses.
+    #[must_use]
+    pub fn statuses(&self) -> BTreeMap<Arc<str>, WorkerStatus> {
+        self.0.lock().clone()
+    }
+}
+
+/// Records the steps of one worker. A task that follows a stream, and so has no steps of its own, uses this directly.
+#[derive(Clone)]
+pub struct WorkerRecord {
+    workers: Workers,
+    name: Arc<str>,
+    clock: Arc<dyn Clock>,
+}
+
+impl WorkerRecord {
+    /// Records a success.
+    pub fn succeeded(&self) {
+        self.change(|status, now| {
+            status.last_success = Some(now);
+            status.failures = 0;
+        });
+    }
+
+    /// Records an error.
+    pub fn failed(&self, error: &dyn fmt::Display) {
+        let error = error.to_string();
+        self.change(|status, now| {
+            status.last_error = Some((now, error));
+            status.failures += 1;
+        });
+    }
+
+    fn change(&self, change: impl FnOnce(&mut WorkerStatus, Timestamp)) {
+        let now = self.clock.now().wall;
+        change(self.workers.0.lock().entry(Arc::clone(&self.name)).or_default(), now);
+    }
+}
+
+impl fmt::Debug for WorkerRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("WorkerRecord").field(&self.name).finish()
+    }
+}
+
+impl TaskScope {
+    /// Runs a worker until the scope is stopped. `retries` has the pauses after failed steps.
+    pub fn spawn_worker(&self, name: &'static str, clock: &Arc<dyn Clock>, retries: Backoff, worker: Box<dyn Worker>) {
+        self.spawn_until_stopped(name, run(worker, retries, self.workers().add(name, clock)));
+    }
+}
+
+async fn run(mut worker: Box<dyn Worker>, mut retries: Backoff, record: WorkerRecord) {
+    loop {
+        worker.wait().await;
+        while let Err(error) = worker.step().await {
+            worker.log(&error);
+            record.failed(&error);
+            sleep(&*record.clock, retries.next_pause()).await;
+        }
+        record.succeeded();
+        retries.reset();
+    }
+}
