@@ -30,6 +30,12 @@ impl Backoff {
         pause
     }
 
+    /// The pause after this many earlier ones, for callers that count the attempts themselves.
+    #[must_use]
+    pub fn pause_after(&self, pauses: u32) -> Duration {
+        self.first.saturating_mul(2_u32.saturating_pow(pauses)).min(self.most)
+    }
+
     /// Makes the next pause at least this long, within the limit.
     pub fn raise_to(&mut self, pause: Duration) {
         self.next = self.next.max(pause).min(self.most);
@@ -49,6 +55,7 @@ mod tests {
     fn the_pause_doubles_up_to_its_limit_until_it_is_reset() {
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
         assert_eq!([(); 5].map(|()| backoff.next_pause().as_secs()), [1, 2, 4, 5, 5]);
+        assert_eq!([0, 2, u32::MAX].map(|pauses| backoff.pause_after(pauses).as_secs()), [1, 4, 5]);
 
         backoff.reset();
         assert_eq!(backoff.next_pause().as_secs(), 1);

@@ -3,6 +3,7 @@
 
 use crate::blocks::ReplicaBlocks;
 use crate::writer::{Order, Orders};
+use cluster_component::backoff::Backoff;
 use cluster_component::ports::{Below, BlockExchange, Clock, sleep};
 use cluster_core::crdt::Event;
 use cluster_core::crdt::bridge::Wanted;
@@ -24,9 +25,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// The most requests at a time, of any age.
 const ASKED_MAX: usize = 2_000;
 
-/// The wait before a block that no peer has sent is requested again. It doubles each time, up to 64 times as much.
-const AGAIN: Duration = Duration::from_secs(1);
-const DOUBLED_MAX: u32 = 6;
+/// The wait before a block that no peer has sent is requested again.
+const AGAIN: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(64));
 
 /// How often a block is requested again before the replica is notified that it is missing. That takes about five
 /// minutes,
@@ -140,7 +140,7 @@ impl Fetching {
     }
 
     async fn put_off(&self, want: Want) -> Want {
-        sleep(&*self.clock, AGAIN * (1 << want.tries.min(DOUBLED_MAX))).await;
+        sleep(&*self.clock, AGAIN.pause_after(want.tries)).await;
         Want { tries: want.tries + 1, ..want }
     }
 }

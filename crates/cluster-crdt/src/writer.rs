@@ -13,6 +13,7 @@ use crate::following::Following;
 use crate::graph;
 use crate::promised::Promised;
 use crate::shared::Shared;
+use cluster_component::backoff::Backoff;
 use cluster_component::burst::Rarely;
 use cluster_component::component::PinsetChange;
 use cluster_component::errors::ConsensusError;
@@ -143,7 +144,7 @@ pub(crate) struct Writer {
     /// again, events of other peers are ignored.
     retry_at: Option<Duration>,
     /// The wait after the next failure.
-    retry_wait: Duration,
+    retries: Backoff,
     /// Measures how far this peer is behind the others.
     following: Following,
     /// Limits the log lines about what other peers have sent.
@@ -201,7 +202,7 @@ impl Writer {
             unsynced_since: None,
             unsynced_changes: Vec::new(),
             retry_at: None,
-            retry_wait: RETRY_MIN,
+            retries: Backoff::new(RETRY_MIN, RETRY_MAX),
             following: Following::new(metrics),
             complaint: Rarely::default(),
             is_stale: false,

@@ -274,7 +274,7 @@ impl LocalBlocks for OwnBlocks {
 impl Component for Embedded {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
         if self.node.config.gc_watermark > 0 {
-            tasks.spawn_until_stopped("ipfs upkeep", Arc::clone(&self).keep_room());
+            self.start_upkeep(tasks);
         }
         tasks.spawn_until_stopped("ipfs damage", Arc::clone(&self.node).watch_for_damage());
         if self.node.config.empties_disks() {

@@ -3,8 +3,12 @@
 
 use crate::connector::Embedded;
 use crate::grace::Grace;
-use cluster_component::errors::ConnectorError;
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
+use cluster_component::errors::{ClusterError, ConnectorError};
 use cluster_component::ports::sleep;
+use cluster_component::tasks::TaskScope;
+use cluster_component::worker::Worker;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,34 +45,13 @@ struct Left {
 }
 
 impl Embedded {
-    /// Runs for as long as it is polled.
-    pub(crate) async fn keep_room(self: Arc<Self>) {
-        let (mut left, mut wait, mut look_at, mut has_pinset) = (None, LOOK_EVERY, Duration::ZERO, false);
-        loop {
-            sleep(&*self.node.clock, wait).await;
-            if self.node.clock.now().mono >= look_at {
-                look_at = self.node.clock.now().mono + GRACE_LOOK_EVERY;
-                match self.node.blocking(|node| node.end_grace(Grace::Unpinned, node.config.unpin_grace.get())).await {
-                    Ok(true) => self.count_unpin(),
-                    Ok(false) => {}
-                    Err(error) => tracing::warn!(%error, "cannot end the grace of unpinned content; retrying"),
-                }
-            }
-            has_pinset = has_pinset || self.check_pinset_is_back().await.is_ok();
-            if !has_pinset {
-                continue;
-            }
-            let collected = self.collect_if_full(left.as_ref()).await;
-            // If a block cannot be read, each collection fails, after it has read many others.
-            wait = if collected.is_err() { LOOK_AGAIN_MAX.min(wait * 2) } else { LOOK_EVERY };
-            match collected {
-                Ok(Some(now)) => left = Some(now),
-                Ok(None) => {}
-                Err(error) => {
-                    tracing::warn!(%error, "the embedded IPFS node is nearly full, and garbage collection failed")
-                }
-            }
-        }
+    pub(crate) fn start_upkeep(self: &Arc<Self>, tasks: &TaskScope) {
+        let clock = &self.node.clock;
+        let grace = GraceExpiry { connector: Arc::clone(self), pause: LOOK_EVERY };
+        tasks.spawn_worker("ipfs-grace", clock, Backoff::fixed(GRACE_LOOK_EVERY), Box::new(grace));
+        let collector = Collector { connector: Arc::clone(self), left: None, has_pinset: false };
+        // If a block cannot be read, each collection fails, after it has read many others.
+        tasks.spawn_worker("ipfs-gc", clock, Backoff::new(LOOK_EVERY * 2, LOOK_AGAIN_MAX), Box::new(collector));
     }
 
     async fn collect_if_full(&self, left: Option<&Left>) -> Result<Option<Left>, ConnectorError> {
@@ -93,5 +76,58 @@ impl Embedded {
             _ => LOOK_EVERY,
         };
         Ok(Some(Left { bytes, unpins, refusals, pause, at: now(), took: now().saturating_sub(begun) }))
+    }
+}
+
+/// Turns unpinned content whose grace is over into garbage.
+struct GraceExpiry {
+    connector: Arc<Embedded>,
+    pause: Duration,
+}
+
+#[async_trait]
+impl Worker for GraceExpiry {
+    async fn wait(&mut self) {
+        sleep(&*self.connector.node.clock, std::mem::replace(&mut self.pause, GRACE_LOOK_EVERY)).await;
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        let node = &self.connector.node;
+        if node.blocking(|node| node.end_grace(Grace::Unpinned, node.config.unpin_grace.get())).await? {
+            self.connector.count_unpin();
+        }
+        Ok(())
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "cannot end the grace of unpinned content; retrying");
+    }
+}
+
+/// Collects garbage when the node is nearly full.
+struct Collector {
+    connector: Arc<Embedded>,
+    left: Option<Left>,
+    has_pinset: bool,
+}
+
+#[async_trait]
+impl Worker for Collector {
+    async fn wait(&mut self) {
+        sleep(&*self.connector.node.clock, LOOK_EVERY).await;
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        self.has_pinset = self.has_pinset || self.connector.check_pinset_is_back().await.is_ok();
+        if self.has_pinset
+            && let Some(left) = self.connector.collect_if_full(self.left.as_ref()).await?
+        {
+            self.left = Some(left);
+        }
+        Ok(())
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "the embedded IPFS node is nearly full, and garbage collection failed");
     }
 }

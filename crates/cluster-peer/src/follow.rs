@@ -4,10 +4,14 @@
 use crate::cluster::{ClusterConfig, Parts};
 use crate::pinlog::PinLog;
 use crate::placement::Roster;
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
 use cluster_component::component::{Consensus, IpfsConnector, StateRead};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::rpc::{Cluster, Rpc, Target};
+use cluster_component::tasks::TaskScope;
+use cluster_component::worker::Worker;
 use cluster_core::pinset::follow::{self, Copies};
 use cluster_types::follow::{Followed, followed_path};
 use cluster_types::{Cid, Edit, Owner, Pin, PinOptions, PinType, Purpose, TrackerStatus};
@@ -111,24 +115,27 @@ impl FollowedNames {
         self.unpin(self.connector.resolve(path).await?).await
     }
 
-    pub(crate) async fn keep_following(self: Arc<Self>) {
-        if self.pin_log.refuse_if_follower().is_err() {
-            return;
+    /// Starts to look the names up at regular intervals. A follower does not.
+    pub(crate) fn start(self: &Arc<Self>, tasks: &TaskScope) {
+        if self.pin_log.refuse_if_follower().is_ok() {
+            let worker = Box::new(Lookups(Arc::clone(self)));
+            tasks.spawn_worker("cluster-follow", &self.clock, Backoff::fixed(self.interval), worker);
         }
-        loop {
-            sleep(&*self.clock, self.interval).await;
-            let paths: Vec<String> = self.names.lock().keys().cloned().collect();
-            let follow = async |path: String| {
-                let error = self.follow(&path).await.err().map(|error| error.to_string());
-                if let Some(name) = self.names.lock().get_mut(&path) {
-                    if let (Some(error), None) = (&error, &name.error) {
-                        tracing::warn!(path, error, "cannot follow a name; its pins stay as they are");
-                    }
-                    name.error = error;
+    }
+
+    /// Follows each name once. The error of a name is kept with it, and does not affect the others.
+    async fn follow_all(&self) {
+        let paths: Vec<String> = self.names.lock().keys().cloned().collect();
+        let follow = |path: String| async move {
+            let error = self.follow(&path).await.err().map(|error| error.to_string());
+            if let Some(name) = self.names.lock().get_mut(&path) {
+                if let (Some(error), None) = (&error, &name.error) {
+                    tracing::warn!(path, error, "cannot follow a name; its pins stay as they are");
                 }
-            };
-            futures::stream::iter(paths).for_each_concurrent(NAMES_AT_ONCE, follow).await;
-        }
+                name.error = error;
+            }
+        };
+        futures::stream::iter(paths).for_each_concurrent(NAMES_AT_ONCE, follow).await;
     }
 
     async fn follow(&self, path: &str) -> Result<(), ClusterError> {
@@ -231,5 +238,23 @@ impl FollowedNames {
         }
         versions.sort_by_key(|(pin, followed)| Reverse((followed.version, pin.timestamp)));
         Ok(versions)
+    }
+}
+
+struct Lookups(Arc<FollowedNames>);
+
+#[async_trait]
+impl Worker for Lookups {
+    async fn wait(&mut self) {
+        sleep(&*self.0.clock, self.0.interval).await;
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        self.0.follow_all().await;
+        Ok(())
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "cannot follow the names, retrying");
     }
 }

@@ -4,6 +4,7 @@
 use crate::config::{Checked, WebhooksConfig};
 use crate::receiver::Receiver;
 use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
 use cluster_component::burst::Burst;
 use cluster_component::component::Component;
 use cluster_component::errors::{ClusterError, StartError};
@@ -11,6 +12,7 @@ use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, Entropy, sleep};
 use cluster_component::rpc::{Cluster, Rpc, RpcErrorKind, Target};
 use cluster_component::tasks::TaskScope;
+use cluster_component::worker::WorkerRecord;
 use cluster_types::event::{Cursor, EventKind, FeedRequest, UserEvent};
 use cluster_types::store::{Batch, Datastore, Table};
 use futures::TryStreamExt;
@@ -20,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The pause after the first failed attempt, which doubles up to the longest one. Up to a quarter is added at random.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 
 /// The pause after the feed or the datastore has failed.
 const REOPENED_AFTER: Duration = Duration::from_secs(10);
@@ -56,6 +58,7 @@ struct Delivery {
     /// The key of the cursor in the table `Peer`: `webhook`, and the hash of the URL.
     row: Vec<u8>,
     warnings: Burst,
+    record: WorkerRecord,
 }
 
 impl Webhooks {
@@ -71,7 +74,7 @@ impl Component for Webhooks {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
         let endpoints =
             self.config.checked().map_err(|error| StartError { component: "webhooks", reason: error.message })?;
-        for Checked { url, keys, kinds } in endpoints {
+        for (number, Checked { url, keys, kinds }) in endpoints.into_iter().enumerate() {
             let delivery = Delivery {
                 row: [b"webhook", digest(&SHA256, url.to_string().as_bytes()).as_ref()].concat(),
                 receiver: Receiver::new(url, &keys, self.config.timeout.get()),
@@ -79,6 +82,7 @@ impl Component for Webhooks {
                 retry_for: self.config.retry_for.get(),
                 kinds,
                 warnings: Burst::default(),
+                record: tasks.workers().add(&format!("webhook-{}", number + 1), &self.parts.clock),
             };
             // Before the APIs start, so that a new webhook misses none of their changes. `run` retries and logs errors.
             let _retried = delivery.cursor().await;
@@ -99,6 +103,7 @@ impl Delivery {
             };
             if let Err(error) = ended {
                 self.warn(format_args!("cannot read the change feed, retrying: {error}"));
+                self.record.failed(&error);
                 sleep(&*self.parts.clock, REOPENED_AFTER).await;
             }
         }
@@ -124,9 +129,11 @@ impl Delivery {
     /// Returns when the event is accepted, or too old for another attempt. It never returns if the receiver is gone: the
     /// cursor stays before the event, for the next start.
     async fn deliver(&self, event: &UserEvent) {
-        let (Parts { clock, metrics, entropy, .. }, mut pause) = (&self.parts, BACKOFF.0);
+        let Parts { clock, metrics, entropy, .. } = &self.parts;
+        let mut backoff = BACKOFF;
         while let Err(failure) = self.receiver.post(event, &**clock).await {
             metrics.webhook_errors.inc();
+            self.record.failed(&failure.reason);
             if failure.is_gone {
                 let advice = "remove it from notifications.webhooks, or restart the peer to continue";
                 tracing::error!("webhook at {}: stopped, because it answered 410 Gone: {advice}", self.receiver.host());
@@ -140,12 +147,13 @@ impl Delivery {
                 ));
                 return metrics.webhooks_skipped.inc();
             }
-            pause = pause.max(failure.retry_after).min(BACKOFF.1);
+            backoff.raise_to(failure.retry_after);
+            let pause = backoff.next_pause();
             self.warn(format_args!("cannot deliver event {}, retrying in {pause:?}: {}", event.id, failure.reason));
             sleep(&**clock, (pause + pause / 4_000 * (entropy.next_u64() % 1_000) as u32).min(left)).await;
-            pause *= 2;
         }
         metrics.webhooks_delivered.inc();
+        self.record.succeeded();
     }
 
     /// Continues with the oldest event that the feed still has.

@@ -1,3 +1,4 @@
 //! Tests the interfaces as other crates use them.
 
 mod fuzz;
+mod workers;

@@ -1,7 +1,7 @@
 //! How the writer runs the replica: it writes the batch of each step, carries out the effects, and loads the replica
 //! again after a failure.
 
-use super::{RETRY_MAX, RETRY_MIN, Writer};
+use super::Writer;
 use crate::fetching::Want;
 use cluster_component::component::PinsetChange;
 use cluster_component::ports::{Clock, Entropy};
@@ -63,8 +63,8 @@ impl Writer {
 
     /// Notes that the store failed, and when to retry it.
     pub(super) fn note_failure(&mut self) {
-        (self.retry_at, self.is_stale) = (Some(self.now() + self.retry_wait), true);
-        self.retry_wait = (self.retry_wait * 2).min(RETRY_MAX);
+        self.retry_at = Some(self.now() + self.retries.next_pause());
+        self.is_stale = true;
     }
 
     /// After a failure of the store: loads the replica again, and requests all blocks again that it wants, since some
@@ -142,7 +142,7 @@ impl Writer {
             // A disk that is nearly full may take small writes and refuse large ones. So only pins reset the wait.
             Effect::Changed(mut changes) => {
                 self.unsynced_changes.append(&mut changes);
-                self.retry_wait = RETRY_MIN;
+                self.retries.reset();
             }
             Effect::Announce => self.announce_progress(true),
             Effect::AnnounceHeads => self.announce_heads(true),

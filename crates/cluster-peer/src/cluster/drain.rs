@@ -13,6 +13,7 @@ use crate::placement::Obstacles;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcCause, RpcErrorKind, Target};
+use cluster_component::worker::WorkerRecord;
 use cluster_core::pinset::handover::{Left, Pace};
 use cluster_types::drain::REASONS_MAX;
 use cluster_types::store::{StoreError, StoredValue, Table};
@@ -287,7 +288,7 @@ impl MainCluster {
     }
 
     /// Waits for orders to drain, and carries them out.
-    pub(super) async fn keep_draining(self: Arc<Self>) {
+    pub(super) async fn keep_draining(self: Arc<Self>, record: WorkerRecord) {
         let mut orders = self.own_drain.drain.subscribe();
         loop {
             let Ok(Some(drain)) = orders.wait_for(Option::is_some).await.map(|drain| *drain) else { return };
@@ -296,13 +297,14 @@ impl MainCluster {
             let is_drained = tokio::select! {
                 biased;
                 _ = orders.changed() => false,
-                () = self.hand_over(drain, None) => true,
+                () = self.hand_over(drain, None, Some(&record)) => true,
             };
             if is_drained {
                 if drain.removes
                     && let Err(error) = self.leave_for_good(drain).await
                 {
                     tracing::error!(%error, "this peer is drained, but could not leave the cluster yet");
+                    record.failed(&error);
                     continue;
                 }
                 let _next = orders.changed().await;
@@ -313,9 +315,11 @@ impl MainCluster {
 
     /// Returns when other peers hold everything that this one does; or, if there is a time limit, when that is over or
     /// nothing more can be handed over.
-    async fn hand_over(&self, drain: Drain, limit: Option<Duration>) {
+    async fn hand_over(&self, drain: Drain, limit: Option<Duration>, record: Option<&WorkerRecord>) {
         let begun = self.parts.clock.now().mono;
-        let (mut pace, mut common, mut settled) = (Pace::default(), CommonPins::new(self), None);
+        let mut pace = Pace::default();
+        let mut common = CommonPins::new(self);
+        let mut settled = None;
         loop {
             let now = self.parts.clock.now().mono;
             let is_last = settled.is_some_and(|since| now >= since + SETTLED_AFTER);
@@ -323,6 +327,7 @@ impl MainCluster {
             let measured = in_time(&*self.parts.clock, time_left, self.measure(&mut common, is_last)).await;
             match measured.unwrap_or_else(|| Err(super::late().into())) {
                 Ok(measured) => {
+                    record.inspect(|record| record.succeeded());
                     pace.measure(measured.left);
                     settled = if measured.is_nothing_left() { settled.or(Some(now)) } else { None };
                     let is_drained = is_last && settled.is_some();
@@ -334,6 +339,7 @@ impl MainCluster {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot determine the drain progress");
+                    record.inspect(|record| record.failed(&error));
                     if limit.is_some_and(|limit| self.parts.clock.now().mono >= begun + limit) {
                         return;
                     }
@@ -442,7 +448,7 @@ impl MainCluster {
         self.own_drain.is_leaving.store(true, Ordering::Relaxed);
         self.announce().await;
         tracing::info!(limit = %self.config.leave_timeout, "draining this peer before leaving the cluster");
-        self.hand_over(drain, Some(limit)).await;
+        self.hand_over(drain, Some(limit), None).await;
         let progress = self.own_drain.progress.lock().clone();
         if progress.pins_left > 0 {
             let waiting: Vec<String> = progress

@@ -44,19 +44,20 @@ impl Component for MainCluster {
             tasks.spawn_until_stopped("cluster-inform", Arc::clone(&self).keep_informing(Arc::clone(informer), beat));
         }
         tasks.spawn_until_stopped("cluster-expire", Arc::clone(&self).keep_expiring());
-        tasks.spawn_until_stopped("cluster-follow", Arc::clone(&self.followed).keep_following());
-        tasks.spawn_until_stopped("cluster-recover", Arc::clone(&self).keep_recovering());
-        tasks.spawn_until_stopped("cluster-repair", Arc::clone(&self.planner).keep_repairing());
-        tasks.spawn_until_stopped("cluster-watch", Arc::clone(&self).watch_members());
-        tasks.spawn_until_stopped("cluster-drain", Arc::clone(&self).keep_draining());
-        tasks.spawn_until_stopped("cluster-replace", Arc::clone(&self).keep_replacing());
+        self.followed.start(tasks);
+        self.start_recovery(tasks);
+        self.planner.start_repairs(tasks);
+        self.start_watching_members(tasks);
+        let record = tasks.workers().add("cluster-drain", &self.parts.clock);
+        tasks.spawn_until_stopped("cluster-drain", Arc::clone(&self).keep_draining(record));
+        self.start_replacements(tasks);
         tasks.spawn_until_stopped("cluster-newcomers", Arc::clone(&self).greet_newcomers());
         tasks.spawn_until_stopped("cluster-joined", Arc::clone(&self).settle_in());
         tasks.spawn_until_stopped("cluster-membership", Arc::clone(&self).watch_membership());
-        tasks.spawn_until_stopped("cluster-index", Arc::clone(&self).build_indexes());
+        self.start_index_build(tasks);
         self.feed.start(tasks);
         if self.feed.is_open() {
-            tasks.spawn_until_stopped("cluster-usage", Arc::clone(&self.sizes).keep_measuring());
+            self.sizes.start(tasks);
         }
         tasks.spawn_until_stopped("cluster-alerts", self.collect_alerts());
         Ok(())

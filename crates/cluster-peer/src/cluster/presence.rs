@@ -1,9 +1,13 @@
 //! Watches the other members: who is new, and who has left after it was asked to.
 
 use super::MainCluster;
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
 use cluster_component::component::Leadership;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
+use cluster_component::tasks::TaskScope;
+use cluster_component::worker::Worker;
 use cluster_types::PeerId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,17 +19,9 @@ const DRAINING_AFTER: Duration = Duration::from_secs(60);
 const WATCHED_EVERY: Duration = Duration::from_secs(2);
 
 impl MainCluster {
-    /// Stores new members, and finishes removals.
-    pub(super) async fn watch_members(self: Arc<Self>) {
-        loop {
-            sleep(&*self.parts.clock, WATCHED_EVERY).await;
-            if let Err(error) = self.roster.remember().await {
-                tracing::debug!(%error, "cannot store the members, retrying");
-            }
-            if let Err(error) = self.finish_removals().await {
-                tracing::warn!(%error, "a removal could not be finished yet");
-            }
-        }
+    pub(super) fn start_watching_members(self: &Arc<Self>, tasks: &TaskScope) {
+        let worker = Box::new(MemberWatch(Arc::clone(self)));
+        tasks.spawn_worker("cluster-members", &self.parts.clock, Backoff::fixed(WATCHED_EVERY), worker);
     }
 
     /// After a peer that was asked to leave has left: removes it here, too, since some members may trust only this
@@ -59,5 +55,28 @@ impl MainCluster {
 
     fn forget_removal(&self, peer: &PeerId) {
         self.removals.lock().remove(peer);
+    }
+}
+
+/// Stores new members, and finishes removals.
+struct MemberWatch(Arc<MainCluster>);
+
+#[async_trait]
+impl Worker for MemberWatch {
+    async fn wait(&mut self) {
+        sleep(&*self.0.parts.clock, WATCHED_EVERY).await;
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        let stored = self.0.roster.remember().await;
+        self.0.finish_removals().await.and(stored)
+    }
+
+    fn log(&self, error: &ClusterError) {
+        if self.0.removals.lock().is_empty() {
+            tracing::debug!(%error, "cannot store the members, retrying");
+        } else {
+            tracing::warn!(%error, "a removal could not be finished yet");
+        }
     }
 }

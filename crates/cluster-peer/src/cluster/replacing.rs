@@ -5,9 +5,13 @@
 use super::MainCluster;
 use crate::backoff::backoff_after;
 use crate::holders::{AskPeer, ask_by_rpc};
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
+use cluster_component::tasks::TaskScope;
+use cluster_component::worker::Worker;
 use cluster_core::pinset::handover::{Left, Pace};
 use cluster_core::pinset::leaving::may_leave;
 use cluster_types::drain::count_waiting;
@@ -20,6 +24,9 @@ use std::time::Duration;
 
 /// The wait between two rounds.
 const ASKED_EVERY: Duration = Duration::from_secs(2);
+
+/// The longest wait after rounds that failed.
+const RETRIED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The rest after a round, as a multiple of its duration.
 const REST: u32 = 4;
@@ -55,22 +62,9 @@ impl MainCluster {
         self.replaced_peers().get(peer).map(|(progress, _)| progress.clone())
     }
 
-    /// Carries out such removals.
-    pub(super) async fn keep_replacing(self: Arc<Self>) {
-        loop {
-            self.replaces.notified().await;
-            while !self.replaced_peers().is_empty() {
-                let begun = self.parts.clock.now().mono;
-                let peers: Vec<PeerId> = self.replaced_peers().keys().copied().collect();
-                for peer in peers {
-                    if let Err(error) = self.replace_or_remove(peer).await {
-                        tracing::warn!(%peer, %error, "a peer could not be removed yet");
-                    }
-                }
-                let took = self.parts.clock.now().mono.saturating_sub(begun);
-                sleep(&*self.parts.clock, ASKED_EVERY.max(backoff_after(took, REST))).await;
-            }
-        }
+    pub(super) fn start_replacements(self: &Arc<Self>, tasks: &TaskScope) {
+        let worker = Box::new(Replacements { cluster: Arc::clone(self), took: Duration::ZERO });
+        tasks.spawn_worker("cluster-replace", &self.parts.clock, Backoff::new(ASKED_EVERY, RETRIED_WITHIN), worker);
     }
 
     async fn replace_or_remove(&self, peer: PeerId) -> Result<(), ClusterError> {
@@ -138,5 +132,38 @@ impl MainCluster {
             }
         }
         Ok(())
+    }
+}
+
+/// Carries out such removals.
+struct Replacements {
+    cluster: Arc<MainCluster>,
+    /// The duration of the last round.
+    took: Duration,
+}
+
+#[async_trait]
+impl Worker for Replacements {
+    async fn wait(&mut self) {
+        if self.cluster.replaced_peers().is_empty() {
+            return self.cluster.replaces.notified().await;
+        }
+        sleep(&*self.cluster.parts.clock, ASKED_EVERY.max(backoff_after(self.took, REST))).await;
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        let clock = &self.cluster.parts.clock;
+        let begun = clock.now().mono;
+        let peers: Vec<PeerId> = self.cluster.replaced_peers().keys().copied().collect();
+        let mut outcome = Ok(());
+        for peer in peers {
+            outcome = outcome.and(self.cluster.replace_or_remove(peer).await);
+        }
+        self.took = clock.now().mono.saturating_sub(begun);
+        outcome
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "a peer could not be removed yet");
     }
 }

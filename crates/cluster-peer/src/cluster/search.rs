@@ -3,9 +3,12 @@
 
 use super::MainCluster;
 use crate::state::placed::Pinset;
+use async_trait::async_trait;
 use cluster_component::PageStream;
+use cluster_component::backoff::Backoff;
 use cluster_component::errors::{ClusterError, StateError};
-use cluster_component::ports::sleep;
+use cluster_component::tasks::TaskScope;
+use cluster_component::worker::Worker;
 use cluster_core::search::{Build, Count, Search};
 use cluster_types::Pin;
 use cluster_types::search::{IndexProgress, PinQuery};
@@ -72,13 +75,10 @@ impl MainCluster {
         }
     }
 
-    /// Indexes the pins that were written without the hook, or removes indexes that were switched off.
-    pub(super) async fn build_indexes(self: Arc<Self>) {
+    pub(super) fn start_index_build(self: &Arc<Self>, tasks: &TaskScope) {
         let Some(store) = self.state.store().filter(|_| self.feed.is_open()) else { return };
-        while let Err(error) = self.continue_build(&store).await {
-            tracing::warn!(%error, "cannot build the search indexes, retrying");
-            sleep(&*self.parts.clock, REPORTED_EVERY).await;
-        }
+        let worker = Box::new(IndexBuild { cluster: Arc::clone(self), store, is_done: false });
+        tasks.spawn_worker("cluster-index", &self.parts.clock, Backoff::fixed(REPORTED_EVERY), worker);
     }
 
     async fn continue_build(&self, store: &Arc<dyn Datastore>) -> Result<(), ClusterError> {
@@ -116,5 +116,31 @@ impl MainCluster {
     ) -> Result<T, ClusterError> {
         let (tasks, pins) = (self.tasks.get().ok_or(ClusterError::NotReady("this peer is starting"))?, pins.clone());
         Ok(tasks.run_blocking(move || work(&pins)).await.ok_or(ClusterError::Shutdown)??)
+    }
+}
+
+/// Indexes the pins that were written without the hook, or removes indexes that were switched off. That is needed once.
+struct IndexBuild {
+    cluster: Arc<MainCluster>,
+    store: Arc<dyn Datastore>,
+    is_done: bool,
+}
+
+#[async_trait]
+impl Worker for IndexBuild {
+    async fn wait(&mut self) {
+        if self.is_done {
+            std::future::pending().await
+        }
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        self.cluster.continue_build(&self.store).await?;
+        self.is_done = true;
+        Ok(())
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "cannot build the search indexes, retrying");
     }
 }

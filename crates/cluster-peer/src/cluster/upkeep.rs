@@ -5,11 +5,16 @@ use super::MainCluster;
 use super::beat::Beat;
 use super::members::is_reachable_by_others;
 use crate::placement::Notes;
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
 use cluster_component::component::Informer;
+use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
+use cluster_component::tasks::TaskScope;
+use cluster_component::worker::Worker;
 use cluster_types::{IpfsId, Metric, PeerId, PingNotes, PingValue, Timestamp};
-use futures::StreamExt;
+use futures::TryStreamExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -136,15 +141,28 @@ impl MainCluster {
         shortest
     }
 
-    pub(super) async fn keep_recovering(self: Arc<Self>) {
-        loop {
-            sleep(&*self.parts.clock, self.config.pin_recover_interval.get()).await;
-            let mut pages = self.parts.rpc.stream::<TrackerRpc::RecoverAll>(Target::Local, ());
-            while let Some(page) = pages.next().await {
-                if let Err(error) = page {
-                    tracing::warn!(%error, "cannot retry failed pins");
-                }
-            }
-        }
+    pub(super) fn start_recovery(self: &Arc<Self>, tasks: &TaskScope) {
+        let retries = Backoff::fixed(self.config.pin_recover_interval.get());
+        tasks.spawn_worker("cluster-recover", &self.parts.clock, retries, Box::new(Recovery(Arc::clone(self))));
+    }
+}
+
+/// Retries the failed pins of this peer at regular intervals.
+struct Recovery(Arc<MainCluster>);
+
+#[async_trait]
+impl Worker for Recovery {
+    async fn wait(&mut self) {
+        sleep(&*self.0.parts.clock, self.0.config.pin_recover_interval.get()).await;
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        let mut pages = self.0.parts.rpc.stream::<TrackerRpc::RecoverAll>(Target::Local, ());
+        while pages.try_next().await?.is_some() {}
+        Ok(())
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "cannot retry failed pins");
     }
 }

@@ -10,18 +10,22 @@ mod trash;
 use crate::cluster::{ClusterConfig, Parts};
 use crate::placement::Roster;
 use crate::usage::Ledger;
-use cluster_component::component::{Consensus, StateRead};
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
+use cluster_component::component::{Consensus, PinsetChange, StateRead};
 use cluster_component::errors::ClusterError;
 use cluster_component::errors::StateError;
 use cluster_component::ports::{Clock, Entropy, in_time, sleep};
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{TaskScope, blocking, lock_blocking};
+use cluster_component::worker::Worker;
 use cluster_core::feed::trash::Trash;
 use cluster_core::feed::{Entry, Log, outbox};
 use cluster_core::pinset::derived;
 use cluster_types::account::Size;
 use cluster_types::store::{Batch, Datastore, StoreError};
 use futures::StreamExt;
+use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,8 +107,10 @@ impl Feed {
 
     pub(crate) fn start(self: &Arc<Self>, tasks: &TaskScope) {
         if let Some(store) = self.state.store().filter(|_| self.is_open()) {
-            tasks.spawn_until_stopped("feed-pins", Arc::clone(self).keep_moving_events(store));
-            tasks.spawn_until_stopped("feed-members", Arc::clone(self).keep_reporting_members());
+            let retries = Backoff::fixed(RETRIED_AFTER);
+            let events = PinEvents { feed: Arc::clone(self), store, next: NextMove::After(Duration::ZERO) };
+            tasks.spawn_worker("feed-pins", &self.clock, retries, Box::new(events));
+            tasks.spawn_worker("feed-members", &self.clock, retries, Box::new(members::MemberEvents::new(self)));
             tasks.spawn_until_stopped("feed-copies", Arc::clone(self).keep_reporting_copies());
         }
     }
@@ -131,21 +137,6 @@ impl Feed {
         self.store.write(batch)?;
         self.log.send_replace(Some(log));
         Ok(())
-    }
-
-    async fn keep_moving_events(self: Arc<Self>, store: Arc<dyn Datastore>) {
-        let clock = &*self.clock;
-        loop {
-            let mut changes = self.consensus.changes().chain(futures::stream::pending());
-            let pause = blocking(|| self.move_events(&*store)).unwrap_or_else(|error| {
-                tracing::warn!(%error, "cannot write the change feed, retrying");
-                Some(RETRIED_AFTER)
-            });
-            match pause {
-                Some(pause) => sleep(clock, pause).await,
-                None => drop(in_time(clock, RETRIED_AFTER, changes.next()).await),
-            }
-        }
     }
 
     /// Returns when the trash and the usage include all changes that were acknowledged.
@@ -184,5 +175,44 @@ impl Feed {
         }
         *next_row = taken.next_row;
         Ok(Some(if taken.has_more { AT_ONCE } else { MOVED_EVERY }))
+    }
+}
+
+/// Moves the events of pins from the outbox to the log.
+struct PinEvents {
+    feed: Arc<Feed>,
+    /// The datastore of the outbox.
+    store: Arc<dyn Datastore>,
+    next: NextMove,
+}
+
+enum NextMove {
+    After(Duration),
+    AtChange(BoxStream<'static, PinsetChange>),
+}
+
+#[async_trait]
+impl Worker for PinEvents {
+    async fn wait(&mut self) {
+        let clock = &*self.feed.clock;
+        // The subscription ends with the wait, so that changes do not queue up for it.
+        match std::mem::replace(&mut self.next, NextMove::After(Duration::ZERO)) {
+            NextMove::After(pause) => sleep(clock, pause).await,
+            NextMove::AtChange(changes) => {
+                drop(in_time(clock, RETRIED_AFTER, changes.chain(stream::pending()).next()).await)
+            }
+        }
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        // It subscribes first, so that no change falls between the move and the wait.
+        let changes = self.feed.consensus.changes();
+        let pause = blocking(|| self.feed.move_events(&*self.store))?;
+        self.next = pause.map_or(NextMove::AtChange(changes), NextMove::After);
+        Ok(())
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "cannot write the change feed, retrying");
     }
 }

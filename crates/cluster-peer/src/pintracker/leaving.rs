@@ -7,9 +7,13 @@
 use super::shell::TrackerShell;
 use crate::backoff::backoff_after;
 use crate::holders::AskPeer;
-use cluster_component::errors::TrackerError;
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
+use cluster_component::errors::{ClusterError, TrackerError};
 use cluster_component::ports::{in_time, sleep};
+use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
+use cluster_component::worker::Worker;
 use cluster_core::pinset::leaving::{KEPT, Release, Report, StillNeeded, may_leave, release};
 use cluster_core::tracker::machine::{Aim, Event, read};
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
@@ -154,31 +158,9 @@ impl TrackerShell {
         row.error.clone()
     }
 
-    /// Asks the other peers about the CIDs that they must hold before this peer can unpin them, as long as there are
-    /// any.
-    pub(super) async fn keep_confirming(self: Arc<Self>) {
-        let mut wait = ROUND_MIN;
-        loop {
-            self.confirmations.needed.notified().await;
-            loop {
-                let begun = self.parts.clock.now().mono;
-                let round = self.ask_about_surplus().await.unwrap_or_else(|error| {
-                    tracing::warn!(%error, "cannot list the pins that were reallocated to other peers");
-                    Round { confirmed: 0, kept: 1 }
-                });
-                if round.kept == 0 {
-                    wait = ROUND_MIN;
-                    break;
-                }
-                let took = self.parts.clock.now().mono.saturating_sub(begun);
-                wait = if round.confirmed > 0 { ROUND_MIN } else { (wait * 5 / 4).min(ROUND_MAX) };
-                // Pins that come in the meantime are asked about at once, but a long round is not repeated all the
-                // time.
-                let rest = backoff_after(took, REST).mul_f64(round.kept as f64 / (round.kept + round.confirmed) as f64);
-                sleep(&*self.parts.clock, rest).await;
-                let _either = in_time(&*self.parts.clock, wait, self.confirmations.needed.notified()).await;
-            }
-        }
+    pub(super) fn start_confirmations(self: &Arc<Self>, tasks: &TaskScope) {
+        let worker = ConfirmationRounds { tracker: Arc::clone(self), rest: None, pause: ROUND_MIN };
+        tasks.spawn_worker("tracker-confirm", &self.parts.clock, Backoff::new(ROUND_MIN, ROUND_MAX), Box::new(worker));
     }
 
     /// Asks about every CID that waits to be unpinned here although others should hold it.
@@ -331,5 +313,40 @@ impl TrackerShell {
             })?;
         }
         failure.map_or(Ok(surplus), |error| Err(error.into()))
+    }
+}
+
+/// Asks the other peers about the CIDs that they must hold before this peer can unpin them, as long as there are any.
+struct ConfirmationRounds {
+    tracker: Arc<TrackerShell>,
+    /// The least time before the next round. `None`: no pin is kept.
+    rest: Option<Duration>,
+    /// The time after the rest, unless new pins come.
+    pause: Duration,
+}
+
+#[async_trait]
+impl Worker for ConfirmationRounds {
+    async fn wait(&mut self) {
+        let clock = &*self.tracker.parts.clock;
+        let needed = &self.tracker.confirmations.needed;
+        let Some(rest) = self.rest else { return needed.notified().await };
+        // Pins that come in the meantime are asked about at once, but a long round is not repeated all the time.
+        sleep(clock, rest).await;
+        let _either = in_time(clock, self.pause, needed.notified()).await;
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        let clock = &self.tracker.parts.clock;
+        let begun = clock.now().mono;
+        let Round { confirmed, kept } = self.tracker.ask_about_surplus().await?;
+        let took = clock.now().mono.saturating_sub(begun);
+        self.rest = (kept > 0).then(|| backoff_after(took, REST).mul_f64(kept as f64 / (kept + confirmed) as f64));
+        self.pause = if confirmed > 0 || kept == 0 { ROUND_MIN } else { (self.pause * 5 / 4).min(ROUND_MAX) };
+        Ok(())
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "cannot list the pins that were reallocated to other peers");
     }
 }

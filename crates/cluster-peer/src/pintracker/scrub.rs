@@ -2,11 +2,15 @@
 //! stored, so a pass continues after a restart, with the pin that it was reading.
 
 use super::shell::TrackerShell;
+use async_trait::async_trait;
 use cluster_component::PAGE_MAX;
+use cluster_component::backoff::Backoff;
 use cluster_component::component::Pace;
-use cluster_component::errors::TrackerError;
+use cluster_component::errors::{ClusterError, TrackerError};
 use cluster_component::ports::{Clock, sleep};
+use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
+use cluster_component::worker::Worker;
 use cluster_core::tracker::machine::{Aim, read};
 use cluster_core::tracker::scrub::{COPY_BYTES, Schedule};
 use cluster_types::store::{StoredValue, Table};
@@ -102,29 +106,13 @@ impl TrackerShell {
         progress
     }
 
-    /// Runs a pass whenever one is due.
-    pub(super) async fn keep_scrubbing(self: Arc<Self>) {
-        loop {
-            let wait = self.scrub_if_due().await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "the scrub cannot read the datastore: will retry");
-                RETRY_AFTER
-            });
-            sleep(&*self.parts.clock, wait.min(WAIT_MAX)).await;
-        }
-    }
-
-    /// Checks all copies out of turn, whenever the connector cannot name the pins of damaged blocks.
-    pub(super) async fn keep_tracing_damage(self: Arc<Self>) {
-        loop {
-            self.scrub.untraced.notified().await;
-            // What is found together needs only one pass.
-            sleep(&*self.parts.clock, RETRY_AFTER).await;
-            self.scrub.untraced.notified().now_or_never();
-            tracing::info!("the IPFS daemon has damaged blocks: checking all copies of this peer");
-            if let Err(error) = self.trace_damage().await {
-                tracing::warn!(%error, "the check of all copies cannot read the datastore: will retry");
-                self.scrub.untraced.notify_one();
-            }
+    /// Starts the scrub, unless it is switched off, and the passes out of turn.
+    pub(super) fn start_scrubs(self: &Arc<Self>, tasks: &TaskScope) {
+        let retries = Backoff::fixed(RETRY_AFTER);
+        tasks.spawn_worker("tracker-trace", &self.parts.clock, retries, Box::new(DamageSearch(Arc::clone(self))));
+        if !self.parts.scrub_interval.is_zero() {
+            let worker = RegularScrub { tracker: Arc::clone(self), pause: Duration::ZERO };
+            tasks.spawn_worker("tracker-scrub", &self.parts.clock, retries, Box::new(worker));
         }
     }
 
@@ -251,5 +239,49 @@ impl TrackerShell {
             Some(_) => false,
         };
         Ok(has_copy.then_some(pin))
+    }
+}
+
+/// Runs a pass whenever one is due.
+struct RegularScrub {
+    tracker: Arc<TrackerShell>,
+    pause: Duration,
+}
+
+#[async_trait]
+impl Worker for RegularScrub {
+    async fn wait(&mut self) {
+        sleep(&*self.tracker.parts.clock, self.pause.min(WAIT_MAX)).await;
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        self.pause = self.tracker.scrub_if_due().await?;
+        Ok(())
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "the scrub cannot read the datastore: will retry");
+    }
+}
+
+/// Checks all copies out of turn, whenever the connector cannot name the pins of damaged blocks.
+struct DamageSearch(Arc<TrackerShell>);
+
+#[async_trait]
+impl Worker for DamageSearch {
+    async fn wait(&mut self) {
+        self.0.scrub.untraced.notified().await;
+        // What is found together needs only one pass.
+        sleep(&*self.0.parts.clock, RETRY_AFTER).await;
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        self.0.scrub.untraced.notified().now_or_never();
+        tracing::info!("the IPFS daemon has damaged blocks: checking all copies of this peer");
+        Ok(self.0.trace_damage().await?)
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "the check of all copies cannot read the datastore: will retry");
     }
 }

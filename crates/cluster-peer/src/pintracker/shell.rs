@@ -534,14 +534,11 @@ impl TrackerShell {
         self.driven().machine.set_lacks_rows(lacks_rows);
         tasks.spawn_until_stopped("tracker-changes", Arc::clone(&self).follow_changes());
         tasks.spawn_until_stopped("tracker-tick", Arc::clone(&self).tick());
-        tasks.spawn_until_stopped("tracker-confirm", Arc::clone(&self).keep_confirming());
-        tasks.spawn_until_stopped("tracker-trace", Arc::clone(&self).keep_tracing_damage());
+        self.start_confirmations(tasks);
+        self.start_scrubs(tasks);
         tasks.spawn_until_stopped("tracker-doubt", Arc::clone(&self).compare_on_doubt());
         for _ in 0..CHECKS_AT_ONCE {
             tasks.spawn_until_stopped("tracker-check", Arc::clone(&self).keep_checking());
-        }
-        if !self.parts.scrub_interval.is_zero() {
-            tasks.spawn_until_stopped("tracker-scrub", Arc::clone(&self).keep_scrubbing());
         }
         tasks.spawn_until_stopped("tracker-compare", self.keep_comparing());
     }

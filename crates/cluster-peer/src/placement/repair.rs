@@ -6,11 +6,15 @@
 use super::pass::{Pass, keeps_failing};
 use super::survey::CALL_TIMEOUT;
 use super::{Planner, is_unplaced};
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
 use cluster_component::component::WantedPlacement;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcErrorKind, Target};
+use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
+use cluster_component::worker::Worker;
 use cluster_core::allocate::closest::is_closest;
 use cluster_core::allocate::facts::{Facts, Fate, Reach, needed};
 use cluster_core::allocate::plan::{Goal, is_crowded};
@@ -40,13 +44,14 @@ const PINGS_TO_CATCH_UP: u32 = 8;
 /// of the members.
 const ASKED_FOR_FAILURES: usize = 8;
 
-/// The state of the loop.
-struct Repairs<'a> {
-    planner: &'a Planner,
+/// The worker that makes the passes.
+struct Repairs {
+    planner: Arc<Planner>,
     /// What the last pass began with. A change starts another.
     seen: Seen,
     next_pass: Duration,
-    backoff: Duration,
+    /// The waits after passes that leave work.
+    backoff: Backoff,
     left_to_others: u32,
     /// When the peers were last asked for their failed pins, and how often that was done.
     asked_at: Duration,
@@ -74,29 +79,22 @@ struct Done {
 }
 
 impl Planner {
-    /// Runs for as long as it is polled.
-    pub(crate) async fn keep_repairing(self: Arc<Self>) {
+    /// Starts the repairs. A follower makes none.
+    pub(crate) fn start_repairs(self: &Arc<Self>, tasks: &TaskScope) {
         if self.config.follower_mode {
             return;
         }
-        let mut repairs = Repairs {
-            planner: &self,
+        let repairs = Repairs {
+            planner: Arc::clone(self),
             seen: Seen::default(),
             next_pass: Duration::ZERO,
-            backoff: LOOKED_EVERY,
+            backoff: Backoff::new(LOOKED_EVERY, self.config.state_sync_interval.get()),
             left_to_others: 0,
             asked_at: self.clock.now().mono,
             round: 0,
             majority: None,
         };
-        loop {
-            sleep(&*self.clock, LOOKED_EVERY).await;
-            if let Err(error) = repairs.look().await {
-                tracing::warn!(%error, "cannot reallocate pins, retrying");
-                repairs.back_off();
-                sleep(&*self.clock, repairs.backoff.min(DRAINED_EVERY)).await;
-            }
-        }
+        tasks.spawn_worker("cluster-repair", &self.clock, Backoff::new(LOOKED_EVERY, DRAINED_EVERY), Box::new(repairs));
     }
 
     /// Whether a member has the pinset of this peer. One that cannot say counts as having it.
@@ -110,20 +108,37 @@ impl Planner {
     }
 }
 
-impl Repairs<'_> {
+#[async_trait]
+impl Worker for Repairs {
+    async fn wait(&mut self) {
+        sleep(&*self.planner.clock, LOOKED_EVERY).await;
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        self.look().await
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "cannot reallocate pins, retrying");
+    }
+}
+
+impl Repairs {
     fn now(&self) -> Duration {
         self.planner.clock.now().mono
     }
 
     async fn look(&mut self) -> Result<(), ClusterError> {
-        let Planner { roster, config, .. } = self.planner;
+        let planner = Arc::clone(&self.planner);
+        let Planner { roster, config, .. } = &*planner;
         let present = roster.facts_of_present().await?;
         roster.note_times(&present);
         let seen = Seen { present, lost: roster.lost(), draining_pins: self.planner.allocated_to(&roster.draining())? };
         let is_new = (&seen.present, seen.lost) != (&self.seen.present, self.seen.lost);
         let has_unplaced = self.planner.has_unplaced.swap(false, Ordering::Relaxed);
         if is_new || has_unplaced || seen.draining_pins > self.seen.draining_pins {
-            (self.next_pass, self.backoff) = (Duration::ZERO, LOOKED_EVERY);
+            self.next_pass = Duration::ZERO;
+            self.backoff.reset();
         }
         self.seen = seen;
         if self.now() < self.next_pass || !self.may_move().await? {
@@ -134,11 +149,14 @@ impl Repairs<'_> {
             tracing::info!(moved = done.moved, stuck = done.stuck, "checked the pins that need other peers");
         }
         self.left_to_others = if done.of_others > 0 { self.left_to_others + 1 } else { 0 };
-        match done.stuck + done.of_others {
-            0 => (self.next_pass, self.backoff) = (self.now() + config.state_sync_interval.get(), LOOKED_EVERY),
+        let pause = if done.stuck + done.of_others == 0 {
+            self.backoff.reset();
+            config.state_sync_interval.get()
+        } else {
             // The peers that could take the pins may not have published their metrics yet.
-            _ => self.back_off(),
-        }
+            self.backoff.next_pause()
+        };
+        self.next_pass = self.now() + pause;
         if let Some(due) = self.next_failures() {
             self.next_pass = self.next_pass.min(due);
         }
@@ -151,20 +169,16 @@ impl Repairs<'_> {
     /// When the peers are asked for their failed pins. A draining peer waits for the new copies of its pins, so then
     /// they are asked often, and also without repinning.
     fn next_failures(&self) -> Option<Duration> {
-        let Planner { roster, config, .. } = self.planner;
+        let Planner { roster, config, .. } = &*self.planner;
         let usual = (!config.disable_repinning).then(|| config.state_sync_interval.get());
         let every = usual.into_iter().chain((!roster.draining().is_empty()).then_some(DRAINED_EVERY)).min()?;
         self.majority.map(|_| self.asked_at + every)
     }
 
-    fn back_off(&mut self) {
-        self.next_pass = self.now() + self.backoff;
-        self.backoff = (self.backoff * 2).min(self.planner.config.state_sync_interval.get());
-    }
-
     /// A peer that may lack changes of the others moves nothing, unless it can [repair alone](super::roster::Quorum).
     async fn may_move(&mut self) -> Result<bool, ClusterError> {
-        let (planner, now) = (self.planner, self.now());
+        let planner = &*self.planner;
+        let now = self.now();
         let quorum = planner.roster.quorum().await?;
         if let Some(problem) = quorum.problem() {
             if self.majority.take().is_some() {
@@ -183,8 +197,10 @@ impl Repairs<'_> {
     }
 
     async fn pass(&mut self) -> Result<Done, ClusterError> {
-        let (planner, mut done) = (self.planner, Done::default());
-        let (mut facts, repins) = (planner.roster.facts().await?, !planner.config.disable_repinning);
+        let planner = &*Arc::clone(&self.planner);
+        let repins = !planner.config.disable_repinning;
+        let mut facts = planner.roster.facts().await?;
+        let mut done = Done::default();
         let actors = self.actors(&facts).await?;
         if planner.state.placements()?.keys().any(|placement| needs_peers(&facts, placement, repins)) {
             facts = planner.probed(facts).await?;
@@ -229,7 +245,8 @@ impl Repairs<'_> {
         let mut pages = self.planner.placed(wanted);
         while let Some(page) = pages.next().await {
             let (pins, of_others): (Vec<Pin>, _) = page?.into_iter().partition(|pin| self.takes(&pin.cid, actors));
-            let (count, mut movable) = (pins.len(), Vec::new());
+            let count = pins.len();
+            let mut movable = Vec::new();
             done.of_others += of_others.len();
             // The peers are asked only about pins that can move.
             for pin in pins {
@@ -242,7 +259,8 @@ impl Repairs<'_> {
                 Some(_) => self.planner.log_with_majority(moves).await?,
                 None => self.planner.log_all(moves).await?,
             };
-            (done.moved, done.stuck) = (done.moved + moved, done.stuck + count - moved);
+            done.moved += moved;
+            done.stuck += count - moved;
         }
         Ok(())
     }
@@ -255,13 +273,15 @@ impl Repairs<'_> {
         actors: &Option<BTreeSet<PeerId>>,
         done: &mut Done,
     ) -> Result<(), ClusterError> {
-        let (facts, takers) = (pass.choice.facts.clone(), self.planner.takers(&pass.choice));
+        let facts = pass.choice.facts.clone();
+        let takers = self.planner.takers(&pass.choice);
         let mut returned = self.planner.roster.returned(&facts);
         let count = returned.len();
         returned.retain(|peer| takers.contains(peer));
         // Their metrics can be on their way.
         done.stuck += count - returned.len();
-        let (order, left) = (returned.clone(), done.stuck + done.of_others);
+        let order = returned.clone();
+        let left = done.stuck + done.of_others;
         let wanted = move |placement: &Placement| is_crowded(&facts, &placement.peers, &order);
         if !returned.is_empty() && self.planner.state.placements()?.keys().any(&wanted) {
             self.move_placed(pass, actors, Arc::new(wanted), Goal::Spread, done).await?;
@@ -279,8 +299,8 @@ impl Repairs<'_> {
         actors: &Option<BTreeSet<PeerId>>,
         done: &mut Done,
     ) -> Result<(), ClusterError> {
-        let planner = self.planner;
         self.asked_at = self.now();
+        let planner = &*self.planner;
         self.round += 1;
         // Most failed pins have no provider, so no peer can move them. This peer therefore does not track whether the
         // responsible peer acts: every few rounds, it handles all failed pins itself.

@@ -2,11 +2,15 @@
 
 use super::Ledger;
 use crate::cluster::Parts;
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
 use cluster_component::component::{Consensus, IpfsConnector, StateRead};
 use cluster_component::errors::{ClusterError, ConnectorError, StateError};
 use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Accounts, PinTracker, Rpc, Target};
+use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
+use cluster_component::worker::Worker;
 use cluster_core::feed::{keys::UNSIZED, usage};
 use cluster_types::account::{HAS_USERS, NO_USERS_FOR, Size};
 use cluster_types::{Cid, PeerId, Pin, PinProgress, TrackerStatus};
@@ -21,8 +25,11 @@ const ASKED_AT_ONCE: usize = 500;
 /// The timeout for an answer, which needs only the datastore.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
-/// The pause between two passes. It doubles while nothing is new.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
+/// The shortest pause between two passes.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+
+/// The pauses while nothing is new, or passes fail.
+const PAUSES: Backoff = Backoff::new(PAUSE_MIN, Duration::from_secs(5));
 
 pub(crate) struct Sizes {
     pub(super) ledger: Arc<Ledger>,
@@ -58,19 +65,9 @@ impl Sizes {
         Ok(has_users)
     }
 
-    pub(crate) async fn keep_measuring(self: Arc<Self>) {
-        let (clock, mut pause) = (&*self.clock, PAUSE.0);
-        loop {
-            let begun = clock.now().mono;
-            let is_done = self.pass().await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "cannot count the usage of users, retrying");
-                false
-            });
-            // Content that nobody has is asked for again and again. That must not take all the time.
-            sleep(clock, PAUSE.0.max(clock.now().mono.saturating_sub(begun))).await;
-            let is_new = in_time(clock, (!is_done).then_some(pause), self.ledger.has_work.notified()).await.is_some();
-            pause = if is_new { PAUSE.0 } else { PAUSE.1.min(pause * 2) };
-        }
+    pub(crate) fn start(self: &Arc<Self>, tasks: &TaskScope) {
+        let worker = Box::new(Measurement { sizes: Arc::clone(self), pauses: PAUSES, last_pass: None });
+        tasks.spawn_worker("cluster-usage", &self.clock, PAUSES, worker);
     }
 
     /// Returns whether no size was missing.
@@ -136,5 +133,38 @@ impl Sizes {
         }
         let read = self.connector.verify(pin, None).await?;
         Ok(read.map(|read| Size { is_complete: read.is_whole(), bytes: read.bytes }).unwrap_or_default())
+    }
+}
+
+/// Repeats the passes while sizes are missing.
+struct Measurement {
+    sizes: Arc<Sizes>,
+    pauses: Backoff,
+    /// How long the last pass took, and whether it found all sizes.
+    last_pass: Option<(Duration, bool)>,
+}
+
+#[async_trait]
+impl Worker for Measurement {
+    async fn wait(&mut self) {
+        let Some((took, is_done)) = self.last_pass else { return };
+        let clock = &*self.sizes.clock;
+        // Content that nobody has is asked for again and again. That must not take all the time.
+        sleep(clock, PAUSE_MIN.max(took)).await;
+        let pause = (!is_done).then(|| self.pauses.next_pause());
+        if in_time(clock, pause, self.sizes.ledger.has_work.notified()).await.is_some() {
+            self.pauses.reset();
+        }
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        let begun = self.sizes.clock.now().mono;
+        let is_done = self.sizes.pass().await?;
+        self.last_pass = Some((self.sizes.clock.now().mono.saturating_sub(begun), is_done));
+        Ok(())
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "cannot count the usage of users, retrying");
     }
 }
