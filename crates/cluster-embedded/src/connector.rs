@@ -19,7 +19,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::component::{
-    BlockLease, Blocks, Component, Damage, IpfsConnector, Pace, ProgressSink, StateRead, Verified,
+    BlockLease, Blocks, Component, Damage, GcRootsPort, IpfsConnector, Pace, ProgressSink, StateRead, Verified,
 };
 use cluster_component::content::{Content, rooted};
 use cluster_component::errors::{ConnectorError, StartError};
@@ -85,8 +85,10 @@ impl Parts {
 pub struct Wanted {
     /// The pinset.
     pub pinset: Arc<dyn StateRead>,
-    /// Knows the ID of the peer, and what else a garbage collection must keep.
+    /// Knows the ID of the peer, and its members.
     pub rpc: Rpc,
+    /// What else a garbage collection must keep. `None`: nothing.
+    pub gc_roots: Option<GcRootsPort>,
 }
 
 /// The connector: the node as a component of the peer.
@@ -201,7 +203,8 @@ impl Embedded {
     /// The roots that the cluster needs, and that are stored here without a pin.
     async fn spared(&self) -> Result<Vec<Cid>, ConnectorError> {
         let mut roots = Vec::new();
-        let Some(mut pages) = self.node.own.wanted.as_ref().and_then(|wanted| wanted.rpc.spared()) else {
+        let Some(mut pages) = self.node.own.wanted.as_ref().and_then(|wanted| Some(wanted.gc_roots.as_ref()?.roots()))
+        else {
             return Ok(roots);
         };
         while let Some(page) = pages.try_next().await? {

@@ -56,7 +56,11 @@ impl Embedded {
             self.node.blocking(move |_| work(&path).map_err(|error| failed(&path, error)))
         };
         let Some(lost_at) = on_file(read).await? else { return Ok(()) };
-        if !wanted.rpc.has_pinset_from(lost_at).await? {
+        let is_back = match &wanted.gc_roots {
+            Some(gc_roots) => gc_roots.has_pinset_from(lost_at).await?,
+            None => false,
+        };
+        if !is_back {
             return Err(ConnectorError::Forbidden(format!(
                 "nothing was collected, because this peer has lost its datastore, and its pinset is not back yet: start the \
                  other members, or restore the pinset. If the pinset is complete, delete {}",

@@ -1,6 +1,6 @@
 //! Chooses the implementation of each component: the one whose section the configuration contains.
 
-use cluster_component::component::{IpfsConnector, PinAllocator, State};
+use cluster_component::component::{GcRootsPort, IpfsConnector, PinAllocator, State};
 use cluster_component::config::{ComponentConfig, ConfigError, Document, Environment, Section};
 use cluster_component::content::Content;
 use cluster_component::errors::{StartError, StateError};
@@ -73,12 +73,13 @@ impl ConnectorChoice {
     pub(crate) fn build(
         &self,
         rpc: Rpc,
+        gc_roots: GcRootsPort,
         metrics: Arc<Metrics>,
         embedded: cluster_embedded::Parts,
     ) -> Result<BuiltConnector, StartError> {
         match self.clone() {
             Self::IpfsHttp(config) => {
-                let parts = cluster_ipfs::Parts { rpc, clock: embedded.clock, metrics };
+                let parts = cluster_ipfs::Parts { rpc, gc_roots: Some(gc_roots), clock: embedded.clock, metrics };
                 let connector = Arc::new(IpfsHttp::new(config, parts)?);
                 Ok(BuiltConnector { connector, gateway: None, content: None, blocks: None })
             }

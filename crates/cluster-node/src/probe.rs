@@ -29,7 +29,7 @@ pub fn kubo_answers() -> std::io::Result<bool> {
 /// The reason why it does not answer.
 pub async fn daemon(config: IpfsHttpConfig) -> Result<(), String> {
     let (rpc, clock) = (Rpc::new(PeerId::random()), Arc::new(SystemClock::new()));
-    let parts = cluster_ipfs::Parts { rpc, clock, metrics: Arc::default() };
+    let parts = cluster_ipfs::Parts { rpc, gc_roots: None, clock, metrics: Arc::default() };
     let connector = IpfsHttp::new(config, parts).map_err(|e| e.to_string())?;
     connector.id().await.map(drop).map_err(|e| e.to_string())
 }

@@ -15,11 +15,13 @@ use crate::state::keep_only_statuses_of;
 use crate::unblocking::UnblockingStore;
 use cluster_api::restapi;
 use cluster_backup::BackupComponent;
-use cluster_component::component::{Cluster, Component, Consensus, IpfsConnector, PeerMonitor, PinTracker, StateRead};
+use cluster_component::component::{
+    Component, Consensus, GcRootsPort, IpfsConnector, PeerMonitor, PinTracker, StateRead,
+};
 use cluster_component::errors::StartError;
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{BlockExchange, Clock, Network, PubSub, Wire};
-use cluster_component::rpc::{Cluster as ClusterRpc, Components, PROTOCOL as RPC_PROTOCOL, Rpc};
+use cluster_component::rpc::{Cluster as ClusterRpc, PROTOCOL as RPC_PROTOCOL, Rpc};
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
 use cluster_core::pinset::share::Reach;
@@ -32,8 +34,9 @@ use cluster_otlp::{Origin, Traces};
 use cluster_peer::add::BlockAdder;
 use cluster_peer::cluster::MainCluster;
 use cluster_peer::monitor::pubsubmon::{self, PubsubMonitor};
-use cluster_peer::pintracker::{self, TrackerComponent};
+use cluster_peer::pintracker::{self, Holders, TrackerComponent};
 use cluster_peer::state::replicastate::ReplicaState;
+use cluster_peer::usage::{self, Sizes};
 use cluster_raft::{RaftConfig, RaftConsensus, RpcCourier};
 use cluster_types::store::{Datastore, Table};
 use cluster_types::{IpfsId, Multiaddr, PeerId};
@@ -135,26 +138,29 @@ pub(crate) async fn build(
 ) -> Result<Wired, StartError> {
     let monitor = Arc::new(monitor(configuration, base));
     let consensus = consensus(configuration, base, folder, Arc::clone(&monitor) as Arc<dyn PeerMonitor>)?;
-    let BuiltConnector { connector, gateway, content, blocks } = connector(configuration, folder, base, &consensus)?;
+    let gc_roots = GcRootsPort::default();
+    let BuiltConnector { connector, gateway, content, blocks } =
+        connector(configuration, folder, base, &consensus, &gc_roots)?;
     let metrics = Arc::clone(&base.metrics);
     let connector: Arc<dyn IpfsConnector> = Arc::new(Metered { inner: connector, metrics });
-    let used = Used { consensus, connector, monitor };
+    let sizes = Arc::new(Sizes::new(usage::Parts {
+        rpc: base.rpc.clone(),
+        consensus: Arc::clone(&consensus),
+        connector: Arc::clone(&connector),
+        store: Arc::clone(&base.store),
+        clock: Arc::clone(&base.clock),
+    }));
+    let used = Used { consensus, connector, monitor, sizes };
     let tracker = Arc::new(tracker(configuration, base, &used));
-    let cluster = Arc::new(main_component(configuration, base, &used));
-    let Used { consensus, connector, monitor } = used;
+    let cluster = Arc::new(main_component(configuration, base, &used, Arc::clone(&tracker) as _));
+    gc_roots.bind(&(Arc::clone(&cluster) as _));
+    let Used { consensus, connector, monitor, .. } = used;
     // Reads must work on a full disk, so the peer starts in any case.
     if let Err(error) = cluster.open_feed(&SystemEntropy::new()) {
         tracing::error!(%error, "the change feed and the search indexes are off until the next start");
     }
     let backups = backups(configuration, folder, base);
-    base.rpc.bind(Components {
-        cluster: Arc::clone(&cluster) as Arc<dyn Cluster>,
-        consensus: Arc::clone(&consensus),
-        tracker: Arc::clone(&tracker) as Arc<dyn PinTracker>,
-        connector: Arc::clone(&connector),
-        monitor: Arc::clone(&monitor) as Arc<dyn PeerMonitor>,
-        backups: backups.clone().map(|backups| backups as _),
-    });
+    base.rpc.bind(cluster.components(backups.clone().map(|backups| backups as _)));
     // Other members can fetch these blocks from this peer: those of the pinset, and those of an embedded node.
     base.exchange.add(Arc::new(ReplicaBlocks(Arc::clone(&base.store))));
     blocks.into_iter().for_each(|blocks| base.exchange.add(blocks));
@@ -185,6 +191,7 @@ struct Used {
     consensus: Arc<dyn Consensus>,
     connector: Arc<dyn IpfsConnector>,
     monitor: Arc<PubsubMonitor>,
+    sizes: Arc<Sizes>,
 }
 
 /// Serves the RPC calls of other peers.
@@ -313,6 +320,7 @@ fn connector(
     folder: &Folder,
     base: &Base,
     consensus: &Arc<dyn Consensus>,
+    gc_roots: &GcRootsPort,
 ) -> Result<BuiltConnector, StartError> {
     let embedded = cluster_embedded::Parts {
         folder: folder.embedded(),
@@ -323,10 +331,14 @@ fn connector(
         exchange: Some(Arc::clone(&base.exchange) as Arc<dyn BlockExchange>),
         // A limited peer can abandon a pin that is only partly fetched, and garbage collection must then remove its
         // blocks. Nobody adds content at such a peer.
-        wanted: limited(configuration).is_none().then(|| Wanted { pinset: consensus.state(), rpc: base.rpc.clone() }),
+        wanted: limited(configuration).is_none().then(|| Wanted {
+            pinset: consensus.state(),
+            rpc: base.rpc.clone(),
+            gc_roots: Some(gc_roots.clone()),
+        }),
         metrics: Arc::clone(&base.metrics),
     };
-    configuration.connector.build(base.rpc.clone(), Arc::clone(&base.metrics), embedded)
+    configuration.connector.build(base.rpc.clone(), gc_roots.clone(), Arc::clone(&base.metrics), embedded)
 }
 
 /// Set if this peer pins only what fits into its embedded node. This is so for followers, because nobody relies on
@@ -341,9 +353,18 @@ fn limited(configuration: &Configuration) -> Option<Reach> {
 fn tracker(
     configuration: &Configuration,
     base: &Base,
-    Used { consensus, connector, monitor }: &Used,
+    Used { consensus, connector, monitor, sizes }: &Used,
 ) -> TrackerComponent {
-    let (name, me, monitor) = (configuration.cluster.peername.clone(), base.me, Arc::clone(monitor));
+    let holders = Holders {
+        rpc: base.rpc.clone(),
+        clock: Arc::clone(&base.clock),
+        state: consensus.state(),
+        monitor: Arc::clone(monitor) as _,
+        connector: Arc::clone(connector),
+    };
+    let name = configuration.cluster.peername.clone();
+    let me = base.me;
+    let monitor = Arc::clone(monitor);
     let whoami = move || {
         let ping = monitor.latest_ping(&me);
         (name.clone(), IpfsId { id: ping.ipfs_id, addresses: ping.ipfs_addresses })
@@ -354,8 +375,8 @@ fn tracker(
         store: Arc::clone(&base.store),
         consensus: Arc::clone(consensus),
         connector: Arc::clone(connector),
-        rpc: Some(base.rpc.clone()),
-        others: pintracker::ask_by_rpc(base.rpc.clone(), Arc::clone(&base.clock)),
+        quota: Some(Arc::clone(sizes) as _),
+        others: holders.confirm(),
         statuses: pintracker::ask_status_by_rpc(base.rpc.clone(), Arc::clone(&base.clock)),
         scrub_interval: configuration.cluster.scrub_interval.get(),
         metrics: Arc::clone(&base.metrics),
@@ -370,13 +391,16 @@ fn tracker(
 fn main_component(
     configuration: &Configuration,
     base: &Base,
-    Used { consensus, connector, monitor }: &Used,
+    Used { consensus, connector, monitor, sizes }: &Used,
+    tracker: Arc<dyn PinTracker>,
 ) -> MainCluster {
     let parts = cluster_peer::cluster::Parts {
         rpc: base.rpc.clone(),
         consensus: Arc::clone(consensus),
         connector: Arc::clone(connector),
         monitor: Arc::clone(monitor) as Arc<dyn PeerMonitor>,
+        tracker,
+        sizes: Arc::clone(sizes),
         allocator: configuration.allocator.build(),
         informers: configuration.informers.build(&base.rpc, &base.clock),
         clock: Arc::clone(&base.clock),

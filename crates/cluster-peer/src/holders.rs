@@ -1,8 +1,9 @@
 //! Asks other peers what they hold. A peer drops its own copy of a pin only when enough others have read and hashed
 //! theirs.
 
+use cluster_component::component::{IpfsConnector, PeerMonitor, StateRead};
 use cluster_component::ports::{Clock, in_time};
-use cluster_component::rpc::{Components, PinTracker as TrackerRpc, Rpc, RpcErrorKind, Target};
+use cluster_component::rpc::{PinTracker as TrackerRpc, Rpc, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::leaving::Report;
 use cluster_types::integrity::ConfirmRequest;
@@ -28,38 +29,53 @@ const QUESTION_BYTES_MAX: usize = 3_500;
 /// The bytes that a CID needs in a request in addition to its text: its length, and the version of its pin.
 const CID_HEAD_BYTES: usize = 8;
 
-/// Asks the other peers to confirm their copies: [`Report::Holds`] means that the peer has read and hashed its copy for
-/// this question, and that its daemon is neither this peer's nor that of another holder that counts. Peers of the
-/// reference and of earlier versions cannot check, and are taken at their word. A repeated question causes no further
-/// reading until the pin changes.
-#[must_use]
-pub fn ask_by_rpc(rpc: Rpc, clock: Arc<dyn Clock>) -> AskPeer {
-    ask_on_occasion(rpc, clock, 0)
+/// What this peer needs to ask others for their copies.
+#[derive(Clone)]
+#[allow(missing_debug_implementations)] // Its fields are trait objects that need not implement `Debug`.
+pub struct Holders {
+    /// Calls the other peers.
+    pub rpc: Rpc,
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+    /// The pinset.
+    pub state: Arc<dyn StateRead>,
+    /// Knows which daemon each peer uses.
+    pub monitor: Arc<dyn PeerMonitor>,
+    /// The daemon of this peer.
+    pub connector: Arc<dyn IpfsConnector>,
 }
 
-/// As [`ask_by_rpc`], but checks that were made for another occasion do not count.
-#[must_use]
-pub(crate) fn ask_on_occasion(rpc: Rpc, clock: Arc<dyn Clock>, occasion: u64) -> AskPeer {
-    Arc::new(move |peer, cids| {
-        let (rpc, clock) = (rpc.clone(), Arc::clone(&clock));
-        async move {
-            let (mut reports, mut daemon) = (Vec::with_capacity(cids.len()), None);
-            for cids in questions(cids.clone()) {
-                let versions = blocking(|| cids.iter().map(|cid| version_of(&rpc, cid)).collect());
-                let (answers, named) =
-                    confirm(&rpc, &*clock, peer, ConfirmRequest { by: rpc.me(), occasion, cids, versions }).await;
-                reports.extend(answers);
-                daemon = named.or(daemon);
-            }
-            match rpc.local() {
-                Ok(_) if reports.is_empty() => {}
-                Ok(local) => count_daemons_once(&local, &*clock, (rpc.me(), peer), daemon, &cids, &mut reports).await,
-                Err(_) => reports.fill(Report::Silent),
-            }
-            reports
+impl Holders {
+    /// Asks the other peers to confirm their copies: [`Report::Holds`] means that the peer has read and hashed its copy
+    /// for this question, and that its daemon is neither this peer's nor that of another holder that counts. Peers of the
+    /// reference and of earlier versions cannot check, and are taken at their word. A repeated question causes no
+    /// further reading until the pin changes.
+    #[must_use]
+    pub fn confirm(&self) -> AskPeer {
+        self.confirm_for(0)
+    }
+
+    /// As [`confirm`](Self::confirm), but checks that were made for another occasion do not count.
+    pub(crate) fn confirm_for(&self, occasion: u64) -> AskPeer {
+        let this = self.clone();
+        Arc::new(move |peer, cids| this.clone().confirm_at(peer, cids, occasion).boxed())
+    }
+
+    async fn confirm_at(self, peer: PeerId, cids: Vec<Cid>, occasion: u64) -> Vec<Report> {
+        let mut reports = Vec::with_capacity(cids.len());
+        let mut daemon = None;
+        for cids in questions(cids.clone()) {
+            let versions = blocking(|| cids.iter().map(|cid| version_of(&*self.state, cid)).collect());
+            let request = ConfirmRequest { by: self.rpc.me(), occasion, cids, versions };
+            let (answers, named) = confirm(&self.rpc, &*self.clock, peer, request).await;
+            reports.extend(answers);
+            daemon = named.or(daemon);
         }
-        .boxed()
-    })
+        if !reports.is_empty() {
+            count_daemons_once(&self, peer, daemon, &cids, &mut reports).await;
+        }
+        reports
+    }
 }
 
 /// Asks the other peers only for the status of their copies. No bytes are read, so no copy can be given up for these
@@ -80,8 +96,8 @@ pub fn ask_status_by_rpc(rpc: Rpc, clock: Arc<dyn Clock>) -> AskPeer {
 }
 
 /// A number that changes when this peer learns that a pin was moved or made again.
-fn version_of(rpc: &Rpc, cid: &Cid) -> u32 {
-    let pin = rpc.local().ok().and_then(|local| local.consensus.state().get(cid).ok()?);
+fn version_of(state: &dyn StateRead, cid: &Cid) -> u32 {
+    let pin = state.get(cid).ok().flatten();
     let mut hasher = DefaultHasher::new();
     pin.map(|pin| (pin.timestamp.unix_nanos(), pin.allocations)).hash(&mut hasher);
     hasher.finish() as u32
@@ -104,17 +120,17 @@ async fn confirm(rpc: &Rpc, clock: &dyn Clock, peer: PeerId, request: ConfirmReq
 
 /// Changes the reports of a peer whose daemon is also that of this peer, or of another holder.
 async fn count_daemons_once(
-    local: &Components,
-    clock: &dyn Clock,
-    (me, peer): (PeerId, PeerId),
+    Holders { rpc, clock, state, monitor, connector }: &Holders,
+    peer: PeerId,
     named: Option<PeerId>,
     cids: &[Cid],
     reports: &mut [Report],
 ) {
-    let daemon_of = |peer: &PeerId| local.monitor.latest_ping(peer).ipfs_id;
+    let me = rpc.me();
+    let daemon_of = |peer: &PeerId| monitor.latest_ping(peer).ipfs_id;
     let Some(daemon) = named.or_else(|| daemon_of(&peer)) else { return };
     if peer != me {
-        let own = in_time(clock, DAEMON_MAX, local.connector.id()).await.and_then(|id| id.ok()?.id);
+        let own = in_time(&**clock, DAEMON_MAX, connector.id()).await.and_then(|id| id.ok()?.id);
         if own.or_else(|| daemon_of(&me)) == Some(daemon) {
             for report in reports {
                 *report = Report::SharesDaemon { is_pinned: *report == Report::Holds };
@@ -124,10 +140,9 @@ async fn count_daemons_once(
     }
     // Of the holders with one daemon, the one with the lowest ID counts.
     let is_twin = |other: &PeerId| *other < peer && *other != me && daemon_of(other) == Some(daemon);
-    if !local.monitor.senders("ping").iter().any(is_twin) {
+    if !monitor.senders("ping").iter().any(is_twin) {
         return;
     }
-    let state = local.consensus.state();
     for (cid, report) in cids.iter().zip(reports).filter(|(_, report)| **report == Report::Holds) {
         let pin = state.get(cid).ok().flatten().filter(|pin| pin.options.replication_factor_min > 1);
         if let Some(twin) = pin.and_then(|pin| pin.allocations.into_iter().find(is_twin)) {

@@ -9,7 +9,7 @@
 //!
 //! The main component starts five workers, each with only the handles that it needs: `placement` (moves copies),
 //! `health` (reports what is wrong), `follow` (pins that follow a name), `feed` (events and trash) and
-//! `usage` (quotas). They reach the main
+//! [`usage`] (quotas). They reach the main
 //! component by RPC, as the APIs do.
 
 pub mod add;
@@ -26,4 +26,4 @@ mod pinlog;
 pub mod pintracker;
 mod placement;
 pub mod state;
-mod usage;
+pub mod usage;

@@ -1,22 +1,14 @@
-//! What the main component does for users: it keeps their records, their usage and the trash, and shows each tenant a
-//! pinset of their own.
+//! What the main component does for users: it keeps their records, shows each tenant a pinset of their own, and holds
+//! pins to their quotas.
 
-use super::ProgressSink;
-use crate::PageStream;
+use super::{Pins, ProgressSink};
 use crate::errors::{ClusterError, ConnectorError};
 use async_trait::async_trait;
 use cluster_types::account::{Fact, RecordEdits, Records, Size};
-use cluster_types::event::{FeedRequest, UserEvent};
-use cluster_types::pin_change::PinChange;
-use cluster_types::search::PinQuery;
-use cluster_types::trash::{Removed, Restored, TrashQuery};
-use cluster_types::user::Usage;
-use cluster_types::{
-    Cid, Explanation, GlobalPinInfo, Multiaddr, Owner, Pin, PinInfo, Purpose, Requests, TrackerStatus,
-};
+use cluster_types::{Cid, Multiaddr, Owner, Pin};
 use std::sync::Arc;
 
-/// Users, usage and trash. Errors are as [`ClusterError`] says.
+/// The records of users. Errors are as [`ClusterError`] says.
 #[async_trait]
 pub trait Accounts: Send + Sync + 'static {
     /// The records whose keys begin with `prefix`.
@@ -37,58 +29,16 @@ pub trait Accounts: Send + Sync + 'static {
     /// What this peer knows of the sizes of CIDs that count for users.
     async fn sizes(&self, cids: Vec<Cid>) -> Result<Vec<Size>, ClusterError>;
 
-    /// Has the daemon pin, and stops at the quotas of the pin's tenants. The tracker calls it.
-    async fn fetch(&self, pin: &Pin, progress: ProgressSink) -> Result<(), ConnectorError>;
-
-    /// The usage of all users.
-    async fn usage(&self) -> Result<Vec<Usage>, ClusterError>;
-
-    /// The entries of the trash that can be restored.
-    fn trash(self: Arc<Self>, query: TrashQuery) -> PageStream<Removed, ClusterError>;
-
-    /// Restores an entry of the trash. A dry run only looks for the content.
-    async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError>;
-
     /// The pinset as this owner sees it.
-    fn tenant(self: Arc<Self>, owner: Owner) -> Arc<dyn Tenant>;
+    fn tenant(self: Arc<Self>, owner: Owner) -> Arc<dyn Pins>;
 }
 
-/// A pinset that consists of the requests of one owner. A CID that only others have is not pinned. The methods are
-/// those of [`Cluster`](super::Cluster) and [`Accounts`], within the owner's quota.
+/// The quotas of tenants, as a tracker needs them.
 #[async_trait]
-#[allow(missing_docs)] // See there.
-pub trait Tenant: Send + Sync + 'static {
-    async fn pin(&self, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError>;
-    async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError>;
-    async fn unpin(&self, cid: Cid) -> Result<Pin, ClusterError>;
-    async fn pin_get(&self, cid: Cid) -> Result<Pin, ClusterError>;
-    async fn requests(&self, cid: Cid) -> Result<Requests, ClusterError>;
-    fn search(&self, query: PinQuery) -> PageStream<Pin, ClusterError>;
-    async fn count(&self, query: PinQuery) -> Result<u64, ClusterError>;
-    async fn status(&self, cid: Cid) -> Result<GlobalPinInfo, ClusterError>;
-    async fn status_local(&self, cid: Cid) -> Result<PinInfo, ClusterError>;
-    fn status_all(&self, filter: TrackerStatus) -> PageStream<GlobalPinInfo, ClusterError>;
-    fn status_all_local(&self, filter: TrackerStatus) -> PageStream<PinInfo, ClusterError>;
-    async fn explain(&self, cid: Cid) -> Result<Explanation, ClusterError>;
-    async fn recover(&self, cid: Cid) -> Result<GlobalPinInfo, ClusterError>;
-    fn changes(&self, request: FeedRequest) -> PageStream<UserEvent, ClusterError>;
-    async fn usage(&self) -> Result<Vec<Usage>, ClusterError>;
-    fn trash(&self, query: TrashQuery) -> PageStream<Removed, ClusterError>;
-    async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError>;
-
-    /// Begins an upload, unless the quota is used up.
-    async fn upload(&self) -> Result<Arc<dyn Upload>, ClusterError>;
-}
-
-/// An upload of a tenant. Its bytes count as used from when they arrive.
-#[async_trait]
-pub trait Upload: Send + Sync + 'static {
-    /// Call this before a block is stored.
+pub trait Quota: Send + Sync + 'static {
+    /// Has the daemon pin, and stops at the quotas of the pin's tenants.
     ///
     /// # Errors
-    /// When the block exceeds the quota.
-    fn count(&self, bytes: u64) -> Result<(), ClusterError>;
-
-    /// Sets the request for a root, whose share of the counted bytes is `size`.
-    async fn pin(&self, pin: Pin, size: Size) -> Result<Pin, ClusterError>;
+    /// When the CID is not pinned afterwards.
+    async fn fetch(&self, pin: &Pin, progress: ProgressSink) -> Result<(), ConnectorError>;
 }

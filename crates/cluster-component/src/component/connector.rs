@@ -72,7 +72,7 @@ pub trait IpfsConnector: Component {
     /// When the daemon cannot be asked.
     async fn repo_stat(&self) -> Result<RepoStat, ConnectorError>;
 
-    /// Collects garbage, and returns what was removed. It keeps what [`Cluster::spared`](super::Cluster::spared) lists.
+    /// Collects garbage, and returns what was removed. It keeps what [`GcRoots`](super::GcRoots) lists.
     ///
     /// # Errors
     /// When nothing could be collected at all. Blocks that could not be removed are rows of the answer.

@@ -1,30 +1,69 @@
-//! What a connector asks its own peer before it collects garbage. A connector that is used without a peer gets no
-//! answers, and keeps only what its daemon has pinned.
+//! What a connector asks its peer before it collects garbage.
 
-use super::Rpc;
 use crate::PageStream;
 use crate::errors::{ClusterError, ConnectorError};
+use async_trait::async_trait;
 use cluster_types::{Cid, Timestamp};
-use futures::{StreamExt, TryStreamExt};
-use std::sync::Arc;
+use futures::{StreamExt, TryStreamExt, stream};
+use std::sync::{Arc, OnceLock, Weak};
 
-impl Rpc {
-    /// See [`Cluster::spared`](crate::component::Cluster::spared). `None`: there is no peer.
-    #[must_use]
-    pub fn spared(&self) -> Option<PageStream<Cid, ConnectorError>> {
-        Some(Arc::clone(&self.local().ok()?.cluster).spared().map_err(unknown).boxed())
-    }
+/// What a garbage collection must keep in addition to the pins of the daemon.
+#[async_trait]
+pub trait GcRoots: Send + Sync + 'static {
+    /// The roots whose stored blocks must stay: pins that lack a copy at any peer, and the versions that they replace.
+    /// It fails while the pinset is incomplete.
+    fn roots(self: Arc<Self>) -> PageStream<Cid, ClusterError>;
 
-    /// See [`Cluster::has_pinset_from`](crate::component::Cluster::has_pinset_from). Without a peer, it is false.
+    /// Whether the pinset is complete again at a peer that lost its datastore at this time.
     ///
     /// # Errors
     /// When the pinset cannot be read.
+    async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ClusterError>;
+}
+
+/// A connector's way to the [`GcRoots`] of its peer. The main component implements them and needs the connector, so they
+/// are [bound](Self::bind) later. Until then, and after the peer has stopped, every question fails.
+#[derive(Debug, Clone, Default)]
+pub struct GcRootsPort(Arc<OnceLock<Weak<dyn GcRoots>>>);
+
+impl GcRootsPort {
+    /// Lets these roots answer. Only the first call has an effect.
+    pub fn bind(&self, roots: &Arc<dyn GcRoots>) {
+        self.0.get_or_init(|| Arc::downgrade(roots));
+    }
+
+    /// See [`GcRoots::roots`].
+    #[must_use]
+    pub fn roots(&self) -> PageStream<Cid, ConnectorError> {
+        stream::iter([self.bound().map(GcRoots::roots)]).try_flatten().map_err(not_collected).boxed()
+    }
+
+    /// See [`GcRoots::has_pinset_from`].
+    ///
+    /// # Errors
+    /// When that is not known.
     pub async fn has_pinset_from(&self, time: Timestamp) -> Result<bool, ConnectorError> {
-        let Ok(local) = self.local() else { return Ok(false) };
-        local.cluster.has_pinset_from(time).await.map_err(unknown)
+        self.bound().map_err(not_collected)?.has_pinset_from(time).await.map_err(not_collected)
+    }
+
+    fn bound(&self) -> Result<Arc<dyn GcRoots>, ClusterError> {
+        self.0.get().and_then(Weak::upgrade).ok_or(ClusterError::NotReady("the peer is starting or stopping"))
     }
 }
 
-fn unknown(error: ClusterError) -> ConnectorError {
+fn not_collected(error: ClusterError) -> ConnectorError {
     ConnectorError::Unavailable(format!("nothing was collected: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn without_its_peer_a_port_fails_instead_of_listing_no_roots() {
+        let roots = GcRootsPort::default().roots().try_concat().await;
+
+        let text = "nothing was collected: the peer is starting or stopping";
+        assert_eq!(roots, Err(ConnectorError::Unavailable(text.into())));
+    }
 }

@@ -26,8 +26,16 @@ const NOT_TRACED: &str = <Consensus::Message as Method>::INFO.name;
 /// The components of a running peer that the rows of the table call.
 #[allow(missing_debug_implementations)] // The components are traits that need not implement `Debug`.
 pub struct Components {
-    /// The main component.
-    pub cluster: Arc<dyn component::Cluster>,
+    /// All pins.
+    pub pins: Arc<dyn component::Pins>,
+    /// The members.
+    pub members: Arc<dyn component::Members>,
+    /// The copies of content.
+    pub copies: Arc<dyn component::Copies>,
+    /// The state of the cluster.
+    pub reports: Arc<dyn component::Reports>,
+    /// The users, and the pins of each tenant.
+    pub accounts: Arc<dyn component::Accounts>,
     /// The pinset.
     pub consensus: Arc<dyn component::Consensus>,
     /// The pin tracker.
@@ -45,14 +53,6 @@ fn not_for_tenants() -> RpcError {
 }
 
 impl Components {
-    /// Users, usage and trash.
-    ///
-    /// # Errors
-    /// When the main component has none.
-    pub fn accounts(&self) -> Result<Arc<dyn component::Accounts>, ClusterError> {
-        Arc::clone(&self.cluster).accounts()
-    }
-
     /// The backups.
     ///
     /// # Errors
@@ -65,10 +65,7 @@ impl Components {
     }
 
     /// Checks whether a peer can call this method.
-    ///
-    /// # Errors
-    /// When it may not.
-    pub fn admit(&self, from: &PeerId, method: &MethodInfo) -> Result<(), RpcError> {
+    fn admit(&self, from: &PeerId, method: &MethodInfo) -> Result<(), RpcError> {
         let allowed = match method.policy {
             Policy::Open => true,
             Policy::Trusted => self.consensus.trusts(from),
@@ -102,16 +99,13 @@ enum IfSilent {
     Wait,
 }
 
-/// Finds other peers in the same process, so that calls to them need no network. For simulations. Implementations must
-/// keep the policy of the table.
+/// Finds other peers in the same process, so that calls to them need no network. For simulations.
 pub trait Others: Send + Sync + 'static {
-    /// Returns the components of a peer, if that peer would answer this method to the caller.
-    fn find(
-        &self,
-        from: PeerId,
-        to: PeerId,
-        method: MethodInfo,
-    ) -> BoxFuture<'static, Result<Arc<Components>, RpcError>>;
+    /// Returns the switchboard of a peer, if the caller can reach it.
+    fn find(&self, from: PeerId, to: PeerId) -> BoxFuture<'static, Result<Rpc, RpcError>>;
+
+    /// Notes a call that the policy has allowed.
+    fn admitted(&self, from: PeerId, to: PeerId, method: &MethodInfo);
 }
 
 /// The network, and the clock that its times are measured by.
@@ -120,7 +114,7 @@ type Outside = (Arc<dyn Wire>, Arc<dyn Clock>);
 /// Where something is run.
 enum At {
     Here(Arc<Components>),
-    Tenant(Arc<Components>, Arc<dyn component::Tenant>),
+    Tenant(Arc<Components>, Arc<dyn component::Pins>),
     Peer(PeerId),
 }
 
@@ -377,9 +371,6 @@ impl Rpc {
     }
 
     /// This peer's components, while they are bound.
-    ///
-    /// # Errors
-    /// When the peer is starting or stopping.
     pub fn local(&self) -> Result<Arc<Components>, RpcError> {
         let bound = self.0.components.read();
         bound.clone().ok_or_else(|| RpcError::new(RpcErrorKind::NotReady, "the peer is starting or stopping"))
@@ -389,12 +380,15 @@ impl Rpc {
     async fn at(&self, target: Target, method: MethodInfo) -> Result<At, RpcError> {
         if let Some(owner) = self.tenant() {
             let local = Some(self.local()?).filter(|_| target == Target::Local).ok_or_else(not_for_tenants)?;
-            let tenant = local.accounts()?.tenant(owner.clone());
+            let tenant = Arc::clone(&local.accounts).tenant(owner.clone());
             return Ok(At::Tenant(local, tenant));
         }
         match (target, &self.0.others) {
             (Target::Peer(peer), Some(others)) if peer != self.0.me => {
-                others.find(self.0.me, peer, method).await.map(At::Here)
+                let components = others.find(self.0.me, peer).await?.local()?;
+                components.admit(&self.0.me, &method)?;
+                others.admitted(self.0.me, peer, &method);
+                Ok(At::Here(components))
             }
             (Target::Peer(peer), None) if peer != self.0.me => Ok(At::Peer(peer)),
             _ => self.local().map(At::Here),
@@ -424,9 +418,8 @@ impl Rpc {
         let opened = async move {
             match this.at(target, M::INFO).await {
                 Ok(At::Here(components)) => M::run(components, req),
-                Ok(At::Tenant(_, tenant)) => {
-                    M::run_for(tenant, req).unwrap_or_else(|| stream::iter([Err(not_for_tenants())]).boxed())
-                }
+                Ok(At::Tenant(components, tenant)) => M::run_for(components, tenant, req)
+                    .unwrap_or_else(|| stream::iter([Err(not_for_tenants())]).boxed()),
                 Ok(At::Peer(peer)) => {
                     let asking = this.asking(M::INFO.name, &peer);
                     followed_pages(this.ask_stream::<M>(peer, req), asking)

@@ -3,7 +3,7 @@
 use super::client::Components;
 use super::error::RpcError;
 use crate::PageStream;
-use crate::component::Tenant;
+use crate::component::Pins;
 use cluster_types::msgpack::{Malformed, Pack, Unpack};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -96,7 +96,7 @@ pub trait UnaryMethod: Method {
     /// Runs it for a tenant. `None`: a tenant cannot call it.
     fn run_for(
         _: Arc<Components>,
-        _: Arc<dyn Tenant>,
+        _: Arc<dyn Pins>,
         _: Self::Req,
     ) -> Option<BoxFuture<'static, Result<Self::Resp, RpcError>>> {
         None
@@ -109,7 +109,7 @@ pub trait StreamMethod: Method {
     fn run(components: Arc<Components>, req: Self::Req) -> PageStream<Self::Resp, RpcError>;
 
     /// Runs it for a tenant. `None`: a tenant cannot call it.
-    fn run_for(_: Arc<dyn Tenant>, _: Self::Req) -> Option<PageStream<Self::Resp, RpcError>> {
+    fn run_for(_: Arc<Components>, _: Arc<dyn Pins>, _: Self::Req) -> Option<PageStream<Self::Resp, RpcError>> {
         None
     }
 }

@@ -9,7 +9,8 @@
 //! and `rpc.stream` or `rpc.upload` for rows of those shapes. Names, requests and responses are those of the reference,
 //! where it has the call too.
 //!
-//! A [tenant](super::Caller) can call only the rows that end with `, for tenant => what is run instead`.
+//! A [tenant](super::Caller) can call only the rows that have `for pins` after the `=`. These get the
+//! [`Pins`] of the caller's scope: the tenant's own, or all of them.
 
 use super::client::Components;
 use super::error::RpcError;
@@ -17,7 +18,7 @@ use super::method::{Form, Method, MethodInfo, Policy, Shape, StreamMethod, Unary
 use super::server::{self, Run, Served};
 use super::stored;
 use crate::PageStream;
-use crate::component::{self, BackupReports, Leadership, Tenant, Upload as UploadOf};
+use crate::component::{self, BackupReports, Leadership, Pins, Upload as UploadOf};
 use crate::errors::ClusterError;
 use crate::ports::Block;
 use cluster_types::account::{Fact, RecordEdits, Records as RecordsOf, Size};
@@ -33,19 +34,19 @@ use cluster_types::trash::{Removed, Restored, TrashQuery};
 use cluster_types::user::Usage as UsageOf;
 use cluster_types::{
     Alert, BandwidthByProtocol as Traffic, Cid as CidOf, ClusterHealth, ConnectGraph as ConnectGraphOf, DrainOrder,
-    DrainProgress, DrainRequest, Explanation, GlobalPinInfo, GlobalRepoGc, Holding, IpfsId, IpfsPin, IpfsPinStatus,
-    Metric, MetricName, Multiaddr, Owner, PeerId, PeerInfo, Pin as PinOf, PinInfo, PinOptions, PinsetReport, Purpose,
+    DrainProgress, DrainRequest, Explanation, GlobalPinInfo, GlobalRepoGc, Holding, IpfsPin, IpfsPinStatus, Metric,
+    MetricName, Multiaddr, Owner, PeerId, PeerInfo, Pin as PinOf, PinInfo, PinOptions, PinsetReport, Purpose,
     RepoGc as RepoGcOf, RepoStat as RepoStatOf, Requests as RequestsOf, StateDigest as StateDigestOf, StateEntry,
     StateInfo as StateInfoOf, TrackerStatus, Version as VersionOf,
 };
-use futures::future::{BoxFuture, TryFutureExt};
+use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 macro_rules! rpc_table {
     ($( $(#[doc = $service_doc:literal])* $service:ident {
-        $( #[doc = $doc:literal] $policy:ident $kind:ident $method:ident ($req:ty) -> $resp:ty = |$c:ident, $r:pat_param| $body:expr $(, for $t:pat_param => $limited:expr)?; )*
+        $( #[doc = $doc:literal] $policy:ident $kind:ident $method:ident ($req:ty) -> $resp:ty = $(for $pins:ident)? |$c:ident, $r:pat_param| $body:expr; )*
     } )*) => {
         $(
             $(#[doc = $service_doc])*
@@ -69,7 +70,7 @@ macro_rules! rpc_table {
                     type Resp = $resp;
                     const FORM: Option<Form<$req, $resp>> = rpc_table!(@form $policy);
                 }
-                rpc_table!(@run $kind $service $method $req, $resp, $c, $r, $body $(, $t, $limited)?);
+                rpc_table!(@run $kind $service $method $req, $resp, $c, $r, $body $(, $pins)?);
             )*
         )*
         /// Every row, as it is run for other peers.
@@ -102,30 +103,44 @@ macro_rules! rpc_table {
             }
         }
     };
-    (@run unary $service:ident $method:ident $req:ty, $resp:ty, $c:ident, $r:pat_param, $body:expr $(, $t:pat_param, $limited:expr)?) => {
+    (@run unary $service:ident $method:ident $req:ty, $resp:ty, $c:ident, $r:pat_param, $body:expr) => {
         impl UnaryMethod for $service::$method {
-            $(
-                #[allow(unused_variables)] // Most rows need only the tenant.
-                fn run_for($c: Arc<Components>, $t: Arc<dyn Tenant>, $r: $req) -> Option<BoxFuture<'static, Result<$resp, RpcError>>> {
-                    Some(Box::pin(async move { $limited.await.map_err(RpcError::from) }))
-                }
-            )?
             fn run($c: Arc<Components>, $r: $req) -> BoxFuture<'static, Result<$resp, RpcError>> {
                 Box::pin(async move { $body.await.map_err(RpcError::from) })
             }
         }
     };
+    (@run unary $service:ident $method:ident $req:ty, $resp:ty, $c:ident, $r:pat_param, $body:expr, $pins:ident) => {
+        rpc_table!(@scoped UnaryMethod $service $method $req, BoxFuture<'static, Result<$resp, RpcError>>, $c, $pins, $r,
+            Box::pin(async move { $body.await.map_err(RpcError::from) }));
+    };
     (@run long $($row:tt)*) => { rpc_table!(@run unary $($row)*); };
     (@run kept $($row:tt)*) => { rpc_table!(@run unary $($row)*); };
-    (@run stream $service:ident $method:ident $req:ty, $resp:ty, $c:ident, $r:pat_param, $body:expr $(, $t:pat_param, $limited:expr)?) => {
+    (@run stream $service:ident $method:ident $req:ty, $resp:ty, $c:ident, $r:pat_param, $body:expr) => {
         impl StreamMethod for $service::$method {
-            $(
-                fn run_for($t: Arc<dyn Tenant>, $r: $req) -> Option<PageStream<$resp, RpcError>> {
-                    Some($limited.err_into().boxed())
-                }
-            )?
             fn run($c: Arc<Components>, $r: $req) -> PageStream<$resp, RpcError> {
-                $body.map(|page| page.map_err(RpcError::from)).boxed()
+                $body.err_into().boxed()
+            }
+        }
+    };
+    (@run stream $service:ident $method:ident $req:ty, $resp:ty, $c:ident, $r:pat_param, $body:expr, $pins:ident) => {
+        rpc_table!(@scoped StreamMethod $service $method $req, PageStream<$resp, RpcError>, $c, $pins, $r,
+            $body.err_into().boxed());
+    };
+    (@scoped $shape:ident $service:ident $method:ident $req:ty, $answer:ty, $c:ident, $pins:ident, $r:pat_param, $body:expr) => {
+        impl $service::$method {
+            fn run_in($c: Arc<Components>, $pins: Arc<dyn Pins>, $r: $req) -> $answer {
+                $body
+            }
+        }
+        impl $shape for $service::$method {
+            fn run(components: Arc<Components>, request: $req) -> $answer {
+                let all = Arc::clone(&components.pins);
+                Self::run_in(components, all, request)
+            }
+
+            fn run_for(components: Arc<Components>, tenant: Arc<dyn Pins>, request: $req) -> Option<$answer> {
+                Some(Self::run_in(components, tenant, request))
             }
         }
     };
@@ -178,171 +193,139 @@ rpc_table! {
     /// The main component.
     Cluster {
         /// Information about this peer.
-        Open unary ID (()) -> PeerInfo = |c, ()| async move { value(c.cluster.id().await).await },
-            for _ => async move { value(c.cluster.id().await).await };
+        Open unary ID (()) -> PeerInfo = for _pins |c, ()| async move { value(c.members.id().await).await };
         /// The same, for callers that read a stream.
-        Open stream IDStream (()) -> PeerInfo = |c, ()| stream::once(async move { Ok::<_, RpcError>(vec![c.cluster.id().await]) });
+        Open stream IDStream (()) -> PeerInfo = |c, ()| stream::once(async move { Ok::<_, RpcError>(vec![c.members.id().await]) });
         /// The version that is reported to clients.
-        Open unary Version (()) -> VersionOf = |c, ()| value(VersionOf { version: c.cluster.version() }),
-            for _ => value(VersionOf { version: c.cluster.version() });
+        Open unary Version (()) -> VersionOf = for _pins |c, ()| value(VersionOf { version: c.members.version() });
         /// The release of this program. The reference does not have it.
         Trusted unary Release (()) -> VersionOf = |_c, ()| value(VersionOf { version: env!("CARGO_PKG_VERSION").into() });
         /// Succeeds if this peer can do its work; the error says what it is waiting for.
-        Closed unary Ready (()) -> () = |c, ()| async move { c.cluster.check_ready() };
+        Closed unary Ready (()) -> () = |c, ()| async move { c.reports.check_ready() };
         /// Information about every member.
-        Trusted stream Peers (()) -> PeerInfo = |c, ()| Arc::clone(&c.cluster).peers();
+        Trusted stream Peers (()) -> PeerInfo = |c, ()| Arc::clone(&c.members).peers();
         /// Adds a peer to the cluster.
-        Open unary PeerAdd (PeerId) -> PeerInfo = |c, peer| c.cluster.peer_add(peer);
+        Open unary PeerAdd (PeerId) -> PeerInfo = |c, peer| c.members.peer_add(peer);
         /// Moves the pins of a peer to others, and removes the peer from the cluster.
-        Trusted unary PeerRemove (PeerId) -> () = |c, peer| c.cluster.peer_remove(peer);
+        Trusted unary PeerRemove (PeerId) -> () = |c, peer| c.members.peer_remove(peer);
         /// Changes whether this peer is draining.
         Trusted unary Drain (DrainRequest) -> DrainProgress = |c, request| async move {
             check_member(&*c.consensus, &request.by).await?;
-            c.cluster.drain(Some(request.order)).await
+            c.members.drain(Some(request.order)).await
         };
         /// The drain progress of this peer.
-        Open unary DrainProgress (()) -> DrainProgress = |c, ()| c.cluster.drain(None);
+        Open unary DrainProgress (()) -> DrainProgress = |c, ()| c.members.drain(None);
         /// Changes whether a member is draining, or only returns its progress.
-        Closed unary PeerDrain ((PeerId, Option<DrainOrder>)) -> DrainProgress = |c, (peer, order)| c.cluster.peer_drain(peer, order);
+        Closed unary PeerDrain ((PeerId, Option<DrainOrder>)) -> DrainProgress = |c, (peer, order)| c.members.peer_drain(peer, order);
         /// The digest of this peer's pinset, and whether it is still receiving changes.
         Open unary PinsetReport (()) -> PinsetReport = |c, ()| async move { report(&*c.consensus) };
         /// The state of the whole cluster.
-        Closed unary Health (()) -> ClusterHealth = |c, ()| Arc::clone(&c.cluster).health();
+        Closed unary Health (()) -> ClusterHealth = |c, ()| Arc::clone(&c.reports).health();
         /// Moves copies to peers with more free space, or only reports the plan.
-        Closed unary Rebalance (RebalanceOrder) -> Rebalance = |c, order| Arc::clone(&c.cluster).rebalance(order);
+        Closed unary Rebalance (RebalanceOrder) -> Rebalance = |c, order| Arc::clone(&c.copies).rebalance(order);
         /// How many pins are allocated to fewer present peers than their minimum.
-        Closed unary Copies (()) -> BelowMinimum = |c, ()| c.cluster.copies();
+        Closed unary Copies (()) -> BelowMinimum = |c, ()| c.reports.copies();
         /// Joins the cluster of the member at this address.
-        Closed unary Join (Multiaddr) -> () = |c, address| c.cluster.join(&address);
+        Closed unary Join (Multiaddr) -> () = |c, address| c.members.join(&address);
         /// Which members and daemons are connected to each other.
-        Closed unary ConnectGraph (()) -> ConnectGraphOf = |c, ()| c.cluster.connect_graph();
+        Closed unary ConnectGraph (()) -> ConnectGraphOf = |c, ()| c.reports.connect_graph();
         /// Traffic by protocol.
-        Closed unary BandwidthByProtocol (()) -> Traffic = |c, ()| value(c.cluster.bandwidth());
+        Closed unary BandwidthByProtocol (()) -> Traffic = |c, ()| value(c.reports.bandwidth());
         /// Pins a CID, with all fields of the pin given.
-        Closed unary Pin (PinOf) -> PinOf = |c, pin| c.cluster.pin_object(pin),
-            for t => t.pin(pin, Purpose::Pin);
+        Closed unary Pin (PinOf) -> PinOf = for pins |_c, pin| pins.pin(pin);
         /// Pins the successor of a pin that is about to be removed.
-        Closed unary PinSuccessor ((CidOf, PinOf)) -> PinOf = |c, (old, pin)| c.cluster.pin_successor(old, pin),
-            for t => t.pin(pin, Purpose::Successor(old));
+        Closed unary PinSuccessor ((CidOf, PinOf)) -> PinOf = for pins |_c, (old, pin)| pins.pin_successor(old, pin);
         /// Pins sharded content again, from the lines of an export.
-        Closed unary PinSharded ((PinOf, Arc<BTreeMap<CidOf, PinOf>>)) -> Vec<CidOf> = |c, (root, parts)| c.cluster.pin_sharded(root, &parts);
+        Closed unary PinSharded ((PinOf, Arc<BTreeMap<CidOf, PinOf>>)) -> Vec<CidOf> = |c, (root, parts)| c.copies.pin_sharded(root, &parts);
         /// The pins of the shards of a root.
-        Closed unary Shards (CidOf) -> Vec<PinOf> = |c, root| c.cluster.shards(root),
-            for t => t.pin_get(root).map_ok(|_| Vec::new());
+        Closed unary Shards (CidOf) -> Vec<PinOf> = for pins |_c, root| pins.shards(root);
         /// Resolves a path, and pins the CID that it resolves to.
-        Closed unary PinPath ((String, PinOptions)) -> PinOf = |c, (path, options)| c.cluster.pin_path(&path, options),
-            for t => t.pin(PinOf::new(c.connector.resolve(&path).await?, options), Purpose::Pin);
+        Closed unary PinPath ((String, PinOptions)) -> PinOf = for pins |_c, (path, options)| pins.pin_path(&path, options);
         /// Changes some options of a pin.
-        Closed unary PinSet ((CidOf, PinChange)) -> PinOf = |c, (cid, change)| c.cluster.pin_set(cid, change),
-            for t => t.pin_set(cid, change);
+        Closed unary PinSet ((CidOf, PinChange)) -> PinOf = for pins |_c, (cid, change)| pins.pin_set(cid, change);
         /// Removes a pin.
-        Closed unary Unpin (CidOf) -> PinOf = |c, cid| c.cluster.unpin(&cid),
-            for t => t.unpin(cid);
+        Closed unary Unpin (CidOf) -> PinOf = for pins |_c, cid| pins.unpin(&cid);
         /// Resolves a path, and removes the pin of the CID that it resolves to.
-        Closed unary UnpinPath (String) -> PinOf = |c, path| c.cluster.unpin_path(&path),
-            for t => t.unpin(c.connector.resolve(&path).await?);
+        Closed unary UnpinPath (String) -> PinOf = for pins |_c, path| pins.unpin_path(&path);
         /// A pin as it is stored.
-        Closed unary PinGet (CidOf) -> PinOf = |c, cid| c.cluster.pin_get(&cid),
-            for t => t.pin_get(cid);
+        Closed unary PinGet (CidOf) -> PinOf = for pins |_c, cid| pins.pin_get(&cid);
         /// All pins.
-        Closed stream Pins (()) -> PinOf = |c, ()| Arc::clone(&c.cluster).pins(),
-            for t => t.search(PinQuery::default());
+        Closed stream Pins (()) -> PinOf = for pins |_c, ()| pins.pins();
         /// Sets the request of one owner.
-        Closed unary Request ((Owner, PinOf, Purpose)) -> PinOf = |c, (owner, pin, purpose)| c.cluster.request(owner, pin, purpose),
-            for t => t.pin(pin, purpose);
+        Closed unary Request ((Owner, PinOf, Purpose)) -> PinOf = for pins |_c, (owner, pin, purpose)| pins.request(owner, pin, purpose);
         /// Removes the requests of some owners.
-        Closed unary Withdraw ((CidOf, Vec<Owner>)) -> () = |c, (cid, owners)| c.cluster.withdraw(cid, owners),
-            for t => t.unpin(cid).map_ok(drop);
+        Closed unary Withdraw ((CidOf, Vec<Owner>)) -> () = for pins |_c, (cid, owners)| pins.withdraw(cid, owners);
         /// The requests for a CID.
-        Closed unary Requests (CidOf) -> RequestsOf = |c, cid| c.cluster.requests(cid),
-            for t => t.requests(cid);
+        Closed unary Requests (CidOf) -> RequestsOf = for pins |_c, cid| pins.requests(cid);
         /// The CIDs that both this user and another owner have requested.
-        Closed unary Overlaps (Owner) -> Vec<CidOf> = |c, user| value(c.cluster.overlaps(&user)),
-            for _ => value(Vec::new());
+        Closed unary Overlaps (Owner) -> Vec<CidOf> = for pins |_c, user| value(pins.overlaps(&user));
         /// All pins with their requests.
-        Closed stream Export (()) -> StateEntry = |c, ()| Arc::clone(&c.cluster).export(),
-            for t => t.search(PinQuery::default()).map_ok(|pins| pins.into_iter().map(StateEntry::Pin).collect());
+        Closed stream Export (()) -> StateEntry = for pins |_c, ()| pins.export();
         /// The pins that match a query.
-        Closed stream Search (PinQuery) -> PinOf = |c, query| Arc::clone(&c.cluster).search(query),
-            for t => t.search(query);
+        Closed stream Search (PinQuery) -> PinOf = for pins |_c, query| pins.search(query);
         /// The number of pins that match a query.
-        Closed unary Count (PinQuery) -> u64 = |c, query| c.cluster.count(query),
-            for t => t.count(query);
+        Closed unary Count (PinQuery) -> u64 = for pins |_c, query| pins.count(query);
         /// The state of the search indexes.
-        Closed unary Indexes (()) -> IndexProgress = |c, ()| async move { c.cluster.indexes() };
+        Closed unary Indexes (()) -> IndexProgress = |c, ()| async move { c.reports.indexes() };
         /// The change feed.
-        Closed stream Changes (FeedRequest) -> UserEvent = |c, request| Arc::clone(&c.cluster).changes(request),
-            for t => t.changes(request);
+        Closed stream Changes (FeedRequest) -> UserEvent = for pins |_c, request| pins.changes(request);
         /// Chooses the peers that are to store the blocks of an add.
-        Closed unary BlockAllocate (PinOf) -> Vec<PeerId> = |c, pin| c.cluster.block_allocate(pin);
+        Closed unary BlockAllocate (PinOf) -> Vec<PeerId> = |c, pin| c.copies.block_allocate(pin);
         /// The status of one pin at all peers.
-        Closed unary Status (CidOf) -> GlobalPinInfo = |c, cid| c.cluster.status(&cid),
-            for t => t.status(cid);
+        Closed unary Status (CidOf) -> GlobalPinInfo = for pins |_c, cid| pins.status(&cid);
         /// The status of one pin at all peers, the reasons, and what to do.
-        Closed unary Explain (CidOf) -> Explanation = |c, cid| c.cluster.explain(cid),
-            for t => t.explain(cid);
+        Closed unary Explain (CidOf) -> Explanation = for pins |_c, cid| pins.explain(cid);
         /// The status of one pin at this peer.
-        Closed unary StatusLocal (CidOf) -> PinInfo = |c, cid| async move { value(c.tracker.status(&cid).await).await },
-            for t => t.status_local(cid);
+        Closed unary StatusLocal (CidOf) -> PinInfo = for pins |_c, cid| pins.status_local(&cid);
         /// The status of all pins at all peers.
-        Closed stream StatusAll (TrackerStatus) -> GlobalPinInfo = |c, filter| Arc::clone(&c.cluster).status_all(filter),
-            for t => t.status_all(filter);
+        Closed stream StatusAll (TrackerStatus) -> GlobalPinInfo = for pins |_c, filter| pins.status_all(filter);
         /// The status of all pins at this peer.
-        Closed stream StatusAllLocal (TrackerStatus) -> PinInfo = |c, filter| Arc::clone(&c.tracker).status_all(filter),
-            for t => t.status_all_local(filter);
+        Closed stream StatusAllLocal (TrackerStatus) -> PinInfo = for pins |_c, filter| pins.status_all_local(filter);
         /// Retries one failed pin, at all peers.
-        Closed unary Recover (CidOf) -> GlobalPinInfo = |c, cid| c.cluster.recover(&cid),
-            for t => t.recover(cid);
+        Closed unary Recover (CidOf) -> GlobalPinInfo = for pins |_c, cid| pins.recover(&cid);
         /// Retries one failed pin, at this peer.
-        Trusted unary RecoverLocal (CidOf) -> PinInfo = |c, cid| c.cluster.recover_local(&cid);
+        Trusted unary RecoverLocal (CidOf) -> PinInfo = |c, cid| c.copies.recover_local(&cid);
         /// Retries all failed pins, at all peers.
-        Closed stream RecoverAll (()) -> GlobalPinInfo = |c, ()| Arc::clone(&c.cluster).recover_all();
+        Closed stream RecoverAll (()) -> GlobalPinInfo = |c, ()| Arc::clone(&c.copies).recover_all();
         /// Retries all failed pins, at this peer.
         Trusted stream RecoverAllLocal (()) -> PinInfo = |c, ()| Arc::clone(&c.tracker).recover_all();
         /// Checks the copies of one pin, or of all pins, at all peers.
-        Closed stream Verify (Option<CidOf>) -> CopyCheck = |c, cid| Arc::clone(&c.cluster).verify(cid);
+        Closed stream Verify (Option<CidOf>) -> CopyCheck = |c, cid| Arc::clone(&c.copies).verify(cid);
         /// Collects garbage at all peers.
-        Closed unary RepoGC (()) -> GlobalRepoGc = |c, ()| c.cluster.repo_gc();
+        Closed unary RepoGC (()) -> GlobalRepoGc = |c, ()| c.copies.repo_gc();
         /// Collects garbage at this peer.
-        Trusted long RepoGCLocal (()) -> RepoGcOf = |c, ()| c.cluster.repo_gc_local();
+        Trusted long RepoGCLocal (()) -> RepoGcOf = |c, ()| c.copies.repo_gc_local();
         /// The digest of the pinset, and how far behind this peer is.
         Closed unary StateDigest (()) -> StateDigestOf = |c, ()| async move { digest(&*c.consensus) };
         /// The size of the pinset and of its history, at this peer.
         Closed unary StateInfo (()) -> StateInfoOf = |c, ()| async move { state_info(&*c.consensus) };
         /// Alerts about peers whose metrics have expired, newest first.
-        Closed unary Alerts (()) -> Vec<Alert> = |c, ()| value(c.cluster.alerts());
-        /// The ID and addresses of a peer's daemon, from the peer's latest ping.
-        Closed unary IPFSID (PeerId) -> IpfsId = |c, peer| value(c.cluster.ipfs_id_of(&peer));
+        Closed unary Alerts (()) -> Vec<Alert> = |c, ()| value(c.reports.alerts());
         /// Measures and publishes this peer's metrics now.
-        Closed unary SendInformersMetrics (()) -> () = |c, ()| c.cluster.send_metrics();
+        Closed unary SendInformersMetrics (()) -> () = |c, ()| c.members.send_metrics().map(Ok::<_, RpcError>);
     }
     /// Users, usage and trash. The reference has none of these.
     Accounts {
         /// The records of the cluster whose keys have this prefix.
-        Closed unary Records (String) -> RecordsOf = |c, prefix| c.accounts()?.records(prefix);
+        Closed unary Records (String) -> RecordsOf = |c, prefix| c.accounts.records(prefix);
         /// Changes records.
-        Closed unary EditRecords (RecordEdits) -> () = |c, edits| c.accounts()?.edit_records(edits);
+        Closed unary EditRecords (RecordEdits) -> () = |c, edits| c.accounts.edit_records(edits);
         /// Whether this peer has a record, a request or a block.
-        Trusted unary Has (Fact) -> bool = |c, fact| c.accounts()?.has(fact);
+        Trusted unary Has (Fact) -> bool = |c, fact| c.accounts.has(fact);
         /// Whether another peer has it.
-        Closed unary OthersHave ((Fact, Vec<Multiaddr>)) -> bool = |c, (fact, addresses)| c.accounts()?.others_have(fact, addresses);
+        Closed unary OthersHave ((Fact, Vec<Multiaddr>)) -> bool = |c, (fact, addresses)| c.accounts.others_have(fact, addresses);
         /// Waits a moment while it is on its way from another peer.
-        Closed unary WaitFor (Fact) -> () = |c, fact| c.accounts()?.wait_for(fact),
-            for _ => c.accounts()?.wait_for(fact);
+        Closed unary WaitFor (Fact) -> () = for _pins |c, fact| c.accounts.wait_for(fact);
         /// What this peer knows of the sizes of CIDs.
-        Trusted unary Sizes (Vec<CidOf>) -> Vec<Size> = |c, cids| c.accounts()?.sizes(cids);
+        Trusted unary Sizes (Vec<CidOf>) -> Vec<Size> = |c, cids| c.accounts.sizes(cids);
         /// What each user has pinned.
-        Closed unary Usage (()) -> Vec<UsageOf> = |c, ()| c.accounts()?.usage(),
-            for t => t.usage();
+        Closed unary Usage (()) -> Vec<UsageOf> = for pins |_c, ()| pins.usage();
         /// Begins an upload. Only that of a tenant is counted.
-        Closed unary Upload (()) -> Option<Arc<dyn UploadOf>> = |_c, ()| value(None),
-            for t => t.upload().map_ok(Some);
+        Closed unary Upload (()) -> Option<Arc<dyn UploadOf>> = for pins |_c, ()| async { pins.upload() };
         /// The requests in the trash.
-        Closed stream Trash (TrashQuery) -> Removed = |c, query| stream::iter([c.accounts().map(|all| all.trash(query))]).try_flatten(),
-            for t => t.trash(query);
+        Closed stream Trash (TrashQuery) -> Removed = for pins |_c, query| pins.trash(query);
         /// Restores a request from the trash, or only looks for its content.
-        Closed unary Restore ((Removed, bool)) -> Restored = |c, (removed, is_dry_run)| c.accounts()?.restore(removed, is_dry_run),
-            for t => t.restore(removed, is_dry_run);
+        Closed unary Restore ((Removed, bool)) -> Restored = for pins |_c, (removed, is_dry_run)| pins.restore(removed, is_dry_run);
     }
     /// Backups. The reference has none.
     Backups {
@@ -353,10 +336,6 @@ rpc_table! {
     }
     /// The pin tracker.
     PinTracker {
-        /// Records that a pin was added or changed.
-        Closed unary Track (PinOf) -> () = |c, pin| c.tracker.track(pin);
-        /// Records that a pin was removed.
-        Closed unary Untrack (CidOf) -> () = |c, cid| c.tracker.untrack(&cid);
         /// The status of one pin.
         Trusted unary Status (CidOf) -> PinInfo = |c, cid| async move { value(c.tracker.status(&cid).await).await };
         /// The status of all pins.
@@ -383,24 +362,17 @@ rpc_table! {
     }
     /// The IPFS daemon.
     IPFSConnector {
-        /// Pins a CID at the daemon.
-        Closed unary Pin (PinOf) -> () = |c, pin| c.connector.pin(&pin, None);
-        /// Unpins a CID at the daemon.
-        Closed unary Unpin (CidOf) -> () = |c, cid| c.connector.unpin(&cid);
         /// The daemon's pins of these types.
         Closed stream PinLs (Vec<IpfsPinStatus>) -> IpfsPin = |c, kinds| Arc::clone(&c.connector).pin_ls(&kinds);
-        /// Whether, and how, the daemon has pinned one CID.
-        Closed unary PinLsCid (PinOf) -> IpfsPinStatus = |c, pin| c.connector.pin_ls_cid(&pin);
         /// The CID that a path resolves to.
-        Closed unary Resolve (String) -> CidOf = |c, path| c.connector.resolve(&path),
-            for _ => c.connector.resolve(&path);
+        Closed unary Resolve (String) -> CidOf = for _pins |c, path| c.connector.resolve(&path);
         /// The size of the daemon's repository, and its limit.
         Trusted unary RepoStat (()) -> RepoStatOf = |c, ()| c.connector.repo_stat();
         /// The peers that the daemon is connected to.
         Trusted unary SwarmPeers (()) -> Vec<PeerId> = |c, ()| c.connector.swarm_peers();
         /// Stores blocks.
         Trusted upload BlockStream (Block) -> () = |c, blocks| async move {
-            let _receiving = c.cluster.receiving();
+            let _receiving = c.members.receiving();
             c.connector.block_put(blocks.map(|block| block.map_err(ClusterError::from)).boxed()).await
         };
         /// Fails unless the blocks that an add has stored are all that a pin needs. The reference does not have it.
@@ -412,13 +384,11 @@ rpc_table! {
         /// What needs the operator's attention. The reference does not have it.
         Trusted unary Warnings (()) -> Vec<String> = |c, ()| c.connector.warnings();
         /// Fails if a denylist names a path. The reference does not have it.
-        Closed unary CheckPath (String) -> () = |c, path| c.connector.check_path(&path),
-            for _ => c.connector.check_path(&path);
+        Closed unary CheckPath (String) -> () = for _pins |c, path| c.connector.check_path(&path);
         /// Those of these blocks that are stored at this peer. The reference does not have it.
         Trusted stream StoredBlocks (Vec<CidOf>) -> Block = |c, cids| stored::blocks(Arc::clone(&c.connector), cids);
         /// One block.
-        Closed unary BlockGet (CidOf) -> bytes::Bytes = |c, cid| c.connector.block_get(&cid),
-            for _ => c.connector.block_get(&cid);
+        Closed unary BlockGet (CidOf) -> bytes::Bytes = for _pins |c, cid| c.connector.block_get(&cid);
     }
     /// The pinset.
     Consensus {

@@ -335,7 +335,7 @@ async fn content_allocated_to_this_peer_is_not_collected_before_it_is_pinned() {
         async move {
             pin.allocations = allocations;
             let one = Pinset(move |after: Option<&Cid>| Ok(after.is_none().then(|| pin.clone()).into_iter().collect()));
-            let wanted = Wanted { pinset: Arc::new(one), rpc: Rpc::new(me) };
+            let wanted = Wanted { pinset: Arc::new(one), rpc: Rpc::new(me), gc_roots: None };
             let made = node_with(EmbeddedConfig::default(), None, Some(wanted));
             put(&made.node, &blocks).await;
             made.node.repo_gc().await.expect("collected").len()
@@ -444,7 +444,7 @@ async fn a_failing_collection_is_retried_with_backoff() {
         tell.send(()).expect("counted");
         Err(StateError::Damaged { cid: String::new(), reason: "it was cut".into() })
     });
-    let wanted = Wanted { pinset: Arc::new(broken), rpc: Rpc::new(PeerId::random()) };
+    let wanted = Wanted { pinset: Arc::new(broken), rpc: Rpc::new(PeerId::random()), gc_roots: None };
     let config = EmbeddedConfig { storage_max: "1MB".into(), ..EmbeddedConfig::default() };
     let Made { node, clock, folder: _folder, .. } = node_with(config, None, Some(wanted));
     put(&node, &file(&bytes(23, 900_000)).1).await;
@@ -577,7 +577,7 @@ async fn nothing_is_collected_after_the_loss_of_the_pins_until_the_operator_allo
     let (store, spawn) = (Arc::new(cluster_datastore::MemoryStore::new()), Arc::new(TokioSpawn));
     let parts = cluster_embedded::Parts::alone(folder.clone(), store, Arc::clone(&clock) as _, spawn);
     let pinset = Arc::new(Pinset(|_: Option<&Cid>| Ok(Vec::new())));
-    let wanted = Some(Wanted { pinset, rpc: Rpc::new(PeerId::random()) });
+    let wanted = Some(Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: None });
     let node = cluster_embedded::Embedded::open(config, cluster_embedded::Parts { wanted, ..parts });
     let (node, tasks) = (Arc::new(node.expect("opened")), TaskScope::new(Arc::new(TokioSpawn)));
     Component::start(Arc::clone(&node), &tasks).await.expect("started");
@@ -592,7 +592,11 @@ async fn nothing_is_collected_after_the_loss_of_the_pins_until_the_operator_allo
 #[tokio::test]
 async fn an_upload_whose_pin_has_not_arrived_outlives_a_crash_and_a_collection_until_it_is_unpinned() {
     let pinset = Arc::new(Pinset(|_: Option<&Cid>| Ok(Vec::new())));
-    let made = node_with(EmbeddedConfig::default(), None, Some(Wanted { pinset, rpc: Rpc::new(PeerId::random()) }));
+    let made = node_with(
+        EmbeddedConfig::default(),
+        None,
+        Some(Wanted { pinset, rpc: Rpc::new(PeerId::random()), gc_roots: None }),
+    );
     let (root, blocks) = file(&bytes(31, 10_000));
     put(&made.node, &blocks).await;
     made.node.pin_stored(&recursive(root)).await.expect("protected");
@@ -627,7 +631,7 @@ async fn a_replaced_version_stays_until_the_new_one_is_pinned() {
     let made = node_with(
         EmbeddedConfig::default(),
         None,
-        Some(Wanted { pinset: Arc::new(one), rpc: Rpc::new(PeerId::random()) }),
+        Some(Wanted { pinset: Arc::new(one), rpc: Rpc::new(PeerId::random()), gc_roots: None }),
     );
     put(&made.node, &before).await;
     assert_eq!(made.node.repo_gc().await, Ok(Vec::new()));

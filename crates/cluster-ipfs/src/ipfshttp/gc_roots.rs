@@ -22,10 +22,10 @@ const LINKS_MAX: usize = 4_096;
 const LOOKUPS_AT_ONCE: usize = 8;
 
 impl IpfsHttp {
-    /// Protects these roots, until [`stop_sparing`](Self::stop_sparing) is called.
-    pub(super) async fn spare(&self, mut roots: PageStream<Cid, ConnectorError>) -> Result<(), ConnectorError> {
+    /// Protects these roots, until [`stop_protecting`](Self::stop_protecting) is called.
+    pub(super) async fn protect(&self, mut roots: PageStream<Cid, ConnectorError>) -> Result<(), ConnectorError> {
         // A peer that was killed during a collection has left its directory.
-        self.stop_sparing().await;
+        self.stop_protecting().await;
         let mut links = Vec::new();
         while let Some(page) = roots.try_next().await? {
             let stored = stream::iter(page).map(|cid| self.if_stored(cid)).buffered(LOOKUPS_AT_ONCE);
@@ -44,7 +44,7 @@ impl IpfsHttp {
     }
 
     /// An error only leaves garbage, and the next collection retries.
-    pub(super) async fn stop_sparing(&self) {
+    pub(super) async fn stop_protecting(&self) {
         if let Err(error) = self.daemon.call(&format!("files/rm?arg={PATH}&force=true"), self.timeout()).await {
             tracing::debug!(%error, "cannot remove {PATH} from the mutable file system of the IPFS daemon");
         }

@@ -2,15 +2,15 @@
 //!
 //! This file has the component and the small requests. `pins` has everything about pins, except for what is special
 //! about those of `shards`. `blocks` stores blocks, and `import` many of them. `verify` checks copies, `repair` repairs
-//! them, `sparing` protects content during a garbage collection, and `watch` notices restarts of the daemon.
+//! them, `gc_roots` protects content during a garbage collection, and `watch` notices restarts of the daemon.
 
 mod blocks;
+mod gc_roots;
 mod import;
 mod pins;
 mod repair;
 mod sample;
 mod shards;
-mod sparing;
 mod swarm;
 mod turns;
 mod verify;
@@ -22,7 +22,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::PageStream;
 use cluster_component::burst::Burst;
-use cluster_component::component::{Blocks, Component, Damage, IpfsConnector, Pace, ProgressSink, Verified};
+use cluster_component::component::{
+    Blocks, Component, Damage, GcRootsPort, IpfsConnector, Pace, ProgressSink, Verified,
+};
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, in_time, sleep};
@@ -63,6 +65,8 @@ fn escape(text: &str) -> String {
 pub struct Parts {
     /// Calls this peer, to publish metrics and to learn about the daemons of the other members.
     pub rpc: Rpc,
+    /// What a garbage collection must keep. `None`: there is no peer, so it keeps only the daemon's pins.
+    pub gc_roots: Option<GcRootsPort>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// Counts the requests to the daemon, and its pins.
@@ -74,6 +78,7 @@ pub struct IpfsHttp {
     config: IpfsHttpConfig,
     daemon: Daemon,
     rpc: Rpc,
+    gc_roots: Option<GcRootsPort>,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     ready: Sender<bool>,
@@ -157,6 +162,7 @@ impl IpfsHttp {
             config,
             daemon,
             rpc: parts.rpc,
+            gc_roots: parts.gc_roots,
             clock: parts.clock,
             metrics: parts.metrics,
             ready: Sender::new(false),
@@ -311,10 +317,10 @@ impl IpfsConnector for IpfsHttp {
         };
         let collect = async {
             let _no_unpins = self.collecting.write().await;
-            let Some(spared) = self.rpc.spared() else { return collect.await };
-            self.spare(spared).await?;
+            let Some(gc_roots) = &self.gc_roots else { return collect.await };
+            self.protect(gc_roots.roots()).await?;
             let collected = collect.await;
-            self.stop_sparing().await;
+            self.stop_protecting().await;
             collected
         };
         let late = || Err(ConnectorError::Unavailable("repo/gc: context deadline exceeded".into()));
@@ -410,7 +416,7 @@ mod tests {
             ..IpfsHttpConfig::default()
         };
         let clock = Arc::new(ManualClock::default());
-        let parts = Parts { rpc: Rpc::new(PeerId::random()), clock, metrics: Arc::default() };
+        let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::default() };
         let connector = IpfsHttp::new(config, parts).expect("an address");
         let cid = CID.parse().expect("a CID");
         let counted = || connector.triggers.load(Ordering::Relaxed);
@@ -428,7 +434,7 @@ mod tests {
         let (kubo, metrics) = (FakeKubo::start(), Arc::<Metrics>::default());
         let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
         let clock = Arc::new(ManualClock::default());
-        let parts = Parts { rpc: Rpc::new(PeerId::random()), clock, metrics: Arc::clone(&metrics) };
+        let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::clone(&metrics) };
         let connector = IpfsHttp::new(config, parts).expect("an address");
         let pin = Pin::new(CID.parse().expect("a CID"), PinOptions::default());
 
@@ -448,8 +454,12 @@ mod tests {
         const NEW: &str = "12D3KooWRBy97UB99e3J6hiPesre1MZeuNQvfan4gBziswrRJsNK";
         let kubo = FakeKubo::start();
         let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
-        let parts =
-            Parts { rpc: Rpc::new(PeerId::random()), clock: Arc::new(ManualClock::default()), metrics: Arc::default() };
+        let parts = Parts {
+            rpc: Rpc::new(PeerId::random()),
+            gc_roots: None,
+            clock: Arc::new(ManualClock::default()),
+            metrics: Arc::default(),
+        };
         let connector = IpfsHttp::new(config, parts).expect("an address");
         let own = connector.id().await.expect("an answer").id.expect("an ID").to_string();
         let addresses =

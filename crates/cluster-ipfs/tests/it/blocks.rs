@@ -34,7 +34,12 @@ async fn halted() -> (IpfsHttp, Arc<ManualClock>, oneshot::Receiver<()>) {
         }
     }));
     let clock = Arc::new(ManualClock::default());
-    let parts = Parts { rpc: Rpc::new(PeerId::random()), clock: Arc::clone(&clock) as _, metrics: Arc::default() };
+    let parts = Parts {
+        rpc: Rpc::new(PeerId::random()),
+        gc_roots: None,
+        clock: Arc::clone(&clock) as _,
+        metrics: Arc::default(),
+    };
     let config = IpfsHttpConfig { node_multiaddress, ..IpfsHttpConfig::default() };
     (IpfsHttp::new(config, parts).expect("an address"), clock, read)
 }
@@ -111,7 +116,7 @@ pub(crate) fn numbered(count: u32, bytes: usize) -> Vec<Block> {
 
 async fn put_at(node_multiaddress: String, blocks: Vec<Block>) -> Result<(), ConnectorError> {
     let clock = Arc::new(ManualClock::default());
-    let parts = Parts { rpc: Rpc::new(PeerId::random()), clock, metrics: Arc::default() };
+    let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::default() };
     let connector = IpfsHttp::new(IpfsHttpConfig { node_multiaddress, ..IpfsHttpConfig::default() }, parts);
     connector.expect("an address").block_put(stream::iter(blocks).map(Ok).boxed()).await
 }

@@ -36,7 +36,7 @@ async fn a_daemon_is_reachable_at_a_unix_socket() {
 
     let node_multiaddress = format!("/unix{}", path.display());
     let clock = Arc::new(ManualClock::default());
-    let parts = Parts { rpc: Rpc::new(PeerId::random()), clock, metrics: Arc::default() };
+    let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::default() };
     let config = IpfsHttpConfig { node_multiaddress, ..IpfsHttpConfig::default() };
     let connector = IpfsHttp::new(config, parts).expect("an address");
 

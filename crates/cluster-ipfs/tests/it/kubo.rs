@@ -15,7 +15,7 @@ use std::time::Duration;
 fn connector_to(kubo: &RealKubo) -> Arc<IpfsHttp> {
     let config = IpfsHttpConfig { node_multiaddress: kubo.api(), ..IpfsHttpConfig::default() };
     let clock = Arc::new(ManualClock::default());
-    let parts = Parts { rpc: Rpc::new(PeerId::random()), clock, metrics: Arc::default() };
+    let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::default() };
     Arc::new(IpfsHttp::new(config, parts).expect("an address"))
 }
 

@@ -21,7 +21,7 @@ async fn assert_origins(config: IpfsHttpConfig, expected: &[&str]) {
     kubo.world().hang_pins = true;
     let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..config };
     let clock = Arc::new(ManualClock::default());
-    let parts = Parts { rpc: Rpc::new(PeerId::random()), clock, metrics: Arc::default() };
+    let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::default() };
     let connector = IpfsHttp::new(config, parts).expect("a configuration");
     let origins = ORIGINS.map(|origin| origin.parse().expect("an address")).to_vec();
     let pin = Pin::new(ITEM.parse().expect("a CID"), PinOptions { origins: Some(origins), ..PinOptions::default() });

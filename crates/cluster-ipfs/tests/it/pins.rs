@@ -101,7 +101,12 @@ fn connector_to(port: u16) -> (Arc<IpfsHttp>, Arc<ManualClock>, IpfsHttpConfig) 
     let config =
         IpfsHttpConfig { node_multiaddress: format!("/ip4/127.0.0.1/tcp/{port}"), ..IpfsHttpConfig::default() };
     let clock = Arc::new(ManualClock::default());
-    let parts = Parts { rpc: Rpc::new(PeerId::random()), clock: Arc::clone(&clock) as _, metrics: Arc::default() };
+    let parts = Parts {
+        rpc: Rpc::new(PeerId::random()),
+        gc_roots: None,
+        clock: Arc::clone(&clock) as _,
+        metrics: Arc::default(),
+    };
     let connector = Arc::new(IpfsHttp::new(config.clone(), parts).expect("an address"));
     (connector, clock, config)
 }
@@ -235,7 +240,7 @@ async fn requests_that_nobody_answers_are_counted_as_the_reference_counts_them()
     let metrics = Arc::<Metrics>::default();
     let config = IpfsHttpConfig { node_multiaddress: "/ip4/127.0.0.1/tcp/1".into(), ..IpfsHttpConfig::default() };
     let clock = Arc::new(ManualClock::default());
-    let parts = Parts { rpc: Rpc::new(PeerId::random()), clock, metrics: Arc::clone(&metrics) };
+    let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::clone(&metrics) };
     let connector = IpfsHttp::new(config, parts).expect("an address");
 
     connector.id().await.expect_err("nobody is there");

@@ -275,7 +275,7 @@ async fn ask(exchange: &Exchange, address: SocketAddr) -> Result<Option<Vec<Valu
     let clock = Arc::new(ManualClock::default());
     let source = Source::new(&format!("http://{address}"), Arc::clone(&clock) as _)?;
     let node_multiaddress = format!("/ip4/{}/tcp/{}", address.ip(), address.port());
-    let parts = Parts { rpc: Rpc::new(PeerId::random()), clock, metrics: Arc::default() };
+    let parts = Parts { rpc: Rpc::new(PeerId::random()), gc_roots: None, clock, metrics: Arc::default() };
     let config = IpfsHttpConfig { node_multiaddress, ..IpfsHttpConfig::default() };
     let connector = Arc::new(IpfsHttp::new(config, parts).expect("an address"));
 

@@ -158,7 +158,12 @@ async fn a_block_counts_as_absent_only_if_the_daemon_says_so() {
 async fn a_replaced_daemon_is_reported_as_damage() {
     let (kubo, clock) = (FakeKubo::start(), Arc::new(ManualClock::default()));
     let config = IpfsHttpConfig { node_multiaddress: kubo.multiaddr(), ..IpfsHttpConfig::default() };
-    let parts = Parts { rpc: Rpc::new(PeerId::random()), clock: Arc::clone(&clock) as _, metrics: Arc::default() };
+    let parts = Parts {
+        rpc: Rpc::new(PeerId::random()),
+        gc_roots: None,
+        clock: Arc::clone(&clock) as _,
+        metrics: Arc::default(),
+    };
     let (connector, tasks) =
         (Arc::new(IpfsHttp::new(config, parts).expect("an address")), TaskScope::new(Arc::new(TokioSpawn)));
     Arc::clone(&connector).start(&tasks).await.expect("started");

@@ -4,17 +4,15 @@
 use super::MainCluster;
 use super::tenant::TenantView;
 use async_trait::async_trait;
-use cluster_component::PageStream;
-use cluster_component::component::{Accounts, ProgressSink, Tenant};
-use cluster_component::errors::{ClusterError, ConnectorError};
+use cluster_component::component::{Accounts, Pins};
+use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Accounts as AccountsRpc, Target};
 use cluster_component::tasks::blocking;
 use cluster_core::feed::usage::Used;
 use cluster_types::account::{Account, Fact, RecordEdits, Records, Size, USERS};
-use cluster_types::trash::{Removed, Restored, TrashQuery};
 use cluster_types::user::{Rights, Usage};
-use cluster_types::{Cid, Edit, Multiaddr, Owner, PeerId, Pin};
+use cluster_types::{Cid, Edit, Multiaddr, Owner, PeerId};
 use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,11 +88,13 @@ impl Accounts for MainCluster {
         blocking(|| cids.iter().map(|cid| Ok(self.ledger.size(cid)?)).collect())
     }
 
-    async fn fetch(&self, pin: &Pin, progress: ProgressSink) -> Result<(), ConnectorError> {
-        self.sizes.fetch(pin, progress).await
+    fn tenant(self: Arc<Self>, owner: Owner) -> Arc<dyn Pins> {
+        Arc::new(TenantView { cluster: self, owner })
     }
+}
 
-    async fn usage(&self) -> Result<Vec<Usage>, ClusterError> {
+impl MainCluster {
+    pub(super) async fn usage_of_all(&self) -> Result<Vec<Usage>, ClusterError> {
         self.feed.catch_up().await?;
         let (used, records) = (self.ledger.all()?, self.records(USERS.into()).await?);
         let mut users: BTreeMap<String, Option<Rights>> =
@@ -108,20 +108,6 @@ impl Accounts for MainCluster {
         Ok(users.into_iter().map(of).collect())
     }
 
-    fn trash(self: Arc<Self>, query: TrashQuery) -> PageStream<Removed, ClusterError> {
-        Arc::clone(&self.feed).trash(query)
-    }
-
-    async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
-        self.log_restored(removed, is_dry_run).await
-    }
-
-    fn tenant(self: Arc<Self>, owner: Owner) -> Arc<dyn Tenant> {
-        Arc::new(TenantView { cluster: self, owner })
-    }
-}
-
-impl MainCluster {
     /// Whether a peer has something. `None` if it does not say.
     pub(super) async fn ask_for(&self, peer: PeerId, fact: Fact) -> Option<bool> {
         in_time(&*self.parts.clock, PATIENCE, self.parts.rpc.call::<AccountsRpc::Has>(Target::Peer(peer), fact))

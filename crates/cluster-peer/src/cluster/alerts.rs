@@ -1,7 +1,6 @@
 //! Keeps the alerts about peers that stop reporting, for the API.
 
 use super::{ALERTS_MAX, MainCluster};
-use cluster_types::Alert;
 use futures::StreamExt;
 use std::sync::Arc;
 
@@ -24,9 +23,5 @@ impl MainCluster {
             }
             kept.push_front(alert);
         }
-    }
-
-    pub(super) fn kept_alerts(&self) -> Vec<Alert> {
-        self.alerts.lock().iter().cloned().collect()
     }
 }

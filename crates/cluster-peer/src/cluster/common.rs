@@ -1,7 +1,7 @@
 //! Checks, for a draining peer, that the other members also hold its pins that every member should hold.
 
 use super::MainCluster;
-use crate::holders::{AskPeer, ask_on_occasion};
+use crate::holders::AskPeer;
 use cluster_component::PageStream;
 use cluster_component::component::{IpfsConnector, PinsetChange, StateRead};
 use cluster_component::errors::{ClusterError, StateError};
@@ -51,7 +51,7 @@ impl CommonPins {
         let (changes, pages) = (cluster.parts.consensus.changes(), Some(everywhere(&state)));
         // These pins do not change when a peer drains, so the checks for an earlier drain must be excluded by its time.
         let occasion = cluster.parts.clock.now().wall.unix_nanos().cast_unsigned();
-        let ask = ask_on_occasion(cluster.parts.rpc.clone(), Arc::clone(&cluster.parts.clock), occasion);
+        let ask = cluster.holders().confirm_for(occasion);
         Self { state, changes, pages, unconfirmed: BTreeSet::new(), ask }
     }
 
@@ -104,7 +104,7 @@ impl CommonPins {
             return Ok(waiting);
         }
         let cids: Vec<Cid> = self.unconfirmed.iter().copied().collect();
-        let own = cluster.parts.rpc.local()?.tracker.holds(cids).await;
+        let own = cluster.parts.tracker.holds(cids).await;
         let draining = cluster.roster.draining();
         let mut others: Vec<PeerId> = cluster.roster.present().await?.into_iter().collect();
         others.retain(|peer| !draining.contains(peer));

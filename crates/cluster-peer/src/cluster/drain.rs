@@ -381,7 +381,7 @@ impl MainCluster {
         let me = self.parts.rpc.me();
         self.parts.consensus.wait_for_sync().await?;
         let allocated = self.allocated_here()?;
-        let tracker = Arc::clone(&self.parts.rpc.local()?.tracker);
+        let tracker = &self.parts.tracker;
         if is_last {
             // A pin that has moved counts only once the tracker knows it, and notifications can be late.
             tracker.catch_up().await;

@@ -3,7 +3,7 @@
 
 use super::MainCluster;
 use super::sharded::LISTED_WITHIN;
-use cluster_component::component::Cluster;
+use cluster_component::component::Pins;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_core::allocate::facts::needed;
@@ -13,7 +13,7 @@ use cluster_types::{Cid, Explanation, GlobalPinInfo, Pin, PinInfoShort, PinType,
 
 impl MainCluster {
     pub(super) async fn explain_pin(&self, cid: Cid) -> Result<Explanation, ClusterError> {
-        let (mut status, pin) = (Cluster::status(self, &cid).await?, self.state.get(&cid)?);
+        let (mut status, pin) = (self.status(&cid).await?, self.state.get(&cid)?);
         self.add_kept_copies(cid, &mut status).await?;
         let mut explanation = explain(cid, pin.as_ref(), &status);
         if let Some(Pin { kind: PinType::Meta, reference: Some(top), .. }) = pin {

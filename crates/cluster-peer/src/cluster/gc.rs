@@ -56,7 +56,7 @@ impl MainCluster {
 
     /// The pins that have too few peers or one that is down, and those that a peer reports as lacking. A CID can come
     /// twice.
-    pub(super) fn list_spared(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
+    pub(super) fn gc_roots(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
             self.refuse_if_catching_up()?;
             let facts = self.roster.facts_of_present().await?;
@@ -90,10 +90,10 @@ impl MainCluster {
     /// Returns when the daemon has unpinned what has left the pinset. An unpin is acknowledged before that.
     async fn wait_for_unpins(&self) -> Result<(), ClusterError> {
         self.parts.consensus.wait_for_sync().await?;
-        let tracker = Arc::clone(&self.parts.rpc.local()?.tracker);
+        let tracker = &self.parts.tracker;
         tracker.wait_for_changes().await;
         loop {
-            let pages = Arc::clone(&tracker).status_all(TrackerStatus::UNPIN_QUEUED | TrackerStatus::UNPINNING);
+            let pages = Arc::clone(tracker).status_all(TrackerStatus::UNPIN_QUEUED | TrackerStatus::UNPINNING);
             if pages.try_all(|page| ready(page.is_empty())).await? {
                 return Ok(());
             }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 /// The times of the pings, by the monotonic clock.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Beat {
+pub(super) struct Heartbeat {
     pub(super) start: Duration,
     pub(super) interval: Duration,
 }
 
-impl Beat {
+impl Heartbeat {
     pub(super) fn next_ping(self, now: Duration) -> Duration {
         self.last_ping(now).saturating_add(self.interval)
     }
@@ -33,7 +33,7 @@ mod tests {
 
     #[test]
     fn metrics_are_renewed_with_a_ping_unless_that_is_too_late() {
-        let beat = Beat { start: Duration::from_secs(1), interval: Duration::from_secs(15) };
+        let beat = Heartbeat { start: Duration::from_secs(1), interval: Duration::from_secs(15) };
         let renewal = |now, ttl| beat.renewal(Duration::from_millis(now), Duration::from_millis(ttl)).as_millis();
 
         assert_eq!(beat.next_ping(Duration::from_millis(16_002)), Duration::from_secs(31));

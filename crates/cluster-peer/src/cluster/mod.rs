@@ -1,6 +1,7 @@
 //! The main component: it carries out what users ask for, with the help of the other components.
 //!
-//! `interface` shows which method does what. The other files have one concern each: `pin` (pin and unpin), `allocation`
+//! `interface` shows which method does what, and `lifecycle` which tasks run.
+//! The other files have one concern each: `pin` (pin and unpin), `allocation`
 //! (which peers get a pin), `status` with `source` and `merge` (one list from the answers of all members), `members`
 //! (who they are), `membership` (adding and removing peers, joining, leaving), `presence` and `alerts`
 //! (peers that come and go), `drain` with `common` (this peer moves its content to others),
@@ -11,7 +12,6 @@
 mod accounts;
 mod alerts;
 mod allocation;
-mod beat;
 mod change;
 mod common;
 pub mod config;
@@ -20,7 +20,9 @@ mod expiry;
 mod explain;
 mod gc;
 mod graph;
+mod heartbeat;
 mod interface;
+mod lifecycle;
 mod members;
 mod membership;
 mod merge;
@@ -43,13 +45,16 @@ pub use config::ClusterConfig;
 use crate::feed::Feed;
 use crate::follow::FollowedNames;
 use crate::health::Health;
+use crate::holders::Holders;
 use crate::pinlog::PinLog;
 use crate::placement::{Planner, Roster};
 use crate::usage::{Ledger, Sizes};
-use cluster_component::component::{Consensus, Informer, IpfsConnector, PeerMonitor, PinAllocator, StateRead};
+use cluster_component::component::{
+    Backups, Consensus, Informer, IpfsConnector, PeerMonitor, PinAllocator, PinTracker, StateRead,
+};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, Entropy, Network};
-use cluster_component::rpc::{Rpc, RpcError, RpcErrorKind};
+use cluster_component::rpc::{Components, Rpc, RpcError, RpcErrorKind};
 use cluster_component::tasks::{SharedBlocking, TaskScope};
 use cluster_component::trace::Tracer;
 use cluster_core::pinset::overlaps::Overlaps;
@@ -85,6 +90,10 @@ pub struct Parts {
     pub consensus: Arc<dyn Consensus>,
     /// The IPFS daemon.
     pub connector: Arc<dyn IpfsConnector>,
+    /// Makes the daemon follow the pinset.
+    pub tracker: Arc<dyn PinTracker>,
+    /// Counts what users have pinned. The tracker has the same one, for their quotas.
+    pub sizes: Arc<Sizes>,
     /// The metrics of all peers.
     pub monitor: Arc<dyn PeerMonitor>,
     /// Chooses the peers for a pin.
@@ -123,7 +132,6 @@ pub struct MainCluster {
     followed: Arc<FollowedNames>,
     feed: Arc<Feed>,
     ledger: Arc<Ledger>,
-    sizes: Arc<Sizes>,
     /// Held while a member is added or removed, since only one such change can happen at a time.
     membership: tokio::sync::Mutex<()>,
     /// Held while the shards of a sharded pin are pinned again or unpinned.
@@ -166,12 +174,11 @@ impl MainCluster {
         let roster = Arc::new(Roster::new(&config, &parts, Box::new(move || drain.is_on())));
         let planner = Arc::new(Planner::new(&config, &parts, Arc::clone(&roster)));
         let followed = Arc::new(FollowedNames::new(&config, &parts, Arc::clone(&roster)));
-        let ledger = Arc::new(Ledger::new(Arc::clone(&state), Arc::clone(&parts.store)));
+        let ledger = parts.sizes.ledger();
         Self {
             pin_log: PinLog::new(&config, &parts),
             health: Health::new(&config, &parts, Arc::clone(&roster), Arc::clone(&planner), Arc::clone(&followed)),
             feed: Arc::new(Feed::new(&config, &parts, Arc::clone(&roster), Arc::clone(&ledger))),
-            sizes: Arc::new(Sizes::new(&parts, Arc::clone(&ledger))),
             ledger,
             followed,
             config,
@@ -197,6 +204,33 @@ impl MainCluster {
             removals: Mutex::default(),
             tasks: OnceLock::new(),
             unheard_until: Mutex::default(),
+        }
+    }
+
+    /// The components with which this peer answers calls.
+    #[must_use]
+    pub fn components(self: &Arc<Self>, backups: Option<Arc<dyn Backups>>) -> Components {
+        Components {
+            pins: Arc::clone(self) as _,
+            members: Arc::clone(self) as _,
+            copies: Arc::clone(self) as _,
+            reports: Arc::clone(self) as _,
+            accounts: Arc::clone(self) as _,
+            consensus: Arc::clone(&self.parts.consensus),
+            tracker: Arc::clone(&self.parts.tracker),
+            connector: Arc::clone(&self.parts.connector),
+            monitor: Arc::clone(&self.parts.monitor),
+            backups,
+        }
+    }
+
+    fn holders(&self) -> Holders {
+        Holders {
+            rpc: self.parts.rpc.clone(),
+            clock: Arc::clone(&self.parts.clock),
+            state: Arc::clone(&self.state),
+            monitor: Arc::clone(&self.parts.monitor),
+            connector: Arc::clone(&self.parts.connector),
         }
     }
 

@@ -2,7 +2,7 @@
 //! result in the consensus.
 
 use super::MainCluster;
-use cluster_component::component::Cluster;
+use cluster_component::component::Pins;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::{self, Refusal, follow, sharded};
 use cluster_types::Edit;
@@ -44,7 +44,7 @@ impl MainCluster {
     pub(super) async fn stored_version(&self, cid: Cid) -> Result<Cid, ClusterError> {
         let Some(earlier) = self.stored_pin(cid).await?.and_then(|pin| pin.options.pin_update) else { return Ok(cid) };
         let may_hold = TrackerStatus::PINNED | TrackerStatus::CLUSTER_ERROR;
-        let statuses = Cluster::status(self, &cid).await?.peer_map;
+        let statuses = self.status(&cid).await?.peer_map;
         Ok(if statuses.values().any(|at| at.status.intersects(may_hold)) { cid } else { earlier })
     }
 

@@ -4,7 +4,7 @@
 
 use super::MainCluster;
 use crate::backoff::backoff_after;
-use crate::holders::{AskPeer, ask_by_rpc};
+use crate::holders::AskPeer;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
@@ -89,7 +89,8 @@ impl MainCluster {
 
     /// Allocates the pins of a peer to others, too, and asks whether those have them. Returns what is left.
     async fn replace(&self, peer: PeerId) -> Result<Vec<Waiting>, ClusterError> {
-        let (ask, mut waiting) = (ask_by_rpc(self.parts.rpc.clone(), Arc::clone(&self.parts.clock)), Vec::new());
+        let ask = self.holders().confirm();
+        let mut waiting = Vec::new();
         let mut pages = self.planner.pins_of(peer);
         while let Some(page) = pages.next().await {
             let extended = self.planner.duplicate(peer, page?, &mut waiting).await?;

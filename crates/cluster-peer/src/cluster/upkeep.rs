@@ -2,7 +2,7 @@
 //! failed pins.
 
 use super::MainCluster;
-use super::beat::Beat;
+use super::heartbeat::Heartbeat;
 use super::members::is_reachable_by_others;
 use crate::placement::Notes;
 use async_trait::async_trait;
@@ -56,7 +56,7 @@ impl MainCluster {
 
     /// Sends pings at equal intervals, however long the daemon needs to answer. From these intervals, other peers find
     /// out whether this peer's clock is wrong.
-    pub(super) async fn keep_pinging(self: Arc<Self>, beat: Beat) {
+    pub(super) async fn keep_pinging(self: Arc<Self>, beat: Heartbeat) {
         loop {
             let next = beat.next_ping(self.parts.clock.now().mono);
             self.ping_now().await;
@@ -112,7 +112,7 @@ impl MainCluster {
     }
 
     /// Publishes the metrics of an informer repeatedly, each time after about half their lifetime.
-    pub(super) async fn keep_informing(self: Arc<Self>, informer: Arc<dyn Informer>, beat: Beat) {
+    pub(super) async fn keep_informing(self: Arc<Self>, informer: Arc<dyn Informer>, beat: Heartbeat) {
         loop {
             let ttl = self.inform(&*informer).await;
             let now = self.parts.clock.now().mono;

@@ -20,11 +20,10 @@ use crate::holders::AskPeer;
 use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::ProgressSink;
-use cluster_component::component::{Component, Consensus, IpfsConnector, PinTracker, StateRead};
+use cluster_component::component::{Component, Consensus, IpfsConnector, PinTracker, Quota, StateRead};
 use cluster_component::errors::{ConnectorError, StartError, StateError, TrackerError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, Entropy, sleep};
-use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{SharedBlocking, TaskScope, blocking, lock_blocking, panic_message};
 use cluster_component::trace::{self, Begun, SpanKind, TraceId, Tracer, Value};
 use cluster_core::pinset::leaving::Release;
@@ -79,8 +78,8 @@ pub struct Parts {
     pub consensus: Arc<dyn Consensus>,
     /// The IPFS daemon.
     pub connector: Arc<dyn IpfsConnector>,
-    /// Reaches the main component, which stops pins at the quotas of tenants. `None`: there are no quotas.
-    pub rpc: Option<Rpc>,
+    /// Stops pins at the quotas of tenants. `None`: there are no quotas.
+    pub quota: Option<Arc<dyn Quota>>,
     /// Asks other peers to check their copies of a CID. This is needed before a CID that now belongs to them is
     /// unpinned here.
     pub others: AskPeer,
@@ -401,8 +400,8 @@ impl TrackerShell {
     }
 
     async fn fetch(&self, pin: &Pin, sink: ProgressSink) -> Result<(), ConnectorError> {
-        match self.parts.rpc.as_ref().and_then(|rpc| rpc.local().ok()?.accounts().ok()) {
-            Some(accounts) => accounts.fetch(pin, sink).await,
+        match &self.parts.quota {
+            Some(quota) => quota.fetch(pin, sink).await,
             None => self.parts.connector.pin(pin, Some(sink)).await,
         }
     }

@@ -4,7 +4,8 @@
 //! ignore quotas. Garbage collection spares the blocks of an incomplete pin, so they count until the pin is removed.
 
 use super::{Hold, Ledger, Sizes};
-use cluster_component::component::ProgressSink;
+use async_trait::async_trait;
+use cluster_component::component::{ProgressSink, Quota};
 use cluster_component::errors::{ClusterError, ConnectorError};
 use cluster_component::tasks::blocking;
 use cluster_types::account::Size;
@@ -24,9 +25,9 @@ struct Allowance {
     exceeded: CancellationToken,
 }
 
-impl Sizes {
-    /// Has the daemon pin, within the quotas.
-    pub(crate) async fn fetch(&self, pin: &Pin, progress: ProgressSink) -> Result<(), ConnectorError> {
+#[async_trait]
+impl Quota for Sizes {
+    async fn fetch(&self, pin: &Pin, progress: ProgressSink) -> Result<(), ConnectorError> {
         let unavailable = |error: ClusterError| ConnectorError::Unavailable(error.to_string());
         let allowance = || blocking(|| self.allowance(pin.cid)).map_err(unavailable);
         if self.has_users().map_err(|error| unavailable(error.into()))?
@@ -44,7 +45,9 @@ impl Sizes {
         }
         self.connector.pin(pin, Some(progress)).await
     }
+}
 
+impl Sizes {
     /// `None` if the size is known, or if somebody wants all of the content who has no quota of bytes.
     fn allowance(&self, cid: Cid) -> Result<Option<Arc<Allowance>>, ClusterError> {
         let mut tenants = Vec::new();

@@ -1,7 +1,6 @@
 //! Finds out the sizes of content that users have pinned by its CID. A holder measures its copy, and the others ask it.
 
 use super::Ledger;
-use crate::cluster::Parts;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::component::{Consensus, IpfsConnector, StateRead};
@@ -13,6 +12,7 @@ use cluster_component::tasks::blocking;
 use cluster_component::worker::Worker;
 use cluster_core::feed::{keys::UNSIZED, usage};
 use cluster_types::account::{HAS_USERS, NO_USERS_FOR, Size};
+use cluster_types::store::Datastore;
 use cluster_types::{Cid, PeerId, Pin, PinProgress, TrackerStatus};
 use futures::future::join_all;
 use std::collections::BTreeMap;
@@ -31,7 +31,24 @@ const PAUSE_MIN: Duration = Duration::from_millis(200);
 /// The pauses while nothing is new, or passes fail.
 const PAUSES: Backoff = Backoff::new(PAUSE_MIN, Duration::from_secs(5));
 
-pub(crate) struct Sizes {
+/// What [`Sizes::new`] needs.
+#[allow(missing_debug_implementations)] // Its fields are trait objects that need not implement `Debug`.
+pub struct Parts {
+    /// Asks the holders of content for its size.
+    pub rpc: Rpc,
+    /// The pinset.
+    pub consensus: Arc<dyn Consensus>,
+    /// The IPFS daemon.
+    pub connector: Arc<dyn IpfsConnector>,
+    /// Keeps the counts.
+    pub store: Arc<dyn Datastore>,
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// Knows how large the content of users is, and holds their pins to their quotas.
+#[allow(missing_debug_implementations)] // As for its parts.
+pub struct Sizes {
     pub(super) ledger: Arc<Ledger>,
     pub(super) state: Arc<dyn StateRead>,
     pub(super) connector: Arc<dyn IpfsConnector>,
@@ -43,16 +60,16 @@ pub(crate) struct Sizes {
 }
 
 impl Sizes {
-    pub(crate) fn new(parts: &Parts, ledger: Arc<Ledger>) -> Self {
-        Self {
-            ledger,
-            state: parts.consensus.state(),
-            connector: Arc::clone(&parts.connector),
-            consensus: Arc::clone(&parts.consensus),
-            rpc: parts.rpc.clone(),
-            clock: Arc::clone(&parts.clock),
-            has_users: Default::default(),
-        }
+    /// Creates the counter. The main component starts it.
+    #[must_use]
+    pub fn new(Parts { rpc, consensus, connector, store, clock }: Parts) -> Self {
+        let state = consensus.state();
+        let ledger = Arc::new(Ledger::new(Arc::clone(&state), store));
+        Self { ledger, state, connector, consensus, rpc, clock, has_users: Default::default() }
+    }
+
+    pub(crate) fn ledger(&self) -> Arc<Ledger> {
+        Arc::clone(&self.ledger)
     }
 
     /// Without users there are no quotas, and no pin must read its requests for them.

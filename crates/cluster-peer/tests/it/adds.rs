@@ -3,7 +3,7 @@
 
 use crate::informers::World;
 use bytes::Bytes;
-use cluster_component::component::{Adder, Part, PartKind};
+use cluster_component::component::{Adder, Consensus, IpfsConnector, Part, PartKind};
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{Cluster, Target};
 use cluster_component::tasks::TaskScope;
@@ -25,7 +25,7 @@ fn file() -> Part {
 }
 
 pub(crate) fn adder(world: &World) -> Arc<BlockAdder> {
-    let connector = Arc::clone(&world.rpc.local().expect("bound").connector);
+    let connector = Arc::clone(&world.daemon) as Arc<dyn IpfsConnector>;
     Arc::new(BlockAdder::new(world.rpc.clone(), connector, TaskScope::new(Arc::new(TokioSpawn)), world.clock()))
 }
 
@@ -93,7 +93,7 @@ async fn a_directory_without_a_name_is_the_root_of_the_following_entries() {
     let told: Vec<_> = adder(&world).add(Box::new(()), AddParams::default(), parts).collect().await;
 
     let told: Vec<_> = told.into_iter().map(|line| line.expect("added")).collect();
-    let pinset = world.rpc.local().expect("bound").consensus.state();
+    let pinset = world.consensus.state();
     let is_pinned: Vec<_> = told
         .iter()
         .map(|line| (line.name.as_str(), pinset.contains(&line.cid.expect("done")).expect("read")))
@@ -117,7 +117,7 @@ async fn files_with_the_same_name_are_separate_roots() {
 
     let told: Vec<_> = adder(&world).add(Box::new(()), AddParams::default(), parts.boxed()).collect().await;
 
-    let pinset = world.rpc.local().expect("bound").consensus.state();
+    let pinset = world.consensus.state();
     let told = told.into_iter().map(|line| line.expect("added"));
     let pinned = told.map(|line| (line.name, pinset.contains(&line.cid.expect("done")).expect("read")));
     let expected = [("blob", true), ("blob", true), ("blob/inside", false), ("blob", true), ("blob", true)];
@@ -130,7 +130,7 @@ async fn files_with_the_same_name_are_separate_roots() {
 async fn shards_are_pinned_during_the_add_and_unpinned_if_it_fails() {
     for breaks in [true, false] {
         let world = World::new();
-        let pinset = world.rpc.local().expect("bound").consensus.state();
+        let pinset = world.consensus.state();
         let pin = PinOptions { shard_size: 600_000, ..PinOptions::default() };
         let (rest, comes) = oneshot::channel::<Part>();
         let comes = async move { comes.await.map_err(|_| ClusterError::Body("the client disconnected".into())) };
@@ -165,7 +165,7 @@ async fn recovering_a_sharded_pin_at_one_peer_recovers_its_shards() {
     let told: Vec<_> = adder(&world).add(Box::new(()), params, stream::iter([Ok(file())]).boxed()).collect().await;
     let cid_of = |name| told.iter().flatten().find(|line| line.name == name).and_then(|line| line.cid).expect(name);
     let (root, shard) = (cid_of("large.bin"), cid_of("shard-0"));
-    let (tracker, tasks) = (&world.rpc.local().expect("bound").tracker, TaskScope::new(Arc::new(TokioSpawn)));
+    let (tracker, tasks) = (&world.tracker, TaskScope::new(Arc::new(TokioSpawn)));
     Arc::clone(tracker).start(&tasks).await.expect("started");
     let is_pinned = || {
         world.clock.advance(Duration::from_millis(100));
@@ -188,7 +188,7 @@ async fn recovering_a_sharded_pin_at_one_peer_recovers_its_shards() {
 #[tokio::test]
 async fn shards_stay_pinned_while_any_pin_uses_them() {
     let world = World::new();
-    let pinset = world.rpc.local().expect("bound").consensus.state();
+    let pinset = world.consensus.state();
     let pin = PinOptions { shard_size: 600_000, ..PinOptions::default() };
     let params = AddParams { shard: true, wrap: true, pin, ..AddParams::default() };
     let mut roots = Vec::new();

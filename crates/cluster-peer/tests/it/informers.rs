@@ -1,8 +1,8 @@
 //! Runs the contract suite on every informer, and tests their weights.
 
-use cluster_component::component::{Consensus, Informer, IpfsConnector, PeerMonitor};
+use cluster_component::component::{Consensus, Informer, IpfsConnector, PeerMonitor, PinTracker};
 use cluster_component::ports::{Clock, Entropy, PubSub};
-use cluster_component::rpc::{Cluster, Components, PinTracker, Rpc, Target};
+use cluster_component::rpc::{Cluster, Rpc, Target};
 use cluster_component::trace::Tracer;
 use cluster_core::pinset::leaving::Report;
 use cluster_datastore::MemoryStore;
@@ -15,6 +15,7 @@ use cluster_peer::informer::tags::{TagsConfig, TagsInformer};
 use cluster_peer::monitor::pubsubmon::{self, PubsubMonitor, PubsubmonConfig};
 use cluster_peer::pintracker::{self, StatelessConfig, stateless};
 use cluster_peer::state::dsstate::DsState;
+use cluster_peer::usage::{self, Sizes};
 use cluster_testkit::{Chance, FakeConnector, FakeConsensus, ManualClock, Net, TokioSpawn, contract};
 use cluster_types::{IpfsId, IpfsPinStatus, PeerId, Pin, PinOptions, RepoStat};
 use futures::poll;
@@ -27,6 +28,7 @@ pub(crate) struct World {
     pub(crate) rpc: Rpc,
     pub(crate) daemon: Arc<FakeConnector>,
     pub(crate) consensus: Arc<FakeConsensus<DsState>>,
+    pub(crate) tracker: Arc<dyn PinTracker>,
     pub(crate) clock: Arc<ManualClock>,
 }
 
@@ -50,7 +52,7 @@ impl World {
             connector: Arc::clone(&connector),
             others: Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
             statuses: Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
-            rpc: None,
+            quota: None,
             scrub_interval: std::time::Duration::ZERO,
             metrics: Arc::default(),
             clock: Arc::clone(&clock) as Arc<dyn Clock>,
@@ -59,7 +61,16 @@ impl World {
             limited: None,
         };
         let tracker = Arc::new(stateless(&StatelessConfig::default(), parts));
+        let sizes = Arc::new(Sizes::new(usage::Parts {
+            rpc: rpc.clone(),
+            consensus: Arc::clone(&consensus),
+            connector: Arc::clone(&connector),
+            store: Arc::new(MemoryStore::new()),
+            clock: Arc::clone(&clock) as _,
+        }));
         let parts = cluster::Parts {
+            tracker: Arc::clone(&tracker) as _,
+            sizes,
             rpc: rpc.clone(),
             consensus: Arc::clone(&consensus),
             connector: Arc::clone(&connector),
@@ -72,8 +83,8 @@ impl World {
             tracer: Tracer::default(),
         };
         let cluster = Arc::new(MainCluster::new(ClusterConfig::default(), parts));
-        rpc.bind(Components { cluster, consensus, tracker, connector, monitor, backups: None });
-        Self { rpc, daemon, consensus: fake, clock }
+        rpc.bind(cluster.components(None));
+        Self { rpc, daemon, consensus: fake, tracker, clock }
     }
 
     pub(crate) fn clock(&self) -> Arc<dyn Clock> {
@@ -112,7 +123,7 @@ async fn more_space_and_less_work_give_a_higher_weight() {
     world.daemon.world().pins.insert(contract::cid(0), IpfsPinStatus::Recursive);
     for number in 1..=5 {
         let pin = Pin { allocations: vec![me], ..Pin::new(contract::cid(number), PinOptions::default()) };
-        rpc().call::<PinTracker::Track>(Target::Local, pin).await.expect("it waits");
+        world.tracker.track(pin).await.expect("it waits");
     }
 
     let by_size = DiskConfig { metric_type: "reposize".into(), ..DiskConfig::default() };

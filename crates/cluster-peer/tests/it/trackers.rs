@@ -69,7 +69,7 @@ impl World {
             connector: Arc::clone(&self.daemon) as Arc<dyn IpfsConnector>,
             others: Arc::clone(&self.others),
             statuses: Arc::clone(&self.others),
-            rpc: None,
+            quota: None,
             scrub_interval: Duration::ZERO,
             metrics: Arc::default(),
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,

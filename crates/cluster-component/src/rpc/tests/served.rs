@@ -10,10 +10,20 @@ use crate::rpc::codec::{HEAD_MAX, Response, VALUE_MAX, Values};
 use crate::rpc::{Components, RpcError};
 use crate::tasks::TaskScope;
 use bytes::Bytes;
+use cluster_types::account::{Fact, RecordEdits, Records, Size};
+use cluster_types::event::{FeedRequest, UserEvent};
+use cluster_types::health::BelowMinimum;
+use cluster_types::integrity::CopyCheck;
 use cluster_types::msgpack::Unpack;
+use cluster_types::pin_change::PinChange;
+use cluster_types::rebalance::{Rebalance, RebalanceOrder};
+use cluster_types::search::{IndexProgress, PinQuery};
+use cluster_types::trash::{Removed, Restored, TrashQuery};
+use cluster_types::user::Usage;
 use cluster_types::{
-    Alert, BandwidthByProtocol, Cid, ConnectGraph, GlobalPinInfo, GlobalRepoGc, IpfsId, IpfsPin, IpfsPinStatus, Metric,
-    MetricName, Multiaddr, PeerId, PeerInfo, Pin, PinInfo, PinOptions, RepoGc, RepoGcKey, RepoStat, TrackerStatus,
+    Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress, Explanation,
+    GlobalPinInfo, GlobalRepoGc, IpfsId, IpfsPin, IpfsPinStatus, Metric, MetricName, Multiaddr, Owner, PeerId,
+    PeerInfo, Pin, PinInfo, PinOptions, Purpose, RepoGc, RepoGcKey, RepoStat, Requests, StateEntry, TrackerStatus,
     Version,
 };
 use futures::executor::block_on;
@@ -77,7 +87,11 @@ impl Played {
         let (rpc, sent) = among_recordings(Vec::new());
         rpc.bind(Components {
             backups: None,
-            cluster: Arc::clone(self) as _,
+            pins: Arc::clone(self) as _,
+            members: Arc::clone(self) as _,
+            copies: Arc::clone(self) as _,
+            reports: Arc::clone(self) as _,
+            accounts: Arc::clone(self) as _,
             consensus: Arc::clone(self) as _,
             tracker: Arc::clone(self) as _,
             connector: Arc::clone(self) as _,
@@ -155,37 +169,90 @@ component! {
 }
 
 component! {
-    Cluster {
+    Members {
         async fn id(&self) -> PeerInfo { self.one() }
         fn version(&self) -> String { self.one::<Version>().version }
         fn peers(self: Arc<Self>) -> PageStream<PeerInfo, ClusterError> { self.page() }
-        async fn repo_gc_local(&self) -> Result<RepoGc, ClusterError> { Ok(self.one()) }
         async fn peer_add(&self, _: PeerId) -> Result<PeerInfo, ClusterError> { Ok(self.one()) }
         async fn peer_remove(&self, _: PeerId) -> Result<(), ClusterError> {
             Err(self.error.clone().expect("it was refused").into())
         }
     }
-    later pin(Cid, PinOptions) -> Result<Pin, ClusterError>;
-    later pin_object(Pin) -> Result<Pin, ClusterError>;
-    later pin_path(&str, PinOptions) -> Result<Pin, ClusterError>;
-    later unpin(&Cid) -> Result<Pin, ClusterError>;
-    later unpin_path(&str) -> Result<Pin, ClusterError>;
-    later pin_get(&Cid) -> Result<Pin, ClusterError>;
-    later block_allocate(Pin) -> Result<Vec<PeerId>, ClusterError>;
-    later status(&Cid) -> Result<GlobalPinInfo, ClusterError>;
-    later recover(&Cid) -> Result<GlobalPinInfo, ClusterError>;
-    later recover_local(&Cid) -> Result<PinInfo, ClusterError>;
-    later repo_gc() -> Result<GlobalRepoGc, ClusterError>;
-    later join(&Multiaddr) -> Result<(), ClusterError>;
-    later connect_graph() -> Result<ConnectGraph, ClusterError>;
-    later send_metrics() -> Result<(), ClusterError>;
-    now check_ready() -> Result<(), ClusterError>;
+    later join(&Multiaddr) -> Answer<()>;
+    later drain(Option<DrainOrder>) -> Answer<DrainProgress>;
+    later peer_drain(PeerId, Option<DrainOrder>) -> Answer<DrainProgress>;
+    later send_metrics() -> ();
+    now receiving() -> component::BlockLease;
+}
+
+type Answer<T> = Result<T, ClusterError>;
+
+component! {
+    Copies {
+        async fn repo_gc_local(&self) -> Answer<RepoGc> { Ok(self.one()) }
+        async fn rebalance(self: Arc<Self>, _: RebalanceOrder) -> Answer<Rebalance> { not_recorded() }
+    }
+    later block_allocate(Pin) -> Answer<Vec<PeerId>>;
+    later pin_sharded(Pin, &BTreeMap<Cid, Pin>) -> Answer<Vec<Cid>>;
+    later recover_local(&Cid) -> Answer<PinInfo>;
+    later repo_gc() -> Answer<GlobalRepoGc>;
+    pages recover_all() -> GlobalPinInfo, ClusterError;
+    pages verify(Option<Cid>) -> CopyCheck, ClusterError;
+}
+
+component! {
+    Reports {
+        async fn health(self: Arc<Self>) -> Answer<ClusterHealth> { not_recorded() }
+    }
+    later copies() -> Answer<BelowMinimum>;
+    later connect_graph() -> Answer<ConnectGraph>;
+    now check_ready() -> Answer<()>;
+    now indexes() -> Answer<IndexProgress>;
     now bandwidth() -> BandwidthByProtocol;
     now alerts() -> Vec<Alert>;
-    now ipfs_id_of(&PeerId) -> IpfsId;
+}
+
+component! {
+    Accounts {
+        fn tenant(self: Arc<Self>, _: Owner) -> Arc<dyn component::Pins> { not_recorded() }
+    }
+    later records(String) -> Answer<Records>;
+    later edit_records(RecordEdits) -> Answer<()>;
+    later has(Fact) -> Answer<bool>;
+    later others_have(Fact, Vec<Multiaddr>) -> Answer<bool>;
+    later wait_for(Fact) -> Answer<()>;
+    later sizes(Vec<Cid>) -> Answer<Vec<Size>>;
+}
+
+component! {
+    Pins {}
+    later pin(Pin) -> Answer<Pin>;
+    later pin_successor(Cid, Pin) -> Answer<Pin>;
+    later pin_path(&str, PinOptions) -> Answer<Pin>;
+    later pin_set(Cid, PinChange) -> Answer<Pin>;
+    later request(Owner, Pin, Purpose) -> Answer<Pin>;
+    later unpin(&Cid) -> Answer<Pin>;
+    later unpin_path(&str) -> Answer<Pin>;
+    later withdraw(Cid, Vec<Owner>) -> Answer<()>;
+    later pin_get(&Cid) -> Answer<Pin>;
+    later requests(Cid) -> Answer<Requests>;
+    later shards(Cid) -> Answer<Vec<Pin>>;
+    later count(PinQuery) -> Answer<u64>;
+    later status(&Cid) -> Answer<GlobalPinInfo>;
+    later status_local(&Cid) -> Answer<PinInfo>;
+    later explain(Cid) -> Answer<Explanation>;
+    later recover(&Cid) -> Answer<GlobalPinInfo>;
+    later usage() -> Answer<Vec<Usage>>;
+    later restore(Removed, bool) -> Answer<Restored>;
+    now overlaps(&Owner) -> Vec<Cid>;
+    now changes(FeedRequest) -> PageStream<UserEvent, ClusterError>;
+    now status_all_local(TrackerStatus) -> PageStream<PinInfo, ClusterError>;
+    now trash(TrashQuery) -> PageStream<Removed, ClusterError>;
+    now upload() -> Answer<Option<Arc<dyn component::Upload>>>;
     pages pins() -> Pin, ClusterError;
+    pages export() -> StateEntry, ClusterError;
+    pages search(PinQuery) -> Pin, ClusterError;
     pages status_all(TrackerStatus) -> GlobalPinInfo, ClusterError;
-    pages recover_all() -> GlobalPinInfo, ClusterError;
 }
 
 component! {

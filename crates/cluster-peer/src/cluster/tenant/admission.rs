@@ -71,10 +71,10 @@ impl TenantView {
     /// An update copies the options of another pin, which must be the tenant's.
     async fn check_predecessor(&self, pin: &mut Pin, purpose: Purpose) -> Result<(), ClusterError> {
         if let Purpose::Successor(old) = purpose {
-            self.own(old).await?.ok_or(ClusterError::NotPinned)?;
+            self.own(&old).await?.ok_or(ClusterError::NotPinned)?;
         }
         if let Some(from) = pin.options.pin_update
-            && self.own(from).await?.is_none()
+            && self.own(&from).await?.is_none()
         {
             pin.options
                 .pin_update

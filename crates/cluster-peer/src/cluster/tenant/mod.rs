@@ -8,16 +8,18 @@ use super::MainCluster;
 use super::restore::with_outcome;
 use async_trait::async_trait;
 use cluster_component::PageStream;
-use cluster_component::component::{Tenant, Upload};
+use cluster_component::component::{Pins, Upload};
 use cluster_component::errors::ClusterError;
-use cluster_component::rpc::{PinTracker, Target};
+use cluster_component::rpc::PinTracker;
 use cluster_types::account::Size;
 use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::pin_change::PinChange;
 use cluster_types::search::PinQuery;
 use cluster_types::trash::{Removed, Restored, TrashQuery};
 use cluster_types::user::Usage;
-use cluster_types::{Cid, Explanation, GlobalPinInfo, Owner, Pin, PinInfo, Purpose, Requests, TrackerStatus};
+use cluster_types::{
+    Cid, Explanation, GlobalPinInfo, Owner, Pin, PinInfo, PinOptions, Purpose, Requests, StateEntry, TrackerStatus,
+};
 use futures::{StreamExt, TryStreamExt};
 use std::sync::Arc;
 
@@ -28,8 +30,8 @@ pub(super) struct TenantView {
 }
 
 impl TenantView {
-    async fn own(&self, cid: Cid) -> Result<Option<Pin>, ClusterError> {
-        Ok(self.cluster.stored_requests(cid).await?.of(&self.owner))
+    async fn own(&self, cid: &Cid) -> Result<Option<Pin>, ClusterError> {
+        Ok(self.cluster.stored_requests(*cid).await?.of(&self.owner))
     }
 
     fn limited(&self, mut query: PinQuery) -> PinQuery {
@@ -39,25 +41,45 @@ impl TenantView {
 }
 
 #[async_trait]
-impl Tenant for TenantView {
-    async fn pin(&self, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
+impl Pins for TenantView {
+    async fn pin(&self, pin: Pin) -> Result<Pin, ClusterError> {
+        self.admit(pin, Purpose::Pin, Size::default()).await
+    }
+
+    async fn pin_successor(&self, old: Cid, pin: Pin) -> Result<Pin, ClusterError> {
+        self.admit(pin, Purpose::Successor(old), Size::default()).await
+    }
+
+    async fn pin_path(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
+        self.pin(Pin::new(self.cluster.parts.connector.resolve(path).await?, options)).await
+    }
+
+    async fn request(&self, _: Owner, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
         self.admit(pin, purpose, Size::default()).await
     }
 
     async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError> {
-        let mut changed = self.pin_get(cid).await?;
+        let mut changed = self.pin_get(&cid).await?;
         change.apply_labels(&mut changed.options);
         admission::check(&changed)?;
         self.cluster.log_change(cid, &change, Some(&self.owner)).await
     }
 
-    async fn unpin(&self, cid: Cid) -> Result<Pin, ClusterError> {
+    async fn unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {
         let pin = self.pin_get(cid).await?;
-        self.cluster.log_withdrawal(cid, |owner, _| *owner == self.owner).await?;
-        self.count_now(cid, Size::default()).await.map(|()| pin)
+        self.cluster.log_withdrawal(*cid, |owner, _| *owner == self.owner).await?;
+        self.count_now(*cid, Size::default()).await.map(|()| pin)
     }
 
-    async fn pin_get(&self, cid: Cid) -> Result<Pin, ClusterError> {
+    async fn unpin_path(&self, path: &str) -> Result<Pin, ClusterError> {
+        self.unpin(&self.cluster.parts.connector.resolve(path).await?).await
+    }
+
+    async fn withdraw(&self, cid: Cid, _: Vec<Owner>) -> Result<(), ClusterError> {
+        self.unpin(&cid).await.map(drop)
+    }
+
+    async fn pin_get(&self, cid: &Cid) -> Result<Pin, ClusterError> {
         self.own(cid).await?.ok_or(ClusterError::NotPinned)
     }
 
@@ -67,7 +89,24 @@ impl Tenant for TenantView {
         Ok(if requests.by_owner.is_empty() { Requests::default() } else { requests })
     }
 
-    fn search(&self, query: PinQuery) -> PageStream<Pin, ClusterError> {
+    /// A tenant cannot shard content.
+    async fn shards(&self, root: Cid) -> Result<Vec<Pin>, ClusterError> {
+        self.pin_get(&root).await.map(|_| Vec::new())
+    }
+
+    fn overlaps(&self, _: &Owner) -> Vec<Cid> {
+        Vec::new()
+    }
+
+    fn pins(self: Arc<Self>) -> PageStream<Pin, ClusterError> {
+        self.search(PinQuery::default())
+    }
+
+    fn export(self: Arc<Self>) -> PageStream<StateEntry, ClusterError> {
+        self.pins().map_ok(|pins| pins.into_iter().map(StateEntry::Pin).collect()).boxed()
+    }
+
+    fn search(self: Arc<Self>, query: PinQuery) -> PageStream<Pin, ClusterError> {
         Arc::clone(&self.cluster).find_pins(self.limited(query))
     }
 
@@ -75,24 +114,22 @@ impl Tenant for TenantView {
         self.cluster.count_pins(self.limited(query)).await
     }
 
-    async fn status(&self, cid: Cid) -> Result<GlobalPinInfo, ClusterError> {
+    async fn status(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError> {
         match self.own(cid).await? {
-            Some(own) => Ok(status::labelled(self.cluster.ask_about::<PinTracker::Status>(&cid).await?, own)),
-            None => Ok(status::merged(self.cluster.asked().await?.into_iter().map(|peer| self.unpinned(cid, peer)))),
+            Some(own) => Ok(status::labelled(self.cluster.ask_about::<PinTracker::Status>(cid).await?, own)),
+            None => Ok(status::merged(self.cluster.asked().await?.into_iter().map(|peer| self.unpinned(*cid, peer)))),
         }
     }
 
-    async fn status_local(&self, cid: Cid) -> Result<PinInfo, ClusterError> {
-        let rpc = &self.cluster.parts.rpc;
+    async fn status_local(&self, cid: &Cid) -> Result<PinInfo, ClusterError> {
+        let me = self.cluster.parts.rpc.me();
         match self.own(cid).await? {
-            Some(own) => {
-                Ok(status::of(&own, rpc.me(), rpc.call::<PinTracker::Status>(Target::Local, cid).await?.status))
-            }
-            None => Ok(self.unpinned(cid, rpc.me())),
+            Some(own) => Ok(status::of(&own, me, self.cluster.status_local(cid).await?.status)),
+            None => Ok(self.unpinned(*cid, me)),
         }
     }
 
-    fn status_all(&self, filter: TrackerStatus) -> PageStream<GlobalPinInfo, ClusterError> {
+    fn status_all(self: Arc<Self>, filter: TrackerStatus) -> PageStream<GlobalPinInfo, ClusterError> {
         self.statuses(filter, false).map_ok(|page| page.into_iter().map(status::merged).collect()).boxed()
     }
 
@@ -101,12 +138,12 @@ impl Tenant for TenantView {
     }
 
     async fn explain(&self, cid: Cid) -> Result<Explanation, ClusterError> {
-        Ok(cluster_types::explain::explain(cid, self.own(cid).await?.as_ref(), &self.status(cid).await?))
+        Ok(cluster_types::explain::explain(cid, self.own(&cid).await?.as_ref(), &self.status(&cid).await?))
     }
 
-    async fn recover(&self, cid: Cid) -> Result<GlobalPinInfo, ClusterError> {
+    async fn recover(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError> {
         let own = self.pin_get(cid).await?;
-        Ok(status::labelled(self.cluster.ask_about::<PinTracker::Recover>(&cid).await?, own))
+        Ok(status::labelled(self.cluster.ask_about::<PinTracker::Recover>(cid).await?, own))
     }
 
     fn changes(&self, request: FeedRequest) -> PageStream<UserEvent, ClusterError> {
@@ -132,7 +169,7 @@ impl Tenant for TenantView {
         Ok(with_outcome(restored, logged))
     }
 
-    async fn upload(&self) -> Result<Arc<dyn Upload>, ClusterError> {
-        self.begin_upload()
+    fn upload(&self) -> Result<Option<Arc<dyn Upload>>, ClusterError> {
+        self.begin_upload().map(Some)
     }
 }

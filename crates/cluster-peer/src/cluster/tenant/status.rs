@@ -4,15 +4,15 @@
 use super::TenantView;
 use crate::cluster::{late, status::ITEM_TIMEOUT};
 use cluster_component::PageStream;
-use cluster_component::component::Tenant;
+use cluster_component::component::Pins;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{PinTracker, RpcErrorKind, Target};
-use cluster_types::search::PinQuery;
 use cluster_types::{Cid, GlobalPinInfo, PeerId, Pin, PinInfo, PinInfoShort, TrackerStatus};
 use futures::future::{join_all, ready};
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 impl TenantView {
     pub(super) fn unpinned(&self, cid: Cid, peer: PeerId) -> PinInfo {
@@ -24,7 +24,7 @@ impl TenantView {
     /// For each pin, the statuses that pass the filter, if there are any. Each peer is asked once per page.
     pub(super) fn statuses(&self, filter: TrackerStatus, is_local: bool) -> PageStream<Vec<PinInfo>, ClusterError> {
         let this = self.clone();
-        let pages = self.search(PinQuery::default()).and_then(move |pins| this.clone().page(pins, filter, is_local));
+        let pages = Arc::new(self.clone()).pins().and_then(move |pins| this.clone().page(pins, filter, is_local));
         pages.try_filter(|page| ready(!page.is_empty())).boxed()
     }
 

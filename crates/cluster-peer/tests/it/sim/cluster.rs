@@ -1,7 +1,7 @@
 //! A simulated cluster of several peers, with helpers to query and control it.
 
 use super::peer::{Directory, Ground, Peer, Setup};
-use cluster_component::component::Cluster as _;
+use cluster_component::component::{Members as _, Pins as _};
 use cluster_peer::cluster::MainCluster;
 use cluster_testkit::{Chance, Net, Scheduler};
 use cluster_types::{Cid, GlobalPinInfo, PeerId, Pin, PinOptions, TrackerStatus};
@@ -83,13 +83,14 @@ impl Cluster {
     }
 
     pub(super) fn pin(&self, number: usize, item: u8) -> Pin {
-        self.ask(number, move |c| async move { c.pin(cid(item), PinOptions::default()).await }).expect("pinned")
+        self.ask(number, move |c| async move { c.pin(Pin::new(cid(item), PinOptions::default())).await })
+            .expect("pinned")
     }
 
     /// Pins a CID, and chooses the peer that should hold it.
     pub(super) fn pin_at(&self, number: usize, item: u8, holder: PeerId) -> Pin {
         let options = PinOptions { user_allocations: Some(vec![holder]), ..PinOptions::default() };
-        self.ask(number, move |c| async move { c.pin(cid(item), options).await }).expect("pinned")
+        self.ask(number, move |c| async move { c.pin(Pin::new(cid(item), options)).await }).expect("pinned")
     }
 
     pub(super) fn stored(&self, number: usize, item: u8) -> Option<Pin> {

@@ -9,7 +9,7 @@ use super::cluster::Cluster;
 use super::peer::{Peer, Setup, random_disk_fault, setup};
 use super::{Kind, check_seeds, embedded, raft};
 use bytes::Bytes;
-use cluster_component::component::{Cluster as _, IpfsConnector};
+use cluster_component::component::{Copies as _, IpfsConnector, Members as _, Pins as _};
 use cluster_component::ports::Block;
 use cluster_testkit::net::Faults;
 use cluster_testkit::{Chance, FakeConnector};
@@ -144,7 +144,7 @@ impl World {
         }
         let allocations = if self.setup.factor_min < 0 { Vec::new() } else { peers };
         let pin = Pin { allocations, ..Pin::new(cid, PinOptions::default()) };
-        let pinned = self.cluster.ask(by, move |c| async move { c.pin_object(pin).await });
+        let pinned = self.cluster.ask(by, move |c| async move { c.pin(pin).await });
         self.note(format!("{by} adds content {number}: {:?}", pinned.as_ref().map(|pin| &pin.allocations)));
         if pinned.is_ok_and(|pin| stored.iter().any(|peer| self.protect(peer, pin.clone()))) {
             let needed = usize::try_from(self.setup.factor_min).unwrap_or(1);

@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, cid};
 use super::peer::setup;
-use cluster_component::component::Cluster as _;
+use cluster_component::component::{Pins as _, Reports as _};
 use cluster_types::follow::Followed;
 use cluster_types::{Condition, PinOptions};
 

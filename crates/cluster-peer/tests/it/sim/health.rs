@@ -2,9 +2,9 @@
 
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, name_of, setup};
-use cluster_component::component::Cluster as _;
+use cluster_component::component::{Members as _, Pins as _, Reports as _};
 use cluster_testkit::disk::DiskFault;
-use cluster_types::{Condition, DrainOrder, PinOptions, TrackerStatus};
+use cluster_types::{Condition, DrainOrder, Pin, PinOptions, TrackerStatus};
 use futures::TryStreamExt;
 
 /// The condition, the pins below their minimum, and those without a copy.
@@ -136,7 +136,7 @@ fn a_new_holder_that_has_not_heard_of_the_change_is_not_remote() {
     let everywhere = PinOptions { replication_factor_min: -1, replication_factor_max: -1, ..PinOptions::default() };
     cluster.change(2, |peer, ground| peer.set_disk(Some(DiskFault::Full), ground));
 
-    cluster.ask(0, |c| async move { c.pin(cid(1), everywhere).await }).expect("pinned");
+    cluster.ask(0, |c| async move { c.pin(Pin::new(cid(1), everywhere)).await }).expect("pinned");
 
     assert_eq!(cluster.status(0, 1).peer_map[&cluster.id(2)].status, TrackerStatus::PIN_QUEUED);
 }

@@ -3,10 +3,10 @@
 use super::embedded::{Served, SimNode, has_pinned, indexed_end};
 use super::raft::SimCourier;
 use cluster_component::component::{
-    Cluster, Component, Consensus, Informer, IpfsConnector, PeerMonitor, PinTracker, StateRead,
+    Component, Consensus, GcRootsPort, Informer, IpfsConnector, PeerMonitor, PinTracker, StateRead,
 };
 use cluster_component::ports::{BlockExchange, Clock, LocalBlocks, Network, PubSub};
-use cluster_component::rpc::{Components, MethodInfo, Others, Rpc, RpcError, RpcErrorKind};
+use cluster_component::rpc::{MethodInfo, Others, Rpc, RpcError, RpcErrorKind};
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
 use cluster_core::pinset::leaving::Report;
@@ -19,9 +19,10 @@ use cluster_peer::cluster::{ClusterConfig, MainCluster};
 use cluster_peer::informer::disk::{DiskConfig, DiskInformer};
 use cluster_peer::informer::tags::{TagsConfig, TagsInformer};
 use cluster_peer::monitor::pubsubmon::{self, PubsubMonitor, PubsubmonConfig};
-use cluster_peer::pintracker::{self, StatelessConfig, TrackerComponent, ask_by_rpc, stateless};
+use cluster_peer::pintracker::{self, Holders, StatelessConfig, TrackerComponent, stateless};
 use cluster_peer::state::dsstate::DsState;
 use cluster_peer::state::replicastate::ReplicaState;
+use cluster_peer::usage::{self, Sizes};
 use cluster_raft::{RaftConfig, RaftConsensus, RpcCourier};
 use cluster_testkit::disk::DiskFault;
 use cluster_testkit::invariant::PeerView;
@@ -161,22 +162,18 @@ impl Directory {
 }
 
 impl Others for Directory {
-    fn find(
-        &self,
-        from: PeerId,
-        to: PeerId,
-        method: MethodInfo,
-    ) -> BoxFuture<'static, Result<Arc<Components>, RpcError>> {
+    fn find(&self, from: PeerId, to: PeerId) -> BoxFuture<'static, Result<Rpc, RpcError>> {
         let this = self.clone();
         Box::pin(async move {
             let net = this.listed().net.clone().expect("a network");
             net.travel(from, to).await.map_err(|e| RpcError::new(RpcErrorKind::Unreachable, e.to_string()))?;
             let rpc = this.listed().rpcs.get(&to).cloned();
-            let components = rpc.ok_or_else(|| RpcError::new(RpcErrorKind::Unreachable, "gone"))?.local()?;
-            components.admit(&from, &method)?;
-            this.listed().answered.entry(to).or_default().push((from, method.name.to_owned()));
-            Ok(components)
+            rpc.ok_or_else(|| RpcError::new(RpcErrorKind::Unreachable, "gone"))
         })
+    }
+
+    fn admitted(&self, from: PeerId, to: PeerId, method: &MethodInfo) {
+        self.listed().answered.entry(to).or_default().push((from, method.name.to_owned()));
     }
 }
 
@@ -245,10 +242,11 @@ impl Peer {
             Some(config) => self.raft(config, &rpc, ground),
             None => self.crdt(&port, Arc::clone(&monitor), &rpc, ground),
         };
+        let gc_roots = GcRootsPort::default();
         let node = self.node.as_mut().map(|node| {
             let (store, spawn) = (Arc::clone(&self.store), ground.scheduler.spawner(group));
             let alone = cluster_embedded::Parts::alone(node.folder(), store, Arc::clone(&clock), spawn);
-            let wanted = Some(Wanted { pinset: consensus.state(), rpc: rpc.clone() });
+            let wanted = Some(Wanted { pinset: consensus.state(), rpc: rpc.clone(), gc_roots: Some(gc_roots.clone()) });
             node.open(cluster_embedded::Parts { exchange: Some(Arc::clone(&port) as _), wanted, ..alone })
         });
         let connector: Arc<dyn IpfsConnector> = match &node {
@@ -264,6 +262,20 @@ impl Peer {
                 (ping.peer_name, IpfsId { id: ping.ipfs_id, addresses: ping.ipfs_addresses })
             })
         };
+        let holders = Holders {
+            rpc: rpc.clone(),
+            clock: Arc::clone(&clock),
+            state: consensus.state(),
+            monitor: Arc::clone(&monitor) as _,
+            connector: Arc::clone(&connector),
+        };
+        let sizes = Arc::new(Sizes::new(usage::Parts {
+            rpc: rpc.clone(),
+            consensus: Arc::clone(&consensus),
+            connector: Arc::clone(&connector),
+            store: Arc::clone(&self.store) as _,
+            clock: Arc::clone(&clock),
+        }));
         let parts = pintracker::Parts {
             me: self.id,
             whoami,
@@ -273,13 +285,13 @@ impl Peer {
             others: match self.setup.heedless {
                 true => Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
                 false if self.setup.trusts_books => pintracker::ask_status_by_rpc(rpc.clone(), Arc::clone(&clock)),
-                false => ask_by_rpc(rpc.clone(), Arc::clone(&clock)),
+                false => holders.confirm(),
             },
             statuses: match self.setup.heedless {
                 true => Arc::new(|_, cids| Box::pin(std::future::ready(vec![Report::Holds; cids.len()]))),
                 false => pintracker::ask_status_by_rpc(rpc.clone(), Arc::clone(&clock)),
             },
-            rpc: Some(rpc.clone()),
+            quota: Some(Arc::clone(&sizes) as _),
             scrub_interval: self.cluster_config().scrub_interval.get(),
             metrics: Arc::default(),
             clock: Arc::clone(&clock),
@@ -301,6 +313,8 @@ impl Peer {
             monitor: Arc::clone(&monitor) as Arc<dyn PeerMonitor>,
             allocator: Arc::new(BalancedAllocator::new(BalancedConfig::default())),
             informers,
+            tracker: Arc::clone(&tracker) as _,
+            sizes,
             clock,
             network: port as Arc<dyn Network>,
             store: Arc::clone(&self.store) as Arc<dyn Datastore>,
@@ -308,14 +322,8 @@ impl Peer {
         };
         let cluster = Arc::new(MainCluster::new(self.cluster_config(), parts));
         let _off_if_the_disk_fails = cluster.open_feed(&Chance::new(0));
-        rpc.bind(Components {
-            backups: None,
-            cluster: Arc::clone(&cluster) as Arc<dyn Cluster>,
-            consensus: Arc::clone(&consensus),
-            tracker: Arc::clone(&tracker) as Arc<dyn PinTracker>,
-            connector,
-            monitor: Arc::clone(&monitor) as Arc<dyn PeerMonitor>,
-        });
+        gc_roots.bind(&(Arc::clone(&cluster) as _));
+        rpc.bind(cluster.components(None));
         let mut components: Vec<Arc<dyn Component>> = vec![Arc::clone(&consensus) as _, monitor];
         components.extend(node.map(|node| node as _));
         components.extend([Arc::clone(&tracker) as Arc<dyn Component>, Arc::clone(&cluster) as _]);

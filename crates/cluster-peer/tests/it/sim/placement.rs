@@ -2,11 +2,11 @@
 
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, setup};
-use cluster_component::component::Cluster as _;
+use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _};
 use cluster_component::ports::{Clock, PubSub, Topic};
 use cluster_types::health::Presence;
 use cluster_types::rebalance::RebalanceOrder;
-use cluster_types::{ClusterHealth, Condition, PinOptions};
+use cluster_types::{ClusterHealth, Condition, Pin, PinOptions};
 use std::time::Duration;
 
 fn repinning(copies: i32) -> Setup {
@@ -26,7 +26,7 @@ impl Cluster {
 
     fn pin_with(&self, item: u8, holders: &[usize], options: PinOptions) {
         let options = PinOptions { user_allocations: Some(holders.iter().map(|n| self.id(*n)).collect()), ..options };
-        self.ask(0, move |c| async move { c.pin(cid(item), options).await }).expect("pinned");
+        self.ask(0, move |c| async move { c.pin(Pin::new(cid(item), options)).await }).expect("pinned");
     }
 
     /// The peers that a pin is allocated to, as the first peer sees it.

@@ -4,13 +4,13 @@ use super::cluster::{Cluster, cid};
 use super::peer::{Setup, name_of, setup};
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_component::component::{Cluster as _, Leadership};
+use cluster_component::component::{Leadership, Members as _, Pins as _};
 use cluster_component::errors::NetError;
 use cluster_raft::{Courier, RaftConfig, RpcCourier};
 use cluster_testkit::disk::DiskFault;
 use cluster_testkit::net::Faults;
 use cluster_testkit::{Chance, Net};
-use cluster_types::{GoDuration, PeerId, PinOptions};
+use cluster_types::{GoDuration, PeerId, Pin, PinOptions};
 use std::time::Duration;
 
 /// How the error of a peer begins that ends because it found no leader at its start.
@@ -114,7 +114,7 @@ fn sim_a_raft_leader_whose_disk_fails_names_the_fault_serves_reads_and_continues
         cluster.pin(first, 1);
         cluster.change(first, |peer, ground| peer.set_disk(Some(fault), ground));
 
-        let refused = cluster.ask(first, |c| async move { c.pin(cid(2), PinOptions::default()).await });
+        let refused = cluster.ask(first, |c| async move { c.pin(Pin::new(cid(2), PinOptions::default())).await });
         assert!(refused.as_ref().is_err_and(|error| error.to_string().contains(cause)), "{refused:?}");
         cluster.pin((first + 1) % 3, 3);
         assert!(cluster.stored(first, 1).is_some());

@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, cid};
 use super::peer::{Setup, setup};
 use super::raft::founded_by;
-use cluster_component::component::Cluster as _;
+use cluster_component::component::Pins as _;
 use cluster_component::errors::ClusterError;
 use cluster_types::follow::Followed;
 use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose};
@@ -96,7 +96,7 @@ fn pinning_again_replaces_uploads_and_sets_the_copies_of_users_and_unpinning_rem
             cluster.request(owner, 1, copies(3)).expect("pinned");
         }
 
-        cluster.ask(0, |c| async move { c.pin(cid(1), copies(2)).await }).expect("pinned");
+        cluster.ask(0, |c| async move { c.pin(Pin::new(cid(1), copies(2))).await }).expect("pinned");
 
         let requests = cluster.ask(0, |c| async move { c.requests(cid(1)).await }).expect("read");
         assert_eq!(Vec::from_iter(requests.by_owner.into_keys()), [Owner::SHARED, Owner::user("ben")]);

@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, setup};
-use cluster_component::component::Cluster as _;
+use cluster_component::component::{Copies as _, Members as _, Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Clock;
 use cluster_core::allocate::closest::is_closest;
@@ -130,7 +130,7 @@ fn a_pin_made_during_a_removal_does_not_stay_with_the_removed_peer() {
     let options = PinOptions { user_allocations: Some(vec![gone]), ..PinOptions::default() };
 
     let (removed, pinned) = cluster.ask(0, move |c| async move {
-        futures::join!(c.peer_remove(gone), c.pin(cid(4), options)) // In this order.
+        futures::join!(c.peer_remove(gone), c.pin(Pin::new(cid(4), options))) // In this order.
     });
 
     removed.expect("the peer is removed");
@@ -395,7 +395,7 @@ fn a_dead_peer_is_replaced_although_a_silent_one_holds_the_pin_too() {
     let (silent, dead) = (cluster.id(1), cluster.id(2));
     for item in 0..8 {
         let options = PinOptions { user_allocations: Some(vec![silent, dead]), ..PinOptions::default() };
-        let pin = cluster.ask(0, move |c| async move { c.pin(cid(item), options).await }).expect("pinned");
+        let pin = cluster.ask(0, move |c| async move { c.pin(Pin::new(cid(item), options)).await }).expect("pinned");
         assert_eq!(BTreeSet::from_iter(pin.allocations), BTreeSet::from([silent, dead]));
     }
     cluster.run(5);
@@ -585,7 +585,7 @@ fn an_untrusted_peer_can_neither_change_pins_nor_query_others() {
     let closed = Setup { trusted: names, ..setup(-1, -1) };
     let cluster = Cluster::with(vec![closed.clone(), closed, setup(-1, -1)]);
     cluster.pin(0, 1);
-    cluster.ask(2, |c| async move { c.pin(cid(2), PinOptions::default()).await }).expect("at its own peer");
+    cluster.ask(2, |c| async move { c.pin(Pin::new(cid(2), PinOptions::default())).await }).expect("at its own peer");
     cluster.run(60);
 
     assert!(cluster.stored(2, 1).is_some(), "a stranger may follow");
@@ -656,7 +656,7 @@ fn one_peer_removes_a_pin_when_it_expires() {
     let cluster = Cluster::of(3, &setup(-1, -1));
     let at = cluster.peers[0].clock.now().wall.saturating_add(Duration::from_secs(10));
     let options = PinOptions { expire_at: at, ..PinOptions::default() };
-    cluster.ask(0, move |c| async move { c.pin(cid(1), options).await }).expect("pinned");
+    cluster.ask(0, move |c| async move { c.pin(Pin::new(cid(1), options)).await }).expect("pinned");
     cluster.run(9);
     assert!(cluster.stored(2, 1).is_some());
     cluster.run(4);
@@ -670,7 +670,7 @@ fn a_clock_that_is_ahead_lets_no_pins_expire_early() {
     let at = cluster.peers[0].clock.now().wall.saturating_add(Duration::from_secs(3_600));
     for item in 0..16 {
         let options = PinOptions { expire_at: at, ..PinOptions::default() };
-        cluster.ask(0, move |c| async move { c.pin(cid(item), options).await }).expect("pinned");
+        cluster.ask(0, move |c| async move { c.pin(Pin::new(cid(item), options)).await }).expect("pinned");
     }
     cluster.run(5);
 
@@ -751,7 +751,7 @@ fn pinning_again_follows_the_factors() {
     let cluster = Cluster::of(4, &setup(1, 4));
     let with =
         |min, max| PinOptions { replication_factor_min: min, replication_factor_max: max, ..PinOptions::default() };
-    let pin = |options: PinOptions| cluster.ask(0, move |c| async move { c.pin(cid(1), options).await });
+    let pin = |options: PinOptions| cluster.ask(0, move |c| async move { c.pin(Pin::new(cid(1), options)).await });
 
     let first = pin(with(1, 3)).expect("pinned").allocations;
     assert_eq!(first.len(), 3);

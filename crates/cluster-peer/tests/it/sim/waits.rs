@@ -3,9 +3,9 @@
 
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, setup};
-use cluster_component::component::Cluster as _;
+use cluster_component::component::{Members as _, Pins as _};
 use cluster_testkit::disk::DiskFault;
-use cluster_types::{DrainOrder, DrainState, PinOptions};
+use cluster_types::{DrainOrder, DrainState, Pin, PinOptions};
 use std::time::Duration;
 
 #[test]
@@ -26,7 +26,7 @@ fn a_pin_that_needs_more_peers_than_there_are_is_refused_at_once() {
     let before = cluster.scheduler.now();
     let options = PinOptions { replication_factor_min: 5, replication_factor_max: 5, ..PinOptions::default() };
 
-    cluster.ask(0, move |c| async move { c.pin(cid(1), options).await }).expect_err("there are three");
+    cluster.ask(0, move |c| async move { c.pin(Pin::new(cid(1), options)).await }).expect_err("there are three");
 
     assert!(cluster.scheduler.now() - before < Duration::from_secs(1));
 }

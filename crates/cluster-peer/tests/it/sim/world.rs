@@ -3,14 +3,14 @@
 use super::ledger::Ledger;
 use super::peer::{Directory, Ground, Peer, Setup, name_of, random_disk_fault, setup};
 use super::{Kind, raft};
-use cluster_component::component::Cluster;
+use cluster_component::component::Pins as _;
 use cluster_component::rpc::{Cluster as ClusterRpc, Target};
 use cluster_testkit::disk::DiskFault;
 use cluster_testkit::invariant::{Expected, WorldView};
 use cluster_testkit::net::Faults;
 use cluster_testkit::scheduler::Mark;
 use cluster_testkit::{Chance, Net, Scheduler};
-use cluster_types::{Cid, PeerId, PinOptions};
+use cluster_types::{Cid, PeerId, Pin, PinOptions};
 use std::time::Duration;
 
 /// How long a cluster can take to become healthy. Trackers compare every twelve minutes, and failed pins wait up to
@@ -228,7 +228,7 @@ impl World {
         let (ledger, scheduler, peer) = (self.ledger.clone(), self.scheduler.clone(), self.peers[number].id);
         ledger.ask(cid, peer, expires);
         let order = async move {
-            let done = cluster.pin(cid, options).await;
+            let done = cluster.pin(Pin::new(cid, options)).await;
             scheduler.note(|| format!("pinning {cid} ends: {:?}", done.as_ref().map(|pin| &pin.allocations)));
             ledger.answer(&cid, done.ok().map(|_| Expected::Pinned));
         };

@@ -5,7 +5,7 @@
 
 use super::super::{Kind, check_seeds};
 use super::{HEALING_MAX, Item, World};
-use cluster_component::component::Cluster as _;
+use cluster_component::component::Reports as _;
 use cluster_types::health::Condition;
 use cluster_types::{Cid, GoDuration};
 use std::collections::BTreeSet;

@@ -1,0 +1,117 @@
+//! What users do with pins. The same calls serve the whole pinset and the part of it that a tenant sees.
+
+use crate::PageStream;
+use crate::errors::ClusterError;
+use async_trait::async_trait;
+use cluster_types::account::Size;
+use cluster_types::event::{FeedRequest, UserEvent};
+use cluster_types::pin_change::PinChange;
+use cluster_types::search::PinQuery;
+use cluster_types::trash::{Removed, Restored, TrashQuery};
+use cluster_types::user::Usage;
+use cluster_types::{
+    Cid, Explanation, GlobalPinInfo, Owner, Pin, PinInfo, PinOptions, Purpose, Requests, StateEntry, TrackerStatus,
+};
+use std::sync::Arc;
+
+/// The pins in a scope: all of them, or the requests of [one tenant](super::Accounts::tenant). For a tenant, a CID that
+/// only others have requested is not pinned, and every change is checked against the quota.
+///
+/// Errors are as [`ClusterError`] says; after one, nothing was changed.
+#[async_trait]
+pub trait Pins: Send + Sync + 'static {
+    /// Adds or replaces a pin. Returns it with its defaults and its allocations.
+    async fn pin(&self, pin: Pin) -> Result<Pin, ClusterError>;
+
+    /// Adds a pin whose caller is about to unpin `old`. The blocks of `old` are kept until the new pin is complete.
+    async fn pin_successor(&self, old: Cid, pin: Pin) -> Result<Pin, ClusterError>;
+
+    /// Resolves a path, and pins the CID that it resolves to.
+    async fn pin_path(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError>;
+
+    /// Changes some options of a pin, and returns it.
+    async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError>;
+
+    /// Sets the request of one owner, and returns it with the allocations of its CID. A tenant always sets their own.
+    async fn request(&self, owner: Owner, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError>;
+
+    /// Removes a pin, and returns it. A part of sharded content cannot be removed alone.
+    async fn unpin(&self, cid: &Cid) -> Result<Pin, ClusterError>;
+
+    /// Resolves a path, and removes the pin of the CID that it resolves to.
+    async fn unpin_path(&self, path: &str) -> Result<Pin, ClusterError>;
+
+    /// Removes the requests of these owners. A tenant always removes their own.
+    async fn withdraw(&self, cid: Cid, owners: Vec<Owner>) -> Result<(), ClusterError>;
+
+    /// A pin as it is stored.
+    async fn pin_get(&self, cid: &Cid) -> Result<Pin, ClusterError>;
+
+    /// The requests for a CID; none if it is not pinned.
+    async fn requests(&self, cid: Cid) -> Result<Requests, ClusterError>;
+
+    /// The pins of the shards of a root. Content that is not sharded has none.
+    async fn shards(&self, root: Cid) -> Result<Vec<Pin>, ClusterError>;
+
+    /// The CIDs that both this user and another owner have requested, or recently had. A search of all pins finds them
+    /// only by their combined pin.
+    fn overlaps(&self, user: &Owner) -> Vec<Cid>;
+
+    /// All pins in the listing order.
+    fn pins(self: Arc<Self>) -> PageStream<Pin, ClusterError>;
+
+    /// All pins with their requests, in the listing order.
+    fn export(self: Arc<Self>) -> PageStream<StateEntry, ClusterError>;
+
+    /// The pins that match a query, in its order.
+    fn search(self: Arc<Self>, query: PinQuery) -> PageStream<Pin, ClusterError>;
+
+    /// The number of pins that match a query.
+    async fn count(&self, query: PinQuery) -> Result<u64, ClusterError>;
+
+    /// The change feed. It begins with a heartbeat, and ends only with an error, such as [`ClusterError::Gone`].
+    fn changes(&self, request: FeedRequest) -> PageStream<UserEvent, ClusterError>;
+
+    /// The status of one pin at all peers.
+    async fn status(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError>;
+
+    /// The status of one pin at this peer.
+    async fn status_local(&self, cid: &Cid) -> Result<PinInfo, ClusterError>;
+
+    /// The status of all pins at all peers.
+    fn status_all(self: Arc<Self>, filter: TrackerStatus) -> PageStream<GlobalPinInfo, ClusterError>;
+
+    /// The status of all pins at this peer.
+    fn status_all_local(&self, filter: TrackerStatus) -> PageStream<PinInfo, ClusterError>;
+
+    /// The status of one pin at all peers, the reasons, and what to do.
+    async fn explain(&self, cid: Cid) -> Result<Explanation, ClusterError>;
+
+    /// Retries one failed pin, at all peers.
+    async fn recover(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError>;
+
+    /// What each user has pinned.
+    async fn usage(&self) -> Result<Vec<Usage>, ClusterError>;
+
+    /// The entries of the trash that can be restored.
+    fn trash(&self, query: TrashQuery) -> PageStream<Removed, ClusterError>;
+
+    /// Restores an entry of the trash. A dry run only looks for the content.
+    async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError>;
+
+    /// Begins an upload, unless the quota is used up. `None`: uploads in this scope are not counted.
+    fn upload(&self) -> Result<Option<Arc<dyn Upload>>, ClusterError>;
+}
+
+/// An upload of a tenant. Its bytes count as used from when they arrive.
+#[async_trait]
+pub trait Upload: Send + Sync + 'static {
+    /// Call this before a block is stored.
+    ///
+    /// # Errors
+    /// When the block exceeds the quota.
+    fn count(&self, bytes: u64) -> Result<(), ClusterError>;
+
+    /// Sets the request for a root, whose share of the counted bytes is `size`.
+    async fn pin(&self, pin: Pin, size: Size) -> Result<Pin, ClusterError>;
+}

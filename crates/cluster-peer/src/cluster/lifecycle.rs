@@ -1,0 +1,56 @@
+//! Starts the tasks of the main component, and stops it.
+
+use super::MainCluster;
+use super::heartbeat::Heartbeat;
+use async_trait::async_trait;
+use cluster_component::component::Component;
+use cluster_component::errors::StartError;
+use cluster_component::tasks::TaskScope;
+use std::sync::Arc;
+
+#[async_trait]
+impl Component for MainCluster {
+    async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
+        if self.parts.informers.is_empty() {
+            return Err(StartError { component: "cluster", reason: "no informers are passed".into() });
+        }
+        let loaded = self.resume_drain().and_then(|()| self.roster.load());
+        loaded.map_err(|error| StartError { component: "cluster", reason: error.to_string() })?;
+        let _first_start = self.tasks.set(tasks.clone());
+        self.expect_metrics();
+        self.report_addresses();
+        tasks.spawn_until_stopped("cluster-ready", Arc::clone(&self).become_ready());
+        tasks.spawn_until_stopped("cluster-consensus", Arc::clone(&self).watch_consensus());
+        let beat = Heartbeat { start: self.parts.clock.now().mono, interval: self.config.monitor_ping_interval.get() };
+        tasks.spawn_until_stopped("cluster-ping", Arc::clone(&self).keep_pinging(beat));
+        for informer in &self.parts.informers {
+            tasks.spawn_until_stopped("cluster-inform", Arc::clone(&self).keep_informing(Arc::clone(informer), beat));
+        }
+        tasks.spawn_until_stopped("cluster-expire", Arc::clone(&self).keep_expiring());
+        self.followed.start(tasks);
+        self.start_recovery(tasks);
+        self.planner.start_repairs(tasks);
+        self.start_watching_members(tasks);
+        let record = tasks.workers().add("cluster-drain", &self.parts.clock);
+        tasks.spawn_until_stopped("cluster-drain", Arc::clone(&self).keep_draining(record));
+        self.start_replacements(tasks);
+        tasks.spawn_until_stopped("cluster-newcomers", Arc::clone(&self).greet_newcomers());
+        tasks.spawn_until_stopped("cluster-joined", Arc::clone(&self).settle_in());
+        tasks.spawn_until_stopped("cluster-membership", Arc::clone(&self).watch_membership());
+        self.start_index_build(tasks);
+        self.feed.start(tasks);
+        if self.feed.is_open() {
+            self.parts.sizes.start(tasks);
+        }
+        tasks.spawn_until_stopped("cluster-alerts", self.collect_alerts());
+        Ok(())
+    }
+
+    async fn shutdown(&self) {
+        // Members that joined since the last periodic write must count as missing after a restart too.
+        if let Err(error) = self.roster.remember().await {
+            tracing::warn!(%error, "cannot store the members");
+        }
+        self.leave().await;
+    }
+}
