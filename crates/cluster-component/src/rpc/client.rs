@@ -11,6 +11,7 @@ use crate::errors::ClusterError;
 use crate::metrics::{CallKind, CallSide, Held, Metrics};
 use crate::ports::{Clock, Wire};
 use crate::trace::{self, Begun, Tracer, Value};
+use bytes::Bytes;
 use cluster_types::PeerId;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{self, BoxStream, StreamExt};
@@ -178,23 +179,6 @@ impl Asking {
     }
 }
 
-/// Returns the same pages. The call ends with the last of them.
-fn followed_pages<T: Send + 'static>(pages: PageStream<T, RpcError>, asking: Asking) -> PageStream<T, RpcError> {
-    if asking.timer.is_none() && asking.span.is_none() {
-        return pages;
-    }
-    stream::unfold((pages, Some(asking)), |(mut pages, mut asking)| async move {
-        let page = pages.next().await;
-        if let Some(end) = page.as_ref().map_or(Some(&Ok(Vec::new())), |page| page.is_err().then_some(page))
-            && let Some(asking) = asking.take()
-        {
-            asking.end(end);
-        }
-        page.map(|page| (page, (pages, asking)))
-    })
-    .boxed()
-}
-
 /// The attributes of a call's span at either side, with OpenTelemetry's names. `peer` is the other side.
 pub(super) fn span_attributes(method: &str, peer: &PeerId) -> Vec<(&'static str, Value)> {
     let (service, name) = method.split_once('.').unwrap_or(("", method));
@@ -305,7 +289,7 @@ impl Rpc {
 
     /// Does the work of a call to another peer, and measures and traces it. Work that is dropped is neither counted nor
     /// traced.
-    async fn followed<T>(
+    pub(super) async fn followed<T>(
         &self,
         method: &'static str,
         peer: PeerId,
@@ -315,6 +299,29 @@ impl Rpc {
         let result = work.await;
         asking.end(&result);
         result
+    }
+
+    /// Returns the pages of a call to another peer, and measures and traces it. The call ends with the last of them.
+    pub(super) fn followed_pages(
+        &self,
+        method: &'static str,
+        peer: &PeerId,
+        pages: PageStream<Bytes, RpcError>,
+    ) -> PageStream<Bytes, RpcError> {
+        let asking = self.asking(method, peer);
+        if asking.timer.is_none() && asking.span.is_none() {
+            return pages;
+        }
+        stream::unfold((pages, Some(asking)), |(mut pages, mut asking)| async move {
+            let page = pages.next().await;
+            if let Some(end) = page.as_ref().map_or(Some(&Ok(Vec::new())), |page| page.is_err().then_some(page))
+                && let Some(asking) = asking.take()
+            {
+                asking.end(end);
+            }
+            page.map(|page| (page, (pages, asking)))
+        })
+        .boxed()
     }
 
     /// Begins to measure a call, if calls are counted.
@@ -403,8 +410,7 @@ impl Rpc {
         let work = match self.at(target, M::INFO).await? {
             At::Here(components) => M::run(components, req),
             At::Tenant(components, tenant) => M::run_for(components, tenant, req).ok_or_else(not_for_tenants)?,
-            // In a box, because it is many times larger than a call at this peer, and callers move it around.
-            At::Peer(peer) => return Box::pin(self.followed(M::INFO.name, peer, self.ask::<M>(peer, req))).await,
+            At::Peer(peer) => return self.ask::<M>(peer, req).await,
         };
         match self.1.clone() {
             Some(caller) => caller.scope(work).await,
@@ -420,10 +426,7 @@ impl Rpc {
                 Ok(At::Here(components)) => M::run(components, req),
                 Ok(At::Tenant(components, tenant)) => M::run_for(components, tenant, req)
                     .unwrap_or_else(|| stream::iter([Err(not_for_tenants())]).boxed()),
-                Ok(At::Peer(peer)) => {
-                    let asking = this.asking(M::INFO.name, &peer);
-                    followed_pages(this.ask_stream::<M>(peer, req), asking)
-                }
+                Ok(At::Peer(peer)) => this.ask_stream::<M>(peer, req),
                 Err(error) => stream::iter([Err(error)]).boxed(),
             }
         };
@@ -443,7 +446,7 @@ impl Rpc {
         match self.at(target, M::INFO).await? {
             At::Here(components) => M::run(components, values).await,
             At::Tenant(..) => Err(not_for_tenants()),
-            At::Peer(peer) => Box::pin(self.followed(M::INFO.name, peer, self.send_up::<M>(peer, values))).await,
+            At::Peer(peer) => self.send_up::<M>(peer, values).await,
         }
     }
 

@@ -3,7 +3,7 @@
 use super::client::Rpc;
 use super::codec::{HEAD_MAX, ReadError, Response, ServiceId, VALUE_MAX, Values};
 use super::error::{RpcError, RpcErrorKind};
-use super::method::{Form, Method, Shape, StreamMethod, UnaryMethod, UploadMethod};
+use super::method::{Form, Method, MethodInfo, Shape, StreamMethod, UnaryMethod, UploadMethod};
 use super::server::within;
 use crate::errors::NetError;
 use crate::ports::{Clock, Duplex};
@@ -12,9 +12,9 @@ use bytes::Bytes;
 use cluster_types::PeerId;
 use cluster_types::msgpack::{Malformed, Pack, Unpack};
 use futures::FutureExt;
-use futures::future::{self, Either};
+use futures::future::{self, BoxFuture, Either};
 use futures::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
-use futures::stream::{self, BoxStream, StreamExt};
+use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
@@ -61,74 +61,111 @@ struct Other {
     peer: PeerId,
 }
 
+/// The values of a call, as they are on the wire.
+type Encoded = BoxStream<'static, Result<Vec<u8>, RpcError>>;
+
+// The generic methods only encode and decode. The others are compiled once, and not for each row in each caller.
 impl Rpc {
     pub(super) async fn ask<M: UnaryMethod>(&self, peer: PeerId, req: M::Req) -> Result<M::Resp, RpcError> {
         let form = form_of::<M>()?;
-        let question = (form.write_request)(&req);
-        let keep = M::INFO.shape == Shape::Kept;
-        if keep && let Some((_, clock)) = self.wire() {
-            let now = clock.now().mono;
-            // This is a separate statement, so that the lock is not held while waiting for the answer.
-            let kept = self.kept().take(peer, M::INFO.name, now);
-            if let Some(mut call) = kept {
-                match call.ask(&question).await {
-                    Ok(answer) => return self.keep(call, M::INFO.name, &answer, form),
-                    // The other side has closed the stream, for example because it was restarted.
-                    Err(error) if error.kind == RpcErrorKind::Unreachable => {}
-                    Err(error) => return Err(error),
-                }
-            }
-        }
-        let mut call = self.open::<M>(peer).await?;
-        let answer = call.ask(&[&ServiceId::of(M::INFO.name).to_msgpack()[..], &question].concat()).await?;
-        if keep {
-            return self.keep(call, M::INFO.name, &answer, form);
-        }
-        // The answer is here, so it does not matter whether the stream ends cleanly.
-        let _already_gone = call.outgoing.stream.close().await;
-        (form.read_response)(&answer).map_err(|error| call.incoming.other.unreadable(error))
-    }
-
-    /// Decodes an answer, and keeps the stream for the next request.
-    fn keep<Q, R>(&self, call: Call, method: &'static str, answer: &[u8], form: Form<Q, R>) -> Result<R, RpcError> {
-        let other = &call.incoming.other;
-        let answer = (form.read_response)(answer).map_err(|error| other.unreadable(error))?;
-        let now = other.clock.now().mono;
-        self.kept().put(call, method, now);
-        Ok(answer)
+        let answer = self.ask_encoded(peer, M::INFO, (form.write_request)(&req)).await?;
+        (form.read_response)(&answer).map_err(|error| unreadable(&peer, error))
     }
 
     pub(super) fn ask_stream<M: StreamMethod>(&self, peer: PeerId, req: M::Req) -> PageStream<M::Resp, RpcError> {
-        let this = self.clone();
-        let opened = async move {
-            let form = form_of::<M>()?;
-            let mut call = this.open::<M>(peer).await?;
-            call.send(&[ServiceId::of(M::INFO.name).to_msgpack(), (form.write_request)(&req)].concat()).await?;
-            call.outgoing.end().await?;
-            Ok((call, form))
+        let form = match form_of::<M>() {
+            Ok(form) => form,
+            Err(error) => return stream::iter([Err(error)]).boxed(),
         };
-        let pages = async move {
-            match opened.await {
-                Ok((call, form)) => call.pages::<M>(form),
-                Err(error) => stream::iter([Err(error)]).boxed(),
-            }
-        };
-        stream::once(pages).flatten().boxed()
+        let pages = self.ask_stream_encoded(peer, M::INFO, (form.write_request)(&req));
+        stream::unfold(Some(pages), move |pages| async move {
+            let mut pages = pages?;
+            let mut page = Vec::new();
+            let read = pages.next().await?.and_then(|values| {
+                let mut values = values.iter().map(|value| (form.read_response)(value));
+                values
+                    .try_for_each(|value| value.map(|value| page.push(value)))
+                    .map_err(|error| unreadable(&peer, error))
+            });
+            let rest = read.is_ok().then_some(pages);
+            Some((with_error(page, read), rest))
+        })
+        .flatten()
+        .boxed()
     }
 
     pub(super) async fn send_up<M: UploadMethod>(
         &self,
         peer: PeerId,
-        mut values: BoxStream<'static, Result<M::Req, RpcError>>,
+        values: BoxStream<'static, Result<M::Req, RpcError>>,
     ) -> Result<(), RpcError> {
         let form = form_of::<M>()?;
-        let Call { mut incoming, mut outgoing } = self.open::<M>(peer).await?;
+        self.send_encoded(peer, M::INFO, values.map_ok(move |value| (form.write_request)(&value)).boxed()).await
+    }
+
+    fn ask_encoded(
+        &self,
+        peer: PeerId,
+        method: MethodInfo,
+        question: Vec<u8>,
+    ) -> BoxFuture<'_, Result<Bytes, RpcError>> {
+        Box::pin(self.followed(method.name, peer, self.exchange(peer, method, question)))
+    }
+
+    fn send_encoded(&self, peer: PeerId, method: MethodInfo, values: Encoded) -> BoxFuture<'_, Result<(), RpcError>> {
+        Box::pin(self.followed(method.name, peer, self.send_all(peer, method, values)))
+    }
+
+    fn ask_stream_encoded(&self, peer: PeerId, method: MethodInfo, question: Vec<u8>) -> PageStream<Bytes, RpcError> {
+        let this = self.clone();
+        let opened = async move {
+            let mut call = this.open(peer, method).await?;
+            call.send(&[ServiceId::of(method.name).to_msgpack(), question].concat()).await?;
+            call.outgoing.end().await?;
+            Ok::<_, RpcError>(call.pages())
+        };
+        self.followed_pages(method.name, &peer, stream::once(opened).try_flatten().boxed())
+    }
+
+    async fn exchange(&self, peer: PeerId, method: MethodInfo, question: Vec<u8>) -> Result<Bytes, RpcError> {
+        let keep = method.shape == Shape::Kept;
+        if keep && let Some((_, clock)) = self.wire() {
+            let now = clock.now().mono;
+            // This is a separate statement, so that the lock is not held while waiting for the answer.
+            let kept = self.kept().take(peer, method.name, now);
+            if let Some(mut call) = kept {
+                match call.ask(&question).await {
+                    // The other side has closed the stream, for example because it was restarted.
+                    Err(error) if error.kind == RpcErrorKind::Unreachable => {}
+                    answer => return answer.inspect(|_| self.keep(call, method.name)),
+                }
+            }
+        }
+        let mut call = self.open(peer, method).await?;
+        let answer = call.ask(&[&ServiceId::of(method.name).to_msgpack()[..], &question].concat()).await?;
+        if keep {
+            self.keep(call, method.name);
+        } else {
+            // The answer is here, so it does not matter whether the stream ends cleanly.
+            let _already_gone = call.outgoing.stream.close().await;
+        }
+        Ok(answer)
+    }
+
+    /// Keeps the stream for the next request.
+    fn keep(&self, call: Call, method: &'static str) {
+        let now = call.incoming.other.clock.now().mono;
+        self.kept().put(call, method, now);
+    }
+
+    async fn send_all(&self, peer: PeerId, method: MethodInfo, mut values: Encoded) -> Result<(), RpcError> {
+        let Call { mut incoming, mut outgoing } = self.open(peer, method).await?;
         let sending = async {
-            outgoing.write(&ServiceId::of(M::INFO.name).to_msgpack()).await?;
+            outgoing.write(&ServiceId::of(method.name).to_msgpack()).await?;
             while let Some(value) = values.next().await {
                 // After an error, the stream is dropped without its end. The other side then knows that the rest will
                 // not come.
-                outgoing.write(&(form.write_request)(&value?)).await?;
+                outgoing.write(&value?).await?;
             }
             outgoing.end().await
         };
@@ -150,16 +187,16 @@ impl Rpc {
         }
     }
 
-    async fn open<M: Method>(&self, peer: PeerId) -> Result<Call, RpcError> {
+    async fn open(&self, peer: PeerId, method: MethodInfo) -> Result<Call, RpcError> {
         let unconnected = NetError::Unreachable { peer, reason: "this peer is not connected to a network".into() };
         let (wire, clock) = self.wire().ok_or_else(|| unreachable(&unconnected))?;
-        if self.skips(&peer, &M::INFO) {
+        if self.skips(&peer, &method) {
             let text = format!("{peer} does not answer: requests skip it until it does");
             return Err(RpcError::new(RpcErrorKind::Unreachable, text));
         }
         let duplex = wire.open(&peer).await.map_err(|error| unreachable(&error))?;
         let (read, stream) = duplex.split();
-        let answer_max = match M::INFO.shape {
+        let answer_max = match method.shape {
             // The answer to an upload comes after all of it was sent.
             Shape::Long | Shape::Kept | Shape::Upload => LONG_ANSWER_MAX,
             Shape::Unary | Shape::Stream => ANSWER_MAX,
@@ -199,6 +236,15 @@ fn unreachable(error: &NetError) -> RpcError {
     RpcError::new(RpcErrorKind::Unreachable, error.to_string())
 }
 
+fn unreadable(peer: &PeerId, error: Malformed) -> RpcError {
+    RpcError::new(RpcErrorKind::Failed, format!("invalid response from {peer}: {error}"))
+}
+
+/// A page, unless it is empty, and then the error that has ended it.
+fn with_error<T>(page: Vec<T>, ended: Result<(), RpcError>) -> impl Stream<Item = Result<Vec<T>, RpcError>> {
+    stream::iter((!page.is_empty()).then_some(Ok(page)).into_iter().chain(ended.err().map(Err)))
+}
+
 fn form_of<M: Method>() -> Result<Form<M::Req, M::Resp>, RpcError> {
     let text = || format!("{} cannot be called on other peers", M::INFO.name);
     M::FORM.ok_or_else(|| RpcError::new(RpcErrorKind::Unauthorized, text()))
@@ -211,10 +257,6 @@ impl Other {
 
     fn broken(&self, error: ReadError) -> RpcError {
         RpcError::new(RpcErrorKind::Unreachable, format!("the call to {} broke off: {error}", self.peer))
-    }
-
-    fn unreadable(&self, error: Malformed) -> RpcError {
-        RpcError::new(RpcErrorKind::Failed, format!("invalid response from {}: {error}", self.peer))
     }
 }
 
@@ -239,7 +281,7 @@ impl Incoming {
     /// Reads the head of an answer. `None` after the last answer.
     async fn head(&mut self) -> Result<Option<()>, RpcError> {
         let Some(head) = self.value(HEAD_MAX).await? else { return Ok(None) };
-        let head = Response::from_msgpack(&head).map_err(|error| self.other.unreadable(error))?;
+        let head = Response::from_msgpack(&head).map_err(|error| unreadable(&self.other.peer, error))?;
         head.into_result().map(Some)
     }
 
@@ -267,35 +309,26 @@ impl Call {
     }
 
     /// The answers, in pages. Each page waits only for its first value, and adds those that have arrived with it.
-    fn pages<M: StreamMethod>(self, form: Form<M::Req, M::Resp>) -> PageStream<M::Resp, RpcError> {
-        let pages = stream::unfold(Some(self), move |call| async move {
-            let (mut call, mut page) = (call?, Vec::new());
-            let filled = call.fill::<M>(&form, &mut page).await;
-            let page = (!page.is_empty()).then_some(Ok(page));
-            match filled {
-                Ok(()) => page.map(|page| (vec![page], Some(call))),
-                // Answers that came before the error are returned too.
-                Err(error) => Some((page.into_iter().chain([Err(error)]).collect(), None)),
-            }
+    fn pages(self) -> PageStream<Bytes, RpcError> {
+        let pages = stream::unfold(Some(self), |call| async move {
+            let mut call = call?;
+            let mut page = Vec::new();
+            let filled = call.fill(&mut page).await;
+            let rest = (filled.is_ok() && !page.is_empty()).then_some(call);
+            Some((with_error(page, filled), rest))
         });
-        pages.flat_map(stream::iter).boxed()
+        pages.flatten().boxed()
     }
 
     /// Adds values to a page, until it is full or the next value has not arrived yet. If the page stays empty, there
     /// are no more values.
-    async fn fill<M: StreamMethod>(
-        &mut self,
-        form: &Form<M::Req, M::Resp>,
-        page: &mut Vec<M::Resp>,
-    ) -> Result<(), RpcError> {
+    async fn fill(&mut self, page: &mut Vec<Bytes>) -> Result<(), RpcError> {
         while page.len() < PAGE_MAX {
             if self.incoming.head().await?.is_none() {
                 break;
             }
             let value = self.incoming.value(VALUE_MAX).await?;
-            let other = &self.incoming.other;
-            let value = value.ok_or_else(|| other.broken(ReadError::Cut))?;
-            page.push((form.read_response)(&value).map_err(|error| other.unreadable(error))?);
+            page.push(value.ok_or_else(|| self.incoming.other.broken(ReadError::Cut))?);
             if !self.incoming.values.has_more() {
                 break;
             }
