@@ -109,7 +109,7 @@ impl Component for Gateway {
         for listener in self.listeners.take() {
             tracing::info!("gateway: {}", listener.address());
             let limits = Limits { connections: CONNECTIONS_MAX, header_bytes: HEADER_BYTES_MAX, ..Limits::default() };
-            server::serve(listener, limits, Arc::clone(&self.handler), tasks);
+            server::serve(listener, limits, Arc::clone(&self.handler) as _, tasks);
         }
         Ok(())
     }

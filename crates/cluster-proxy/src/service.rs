@@ -183,7 +183,7 @@ impl Component for IpfsProxy {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
         for listener in self.listeners.take() {
             tracing::info!(target: "ipfsproxy", "IPFS Proxy: {} -> {}", listener.address(), self.backend);
-            server::serve(listener, self.limits, Arc::clone(&self.handler), tasks);
+            server::serve(listener, self.limits, Arc::clone(&self.handler) as _, tasks);
         }
         Ok(())
     }

@@ -176,13 +176,13 @@ impl Component for HttpApi {
         let how = if self.handler.access.guard.is_closed() { "HTTP - authenticated" } else { "HTTP" };
         for listener in self.listeners.take() {
             self.handler.routes.log_listening(how, listener.address());
-            server::serve_tls(listener, self.tls.clone(), self.limits, Arc::clone(&self.handler), tasks);
+            server::serve_tls(listener, self.tls.clone(), self.limits, Arc::clone(&self.handler) as _, tasks);
         }
         if let Some(streams) = &self.streams {
             let addresses = streams.addresses().iter().map(|address| format!("        {address}\n"));
             let listing = format!("ENABLED. Listening on:\n{}", addresses.collect::<String>());
             self.handler.routes.log_listening("libp2p-http", &listing.trim_end());
-            streams.open(self.limits, &self.handler, tasks);
+            streams.open(self.limits, Arc::clone(&self.handler) as _, tasks);
         }
         Ok(())
     }

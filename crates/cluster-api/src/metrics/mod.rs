@@ -83,7 +83,7 @@ impl Component for MetricsApi {
         for listener in self.listeners.take() {
             tracing::info!(target: "observations", "stats collection enabled on {}", listener.address());
             let limits = Limits { connections: CONNECTIONS_MAX, ..Limits::default() };
-            server::serve(listener, limits, Arc::clone(&self.sources), tasks);
+            server::serve(listener, limits, Arc::clone(&self.sources) as _, tasks);
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use cluster_component::burst::Rarely;
 use cluster_component::ports::Duplex;
 use cluster_component::tasks::TaskScope;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use http::header::{CONNECTION, EXPECT, TE};
 use http::{HeaderValue, Method, Request, Response, Version};
 use hyper::body::{Body, Incoming};
@@ -115,17 +116,48 @@ pub trait Handler: Send + Sync + 'static {
     ) -> impl Future<Output = Response<ResponseBody>> + Send;
 }
 
+/// A [`Handler`] of any type. The server takes this, so that it is not compiled again for each API, and the API not for
+/// each kind of connection.
+#[allow(missing_docs)] // See there.
+pub trait AnyHandler: Send + Sync + 'static {
+    fn answers_half_closed(&self) -> bool;
+    fn serves_tunnels(&self) -> bool;
+    fn answer(
+        self: Arc<Self>,
+        from: Arc<str>,
+        request: Request<RequestBody>,
+    ) -> BoxFuture<'static, Response<ResponseBody>>;
+}
+
+impl<H: Handler> AnyHandler for H {
+    fn answers_half_closed(&self) -> bool {
+        H::ANSWERS_HALF_CLOSED
+    }
+
+    fn serves_tunnels(&self) -> bool {
+        H::SERVES_TUNNELS
+    }
+
+    fn answer(
+        self: Arc<Self>,
+        from: Arc<str>,
+        request: Request<RequestBody>,
+    ) -> BoxFuture<'static, Response<ResponseBody>> {
+        Box::pin(self.handle(from, request))
+    }
+}
+
 /// Starts to accept connections, in `tasks`. This ends when `tasks` is stopped.
-pub fn serve<H: Handler>(listener: BoundListener, limits: Limits, handler: Arc<H>, tasks: &TaskScope) {
+pub fn serve(listener: BoundListener, limits: Limits, handler: Arc<dyn AnyHandler>, tasks: &TaskScope) {
     serve_tls(listener, None, limits, handler, tasks);
 }
 
 /// As [`serve`], over TLS if there is a certificate.
-pub fn serve_tls<H: Handler>(
+pub fn serve_tls(
     listener: BoundListener,
     tls: Option<Arc<Tls>>,
     limits: Limits,
-    handler: Arc<H>,
+    handler: Arc<dyn AnyHandler>,
     tasks: &TaskScope,
 ) {
     let inner = tasks.clone();
@@ -134,14 +166,14 @@ pub fn serve_tls<H: Handler>(
 }
 
 /// Serves one libp2p stream to its end, like a connection. `from` is the peer that opened it.
-pub(super) async fn serve_stream<H: Handler>(
+pub(super) async fn serve_stream(
     stream: Duplex,
     from: Arc<str>,
     limits: Limits,
-    handler: Arc<H>,
+    handler: Arc<dyn AnyHandler>,
     stopping: CancellationToken,
 ) {
-    converse(stream.compat(), Remote::from(&*from), limits, handler, stopping).await;
+    converse(Box::new(stream.compat()), Remote::from(&*from), limits, handler, stopping).await;
 }
 
 /// How the connections of a listener are served.
@@ -152,7 +184,7 @@ struct Manner {
     slots: Slots,
 }
 
-async fn accept_loop<H: Handler>(listener: BoundListener, manner: Manner, handler: Arc<H>, tasks: TaskScope) {
+async fn accept_loop(listener: BoundListener, manner: Manner, handler: Arc<dyn AnyHandler>, tasks: TaskScope) {
     let stopping = tasks.stopping();
     let mut warned = Rarely::default();
     loop {
@@ -162,11 +194,11 @@ async fn accept_loop<H: Handler>(listener: BoundListener, manner: Manner, handle
             Ok((connection, from)) => {
                 let (handler, stopping, manner) = (Arc::clone(&handler), stopping.clone(), manner.clone());
                 tasks.spawn_isolated("http-connection", async move {
-                    let from = Remote::from(&*from);
-                    match connection {
-                        Connection::Tcp(io) => admit(io, from, manner, handler, stopping).await,
-                        Connection::Unix(io) => admit(io, from, manner, handler, stopping).await,
-                    }
+                    let io: Io = match connection {
+                        Connection::Tcp(io) => Box::new(io),
+                        Connection::Unix(io) => Box::new(io),
+                    };
+                    admit(io, Remote::from(&*from), manner, handler, stopping).await;
                 });
             }
             Err(error) => {
@@ -179,6 +211,9 @@ async fn accept_loop<H: Handler>(listener: BoundListener, manner: Manner, handle
         }
     }
 }
+
+/// Any connection. With one type for all, the server is compiled once.
+type Io = Box<dyn Cut>;
 
 /// A connection that can be aborted so that the client does not mistake it for a clean close.
 trait Cut: AsyncRead + AsyncWrite + Unpin + Send + 'static {
@@ -203,7 +238,7 @@ impl Cut for TcpStream {
 }
 
 impl Cut for UnixStream {}
-impl<I: Cut> Cut for TlsStream<Replayed<I>> {
+impl Cut for TlsStream<Replayed<Io>> {
     fn is_broken(&self) -> bool {
         self.get_ref().0.io.is_broken()
     }
@@ -211,13 +246,7 @@ impl<I: Cut> Cut for TlsStream<Replayed<I>> {
 impl Cut for Compat<Duplex> {}
 
 /// Serves a connection as long as it has a slot.
-async fn admit<I: Cut, H: Handler>(
-    mut io: I,
-    from: Remote,
-    manner: Manner,
-    handler: Arc<H>,
-    stopping: CancellationToken,
-) {
+async fn admit(mut io: Io, from: Remote, manner: Manner, handler: Arc<dyn AnyHandler>, stopping: CancellationToken) {
     match stopping.run_until_cancelled(manner.slots.take(&from)).await {
         Some(Ok(_slot)) => {
             from.on_wait(Direction::Request);
@@ -243,25 +272,19 @@ async fn admit<I: Cut, H: Handler>(
 }
 
 /// Does the TLS handshake first, if there is a certificate.
-async fn greet<I: Cut, H: Handler>(io: I, from: Remote, manner: Manner, handler: Arc<H>, stopping: CancellationToken) {
+async fn greet(io: Io, from: Remote, manner: Manner, handler: Arc<dyn AnyHandler>, stopping: CancellationToken) {
     let Some(tls) = manner.tls else {
         return converse(io, from, manner.limits, handler, stopping).await;
     };
     match stopping.run_until_cancelled(tls.accept(io)).await {
-        Some(Ok(io)) => converse(io, from, manner.limits, handler, stopping).await,
+        Some(Ok(io)) => converse(Box::new(io), from, manner.limits, handler, stopping).await,
         Some(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
         None => {}
     }
 }
 
 /// Serves one connection to its end.
-async fn converse<I: Cut, H: Handler>(
-    io: I,
-    from: Remote,
-    limits: Limits,
-    handler: Arc<H>,
-    stopping: CancellationToken,
-) {
+async fn converse(io: Io, from: Remote, limits: Limits, handler: Arc<dyn AnyHandler>, stopping: CancellationToken) {
     let mut next = Some((TokioIo::new(io), Target::default()));
     while let Some((io, target)) = next {
         next = exchange(io, target, from.clone(), limits, Arc::clone(&handler), &stopping).await;
@@ -269,15 +292,16 @@ async fn converse<I: Cut, H: Handler>(
 }
 
 /// Answers the requests of a connection. Returns the connection if it has become a tunnel.
-async fn exchange<I: Cut, H: Handler>(
-    io: TokioIo<I>,
+async fn exchange(
+    io: TokioIo<Io>,
     target: Target,
     from: Remote,
     limits: Limits,
-    handler: Arc<H>,
+    handler: Arc<dyn AnyHandler>,
     stopping: &CancellationToken,
-) -> Option<(TokioIo<I>, Target)> {
+) -> Option<(TokioIo<Io>, Target)> {
     let watch = Arc::new(Watch::new(limits, from.clone()));
+    let answers_half_closed = handler.answers_half_closed();
     let answering = Arc::clone(&watch);
     let is_tunnel = Arc::new(AtomicBool::new(false));
     let tunnels = Arc::clone(&is_tunnel);
@@ -290,7 +314,7 @@ async fn exchange<I: Cut, H: Handler>(
         async move {
             watch.enter(Phase::Answering);
             let asks_first = request.headers().contains_key(EXPECT);
-            let connects = H::SERVES_TUNNELS && request.method() == Method::CONNECT;
+            let connects = handler.serves_tunnels() && request.method() == Method::CONNECT;
             let (mut parts, body) = request.into_parts();
             if parts.version < Version::HTTP_11 {
                 is_old.store(true, Ordering::Relaxed);
@@ -302,7 +326,7 @@ async fn exchange<I: Cut, H: Handler>(
             let is_held = has_body && may_be_proxied(&parts.headers);
             let body = Arc::new(Arriving::new(body));
             let request = Request::from_parts(parts, RequestBody::new(Arc::clone(&body), &limits, admission.clone()));
-            let mut response = handler.handle(from, request).await;
+            let mut response = handler.answer(from, request).await;
             tunnels.store(connects && response.status().is_success(), Ordering::Relaxed);
             if is_held {
                 let (head, answer) = response.into_parts();
@@ -325,7 +349,7 @@ async fn exchange<I: Cut, H: Handler>(
     let mut connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(None)
-        .half_close(H::ANSWERS_HALF_CLOSED)
+        .half_close(answers_half_closed)
         // As the reference writes them: some scripts search for `Location:`.
         .title_case_headers(true)
         .max_header_size(limits.header_bytes + HEADER_SLACK)
@@ -373,7 +397,7 @@ async fn exchange<I: Cut, H: Handler>(
 /// Reads what the client still sends, and ignores it, until the client closes the connection too. If a connection is
 /// closed while there are unread bytes, the system resets it. The client may then lose a response that it has not read
 /// yet, because most clients send their whole request first.
-async fn linger<I: Read + Write + Unpin>(mut io: I) {
+async fn linger(mut io: TokioIo<Io>) {
     let _already = poll_fn(|cx| Pin::new(&mut io).poll_shutdown(cx)).await;
     let mut skipped = vec![0; 16 << 10];
     loop {
@@ -482,7 +506,7 @@ mod tests {
         let asked = async |head: &str, body: &[u8]| {
             let (mut client, server) = tokio::io::duplex(1 << 10);
             let (limits, stopping) = (Limits::default(), CancellationToken::new());
-            let served = tokio::spawn(converse(server, "".into(), limits, Arc::new(Heedless), stopping));
+            let served = tokio::spawn(converse(Box::new(server), "".into(), limits, Arc::new(Heedless), stopping));
             client.write_all(format!("POST / HTTP/1.1\r\nHost: x\r\n{head}\r\n\r\n").as_bytes()).await.expect("sent");
             tokio::time::sleep(Duration::from_millis(100)).await;
             let (mut answers, mut sender) = tokio::io::split(client);
@@ -539,7 +563,8 @@ mod tests {
             let (mut client, server) = tokio::io::duplex(1 << 10);
             let (limits, stopping) = (Limits::default(), CancellationToken::new());
             let (told, _ended) = mpsc::channel(1);
-            let served = tokio::spawn(converse(server, "".into(), limits, Arc::new(Endless(told)), stopping.clone()));
+            let served =
+                tokio::spawn(converse(Box::new(server), "".into(), limits, Arc::new(Endless(told)), stopping.clone()));
             client.write_all(head.as_bytes()).await.expect("sent");
             client.read_exact(&mut [0; 1_000]).await.expect("it begins");
             stopping.cancel();
@@ -556,7 +581,7 @@ mod tests {
     async fn a_half_closed_client_still_gets_the_response() {
         let (mut client, server) = tokio::io::duplex(1 << 10);
         let (limits, stopping) = (Limits::default(), CancellationToken::new());
-        let served = tokio::spawn(converse(server, "".into(), limits, Arc::new(Slow), stopping));
+        let served = tokio::spawn(converse(Box::new(server), "".into(), limits, Arc::new(Slow), stopping));
         client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("sent");
         client.shutdown().await.expect("half closed");
 
@@ -604,7 +629,7 @@ mod tests {
         let asked = async |body: &str| {
             let (mut client, server) = tokio::io::duplex(1 << 10);
             let stopping = CancellationToken::new();
-            let served = tokio::spawn(converse(server, "".into(), limits, Arc::new(Slow), stopping));
+            let served = tokio::spawn(converse(Box::new(server), "".into(), limits, Arc::new(Slow), stopping));
             let head = "POST / HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 4\r\n\r\n";
             client.write_all(format!("{head}{body}").as_bytes()).await.expect("sent");
             let mut answer = String::new();
@@ -626,7 +651,7 @@ mod tests {
         let limits = Limits { idle: Duration::from_secs(10), ..Limits::default() };
         let (mut client, server) = tokio::io::duplex(1 << 10);
         let stopping = CancellationToken::new();
-        let served = tokio::spawn(converse(server, "".into(), limits, Arc::new(Large), stopping));
+        let served = tokio::spawn(converse(Box::new(server), "".into(), limits, Arc::new(Large), stopping));
         client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("sent");
 
         let (mut taken, mut piece) = (0, [0; 1 << 10]);
@@ -660,7 +685,8 @@ mod tests {
     async fn a_client_may_send_a_long_request_before_it_reads_any_of_the_answer() {
         let limits = Limits { stall: Duration::from_secs(10), ..Limits::default() };
         let (mut client, server) = tokio::io::duplex(1 << 10);
-        let served = tokio::spawn(converse(server, "".into(), limits, Arc::new(Wordy), CancellationToken::new()));
+        let served =
+            tokio::spawn(converse(Box::new(server), "".into(), limits, Arc::new(Wordy), CancellationToken::new()));
         let head = "POST / HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 30\r\n\r\n";
         client.write_all(head.as_bytes()).await.expect("sent");
 

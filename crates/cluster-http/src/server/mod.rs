@@ -23,7 +23,7 @@ pub use body::{
     takes_trailers,
 };
 pub use connection::Limits;
-pub use connection::{Handler, STALL, serve, serve_tls};
+pub use connection::{AnyHandler, Handler, STALL, serve, serve_tls};
 pub(crate) use holding::UPLOAD_DIGEST_HEADER;
 pub use holding::is_proxied;
 pub use listener::check_address;

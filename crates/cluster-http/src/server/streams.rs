@@ -2,7 +2,7 @@
 //!
 //! This module does not know where they come from: whoever has a libp2p host passes them to it.
 
-use super::connection::{Handler, Limits, serve_stream};
+use super::connection::{AnyHandler, Limits, serve_stream};
 use cluster_component::ports::Duplex;
 use cluster_component::tasks::TaskScope;
 use cluster_types::{Multiaddr, PeerId};
@@ -60,8 +60,8 @@ impl Streams {
 
     /// Starts to serve streams, in tasks of this scope. When the scope ends, it waits for responses that are still
     /// being sent.
-    pub fn open<H: Handler>(&self, limits: Limits, handler: &Arc<H>, tasks: &TaskScope) {
-        let (handler, tasks) = (Arc::clone(handler), tasks.clone());
+    pub fn open(&self, limits: Limits, handler: Arc<dyn AnyHandler>, tasks: &TaskScope) {
+        let tasks = tasks.clone();
         let serve: Serve = Box::new(move |peer, stream| {
             let (handler, stopping) = (Arc::clone(&handler), tasks.stopping());
             if stopping.is_cancelled() {
