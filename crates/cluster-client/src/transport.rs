@@ -5,6 +5,7 @@ use crate::host::Host;
 use crate::over_libp2p::{Opened, OverLibp2p};
 use bytes::Bytes;
 use cluster_transport::GetError;
+use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
@@ -36,29 +37,31 @@ impl Transport {
         Self { web, libp2p: OverLibp2p::new(secret) }
     }
 
-    pub(crate) async fn exchange(
-        &self,
-        host: &Host,
+    pub(crate) fn exchange<'a>(
+        &'a self,
+        host: &'a Host,
         mut request: Request<RequestBody>,
-    ) -> Result<Response<Incoming>, ClientError> {
-        let shown = format!("{} \"{}{}\"", go_method(request.method()), host.base_url(), request.uri());
-        let result = match host {
-            Host::Unix(path) => over_unix(path, request).await,
-            Host::Libp2p { peer, address } => match self.libp2p.open(*peer, address).await {
-                Ok(Opened { peer, stream, caller }) => {
-                    over(TokioIo::new(stream.compat()), &peer.to_string(), request, caller).await
+    ) -> BoxFuture<'a, Result<Response<Incoming>, ClientError>> {
+        Box::pin(async move {
+            let shown = format!("{} \"{}{}\"", go_method(request.method()), host.base_url(), request.uri());
+            let result = match host {
+                Host::Unix(path) => over_unix(path, request).await,
+                Host::Libp2p { peer, address } => match self.libp2p.open(*peer, address).await {
+                    Ok(Opened { peer, stream, caller }) => {
+                        over(TokioIo::new(stream.compat()), &peer.to_string(), request, caller).await
+                    }
+                    Err(reason) => Err(reason),
+                },
+                Host::Tcp { .. } => {
+                    let uri: Uri = format!("{}{}", host.base_url(), request.uri())
+                        .parse()
+                        .map_err(|e| ClientError::Local(format!("{shown}: {e}")))?;
+                    *request.uri_mut() = uri;
+                    self.web.request(request).await.map_err(|e| reason(host, &e))
                 }
-                Err(reason) => Err(reason),
-            },
-            Host::Tcp { .. } => {
-                let uri: Uri = format!("{}{}", host.base_url(), request.uri())
-                    .parse()
-                    .map_err(|e| ClientError::Local(format!("{shown}: {e}")))?;
-                *request.uri_mut() = uri;
-                self.web.request(request).await.map_err(|e| reason(host, &e))
-            }
-        };
-        result.map_err(|reason| ClientError::Transport(format!("{shown}: {reason}")))
+            };
+            result.map_err(|reason| ClientError::Transport(format!("{shown}: {reason}")))
+        })
     }
 }
 

@@ -14,6 +14,7 @@ use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, RpcCause, RpcError, Rpc
 use cluster_component::tasks::TaskScope;
 use cluster_net::Host;
 use cluster_types::{Multiaddr, PeerId};
+use futures::future::BoxFuture;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,36 +62,42 @@ impl Node {
     ///
     /// # Errors
     /// When a component cannot be created or started. The first such error is returned.
-    pub async fn start(configuration: Configuration, identity: Identity, folder: Folder) -> Result<Self, StartError> {
-        let base = Base::open(&configuration, &identity, &folder).await?;
-        let api_tasks = base.tasks.sibling();
-        let wired = match wiring::build(&configuration, &folder, &base, &api_tasks).await {
-            Ok(wired) => wired,
-            Err(error) => {
-                base.rpc.unbind();
-                close(&base.engine);
+    pub fn start(
+        configuration: Configuration,
+        identity: Identity,
+        folder: Folder,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let base = Base::open(&configuration, &identity, &folder).await?;
+            let api_tasks = base.tasks.sibling();
+            let wired = match wiring::build(&configuration, &folder, &base, &api_tasks).await {
+                Ok(wired) => wired,
+                Err(error) => {
+                    base.rpc.unbind();
+                    close(&base.engine);
+                    return Err(error);
+                }
+            };
+            let node = Self {
+                identity,
+                rpc: base.rpc,
+                host: base.host,
+                store: base.engine,
+                api_tasks,
+                tasks: base.tasks,
+                wired,
+                daemon_address: configuration.connector.address().to_owned(),
+                uses_raft: configuration.raft.is_some(),
+                bootstrap: configuration.bootstrap,
+            };
+            if let Err(error) = node.start_parts().await {
+                node.stop().await;
                 return Err(error);
             }
-        };
-        let node = Self {
-            identity,
-            rpc: base.rpc,
-            host: base.host,
-            store: base.engine,
-            api_tasks,
-            tasks: base.tasks,
-            wired,
-            daemon_address: configuration.connector.address().to_owned(),
-            uses_raft: configuration.raft.is_some(),
-            bootstrap: configuration.bootstrap,
-        };
-        if let Err(error) = node.start_parts().await {
-            node.stop().await;
-            return Err(error);
-        }
-        let resting = keep_resting(Arc::clone(&node.store), base.clock);
-        node.tasks.spawn_until_stopped("datastore-rest", resting);
-        Ok(node)
+            let resting = keep_resting(Arc::clone(&node.store), base.clock);
+            node.tasks.spawn_until_stopped("datastore-rest", resting);
+            Ok(node)
+        })
     }
 
     async fn start_parts(&self) -> Result<(), StartError> {

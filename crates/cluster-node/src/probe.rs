@@ -7,6 +7,7 @@ use cluster_component::rpc::Rpc;
 use cluster_ipfs::{IpfsHttp, IpfsHttpConfig};
 use cluster_transport::{CallError, Caller, CallerOptions};
 use cluster_types::{Multiaddr, PeerId};
+use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,11 +28,13 @@ pub fn kubo_answers() -> std::io::Result<bool> {
 ///
 /// # Errors
 /// The reason why it does not answer.
-pub async fn daemon(config: IpfsHttpConfig) -> Result<(), String> {
-    let (rpc, clock) = (Rpc::new(PeerId::random()), Arc::new(SystemClock::new()));
-    let parts = cluster_ipfs::Parts { rpc, gc_roots: None, clock, metrics: Arc::default() };
-    let connector = IpfsHttp::new(config, parts).map_err(|e| e.to_string())?;
-    connector.id().await.map(drop).map_err(|e| e.to_string())
+pub fn daemon(config: IpfsHttpConfig) -> BoxFuture<'static, Result<(), String>> {
+    Box::pin(async move {
+        let (rpc, clock) = (Rpc::new(PeerId::random()), Arc::new(SystemClock::new()));
+        let parts = cluster_ipfs::Parts { rpc, gc_roots: None, clock, metrics: Arc::default() };
+        let connector = IpfsHttp::new(config, parts).map_err(|e| e.to_string())?;
+        connector.id().await.map(drop).map_err(|e| e.to_string())
+    })
 }
 
 /// Why a member does not accept a connection.

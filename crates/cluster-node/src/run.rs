@@ -6,6 +6,7 @@ use crate::identity::Identity;
 use crate::node::{Ended, Node, NotJoined};
 use crate::notify::Manager;
 use cluster_component::errors::StartError;
+use futures::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::future::Future;
@@ -62,56 +63,58 @@ async fn unless_stopped<T>(work: impl Future<Output = T>, signals: &mut Signals)
 ///
 /// # Errors
 /// As [`Trouble`] says.
-pub async fn until_it_ends(node: Node, signals: &mut Signals) -> Result<(), Trouble> {
-    let not_admitted = Mutex::new(None);
-    let manager = Manager::of_process();
-    let ended = {
-        let joining = async {
-            let Err(error) = node.join().await else { return std::future::pending().await };
-            if let NotJoined::OtherConsensus(reason) = error {
-                return reason;
+pub fn until_it_ends(node: Node, signals: &mut Signals) -> LocalBoxFuture<'_, Result<(), Trouble>> {
+    Box::pin(async move {
+        let not_admitted = Mutex::new(None);
+        let manager = Manager::of_process();
+        let ended = {
+            let joining = async {
+                let Err(error) = node.join().await else { return std::future::pending().await };
+                if let NotJoined::OtherConsensus(reason) = error {
+                    return reason;
+                }
+                // The peer goes on: another member may still add it.
+                *not_admitted.lock() = Some(error);
+                std::future::pending().await
+            };
+            let becoming_ready = async {
+                node.ready().await;
+                manager.tell("READY=1");
+                std::future::pending::<Infallible>().await
+            };
+            // Order: signals come first, because the operator sent them; then a peer that ends by itself.
+            tokio::select! {
+                biased;
+                () = signals.next() => None,
+                ended = node.ended() => Some(ended),
+                reason = joining => {
+                    tracing::info!("shutting down");
+                    stop(node.stop(), signals).await?;
+                    return Err(Trouble::NotAdmitted(reason));
+                }
+                never = becoming_ready => match never {},
             }
-            // The peer goes on: another member may still add it.
-            *not_admitted.lock() = Some(error);
-            std::future::pending().await
         };
-        let becoming_ready = async {
-            node.ready().await;
-            manager.tell("READY=1");
-            std::future::pending::<Infallible>().await
-        };
-        // Order: signals come first, because the operator sent them; then a peer that ends by itself.
-        tokio::select! {
-            biased;
-            () = signals.next() => None,
-            ended = node.ended() => Some(ended),
-            reason = joining => {
-                tracing::info!("shutting down");
+        manager.tell("STOPPING=1");
+        tracing::info!("shutting down");
+        let why_not = not_admitted.into_inner();
+        match ended {
+            Some(Ended::Failed(reason)) if why_not.is_some() => {
                 stop(node.stop(), signals).await?;
-                return Err(Trouble::NotAdmitted(reason));
+                Err(Trouble::Unusable(format!("{reason}. {}", why_not.map(|why| why.to_string()).unwrap_or_default())))
             }
-            never = becoming_ready => match never {},
+            Some(Ended::Panicked(reason)) => {
+                tracing::error!("{reason}");
+                stop(node.abort(), signals).await?;
+                Err(Trouble::Panicked(reason))
+            }
+            None | Some(Ended::Removed) => stop(node.stop(), signals).await,
+            Some(Ended::Failed(reason)) => {
+                stop(node.stop(), signals).await?;
+                Err(Trouble::Unusable(reason))
+            }
         }
-    };
-    manager.tell("STOPPING=1");
-    tracing::info!("shutting down");
-    let why_not = not_admitted.into_inner();
-    match ended {
-        Some(Ended::Failed(reason)) if why_not.is_some() => {
-            stop(node.stop(), signals).await?;
-            Err(Trouble::Unusable(format!("{reason}. {}", why_not.map(|why| why.to_string()).unwrap_or_default())))
-        }
-        Some(Ended::Panicked(reason)) => {
-            tracing::error!("{reason}");
-            stop(node.abort(), signals).await?;
-            Err(Trouble::Panicked(reason))
-        }
-        None | Some(Ended::Removed) => stop(node.stop(), signals).await,
-        Some(Ended::Failed(reason)) => {
-            stop(node.stop(), signals).await?;
-            Err(Trouble::Unusable(reason))
-        }
-    }
+    })
 }
 
 /// Waits for the peer to stop. The next signal prints a warning, and the one after that ends the process at once.

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use cluster_component::rpc::{Cluster, Rpc, Target};
 use cluster_types::Cid;
 use cluster_types::{Multiaddr, Timestamp};
+use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
@@ -95,23 +96,25 @@ impl Guard {
     ///
     /// # Errors
     /// When it does not.
-    pub async fn check_path(&self, user: Option<&User>, path: &str) -> Result<(), Refused> {
-        let Some(tenant) = user.filter(|user| user.is_tenant) else { return Ok(()) };
-        let mut segments = path.strip_prefix("/ipfs/").unwrap_or(path).split('/');
-        let root = segments
-            .next()
-            .and_then(|root| root.parse::<Cid>().ok())
-            .filter(|_| segments.all(|segment| segment != ".."));
-        for cid in root.into_iter().flat_map(|root| [Some(root), root.other_version()]).flatten() {
-            match self.rpc_for(Some(tenant)).call::<Cluster::PinGet>(Target::Local, cid).await {
-                Err(error) if error.is_not_pinned() => {}
-                pinned => return Ok(pinned.map(drop)?),
+    pub fn check_path<'a>(&'a self, user: Option<&'a User>, path: &'a str) -> BoxFuture<'a, Result<(), Refused>> {
+        Box::pin(async move {
+            let Some(tenant) = user.filter(|user| user.is_tenant) else { return Ok(()) };
+            let mut segments = path.strip_prefix("/ipfs/").unwrap_or(path).split('/');
+            let root = segments
+                .next()
+                .and_then(|root| root.parse::<Cid>().ok())
+                .filter(|_| segments.all(|segment| segment != ".."));
+            for cid in root.into_iter().flat_map(|root| [Some(root), root.other_version()]).flatten() {
+                match self.rpc_for(Some(tenant)).call::<Cluster::PinGet>(Target::Local, cid).await {
+                    Err(error) if error.is_not_pinned() => {}
+                    pinned => return Ok(pinned.map(drop)?),
+                }
             }
-        }
-        Err(Refused::new(
-            StatusCode::FORBIDDEN,
-            "forbidden: a tenant can read only paths that begin with the CID of an own pin",
-        ))
+            Err(Refused::new(
+                StatusCode::FORBIDDEN,
+                "forbidden: a tenant can read only paths that begin with the CID of an own pin",
+            ))
+        })
     }
 
     /// The current time. Tokens expire by this clock.
@@ -130,25 +133,36 @@ impl Guard {
     ///
     /// # Errors
     /// When the request is refused.
-    pub async fn admit(&self, from: &str, request: &Parts, need: Need) -> Result<Option<User>, Refused> {
-        if self.login != Login::Section {
-            self.users.look_for_any().await?;
-        }
-        if !self.is_closed() {
-            return self.hosts.iter().try_for_each(|names| hosts::check(from, &request.headers, names)).map(|()| None);
-        }
-        let user = self
-            .log_in(from, request.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or(""))
-            .await?;
-        request.extensions.get::<LoggedUser>().iter().for_each(|logged| logged.set(user.caller().actor));
-        let reason = if user.role < need.role {
-            format!("this request needs the role {}, and this login has the role {}", need.role, user.role)
-        } else if user.is_tenant && !need.admits_tenants {
-            "a tenant is limited to their own pins, and cannot make this request".to_owned()
-        } else {
-            return Ok(Some(user));
-        };
-        Err(Refused::new(StatusCode::FORBIDDEN, format!("forbidden: {reason}")))
+    pub fn admit<'a>(
+        &'a self,
+        from: &'a str,
+        request: &'a Parts,
+        need: Need,
+    ) -> BoxFuture<'a, Result<Option<User>, Refused>> {
+        Box::pin(async move {
+            if self.login != Login::Section {
+                self.users.look_for_any().await?;
+            }
+            if !self.is_closed() {
+                return self
+                    .hosts
+                    .iter()
+                    .try_for_each(|names| hosts::check(from, &request.headers, names))
+                    .map(|()| None);
+            }
+            let user = self
+                .log_in(from, request.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or(""))
+                .await?;
+            request.extensions.get::<LoggedUser>().iter().for_each(|logged| logged.set(user.caller().actor));
+            let reason = if user.role < need.role {
+                format!("this request needs the role {}, and this login has the role {}", need.role, user.role)
+            } else if user.is_tenant && !need.admits_tenants {
+                "a tenant is limited to their own pins, and cannot make this request".to_owned()
+            } else {
+                return Ok(Some(user));
+            };
+            Err(Refused::new(StatusCode::FORBIDDEN, format!("forbidden: {reason}")))
+        })
     }
 
     /// Whether a login has neither expired nor lost its token of `service.json`. For the users of the cluster, see

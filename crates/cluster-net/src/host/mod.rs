@@ -29,6 +29,7 @@ use cluster_transport::streams::OpenError;
 use cluster_types::{BandwidthByProtocol, Multiaddr, PeerId};
 use command::Command;
 use driver::Driver;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use libp2p::swarm::{Stream, StreamProtocol};
 use parking_lot::{Mutex, MutexGuard};
@@ -90,12 +91,14 @@ impl Host {
     ///
     /// # Errors
     /// When it cannot listen on any address, or the options contradict each other.
-    pub async fn bind(options: &Options, protocols: Protocols) -> Result<Self, StartError> {
-        let (orders, commands) = mpsc::channel(COMMANDS_MAX);
-        let bound = bind::bind(options, protocols, commands).await;
-        let (shared, driver) = bound.map_err(|reason| StartError { component: "libp2p host", reason })?;
-        let dial_timeout = options.dial_timeout;
-        Ok(Self { shared, dial_timeout, commands: orders, driver: Mutex::new(Some(driver)) })
+    pub fn bind(options: &Options, protocols: Protocols) -> BoxFuture<'_, Result<Self, StartError>> {
+        Box::pin(async move {
+            let (orders, commands) = mpsc::channel(COMMANDS_MAX);
+            let bound = bind::bind(options, protocols, commands).await;
+            let (shared, driver) = bound.map_err(|reason| StartError { component: "libp2p host", reason })?;
+            let dial_timeout = options.dial_timeout;
+            Ok(Self { shared, dial_timeout, commands: orders, driver: Mutex::new(Some(driver)) })
+        })
     }
 
     /// Returns its peer ID.

@@ -5,6 +5,7 @@ use crate::shares::{Share, Shares};
 use crate::streams::Inbound;
 use crate::{Options, listen};
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use libp2p::swarm::{Stream, StreamProtocol, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm};
 use libp2p_identity::Keypair;
@@ -53,12 +54,14 @@ impl Callee {
     ///
     /// # Errors
     /// When it cannot listen on any address, or the key cannot be used.
-    pub async fn bind(options: CalleeOptions) -> Result<Self, String> {
-        let with = Options { secret: options.secret, ..Options::default() };
-        let protocols = vec![StreamProtocol::new(options.protocol)];
-        let mut swarm = swarm(&options.key, &with, protocols).map_err(|error| error.to_string())?;
-        listen(&mut swarm, &options.listen, &options.setting).await?;
-        Ok(Self { swarm, shares: Shares::new(PER_PEER_MAX, ALL_MAX) })
+    pub fn bind(options: CalleeOptions) -> BoxFuture<'static, Result<Self, String>> {
+        Box::pin(async move {
+            let with = Options { secret: options.secret, ..Options::default() };
+            let protocols = vec![StreamProtocol::new(options.protocol)];
+            let mut swarm = swarm(&options.key, &with, protocols).map_err(|error| error.to_string())?;
+            listen(&mut swarm, &options.listen, &options.setting).await?;
+            Ok(Self { swarm, shares: Shares::new(PER_PEER_MAX, ALL_MAX) })
+        })
     }
 
     /// Returns its peer ID.
