@@ -4,7 +4,7 @@
 use crate::clients::{self, Clients};
 use crate::tally::Tally;
 use crate::{deploy, package, tidy};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -21,7 +21,10 @@ const SEEDS: [(&str, &str, &str); 4] = [
 /// The names of the tests that start our programs contain this.
 const PROCESSES: &str = "proc_";
 
-/// How many of those run at a time. They wait most of the time.
+/// The names of the simulations contain this. Their clocks are simulated, so they can run at any speed.
+const SIMULATIONS: &str = "::sim_";
+
+/// How many tests with processes run at a time. They wait most of the time.
 const PROCESSES_AT_ONCE: &str = "--test-threads=4";
 
 /// The tests that play recordings of the reference. These contain timeouts and lifetimes, so no other test runs next to
@@ -49,7 +52,8 @@ pub(crate) fn sim(count: &str, first: &str) -> Result<()> {
 
 /// Runs the quick checks: format, lints, and the tests without processes.
 pub(crate) fn check() -> Result<()> {
-    let (mut steps, mut tally) = (Steps::default(), Tally::new()?);
+    let mut steps = Steps::default();
+    let tally = Tally::new()?;
     lint(&mut steps)?;
     steps.run("build", build)?;
     let mut variables = SEEDS.map(|(variable, few, _)| (variable, few)).to_vec();
@@ -68,24 +72,33 @@ fn folder_in_memory() -> Option<&'static str> {
 
 /// Runs every check.
 pub(crate) fn ci() -> Result<()> {
-    let (mut steps, mut tally) = (Steps::default(), Tally::new()?);
+    let mut steps = Steps::default();
+    let tally = Tally::new()?;
     lint(&mut steps)?;
     let unchecked = steps.run("deploy", deploy::check)?;
     steps.run("build", build)?;
     let seeds = SEEDS.map(|(variable, _, many)| (variable, many));
-    steps.run("test", || tally.run(&["--", "--skip", PROCESSES], &seeds))?;
-    steps.run("documentation", || {
-        cargo(&["doc", "--workspace", "--no-deps", "--locked"], &[("RUSTDOCFLAGS", "-D warnings")])
-    })?;
+    steps.run("test", || tally.run(&["--", "--skip", PROCESSES, "--skip", SIMULATIONS], &seeds))?;
     let packages = std::path::absolute(target_folder().join("debug/package"))?;
     steps.run("package", || package::write_packages(&target_folder().join("debug"), &packages))?;
     let mut clients: Clients = steps.run("clients", clients::install)?;
     steps.run("javascript", || clients.lint_javascript())?;
-    let (folder, packages) = (clients.folder.display().to_string(), packages.display().to_string());
+    let folder = clients.folder.display().to_string();
+    let packages = packages.display().to_string();
     let variables = [(clients::VARIABLE, folder.as_str()), (package::VARIABLE, &packages)];
     steps.run("recordings", || tally.run(&["--tests", "--", RECORDINGS], &variables))?;
-    steps.run("processes", || {
-        tally.run(&["--tests", "--", PROCESSES, "--skip", RECORDINGS, PROCESSES_AT_ONCE], &variables)
+    // The tests with processes leave half of the CPU time unused. Work that no real clock limits gets that.
+    steps.run("processes, simulations, documentation", || {
+        std::thread::scope(|scope| {
+            let background = scope.spawn(|| {
+                tally.run_in_background(&["--tests", "--", SIMULATIONS, "--skip", PROCESSES], &seeds)?;
+                let doc = ["doc", "--workspace", "--no-deps", "--locked"];
+                in_background(&cargo_command(&doc, &[("RUSTDOCFLAGS", "-D warnings")])).map(drop)
+            });
+            let processes =
+                tally.run(&["--tests", "--", PROCESSES, "--skip", RECORDINGS, PROCESSES_AT_ONCE], &variables);
+            background.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(processes)
+        })
     })?;
     steps.print();
     clients.print_skipped();
@@ -154,7 +167,7 @@ impl Steps {
 
     fn print(&self) {
         println!("\nall checks passed in {} s", self.0.iter().map(|(_, time)| *time).sum::<Duration>().as_secs());
-        self.0.iter().for_each(|(name, time)| println!("  {name:<14} {:>5} s", time.as_secs()));
+        self.0.iter().for_each(|(name, time)| println!("  {name:<38} {:>5} s", time.as_secs()));
     }
 }
 
@@ -174,6 +187,24 @@ pub(crate) fn cargo_command(args: &[&str], variables: &[(&str, &str)]) -> Comman
     }
     command.args(args).envs(variables.iter().copied());
     command
+}
+
+/// Runs cargo at the lowest priority. Its output is printed at its end, in one piece, and is returned too.
+pub(crate) fn in_background(command: &Command) -> Result<String> {
+    let mut nice = Command::new("nice");
+    nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => nice.env(name, value),
+            None => nice.env_remove(name),
+        };
+    }
+    let output = nice.output().context("cannot run nice")?;
+    let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+    let args: Vec<_> = command.get_args().map(|arg| arg.to_string_lossy()).collect();
+    println!("\n-- in the background: cargo {}\n{text}-- end", args.join(" "));
+    ensure!(output.status.success(), "cargo {} ended with {}", args.join(" "), output.status);
+    Ok(text)
 }
 
 pub(crate) fn cargo(args: &[&str], variables: &[(&str, &str)]) -> Result<()> {

@@ -1,12 +1,13 @@
 //! Runs tests, and counts them. Rust's test harness reports a test that lacks a program as passed; such a test notes
 //! that in a file (`cluster_testkit::skip`), and is counted as skipped here.
 
-use crate::ci::{cargo_command, target_folder};
+use crate::ci::{cargo_command, in_background, target_folder};
 use anyhow::{Context, Result, ensure};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Ends a test program that hangs. Its output then names the tests that have run for more than a minute.
 const TIME_LIMIT: &str =
@@ -15,7 +16,7 @@ const TIME_LIMIT: &str =
 /// The results of all runs so far.
 pub(crate) struct Tally {
     /// The tests that have not failed, including the skipped ones.
-    finished: usize,
+    finished: AtomicUsize,
     skipped_list: PathBuf,
 }
 
@@ -23,27 +24,41 @@ impl Tally {
     pub(crate) fn new() -> Result<Self> {
         let skipped_list = std::path::absolute(target_folder().join("skipped-tests.txt"))?;
         std::fs::write(&skipped_list, "").with_context(|| format!("cannot write {}", skipped_list.display()))?;
-        Ok(Self { finished: 0, skipped_list })
+        Ok(Self { finished: AtomicUsize::new(0), skipped_list })
     }
 
     /// Runs `cargo test` for the workspace, with these further arguments.
-    pub(crate) fn run(&mut self, args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
-        let args = [&["test", TIME_LIMIT, "--workspace", "--locked", "--no-fail-fast"], args].concat();
-        let mut command = cargo_command(&args, variables);
-        command.env("CLUSTER_TEST_SKIPPED", &self.skipped_list).stdout(Stdio::piped());
-        let mut cargo = command.spawn().context("cannot run cargo")?;
+    pub(crate) fn run(&self, args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
+        let mut cargo = self.command(args, variables).stdout(Stdio::piped()).spawn().context("cannot run cargo")?;
         for line in BufReader::new(cargo.stdout.take().context("cargo has no output")?).split(b'\n') {
             let line = String::from_utf8_lossy(&line?).into_owned();
-            self.finished += passed_in(&line).unwrap_or(0);
+            self.count(&line);
             println!("{line}");
         }
         let status = cargo.wait()?;
-        ensure!(status.success(), "cargo {} ended with {status}", args.join(" "));
+        ensure!(status.success(), "cargo test {} ended with {status}", args.join(" "));
         Ok(())
     }
 
+    /// As [`run`](Self::run), with the CPU time that other work leaves.
+    pub(crate) fn run_in_background(&self, args: &[&str], variables: &[(&str, &str)]) -> Result<()> {
+        in_background(&self.command(args, variables))?.lines().for_each(|line| self.count(line));
+        Ok(())
+    }
+
+    fn command(&self, args: &[&str], variables: &[(&str, &str)]) -> Command {
+        let args = [&["test", TIME_LIMIT, "--workspace", "--locked", "--no-fail-fast"], args].concat();
+        let mut command = cargo_command(&args, variables);
+        command.env("CLUSTER_TEST_SKIPPED", &self.skipped_list);
+        command
+    }
+
+    fn count(&self, line: &str) {
+        self.finished.fetch_add(passed_in(line).unwrap_or(0), Ordering::Relaxed);
+    }
+
     pub(crate) fn print(&self) -> Result<()> {
-        print!("\n{}", summary(self.finished, &std::fs::read_to_string(&self.skipped_list)?));
+        print!("\n{}", summary(self.finished.load(Ordering::Relaxed), &std::fs::read_to_string(&self.skipped_list)?));
         Ok(())
     }
 }
