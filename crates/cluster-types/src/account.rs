@@ -24,6 +24,9 @@ pub const NO_USERS_FOR: std::time::Duration = std::time::Duration::from_millis(1
 /// The prefix of the records of all users.
 pub const USERS: &str = "user/";
 
+/// The prefix of the records of all tokens. The ID of the token follows it.
+pub const TOKENS: &str = "token/";
+
 /// Records by their keys.
 pub type Records = BTreeMap<String, Vec<u8>>;
 

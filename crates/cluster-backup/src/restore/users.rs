@@ -7,11 +7,9 @@ use crate::manifest::{RECORDS, Stored};
 use cluster_component::rpc::{Accounts, Rpc, Target};
 use cluster_types::StateEntry;
 use cluster_types::access::TokenInfo;
-use cluster_types::account::{self, Account, HAS_USERS, RecordEdits, Records};
+use cluster_types::account::{Account, HAS_USERS, RecordEdits, Records, TOKENS, USERS};
 use cluster_types::backup::RestoreOrder;
 use std::collections::BTreeSet;
-
-const TOKENS: &str = "token/";
 
 /// The most records in one change of the consensus.
 const EDITS_MAX: usize = 256;
@@ -53,7 +51,7 @@ async fn read(job: &Job, backup: &Stored) -> Result<Option<Records>> {
 
 /// A user exists only with the record of their ID, so that comes after their other records. Logins are required last.
 fn edits(saved: Records, names: &BTreeSet<String>) -> RecordEdits {
-    let user_of = |key: &str, value: &[u8]| match key.strip_prefix(account::USERS) {
+    let user_of = |key: &str, value: &[u8]| match key.strip_prefix(USERS) {
         Some(rest) => rest.split('/').next().map(str::to_owned),
         None if key.starts_with(TOKENS) => serde_json::from_slice::<TokenInfo>(value).ok().map(|token| token.user),
         None => None,

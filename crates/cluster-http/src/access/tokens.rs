@@ -4,11 +4,9 @@
 use super::token_file::{Stored, check_count, is_current};
 use super::{Guard, Refused, User, Users, admin, random_hex};
 use cluster_types::access::{Role, TokenInfo};
-use cluster_types::account::RecordEdits;
+use cluster_types::account::{RecordEdits, TOKENS};
 use http::StatusCode;
 use std::time::Duration;
-
-const TOKENS: &str = "token/";
 
 /// The digits of an ID that come from the name, and its random bytes.
 const NAME_DIGITS: usize = 6;
