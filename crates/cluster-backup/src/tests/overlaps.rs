@@ -1,8 +1,10 @@
 //! Jobs are interrupted at each request, and run at the same time. Every finished backup must stay readable.
 
 use super::world::World;
+use crate::error::Error;
 use crate::pack;
 use futures::future::join;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -47,11 +49,15 @@ async fn an_interrupted_prune_harms_no_backup_and_the_next_one_completes_it() {
     let before = prunable().await;
     let pruned = before.fork();
     pruned.prune(1).await.unwrap();
+    let old_packs = before.names(pack::FOLDER).await;
+    let mut interrupted_after = BTreeSet::new();
     for millis in (5..).step_by(10) {
         let world = before.fork();
-        if timeout(Duration::from_millis(millis), world.prune(10)).await.is_ok() {
+        if let Ok(ended) = timeout(Duration::from_millis(millis), world.prune(10)).await {
+            ended.unwrap();
             break;
         }
+        interrupted_after.insert(last_step(&world, &old_packs).await);
         assert!(world.read_back().await >= 1, "after {millis} ms");
         assert_eq!(world.verify().await.0, Vec::<String>::new(), "after {millis} ms");
 
@@ -61,12 +67,41 @@ async fn an_interrupted_prune_harms_no_backup_and_the_next_one_completes_it() {
         assert!(world.stored_bytes().await < before.stored_bytes().await, "after {millis} ms");
         assert_eq!(world.names("backups").await, pruned.names("backups").await, "after {millis} ms");
     }
+    let steps = [Step::None, Step::CopiedBlocks, Step::RemovedBackup, Step::RetiredPacks, Step::RemovedPacks];
+    assert_eq!(interrupted_after, steps.into());
+}
+
+/// The steps of a prune, in order.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    None,
+    CopiedBlocks,
+    RemovedBackup,
+    RetiredPacks,
+    RemovedPacks,
+}
+
+/// The last step of a prune that has changed a [`prunable`] location.
+async fn last_step(world: &World, old_packs: &[String]) -> Step {
+    let packs = world.names(pack::FOLDER).await;
+    if old_packs.iter().any(|name| !packs.contains(name)) {
+        Step::RemovedPacks
+    } else if !world.names("retired").await.is_empty() {
+        Step::RetiredPacks
+    } else if world.read_back().await == 1 {
+        Step::RemovedBackup
+    } else if packs != old_packs {
+        Step::CopiedBlocks
+    } else {
+        Step::None
+    }
 }
 
 /// The backup needs content that only the old backup has, and that the prune wants to remove.
 #[tokio::test(start_paused = true)]
 async fn a_prune_never_harms_a_backup_that_runs_at_the_same_time() {
-    let (before, mut outcomes) = (prunable().await, std::collections::BTreeSet::new());
+    let before = prunable().await;
+    let mut outcomes = BTreeSet::new();
     before.set(&[1, 3, 4, 7]);
     for (backup_pace, prune_pace) in [(10, 10), (1, 10), (10, 1)] {
         for lead in (-300..200_i64).step_by(7) {
@@ -90,7 +125,10 @@ async fn a_prune_never_harms_a_backup_that_runs_at_the_same_time() {
 async fn two_prunes_never_remove_both_copies_of_a_block() {
     let before = World::with(&[1, 2, 3]);
     let (one, other) = join(before.create(10), before.create(10)).await;
-    let (first, _) = (one.unwrap().id, other.unwrap());
+    let first = one.unwrap().id;
+    other.unwrap();
+    let both_copies = before.stored_bytes().await;
+    let mut outcomes = BTreeSet::new();
     for lead in (0..250).step_by(5) {
         let world = before.fork();
         let second = async {
@@ -102,7 +140,19 @@ async fn two_prunes_never_remove_both_copies_of_a_block() {
             world.prune(1).await
         };
         let ended = join(world.prune(10), after(lead, second)).await;
+        let case = format!("lead {lead}: {ended:?}");
 
-        assert_eq!(world.try_read_back().await, Ok(1), "lead {lead}: {ended:?}");
+        assert_eq!(world.try_read_back().await, Ok(1), "{case}");
+        // A prune can also miss the files of the old backup, while the other one removes them.
+        let is_noticed = |error: &Error| match error {
+            Error::Damaged { name, .. } => name.starts_with(&format!("backups/{first}/")),
+            error => matches!(error, Error::Conflict(_)),
+        };
+        assert!([&ended.0, &ended.1].into_iter().filter_map(|end| end.as_ref().err()).all(is_noticed), "{case}");
+        world.prune(1).await.expect(&case);
+        assert_eq!(world.try_read_back().await, Ok(1), "{case}");
+        assert!(world.stored_bytes().await < both_copies, "{case}");
+        outcomes.insert((ended.0.is_ok(), ended.1.is_ok()));
     }
+    assert!(outcomes.is_superset(&[(true, true), (false, true)].into()), "{outcomes:?}");
 }
