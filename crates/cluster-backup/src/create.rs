@@ -8,7 +8,7 @@ use crate::manifest::{self, Checksum, INCOMPLETE, MANIFEST, Manifest, PINS, RECO
 use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::retired;
 use crate::source::Source;
-use crate::walk::{Walk, Want};
+use crate::walk::Walk;
 use bytes::Bytes;
 use cluster_types::backup::{Backup, BackupReport, BackupState};
 use cluster_types::{Cid, Pin, PinType, StateEntry};
@@ -136,33 +136,32 @@ impl<S: Source> Creation<'_, S> {
             if wanted.is_empty() {
                 return Ok(walk.lack());
             }
-            let cids: Vec<Cid> = wanted.iter().map(|want| want.cid).collect();
-            let mut found = self.source.blocks(pin, &cids).await?;
-            let blocks: Vec<_> = cids.iter().filter_map(|cid| found.blocks.remove_entry(cid)).collect();
+            let mut found = self.source.blocks(pin, &wanted).await?;
+            let blocks: Vec<_> = wanted.iter().filter_map(|cid| found.blocks.remove_entry(cid)).collect();
             packer.add(&blocks).await?;
             let cause = found.failure.map(|failure| format!(" ({failure})")).unwrap_or_default();
             // In reverse, so that the links of the first block come first.
-            for want in wanted.into_iter().rev() {
-                match self.catalog.get(want.cid)? {
-                    Some(placed) => walk.follow(want, &placed),
-                    None => walk.lacks(want.cid, &format!("was found at no peer{cause}")),
+            for cid in wanted.into_iter().rev() {
+                match self.catalog.get(cid)? {
+                    Some(placed) => walk.follow(&placed),
+                    None => walk.lacks(cid, &format!("was found at no peer{cause}")),
                 }
             }
         }
     }
 
     /// The next blocks that the location lacks.
-    async fn next_batch(&self, walk: &mut Walk<'_>) -> Result<Vec<Want>> {
+    async fn next_batch(&self, walk: &mut Walk<'_>) -> Result<Vec<Cid>> {
         let mut wanted = Vec::new();
         while wanted.len() < BATCH_MAX
-            && let Some((want, placed)) = walk.next().await?
+            && let Some((cid, placed)) = walk.next().await?
         {
             match placed {
                 Some(placed) => {
                     self.catalog.need(&placed);
-                    walk.follow(want, &placed);
+                    walk.follow(&placed);
                 }
-                None => wanted.push(want),
+                None => wanted.push(cid),
             }
         }
         Ok(wanted)

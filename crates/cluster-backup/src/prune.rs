@@ -8,7 +8,7 @@ use crate::job::Job;
 use crate::manifest::{self, INCOMPLETE, PINS, Stored};
 use crate::packer::{BATCH_MAX, Packer, packing};
 use crate::table::Table;
-use crate::walk::{Walk, Want};
+use crate::walk::Walk;
 use crate::{index, pack, retired};
 use cluster_types::StateEntry;
 use cluster_types::backup::{BackupReport, BackupState};
@@ -73,15 +73,17 @@ fn choose<'a>(job: &Job, all: &'a [Stored], keep: NonZeroU32, catalog: &Catalog)
 /// Returns the blocks that these backups need, and notes them in the catalog. It fails if one is missing, because the
 /// blocks below that one would count as unneeded.
 async fn mark(job: &Job, catalog: &Catalog, backups: &[&Stored]) -> Result<Table> {
-    let (mut needed, mut whole) = (Table::new(&job.scratch)?, Table::new(&job.scratch)?);
+    let mut needed = Table::new(&job.scratch)?;
+    let mut whole = Table::new(&job.scratch)?;
     for backup in backups {
         backup.check_manifest()?;
         for file in backup.files(PINS) {
             for pin in backup.read(&job.bucket, file).await?.into_iter().filter_map(StateEntry::into_pin) {
-                let (key, mut walk) = (Want::of(&pin).key(), Walk::new(catalog, &pin));
+                let key = Walk::key(&pin);
                 if whole.get(&key)?.is_some() {
                     continue;
                 }
+                let mut walk = Walk::new(catalog, &pin);
                 while let Some(block) = walk.next_placed().await? {
                     if needed.insert(&catalog::key(&block.entry.cid), Default::default())? {
                         catalog.need(&block);

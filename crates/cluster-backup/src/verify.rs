@@ -7,7 +7,7 @@ use crate::index::{self, Entry};
 use crate::job::Job;
 use crate::manifest::{self, INCOMPLETE, PINS, RECORDS, Stored};
 use crate::table::Table;
-use crate::walk::{Walk, Want};
+use crate::walk::Walk;
 use crate::{pack, retired};
 use cluster_types::backup::{Backup, BackupReport, BackupState};
 use cluster_types::{Pin, StateEntry};
@@ -92,10 +92,11 @@ async fn check_backup(job: &Job, catalog: &Catalog, backup: &Stored, whole: &mut
 }
 
 async fn check_pin(job: &Job, catalog: &Catalog, pin: &Pin, whole: &mut Table) -> Result<Option<String>> {
-    let (key, mut walk) = (Want::of(pin).key(), Walk::new(catalog, pin));
+    let key = Walk::key(pin);
     if whole.get(&key)?.is_some() {
         return Ok(None);
     }
+    let mut walk = Walk::new(catalog, pin);
     while walk.next_placed().await?.is_some() {}
     if walk.lack().is_none() {
         whole.insert(&key, Default::default())?;

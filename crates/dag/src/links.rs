@@ -95,9 +95,8 @@ pub struct Walk {
     root: Cid,
     /// `None`: a block that occurs again is visited again.
     seen: Option<Box<Seen>>,
-    /// For walks to a limited depth: how many levels of links below a block belong to the walk, by [`short`] names.
-    /// `None`: all.
-    levels: Option<HashMap<u128, u32>>,
+    /// `None`: the depth is not limited.
+    levels: Option<Box<Levels>>,
     /// For walks in order: the blocks that were returned, by [`short`] names.
     returned: Option<HashSet<u128>>,
     waiting: Vec<Cid>,
@@ -122,6 +121,31 @@ impl Seen {
             self.others.clear();
         }
         !self.nodes.contains(&name) && self.others.insert(name)
+    }
+}
+
+/// What a walk to a limited depth remembers.
+#[derive(Debug, Default)]
+struct Levels {
+    /// How many levels of links below a block belong to the walk, by [`short`] names. None for other blocks.
+    below: HashMap<u128, u32>,
+    /// The latest blocks of the last level.
+    last: Seen,
+}
+
+impl Levels {
+    /// Whether a block is reached with more levels left than on any earlier visit. If so, more of its descendants
+    /// belong to the walk.
+    fn is_higher(&mut self, cid: &Cid, levels: u32) -> bool {
+        let name = short(cid);
+        if self.below.get(&name).is_some_and(|known| *known >= levels) {
+            return false;
+        }
+        if levels == 0 {
+            return self.last.is_new(cid);
+        }
+        self.below.insert(name, levels);
+        true
     }
 }
 
@@ -171,29 +195,17 @@ impl Walk {
     }
 
     /// Starts a walk that follows only `depth` levels of links. 0 means the root alone, and `None` means [all
-    /// levels](Self::new). It takes 20 to 60 bytes of memory for each block.
+    /// levels](Self::new). It takes 20 to 60 bytes of memory for each block above the last level.
     #[must_use]
     pub fn to_depth(root: Cid, depth: Option<u32>) -> Self {
         let Some(depth) = depth else { return Self::new(root) };
-        let levels = HashMap::from([(short(&root), depth)]);
-        Self { levels: Some(levels), ..Self::with_duplicates(root) }
+        let levels = Levels { below: HashMap::from([(short(&root), depth)]), last: Seen::default() };
+        Self { levels: Some(Box::new(levels)), ..Self::with_duplicates(root) }
     }
 
     /// Whether a block should be visited.
     fn is_new(&mut self, cid: &Cid) -> bool {
         self.seen.as_mut().is_none_or(|seen| seen.is_new(cid))
-    }
-
-    /// Whether a block is reached with more levels left than on any earlier visit. If so, more of its descendants
-    /// belong to the walk.
-    fn is_higher(&mut self, cid: &Cid, levels: u32) -> bool {
-        let Some(known) = &mut self.levels else { return true };
-        let name = short(cid);
-        let is_higher = known.get(&name).is_none_or(|known| *known < levels);
-        if is_higher {
-            known.insert(name, levels);
-        }
-        is_higher
     }
 
     /// Continues the walk from another root. Blocks that are remembered are skipped.
@@ -222,7 +234,7 @@ impl Walk {
     }
 
     fn levels_below(&self, cid: &Cid) -> Option<u32> {
-        self.levels.as_ref().map(|levels| levels.get(&short(cid)).copied().unwrap_or(0))
+        self.levels.as_ref().map(|levels| levels.below.get(&short(cid)).copied().unwrap_or(0))
     }
 
     /// Returns the next block, depth first. Blocks without links need not be supplied.
@@ -237,26 +249,46 @@ impl Walk {
     /// # Errors
     /// When its links cannot be found, or too many links wait to be followed.
     pub fn supply(&mut self, cid: &Cid, data: &Bytes) -> Result<(), LinksError> {
-        let levels = self.levels_below(cid);
-        if cid.codec() == RAW || levels == Some(0) {
+        if !self.needs_links(cid) {
             return Ok(());
         }
-        let links = links_of(cid, data)?;
-        let is_known = |seen: &mut Box<Seen>| !links.is_empty() && !seen.nodes.insert(short(cid));
-        if self.seen.as_mut().is_some_and(is_known) {
+        self.supply_links(cid, links_of(cid, data)?)
+    }
+
+    /// Whether the walk follows the links of a block that it has returned.
+    #[must_use]
+    pub fn needs_links(&self, cid: &Cid) -> bool {
+        cid.codec() != RAW && self.levels_below(cid) != Some(0)
+    }
+
+    /// As [`supply`](Self::supply), for a caller that knows the links of the block, such as from an index.
+    ///
+    /// # Errors
+    /// When too many links wait to be followed. The walk can continue without those of this block.
+    pub fn supply_links(&mut self, cid: &Cid, links: Vec<Cid>) -> Result<(), LinksError> {
+        if links.is_empty() || !self.needs_links(cid) {
             return Ok(());
         }
+        if self.seen.as_mut().is_some_and(|seen| !seen.nodes.insert(short(cid))) {
+            return Ok(());
+        }
+        let levels_below = self.levels_below(cid);
+        let waiting_before = self.waiting.len();
         // In reverse order, so that the first link is followed first.
         for link in links.into_iter().rev() {
-            let is_wanted = match levels {
-                Some(levels) => self.is_higher(&link, levels - 1),
+            let is_wanted = match self.levels.as_mut().zip(levels_below) {
+                Some((levels, below)) => levels.is_higher(&link, below - 1),
                 None => self.is_new(&link),
             };
             if is_wanted {
                 self.waiting.push(link);
             }
         }
-        if self.waiting.len() > WAITING_MAX { Err(LinksError::TooWide(self.root)) } else { Ok(()) }
+        if self.waiting.len() > WAITING_MAX {
+            self.waiting.truncate(waiting_before);
+            return Err(LinksError::TooWide(self.root));
+        }
+        Ok(())
     }
 }
 
@@ -296,6 +328,23 @@ mod tests {
         assert_eq!(visited(Walk::of_each(top.0)), count);
         assert!((count..count + 9).contains(&visited(Walk::new(top.0))));
         assert_eq!(visited(Walk::with_duplicates(top.0)), 3 * count + 2);
+    }
+
+    /// Sharded content of a terabyte has millions of blocks at its last level.
+    #[test]
+    fn a_walk_to_a_depth_visits_all_of_its_last_level_and_remembers_only_a_part() {
+        let naming = Naming { version_1: true, ..Naming::default() };
+        let leaves: Vec<Cid> = (0..LEAVES_MAX + 9).map(|number| naming.cid(DAG_PB, &number.to_le_bytes())).collect();
+        let top = node(&[]).0;
+        let mut walk = Walk::to_depth(top, Some(1));
+        assert_eq!(walk.next(), Some(top));
+
+        walk.supply_links(&top, [&leaves[..1], &leaves].concat()).expect("links");
+        walk.supply_links(&leaves[0], vec![node(&[top]).0]).expect("ignored");
+
+        assert!(std::iter::from_fn(|| walk.next()).eq(leaves));
+        let levels = walk.levels.expect("a depth");
+        assert_eq!([levels.below.len(), levels.last.others.len()], [1, 9]);
     }
 
     /// A client that verifies a CAR file while it arrives needs `shared` before `last`.
