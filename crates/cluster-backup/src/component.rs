@@ -9,7 +9,7 @@ use crate::{create, location, manifest, prune, restore, schedule, verify};
 use async_trait::async_trait;
 use cluster_component::component::{BackupReports, Backups, Component};
 use cluster_component::errors::{ClusterError, StartError};
-use cluster_component::ports::{Clock, sleep};
+use cluster_component::ports::Clock;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_types::Timestamp;
@@ -20,12 +20,8 @@ use parking_lot::Mutex;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-
-/// These lines also keep proxies from closing the connection.
-const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
 /// A job waits for its reader beyond so many reports.
 const REPORTS_AHEAD: usize = 256;
@@ -94,17 +90,11 @@ impl BackupComponent {
 
     async fn carry_out(&self, order: &BackupOrder, reports: &Reports) -> Result<BackupTotals> {
         let job = Job::new(location::open(&self.config)?, self.parts.scratch.clone(), self.now(), reports.clone());
-        let progress = async {
-            loop {
-                sleep(&*self.parts.clock, PROGRESS_EVERY).await;
-                job.report(BackupReport::Progress(job.totals())).await;
-            }
-        };
         // The work comes first, because only it can end.
         tokio::select! {
             biased;
             done = Box::pin(self.work(&job, order)) => done.map(|()| job.totals()),
-            never = progress => never,
+            never = job.report_progress(&*self.parts.clock) => match never {},
         }
     }
 

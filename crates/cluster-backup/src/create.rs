@@ -39,6 +39,7 @@ pub(crate) async fn run(job: &Job, source: &impl Source) -> Result<Backup> {
     let id = manifest::new_id(job.started_at);
     // Refuses a location with a newer format.
     manifest::list(&job.bucket).await?;
+    job.accept();
     job.bucket.put(&manifest::path(&id, STARTED), Bytes::new()).await?;
     let [others, sharded, records] = read_state(job, source).await?;
     let catalog = Catalog::load(job, Purpose::Backup).await?;

@@ -4,13 +4,22 @@
 
 use crate::bucket::Bucket;
 use crate::error::{Error, Result};
+use cluster_component::ports::{Clock, sleep};
 use cluster_component::rpc::RpcError;
 use cluster_types::backup::{BackupReport, BackupTotals};
 use cluster_types::{Pin, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::path::PathBuf;
+use std::time::Duration;
 use tokio::sync::mpsc;
+
+/// These lines also keep proxies from closing the connection.
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+
+/// The longest time without a report while the order is checked. Reverse proxies usually give up after a minute.
+const SILENCE_MAX: Duration = Duration::from_secs(50);
 
 pub(crate) type Reports = mpsc::Sender<Result<BackupReport, RpcError>>;
 
@@ -19,6 +28,7 @@ pub(crate) struct Job {
     pub(crate) scratch: PathBuf,
     pub(crate) started_at: Timestamp,
     reports: Reports,
+    is_accepted: Cell<bool>,
     totals: Cell<BackupTotals>,
     /// The objects that were reported.
     damaged: RefCell<BTreeSet<String>>,
@@ -26,7 +36,32 @@ pub(crate) struct Job {
 
 impl Job {
     pub(crate) fn new(bucket: Bucket, scratch: PathBuf, started_at: Timestamp, reports: Reports) -> Self {
-        Self { bucket, scratch, started_at, reports, totals: Cell::default(), damaged: RefCell::default() }
+        Self {
+            bucket,
+            scratch,
+            started_at,
+            reports,
+            is_accepted: Cell::new(false),
+            totals: Cell::default(),
+            damaged: RefCell::default(),
+        }
+    }
+
+    /// Notes that the order is valid. Until then, a job must report nothing: the first report makes the REST API respond
+    /// with 200, and a later error loses its kind.
+    pub(crate) fn accept(&self) {
+        self.is_accepted.set(true);
+    }
+
+    /// Reports the totals regularly, once the order is [accepted](Self::accept).
+    pub(crate) async fn report_progress(&self, clock: &dyn Clock) -> Infallible {
+        let begun = clock.now().mono;
+        loop {
+            sleep(clock, PROGRESS_EVERY).await;
+            if self.is_accepted.get() || clock.now().mono.saturating_sub(begun) >= SILENCE_MAX {
+                self.report(BackupReport::Progress(self.totals())).await;
+            }
+        }
     }
 
     pub(crate) fn totals(&self) -> BackupTotals {

@@ -22,6 +22,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 pub(crate) async fn run(job: &Job, keep: NonZeroU32, is_dry_run: bool) -> Result<()> {
     // The backups are listed before the packs, so that the catalog has all packs of the pins that are seen.
     let all = manifest::list(&job.bucket).await?;
+    job.accept();
     let catalog = Catalog::load(job, Purpose::Reading).await?;
     let (kept, expired) = choose(job, &all, keep, &catalog);
     let needed = mark(job, &catalog, &kept).await?;

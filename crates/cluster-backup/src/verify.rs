@@ -22,7 +22,9 @@ pub(crate) async fn run(job: &Job) -> Result<()> {
     if backups.is_empty() {
         return Err(Error::Invalid("there is no finished backup to verify (check backup.location)".into()));
     }
-    let (catalog, mut whole) = (check_packs(job).await?, Table::new(&job.scratch)?);
+    job.accept();
+    let catalog = check_packs(job).await?;
+    let mut whole = Table::new(&job.scratch)?;
     for backup in &backups {
         let summary = backup.summary();
         let state =

@@ -26,12 +26,15 @@ const PINS_AT_ONCE: usize = 8;
 
 pub(crate) async fn run(job: &Job, rpc: &Rpc, order: &RestoreOrder) -> Result<()> {
     let backup = choose(manifest::list(&job.bucket).await?, order)?;
+    let files = files_to_read(job, &backup, order).await?;
+    job.accept();
     job.report(BackupReport::Backup(backup.summary())).await;
     job.unless_damaged(backup.check_manifest()).await?;
     let catalog = Catalog::load(job, Purpose::Reading).await?;
     let restorer = Restorer { job, rpc, catalog: &catalog, is_dry_run: order.is_dry_run };
-    let (mut unmatched, mut has_match) = (BTreeSet::from_iter(order.cids.iter().copied()), false);
-    for file in backup.files(PINS) {
+    let mut unmatched = BTreeSet::from_iter(order.cids.iter().copied());
+    let mut has_match = false;
+    for file in files {
         let entries = job.unless_damaged(backup.read(&job.bucket, file).await).await?.unwrap_or_default();
         let chosen = entries.into_iter().filter_map(|entry| matching(entry, order)).inspect(|requests| {
             unmatched.retain(|cid| requests.cid() != Some(*cid));
@@ -40,18 +43,46 @@ pub(crate) async fn run(job: &Job, rpc: &Rpc, order: &RestoreOrder) -> Result<()
         let current = stream::iter(chosen.filter_map(|requests| adjusted(job, requests, order)));
         current.map(Ok).try_for_each_concurrent(PINS_AT_ONCE, |requests| restorer.restore(requests)).await?;
     }
-    let is_search = order.query != PinQuery::default() || !order.cids.is_empty() || order.user.is_some();
-    if is_search && !has_match {
-        return Err(Error::Invalid(format!("no pin in the backup {} matches (try an earlier one)", backup.id)));
+    if is_search(order) && !has_match {
+        return Err(no_match(&backup));
     }
     for cid in unmatched {
         job.pin_failed(&Pin::new(cid, Default::default()), "no such pin in this backup matches".into()).await;
     }
     // Users come last, because with the first of them the APIs need a login.
-    if order.adds_users || !is_search {
+    if order.adds_users || !is_search(order) {
         users::restore(job, rpc, &backup, order).await?;
     }
     Ok(())
+}
+
+fn is_search(order: &RestoreOrder) -> bool {
+    order.query != PinQuery::default() || !order.cids.is_empty() || order.user.is_some()
+}
+
+/// The files of pins, without those before the first match of a search. This fails if nothing matches, unless damage can be
+/// the reason: the restore must report that first.
+async fn files_to_read<'a>(job: &Job, backup: &'a Stored, order: &RestoreOrder) -> Result<Vec<&'a str>> {
+    let mut files = Vec::from_iter(backup.files(PINS));
+    if !is_search(order) || backup.check_manifest().is_err() {
+        return Ok(files);
+    }
+    for at in 0..files.len() {
+        let can_match = match backup.read(&job.bucket, files[at]).await {
+            Ok(entries) => entries.into_iter().any(|entry| matching(entry, order).is_some()),
+            Err(Error::Damaged { .. }) => true,
+            Err(error) => return Err(error),
+        };
+        if can_match {
+            return Ok(files.split_off(at));
+        }
+    }
+    Err(no_match(backup))
+}
+
+fn no_match(backup: &Stored) -> Error {
+    let advice = "change the search, or choose an earlier backup with --at or --backup";
+    Error::Invalid(format!("no pin in the backup {} matches ({advice})", backup.id))
 }
 
 fn choose(all: Vec<Stored>, order: &RestoreOrder) -> Result<Stored> {

@@ -2,6 +2,7 @@
 //! request, and can overlap in many ways.
 
 mod damage;
+mod orders;
 mod overlaps;
 mod world;
 

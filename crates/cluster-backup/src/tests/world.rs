@@ -81,7 +81,7 @@ impl World {
         Bucket::new(Arc::new(ThrottledStore::new(Arc::clone(&self.store), config)), "memory")
     }
 
-    fn job(&self, millis: u64) -> (Job, mpsc::Receiver<Result<BackupReport, RpcError>>) {
+    pub(super) fn job(&self, millis: u64) -> (Job, mpsc::Receiver<Result<BackupReport, RpcError>>) {
         let (tx, rx) = mpsc::channel(1_000);
         self.now.set(self.now.get() + 1);
         (Job::new(self.bucket(millis), std::env::temp_dir(), Timestamp::from_unix(self.now.get(), 0), tx), rx)

@@ -27,7 +27,14 @@ fn proc_a_search_in_an_earlier_backup_restores_only_what_matches() {
     cluster.totals("create");
     let search = format!("restore --name report --match prefix --at {}", first["started_at"].as_str().expect("a time"));
 
-    for refused in ["--name=photo", "--at=2020-01-01", "--at=never", "--name=", "--replication=0", "--backup=x"] {
+    for refused in ["--name=photo", "--user=nobody", "--at=2020-01-01", "--backup=x"] {
+        assert_eq!(
+            values(&cluster.ctl(2, &format!("--enc json backup restore {refused}")))[0]["code"],
+            400,
+            "{refused}"
+        );
+    }
+    for refused in ["--at=never", "--name=", "--replication=0"] {
         assert!(matches!(cluster.peers[0].ctl(&["backup", "restore", refused]).code, 1 | 2), "{refused}");
     }
     assert!(cluster.ctl(3, &format!("backup {search} --replication 2")).contains("use --replication"));
