@@ -7,7 +7,7 @@ use crate::source::Members;
 use crate::status::{ROW, Status};
 use crate::{create, location, manifest, prune, restore, schedule, verify};
 use async_trait::async_trait;
-use cluster_component::component::{BackupReports, Backups, Component};
+use cluster_component::component::{Adder, BackupReports, Backups, Component};
 use cluster_component::errors::{ClusterError, StartError};
 use cluster_component::ports::Clock;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
@@ -34,6 +34,8 @@ const LISTS_MAX: usize = 8;
 pub struct Parts {
     /// Reaches the pinset and the blocks.
     pub rpc: Rpc,
+    /// Stores and pins what is restored.
+    pub adder: Arc<dyn Adder>,
     /// Keeps the outcome of the last jobs.
     pub store: Arc<dyn Datastore>,
     /// The clock.
@@ -57,7 +59,8 @@ impl BackupComponent {
     /// Creates the component. It does not open the location until there is a job.
     #[must_use]
     pub fn new(config: BackupConfig, parts: Parts) -> Self {
-        let [jobs, lists] = [1, LISTS_MAX].map(|count| Arc::new(Semaphore::new(count)));
+        let jobs = Arc::new(Semaphore::new(1));
+        let lists = Arc::new(Semaphore::new(LISTS_MAX));
         let status = Mutex::new(Status { location: config.location.clone(), ..Status::default() });
         Self { config, parts, tasks: OnceLock::new(), jobs, lists, status }
     }
@@ -122,7 +125,7 @@ impl BackupComponent {
             BackupOrder::Prune { keep, is_dry_run } => prune::run(job, self.keep(*keep)?, *is_dry_run).await,
             BackupOrder::Restore(order) => {
                 rpc.call::<Cluster::Ready>(Target::Local, ()).await?;
-                restore::run(job, rpc, order).await
+                restore::run(job, rpc, &*self.parts.adder, order).await
             }
         }
     }
@@ -184,7 +187,8 @@ impl Backups for BackupComponent {
         let turns = if order == BackupOrder::List { &self.lists } else { &self.jobs };
         let busy = "this peer is already making, verifying, pruning or restoring a backup (retry when that has ended)";
         let turn = Arc::clone(turns).try_acquire_owned().map_err(|_| ClusterError::Invalid(busy.into()))?;
-        let ((tx, mut rx), stopping) = (mpsc::channel(REPORTS_AHEAD), tasks.stopping());
+        let (tx, mut rx) = mpsc::channel(REPORTS_AHEAD);
+        let stopping = tasks.stopping();
         let job = move || {
             // A job can be dropped at any point, so both reasons to end come before it.
             Handle::current().block_on(async {

@@ -1,5 +1,6 @@
 //! Why a job has failed.
 
+use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{RpcError, RpcErrorKind};
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
@@ -27,6 +28,12 @@ pub(crate) enum Error {
 impl Error {
     pub(crate) fn damaged(name: impl Into<String>, problem: impl Into<String>) -> Self {
         Self::Damaged { name: name.into(), problem: problem.into() }
+    }
+}
+
+impl From<ClusterError> for Error {
+    fn from(error: ClusterError) -> Self {
+        Self::Cluster(error.into())
     }
 }
 

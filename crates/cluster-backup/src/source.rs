@@ -69,10 +69,10 @@ impl Members {
 
     /// The holders of a pin, and then the other trusted members, because the content may have moved.
     async fn peers_for(&self, pin: &Pin) -> Result<Vec<PeerId>> {
-        let (mut peers, local) = (self.rpc.call::<Consensus::Peers>(Target::Local, ()).await?, self.rpc.local()?);
-        peers.retain(|peer| local.consensus.trusts(peer));
+        let mut peers = BTreeSet::from_iter(self.rpc.call::<Consensus::TrustedPeers>(Target::Local, ()).await?);
         peers.extend(pin.allocations.iter().copied().chain([self.rpc.me()]));
-        let (mut peers, failed) = (Vec::from_iter(peers), self.failed.borrow());
+        let mut peers = Vec::from_iter(peers);
+        let failed = self.failed.borrow();
         peers.sort_by_key(|peer| (failed.contains(peer), !pin.allocations.contains(peer), *peer != self.rpc.me()));
         Ok(peers)
     }
@@ -116,12 +116,13 @@ impl Source for Members {
     }
 
     async fn blocks(&self, pin: &Pin, cids: &[Cid]) -> Result<Found> {
-        let (mut found, mut must_fetch) = (Found::default(), false);
+        let mut found = Found::default();
+        let mut must_fetch = false;
         for peer in self.peers_for(pin).await? {
             if let Err(error) = self.ask(peer, found.lacking(cids), &mut found).await {
                 // Peers of the reference and of earlier versions do not have the call.
-                let refuses = matches!(error.kind, RpcErrorKind::NoSuchMethod | RpcErrorKind::Unauthorized);
-                must_fetch |= refuses && (pin.allocations.is_empty() || pin.allocations.contains(&peer));
+                must_fetch |=
+                    error.is_unknown_call() && (pin.allocations.is_empty() || pin.allocations.contains(&peer));
                 found.failure.get_or_insert(format!("{peer}: {error}"));
                 self.failed.borrow_mut().insert(peer);
             }

@@ -17,7 +17,7 @@ mod tracker;
 mod verify;
 
 pub use self::accounts::{Accounts, Quota};
-pub use self::adder::{AddTurn, Adder, DirectorySharding, Part, PartKind};
+pub use self::adder::{AddTurn, Adder, DirectorySharding, Ingest, Part, PartKind};
 pub use self::backups::{BackupReports, Backups};
 pub use self::cluster::{Copies, Members, Reports};
 pub use self::connector::{BlockLease, Blocks, IpfsConnector, PinProgress, ProgressSink};

@@ -16,7 +16,7 @@ use crate::unblocking::UnblockingStore;
 use cluster_api::restapi;
 use cluster_backup::BackupComponent;
 use cluster_component::component::{
-    Component, Consensus, GcRootsPort, IpfsConnector, PeerMonitor, PinTracker, StateRead,
+    Adder, Component, Consensus, GcRootsPort, IpfsConnector, PeerMonitor, PinTracker, StateRead,
 };
 use cluster_component::errors::StartError;
 use cluster_component::metrics::Metrics;
@@ -159,13 +159,13 @@ pub(crate) async fn build(
     if let Err(error) = cluster.open_feed(&SystemEntropy::new()) {
         tracing::error!(%error, "the change feed and the search indexes are off until the next start");
     }
-    let backups = backups(configuration, folder, base);
+    let adder: Arc<dyn Adder> =
+        Arc::new(BlockAdder::new(base.rpc.clone(), Arc::clone(&connector), api_tasks.clone(), Arc::clone(&base.clock)));
+    let backups = backups(configuration, folder, base, Arc::clone(&adder));
     base.rpc.bind(cluster.components(backups.clone().map(|backups| backups as _)));
     // Other members can fetch these blocks from this peer: those of the pinset, and those of an embedded node.
     base.exchange.add(Arc::new(ReplicaBlocks(Arc::clone(&base.store))));
     blocks.into_iter().for_each(|blocks| base.exchange.add(blocks));
-    let (rpc, clock) = (base.rpc.clone(), Arc::clone(&base.clock));
-    let adder = Arc::new(BlockAdder::new(rpc, Arc::clone(&connector), api_tasks.clone(), clock));
     let mut apis = Apis::bind(configuration, folder, base, apis::Parts { adder, content, gateway }).await?;
 
     // The order: traces first, because all others report to them; then the network; then the pinset; and components
@@ -258,10 +258,15 @@ fn webhooks(configuration: &Configuration, base: &Base) -> Webhooks {
 }
 
 /// `None`: the peer has no backup location.
-fn backups(configuration: &Configuration, folder: &Folder, base: &Base) -> Option<Arc<BackupComponent>> {
+fn backups(
+    configuration: &Configuration,
+    folder: &Folder,
+    base: &Base,
+    adder: Arc<dyn Adder>,
+) -> Option<Arc<BackupComponent>> {
     let config = Some(configuration.backup.clone()).filter(|config| !config.location.is_empty())?;
     let (store, clock) = (Arc::clone(&base.store), Arc::clone(&base.clock));
-    let parts = cluster_backup::Parts { rpc: base.rpc.clone(), store, clock, scratch: folder.path().to_owned() };
+    let parts = cluster_backup::Parts { rpc: base.rpc.clone(), adder, store, clock, scratch: folder.path().to_owned() };
     Some(Arc::new(BackupComponent::new(config, parts)))
 }
 

@@ -418,6 +418,11 @@ impl IpfsConnector for FakeConnector {
         Ok(())
     }
 
+    async fn pin_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
+        self.world().calls.push(format!("pin_stored {}", pin.cid));
+        Ok(())
+    }
+
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {
         Ok(self.called(format!("has_block {cid}"))?.blocks.contains_key(cid))
     }

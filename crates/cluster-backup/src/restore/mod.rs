@@ -1,12 +1,11 @@
 //! Restores pins with their content, and users. A restore only adds: requests and users that exist stay as they are.
 //! So it can be repeated, and then continues where it was interrupted. It never writes to the location.
 //!
-//! This file chooses the backup and the requests. `pins` restores them, with blocks from `reading`, which go through
-//! `sending`; `users` restores the records.
+//! This file chooses the backup and the requests. `pins` restores them through the peer's adder, with blocks from
+//! `reader`; `users` restores the records.
 
 mod pins;
-pub(crate) mod reading;
-mod sending;
+pub(crate) mod reader;
 mod users;
 
 use self::pins::Restorer;
@@ -14,6 +13,7 @@ use crate::catalog::{Catalog, Purpose};
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::manifest::{self, PINS, Stored};
+use cluster_component::component::Adder;
 use cluster_component::rpc::Rpc;
 use cluster_types::backup::{BackupReport, RestoreOrder};
 use cluster_types::search::PinQuery;
@@ -24,14 +24,14 @@ use std::collections::BTreeSet;
 /// Each of them has up to three windows of blocks in memory. They share the syncs of the pinset.
 const PINS_AT_ONCE: usize = 8;
 
-pub(crate) async fn run(job: &Job, rpc: &Rpc, order: &RestoreOrder) -> Result<()> {
+pub(crate) async fn run(job: &Job, rpc: &Rpc, adder: &dyn Adder, order: &RestoreOrder) -> Result<()> {
     let backup = choose(manifest::list(&job.bucket).await?, order)?;
     let files = files_to_read(job, &backup, order).await?;
     job.accept();
     job.report(BackupReport::Backup(backup.summary())).await;
     job.unless_damaged(backup.check_manifest()).await?;
     let catalog = Catalog::load(job, Purpose::Reading).await?;
-    let restorer = Restorer { job, rpc, catalog: &catalog, is_dry_run: order.is_dry_run };
+    let restorer = Restorer { job, rpc, adder, catalog: &catalog, is_dry_run: order.is_dry_run };
     let mut unmatched = BTreeSet::from_iter(order.cids.iter().copied());
     let mut has_match = false;
     for file in files {

@@ -1,19 +1,23 @@
-//! Restores the requests for one CID in the order of an add: chooses peers, stores the blocks there, logs the requests,
-//! and has one holder protect the blocks from garbage collection.
+//! Restores the requests for one CID: decides what the cluster lacks, and passes that to the adder, which stores and pins
+//! it as it does for an add.
 
-use super::reading::Reader;
-use super::sending::send;
+use super::reader::Reader;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::job::Job;
-use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::component::{Adder, Ingest};
+use cluster_component::rpc::{Cluster, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_core::pinset::sharded;
 use cluster_types::backup::BackupReport;
-use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, TrackerStatus};
+use cluster_types::{Block, Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, TrackerStatus};
+use futures::future::try_join;
+use futures::{StreamExt, TryFutureExt, stream};
+use tokio::sync::mpsc;
 
 pub(super) struct Restorer<'a> {
     pub(super) job: &'a Job,
     pub(super) rpc: &'a Rpc,
+    pub(super) adder: &'a dyn Adder,
     pub(super) catalog: &'a Catalog,
     pub(super) is_dry_run: bool,
 }
@@ -89,37 +93,50 @@ impl Restorer<'_> {
         let mut all = Requests { allocations: saved.allocations, by_owner: existing.by_owner.clone() };
         all.by_owner.extend(to_log.iter().cloned());
         let pin = all.pin().unwrap_or(combined);
-        let (mut peers, is_stored) = self.holders(&existing, &pin).await?;
+        let (holders, is_stored) = self.holders(&existing, &pin).await?;
         if is_stored {
-            let outcome = if to_log.is_empty() { Outcome::Unchanged } else { Outcome::Restored };
-            return self.log(to_log, &existing.allocations).await.map(|()| outcome);
+            return self.log_stored(to_log, &existing.allocations).await;
         }
-        if peers.is_empty() {
-            peers = self.allocate(pin.clone()).await?;
+        if holders.is_empty() {
             // If the pin exists, none of its holders is left. Logging a request again moves it.
             to_log.extend(existing.by_owner.clone().pop_first());
         }
-        self.store(&pin, &peers, to_log, existing.cid().is_some()).await
+        self.store(&pin, holders, to_log, existing.cid().is_some()).await
     }
 
-    async fn store(&self, pin: &Pin, peers: &[PeerId], to_log: Vec<(Owner, Pin)>, existed: bool) -> Result<Outcome> {
+    /// Logs requests for content that these peers have already.
+    async fn log_stored(&self, requests: Vec<(Owner, Pin)>, allocations: &[PeerId]) -> Result<Outcome> {
+        let outcome = if requests.is_empty() { Outcome::Unchanged } else { Outcome::Restored };
+        for (owner, pin) in in_order(requests).into_iter().filter(|_| !self.is_dry_run) {
+            let pin = Pin { allocations: allocations.to_vec(), ..pin };
+            self.rpc.call::<Cluster::Request>(Target::Local, (owner, pin, Purpose::Verbatim)).await?;
+        }
+        Ok(outcome)
+    }
+
+    /// Without `holders`, the adder allocates peers.
+    async fn store(
+        &self,
+        pin: &Pin,
+        holders: Vec<PeerId>,
+        to_log: Vec<(Owner, Pin)>,
+        existed: bool,
+    ) -> Result<Outcome> {
+        let ingest = self.adder.ingest(preferring_former_holders(pin.clone()), holders).await;
+        let mut ingest = ingest
+            .map_err(|error| failure(format!("{error} (if the cluster has too few peers, use --replication)")))?;
         let mut reader = Reader::new(self.job, self.catalog, pin);
         if self.is_dry_run {
             reader.skip_all().await?;
             return Ok(reader.lack().map_or(Outcome::Restored, Outcome::Lacking));
         }
-        // Other peers protect the blocks that they receive by themselves.
-        let _lease = self.rpc.local()?.connector.lease();
-        let stored = send(self.rpc, &mut reader, peers).await?;
-        self.log(to_log, &stored).await?;
-        if let Some(lack) = reader.lack() {
-            return Ok(Outcome::Lacking(lack));
-        }
-        self.protect(pin, &stored).await?;
-        if existed {
+        send(&mut reader, &mut *ingest).await?;
+        let lack = reader.lack();
+        ingest.pin(pin.cid, in_order(to_log), lack.is_none()).await?;
+        if existed && lack.is_none() {
             self.rpc.call::<Cluster::Recover>(Target::Local, pin.cid).await?;
         }
-        Ok(Outcome::Restored)
+        Ok(lack.map_or(Outcome::Restored, Outcome::Lacking))
     }
 
     /// The requests that the cluster has for the CID of a saved pin.
@@ -141,40 +158,35 @@ impl Restorer<'_> {
         let is_pinned = statuses.values().any(|at| at.status == TrackerStatus::PINNED);
         Ok((statuses.into_keys().collect(), is_pinned && existing.max_depth == pin.max_depth))
     }
+}
 
-    /// Prefers the former holders, if they are members.
-    async fn allocate(&self, mut pin: Pin) -> Result<Vec<PeerId>> {
-        pin.options.user_allocations = Some(std::mem::take(&mut pin.allocations));
-        let allocated = self.rpc.call::<Cluster::BlockAllocate>(Target::Local, pin).await;
-        allocated.map_err(|error| failure(format!("{error} (if the cluster has too few peers, use --replication)")))
-    }
-
-    /// The request with the most copies comes first, so that no holder loses the pin in between.
-    async fn log(&self, mut requests: Vec<(Owner, Pin)>, holders: &[PeerId]) -> Result<()> {
-        requests.sort_by_key(|(_, pin)| std::cmp::Reverse(pin.options.replication_factor_max.cast_unsigned()));
-        for (owner, pin) in requests.into_iter().filter(|_| !self.is_dry_run) {
-            let pin = Pin { allocations: holders.to_vec(), ..pin };
-            self.rpc.call::<Cluster::Request>(Target::Local, (owner, pin, Purpose::Verbatim)).await?;
+/// Sends all blocks that can be read. The reader must stay on the job's thread, so a channel takes them to the adder, while the
+/// next window is read.
+async fn send(reader: &mut Reader<'_>, ingest: &mut dyn Ingest) -> Result<()> {
+    let (tx, mut rx) = mpsc::channel::<Vec<Block>>(1);
+    let blocks = stream::poll_fn(move |cx| rx.poll_recv(cx)).flat_map(stream::iter).map(Ok).boxed();
+    let read = async move {
+        while let Some(window) = reader.next().await? {
+            if tx.send(window).await.is_err() {
+                // The adder returns the reason.
+                break;
+            }
         }
-        Ok(())
-    }
+        Ok::<_, Error>(())
+    };
+    try_join(read, ingest.send(blocks).err_into()).await.map(drop)
+}
 
-    async fn protect(&self, pin: &Pin, stored: &[PeerId]) -> Result<()> {
-        // With raft, this peer may not have applied the request yet.
-        let local = self.rpc.local()?;
-        local.consensus.wait_for_sync().await.map_err(RpcError::from)?;
-        let logged = self.rpc.call::<Cluster::PinGet>(Target::Local, pin.cid).await?;
-        let mut protected = Ok(());
-        // No tracker would remove a pin at another peer.
-        for peer in stored.iter().filter(|peer| logged.allocations.is_empty() || logged.allocations.contains(peer)) {
-            protected = match self.rpc.call::<IPFSConnector::PinStored>(Target::Peer(*peer), logged.clone()).await {
-                // Peers of the reference do not have the call, and leave it to their tracker.
-                Err(error) if error.kind != RpcErrorKind::NoSuchMethod => Err(error),
-                _ => return Ok(()),
-            };
-        }
-        Ok(protected?)
-    }
+/// The allocator prefers them if they are members.
+fn preferring_former_holders(mut pin: Pin) -> Pin {
+    pin.options.user_allocations = Some(std::mem::take(&mut pin.allocations));
+    pin
+}
+
+/// The request with the most copies comes first, so that no holder loses the pin in between.
+fn in_order(mut requests: Vec<(Owner, Pin)>) -> Vec<(Owner, Pin)> {
+    requests.sort_by_key(|(_, pin)| std::cmp::Reverse(pin.options.replication_factor_max.cast_unsigned()));
+    requests
 }
 
 fn failure(text: String) -> Error {

@@ -6,9 +6,12 @@ use crate::job::Job;
 use crate::manifest::PINS;
 use crate::{restore, verify};
 use cluster_component::rpc::{Rpc, RpcError, RpcErrorKind};
-use cluster_testkit::TokioClock;
+use cluster_component::tasks::TaskScope;
+use cluster_peer::add::BlockAdder;
+use cluster_testkit::{FakeConnector, TokioClock, TokioSpawn};
 use cluster_types::backup::{BackupReport, RestoreOrder};
 use cluster_types::{Cid, PeerId};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -30,7 +33,11 @@ async fn run(world: &World, work: impl AsyncFnOnce(&Job) -> Result<()>) -> (Resu
 
 /// The peer is not running, so each pin that matches fails.
 async fn restore(world: &World, order: RestoreOrder) -> (Result<()>, Vec<BackupReport>) {
-    run(world, async |job| restore::run(job, &Rpc::new(PeerId::random()), &order).await).await
+    let rpc = Rpc::new(PeerId::random());
+    let tasks = TaskScope::new(Arc::new(TokioSpawn));
+    let adder =
+        BlockAdder::new(rpc.clone(), Arc::new(FakeConnector::default()), tasks, Arc::new(TokioClock::default()));
+    run(world, async |job| restore::run(job, &rpc, &adder, &order).await).await
 }
 
 fn of_cid(cid: Cid) -> RestoreOrder {

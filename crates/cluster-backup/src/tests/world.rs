@@ -5,7 +5,7 @@ use crate::catalog::{Catalog, Purpose};
 use crate::error::Result;
 use crate::job::Job;
 use crate::manifest::{self, PINS};
-use crate::restore::reading::Reader;
+use crate::restore::reader::Reader;
 use crate::source::{Found, Source};
 use crate::{create, pack, prune, verify};
 use bytes::Bytes;

@@ -1,10 +1,11 @@
 //! The adder: it turns uploads into blocks and pins.
 
+use super::Blocks;
 use crate::errors::ClusterError;
 use crate::rpc::{Rpc, RpcError};
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster_types::{AddParams, Added, Timestamp};
+use cluster_types::{AddParams, Added, Cid, Owner, PeerId, Pin, Timestamp};
 use futures::stream::BoxStream;
 use std::sync::Arc;
 
@@ -58,6 +59,24 @@ pub struct DirectorySharding {
     pub counts_whole_block: bool,
 }
 
+/// Content whose peers are chosen, on its way into the cluster: first [`send`](Self::send) its blocks, then
+/// [`pin`](Self::pin) it. Until this is dropped, garbage collection at this peer spares the blocks.
+#[async_trait]
+pub trait Ingest: Send + Sync {
+    /// Stores blocks, whose hashes the caller has checked, at the peers. A peer that fails is left out.
+    ///
+    /// # Errors
+    /// The error among the blocks, or that no peer has stored all of them.
+    async fn send(&mut self, blocks: Blocks) -> Result<(), ClusterError>;
+
+    /// Logs requests for a CID verbatim and in order, allocated to the peers that have stored the blocks. If the blocks
+    /// were complete, one of these peers then protects them from garbage collection, until its tracker pins them.
+    ///
+    /// # Errors
+    /// When no blocks were sent, a request is refused, or no peer has protected the blocks.
+    async fn pin(&self, cid: Cid, requests: Vec<(Owner, Pin)>, is_complete: bool) -> Result<(), ClusterError>;
+}
+
 /// Adds content: makes a DAG of it, stores the blocks at the peers that it is allocated to, and pins it.
 #[async_trait]
 pub trait Adder: Send + Sync + 'static {
@@ -85,6 +104,15 @@ pub trait Adder: Send + Sync + 'static {
     ) -> BoxStream<'static, Result<Added, ClusterError>> {
         let unsupported = ClusterError::Invalid("only-hash is not supported when adding to cluster".into());
         Box::pin(futures::stream::iter([Err(unsupported)]))
+    }
+
+    /// Begins to store content that has its blocks already, by the same steps as [`add`](Self::add). The blocks go to the
+    /// `holders`. If there are none, peers are allocated by the options of `pin`. Nothing is changed yet.
+    ///
+    /// # Errors
+    /// When no peers can be allocated.
+    async fn ingest(&self, _pin: Pin, _holders: Vec<PeerId>) -> Result<Box<dyn Ingest>, ClusterError> {
+        Err(ClusterError::Invalid("this adder accepts only uploads, and no blocks".into()))
     }
 
     /// The same adder with another rule for large directories. `None` if it has only one.

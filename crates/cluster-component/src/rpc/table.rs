@@ -178,6 +178,10 @@ fn verify(tracker: &dyn component::PinTracker, cids: Vec<CidOf>) -> PageStream<C
     }
 }
 
+async fn trusted_peers(consensus: &dyn component::Consensus) -> Result<Vec<PeerId>, ClusterError> {
+    Ok(consensus.peers().await?.into_iter().filter(|peer| consensus.trusts(peer)).collect())
+}
+
 /// With raft, a peer may have moved to another cluster whose members still know it, and trusts them.
 async fn check_member(consensus: &dyn component::Consensus, peer: &PeerId) -> Result<(), ClusterError> {
     if consensus.leadership() == Leadership::EveryPeer || consensus.peers().await?.contains(peer) {
@@ -402,6 +406,10 @@ rpc_table! {
         Trusted unary RmPeer (PeerId) -> () = |c, peer| c.consensus.remove_peer(&peer);
         /// The members.
         Closed unary Peers (()) -> std::collections::BTreeSet<PeerId> = |c, ()| c.consensus.peers();
+        /// The members that this peer trusts.
+        Closed unary TrustedPeers (()) -> Vec<PeerId> = |c, ()| trusted_peers(&*c.consensus);
+        /// Waits until this peer's pinset has all changes that were acknowledged.
+        Closed unary WaitForSync (()) -> () = |c, ()| c.consensus.wait_for_sync();
         /// Answers a message from another member in the format of this kind of consensus (Raft's own messages).
         Trusted kept Message (bytes::Bytes) -> bytes::Bytes = |c, message| c.consensus.message(message);
         /// The same for any peer, such as a follower that fetches the pinset.

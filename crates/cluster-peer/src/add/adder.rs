@@ -3,21 +3,20 @@
 //!
 //! An add has three parts that run at the same time: the entries are read and cut into blocks (`entries.rs`; CAR files
 //! in `car.rs`), the blocks go through bounded channels to the peers (`destinations.rs`; for shards `sharded.rs`), and
-//! the client receives a line for each entry that is done.
+//! the client receives a line for each entry that is done. `ingest.rs` has the steps that an add shares with a restore.
 //!
 //! Nothing is pinned before all blocks are stored, except shards: each is pinned once it is stored, and unpinned if the
 //! add fails. If an add ends early for any reason, the garbage collection of the daemons removes its blocks.
 
-use super::destinations::Destinations;
 use super::entries::{Entries, Sink, gone};
-use super::metering::Meter;
+use super::ingest::{BlockIngest, Origin};
+use super::quota::QuotaCounter;
 use super::sharded::Shards;
-use super::stored::{Blocks, pin_at_one};
 use async_trait::async_trait;
-use cluster_component::component::{AddTurn, Adder, DirectorySharding, IpfsConnector, Part};
+use cluster_component::component::{AddTurn, Adder, DirectorySharding, Ingest, IpfsConnector, Part};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, in_time};
-use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
+use cluster_component::rpc::Rpc;
 use cluster_component::tasks::TaskScope;
 use cluster_types::{AddBeyond, AddFormat, AddLayout, AddParams, Added, Cid, Owner, PeerId, Pin, PinOptions, Purpose};
 use dag::file::Options;
@@ -81,45 +80,41 @@ impl BlockAdder {
         &self,
         params: AddParams,
         parts: BoxStream<'static, Result<Part, ClusterError>>,
-        told: mpsc::Sender<Result<Added, ClusterError>>,
+        lines: mpsc::Sender<Result<Added, ClusterError>>,
     ) -> Result<(), ClusterError> {
         let options = options(&params)?;
         let form = form(&params, options.naming, self.threshold)?;
-        let meter = Meter::begin(&self.for_user, &params).await?;
+        let mut quota = QuotaCounter::begin(&self.for_user, &params).await?;
         if params.shard {
-            return self.sharded(&params, (options, form), parts, &told).await;
+            return self.sharded(&params, (options, form), parts, &lines).await;
         }
-        let allocations = self.allocate(&params).await?;
-        let _lease = self.connector.lease();
-        let me = [self.rpc.me()];
-        let to = if params.local { &me[..] } else { &allocations };
-        let (blocks, stored) = Destinations::open(&self.rpc, to);
-        let mut entries = Entries::new(&params, (options, form), Sink::Whole(blocks, &allocations), &told);
-        (entries.meter, entries.connector) = (meter, Some(&*self.connector));
-        let cut = async move {
+        // The CID is not known yet.
+        let wished = Pin::new(Cid(Default::default()), wishes(&params, self.rpc.me()));
+        let mut ingest = self.begin(wished, Vec::new()).await?;
+        let allocations = ingest.allocations().to_vec();
+        let peers = if params.local { vec![self.rpc.me()] } else { allocations.clone() };
+        let produce = |destinations| async {
+            let mut destinations = destinations;
+            let sink = Sink::Whole(&mut destinations, &allocations);
+            let mut entries = Entries::new(&params, (options, form), sink, &lines);
+            entries.quota = quota.as_mut();
+            entries.connector = Some(&*self.connector);
             let roots = entries.read(parts).await;
-            (roots, entries.have_ended(), entries.meter.take())
+            drop(entries);
+            (destinations, roots)
         };
-        let ((roots, have_ended, meter), stored) = futures::join!(cut, stored);
-        // If the daemons have ended the upload early, their error gives the reason.
-        if have_ended {
-            stored.clone()?;
+        let roots = ingest.store(&peers, produce).await?;
+        if params.no_pin {
+            return Ok(());
         }
-        let roots = roots?;
-        let stored = stored?;
-        if !params.no_pin {
-            let blocks = if params.format == AddFormat::Car { Blocks::PerhapsSome } else { Blocks::All };
-            for pin in roots.iter().map(|root| pin_of(&params, *root, &allocations)) {
-                let pin = match &meter {
-                    Some(meter) => meter.pin(pin, roots.len()).await?,
-                    None => {
-                        self.for_user
-                            .call::<ClusterRpc::Request>(Target::Local, (self.owner(), pin, Purpose::Upload))
-                            .await?
-                    }
-                };
-                pin_at_one(&self.rpc, &pin, &stored, blocks).await?;
-            }
+        let origin = if params.format == AddFormat::Car { Origin::CarFiles } else { Origin::Files };
+        for root in &roots {
+            let pin = pin_of(&params, *root, &allocations);
+            let logged = match &quota {
+                Some(quota) => quota.pin(pin, roots.len()).await?,
+                None => ingest.log(self.owner(), pin, Purpose::Upload).await?,
+            };
+            ingest.protect(&logged, origin).await?;
         }
         Ok(())
     }
@@ -130,28 +125,29 @@ impl BlockAdder {
         params: &AddParams,
         options: (Options, Form),
         parts: BoxStream<'static, Result<Part, ClusterError>>,
-        told: &mpsc::Sender<Result<Added, ClusterError>>,
+        lines: &mpsc::Sender<Result<Added, ClusterError>>,
     ) -> Result<(), ClusterError> {
         let _lease = self.connector.lease();
         let mut shards = Shards::new(self.for_user.clone(), self.tasks.clone(), self.owner(), params);
-        let mut entries = Entries::new(params, options, Sink::Sharded(&mut shards), told);
+        let mut entries = Entries::new(params, options, Sink::Sharded(&mut shards), lines);
         entries.connector = Some(&*self.connector);
-        let roots = entries.read(parts).await?;
+        let roots = entries.read(parts).await;
         drop(entries);
-        let [root] = roots[..] else {
+        if let Err(error) = &roots {
+            shards.fail(error).await;
+        }
+        let [root] = roots?[..] else {
             return Err(ClusterError::Body("there is nothing to shard".into()));
         };
-        let (lines, pins) = shards.finish(root).await?;
-        for line in lines {
-            told.send(Ok(line)).await.map_err(|_| gone())?;
+        let (last_lines, pins) = shards.finish(root).await?;
+        for line in last_lines {
+            lines.send(Ok(line)).await.map_err(|_| gone())?;
         }
         shards.keep(pins).await
     }
 
-    /// Returns the peers that will hold the content.
-    async fn allocate(&self, params: &AddParams) -> Result<Vec<PeerId>, ClusterError> {
-        let pin = Pin::new(Cid(Default::default()), wishes(params, self.rpc.me()));
-        Ok(self.rpc.call::<ClusterRpc::BlockAllocate>(Target::Local, pin).await?)
+    async fn begin(&self, pin: Pin, holders: Vec<PeerId>) -> Result<BlockIngest, ClusterError> {
+        BlockIngest::begin(&self.rpc, &self.for_user, &*self.connector, pin, holders).await
     }
 
     fn owner(&self) -> Owner {
@@ -180,7 +176,7 @@ impl Adder for BlockAdder {
         params: AddParams,
         parts: BoxStream<'static, Result<Part, ClusterError>>,
     ) -> BoxStream<'static, Result<Added, ClusterError>> {
-        lines_of(turn, move |told| async move { self.run(params, parts, told).await })
+        lines_of(turn, move |lines| async move { self.run(params, parts, lines).await })
     }
 
     fn hash(
@@ -189,11 +185,19 @@ impl Adder for BlockAdder {
         params: AddParams,
         parts: BoxStream<'static, Result<Part, ClusterError>>,
     ) -> BoxStream<'static, Result<Added, ClusterError>> {
-        lines_of(turn, move |told| async move {
+        lines_of(turn, move |lines| async move {
             let options = options(&params)?;
             let form = form(&params, options.naming, self.threshold)?;
-            Entries::new(&params, (options, form), Sink::Nowhere, &told).read(parts).await.map(drop)
+            Entries::new(&params, (options, form), Sink::Nowhere, &lines).read(parts).await.map(drop)
         })
+    }
+
+    async fn ingest(&self, pin: Pin, holders: Vec<PeerId>) -> Result<Box<dyn Ingest>, ClusterError> {
+        // These blocks would not count for a quota.
+        if self.for_user.tenant().is_some() {
+            return Err(ClusterError::NotForTenants("store blocks without an upload"));
+        }
+        Ok(Box::new(self.begin(pin, holders).await?))
     }
 
     fn with_rpc(&self, rpc: &Rpc) -> Option<Arc<dyn Adder>> {
@@ -284,7 +288,8 @@ const FILE_LINKS: std::ops::RangeInclusive<usize> = 2..=8_192;
 
 fn links_max(beyond: &AddBeyond) -> Result<usize, ClusterError> {
     let links = beyond.file_links_max.unwrap_or(Options::default().links_max);
-    let (least, most) = (FILE_LINKS.start(), FILE_LINKS.end());
+    let least = FILE_LINKS.start();
+    let most = FILE_LINKS.end();
     let refused = || ClusterError::Invalid(format!("max-file-links {links}: it must be between {least} and {most}"));
     FILE_LINKS.contains(&links).then_some(links).ok_or_else(refused)
 }
@@ -308,7 +313,8 @@ fn form(params: &AddParams, naming: Naming, threshold: Threshold) -> Result<Form
             ClusterError::Invalid(text)
         })?,
     };
-    let (links_max, skip_empty) = (params.beyond.directory_links_max, params.beyond.skip_empty_directories);
+    let links_max = params.beyond.directory_links_max;
+    let skip_empty = params.beyond.skip_empty_directories;
     Ok(Form { naming, links_max, threshold, width, skip_empty })
 }
 
@@ -318,7 +324,8 @@ mod tests {
 
     #[test]
     fn a_local_add_prefers_this_peer_unless_the_client_prefers_others() {
-        let (me, other) = (PeerId::random(), PeerId::random());
+        let me = PeerId::random();
+        let other = PeerId::random();
         let preferred = |local, user_allocations| {
             let pin = PinOptions { user_allocations, ..PinOptions::default() };
             wishes(&AddParams { local, pin, ..AddParams::default() }, me).user_allocations

@@ -1,7 +1,7 @@
-//! Sends the blocks of an add to all peers that will hold them. Each peer has one stream; the slowest peer determines
+//! Sends the blocks of an add or a restore to all peers that will hold them. Each peer has one stream; the slowest peer determines
 //! the speed.
 //!
-//! If a peer fails, it is dropped as long as another one is left. The content is pinned at the failed peer anyway,
+//! If a peer fails, it is dropped as long as another one is left. An add pins the content at the failed peer anyway,
 //! which then fetches the blocks.
 
 use cluster_component::errors::ClusterError;
@@ -30,7 +30,8 @@ impl Destinations {
     /// Opens a stream to each peer. The returned future sends the blocks, so it must be polled while blocks are added;
     /// its result is the outcome of all streams.
     pub(super) fn open(rpc: &Rpc, peers: &[PeerId]) -> (Self, impl Future<Output = Outcome> + use<>) {
-        let (mut open, mut uploads) = (Vec::new(), Vec::new());
+        let mut open = Vec::new();
+        let mut uploads = Vec::new();
         for peer in peers.iter().copied() {
             let (sender, receiver) = mpsc::channel(BLOCKS_AHEAD);
             let blocks = futures::stream::unfold(receiver, |mut receiver| async move {
@@ -52,7 +53,8 @@ impl Destinations {
     /// If no peer accepts blocks. The reason is in the outcome of the streams.
     pub(super) async fn send(&mut self, block: Block) -> Result<(), ClusterError> {
         let most = BLOCKS_AHEAD / (block.data.len() / BLOCK_BYTES).clamp(1, BLOCKS_AHEAD);
-        let (mut at, free) = (0, BLOCKS_AHEAD + 1 - most);
+        let free = BLOCKS_AHEAD + 1 - most;
+        let mut at = 0;
         while let Some((_, sender)) = self.open.get(at) {
             if let Some(place) = sender.reserve_many(free).await.ok().and_then(|mut places| places.next()) {
                 place.send(Ok(block.clone()));

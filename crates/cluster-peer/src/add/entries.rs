@@ -3,7 +3,7 @@
 
 use super::cutter::{Cutter, threads};
 use super::destinations::Destinations;
-use super::metering::Meter;
+use super::quota::QuotaCounter;
 use super::scratch::Room;
 use super::sharded::Shards;
 use bytes::Bytes;
@@ -44,7 +44,7 @@ enum Made {
 /// Where the blocks go.
 pub(super) enum Sink<'a> {
     /// All blocks go to each of these peers.
-    Whole(Destinations, &'a [PeerId]),
+    Whole(&'a mut Destinations, &'a [PeerId]),
     /// Each block goes to the peers of its shard.
     Sharded(&'a mut Shards),
     /// Blocks are dropped: only their CIDs are wanted.
@@ -56,11 +56,11 @@ pub(super) struct Entries<'a> {
     params: &'a AddParams,
     options: Options,
     form: Form,
-    pub(super) meter: Option<Meter>,
+    pub(super) quota: Option<&'a mut QuotaCounter>,
     /// Its denylists apply, wherever the blocks go.
     pub(super) connector: Option<&'a dyn IpfsConnector>,
     sink: Sink<'a>,
-    told: &'a mpsc::Sender<Result<Added, ClusterError>>,
+    lines: &'a mpsc::Sender<Result<Added, ClusterError>>,
     threads: usize,
     allowance: Allowance,
 }
@@ -70,44 +70,30 @@ impl<'a> Entries<'a> {
         params: &'a AddParams,
         (options, form): (Options, Form),
         sink: Sink<'a>,
-        told: &'a mpsc::Sender<Result<Added, ClusterError>>,
+        lines: &'a mpsc::Sender<Result<Added, ClusterError>>,
     ) -> Self {
         Self {
             params,
             options,
             form,
-            meter: None,
+            quota: None,
             connector: None,
             sink,
-            told,
+            lines,
             threads: threads(),
             allowance: Allowance::default(),
         }
     }
 
-    /// Whether no peer accepts blocks any more.
-    pub(super) fn have_ended(&self) -> bool {
-        matches!(&self.sink, Sink::Whole(blocks, _) if blocks.have_ended())
-    }
-
-    /// Reads all entries, and returns the CIDs of the roots. If this fails, the peers that store the blocks receive the
-    /// error.
+    /// Reads all entries, and returns the CIDs of the roots.
     pub(super) async fn read(
         &mut self,
         parts: BoxStream<'static, Result<Part, ClusterError>>,
     ) -> Result<Vec<Cid>, ClusterError> {
-        let roots = match self.params.format {
+        match self.params.format {
             AddFormat::Car => self.cars(parts).await,
             _ => self.all(parts).await,
-        };
-        if let Err(error) = &roots {
-            match &self.sink {
-                Sink::Whole(blocks, _) => blocks.fail(error).await,
-                Sink::Sharded(shards) => shards.fail(error).await,
-                Sink::Nowhere => {}
-            }
         }
-        roots
     }
 
     /// Reads all entries. Returns the CIDs to pin: the wrapping directory if there is one, otherwise every entry at the
@@ -116,8 +102,11 @@ impl<'a> Entries<'a> {
         &mut self,
         mut parts: BoxStream<'static, Result<Part, ClusterError>>,
     ) -> Result<Vec<Cid>, ClusterError> {
-        let (mut tree, mut roots, mut top) = (Directory::default(), Vec::new(), None::<String>);
-        let (mut room, mut in_one) = (Room::default(), self.params.wrap);
+        let mut tree = Directory::default();
+        let mut roots = Vec::new();
+        let mut top = None::<String>;
+        let mut room = Room::default();
+        let mut in_one = self.params.wrap;
         if matches!(self.options.chunker, Chunker::Size(min) | Chunker::Rabin { min, .. } if min < TINY_CHUNK_BYTES) {
             self.allowance.take(QUEUES_BYTES, "such small chunks", "use larger ones")?;
         }
@@ -219,7 +208,8 @@ impl<'a> Entries<'a> {
         mut bytes: BoxStream<'static, Result<Bytes, ClusterError>>,
     ) -> Result<Entry, ClusterError> {
         let mut cutter = Cutter::new(Options { attributes, ..self.options }, self.threads);
-        let (mut read, mut told) = (0, 0);
+        let mut read = 0;
+        let mut reported = 0;
         let mut made = Vec::new();
         while let Some(piece) = bytes.next().await {
             let piece = piece?;
@@ -230,14 +220,14 @@ impl<'a> Entries<'a> {
                 self.send(made.drain(..)).await?;
                 cutter.push(&mut rest, &mut made).await?;
             }
-            if self.params.progress && read - told >= PROGRESS_BYTES {
-                told = read;
+            if self.params.progress && read - reported >= PROGRESS_BYTES {
+                reported = read;
                 self.progress(path, read).await?;
             }
         }
         let file = cutter.finish(&mut made).await?;
         self.send(made).await?;
-        if self.params.progress && read != told {
+        if self.params.progress && read != reported {
             self.progress(path, read).await?;
         }
         Ok(Entry { cid: file.cid, tsize: file.tsize })
@@ -245,16 +235,16 @@ impl<'a> Entries<'a> {
 
     pub(super) async fn send(&mut self, blocks: impl IntoIterator<Item = dag::Block>) -> Result<(), ClusterError> {
         for block in blocks {
-            self.meter.iter_mut().try_for_each(|meter| meter.count(block.data.len()))?;
+            self.quota.iter_mut().try_for_each(|quota| quota.count(block.data.len()))?;
             self.connector.iter().try_for_each(|connector| connector.check_allowed(&Cid(block.cid)))?;
             let block = Block::verified(Cid(block.cid), block.data);
-            let told = match &mut self.sink {
+            let line = match &mut self.sink {
                 Sink::Whole(blocks, _) => blocks.send(block).await.map(|()| None)?,
                 Sink::Sharded(shards) => shards.send(block).await?,
                 Sink::Nowhere => None,
             };
-            if let Some(told) = told {
-                self.line(told).await?;
+            if let Some(line) = line {
+                self.line(line).await?;
             }
         }
         Ok(())
@@ -280,13 +270,14 @@ impl<'a> Entries<'a> {
     }
 
     async fn line(&self, line: Added) -> Result<(), ClusterError> {
-        self.told.send(Ok(line)).await.map_err(|_| gone())
+        self.lines.send(Ok(line)).await.map_err(|_| gone())
     }
 
     async fn finish_entry(&mut self, tree: &mut Directory, name: Option<String>) -> Result<Option<Cid>, ClusterError> {
         let Some(name) = name else { return Ok(None) };
-        let (mut tree, form) = (std::mem::take(tree), self.form);
-        let made = self.directories(move |out, told| tree.finish_entry(&name, form, out, told));
+        let mut tree = std::mem::take(tree);
+        let form = self.form;
+        let made = self.directories(move |out, done| tree.finish_entry(&name, form, out, done));
         Ok(made.await?.map(|root| self.root(root)))
     }
 
@@ -297,11 +288,11 @@ impl<'a> Entries<'a> {
             // entries.
             tree.set_attributes(self.attributes(None, None));
         }
-        self.directories(move |out, told| tree.finish("", form, out, told)).await.map(|root| self.root(root))
+        self.directories(move |out, done| tree.finish("", form, out, done)).await.map(|root| self.root(root))
     }
 
     fn root(&mut self, root: Entry) -> Cid {
-        self.meter.iter_mut().for_each(|meter| meter.note_root(root));
+        self.quota.iter_mut().for_each(|quota| quota.note_root(root));
         Cid(root.cid)
     }
 
@@ -314,8 +305,8 @@ impl<'a> Entries<'a> {
         let work = tokio::task::spawn_blocking(move || {
             // Sending fails only if the add has failed. Then nobody needs the blocks.
             let mut out = |block| drop(sender.blocking_send(Made::Block(block)));
-            let mut told = |path: &str, entry| drop(sender.blocking_send(Made::Directory(path.to_owned(), entry)));
-            make(&mut out, &mut told)
+            let mut done = |path: &str, entry| drop(sender.blocking_send(Made::Directory(path.to_owned(), entry)));
+            make(&mut out, &mut done)
         });
         while let Some(made) = made.recv().await {
             match made {

@@ -6,9 +6,9 @@ mod car;
 mod cutter;
 mod destinations;
 mod entries;
-mod metering;
+mod ingest;
+mod quota;
 mod scratch;
 mod sharded;
-mod stored;
 
 pub use adder::BlockAdder;

@@ -6,7 +6,7 @@
 //! pins are removed.
 
 use super::destinations::{Destinations, Outcome};
-use super::stored::{Blocks, pin_at_one};
+use super::ingest::{Origin, allocate, protect};
 use cluster_component::allowance::Allowance;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
@@ -61,8 +61,7 @@ struct Shard {
 impl Shard {
     async fn open(rpc: &Rpc, options: &PinOptions) -> Result<Self, ClusterError> {
         let pin = Pin::new(Cid(Default::default()), options.clone());
-        let allocations = rpc.call::<ClusterRpc::BlockAllocate>(Target::Local, pin).await?;
-        Ok(Self::to(rpc, allocations))
+        Ok(Self::to(rpc, allocate(rpc, pin).await?))
     }
 
     fn to(rpc: &Rpc, allocations: Vec<PeerId>) -> Self {
@@ -105,19 +104,18 @@ impl Shards {
     pub(super) fn new(rpc: Rpc, tasks: TaskScope, owner: Owner, params: &AddParams) -> Self {
         let options = PinOptions { mode: PinMode::Recursive, ..params.pin.clone() };
         let limit = if options.shard_size == 0 { SHARD_SIZE } else { options.shard_size };
-        let (no_pin, seen, done, pinned) = (params.no_pin, HashSet::new(), Vec::new(), BTreeMap::new());
         Self {
             rpc,
             tasks,
             owner,
             options,
-            no_pin,
+            no_pin: params.no_pin,
             limit,
-            seen,
+            seen: HashSet::new(),
             allowance: Allowance::default(),
             open: None,
-            done,
-            pinned,
+            done: Vec::new(),
+            pinned: BTreeMap::new(),
         }
     }
 
@@ -126,7 +124,8 @@ impl Shards {
         if self.no_pin {
             return Ok(pin);
         }
-        let (cid, before) = (pin.cid, pinned(&self.rpc, pin.cid).await?);
+        let cid = pin.cid;
+        let before = pinned(&self.rpc, cid).await?;
         let is_ours = before.is_none() || before.as_ref() == self.pinned.get(&cid);
         let stored = match pin.kind {
             PinType::Shard => pin.allocations.clone(),
@@ -138,7 +137,7 @@ impl Shards {
         if is_ours && let Some(pin) = pinned(&self.rpc, cid).await? {
             self.pinned.insert(cid, pin);
         }
-        pin_at_one(&self.rpc, &made, &stored, Blocks::All).await?;
+        protect(&self.rpc, &made, &stored, Origin::Files).await?;
         Ok(made)
     }
 
@@ -185,7 +184,7 @@ impl Shards {
         // With more links, the node would need a second level, which the pin of a shard does not cover. So the shard
         // ends before that.
         let full = self.open.take_if(|shard| shard.size + size >= self.limit || shard.links.len() == LINKS_MAX);
-        let told = match full {
+        let line = match full {
             Some(shard) => Some(self.close(shard).await?),
             None => None,
         };
@@ -196,7 +195,7 @@ impl Shards {
         shard.size += size;
         shard.links.push(block.cid);
         shard.send(block).await?;
-        Ok(told)
+        Ok(line)
     }
 
     fn is_new(&mut self, cid: &Cid) -> bool {
@@ -211,7 +210,8 @@ impl Shards {
     }
 
     async fn close(&mut self, shard: Shard) -> Result<Added, ClusterError> {
-        let (number, size) = (self.done.len(), shard.size);
+        let number = self.done.len();
+        let size = shard.size;
         if number == LINKS_MAX {
             let text = format!("more than {LINKS_MAX} shards: add with a shard-size of more than {} bytes", self.limit);
             return Err(ClusterError::Invalid(text));
@@ -252,16 +252,17 @@ impl Shards {
         let (cid, _) = top.finish().await?;
         let list = sharded::list(cid, root, &self.options);
         let size = self.done.iter().map(|pin| pin.options.shard_size).sum();
-        let told = Added { name: list.options.name.clone(), cid: Some(cid), size, ..Added::default() };
+        let line = Added { name: list.options.name.clone(), cid: Some(cid), size, ..Added::default() };
         let mut pins = std::mem::take(&mut self.done);
         pins.extend([list, sharded::root(root, cid, &self.options)]);
-        Ok((vec![shard, told], pins))
+        Ok((vec![shard, line], pins))
     }
 }
 
 impl Drop for Shards {
     fn drop(&mut self) {
-        let (rpc, pinned) = (self.rpc.clone(), std::mem::take(&mut self.pinned));
+        let rpc = self.rpc.clone();
+        let pinned = std::mem::take(&mut self.pinned);
         if pinned.is_empty() {
             return;
         }

@@ -6,6 +6,7 @@ mod allocators;
 mod calls;
 mod example_informer;
 mod informers;
+mod ingest;
 mod kubo_adds;
 mod pins;
 mod sim;

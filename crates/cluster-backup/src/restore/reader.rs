@@ -65,7 +65,8 @@ impl<'a> Reader<'a> {
     }
 
     async fn next_window(&mut self) -> Result<Vec<Placed>> {
-        let (mut window, mut bytes) = (Vec::new(), 0);
+        let mut window = Vec::new();
+        let mut bytes = 0;
         while bytes < WINDOW_BYTES
             && window.len() < WINDOW_BLOCKS
             && let Some(block) = self.walk.next_placed().await?
@@ -77,7 +78,9 @@ impl<'a> Reader<'a> {
     }
 
     async fn read(&mut self, window: Vec<Placed>) -> Result<Vec<Block>> {
-        let (job, catalog, mut blocks) = (self.job, self.catalog, Vec::new());
+        let job = self.job;
+        let catalog = self.catalog;
+        let mut blocks = Vec::new();
         let request = async |run: Run| {
             let name = pack::path(&catalog.packs()[run.pack as usize].name);
             job.bucket.get_range(&name, run.range.clone()).await.map(|bytes| (run, name, bytes))

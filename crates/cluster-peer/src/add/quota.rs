@@ -9,14 +9,14 @@ use dag::tree::Entry;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(super) struct Meter {
+pub(super) struct QuotaCounter {
     upload: Arc<dyn Upload>,
     bytes: u64,
     /// The sizes of the roots that were built here.
     sizes: BTreeMap<Cid, u64>,
 }
 
-impl Meter {
+impl QuotaCounter {
     /// `None` unless the calls are those of a tenant.
     pub(super) async fn begin(rpc: &Rpc, params: &AddParams) -> Result<Option<Self>, ClusterError> {
         if rpc.tenant().is_some() && (params.shard || params.no_pin) {

@@ -1,0 +1,173 @@
+//! The steps by which blocks become a pin, for adds and restores: allocate peers, send the blocks, log the requests, and
+//! have one holder protect the blocks. The tracker would pin them only when their turn comes, and until then a garbage
+//! collection could remove them.
+
+use super::destinations::Destinations;
+use async_trait::async_trait;
+use cluster_component::component::{BlockLease, Blocks, Ingest, IpfsConnector};
+use cluster_component::errors::ClusterError;
+use cluster_component::rpc::{Cluster, Consensus, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_types::{Cid, Owner, PeerId, Pin, Purpose};
+use futures::TryStreamExt;
+
+/// Where stored blocks come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// An add has made all blocks of the pin.
+    Files,
+    /// A CAR file can lack blocks, which the trackers then fetch.
+    CarFiles,
+    /// A restore has found all blocks of the pin.
+    Backup,
+}
+
+/// The state of one add, or of one pin of a restore.
+pub(super) struct BlockIngest {
+    rpc: Rpc,
+    /// Calls for the user who owns the requests.
+    for_user: Rpc,
+    allocations: Vec<PeerId>,
+    /// The peers that have stored all blocks. It is empty until these were sent.
+    stored: Vec<PeerId>,
+    /// Other peers protect the blocks that they receive by themselves.
+    _lease: BlockLease,
+}
+
+impl BlockIngest {
+    /// Allocates peers by the options of `pin`, unless it has `holders`.
+    pub(super) async fn begin(
+        rpc: &Rpc,
+        for_user: &Rpc,
+        connector: &dyn IpfsConnector,
+        pin: Pin,
+        holders: Vec<PeerId>,
+    ) -> Result<Self, ClusterError> {
+        let allocations = if holders.is_empty() { allocate(rpc, pin).await? } else { holders };
+        Ok(Self {
+            rpc: rpc.clone(),
+            for_user: for_user.clone(),
+            allocations,
+            stored: Vec::new(),
+            _lease: connector.lease(),
+        })
+    }
+
+    /// The peers that will hold the content.
+    pub(super) fn allocations(&self) -> &[PeerId] {
+        &self.allocations
+    }
+
+    /// Stores at these peers what `produce` sends. That must give the streams back, together with its result.
+    pub(super) async fn store<T, F>(
+        &mut self,
+        peers: &[PeerId],
+        produce: impl FnOnce(Destinations) -> F,
+    ) -> Result<T, ClusterError>
+    where
+        F: Future<Output = (Destinations, Result<T, ClusterError>)>,
+    {
+        let (destinations, uploads) = Destinations::open(&self.rpc, peers);
+        let producer = async move {
+            let (destinations, produced) = produce(destinations).await;
+            let have_ended = destinations.have_ended();
+            if let Err(error) = &produced {
+                destinations.fail(error).await;
+            }
+            (produced, have_ended)
+        };
+        let ((produced, have_ended), stored) = futures::join!(producer, uploads);
+        // If the daemons have ended the upload early, their error gives the reason.
+        if have_ended {
+            stored.clone()?;
+        }
+        let produced = produced?;
+        self.stored = stored?;
+        Ok(produced)
+    }
+
+    /// Logs a request, and returns it as it is in the pinset.
+    pub(super) async fn log(&self, owner: Owner, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
+        Ok(self.for_user.call::<Cluster::Request>(Target::Local, (owner, pin, purpose)).await?)
+    }
+
+    /// Calls [`protect`] for the peers that have stored the blocks.
+    pub(super) async fn protect(&self, pin: &Pin, origin: Origin) -> Result<(), ClusterError> {
+        protect(&self.rpc, pin, &self.stored, origin).await
+    }
+}
+
+#[async_trait]
+impl Ingest for BlockIngest {
+    async fn send(&mut self, mut blocks: Blocks) -> Result<(), ClusterError> {
+        let peers = self.allocations.clone();
+        // Connectors refuse a stream without blocks. Content that is inlined in its CID has none.
+        let Some(first) = blocks.try_next().await? else {
+            self.stored = peers;
+            return Ok(());
+        };
+        let produce = |mut destinations: Destinations| async move {
+            let sent = async {
+                destinations.send(first).await?;
+                while let Some(block) = blocks.try_next().await? {
+                    destinations.send(block).await?;
+                }
+                Ok(())
+            };
+            let sent = sent.await;
+            (destinations, sent)
+        };
+        self.store(&peers, produce).await
+    }
+
+    async fn pin(&self, cid: Cid, requests: Vec<(Owner, Pin)>, is_complete: bool) -> Result<(), ClusterError> {
+        if self.stored.is_empty() {
+            return Err(ClusterError::Invalid(format!("cannot pin {cid}: no peer has stored its blocks")));
+        }
+        for (owner, pin) in requests {
+            self.log(owner, Pin { allocations: self.stored.clone(), ..pin }, Purpose::Verbatim).await?;
+        }
+        if !is_complete {
+            return Ok(());
+        }
+        // The combined pin says who holds the content. With raft, this peer may not have applied the requests yet.
+        self.rpc.call::<Consensus::WaitForSync>(Target::Local, ()).await?;
+        let combined = self.rpc.call::<Cluster::PinGet>(Target::Local, cid).await?;
+        self.protect(&combined, Origin::Backup).await
+    }
+}
+
+/// Returns the peers that will hold the blocks of a pin.
+pub(super) async fn allocate(rpc: &Rpc, pin: Pin) -> Result<Vec<PeerId>, ClusterError> {
+    Ok(rpc.call::<Cluster::BlockAllocate>(Target::Local, pin).await?)
+}
+
+/// Has one of the peers that have `stored` the blocks protect them. `pin` is as it is in the pinset. The other peers can
+/// fetch from that one.
+///
+/// # Errors
+/// If each of them that the pin is allocated to has failed.
+pub(super) async fn protect(rpc: &Rpc, pin: &Pin, stored: &[PeerId], origin: Origin) -> Result<(), ClusterError> {
+    // No tracker would remove a pin at another peer.
+    let is_allocated = |peer: &PeerId| pin.allocations.is_empty() || pin.allocations.contains(peer);
+    let mut peers: Vec<PeerId> = stored.iter().copied().filter(is_allocated).collect();
+    peers.sort_by_key(|peer| *peer != rpc.me());
+    let mut failure = None;
+    let mut is_left_to_tracker = false;
+    for peer in peers {
+        let target = if peer == rpc.me() { Target::Local } else { Target::Peer(peer) };
+        if origin == Origin::CarFiles && rpc.call::<IPFSConnector::CheckStored>(target, pin.clone()).await.is_err() {
+            return Ok(());
+        }
+        match rpc.call::<IPFSConnector::PinStored>(target, pin.clone()).await {
+            Ok(()) => return Ok(()),
+            // Peers of the reference and of earlier versions do not have the call.
+            Err(error) if error.is_unknown_call() => is_left_to_tracker = true,
+            Err(error) => failure = Some((peer, error)),
+        }
+    }
+    let Some((peer, error)) = failure.filter(|_| !is_left_to_tracker) else { return Ok(()) };
+    let advice = if origin == Origin::Backup { "restore it again" } else { "add it again" };
+    let text =
+        format!("{} is in the pinset, but the IPFS daemon of {peer} has not pinned it: {error} ({advice})", pin.cid);
+    Err(ClusterError::Rpc(RpcError::new(RpcErrorKind::Failed, text)))
+}
