@@ -7,8 +7,8 @@ use crate::ipfs_node::IpfsNode;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_types::{Cid, GoDuration, IpfsPath, Multiaddr, PeerId, Timestamp};
-use futures::StreamExt;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,6 +100,23 @@ where
 #[must_use]
 pub fn is_missing_link(error: &ConnectorError) -> bool {
     matches!(error, ConnectorError::MissingLink { .. })
+}
+
+/// As [`Content::read`], for a reader that has announced the length. The range must be within the declared size of the
+/// file: it is an error if the bytes end earlier.
+pub fn read_exact(content: Arc<dyn Content>, file: Cid, range: Range<u64>) -> ContentBytes {
+    let length = range.end.saturating_sub(range.start);
+    let pieces = stream::try_unfold((content.read(file, range), length), move |(mut pieces, left)| async move {
+        match pieces.try_next().await? {
+            Some(piece) => {
+                let left = left.saturating_sub(piece.len() as u64);
+                Ok(Some((piece, (pieces, left))))
+            }
+            None if left == 0 => Ok(None),
+            None => Err(ConnectorError::Invalid(format!("the file {file} is shorter than it declares"))),
+        }
+    });
+    pieces.boxed()
 }
 
 /// Who serves some content of the cluster.
@@ -196,7 +213,9 @@ pub trait Content: Send + Sync + 'static {
     ///
     /// # Errors
     /// When this could not be determined.
-    async fn has(&self, cid: &Cid) -> Result<bool, ConnectorError>;
+    async fn has(&self, _cid: &Cid) -> Result<bool, ConnectorError> {
+        Err(ConnectorError::Forbidden("this node does not report which blocks it has".into()))
+    }
 
     /// The same content for a reader that waits at most this long for each missing block, and not longer than the
     /// configuration says. If it does not wait at all, no peer is asked for the block.
@@ -210,7 +229,9 @@ pub trait Content: Send + Sync + 'static {
 
     /// Returns a CAR file. It contains the blocks along the path, and then the DAG at its end, depth first. Blocks
     /// whose data is in their CID are left out, except by [`CarScope::Export`].
-    fn car(self: Arc<Self>, root: Cid, names: String, scope: CarScope, duplicates: Duplicates) -> ContentBytes;
+    fn car(self: Arc<Self>, _root: Cid, _names: String, _scope: CarScope, _duplicates: Duplicates) -> ContentBytes {
+        stream::iter([Err(ConnectorError::Forbidden("this node does not make CAR files".into()))]).boxed()
+    }
 
     /// As [`resolve`](Self::resolve), but the path can end at a value inside a block. Returns that block, and the keys
     /// that lead to the value.
@@ -246,7 +267,7 @@ pub trait Content: Send + Sync + 'static {
 
     /// Lists the blocks that are here. Their codecs are not known, so all CIDs have the codec `raw`.
     fn stored(self: Arc<Self>) -> PageStream<Cid, ConnectorError> {
-        futures::stream::iter([Err(ConnectorError::Forbidden("this node cannot list its blocks".into()))]).boxed()
+        stream::iter([Err(ConnectorError::Forbidden("this node cannot list its blocks".into()))]).boxed()
     }
 
     /// Protects the blocks that are stored from now on from garbage collection, until the result is dropped.

@@ -449,6 +449,10 @@ impl IpfsConnector for Embedded {
         self.node.read_block(*cid).await
     }
 
+    fn pinned_content(&self) -> Option<Arc<dyn Content>> {
+        Some(Arc::new(crate::content::EmbeddedContent::new(Arc::clone(&self.node))))
+    }
+
     fn lease(&self) -> BlockLease {
         Box::new(self.node.store.lease())
     }

@@ -13,9 +13,8 @@ use cluster_component::content::{
     rooted,
 };
 use cluster_component::errors::ConnectorError;
-use cluster_http::archive::pack;
+use cluster_http::archive::{Limits, pack};
 use cluster_http::server::{Ending, ResponseBody, buffered, chunked, empty};
-use cluster_types::explain::BLOCKED;
 use cluster_types::{Cid, GoDuration, Timestamp};
 use dag::hash::Naming;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -423,11 +422,11 @@ impl Serving<'_> {
         let body = if self.ask.head {
             empty()
         } else {
-            let packed = pack(self.content, cid.to_string(), cid).await;
-            // The errors of an archive are texts.
-            let status =
-                |text: &str| if text.ends_with(BLOCKED) { StatusCode::GONE } else { StatusCode::INTERNAL_SERVER_ERROR };
-            chunked(packed.map_err(|text| Refusal::new(status(&text), text).of(&self.ask.path))?, CUT)
+            let packed = pack(self.content, cid.to_string(), cid, Limits::NONE).await.map_err(|error| {
+                let status = if error.is_blocked() { StatusCode::GONE } else { StatusCode::INTERNAL_SERVER_ERROR };
+                Refusal::new(status, error.to_string()).of(&self.ask.path)
+            })?;
+            chunked(packed.map_err(|error| error.to_string()), CUT)
         };
         let name = self.ask.filename.clone().unwrap_or_else(|| format!("{cid}.tar"));
         let mut response = Response::new(body);

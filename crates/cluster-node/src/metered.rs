@@ -6,6 +6,7 @@ use cluster_component::PageStream;
 use cluster_component::component::{
     BlockLease, Blocks, Component, Damage, IpfsConnector, Pace, ProgressSink, Verified,
 };
+use cluster_component::content::Content;
 use cluster_component::errors::{ConnectorError, StartError};
 use cluster_component::metrics::Metrics;
 use cluster_component::tasks::TaskScope;
@@ -134,6 +135,10 @@ impl IpfsConnector for Metered {
 
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError> {
         self.inner.block_get(cid).await
+    }
+
+    fn pinned_content(&self) -> Option<Arc<dyn Content>> {
+        self.inner.pinned_content()
     }
 
     fn lease(&self) -> BlockLease {

@@ -19,6 +19,10 @@ const DEPTH_MAX: usize = 64;
 /// node, but nothing keeps a node of each level from having 40,000.
 const WAITING_MAX: usize = 131_072;
 
+/// The most children that a node of a sharded directory can have. In a valid one, fewer nodes without entries follow each
+/// other.
+const SHARDS_MAX: usize = 1_024;
+
 /// Why something cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -49,6 +53,9 @@ pub enum ReadError {
     /// The DAG is nested deeper than this crate reads.
     #[error("the DAG below {0} is nested too deep, or has too many links")]
     TooDeep(Cid),
+    /// A few such nodes could keep a list busy forever.
+    #[error("the sharded directory is invalid: it has too many nodes without entries at {0}")]
+    TooManyShards(Cid),
 }
 
 /// The kind of a node.
@@ -232,13 +239,15 @@ pub struct ListedEntry {
 #[derive(Debug)]
 pub struct List {
     waiting: Vec<(Cid, usize)>,
+    /// The number of blocks since the last entry.
+    empty_blocks: usize,
 }
 
 impl List {
     /// Starts to list the directory with this root.
     #[must_use]
     pub fn new(root: Cid) -> Self {
-        Self { waiting: vec![(root, 0)] }
+        Self { waiting: vec![(root, 0)], empty_blocks: 0 }
     }
 
     /// The block that is needed next, or `None` at the end.
@@ -255,8 +264,20 @@ impl List {
     /// Supplies the block that was needed, and returns the entries in it.
     ///
     /// # Errors
-    /// When the block is not a directory or a part of one.
+    /// When the block is not a directory or a part of one, or a sharded directory is invalid.
     pub fn supply(&mut self, block: &Bytes) -> Result<Vec<ListedEntry>, ReadError> {
+        let Some(cid) = self.need() else { return Ok(Vec::new()) };
+        let others = self.waiting.len() - 1;
+        let entries = self.step(block)?;
+        self.empty_blocks = if entries.is_empty() { self.empty_blocks + 1 } else { 0 };
+        if self.empty_blocks >= SHARDS_MAX || self.waiting.len() - others > SHARDS_MAX {
+            return Err(ReadError::TooManyShards(cid));
+        }
+        Ok(entries)
+    }
+
+    /// As [`supply`](Self::supply), without its limits. Both sides of a transfer must take this step alike.
+    pub(crate) fn step(&mut self, block: &Bytes) -> Result<Vec<ListedEntry>, ReadError> {
         let Some((cid, depth)) = self.waiting.pop() else { return Ok(Vec::new()) };
         let (node, unixfs) = open(&cid, block).map_err(|_| ReadError::NotADirectory(cid))?;
         let entry = |name: &str, link: &crate::pb::Link| ListedEntry {

@@ -2,6 +2,7 @@
 
 use super::{Component, Damage, Pace, Verified};
 use crate::PageStream;
+use crate::content::Content;
 use crate::errors::{ClusterError, ConnectorError};
 use crate::ports::Block;
 use async_trait::async_trait;
@@ -119,6 +120,12 @@ pub trait IpfsConnector: Component {
     /// # Errors
     /// When it can do neither.
     async fn block_get(&self, cid: &Cid) -> Result<Bytes, ConnectorError>;
+
+    /// Reads the files of pins, if the connector has a faster way than [`block_get`](Self::block_get). As there, a read
+    /// waits for peers that are still receiving a block. By default, downloads read block by block.
+    fn pinned_content(&self) -> Option<Arc<dyn Content>> {
+        None
+    }
 
     /// Whether the daemon stores this block, pinned or not. Nothing is fetched. The default knows of no blocks.
     ///

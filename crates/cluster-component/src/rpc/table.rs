@@ -19,6 +19,7 @@ use super::server::{self, Run, Served};
 use super::stored;
 use crate::PageStream;
 use crate::component::{self, BackupReports, Leadership, Pins, Upload as UploadOf};
+use crate::content::Content as ContentOf;
 use crate::errors::ClusterError;
 use crate::ports::Block;
 use cluster_types::account::{Fact, RecordEdits, Records as RecordsOf, Size};
@@ -391,6 +392,8 @@ rpc_table! {
         Closed unary CheckPath (String) -> () = for _pins |c, path| c.connector.check_path(&path);
         /// Those of these blocks that are stored at this peer. The reference does not have it.
         Trusted stream StoredBlocks (Vec<CidOf>) -> Block = |c, cids| stored::blocks(Arc::clone(&c.connector), cids);
+        /// The connector's own reader of pinned files. The caller must check whose pin it reads.
+        Closed unary Content (()) -> Option<Arc<dyn ContentOf>> = for _pins |c, ()| value(c.connector.pinned_content());
         /// One block.
         Closed unary BlockGet (CidOf) -> bytes::Bytes = for _pins |c, cid| c.connector.block_get(&cid);
     }

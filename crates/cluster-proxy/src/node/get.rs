@@ -4,7 +4,7 @@ use super::{Chunks, Node, Refused, arguments, as_bytes, number, paths, resolve};
 use crate::request::{Answer, ProxyRequest};
 use bytes::Bytes;
 use cluster_component::content::ContentKind;
-use cluster_http::archive::pack;
+use cluster_http::archive::{Limits, pack};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::stream;
@@ -24,7 +24,11 @@ pub(super) async fn get(node: &Node, request: &ProxyRequest) -> Result<Answer, R
             ContentKind::File(size) => Arc::clone(node).read(cid, 0..size).map_err(|error| error.to_string()).boxed(),
             _ => return Err(Refused::failed("file is not regular")),
         },
-        _ => pack(node, name, cid).await.map_err(Refused::failed)?,
+        _ => {
+            let packed =
+                pack(node, name, cid, Limits::NONE).await.map_err(|error| Refused::failed(error.to_string()))?;
+            packed.map_err(|error| error.to_string()).boxed()
+        }
     };
     let (bytes, media) = match compression {
         Some(compression) => (compressed(bytes, compression), "application/gzip"),

@@ -61,7 +61,7 @@ impl Want {
             }
             Scope::Entries => {
                 let mut list = List::new(self.cid);
-                list.supply(data).map(|_| list.wants().collect()).unwrap_or_default()
+                list.step(data).map(|_| list.wants().collect()).unwrap_or_default()
             }
             Scope::Path(names, level) => {
                 let mut path = Resolve::at_level(self.cid, names, *level);

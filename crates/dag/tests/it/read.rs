@@ -193,6 +193,32 @@ proptest! {
     }
 }
 
+/// Each node has only links to the node below, and the lowest has none. Returns the result after at most 2,000 blocks.
+fn list_empty_shards(links_per_node: usize, levels: usize) -> Result<Option<Cid>, ReadError> {
+    let (sample, mut blocks) = open(include_bytes!("../data/car/hamt_small.car"));
+    let sample = Node::decode(&blocks[&sample]).expect("a node");
+    let to_shard = sample.links.iter().min_by_key(|link| link.name.len()).expect("a link");
+    let mut links = Vec::new();
+    for _ in 0..=levels {
+        let block = Node { links, data: sample.data.clone() }.encode();
+        let cid = Naming::default().cid(dag::DAG_PB, &block);
+        blocks.insert(cid, block);
+        links = vec![Link { cid, ..to_shard.clone() }; links_per_node];
+    }
+    let mut list = List::new(links[0].cid);
+    for _ in 0..2_000 {
+        let Some(cid) = list.need() else { break };
+        assert_eq!(list.supply(&blocks[&cid])?, []);
+    }
+    Ok(list.need())
+}
+
+#[test]
+fn a_list_ends_if_shards_lead_to_no_entries() {
+    assert_eq!(list_empty_shards(2, 8), Ok(None));
+    assert!(matches!(list_empty_shards(2, 60), Err(ReadError::TooManyShards(_))));
+}
+
 /// Runs every reader on blocks that an attacker could have made. If a block does not exist, the readers get any other.
 fn read_everything(root: Cid, blocks: &Blocks) {
     let any = blocks.values().next().cloned().unwrap_or_default();

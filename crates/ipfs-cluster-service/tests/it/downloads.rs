@@ -5,6 +5,7 @@ use crate::peer::{CtlRun, Peer, ctl};
 use crate::place::{Place, port_of};
 use crate::tree;
 use cluster_testkit::RealKubo;
+use cluster_types::BandwidthByProtocol;
 use serde_json::json;
 use std::fs;
 use std::io::{Read, Write};
@@ -39,7 +40,7 @@ fn text(path: &Path) -> &str {
 }
 
 /// The head of the response in lowercase, and its body.
-fn get(peer: &Peer, target: &str, headers: &str) -> (String, Vec<u8>) {
+pub(crate) fn get(peer: &Peer, target: &str, headers: &str) -> (String, Vec<u8>) {
     let (mut stream, mut all) = (TcpStream::connect(("127.0.0.1", port_of(&peer.api))).expect("open"), Vec::new());
     write!(stream, "GET {target} HTTP/1.0\r\n{headers}\r\n").expect("sent");
     stream.read_to_end(&mut all).expect("read");
@@ -102,6 +103,37 @@ fn read_back_at_a_peer_without_a_copy(kubos: [Option<&RealKubo>; 2]) {
 #[test]
 fn proc_content_is_read_back_from_embedded_nodes() {
     read_back_at_a_peer_without_a_copy([None, None]);
+}
+
+#[test]
+fn proc_a_download_at_a_peer_without_a_copy_uses_a_stream() {
+    const STREAMS: &str = "/ipfs-cluster/dag/1.0.0";
+    let _alone = ALONE.blocking_lock();
+    let (place, holder) = start(None, &[]);
+    let (_place, other) = start(None, std::slice::from_ref(&place.address));
+    can_choose(&holder, 2);
+    let streamed_bytes = |traffic: &str| {
+        let protocols: BandwidthByProtocol = serde_json::from_str(traffic).expect("JSON");
+        protocols.get(STREAMS).map_or(0, |streams| streams.total_in)
+    };
+    let traffic = ["--enc", "json", "health", "bandwidth"];
+    let file = tempfile::NamedTempFile::new().expect("a file");
+
+    for (seed, query) in [(1, ""), (2, "?format=tar")] {
+        let content = tree::bytes(seed, 3_000_000);
+        fs::write(&file, &content).expect("written");
+        let cid =
+            run(&holder, &["add", "-Q", "--wait", "--replication=1", "--allocations", &place.id, text(file.path())]);
+        until(&other, &["pin", "ls"], |pins| pins.contains(&cid));
+        let before = streamed_bytes(&run(&other, &traffic));
+
+        let (head, body) = get(&other, &format!("/content/ipfs/{cid}{query}"), "");
+
+        let header_bytes = if query.is_empty() { 0 } else { 512 };
+        assert!(body[header_bytes..].starts_with(&content), "{head}");
+        // Single blocks come first, until one has named a holder.
+        until(&other, &traffic, |now| streamed_bytes(now) > before + 2_000_000);
+    }
 }
 
 #[test]

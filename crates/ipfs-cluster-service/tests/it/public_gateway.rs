@@ -4,7 +4,7 @@ use crate::clients::installed;
 use crate::crdt_cluster::{talkative, until};
 use crate::embedded::{add, get};
 use crate::machines::Machines;
-use crate::peer::{Peer, free_port, look_again, service};
+use crate::peer::{CtlRun, Peer, ctl, free_port, look_again, service};
 use crate::place::Place;
 use crate::transfers::{add_at, cluster};
 use crate::tree;
@@ -55,6 +55,10 @@ fn providers(peer: &Peer, cid: &str) -> Value {
         .take()
 }
 
+fn rest_status(peer: &Peer, target: &str) -> String {
+    crate::downloads::get(peer, target, "").0[9..12].to_owned()
+}
+
 /// Adds a folder at this peer only. Returns its CID, and that of its file `bad`.
 fn add_site(peer: &Peer, place: &Place) -> (String, String) {
     let site = place.path().join("site");
@@ -99,7 +103,18 @@ fn proc_denied_content_is_not_served_or_pinned_until_its_rule_is_removed() {
     }
 
     assert_eq!(status(&peers[1], &format!("/ipfs/{bad}"), &[]), 404, "the refused add has sent it nowhere");
-    assert_ne!(peers[0].ctl(&["cat", &format!("{site}/page/index.html")]).code, 0);
+    for path in [bad.clone(), format!("{site}/bad"), format!("{site}/page/index.html")] {
+        for command in ["cat", "get", "ls"] {
+            let run = CtlRun::of(ctl().current_dir(places[0].path()).args(["--host", &peers[0].api, command, &path]));
+            assert!(run.code == 2 && format!("{run:?}").contains("is blocked and cannot be provided"), "{run:?}");
+        }
+        for route in ["content", "ls"] {
+            assert_eq!(rest_status(&peers[0], &format!("/{route}/ipfs/{path}")), "410", "{route} of {path}");
+        }
+    }
+    for target in [format!("/content/ipfs/{site}?format=tar"), format!("/ls/ipfs/{site}")] {
+        assert_eq!(rest_status(&peers[0], &target), "410", "{target}");
+    }
     assert!(peers[0].ctl(&["explain", &bad]).stdout.contains("line 1 of the denylist own.deny"));
     assert_eq!(peers[0].ctl(&["pin", "rm", &bad]).code, 0);
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cluster_component::errors::ConnectorError;
-use cluster_component::rpc::{IPFSConnector, Rpc, Target};
+use cluster_component::rpc::{IPFSConnector, Rpc, RpcErrorKind, Target};
 use cluster_types::Cid;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
@@ -10,9 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::task::AbortOnDropHandle;
-
-/// How long a block can take. It is less than the minute after which reverse proxies usually give up.
-const WAIT_MAX: Duration = Duration::from_secs(50);
 
 /// How many blocks of a file are requested before they are needed.
 const AHEAD: usize = 8;
@@ -30,6 +27,8 @@ type Fetched = Result<Bytes, ConnectorError>;
 
 pub(super) struct Blocks {
     rpc: Rpc,
+    /// How long a block can take.
+    wait: Duration,
     /// The root of a file or directory is read several times in a row.
     last: Mutex<Option<(Cid, Bytes)>>,
     /// Blocks in long CIDs, by the substitute that `dag` gives them. An IPFS daemon does not know that CID.
@@ -37,8 +36,13 @@ pub(super) struct Blocks {
 }
 
 impl Blocks {
-    pub(super) fn new(rpc: Rpc) -> Self {
-        Self { rpc, last: Mutex::default(), inlined: Mutex::default() }
+    pub(super) fn new(rpc: Rpc, wait: Duration) -> Self {
+        Self { rpc, wait, last: Mutex::default(), inlined: Mutex::default() }
+    }
+
+    /// The same blocks for a reader that waits at most this long.
+    pub(super) fn within(&self, wait: Duration) -> Self {
+        Self { inlined: self.inlined.lock().clone().into(), ..Self::new(self.rpc.clone(), wait.min(self.wait)) }
     }
 
     pub(super) async fn get(&self, cid: Cid) -> Fetched {
@@ -57,18 +61,20 @@ impl Blocks {
     }
 
     async fn fetch(&self, cid: Cid) -> Fetched {
-        let text =
-            |why: &str| format!("cannot read block {cid}: {why} (check the pin with `ipfs-cluster-ctl explain`)");
-        match tokio::time::timeout(WAIT_MAX, self.rpc.call::<IPFSConnector::BlockGet>(Target::Local, cid)).await {
-            Ok(block) => block.map_err(|error| ConnectorError::Unavailable(text(&error.message))),
-            Err(_) => Err(ConnectorError::Stalled(text(&format!("no peer sent it within {} s", WAIT_MAX.as_secs())))),
+        let text = |why: &str| format!("cannot read block {cid}: {why}");
+        match tokio::time::timeout(self.wait, self.rpc.call::<IPFSConnector::BlockGet>(Target::Local, cid)).await {
+            Ok(Ok(block)) => Ok(block),
+            Ok(Err(error)) if error.kind == RpcErrorKind::Blocked => Err(ConnectorError::Blocked(error.message)),
+            Ok(Err(error)) => Err(ConnectorError::Unavailable(text(&error.message))),
+            Err(_) => Err(ConnectorError::Stalled(text(&format!("no peer sent it within {} s", self.wait.as_secs())))),
         }
     }
 
     fn remember(&self, cid: Cid, block: &Bytes) {
         *self.last.lock() = Some((cid, block.clone()));
         if cid.codec() == dag::DAG_PB {
-            let (found, mut inlined) = (dag::pb::inlined_blocks(block), self.inlined.lock());
+            let found = dag::pb::inlined_blocks(block);
+            let mut inlined = self.inlined.lock();
             if !found.is_empty() && inlined.len() > INLINED_MAX {
                 inlined.clear();
             }
@@ -123,7 +129,8 @@ impl ReadAhead {
         let mut earlier = std::mem::take(&mut self.requested);
         for &cid in self.expected.iter().take(AHEAD) {
             let start = || {
-                let (room, blocks) = (AHEAD_OF_ALL.try_acquire().ok()?, Arc::clone(&self.blocks));
+                let room = AHEAD_OF_ALL.try_acquire().ok()?;
+                let blocks = Arc::clone(&self.blocks);
                 Some((AbortOnDropHandle::new(tokio::spawn(async move { blocks.get(cid).await })), room))
             };
             let request = self.requested.remove(&cid).or_else(|| earlier.remove(&cid)).or_else(start);

@@ -1,34 +1,40 @@
 //! Routes that read pinned content: downloads, and lists of directories.
 //!
-//! `blocks` gets blocks from the IPFS connector, `reader` makes files and directories of them, and `headers` has the HTTP
-//! details of a download.
+//! They read the [`Content`] of the IPFS connector. If that has none, `reader` makes one of the connector's `blocks`.
+//! `headers` has the HTTP details of a download.
 
 mod blocks;
 mod headers;
 mod reader;
 
-use self::reader::Reader;
-use cluster_component::memory::scaled;
-use cluster_http::server::Slots;
-use std::time::Duration;
-
+use self::reader::BlockReader;
 use super::answer::{self, Answer};
 use super::pins;
 use super::query::{bad_request, first};
 use super::service::{ApiRequest, RestApi};
 use bytes::Bytes;
 use cluster_component::PAGE_MAX;
-use cluster_component::content::{Content, ContentEntry, ContentKind};
+use cluster_component::content::{Content, ContentEntry, ContentKind, read_exact};
 use cluster_component::errors::ConnectorError;
-use cluster_component::rpc::{Cluster, IPFSConnector, RpcError, Target};
-use cluster_http::archive;
-use cluster_http::server::{Ending, chunked};
-use cluster_types::{Cid, IpfsPath};
+use cluster_component::memory::scaled;
+use cluster_component::rpc::{Cluster, IPFSConnector, RpcError, RpcErrorKind, Target};
+use cluster_http::archive::{self, Limits, PackError};
+use cluster_http::server::{Ending, Slots, chunked};
+use cluster_types::{Cid, GoDuration, IpfsPath};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, ETAG};
 use http::{Response, StatusCode};
 use serde::Serialize;
+use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a block can take. It is less than the minute after which reverse proxies usually give up.
+const WAIT_MAX: GoDuration = GoDuration::from_secs(50);
+
+/// Users choose the DAG, so its shape must not decide how much memory a download takes. Linux accepts no longer paths, and the
+/// block of a directory usually has at most 256 KiB.
+const TAR_LIMITS: Limits = Limits { path_bytes: 4_096, open_bytes: 4 << 20 };
 
 /// For how many entries of a directory the root block is read at a time.
 const ENTRIES_AT_ONCE: usize = 4;
@@ -49,8 +55,8 @@ pub(super) async fn download(api: &RestApi, path: &str, request: &ApiRequest) ->
     let (mut response, name) = match kind {
         ContentKind::Data => return Err(bad_request(format!("{path} is not a file or a directory"))),
         _ if is_tar => {
-            let packed = archive::pack(&(reader as Arc<dyn Content>), name.clone(), cid).await;
-            (cut_on_error(packed.map_err(|text| answer::refusal(StatusCode::BAD_GATEWAY, text))?), name + ".tar")
+            let packed = archive::pack(&reader, name.clone(), cid, TAR_LIMITS).await;
+            (cut_on_error(packed.map_err(|error| tar_refusal(&error))?), name + ".tar")
         }
         ContentKind::File(size) => (file(reader, cid, size, request).await?, name),
         ContentKind::Directory | ContentKind::Symlink(_) => {
@@ -67,18 +73,23 @@ pub(super) async fn download(api: &RestApi, path: &str, request: &ApiRequest) ->
 pub(super) async fn list(api: &RestApi, path: &str, request: &ApiRequest) -> Result<Answer, Answer> {
     let Opened { reader, name, cid, kind } = open(api, path, request).await?;
     let lines = if kind == ContentKind::Directory {
-        let entries = Arc::clone(&reader).entries(cid);
+        let entries = Arc::clone(&reader).list(cid).map_ok(|page| stream::iter(page).map(Ok)).try_flatten();
         entries.map_ok(move |entry| describe(Arc::clone(&reader), entry)).try_buffered(ENTRIES_AT_ONCE).boxed()
     } else {
         stream::iter([Ok(Line::new(ContentEntry { name, cid, size: 0 }, &kind))]).boxed()
     };
-    let pages = lines.map_err(RpcError::from).ready_chunks(PAGE_MAX).map(Result::from_iter).boxed();
+    let mut pages = lines.ready_chunks(PAGE_MAX).map(Result::<Vec<Line>, ConnectorError>::from_iter).fuse();
+    let first = match pages.next().await {
+        Some(Err(error @ ConnectorError::Blocked(_))) => return Err(refusal(error)),
+        first => first,
+    };
+    let pages = stream::iter(first).chain(pages).map_err(RpcError::from).boxed();
     Ok(answer::stream(pages, request.takes_trailers, |line: &Line, out| out.extend(answer::line(line))).await)
 }
 
 /// The content at the end of a path.
 struct Opened {
-    reader: Arc<Reader>,
+    reader: Arc<dyn Content>,
     /// The last segment of the path.
     name: String,
     cid: Cid,
@@ -91,23 +102,41 @@ async fn open(api: &RestApi, path: &str, request: &ApiRequest) -> Result<Opened,
     let root = path.root().ok_or_else(|| bad_request("the path must begin with /ipfs/ and the CID of a pin"))?;
     let pin = api.rpc.call::<Cluster::PinGet>(Target::Local, root).await;
     pins::naming_pinned_form(api, root, pin).await.map_err(|error| answer::failure(&error))?;
-    api.rpc
-        .call::<IPFSConnector::CheckPath>(Target::Local, path.to_string())
-        .await
-        .map_err(|error| answer::failure(&error))?;
+    let allowed = api.rpc.call::<IPFSConnector::CheckPath>(Target::Local, path.to_string()).await;
+    allowed.map_err(|error| match error.kind {
+        RpcErrorKind::Blocked => refusal(ConnectorError::Blocked(error.message)),
+        _ => answer::failure(&error),
+    })?;
     request
         .admission
         .hold(&api.downloads)
         .await
         .map_err(|busy| answer::refusal(StatusCode::SERVICE_UNAVAILABLE, busy.to_string()))?;
-    let reader = Arc::new(Reader::new(api.rpc.clone()));
+    let reader = content_of(api).await.map_err(|error| answer::failure(&error))?;
     let names: Vec<&str> = path.segments().skip(2).collect();
     let cid = reader.resolve(&root, &names.join("/")).await.map_err(refusal)?.cid;
-    let kind = reader.kind(&cid).await.map_err(refusal)?;
+    let kind = kind_of(&*reader, &cid).await.map_err(refusal)?;
     Ok(Opened { reader, name: path.segments().last().unwrap_or_default().to_owned(), cid, kind })
 }
 
-async fn file(reader: Arc<Reader>, cid: Cid, size: u64, request: &ApiRequest) -> Result<Answer, Answer> {
+/// The content of the IPFS connector, for one request.
+async fn content_of(api: &RestApi) -> Result<Arc<dyn Content>, RpcError> {
+    Ok(match api.rpc.call::<IPFSConnector::Content>(Target::Local, ()).await? {
+        Some(own) => own.within(WAIT_MAX),
+        None => Arc::new(BlockReader::new(api.rpc.clone(), WAIT_MAX)),
+    })
+}
+
+/// A block that is not a valid file or directory counts as data.
+async fn kind_of(reader: &dyn Content, cid: &Cid) -> Result<ContentKind, ConnectorError> {
+    match reader.kind(cid).await {
+        Ok(ContentKind::File(size)) if i64::try_from(size).is_err() => Ok(ContentKind::Data),
+        Err(ConnectorError::Invalid(_)) => Ok(ContentKind::Data),
+        kind => kind,
+    }
+}
+
+async fn file(reader: Arc<dyn Content>, cid: Cid, size: u64, request: &ApiRequest) -> Result<Answer, Answer> {
     let tag = format!("\"{cid}\"");
     let part = headers::range(&request.headers, &tag, size);
     if part.as_ref().is_some_and(|part| part.is_empty()) {
@@ -117,10 +146,10 @@ async fn file(reader: Arc<Reader>, cid: Cid, size: u64, request: &ApiRequest) ->
         return Err(refusal);
     }
     let range = part.clone().unwrap_or(0..size);
-    let mut bytes = reader.read(cid, range.clone()).fuse();
+    let mut bytes = read_exact(reader, cid, range.clone()).fuse();
     // An error before the first byte gets a status and a message.
     let head = bytes.try_next().await.map_err(refusal)?;
-    let mut response = cut_on_error(stream::iter(head.map(Ok)).chain(bytes.map_err(|error| error.to_string())));
+    let mut response = cut_on_error(stream::iter(head.map(Ok)).chain(bytes));
     headers::set(&mut response, CONTENT_LENGTH, &(range.end - range.start).to_string());
     headers::set(&mut response, ACCEPT_RANGES, "bytes");
     headers::set(&mut response, ETAG, &tag);
@@ -132,18 +161,36 @@ async fn file(reader: Arc<Reader>, cid: Cid, size: u64, request: &ApiRequest) ->
 }
 
 /// An error cuts the connection, and is never a trailer: browsers accept trailers, but ignore them.
-fn cut_on_error(bytes: impl Stream<Item = Result<Bytes, String>> + Send + 'static) -> Answer {
+fn cut_on_error<E: Display>(bytes: impl Stream<Item = Result<Bytes, E>> + Send + 'static) -> Answer {
+    let bytes = bytes.map_err(|error| error.to_string());
     Response::new(chunked(bytes, Ending { takes_trailers: false, empty_trailer: false, last_line: None }))
 }
 
 fn refusal(error: ConnectorError) -> Answer {
     match error {
-        ConnectorError::NotFound(_) | ConnectorError::MissingLink { .. } => {
-            answer::error(StatusCode::NOT_FOUND, error.to_string())
+        ConnectorError::MissingLink { .. } => answer::error(StatusCode::NOT_FOUND, error.to_string()),
+        ConnectorError::Blocked(text) => answer::error(StatusCode::GONE, text),
+        ConnectorError::Invalid(text) | ConnectorError::Forbidden(text) => bad_request(text),
+        ConnectorError::Stalled(_) => answer::refusal(StatusCode::GATEWAY_TIMEOUT, with_advice(&error, &error)),
+        _ => answer::refusal(StatusCode::BAD_GATEWAY, with_advice(&error, &error)),
+    }
+}
+
+fn tar_refusal(error: &PackError) -> Answer {
+    match error {
+        _ if error.is_blocked() => answer::error(StatusCode::GONE, error.to_string()),
+        PackError::Unreadable(_, cause) => answer::refusal(StatusCode::BAD_GATEWAY, with_advice(error, cause)),
+        _ => answer::refusal(StatusCode::BAD_GATEWAY, error.to_string()),
+    }
+}
+
+/// Adds what to do, if the cause is a block that could not be fetched.
+fn with_advice(error: &dyn Display, cause: &ConnectorError) -> String {
+    match cause {
+        ConnectorError::Stalled(_) | ConnectorError::Unavailable(_) | ConnectorError::NotFound(_) => {
+            format!("{error} (check the pin with `ipfs-cluster-ctl explain`)")
         }
-        ConnectorError::Invalid(text) => bad_request(text),
-        ConnectorError::Stalled(text) => answer::refusal(StatusCode::GATEWAY_TIMEOUT, text),
-        other => answer::refusal(StatusCode::BAD_GATEWAY, other.to_string()),
+        _ => error.to_string(),
     }
 }
 
@@ -163,10 +210,10 @@ impl Line {
     }
 }
 
-async fn describe(reader: Arc<Reader>, entry: ContentEntry) -> Result<Line, ConnectorError> {
+async fn describe(reader: Arc<dyn Content>, entry: ContentEntry) -> Result<Line, ConnectorError> {
     // The link to a raw block has its size, so the block is not fetched.
     let is_known = entry.cid.codec() == dag::RAW && entry.size > 0;
-    let kind = if is_known { ContentKind::File(entry.size) } else { reader.kind(&entry.cid).await? };
+    let kind = if is_known { ContentKind::File(entry.size) } else { kind_of(&*reader, &entry.cid).await? };
     Ok(Line::new(entry, &kind))
 }
 

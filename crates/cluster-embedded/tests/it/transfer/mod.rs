@@ -2,15 +2,17 @@
 
 mod world;
 
-use crate::support::{bytes, file, read, recursive};
+use crate::support::{bytes, file, put, read, recursive};
 use cluster_component::component::{IpfsConnector, PinProgress};
 use cluster_component::content::{CarScope, Duplicates};
-use cluster_component::ports::{Block, in_time};
+use cluster_component::errors::ConnectorError;
+use cluster_component::ports::{Block, in_time, sleep};
 use cluster_embedded::{Embedded, EmbeddedConfig};
 use cluster_testkit::Chance;
-use cluster_types::{Cid, Pin};
+use cluster_types::{Cid, GoDuration, Pin};
 use dag::transfer::{Message, Scope, Want};
 use dag::tree::{Directory, Entry, Form};
+use futures::future::join;
 use futures::{AsyncReadExt, AsyncWriteExt, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -227,6 +229,35 @@ fn a_reader_gets_its_range_and_no_more() {
 
     assert!(pieces.expect("read").concat() == content[300_500..400_500]);
     assert!(world.requests() == (1, 1) && world.sent() < 130_000);
+}
+
+/// An upload to another peer can still be on its way when its download begins.
+#[test]
+fn a_download_waits_for_a_holder_and_takes_one_stream() {
+    let content = bytes(1, 1_000_000);
+    let (root, blocks) = file(&content);
+    let mut world = World::new(1);
+    let holder = world.node(&[]);
+    let node = world.node(&[]);
+    world.links.lock().members_lack_blocks = true;
+    let gateway = node.gateway_content();
+    assert!(matches!(world.run(async move { gateway.block(&root).await }).0, Err(ConnectorError::NotFound(_))));
+    let download = node.pinned_content().expect("its own").within(GoDuration::from_secs(50));
+    let clock = world.scheduler.clock(0);
+    let upload = async move {
+        sleep(&*clock, Duration::from_secs(20)).await;
+        put(&holder, &blocks).await;
+    };
+
+    let ((pieces, ()), _) =
+        world.run(join(Arc::clone(&download).read(root, 0..u64::MAX).try_collect::<Vec<_>>(), upload));
+
+    assert!(pieces.expect("read").concat() == content);
+    assert_eq!(world.requests().1, 1);
+    assert!(world.sent() > 900_000);
+    let missing = file(&bytes(2, 100)).0;
+    let late = ConnectorError::Stalled(format!("block {missing} did not come within 50 s"));
+    assert_eq!(world.run(async move { download.block(&missing).await }).0, Err(late));
 }
 
 #[test]

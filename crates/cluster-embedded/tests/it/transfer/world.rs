@@ -39,6 +39,8 @@ pub(super) struct Links {
     /// The next stream has this fault after so many bytes.
     pub(super) fault: Option<(Fault, usize)>,
     pub(super) has_only_bitswap: bool,
+    /// Whether all members answer at once that they lack a block. They still send it when they get it.
+    pub(super) members_lack_blocks: bool,
     busy_until: BTreeMap<PeerId, Duration>,
 }
 
@@ -123,6 +125,12 @@ impl BlockExchange for Exchange {
     async fn get_with_sender(&self, cid: &Cid) -> Result<(Block, Option<PeerId>), NetError> {
         self.links.lock().requests.0 += 1;
         self.port.get_with_sender(cid).await
+    }
+
+    async fn nobody_has(&self, _: &Cid) {
+        if !self.links.lock().members_lack_blocks {
+            std::future::pending().await
+        }
     }
 
     fn peers(&self) -> BTreeSet<PeerId> {
