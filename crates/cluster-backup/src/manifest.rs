@@ -42,7 +42,7 @@ pub(crate) struct Stored {
     pub(crate) id: String,
     pub(crate) objects: BTreeMap<String, Listed>,
     /// `None`: it is unfinished. The error says what is wrong with the manifest.
-    pub(crate) manifest: Option<Result<Manifest, String>>,
+    pub(crate) manifest: Option<serde_json::Result<Manifest>>,
 }
 
 impl Checksum {
@@ -53,14 +53,14 @@ impl Checksum {
 
 impl Manifest {
     /// The outer error is for another version: this program must not judge or change such a location.
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Result<Self, String>, u32> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<serde_json::Result<Self>, u32> {
         #[derive(Deserialize)]
         struct Versioned {
             version: u32,
         }
         match serde_json::from_slice(bytes) {
             Ok(Versioned { version }) if version > VERSION => Err(version),
-            _ => Ok(serde_json::from_slice(bytes).map_err(|error| format!("is damaged: {error}"))),
+            _ => Ok(serde_json::from_slice(bytes)),
         }
     }
 }
@@ -107,7 +107,7 @@ impl Stored {
     /// The error if its manifest is damaged.
     pub(crate) fn check_manifest(&self) -> Result<()> {
         match &self.manifest {
-            Some(Err(problem)) => Err(Error::damaged(path(&self.id, MANIFEST), problem)),
+            Some(Err(error)) => Err(Error::damaged(path(&self.id, MANIFEST), format!("is damaged: {error}"))),
             _ => Ok(()),
         }
     }

@@ -15,12 +15,35 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Why the location cannot be opened, and what to do.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum OpenError {
+    #[error("backup.location {LOCATION_RULE}")]
+    InvalidLocation,
+    #[error("there is no such folder at the peer (create it, or mount its disk)")]
+    NoFolder,
+    #[error(
+        "the peer has no credentials (set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, put both into \
+         ~/.aws/credentials, or set backup.instance_role)"
+    )]
+    NoCredentials,
+    #[error("the endpoint must be an http or https URL without a user or a password")]
+    InvalidEndpoint,
+    #[error("the files of AWS have no profile {0:?} (add it, or change AWS_PROFILE)")]
+    NoProfile(String),
+    #[error("cannot read {path}: {reason} (correct the file, or {variable})")]
+    UnreadableFile { path: String, reason: String, variable: &'static str },
+    /// `object_store` refuses the settings.
+    #[error("{0}")]
+    Refused(String),
+}
+
 /// Each job opens the location again, and so uses the current credentials. This reads files.
 pub(crate) fn open(config: &BackupConfig) -> Result<Bucket> {
     let store = match config.parsed_location() {
         Some(Location::Folder(path)) => folder(path),
         Some(Location::S3 { bucket, prefix }) => s3(config, bucket, prefix),
-        None => Err(format!("backup.location {LOCATION_RULE}")),
+        None => Err(OpenError::InvalidLocation),
     };
     let store = store.map_err(|reason| Error::Invalid(format!("cannot open {}: {reason}", config.location)))?;
     Ok(Bucket::new(store, &config.location))
@@ -38,16 +61,16 @@ pub(crate) fn check_is_mounted(config: &BackupConfig) -> Result<()> {
 }
 
 /// The folder is not created: if it is missing, its disk may not be mounted.
-fn folder(path: &Path) -> Result<Arc<dyn ObjectStore>, String> {
+fn folder(path: &Path) -> Result<Arc<dyn ObjectStore>, OpenError> {
     if !path.is_dir() {
-        return Err("there is no such folder at the peer (create it, or mount its disk)".into());
+        return Err(OpenError::NoFolder);
     }
-    let store = LocalFileSystem::new_with_prefix(path).map_err(|error| error.to_string())?;
+    let store = LocalFileSystem::new_with_prefix(path).map_err(|error| OpenError::Refused(error.to_string()))?;
     // A write goes to a temporary file, which is synced and renamed. Then its folder is synced.
     Ok(Arc::new(store.with_fsync(true).with_automatic_cleanup(true)))
 }
 
-fn s3(config: &BackupConfig, bucket: &str, prefix: &str) -> Result<Arc<dyn ObjectStore>, String> {
+fn s3(config: &BackupConfig, bucket: &str, prefix: &str) -> Result<Arc<dyn ObjectStore>, OpenError> {
     let text =
         |(name, value): (std::ffi::OsString, std::ffi::OsString)| name.into_string().ok().zip(value.into_string().ok());
     let settings = settings::collect(config, std::env::vars_os().filter_map(text).collect())?;
@@ -67,7 +90,7 @@ fn s3(config: &BackupConfig, bucket: &str, prefix: &str) -> Result<Arc<dyn Objec
         .with_disable_bulk_delete(true)
         .with_http_connector(web::Connector)
         .build()
-        .map_err(|error| error.to_string())?;
-    let prefix = object_store::path::Path::parse(prefix).map_err(|error| error.to_string())?;
+        .map_err(|error| OpenError::Refused(error.to_string()))?;
+    let prefix = object_store::path::Path::parse(prefix).map_err(|error| OpenError::Refused(error.to_string()))?;
     Ok(Arc::new(PrefixStore::new(store, prefix)))
 }

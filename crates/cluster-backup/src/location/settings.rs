@@ -1,7 +1,7 @@
 //! Collects the credentials, the endpoint and the region: from the configuration, the variables of AWS, and its files,
 //! in this order.
 
-use super::profile;
+use super::{OpenError, profile};
 use crate::config::{BackupConfig, is_endpoint};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -21,7 +21,7 @@ const ROLES: [&[&str]; 3] = [
     &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
 ];
 
-pub(super) fn collect(config: &BackupConfig, mut all: Settings) -> Result<Settings, String> {
+pub(super) fn collect(config: &BackupConfig, mut all: Settings) -> Result<Settings, OpenError> {
     all.retain(|_, value| !value.is_empty());
     let profile = read_profile(&all)?;
     all.retain(|name, _| name.starts_with("AWS_"));
@@ -35,17 +35,12 @@ pub(super) fn collect(config: &BackupConfig, mut all: Settings) -> Result<Settin
     match (all.contains_key(KEY_ID), all.contains_key(SECRET)) {
         (true, true) => {}
         (false, false) if has_role || config.instance_role => {}
-        _ => {
-            return Err(format!(
-                "the peer has no credentials (set both {KEY_ID} and {SECRET}, put both into ~/.aws/credentials, or set \
-                 backup.instance_role)"
-            ));
-        }
+        _ => return Err(OpenError::NoCredentials),
     }
     choose(&mut all, &config.region, &["AWS_REGION", "AWS_DEFAULT_REGION"], profile.get("region"));
     choose(&mut all, &config.endpoint, &[ENDPOINT, "AWS_ENDPOINT_URL", "AWS_ENDPOINT"], profile.get("endpoint_url"));
     if all.get(ENDPOINT).is_some_and(|url| !is_endpoint(url)) {
-        return Err("the endpoint must be an http or https URL without a user or a password".into());
+        return Err(OpenError::InvalidEndpoint);
     }
     Ok(all)
 }
@@ -57,25 +52,25 @@ fn choose(all: &mut Settings, configured: &str, variables: &[&str], of_profile: 
     all.extend(values.find(|value| !value.is_empty()).map(|value| (variables[0].to_owned(), value)));
 }
 
-fn read_profile(variables: &Settings) -> Result<Settings, String> {
+fn read_profile(variables: &Settings) -> Result<Settings, OpenError> {
     let name = variables.get("AWS_PROFILE").map_or("default", String::as_str);
     let config = read_file(variables, "AWS_CONFIG_FILE", "config")?;
     let credentials = read_file(variables, "AWS_SHARED_CREDENTIALS_FILE", "credentials")?;
     let sections = [(&config, name), (&config, &format!("profile {name}")), (&credentials, name)];
     let found: Vec<_> = sections.into_iter().filter_map(|(text, title)| profile::section(text, title)).collect();
     if found.is_empty() && name != "default" {
-        return Err(format!("the files of AWS have no profile {name:?} (add it, or change AWS_PROFILE)"));
+        return Err(OpenError::NoProfile(name.to_owned()));
     }
     Ok(found.into_iter().flatten().filter(|(_, value)| !value.is_empty()).collect())
 }
 
 /// A file at its default place is optional, also if the peer has no access to that place.
-fn read_file(variables: &Settings, variable: &str, default: &str) -> Result<String, String> {
+fn read_file(variables: &Settings, variable: &'static str, default: &str) -> Result<String, OpenError> {
     let at_home = || variables.get("HOME").map(|home| format!("{home}/.aws/{default}"));
     let Some(path) = variables.get(variable).cloned().or_else(at_home) else { return Ok(String::new()) };
     std::fs::read_to_string(&path).or_else(|error| match error.kind() {
         ErrorKind::NotFound | ErrorKind::PermissionDenied if !variables.contains_key(variable) => Ok(String::new()),
-        _ => Err(format!("cannot read {path}: {error} (correct the file, or {variable})")),
+        _ => Err(OpenError::UnreadableFile { path, reason: error.to_string(), variable }),
     })
 }
 
@@ -114,8 +109,7 @@ mod tests {
     #[test]
     fn without_credentials_no_client_is_made() {
         for variables in [&[][..], &[(KEY_ID, "a")], &[(KEY_ID, ""), (SECRET, "")], &[("AWS_ROLE_ARN", "a")]] {
-            let error = collect(&BackupConfig::default(), settings(variables)).unwrap_err();
-            assert!(error.contains("no credentials"), "{error}");
+            assert_eq!(collect(&BackupConfig::default(), settings(variables)), Err(OpenError::NoCredentials));
         }
     }
 }
