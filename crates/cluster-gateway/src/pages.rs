@@ -108,7 +108,7 @@ pub(super) fn listing(
     ask: &Ask,
     cid: Cid,
     pages: PageStream<ContentEntry, ConnectorError>,
-) -> impl Stream<Item = Result<Bytes, String>> + use<> {
+) -> impl Stream<Item = Result<Bytes, ConnectorError>> + use<> {
     let here = if ask.site == Site::Paths { path_escaped(ask.parsed.as_str()) } else { ask.url_path.clone() };
     let here = format!("{}/", here.trim_end_matches('/'));
     let mut head = begin(&format!("Index of {}", visible(&ask.path)), &format!("Index of {}", breadcrumbs(ask)));
@@ -121,7 +121,7 @@ pub(super) fn listing(
     let rows = Rows { site: ask.site.clone(), here, count: 0, bytes: 0 };
     let rest = stream::try_unfold(Some((pages, rows)), |state| async move {
         let Some((mut pages, mut rows)) = state else { return Ok(None) };
-        Ok(Some(match pages.try_next().await.map_err(|error| error.to_string())? {
+        Ok(Some(match pages.try_next().await? {
             Some(entries) => (entries.iter().map(|entry| rows.row(entry)).collect(), Some((pages, rows))),
             None => (rows.end(), None),
         }))

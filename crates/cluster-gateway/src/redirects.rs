@@ -34,6 +34,26 @@ struct Rule {
     status: StatusCode,
 }
 
+/// Why a line is not a rule.
+#[derive(Debug, thiserror::Error)]
+enum RuleError {
+    #[error("a rule must have the form: from to [status]")]
+    Form,
+    #[error("forced redirects are not supported")]
+    Forced,
+    #[error("status {0} is not supported")]
+    Status(String),
+    #[error("{0:?} must begin with a slash, and can have an asterisk only at its end")]
+    Source(String),
+    #[error("{0:?} is neither a path nor a URL")]
+    Target(String),
+}
+
+/// The first invalid line, counted from 1.
+#[derive(Debug, thiserror::Error)]
+#[error("line {0}: {1}")]
+struct InvalidLine(usize, RuleError);
+
 /// What a rule says about a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Action {
@@ -64,14 +84,14 @@ pub(super) async fn read(
         _ => return Err(invalid("it is not a file".into())),
     };
     let pieces: Vec<Bytes> = Arc::clone(content).read(file, 0..size).try_collect().await.map_err(failed)?;
-    Rules::parse(&String::from_utf8_lossy(&pieces.concat())).map(Some).map_err(invalid)
+    Rules::parse(&String::from_utf8_lossy(&pieces.concat())).map(Some).map_err(|error| invalid(error.to_string()))
 }
 
 impl Rules {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, InvalidLine> {
         let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).enumerate();
         let rules = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-        let rule = |(at, line)| Rule::parse(line).map_err(|why| format!("line {}: {why}", at + 1));
+        let rule = |(at, line)| Rule::parse(line).map_err(|error| InvalidLine(at + 1, error));
         rules.map(rule).collect::<Result<_, _>>().map(Self)
     }
 
@@ -87,23 +107,23 @@ impl Rules {
 }
 
 impl Rule {
-    fn parse(line: &str) -> Result<Self, String> {
+    fn parse(line: &str) -> Result<Self, RuleError> {
         let (from, to, status) = match line.split_whitespace().collect::<Vec<_>>()[..] {
             [from, to] => (from, to, "301"),
             [from, to, status] => (from, to, status),
-            _ => return Err("a rule must have the form: from to [status]".into()),
+            _ => return Err(RuleError::Form),
         };
         if status.ends_with('!') {
-            return Err("forced redirects are not supported".into());
+            return Err(RuleError::Forced);
         }
         let known = status.parse().ok().filter(|status| STATUSES.contains(status));
         let known = known.and_then(|status| StatusCode::from_u16(status).ok());
-        let status = known.ok_or_else(|| format!("status {status} is not supported"))?;
+        let status = known.ok_or_else(|| RuleError::Status(status.to_owned()))?;
         if !from.starts_with('/') || from.strip_suffix('*').unwrap_or(from).contains('*') {
-            return Err(format!("{from:?} must begin with a slash, and can have an asterisk only at its end"));
+            return Err(RuleError::Source(from.to_owned()));
         }
         if !["/", "http://", "https://", "ipfs://", "ipns://"].iter().any(|start| to.starts_with(start)) {
-            return Err(format!("{to:?} is neither a path nor a URL"));
+            return Err(RuleError::Target(to.to_owned()));
         }
         Ok(Self { from: from.to_owned(), to: to.to_owned(), status })
     }
@@ -184,7 +204,10 @@ mod tests {
     #[test]
     fn an_invalid_rule_is_reported_with_its_line() {
         for rule in ["/a", "/a /b 301!", "/a /b 500", "a /b", "/a/*/b /c", "/a javascript:x", "/a /b 301 x"] {
-            assert!(Rules::parse(&format!("/x /y\n{rule}")).is_err_and(|why| why.starts_with("line 2: ")), "{rule}");
+            assert!(
+                Rules::parse(&format!("/x /y\n{rule}")).is_err_and(|error| error.to_string().starts_with("line 2: ")),
+                "{rule}"
+            );
         }
     }
 }

@@ -320,7 +320,10 @@ impl Serving<'_> {
 
     fn listing(&self) -> Answer {
         let cid = self.found.cid;
-        self.page("DirIndex", || chunked(pages::listing(self.ask, cid, Arc::clone(self.content).list(cid)), CUT))
+        self.page("DirIndex", || {
+            let page = pages::listing(self.ask, cid, Arc::clone(self.content).list(cid));
+            chunked(page.map_err(|error| error.to_string()), CUT)
+        })
     }
 
     async fn preview(&self) -> Result<Answer, Refusal> {

@@ -57,8 +57,7 @@ pub(super) async fn route(
     else {
         return Ok(Route::Serve(Site::Paths));
     };
-    let route = origin.by_name(&options.domains, uri);
-    match route.map_err(|text| Refusal::new(StatusCode::BAD_REQUEST, text))? {
+    match origin.by_name(&options.domains, uri)? {
         // Browsers do not follow the redirect of a preflight.
         Some(Route::Redirect(_)) if method == Method::OPTIONS => Ok(Route::Serve(Site::Paths)),
         Some(route) => Ok(route),
@@ -116,7 +115,7 @@ impl Origin {
     }
 
     /// The route, if the configured domains decide it.
-    fn by_name(&self, domains: &[String], uri: &Uri) -> Result<Option<Route>, String> {
+    fn by_name(&self, domains: &[String], uri: &Uri) -> Result<Option<Route>, Refusal> {
         let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
         let redirect = |label: &str, namespace: &str, domain: &str, path: &str| {
             Route::Redirect(format!("{}://{label}.{namespace}.{domain}{}/{path}{query}", self.scheme, self.port))
@@ -143,11 +142,12 @@ impl Origin {
             return Ok(Some(redirect(&label, namespace, domain, path)));
         }
         if namespace == "ipfs" && !is_cid && root.starts_with("qm") {
-            return Err(format!(
+            let text = format!(
                 "host names ignore letter case, so a CID that begins with Qm cannot be part of one: open \
                  {}://ipfs.{domain}{}/<CID> instead, which redirects to the right name",
                 self.scheme, self.port
-            ));
+            );
+            return Err(Refusal::new(StatusCode::BAD_REQUEST, text));
         }
         let root = if is_cid || namespace == "ipfs" || root.contains('.') { root.to_owned() } else { uninlined(root) };
         let (root, gateway) = (format!("/{namespace}/{root}"), format!("{domain}{}", self.port));
@@ -175,7 +175,7 @@ pub(super) fn key_name(text: &str) -> Option<String> {
 }
 
 /// Returns a root as one DNS label, which a wildcard certificate covers. `None` if the root is invalid.
-fn label(namespace: &str, root: &str) -> Result<Option<String>, String> {
+fn label(namespace: &str, root: &str) -> Result<Option<String>, Refusal> {
     let (what, label) = match (namespace, root.parse::<Cid>()) {
         ("ipfs", Err(_)) => return Ok(None),
         ("ipfs", Ok(cid)) => {
@@ -191,7 +191,8 @@ fn label(namespace: &str, root: &str) -> Result<Option<String>, String> {
         },
     };
     if label.len() > LABEL_MAX {
-        return Err(format!("{what} incompatible with DNS label length limit of {LABEL_MAX}: {root}"));
+        let text = format!("{what} incompatible with DNS label length limit of {LABEL_MAX}: {root}");
+        return Err(Refusal::new(StatusCode::BAD_REQUEST, text));
     }
     Ok(Some(label))
 }
@@ -208,7 +209,7 @@ mod tests {
     const OLD: &str = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn";
     const NEW: &str = "bafybeiczsscdsbs7ffqz55asqdf3smv6klcw3gofszvwlyarci47bgf354";
 
-    fn route(host: &str, path: &str) -> Result<Option<Route>, String> {
+    fn route(host: &str, path: &str) -> Result<Option<Route>, Refusal> {
         let headers = HeaderMap::from_iter([(http::header::HOST, host.parse().expect("a value"))]);
         let uri = path.parse().expect("a path");
         Origin::of(&uri, &headers).map_or(Ok(None), |origin| origin.by_name(&["gw.test".into()], &uri))
@@ -258,7 +259,7 @@ mod tests {
     #[test]
     fn a_cid_of_version_0_in_a_host_name_is_refused_with_a_url_that_works() {
         let refused = route(&format!("{OLD}.ipfs.localhost:8080"), "/");
-        assert!(refused.is_err_and(|text| text.contains("http://ipfs.localhost:8080/<CID>")));
+        assert!(refused.is_err_and(|refusal| format!("{refusal:?}").contains("http://ipfs.localhost:8080/<CID>")));
         let redirect = Route::Redirect(format!("http://{NEW}.ipfs.localhost:8080/a"));
         assert_eq!(route("ipfs.localhost:8080", &format!("/{OLD}/a")), Ok(Some(redirect)));
     }
