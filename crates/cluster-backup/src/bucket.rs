@@ -41,7 +41,8 @@ impl Bucket {
 
     /// The objects at any depth in a folder, by their paths below it. `list` of the library requests all pages.
     pub(crate) async fn list(&self, folder: &str) -> Result<BTreeMap<String, Listed>> {
-        let (mut objects, mut all) = (self.store.list(Some(&Path::from(folder))), BTreeMap::new());
+        let mut objects = self.store.list(Some(&Path::from(folder)));
+        let mut all = BTreeMap::new();
         while let Some(object) = objects.try_next().await.map_err(|error| self.failed("list", folder, &error))? {
             let name = object.location.as_ref().strip_prefix(folder).and_then(|rest| rest.strip_prefix('/'));
             let modified = Timestamp::from_unix(object.last_modified.timestamp(), 0);

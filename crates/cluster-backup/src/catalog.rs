@@ -59,7 +59,8 @@ impl Catalog {
     }
 
     pub(crate) async fn load(job: &Job, purpose: Purpose) -> Result<Self> {
-        let (catalog, (retired, packs)) = (Self::empty(job)?, retired::list_with_packs(&job.bucket).await?);
+        let catalog = Self::empty(job)?;
+        let (retired, packs) = retired::list_with_packs(&job.bucket).await?;
         let (mut unreliable, others): (Vec<_>, Vec<_>) =
             packs.into_iter().partition(|(name, _)| retired.contains_key(name));
         let read =
@@ -104,7 +105,8 @@ impl Catalog {
 
     /// A block that is known already keeps its place.
     pub(crate) fn add(&self, pack: u32, entry: &Entry) -> Result<()> {
-        let ((file, end), mut value) = (&self.links, Value::default());
+        let (file, end) = &self.links;
+        let mut value = Value::default();
         let mut out = &mut value[..];
         [pack, entry.offset, entry.length, entry.links_size()].into_iter().for_each(|number| out.put_u32(number));
         out.put_u64(end.get());

@@ -69,7 +69,9 @@ pub(crate) async fn run(job: &Job, source: &impl Source) -> Result<Backup> {
 
 /// Returns the pins except the roots of sharded content, these roots, and the records.
 async fn read_state(job: &Job, source: &impl Source) -> Result<[Spool; 3]> {
-    let (others, sharded, records) = (Spool::new(job)?, Spool::new(job)?, Spool::new(job)?);
+    let others = Spool::new(job)?;
+    let sharded = Spool::new(job)?;
+    let records = Spool::new(job)?;
     let mut pages = source.export();
     while let Some(page) = pages.try_next().await? {
         for entry in page {
@@ -83,7 +85,9 @@ async fn read_state(job: &Job, source: &impl Source) -> Result<[Spool; 3]> {
 }
 
 async fn upload(job: &Job, id: &str, kind: &str, lines: Spool) -> Result<BTreeMap<String, Checksum>> {
-    let (mut files, mut bytes, mut lines) = (BTreeMap::new(), Vec::new(), lines.lines()?.peekable());
+    let mut files = BTreeMap::new();
+    let mut bytes = Vec::new();
+    let mut lines = lines.lines()?.peekable();
     while let Some(line) = lines.next() {
         bytes.extend(line?);
         bytes.push(b'\n');
@@ -98,7 +102,9 @@ async fn upload(job: &Job, id: &str, kind: &str, lines: Spool) -> Result<BTreeMa
 
 async fn finish(job: &Job, id: String, files: BTreeMap<String, Checksum>) -> Result<Backup> {
     let totals = job.totals();
-    let (pins, pins_incomplete, uploaded_bytes) = (totals.pins + totals.pins_failed, totals.pins_failed, totals.bytes);
+    let pins = totals.pins + totals.pins_failed;
+    let pins_incomplete = totals.pins_failed;
+    let uploaded_bytes = totals.bytes;
     let manifest = Manifest { version: VERSION, pins, pins_incomplete, uploaded_bytes, files };
     let text = serde_json::to_vec_pretty(&manifest).expect("a manifest has only numbers and texts");
     job.bucket.put(&manifest::path(&id, MANIFEST), text).await?;

@@ -10,7 +10,9 @@ use cluster_types::{Cid, Pin, StateEntry};
 #[must_use]
 pub fn samples() -> Vec<Vec<u8>> {
     let leaf = dag::shard::node(&[]);
-    let (node, mut pack, mut line) = (dag::shard::node(&[leaf.cid]), pack::Builder::default(), Vec::new());
+    let node = dag::shard::node(&[leaf.cid]);
+    let mut pack = pack::Builder::default();
+    let mut line = Vec::new();
     StateEntry::Pin(Pin::new(Cid(node.cid), Default::default())).write_line(&mut line);
     for block in [node, leaf] {
         pack.add(Cid(block.cid), &block.data);
@@ -19,7 +21,8 @@ pub fn samples() -> Vec<Vec<u8>> {
     index.truncate(index.len() - ring::digest::SHA256_OUTPUT_LEN);
     let files = [("pins-000001.json".to_owned(), Checksum::of(&line))].into();
     let manifest = Manifest { version: VERSION, pins: 1, pins_incomplete: 0, uploaded_bytes: 1, files };
-    let (name, profile) = (b"20301231T180000.000Z-1a2b3c4d-000001", b"[default]\nregion = a\ns3 =\n  b = c\n");
+    let name = b"20301231T180000.000Z-1a2b3c4d-000001";
+    let profile = b"[default]\nregion = a\ns3 =\n  b = c\n";
     vec![pack.bytes, index, serde_json::to_vec(&manifest).unwrap_or_default(), line, name.into(), profile.into()]
 }
 

@@ -48,7 +48,8 @@ impl Entry {
     }
 
     pub(crate) fn linked(&self) -> Option<Vec<Cid>> {
-        let (mut rest, mut cids) = (self.links.as_deref()?, Vec::new());
+        let mut rest = self.links.as_deref()?;
+        let mut cids = Vec::new();
         while !rest.is_empty() {
             cids.push(Cid(cid::Cid::read_bytes(&mut rest).ok()?));
         }
@@ -86,7 +87,9 @@ pub(crate) fn decode(bytes: &Bytes) -> Option<Vec<Entry>> {
     let mut rest = body.strip_prefix(MAGIC).filter(|_| digest(&SHA256, body).as_ref() == checksum)?;
     let mut entries = Vec::new();
     while !rest.is_empty() {
-        let (offset, length, size) = (rest.try_get_u32().ok()?, rest.try_get_u32().ok()?, rest.try_get_u32().ok()?);
+        let offset = rest.try_get_u32().ok()?;
+        let length = rest.try_get_u32().ok()?;
+        let size = rest.try_get_u32().ok()?;
         let cid = Cid(cid::Cid::read_bytes(&mut rest).ok()?);
         let links = match size {
             UNKNOWN_LINKS => None,

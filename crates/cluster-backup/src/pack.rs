@@ -58,7 +58,9 @@ pub(crate) async fn list(bucket: &Bucket, folder: &str, suffix: &str) -> Result<
 
 /// Hashes the blocks of a pack. Returns those before the first damage, and what that damage is.
 pub(crate) fn scan(bytes: &[u8]) -> (Vec<Entry>, Option<String>) {
-    let (mut reader, mut entries, mut rest) = (Reader::default(), Vec::new(), Some(bytes));
+    let mut reader = Reader::default();
+    let mut entries = Vec::new();
+    let mut rest = Some(bytes);
     let read = reader.push(bytes, &mut |item| {
         let Item::Block(block) = item else { return };
         // The reader accepts more forms than a builder writes, and reports no offsets.

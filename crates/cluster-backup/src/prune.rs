@@ -115,7 +115,9 @@ async fn copy_needed(
 ) -> Result<Vec<(u32, Pack)>> {
     let mut copied = Vec::new();
     for (number, pack) in packs {
-        let (mut blocks, mut needed_bytes, mut is_whole) = (Vec::new(), None, true);
+        let mut blocks = Vec::new();
+        let mut needed_bytes = None;
+        let mut is_whole = true;
         if pack.needed_bytes.is_some() {
             let entries = catalog::entries_of(job, &pack.name).await?;
             let gone = || Error::Conflict(format!("{} was pruned meanwhile", pack::path(&pack.name)));
@@ -144,7 +146,8 @@ async fn copy_needed(
 }
 
 async fn remove_packs(job: &Job, packs: &[(u32, Pack)], seen: &[Stored], relied_on: &[String]) -> Result<()> {
-    let (bucket, names) = (&job.bucket, || stream::iter(packs).map(|(_, pack)| Ok(pack.name.as_str())));
+    let bucket = &job.bucket;
+    let names = || stream::iter(packs).map(|(_, pack)| Ok(pack.name.as_str()));
     names().try_for_each_concurrent(SMALL_AT_ONCE, |name| retired::retire(bucket, name)).await?;
     for (id, objects) in manifest::list_objects(bucket).await? {
         let is_seen = |file: &String| seen.iter().any(|backup| backup.id == id && backup.objects.contains_key(file));

@@ -17,7 +17,8 @@ const RETRIED_AFTER: Duration = Duration::from_secs(15 * 60);
 const LOGGED_MAX: usize = 10;
 
 pub(crate) async fn run(this: Arc<BackupComponent>) {
-    let (interval, clock) = (this.config.interval.get(), &*this.parts.clock);
+    let interval = this.config.interval.get();
+    let clock = &*this.parts.clock;
     loop {
         sleep(clock, LOOKED_EVERY.min(interval)).await;
         if !this.status().is_due(this.now(), interval) || !has_work(&this).await {
@@ -35,7 +36,8 @@ pub(crate) async fn run(this: Arc<BackupComponent>) {
 
 /// A new peer without pins may be waiting for a restore. Its empty backup would become the latest one.
 async fn has_work(this: &BackupComponent) -> bool {
-    let (rpc, status) = (&this.parts.rpc, this.status());
+    let rpc = &this.parts.rpc;
+    let status = this.status();
     if status.last_backup.is_none() {
         if rpc.call::<Cluster::StateInfo>(Target::Local, ()).await.is_ok_and(|state| state.pins == 0) {
             return false;
@@ -50,7 +52,8 @@ async fn has_work(this: &BackupComponent) -> bool {
 
 /// Whether the job has finished. `None`: another one is running.
 async fn carry_out(this: &Arc<BackupComponent>, order: BackupOrder) -> Option<bool> {
-    let (mut reports, mut logged) = (Arc::clone(this).run(order).ok()?, 0);
+    let mut reports = Arc::clone(this).run(order).ok()?;
+    let mut logged = 0;
     loop {
         let page = match reports.try_next().await {
             Ok(Some(page)) => page,

@@ -44,7 +44,8 @@ mod tests {
 
     #[test]
     fn a_backup_is_due_after_one_interval_and_late_after_two() {
-        let (at, interval) = (|seconds| Timestamp::from_unix(seconds, 0), Duration::from_secs(10));
+        let at = |seconds| Timestamp::from_unix(seconds, 0);
+        let interval = Duration::from_secs(10);
         let state = |status: &Status, now| (status.is_due(at(now), interval), status.problems(at(now), interval).len());
         let made = Status { last_backup: Some(at(100)), ..Status::default() };
         let first = Status { expected_since: Some(at(100)), ..Status::default() };

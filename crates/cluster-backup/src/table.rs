@@ -59,7 +59,8 @@ impl Table {
 
     /// The position of the slot with this hash, or of the empty one where it belongs. Half of the slots are empty.
     fn find(&self, hash: u128) -> io::Result<(u64, Option<Value>)> {
-        let (mut number, mut slot) = (hash as u64 % self.slots, [0; SLOT_BYTES]);
+        let mut number = hash as u64 % self.slots;
+        let mut slot = [0; SLOT_BYTES];
         loop {
             let position = number * SLOT_BYTES as u64;
             self.file.read_exact_at(&mut slot, position)?;
@@ -78,7 +79,8 @@ impl Table {
     }
 
     fn grow(&mut self) -> io::Result<()> {
-        let (before, mut slot) = (self.slots, [0; SLOT_BYTES]);
+        let before = self.slots;
+        let mut slot = [0; SLOT_BYTES];
         let mut old = BufReader::new(std::mem::replace(&mut self.file, empty(&self.folder, before * 2)?));
         self.slots = before * 2;
         for _ in 0..before {

@@ -63,7 +63,8 @@ async fn check_pack(job: &Job, name: &str) -> Result<Vec<Entry>> {
     if index == Some(None) {
         job.object_damaged(index::path(name), "is damaged: the next backup rebuilds it").await;
     }
-    let ((found, damage), index) = (pack::scan(&bytes), index.flatten());
+    let (found, damage) = pack::scan(&bytes);
+    let index = index.flatten();
     let differs = index.as_ref().is_some_and(|index| *index != found);
     let Some(damage) = damage.or_else(|| differs.then(|| "it differs from its index".into())) else { return Ok(found) };
     job.object_damaged(pack::path(name), format!("is damaged: {damage}")).await;

@@ -434,7 +434,8 @@ mod tests {
     #[tokio::test]
     async fn a_file_with_repeated_blocks_does_not_monopolize_a_thread() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (store, clock) = (Arc::new(MemoryStore::new()), Arc::new(ManualClock::default()));
+        let store = Arc::new(MemoryStore::new());
+        let clock = Arc::new(ManualClock::default());
         let parts = Parts::alone(folder.path().into(), store, clock, Arc::new(cluster_testkit::TokioSpawn));
         let node = Arc::clone(&Embedded::open(EmbeddedConfig::default(), parts).expect("opened").node);
         let naming = Naming::default();
@@ -445,7 +446,8 @@ mod tests {
             node.store.put(&[(cid, block)]).expect("stored");
             cid
         };
-        let (mut root, mut size) = (file(Vec::new(), b"x", Vec::new()), 1);
+        let mut root = file(Vec::new(), b"x", Vec::new());
+        let mut size = 1;
         for _ in 0..4 {
             let link = Link { cid: root, name: String::new(), tsize: 0 };
             root = file(vec![link; 10], b"", vec![size; 10]);

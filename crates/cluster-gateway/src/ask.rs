@@ -337,7 +337,8 @@ fn range(headers: &HeaderMap) -> Result<Option<Wanted>, Refusal> {
             ("", count) => Wanted::Last(count.parse().ok()?),
             (from, "") => Wanted::From(from.parse().ok()?, None),
             (from, to) => {
-                let (from, to) = (from.parse().ok()?, to.parse().ok()?);
+                let from = from.parse().ok()?;
+                let to = to.parse().ok()?;
                 if to < from {
                     return None;
                 }

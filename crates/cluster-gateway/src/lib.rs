@@ -136,7 +136,8 @@ impl Handler for GatewayHandler {
 
 impl GatewayHandler {
     async fn admit(&self, from: &str, request: Request<RequestBody>) -> Result<Answer, Refused> {
-        let ((head, _body), guard) = (request.into_parts(), self.options.guard.as_ref());
+        let (head, _body) = request.into_parts();
+        let guard = self.options.guard.as_ref();
         let Some(guard) = guard else { return Ok(self.answer(&head, None).await.unwrap_or_else(Refusal::answer)) };
         if head.method == Method::OPTIONS {
             return Ok(Response::new(server::empty()));
@@ -150,7 +151,9 @@ impl GatewayHandler {
     }
 
     async fn answer(&self, request: &http::request::Parts, user: Option<&User>) -> Result<Answer, Refusal> {
-        let (method, uri, headers) = (&request.method, &request.uri, &request.headers);
+        let method = &request.method;
+        let uri = &request.uri;
+        let headers = &request.headers;
         if method == Method::CONNECT {
             // A client uses the gateway as its HTTP proxy. The requests in the tunnel are answered here, too.
             return Ok(Response::new(server::empty()));

@@ -72,7 +72,8 @@ fn visible(text: &str) -> String {
 /// The path of a request, with a link for each name.
 fn breadcrumbs(ask: &Ask) -> String {
     let mut segments = ask.parsed.segments();
-    let (namespace, root) = (segments.next().unwrap_or_default(), segments.next().unwrap_or_default());
+    let namespace = segments.next().unwrap_or_default();
+    let root = segments.next().unwrap_or_default();
     let at_gateway = format!("/{namespace}/{}", component_escaped(root));
     let (mut href, slash) = match &ask.site {
         Site::Paths => (at_gateway, ""),
@@ -141,7 +142,8 @@ struct Rows {
 impl Rows {
     fn row(&mut self, ContentEntry { name, cid, size }: &ContentEntry) -> String {
         (self.count, self.bytes) = (self.count + 1, self.bytes.saturating_add(*size));
-        let (href, link) = (format!("{}{}", self.here, component_escaped(name)), cid_link(&self.site, cid, name));
+        let href = format!("{}{}", self.here, component_escaped(name));
+        let link = cid_link(&self.site, cid, name);
         format!(
             "<tr><td><a href=\"{href}\">{}</a></td><td>{link}</td><td class=\"s\">{}</td></tr>\n",
             visible(name),
@@ -150,7 +152,9 @@ impl Rows {
     }
 
     fn end(&self) -> String {
-        let (count, total, noun) = (self.count, human(self.bytes), if self.count == 1 { "entry" } else { "entries" });
+        let count = self.count;
+        let total = human(self.bytes);
+        let noun = if self.count == 1 { "entry" } else { "entries" };
         format!("<tr><th colspan=\"2\">{count} {noun}</th><th class=\"s\">{total}</th></tr>\n</table>\n{END}")
     }
 }

@@ -150,7 +150,8 @@ impl Origin {
             return Err(Refusal::new(StatusCode::BAD_REQUEST, text));
         }
         let root = if is_cid || namespace == "ipfs" || root.contains('.') { root.to_owned() } else { uninlined(root) };
-        let (root, gateway) = (format!("/{namespace}/{root}"), format!("{domain}{}", self.port));
+        let root = format!("/{namespace}/{root}");
+        let gateway = format!("{domain}{}", self.port);
         Ok(Some(Route::Serve(Site::Subdomain { root, gateway })))
     }
 

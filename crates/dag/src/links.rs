@@ -311,7 +311,8 @@ mod tests {
         let count = LEAVES_MAX + 9;
         let leaves: Vec<Cid> = (0..count).map(leaf).collect();
         let wide = node(&leaves);
-        let (one, other) = (node(&[wide.0, leaves[0]]), node(&[wide.0, leaves[1]]));
+        let one = node(&[wide.0, leaves[0]]);
+        let other = node(&[wide.0, leaves[1]]);
         let top = node(&[one.0, other.0, wide.0]);
         let blocks = std::collections::HashMap::from([wide, one, other, top.clone()]);
         let visited = |mut walk: Walk| {
@@ -354,7 +355,8 @@ mod tests {
         let first = node(&[shared, last]);
         let top = node(&[first.0, shared]);
         let blocks = HashMap::from([first.clone(), top.clone()]);
-        let (mut walk, mut visited) = (Walk::in_order(top.0), Vec::new());
+        let mut walk = Walk::in_order(top.0);
+        let mut visited = Vec::new();
 
         while let Some(cid) = walk.next() {
             visited.push(cid);
@@ -387,7 +389,8 @@ mod tests {
         let top = node(&[middle.0, low.0]);
         let blocks = HashMap::from([low.clone(), middle.clone(), top.clone()]);
         let visited = |depth| {
-            let (mut walk, mut visited) = (Walk::to_depth(top.0, depth), HashSet::new());
+            let mut walk = Walk::to_depth(top.0, depth);
+            let mut visited = HashSet::new();
             while let Some(cid) = walk.next() {
                 visited.insert(cid);
                 walk.supply(&cid, blocks.get(&cid).unwrap_or(&Bytes::new())).expect("links");

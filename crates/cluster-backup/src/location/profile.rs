@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 
 /// The keys of a section, in lower case. `None` if there is no such section. Nested keys are ignored.
 pub(crate) fn section(text: &str, name: &str) -> Option<BTreeMap<String, String>> {
-    let (mut keys, mut is_inside, mut nested_beyond) = (None, false, None);
+    let mut keys = None;
+    let mut is_inside = false;
+    let mut nested_beyond = None;
     for line in text.trim_start_matches('\u{feff}').lines() {
-        let (indent, line) = (line.len() - line.trim_start().len(), line.trim());
+        let indent = line.len() - line.trim_start().len();
+        let line = line.trim();
         if let Some((title, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             (is_inside, nested_beyond) = (title.split_whitespace().eq(name.split_whitespace()), None);
             keys = keys.or(is_inside.then(BTreeMap::new));

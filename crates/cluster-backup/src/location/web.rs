@@ -44,7 +44,8 @@ impl HttpService for Service {
         let silent = |_| failed("the server does not answer".into());
         let response = timeout(limit, self.0.request(request)).await.map_err(silent)?;
         let (head, body) = response.map_err(|error| failed(root_cause(&error)))?.into_parts();
-        let (mut body, mut bytes) = (Limited::new(body, OBJECT_BYTES_MAX), Vec::new());
+        let mut body = Limited::new(body, OBJECT_BYTES_MAX);
+        let mut bytes = Vec::new();
         while let Some(frame) = timeout(SILENCE_MAX, body.frame()).await.map_err(silent)? {
             if let Ok(data) = frame.map_err(|error| failed(error.to_string()))?.into_data() {
                 bytes.extend_from_slice(&data);

@@ -15,7 +15,8 @@ use cluster_types::{Cid, Pin};
 async fn each_block_is_stored_once_and_an_unchanged_cluster_is_not_read_again() {
     let world = World::with(&[1, 2, 3]);
     let first = world.create(1).await.unwrap();
-    let (packs, reads) = (world.names(pack::FOLDER).await, world.reads.get());
+    let packs = world.names(pack::FOLDER).await;
+    let reads = world.reads.get();
 
     let second = world.create(1).await.unwrap();
 
@@ -55,7 +56,8 @@ async fn a_direct_pin_does_not_stand_for_the_blocks_below_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dag_that_repeats_its_nodes_is_walked_once() {
-    let (world, mut top) = (World::with(&[]), *Cid::from_bytes(&[1, 0x55, 0, 1, 7]).unwrap());
+    let world = World::with(&[]);
+    let mut top = *Cid::from_bytes(&[1, 0x55, 0, 1, 7]).unwrap();
     for _ in 0..100 {
         let node = dag::shard::node(&[top, top]);
         world.blocks.borrow_mut().insert(Cid(node.cid), node.data);
@@ -69,7 +71,8 @@ async fn a_dag_that_repeats_its_nodes_is_walked_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_prune_frees_the_space_of_old_content_and_leaves_foreign_objects() {
-    let (world, fresh) = (World::with(&[1, 2, 3, 4, 5, 6]), World::with(&[6]));
+    let world = World::with(&[1, 2, 3, 4, 5, 6]);
+    let fresh = World::with(&[6]);
     world.create(1).await.unwrap();
     world.set(&[6]);
     world.create(1).await.unwrap();

@@ -27,7 +27,8 @@ async fn an_interrupted_backup_harms_none_and_is_continued() {
     let before = World::with(&[1]);
     before.create(1).await.unwrap();
     before.set(&[1, 2, 3, 4, 5, 6]);
-    let (whole, mut least) = (before.fork().create(1).await.unwrap().uploaded_bytes, u64::MAX);
+    let whole = before.fork().create(1).await.unwrap().uploaded_bytes;
+    let mut least = u64::MAX;
     for millis in (5..).step_by(10) {
         let world = before.fork();
         if timeout(Duration::from_millis(millis), world.create(10)).await.is_ok() {
@@ -105,7 +106,8 @@ async fn a_prune_never_harms_a_backup_that_runs_at_the_same_time() {
     before.set(&[1, 3, 4, 7]);
     for (backup_pace, prune_pace) in [(10, 10), (1, 10), (10, 1)] {
         for lead in (-300..200_i64).step_by(7) {
-            let (world, wait) = (before.fork(), |lead: i64| lead.max(0).unsigned_abs());
+            let world = before.fork();
+            let wait = |lead: i64| lead.max(0).unsigned_abs();
             let (backup, prune) =
                 join(after(wait(-lead), world.create(backup_pace)), after(wait(lead), world.prune(prune_pace))).await;
             let case = format!("paces {backup_pace} and {prune_pace}, lead {lead}: {backup:?}, {prune:?}");

@@ -64,7 +64,8 @@ impl World {
     }
 
     pub(super) fn fork(&self) -> Self {
-        let (pins, blocks) = (self.pins.clone(), self.blocks.clone());
+        let pins = self.pins.clone();
+        let blocks = self.blocks.clone();
         Self { store: Arc::new(self.store.fork()), pins, blocks, reads: Cell::new(0), now: self.now.clone() }
     }
 
@@ -98,7 +99,9 @@ impl World {
 
     /// The damaged objects, and the state of each backup.
     pub(super) async fn verify(&self) -> (Vec<String>, Vec<BackupState>) {
-        let ((job, mut reports), mut objects, mut states) = (self.job(0), Vec::new(), Vec::new());
+        let (job, mut reports) = self.job(0);
+        let mut objects = Vec::new();
+        let mut states = Vec::new();
         verify::run(&job).await.unwrap();
         while let Ok(report) = reports.try_recv() {
             match report.unwrap() {
@@ -120,7 +123,8 @@ impl World {
             for file in backup.files(PINS) {
                 let entries = backup.read(&job.bucket, file).await.map_err(|error| error.to_string())?;
                 for pin in entries.into_iter().filter_map(StateEntry::into_pin) {
-                    let (mut reader, mut read) = (Reader::new(&job, &catalog, &pin), HashSet::new());
+                    let mut reader = Reader::new(&job, &catalog, &pin);
+                    let mut read = HashSet::new();
                     while let Some(blocks) = reader.next().await.unwrap() {
                         assert!(blocks.iter().all(|block| self.blocks.borrow()[&block.cid] == block.data));
                         read.extend(blocks.iter().map(|block| block.cid));

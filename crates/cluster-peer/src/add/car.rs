@@ -45,7 +45,9 @@ impl Entries<'_> {
     ) -> Result<Vec<Cid>, ClusterError> {
         let wrong = |error: CarError| ClusterError::Body(error.to_string());
         // The roots in order, and for each root that is a file its size, if it is known.
-        let (mut reader, mut roots, mut sizes) = (Reader::default(), Vec::new(), BTreeMap::new());
+        let mut reader = Reader::default();
+        let mut roots = Vec::new();
+        let mut sizes = BTreeMap::new();
         let mut bytes = 0;
         while let Some(piece) = file.next().await {
             let mut blocks = Vec::new();

@@ -68,7 +68,8 @@ impl Room {
         }
         self.held = 0;
         self.allowance.take(tree.bytes_after_move(), "more files", ADVICE)?;
-        let (mut moved, outside) = (std::mem::take(tree), self.outside.take());
+        let mut moved = std::mem::take(tree);
+        let outside = self.outside.take();
         let work = tokio::task::spawn_blocking(move || {
             let mut outside = match outside {
                 Some(outside) => outside,
@@ -97,7 +98,8 @@ mod tests {
     /// Fills a directory that is large enough to be cut into shards. Returns it, and whether entries were moved to a
     /// file.
     async fn filled(held_max: usize) -> (Entry, bool) {
-        let (mut tree, mut room) = (Directory::default(), Room { held_max, ..Room::default() });
+        let mut tree = Directory::default();
+        let mut room = Room { held_max, ..Room::default() };
         for number in 0..8_000_u64 {
             let path = format!("directory/{number}");
             room.note(&path, &mut tree).await.expect("there is room");
