@@ -13,7 +13,7 @@ pub(crate) const FOLDER: &str = "packs";
 pub(crate) const SUFFIX: &str = ".car";
 
 /// The largest block. Peers cannot exchange larger ones, and Kubo does not import them by default.
-pub(crate) const BLOCK_BYTES_MAX: usize = 2 << 20;
+pub(crate) const BLOCK_BYTES_MAX: usize = dag::BLOCK_MAX;
 
 /// A pack that is being filled.
 #[derive(Default)]

@@ -32,7 +32,7 @@ impl<'a> Walk<'a> {
     pub(crate) async fn next(&mut self) -> Result<Option<(Cid, Option<Placed>)>> {
         while let Some(cid) = self.blocks.next().map(Cid) {
             self.catalog.take_turns().await;
-            if cid.hash().code() != 0 {
+            if !dag::is_inline(&cid) {
                 return Ok(Some((cid, self.catalog.get(cid)?)));
             }
             self.supply(cid, links_of(&cid, &Bytes::copy_from_slice(cid.hash().digest())).ok());

@@ -66,7 +66,7 @@ impl Node {
     async fn begin_path(self: &Arc<Self>, root: Cid, names: &str) -> Result<Resolve, ConnectorError> {
         self.own.denied.check_below(&root, names)?;
         // Anybody can put a page into a CID. Clients probe gateways with the empty one.
-        let is_inline = root.hash().code() == 0 && !root.hash().digest().is_empty();
+        let is_inline = dag::is_inline(&root) && !root.hash().digest().is_empty();
         if is_inline && self.sources.is_cluster_only && self.pinned_form(root).await?.is_none() {
             return Err(ConnectorError::NotFound(format!(
                 "the content in the CID {root} is not pinned in this cluster"
@@ -293,7 +293,7 @@ impl Node {
 
 /// Encodes a block as a section of a CAR file. A block whose content is in its CID has none.
 fn section(cid: &Cid, data: &Bytes) -> Option<Bytes> {
-    (cid.hash().code() != 0).then(|| dag::car::section(cid, data))
+    (!dag::is_inline(cid)).then(|| dag::car::section(cid, data))
 }
 
 /// A reader that asks for blocks.

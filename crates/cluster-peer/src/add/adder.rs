@@ -45,7 +45,7 @@ const TURN_MAX: Duration = Duration::from_secs(30);
 const BUSY: &str = "the peer is busy with 1000 other adds, and no slot became free within 30 s: retry later";
 
 /// A larger directory is always sharded, because other peers could not fetch its block.
-const THRESHOLD_MAX: usize = 2 << 20;
+const THRESHOLD_MAX: usize = dag::BLOCK_MAX;
 
 /// Adds content to the cluster.
 #[derive(Clone)]

@@ -53,7 +53,7 @@ impl Blocks {
         let block = match (last, inlined) {
             (Some((last, block)), _) if last == cid => return Ok(block),
             (_, Some(block)) => block,
-            _ if cid.hash().code() == 0 => Bytes::copy_from_slice(cid.hash().digest()),
+            _ if dag::is_inline(&cid) => Bytes::copy_from_slice(cid.hash().digest()),
             _ => verified(cid, self.fetch(cid).await?).await?,
         };
         self.remember(cid, &block);
