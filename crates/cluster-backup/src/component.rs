@@ -14,7 +14,7 @@ use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_types::Timestamp;
 use cluster_types::backup::{BackupHealth, BackupOrder, BackupReport, BackupTotals};
-use cluster_types::store::{Batch, Datastore, Table};
+use cluster_types::store::Datastore;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use std::num::NonZeroU32;
@@ -76,9 +76,7 @@ impl BackupComponent {
     /// This needs no sync: if the write is lost, a backup is made early.
     pub(crate) fn remember(&self, change: impl FnOnce(&mut Status)) {
         change(&mut self.status.lock());
-        let mut batch = Batch::new();
-        batch.put(Table::Peer, ROW.to_vec(), cluster_types::json::to_go_json(&self.status()));
-        if let Err(error) = self.parts.store.write(batch) {
+        if let Err(error) = ROW.set(&*self.parts.store, Some(&self.status())) {
             tracing::warn!(%error, "cannot store the outcome of a backup: a restart will forget it");
         }
     }
@@ -162,9 +160,8 @@ impl BackupComponent {
 #[async_trait]
 impl Component for BackupComponent {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
-        let row = self.parts.store.get(Table::Peer, ROW);
-        let row = row.map_err(|error| StartError { component: "backup", reason: error.to_string() })?;
-        let stored = row.and_then(|row| serde_json::from_slice::<Status>(&row).ok());
+        let stored = ROW.get(&*self.parts.store);
+        let stored = stored.map_err(|error| StartError { component: "backup", reason: error.to_string() })?;
         if let Some(stored) = stored.filter(|stored| stored.location == self.config.location) {
             *self.status.lock() = stored;
         }

@@ -1,11 +1,11 @@
 //! What a peer remembers of its jobs, and what follows from that: when the next backup is due, and what `health` says.
 
 use cluster_types::Timestamp;
+use cluster_types::store::{StoredValue, Table};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The key of its JSON in the table `Peer`.
-pub(crate) const ROW: &[u8] = b"backup";
+pub(crate) const ROW: StoredValue<Status> = StoredValue::new(Table::Peer, b"backup");
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -155,7 +155,7 @@ pub fn short(cid: &Cid) -> u128 {
     let digest = cid.hash().digest();
     let front = |bytes: &[u8]| bytes.first_chunk().map(|front| u128::from_le_bytes(*front));
     // Identity hashes contain the content itself, and different contents can begin alike.
-    let own = (cid.hash().code() != 0).then(|| front(digest)).flatten();
+    let own = (!crate::is_inline(cid)).then(|| front(digest)).flatten();
     let name = own.or_else(|| front(&Sha256::digest(digest))).unwrap_or_default();
     // The hash function distinguishes an inlined block from a stored one with the same content.
     name ^ u128::from(cid.codec()) ^ (u128::from(cid.hash().code()) << 64)
