@@ -7,7 +7,7 @@ pub(crate) fn section(text: &str, name: &str) -> Option<BTreeMap<String, String>
     let mut keys = None;
     let mut is_inside = false;
     let mut nested_beyond = None;
-    for line in text.trim_start_matches('\u{feff}').lines() {
+    for line in text.lines() {
         let indent = line.len() - line.trim_start().len();
         let line = line.trim();
         if let Some((title, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
@@ -31,7 +31,7 @@ mod tests {
 
     #[test]
     fn only_the_keys_of_the_section_are_read() {
-        let text = "\u{feff}[default]\nregion=a\n[ profile  x ] # note\r\n#region = b\nRegion = c ; note\r\n\
+        let text = "[default]\nregion=a\n[ profile  x ] # note\r\n#region = b\nRegion = c ; note\r\n\
                     s3 =\n  region = d\nkey = e=\n[y]\nregion = f";
         let expected = [("key", "e="), ("region", "c"), ("s3", "")].map(|(key, value)| (key.into(), value.into()));
 

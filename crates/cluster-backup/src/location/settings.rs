@@ -68,7 +68,7 @@ fn read_profile(variables: &Settings) -> Result<Settings, OpenError> {
 fn read_file(variables: &Settings, variable: &'static str, default: &str) -> Result<String, OpenError> {
     let at_home = || variables.get("HOME").map(|home| format!("{home}/.aws/{default}"));
     let Some(path) = variables.get(variable).cloned().or_else(at_home) else { return Ok(String::new()) };
-    std::fs::read_to_string(&path).or_else(|error| match error.kind() {
+    cluster_component::text::read_text_file(&path).or_else(|error| match error.kind() {
         ErrorKind::NotFound | ErrorKind::PermissionDenied if !variables.contains_key(variable) => Ok(String::new()),
         _ => Err(OpenError::UnreadableFile { path, reason: error.to_string(), variable }),
     })
