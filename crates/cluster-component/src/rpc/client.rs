@@ -378,7 +378,7 @@ impl Rpc {
     }
 
     /// This peer's components, while they are bound.
-    pub fn local(&self) -> Result<Arc<Components>, RpcError> {
+    pub(super) fn local(&self) -> Result<Arc<Components>, RpcError> {
         let bound = self.0.components.read();
         bound.clone().ok_or_else(|| RpcError::new(RpcErrorKind::NotReady, "the peer is starting or stopping"))
     }
