@@ -167,7 +167,7 @@ impl Component for BackupComponent {
         }
         self.tasks.get_or_init(|| tasks.clone());
         if self.config.interval.0 > 0 {
-            tasks.spawn_until_stopped("backup schedule", schedule::run(self));
+            schedule::start(self, tasks);
         }
         Ok(())
     }

@@ -1,9 +1,14 @@
 //! Makes a backup whenever one is due, and then prunes.
 
 use crate::component::BackupComponent;
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
 use cluster_component::component::Backups;
+use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::rpc::{Cluster, Target};
+use cluster_component::tasks::TaskScope;
+use cluster_component::worker::Worker;
 use cluster_types::backup::{BackupOrder, BackupReport};
 use futures::TryStreamExt;
 use std::sync::Arc;
@@ -16,21 +21,32 @@ const RETRIED_AFTER: Duration = Duration::from_secs(15 * 60);
 /// How many pins and objects of a job are named in the log.
 const LOGGED_MAX: usize = 10;
 
-pub(crate) async fn run(this: Arc<BackupComponent>) {
-    let interval = this.config.interval.get();
-    let clock = &*this.parts.clock;
-    loop {
-        sleep(clock, LOOKED_EVERY.min(interval)).await;
-        if !this.status().is_due(this.now(), interval) || !has_work(&this).await {
-            continue;
+pub(crate) fn start(backups: Arc<BackupComponent>, tasks: &TaskScope) {
+    let retries = Backoff::fixed(RETRIED_AFTER.min(backups.config.interval.get()));
+    tasks.spawn_worker("backup-schedule", &Arc::clone(&backups.parts.clock), retries, Box::new(Schedule(backups)));
+}
+
+struct Schedule(Arc<BackupComponent>);
+
+#[async_trait]
+impl Worker for Schedule {
+    async fn wait(&mut self) {
+        sleep(&*self.0.parts.clock, LOOKED_EVERY.min(self.0.config.interval.get())).await;
+    }
+
+    async fn step(&mut self) -> Result<(), ClusterError> {
+        let backups = &self.0;
+        if !backups.status().is_due(backups.now(), backups.config.interval.get()) || !has_work(backups).await {
+            return Ok(());
         }
-        match carry_out(&this, BackupOrder::Create).await {
-            Some(true) if this.config.keep > 0 => {
-                carry_out(&this, BackupOrder::Prune { keep: None, is_dry_run: false }).await;
-            }
-            Some(false) => sleep(clock, RETRIED_AFTER.min(interval)).await,
-            _ => {}
+        if carry_out(backups, BackupOrder::Create).await? && backups.config.keep > 0 {
+            carry_out(backups, BackupOrder::Prune { keep: None, is_dry_run: false }).await?;
         }
+        Ok(())
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::error!("a scheduled backup or prune has failed: {error}");
     }
 }
 
@@ -50,22 +66,15 @@ async fn has_work(this: &BackupComponent) -> bool {
     rpc.call::<Cluster::Ready>(Target::Local, ()).await.is_ok()
 }
 
-/// Whether the job has finished. `None`: another one is running.
-async fn carry_out(this: &Arc<BackupComponent>, order: BackupOrder) -> Option<bool> {
-    let mut reports = Arc::clone(this).run(order).ok()?;
+/// Returns when the job has finished. `false`: it did not begin, because another one is running.
+async fn carry_out(this: &Arc<BackupComponent>, order: BackupOrder) -> Result<bool, ClusterError> {
+    let Ok(mut reports) = Arc::clone(this).run(order) else { return Ok(false) };
     let mut logged = 0;
     loop {
-        let page = match reports.try_next().await {
-            Ok(Some(page)) => page,
-            Ok(None) => return Some(false),
-            Err(error) => {
-                tracing::error!("a scheduled backup or prune has failed: {error}");
-                return Some(false);
-            }
-        };
+        let page = reports.try_next().await?.ok_or(ClusterError::NotReady("the job has ended without a result"))?;
         for report in page {
             let problem = match report {
-                BackupReport::Done(_) => return Some(true),
+                BackupReport::Done(_) => return Ok(true),
                 BackupReport::Pin { cid, error, .. } => format!("{cid}: {error}"),
                 BackupReport::Object { name, error } => format!("{name} {error}"),
                 _ => continue,
