@@ -2,6 +2,7 @@
 //! shows that it can fail.
 
 mod dependencies;
+mod errors;
 mod files;
 mod layers;
 mod links;
@@ -18,6 +19,7 @@ pub(crate) fn run() -> Result<()> {
     let mut wrong = layers::check(&metadata)?;
     wrong.extend(dependencies::check(&output_of_cargo(dependencies::LIST)?));
     wrong.extend(unused::check(&metadata, &texts)?);
+    wrong.extend(errors::check(&texts));
     wrong.extend(links::check(&paths, &texts));
     wrong.extend(texts.iter().flat_map(|(path, text)| files::check(path, text)));
     if wrong.is_empty() {
