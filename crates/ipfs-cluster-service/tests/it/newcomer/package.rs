@@ -39,7 +39,7 @@ fn proc_the_tour_of_the_readme_works_with_the_tarball() {
     );
     let shell = || shell(&host.home.path().join("bin"));
     let readme = std::fs::read_to_string(repository("README.md")).unwrap();
-    let up = readme.lines().find_map(|line| line.strip_prefix("cargo build --release && target/release/")).unwrap();
+    let up = readme.lines().find_map(|line| line.strip_prefix("target/release/")).unwrap();
     let _up = host.start(shell(), &["-c", &format!("exec {up}")], "").until_up();
 
     let tour = readme.split("```console\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
