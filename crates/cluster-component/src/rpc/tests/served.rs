@@ -172,6 +172,7 @@ component! {
     Members {
         async fn id(&self) -> PeerInfo { self.one() }
         fn version(&self) -> String { self.one::<Version>().version }
+        fn receiving(&self) -> component::BlockLease { Box::new(()) }
         fn peers(self: Arc<Self>) -> PageStream<PeerInfo, ClusterError> { self.page() }
         async fn peer_add(&self, _: PeerId) -> Result<PeerInfo, ClusterError> { Ok(self.one()) }
         async fn peer_remove(&self, _: PeerId) -> Result<(), ClusterError> {
@@ -182,7 +183,6 @@ component! {
     later drain(Option<DrainOrder>) -> Answer<DrainProgress>;
     later peer_drain(PeerId, Option<DrainOrder>) -> Answer<DrainProgress>;
     later send_metrics() -> ();
-    now receiving() -> component::BlockLease;
 }
 
 type Answer<T> = Result<T, ClusterError>;
