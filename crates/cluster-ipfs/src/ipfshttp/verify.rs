@@ -31,7 +31,7 @@ pub(super) enum Stored {
     Missing,
     /// Other bytes, or a file that it cannot read.
     Corrupt,
-    /// Not known: the daemon does not let this peer read blocks.
+    /// Not known: the daemon does not let this peer read the block.
     Hidden,
 }
 
@@ -73,8 +73,8 @@ impl IpfsHttp {
             Ok(data) => Ok(Stored::of(&cid, data)),
             Err(error) => match error.refusal() {
                 Some(cause) if cause.is_absent() => Ok(Stored::Missing),
-                Some(RefusalCause::Forbidden) => Ok(Stored::Hidden),
-                Some(RefusalCause::Failed | RefusalCause::Blocked) => Ok(Stored::Corrupt),
+                Some(RefusalCause::Forbidden | RefusalCause::Blocked) => Ok(Stored::Hidden),
+                Some(RefusalCause::Failed) => Ok(Stored::Corrupt),
                 _ => Err(error),
             },
         }

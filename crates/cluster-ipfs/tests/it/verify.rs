@@ -106,6 +106,18 @@ async fn a_copy_that_cannot_be_read_is_neither_whole_nor_damaged() {
 }
 
 #[tokio::test]
+async fn a_block_that_the_daemon_denies_is_not_damaged() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let (pin, blocks) = pinned(&connector).await;
+    let call = format!("POST /api/v0/block/get?arg={}&offline=true", blocks[1].cid);
+    let body = format!(r#"{{"Message":"{} {}"}}"#, blocks[1].cid, cluster_types::explain::BLOCKED);
+    kubo.world().scripted.insert(call, Scripted { status: 500, headers: Vec::new(), body: body.into() });
+
+    assert_eq!(damaged(&connector, &pin).await, None);
+}
+
+#[tokio::test]
 async fn an_add_replaces_a_damaged_block_or_names_the_kubo_that_can() {
     let kubo = FakeKubo::start();
     let (connector, _tasks) = connector(&kubo).await;
