@@ -115,6 +115,12 @@ impl ConnectorError {
         !matches!(self, Self::Invalid(_) | Self::Forbidden(_) | Self::Blocked(_))
     }
 
+    /// Whether a denylist of the embedded node or of the daemon names the content.
+    #[must_use]
+    pub fn is_blocked(&self) -> bool {
+        matches!(self, Self::Blocked(_)) || self.refusal() == Some(RefusalCause::Blocked)
+    }
+
     /// Why the daemon has refused. `None`: this error is not an answer of a daemon.
     #[must_use]
     pub fn refusal(&self) -> Option<RefusalCause> {

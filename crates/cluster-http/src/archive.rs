@@ -51,7 +51,7 @@ impl PackError {
     /// Whether a denylist names a part of the content.
     #[must_use]
     pub fn is_blocked(&self) -> bool {
-        matches!(self, Self::Unreadable(_, ConnectorError::Blocked(_)))
+        matches!(self, Self::Unreadable(_, error) if error.is_blocked())
     }
 }
 

@@ -127,7 +127,7 @@ impl From<ClusterError> for RpcError {
             }
             ClusterError::Gone(_) => (RpcErrorKind::NotFound, None),
             ClusterError::Invalid(_) | ClusterError::Body(_) => (RpcErrorKind::Invalid, None),
-            ClusterError::Connector(ConnectorError::Blocked(_)) => (RpcErrorKind::Blocked, None),
+            ClusterError::Connector(error) if error.is_blocked() => (RpcErrorKind::Blocked, None),
             ClusterError::Connector(ConnectorError::Full(_)) => (RpcErrorKind::Full, None),
             ClusterError::Shutdown | ClusterError::NotReady(_) => (RpcErrorKind::NotReady, None),
             ClusterError::Quota(_) => (RpcErrorKind::Quota, None),
@@ -166,6 +166,14 @@ mod tests {
             assert!(sent.cause.is_some(), "{sent}");
             assert_eq!(RpcError::of_other_peer(sent.message).cause, sent.cause);
         }
+    }
+
+    #[test]
+    fn a_denial_of_kubo_has_the_kind_of_any_other_denial() {
+        let message = format!("/ipfs/x {}", cluster_types::explain::BLOCKED);
+        let refusal = crate::refusal::DaemonRefusal::of_trailer("block/get", &message);
+
+        assert_eq!(RpcError::from(ConnectorError::Daemon(refusal)).kind, RpcErrorKind::Blocked);
     }
 
     #[test]

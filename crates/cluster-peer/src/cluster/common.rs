@@ -163,7 +163,11 @@ async fn may_hold(connector: &dyn IpfsConnector, own: &Holding) -> Result<bool, 
         _ if own.error.starts_with(DAMAGED) => Ok(true),
         // Content that nobody has must not block the drain, but a pin also fails if the daemon is down or full.
         TrackerStatus::PIN_ERROR | TrackerStatus::UNEXPECTEDLY_UNPINNED => {
-            connector.has_block(&own.cid).await.map_err(|error| error.to_string())
+            connector.has_block(&own.cid).await.map_err(|error| {
+                let advice =
+                    if error.is_blocked() { " (unpin it, or remove it from the daemon's denylist)" } else { "" };
+                format!("{error}{advice}")
+            })
         }
         _ => Ok(false),
     }
