@@ -8,8 +8,8 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::rpc::{Cluster, Target};
 use cluster_component::tasks::TaskScope;
-use cluster_component::worker::Worker;
-use cluster_types::backup::{BackupOrder, BackupReport};
+use cluster_component::worker::{Step, Worker};
+use cluster_types::backup::{BackupOrder, BackupReport, BackupTotals};
 use futures::TryStreamExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,15 +34,19 @@ impl Worker for Schedule {
         sleep(&*self.0.parts.clock, LOOKED_EVERY.min(self.0.config.interval.get())).await;
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         let backups = &self.0;
         if !backups.status().is_due(backups.now(), backups.config.interval.get()) || !has_work(backups).await {
-            return Ok(());
+            return Ok(Step::Skipped);
         }
-        if carry_out(backups, BackupOrder::Create).await? && backups.config.keep > 0 {
+        let Some(totals) = carry_out(backups, BackupOrder::Create).await? else { return Ok(Step::Skipped) };
+        if backups.config.keep > 0 {
             carry_out(backups, BackupOrder::Prune { keep: None, is_dry_run: false }).await?;
         }
-        Ok(())
+        if totals.pins_failed > 0 {
+            return Err(ClusterError::NotReady("the backup lacks the content of some pins"));
+        }
+        Ok(Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {
@@ -66,15 +70,15 @@ async fn has_work(this: &BackupComponent) -> bool {
     rpc.call::<Cluster::Ready>(Target::Local, ()).await.is_ok()
 }
 
-/// Returns when the job has finished. `false`: it did not begin, because another one is running.
-async fn carry_out(this: &Arc<BackupComponent>, order: BackupOrder) -> Result<bool, ClusterError> {
-    let Ok(mut reports) = Arc::clone(this).run(order) else { return Ok(false) };
+/// Returns when the job has finished. `None`: it did not begin, because another one is running.
+async fn carry_out(this: &Arc<BackupComponent>, order: BackupOrder) -> Result<Option<BackupTotals>, ClusterError> {
+    let Ok(mut reports) = Arc::clone(this).run(order) else { return Ok(None) };
     let mut logged = 0;
     loop {
         let page = reports.try_next().await?.ok_or(ClusterError::NotReady("the job has ended without a result"))?;
         for report in page {
             let problem = match report {
-                BackupReport::Done(_) => return Ok(true),
+                BackupReport::Done(totals) => return Ok(Some(totals)),
                 BackupReport::Pin { cid, error, .. } => format!("{cid}: {error}"),
                 BackupReport::Object { name, error } => format!("{name} {error}"),
                 _ => continue,

@@ -22,10 +22,19 @@ pub trait Worker: Send + 'static {
     ///
     /// # Errors
     /// When it must be retried.
-    async fn step(&mut self) -> Result<(), ClusterError>;
+    async fn step(&mut self) -> Result<Step, ClusterError>;
 
     /// Logs the error of a step. The worker does that itself, because the module of a line decides its log level.
     fn log(&self, error: &ClusterError);
+}
+
+/// How a step has ended that needs no retry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// The work is done.
+    Done,
+    /// The work was not due, or cannot begin yet. This is no success, so an earlier failure stays on record.
+    Skipped,
 }
 
 /// How the last steps of a worker have ended.
@@ -107,12 +116,17 @@ impl TaskScope {
 async fn run(mut worker: Box<dyn Worker>, mut retries: Backoff, record: WorkerRecord) {
     loop {
         worker.wait().await;
-        while let Err(error) = worker.step().await {
-            worker.log(&error);
-            record.failed(&error);
-            sleep(&*record.clock, retries.next_pause()).await;
+        loop {
+            match worker.step().await {
+                Ok(Step::Done) => break record.succeeded(),
+                Ok(Step::Skipped) => break,
+                Err(error) => {
+                    worker.log(&error);
+                    record.failed(&error);
+                    sleep(&*record.clock, retries.next_pause()).await;
+                }
+            }
         }
-        record.succeeded();
         retries.reset();
     }
 }

@@ -8,7 +8,7 @@ use cluster_component::backoff::Backoff;
 use cluster_component::errors::{ClusterError, ConnectorError};
 use cluster_component::ports::sleep;
 use cluster_component::tasks::TaskScope;
-use cluster_component::worker::Worker;
+use cluster_component::worker::{Step, Worker};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -91,12 +91,12 @@ impl Worker for GraceExpiry {
         sleep(&*self.connector.node.clock, std::mem::replace(&mut self.pause, GRACE_LOOK_EVERY)).await;
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         let node = &self.connector.node;
         if node.blocking(|node| node.end_grace(Grace::Unpinned, node.config.unpin_grace.get())).await? {
             self.connector.count_unpin();
         }
-        Ok(())
+        Ok(Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {
@@ -117,14 +117,15 @@ impl Worker for Collector {
         sleep(&*self.connector.node.clock, LOOK_EVERY).await;
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         self.has_pinset = self.has_pinset || self.connector.check_pinset_is_back().await.is_ok();
-        if self.has_pinset
-            && let Some(left) = self.connector.collect_if_full(self.left.as_ref()).await?
-        {
+        if !self.has_pinset {
+            return Ok(Step::Skipped);
+        }
+        if let Some(left) = self.connector.collect_if_full(self.left.as_ref()).await? {
             self.left = Some(left);
         }
-        Ok(())
+        Ok(Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {

@@ -11,7 +11,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::rpc::{Cluster, Rpc, Target};
 use cluster_component::tasks::TaskScope;
-use cluster_component::worker::Worker;
+use cluster_component::worker::{Step, Worker};
 use cluster_core::pinset::follow::{self, Copies};
 use cluster_types::follow::{Followed, followed_path};
 use cluster_types::{Cid, Edit, Owner, Pin, PinOptions, PinType, Purpose, TrackerStatus};
@@ -249,9 +249,9 @@ impl Worker for Lookups {
         sleep(&*self.0.clock, self.0.interval).await;
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         self.0.follow_all().await;
-        Ok(())
+        Ok(Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {

@@ -5,7 +5,7 @@ use cluster_component::backoff::Backoff;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::TaskScope;
-use cluster_component::worker::{Worker, WorkerStatus};
+use cluster_component::worker::{Step, Worker, WorkerStatus};
 use cluster_testkit::{TokioClock, TokioSpawn};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -15,7 +15,8 @@ use std::time::Duration;
 /// Waits 100 s before each step, and notes the seconds at which its steps run.
 struct Scripted {
     clock: Arc<dyn Clock>,
-    successes: VecDeque<bool>,
+    /// `None` is a failure.
+    results: VecDeque<Option<Step>>,
     steps: Arc<Mutex<Vec<u64>>>,
 }
 
@@ -25,9 +26,9 @@ impl Worker for Scripted {
         sleep(&*self.clock, Duration::from_secs(100)).await;
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         self.steps.lock().push(self.clock.now().mono.as_secs());
-        if self.successes.pop_front() == Some(true) { Ok(()) } else { Err(ClusterError::NotReady("no leader")) }
+        self.results.pop_front().flatten().ok_or(ClusterError::NotReady("no leader"))
     }
 
     fn log(&self, _: &ClusterError) {}
@@ -39,8 +40,8 @@ async fn a_failed_step_is_retried_after_growing_pauses_and_recorded() {
     let start = clock.now().wall;
     let tasks = TaskScope::new(Arc::new(TokioSpawn));
     let steps = Arc::<Mutex<Vec<u64>>>::default();
-    let successes = [false, false, false, true, false, true].into();
-    let worker = Scripted { clock: Arc::clone(&clock), successes, steps: Arc::clone(&steps) };
+    let results = [None, None, None, Some(Step::Done), None, Some(Step::Done), None, Some(Step::Skipped)].into();
+    let worker = Scripted { clock: Arc::clone(&clock), results, steps: Arc::clone(&steps) };
     let at = |seconds| start.saturating_add(Duration::from_secs(seconds));
     let status = || tasks.workers().statuses()["scripted"].clone();
 
@@ -61,5 +62,9 @@ async fn a_failed_step_is_retried_after_growing_pauses_and_recorded() {
     let last_error = Some((at(206), "no leader".into()));
     assert_eq!(status(), WorkerStatus { last_success: Some(at(207)), last_error, failures: 0 });
     assert_eq!(*steps.lock(), [100, 101, 103, 106, 206, 207]);
+    clock.sleep_until(Duration::from_secs(350)).await;
+    let last_error = Some((at(307), "no leader".into()));
+    assert_eq!(status(), WorkerStatus { last_success: Some(at(207)), last_error, failures: 1 }, "a skip is no success");
+    assert_eq!(steps.lock()[6..], [307, 308]);
     tasks.stop().await;
 }

@@ -7,7 +7,7 @@ use cluster_component::component::Leadership;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::tasks::TaskScope;
-use cluster_component::worker::Worker;
+use cluster_component::worker::{Step, Worker};
 use cluster_types::PeerId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,9 +67,9 @@ impl Worker for MemberWatch {
         sleep(&*self.0.parts.clock, WATCHED_EVERY).await;
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         let stored = self.0.roster.remember().await;
-        self.0.finish_removals().await.and(stored)
+        self.0.finish_removals().await.and(stored).map(|()| Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {

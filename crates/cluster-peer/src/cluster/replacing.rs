@@ -11,7 +11,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
 use cluster_component::tasks::TaskScope;
-use cluster_component::worker::Worker;
+use cluster_component::worker::{Step, Worker};
 use cluster_core::pinset::handover::{Left, Pace};
 use cluster_core::pinset::leaving::may_leave;
 use cluster_types::drain::count_waiting;
@@ -152,7 +152,7 @@ impl Worker for Replacements {
         sleep(&*self.cluster.parts.clock, ASKED_EVERY.max(backoff_after(self.took, REST))).await;
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         let clock = &self.cluster.parts.clock;
         let begun = clock.now().mono;
         let peers: Vec<PeerId> = self.cluster.replaced_peers().keys().copied().collect();
@@ -161,7 +161,7 @@ impl Worker for Replacements {
             outcome = outcome.and(self.cluster.replace_or_remove(peer).await);
         }
         self.took = clock.now().mono.saturating_sub(begun);
-        outcome
+        outcome.map(|()| Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {

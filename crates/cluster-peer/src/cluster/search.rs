@@ -8,7 +8,7 @@ use cluster_component::PageStream;
 use cluster_component::backoff::Backoff;
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::tasks::TaskScope;
-use cluster_component::worker::Worker;
+use cluster_component::worker::{Step, Worker};
 use cluster_core::search::{Build, Count, Search};
 use cluster_types::Pin;
 use cluster_types::search::{IndexProgress, PinQuery};
@@ -134,10 +134,10 @@ impl Worker for IndexBuild {
         }
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         self.cluster.continue_build(&self.store).await?;
         self.is_done = true;
-        Ok(())
+        Ok(Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {

@@ -12,7 +12,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{PinTracker as TrackerRpc, Target};
 use cluster_component::tasks::TaskScope;
-use cluster_component::worker::Worker;
+use cluster_component::worker::{Step, Worker};
 use cluster_types::{IpfsId, Metric, PeerId, PingNotes, PingValue, Timestamp};
 use futures::TryStreamExt;
 use std::sync::Arc;
@@ -156,10 +156,10 @@ impl Worker for Recovery {
         sleep(&*self.0.parts.clock, self.0.config.pin_recover_interval.get()).await;
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         let mut pages = self.0.parts.rpc.stream::<TrackerRpc::RecoverAll>(Target::Local, ());
         while pages.try_next().await?.is_some() {}
-        Ok(())
+        Ok(Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {

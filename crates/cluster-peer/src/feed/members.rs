@@ -4,7 +4,7 @@ use super::{Feed, RETRIED_AFTER};
 use async_trait::async_trait;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
-use cluster_component::worker::Worker;
+use cluster_component::worker::{Step, Worker};
 use cluster_core::feed::keys::MEMBERS;
 use cluster_core::feed::members::{Member, Standing};
 use cluster_types::PeerId;
@@ -39,7 +39,7 @@ impl Worker for MemberEvents {
         sleep(&*self.feed.clock, CHECKED_EVERY).await;
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         let feed = &self.feed;
         let mut known = self.known.take().map_or_else(|| feed.load_members(), Ok)?;
         if let Err(error) = feed.compare_members(&mut known, feed.clock.now().mono >= self.all_heard_at).await {
@@ -48,7 +48,7 @@ impl Worker for MemberEvents {
             return Err(error);
         }
         self.known = Some(known);
-        Ok(())
+        Ok(Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {

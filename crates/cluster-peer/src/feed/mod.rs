@@ -18,7 +18,7 @@ use cluster_component::errors::StateError;
 use cluster_component::ports::{Clock, Entropy, in_time, sleep};
 use cluster_component::rpc::Rpc;
 use cluster_component::tasks::{TaskScope, blocking, lock_blocking};
-use cluster_component::worker::Worker;
+use cluster_component::worker::{Step, Worker};
 use cluster_core::feed::trash::Trash;
 use cluster_core::feed::{Entry, Log, outbox};
 use cluster_core::pinset::derived;
@@ -204,12 +204,12 @@ impl Worker for PinEvents {
         }
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         // It subscribes first, so that no change falls between the move and the wait.
         let changes = self.feed.consensus.changes();
         let pause = blocking(|| self.feed.move_events(&*self.store))?;
         self.next = pause.map_or(NextMove::AtChange(changes), NextMove::After);
-        Ok(())
+        Ok(Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {

@@ -13,7 +13,7 @@ use cluster_component::errors::{ClusterError, TrackerError};
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
-use cluster_component::worker::Worker;
+use cluster_component::worker::{Step, Worker};
 use cluster_core::pinset::leaving::{KEPT, Release, Report, StillNeeded, may_leave, release};
 use cluster_core::tracker::machine::{Aim, Event, read};
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
@@ -336,14 +336,14 @@ impl Worker for ConfirmationRounds {
         let _either = in_time(clock, self.pause, needed.notified()).await;
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         let clock = &self.tracker.parts.clock;
         let begun = clock.now().mono;
         let Round { confirmed, kept } = self.tracker.ask_about_surplus().await?;
         let took = clock.now().mono.saturating_sub(begun);
         self.rest = (kept > 0).then(|| backoff_after(took, REST).mul_f64(kept as f64 / (kept + confirmed) as f64));
         self.pause = if confirmed > 0 || kept == 0 { ROUND_MIN } else { (self.pause * 5 / 4).min(ROUND_MAX) };
-        Ok(())
+        Ok(Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {

@@ -10,7 +10,7 @@ use cluster_component::errors::{ClusterError, TrackerError};
 use cluster_component::ports::{Clock, sleep};
 use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
-use cluster_component::worker::Worker;
+use cluster_component::worker::{Step, Worker};
 use cluster_core::tracker::machine::{Aim, read};
 use cluster_core::tracker::scrub::{COPY_BYTES, Schedule};
 use cluster_types::store::{StoredValue, Table};
@@ -129,19 +129,19 @@ impl TrackerShell {
         }
     }
 
-    /// Returns how long to wait before the next call.
-    async fn scrub_if_due(self: &Arc<Self>) -> Result<Duration, TrackerError> {
+    /// Also returns how long to wait before the next call.
+    async fn scrub_if_due(self: &Arc<Self>) -> Result<(Step, Duration), TrackerError> {
         let stored = self.load_scrub()?;
         let wait = stored.schedule(self.parts.scrub_interval).wait(self.now());
         if stored.current.is_none() && !wait.is_zero() {
-            return Ok(wait);
+            return Ok((Step::Skipped, wait));
         }
         // Until then, the index does not say which pins this peer holds.
         if !self.compared.load(Ordering::Acquire) {
-            return Ok(Duration::from_secs(1));
+            return Ok((Step::Skipped, Duration::from_secs(1)));
         }
         self.scrub_pass(stored).await?;
-        Ok(PAUSE_MIN)
+        Ok((Step::Done, PAUSE_MIN))
     }
 
     fn load_scrub(&self) -> Result<Stored, TrackerError> {
@@ -254,9 +254,10 @@ impl Worker for RegularScrub {
         sleep(&*self.tracker.parts.clock, self.pause.min(WAIT_MAX)).await;
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
-        self.pause = self.tracker.scrub_if_due().await?;
-        Ok(())
+    async fn step(&mut self) -> Result<Step, ClusterError> {
+        let (step, pause) = self.tracker.scrub_if_due().await?;
+        self.pause = pause;
+        Ok(step)
     }
 
     fn log(&self, error: &ClusterError) {
@@ -275,10 +276,11 @@ impl Worker for DamageSearch {
         sleep(&*self.0.parts.clock, RETRY_AFTER).await;
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         self.0.scrub.untraced.notified().now_or_never();
         tracing::info!("the IPFS daemon has damaged blocks: checking all copies of this peer");
-        Ok(self.0.trace_damage().await?)
+        self.0.trace_damage().await?;
+        Ok(Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {

@@ -14,7 +14,7 @@ use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, PinTracker as TrackerRpc, RpcErrorKind, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
-use cluster_component::worker::Worker;
+use cluster_component::worker::{Step, Worker};
 use cluster_core::allocate::closest::is_closest;
 use cluster_core::allocate::facts::{Facts, Fate, Reach, needed};
 use cluster_core::allocate::plan::{Goal, is_crowded};
@@ -114,7 +114,7 @@ impl Worker for Repairs {
         sleep(&*self.planner.clock, LOOKED_EVERY).await;
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         self.look().await
     }
 
@@ -128,7 +128,7 @@ impl Repairs {
         self.planner.clock.now().mono
     }
 
-    async fn look(&mut self) -> Result<(), ClusterError> {
+    async fn look(&mut self) -> Result<Step, ClusterError> {
         let planner = Arc::clone(&self.planner);
         let Planner { roster, config, .. } = &*planner;
         let present = roster.facts_of_present().await?;
@@ -142,7 +142,7 @@ impl Repairs {
         }
         self.seen = seen;
         if self.now() < self.next_pass || !self.may_move().await? {
-            return Ok(());
+            return Ok(Step::Skipped);
         }
         let done = self.pass().await?;
         if done.moved + done.stuck > 0 {
@@ -163,7 +163,7 @@ impl Repairs {
         if self.seen.draining_pins > 0 {
             self.next_pass = self.next_pass.min(self.now() + DRAINED_EVERY);
         }
-        Ok(())
+        Ok(Step::Done)
     }
 
     /// When the peers are asked for their failed pins. A draining peer waits for the new copies of its pins, so then

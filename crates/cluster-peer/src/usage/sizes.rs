@@ -9,7 +9,7 @@ use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Accounts, PinTracker, Rpc, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_component::tasks::blocking;
-use cluster_component::worker::Worker;
+use cluster_component::worker::{Step, Worker};
 use cluster_core::feed::{keys::UNSIZED, usage};
 use cluster_types::account::{HAS_USERS, NO_USERS_FOR, Size};
 use cluster_types::store::Datastore;
@@ -174,11 +174,11 @@ impl Worker for Measurement {
         }
     }
 
-    async fn step(&mut self) -> Result<(), ClusterError> {
+    async fn step(&mut self) -> Result<Step, ClusterError> {
         let begun = self.sizes.clock.now().mono;
         let is_done = self.sizes.pass().await?;
         self.last_pass = Some((self.sizes.clock.now().mono.saturating_sub(begun), is_done));
-        Ok(())
+        Ok(Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {
