@@ -31,7 +31,7 @@ pub(super) enum Stored {
     Missing,
     /// Other bytes, or a file that it cannot read.
     Corrupt,
-    /// Not known: the daemon does not let this peer read the block.
+    /// Not known: the daemon does not let this peer read blocks.
     Hidden,
 }
 
@@ -73,8 +73,9 @@ impl IpfsHttp {
             Ok(data) => Ok(Stored::of(&cid, data)),
             Err(error) => match error.refusal() {
                 Some(cause) if cause.is_absent() => Ok(Stored::Missing),
-                Some(RefusalCause::Forbidden | RefusalCause::Blocked) => Ok(Stored::Hidden),
+                Some(RefusalCause::Forbidden) => Ok(Stored::Hidden),
                 Some(RefusalCause::Failed) => Ok(Stored::Corrupt),
+                // A denied block, too, must neither be repaired nor let its copy count as checked.
                 _ => Err(error),
             },
         }

@@ -106,7 +106,7 @@ async fn a_copy_that_cannot_be_read_is_neither_whole_nor_damaged() {
 }
 
 #[tokio::test]
-async fn a_block_that_the_daemon_denies_is_not_damaged() {
+async fn a_block_that_the_daemon_denies_fails_the_check_and_starts_no_repair() {
     let kubo = FakeKubo::start();
     let (connector, _tasks) = connector(&kubo).await;
     let (pin, blocks) = pinned(&connector).await;
@@ -114,7 +114,10 @@ async fn a_block_that_the_daemon_denies_is_not_damaged() {
     let body = format!(r#"{{"Message":"{} {}"}}"#, blocks[1].cid, cluster_types::explain::BLOCKED);
     kubo.world().scripted.insert(call, Scripted { status: 500, headers: Vec::new(), body: body.into() });
 
-    assert_eq!(damaged(&connector, &pin).await, None);
+    let checked = connector.verify(&pin, None).await;
+
+    assert!(checked.as_ref().is_err_and(ConnectorError::is_blocked), "{checked:?}");
+    assert_eq!(connector.pin_ls_cid(&pin).await, Ok(IpfsPinStatus::Recursive));
 }
 
 #[tokio::test]
