@@ -159,6 +159,8 @@ impl Worker for Recovery {
     async fn step(&mut self) -> Result<Step, ClusterError> {
         let mut pages = self.0.parts.rpc.stream::<TrackerRpc::RecoverAll>(Target::Local, ());
         while pages.try_next().await?.is_some() {}
+        // Pins are also queued again while the daemon is down, but that recovers nothing.
+        self.0.parts.connector.id().await?;
         Ok(Step::Done)
     }
 
