@@ -20,7 +20,9 @@ use std::future::ready;
 #[async_trait]
 impl IpfsNode for EmbeddedContent {
     async fn remove_blocks(&self, cids: Vec<Cid>) -> Result<Vec<Removal>, ConnectorError> {
+        let turn = std::sync::Arc::clone(&self.node.own.removing).lock_owned().await;
         let remove = self.node.blocking(move |node| {
+            let _turn = turn;
             let cids: Vec<cid::Cid> = cids.iter().map(|cid| cid.0).collect();
             let removed = node.store.remove(&cids, |root| node.roots(root))?;
             let result = |cid: &cid::Cid| match removed.iter().any(|gone| gone.hash() == cid.hash()) {

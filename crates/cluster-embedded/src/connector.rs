@@ -121,19 +121,19 @@ impl Embedded {
         let (store, id) = (Arc::new(store), key.public().to_peer_id());
         let swarm = config.swarm.clone();
         let (keys, datastore) = (Keystore::new(parts.folder.join("keys"), key.clone()), Arc::clone(&parts.store));
-        let (editing, reports, emptying_failure) = Default::default();
         let traffic = Traffic::new(crate::swarm::rate(&config.copy_max), Arc::clone(&parts.clock));
         let statuses = Semaphore::new(crate::providers::STATUSES_AT_ONCE);
         let own = Arc::new(Own {
             keys,
             datastore,
             wanted: parts.wanted,
-            editing,
-            reports,
+            editing: Arc::default(),
+            removing: Arc::default(),
+            reports: Default::default(),
             traffic,
             denied,
             statuses,
-            emptying_failure,
+            emptying_failure: Mutex::default(),
         });
         let (mut pins, clock) = (Pins::new(Arc::clone(&parts.store)), parts.clock);
         if swarm.announces() {
@@ -221,10 +221,13 @@ impl Embedded {
         Ok(roots)
     }
 
-    /// Collects garbage, except for what is in its grace.
+    /// Collects garbage, except for what is in its grace. It waits for a collection that is running, which keeps what
+    /// became garbage after it began.
     pub(crate) async fn collect(&self) -> Result<Vec<RepoGcKey>, ConnectorError> {
+        let turn = Arc::clone(&self.node.own.removing).lock_owned().await;
         let spared = self.spared().await?;
         let collected = self.node.blocking(move |node| {
+            let _turn = turn;
             node.end_grace(Grace::Uploaded, UPLOAD_GRACE)?;
             let collected = node.store.collect(|root| {
                 node.roots(root)?;

@@ -45,6 +45,8 @@ pub(crate) struct Own {
     pub(crate) wanted: Option<Wanted>,
     /// Held while the mutable file system is changed.
     pub(crate) editing: Arc<tokio::sync::Mutex<()>>,
+    /// Held while blocks are removed. Callers wait for it here, where they take no thread.
+    pub(crate) removing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) reports: Reports,
     pub(crate) traffic: Traffic,
     /// Why the last pass could not empty the disks.

@@ -47,14 +47,10 @@ pub struct Collected {
     pub damaged: Vec<Cid>,
 }
 
-fn busy() -> BlockError {
-    BlockError::Busy("a garbage collection is already running: wait until it finishes".into())
-}
-
 impl Blockstore {
     /// Removes all blocks that cannot be reached from a root and are not protected by a lease. `roots` is called twice:
     /// when the collection has begun, and before anything is removed from the disk. So what became a root in the
-    /// meantime is kept.
+    /// meantime is kept. If another collection is running, this one begins after it.
     ///
     /// This takes about 30 bytes of memory for each block that is kept, and 100 for each that is removed.
     ///
@@ -64,7 +60,7 @@ impl Blockstore {
         &self,
         mut roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
     ) -> Result<Collected, BlockError> {
-        let _one_at_a_time = self.collecting.try_lock().ok_or_else(busy)?;
+        let _one_at_a_time = self.collecting.lock();
         let _lease = self.leases.begin_with_all(self.end());
         self.check_segments()?;
         self.index_unindexed()?;
@@ -87,7 +83,7 @@ impl Blockstore {
         cids: &[Cid],
         mut roots: impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
     ) -> Result<Vec<Cid>, BlockError> {
-        let _one_at_a_time = self.collecting.try_lock().ok_or_else(busy)?;
+        let _one_at_a_time = self.collecting.lock();
         let _lease = self.leases.begin_with_all(self.end());
         let sweep = |live: &HashSet<u128>, swept: &mut Vec<(Key, Location)>| {
             let keys: BTreeMap<Vec<u8>, Key> = cids.iter().map(|cid| (cid.hash().to_bytes(), *cid.hash())).collect();

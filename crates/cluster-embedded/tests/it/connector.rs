@@ -33,6 +33,24 @@ async fn the_node_passes_the_connector_contract() {
     .await;
 }
 
+/// An operator's collection can meet the automatic one at any time.
+#[tokio::test(flavor = "multi_thread")]
+async fn collections_at_the_same_time_all_succeed_and_remove_each_block_once() {
+    let made = node();
+    let (root, kept) = file(&bytes(1, 100_000));
+    let (_, garbage) = file(&bytes(2, 1_000_000));
+    put(&made.node, &kept).await;
+    made.node.pin(&recursive(root), None).await.expect("pinned");
+    put(&made.node, &garbage).await;
+
+    let collected = futures::future::try_join_all((0..16).map(|_| made.node.repo_gc())).await;
+
+    assert_eq!(collected.expect("collected").concat().len(), garbage.len());
+    for block in kept {
+        assert_eq!(made.node.has_block(&block.cid).await, Ok(true));
+    }
+}
+
 #[tokio::test]
 async fn a_pin_with_missing_blocks_times_out_and_can_be_retried() {
     let Made { node, clock, folder: _folder, .. } = node();

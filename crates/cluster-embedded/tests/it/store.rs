@@ -439,8 +439,6 @@ fn a_lease_that_is_dropped_during_a_collection_counts_to_its_end() {
     // The owner of the lease pins the blocks before dropping it, but this collection has already read the pins.
     let collected = store.collect(|_| {
         drop(lease.take());
-        // Only one collection can run at a time.
-        assert!(matches!(store.collect(|_| Ok(())), Err(BlockError::Busy(_))));
         Ok(())
     });
 
