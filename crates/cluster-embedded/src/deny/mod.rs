@@ -81,9 +81,16 @@ impl Denylists {
         this.update(&this.files()?, |_, _| true).map(|()| this)
     }
 
-    /// Why a list is not up to date.
-    pub(crate) fn failure(&self) -> Option<String> {
-        self.failure.lock().clone()
+    /// Why a list is not up to date, and which lists have only invalid lines.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let lists = Arc::clone(&self.lists.read());
+        let useless = lists.iter().filter(|(_, (_, rules))| rules.count == 0 && rules.skipped > 0).map(|(path, _)| {
+            format!(
+                "the denylist {} denies nothing: no line is valid (see the log, and save it as UTF-8)",
+                path.display()
+            )
+        });
+        self.failure.lock().clone().into_iter().chain(useless).collect()
     }
 
     /// Fails if a block is denied.
@@ -235,6 +242,22 @@ mod tests {
     use super::*;
 
     const CID: &str = "bafkreid7gpqhtjk7g47gdy4mnj3z6zquug5xnoefz33qndkfaqcppe55nm";
+
+    #[test]
+    fn a_list_without_a_valid_line_is_reported() {
+        let rule = format!("/ipfs/{CID}\n");
+        let utf32: Vec<u8> = format!("\u{feff}{rule}").chars().flat_map(|c| u32::from(c).to_le_bytes()).collect();
+        let mixed = format!("nonsense\n{rule}");
+        let texts: [&[u8]; 5] = [&utf32, b"<html>Not Found</html>", mixed.as_bytes(), b"# nothing yet\n", b""];
+
+        let warnings = texts.map(|text| {
+            let folder = tempfile::tempdir().expect("a folder");
+            std::fs::write(folder.path().join("a.deny"), text).expect("written");
+            Denylists::open(Some(folder.path().into())).expect("read").warnings().len()
+        });
+
+        assert_eq!(warnings, [1, 1, 0, 0, 0]);
+    }
 
     #[test]
     fn changes_count_without_a_restart_but_a_half_written_or_unreadable_list_frees_nothing() {

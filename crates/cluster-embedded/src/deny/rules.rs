@@ -45,6 +45,8 @@ pub(super) struct Verdict {
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     pub(super) count: usize,
+    /// The number of invalid lines.
+    pub(super) skipped: usize,
     /// By [`Root::key`].
     by_root: HashMap<Vec<u8>, Vec<PathRule>>,
     /// For paths below any root.
@@ -107,7 +109,10 @@ impl Rules {
             } else if !line.trim().is_empty() && !line.trim_start().starts_with('#') {
                 match rules.add(line.trim(), number) {
                     Ok(()) => rules.count += 1,
-                    Err(reason) => invalid(number, &reason),
+                    Err(reason) => {
+                        rules.skipped += 1;
+                        invalid(number, &reason);
+                    }
                 }
             }
         }
