@@ -7,6 +7,7 @@ use cluster_http::access::{Refused, User};
 use cluster_types::access::TokenInfo;
 use cluster_types::{GoDuration, Timestamp};
 use http::StatusCode;
+use std::time::Duration;
 
 const NAME_BYTES_MAX: usize = 255;
 
@@ -19,11 +20,14 @@ const USER: Parameter<Text> = text("user", "For an admin: the user of the cluste
 /// The parameters of [`create`].
 pub(crate) const PARAMETERS: Group = &[&NAME, &ROLE, &LIFETIME, &USER];
 
-/// `POST /token`: a token that is signed with the user's password, or a random one if only a hash of that is known.
+/// `POST /token`: a token that is signed with the user's password, or a random one if only a hash of that is known. A
+/// signed token has the caller's name and role, so a request for others gets a random one too.
 pub(crate) async fn sign(access: &Access, request: &ApiRequest) -> Result<Answer, Refused> {
     // The text is the reference's.
     let user = caller(request).map_err(|_| Refused::new(StatusCode::UNAUTHORIZED, "unauthorized"))?;
-    match access.guard.sign_token(user, access.token_lifetime) {
+    let names_others = ROLE.given(&request.query).is_some_and(|role| role.parse() != Ok(user.role))
+        || USER.given(&request.query).is_some_and(|name| name != user.name);
+    match access.guard.sign_token(user, lifetime(access, request)?).filter(|_| !names_others) {
         Some(token) => Ok(json(StatusCode::OK, line(&serde_json::json!({ "token": token })))),
         None => create(access, request).await,
     }
@@ -32,7 +36,6 @@ pub(crate) async fn sign(access: &Access, request: &ApiRequest) -> Result<Answer
 pub(crate) async fn create(access: &Access, request: &ApiRequest) -> Result<Answer, Refused> {
     let caller = caller(request)?;
     let now = access.guard.now();
-    let invalid = |text: String| Refused::new(StatusCode::BAD_REQUEST, text);
     // Otherwise a stolen token could outlive its revocation.
     if caller.token_id().is_some() {
         return Err(Refused::new(StatusCode::FORBIDDEN, "a token cannot create another one: log in with the password"));
@@ -46,12 +49,7 @@ pub(crate) async fn create(access: &Access, request: &ApiRequest) -> Result<Answ
         let text = format!("a user with the role {} cannot create a token with the role {role}", user.role);
         return Err(Refused::new(StatusCode::FORBIDDEN, text));
     }
-    let lifetime = LIFETIME
-        .given(&request.query)
-        .map(|text| text.parse().ok().filter(|span: &GoDuration| span.0 >= 0).map(GoDuration::get));
-    let lifetime = lifetime.unwrap_or(Some(access.token_lifetime));
-    let lifetime =
-        lifetime.ok_or_else(|| invalid("invalid lifetime: use a duration such as 720h, or 0s for no limit".into()))?;
+    let lifetime = lifetime(access, request)?;
     let name = NAME.given(&request.query).unwrap_or_default().to_owned();
     if name.len() > NAME_BYTES_MAX {
         return Err(invalid(format!("the name of a token can have at most {NAME_BYTES_MAX} bytes")));
@@ -75,6 +73,16 @@ pub(crate) async fn list(access: &Access, request: &ApiRequest) -> Result<Answer
 
 pub(crate) async fn revoke(access: &Access, request: &ApiRequest, id: &str) -> Result<Answer, Refused> {
     access.guard.revoke_token(caller(request)?, id).await.map(|()| no_content())
+}
+
+fn lifetime(access: &Access, request: &ApiRequest) -> Result<Duration, Refused> {
+    let Some(text) = LIFETIME.given(&request.query) else { return Ok(access.token_lifetime) };
+    let lifetime = text.parse().ok().filter(|span: &GoDuration| span.0 >= 0).map(GoDuration::get);
+    lifetime.ok_or_else(|| invalid("invalid lifetime: use a duration such as 720h, or 0s for no limit".into()))
+}
+
+fn invalid(text: String) -> Refused {
+    Refused::new(StatusCode::BAD_REQUEST, text)
 }
 
 fn caller(request: &ApiRequest) -> Result<&User, Refused> {

@@ -246,12 +246,6 @@ pub(super) const DOWNLOAD: Group = &[
 
 pub(super) const TOKEN: Group = token_routes::PARAMETERS;
 
-/// `POST /token` creates a revocable token for users whose password it cannot sign with.
-pub(super) const FALLBACK_TOKEN: Group = {
-    const ONLY: &str = "Only for users with a hashed password: as in `POST /tokens`";
-    &[&text("name", ONLY), &text("role", ONLY), &text("lifetime", ONLY), &text("user", ONLY)]
-};
-
 #[cfg(test)]
 mod tests {
     use crate::restapi::route::{self, Route};

@@ -1,6 +1,6 @@
 //! The table of routes. It finds the route of a request by the rules of the reference.
 
-use super::parameters::{DOWNLOAD, FALLBACK_TOKEN, SCOPE, TOKEN, backup, feed, peer, pin, search, trash};
+use super::parameters::{DOWNLOAD, SCOPE, TOKEN, backup, feed, peer, pin, search, trash};
 pub(super) use crate::common::table::Found;
 use crate::common::table::{
     self,
@@ -63,7 +63,7 @@ table::routes! {
     Bandwidth: GET [Is("health"), Is("bandwidth")] READ,
     Metrics: GET [Is("monitor"), Is("metrics"), Any] READ,
     MetricNames: GET [Is("monitor"), Is("metrics")] READ,
-    Token: POST [Is("token")] READ_OWN takes [FALLBACK_TOKEN],
+    Token: POST [Is("token")] READ_OWN takes [TOKEN],
     Health: GET [Is("health")] ANYONE,
     Ready: GET [Is("health"), Is("ready")] ANYONE,
     Page: GET [Is("")] ANYONE,

@@ -40,6 +40,8 @@ fn proc_a_role_allows_its_routes_by_password_and_by_token() {
             ["POST /token", "POST /tokens"].map(|request| bearer(ask(&peer.api, request, &basic(user))));
         assert_eq!([basic(user), signed, random].map(|login| statuses(&login)), [expected; 3], "{user}");
     }
+    assert_eq!(statuses(&bearer(ask(&peer.api, "POST /token?role=read", &basic("ada")))), [200, 200, 403, 403]);
+    assert_eq!(statuses(&bearer(ask(&peer.api, "POST /token?lifetime=1ns", &basic("ada"))))[1], 401);
     let limited = bearer(ask(&peer.api, "POST /tokens?role=read", &basic("ada")));
     assert_eq!(statuses(&limited), [200, 200, 403, 403]);
     assert_eq!(["POST /token", "POST /tokens"].map(|request| ask(&peer.api, request, &limited).0), [403; 2]);
