@@ -80,7 +80,7 @@ pub(super) async fn list(api: &RestApi, path: &str, request: &ApiRequest) -> Res
     };
     let mut pages = lines.ready_chunks(PAGE_MAX).map(Result::<Vec<Line>, ConnectorError>::from_iter).fuse();
     let first = match pages.next().await {
-        Some(Err(error @ ConnectorError::Blocked(_))) => return Err(refusal(error)),
+        Some(Err(error)) => return Err(refusal(error)),
         first => first,
     };
     let pages = stream::iter(first).chain(pages).map_err(RpcError::from).boxed();
@@ -171,17 +171,22 @@ fn refusal(error: ConnectorError) -> Answer {
         ConnectorError::MissingLink { .. } => answer::error(StatusCode::NOT_FOUND, error.to_string()),
         ConnectorError::Blocked(text) => answer::error(StatusCode::GONE, text),
         ConnectorError::Invalid(text) | ConnectorError::Forbidden(text) => bad_request(text),
-        ConnectorError::Stalled(_) => answer::refusal(StatusCode::GATEWAY_TIMEOUT, with_advice(&error, &error)),
-        _ => answer::refusal(StatusCode::BAD_GATEWAY, with_advice(&error, &error)),
+        _ => unreadable(&error, &error),
     }
 }
 
 fn tar_refusal(error: &PackError) -> Answer {
     match error {
         _ if error.is_blocked() => answer::error(StatusCode::GONE, error.to_string()),
-        PackError::Unreadable(_, cause) => answer::refusal(StatusCode::BAD_GATEWAY, with_advice(error, cause)),
+        PackError::Unreadable(_, cause) => unreadable(error, cause),
         _ => answer::refusal(StatusCode::BAD_GATEWAY, error.to_string()),
     }
+}
+
+fn unreadable(error: &dyn Display, cause: &ConnectorError) -> Answer {
+    let is_late = matches!(cause, ConnectorError::Stalled(_));
+    let status = if is_late { StatusCode::GATEWAY_TIMEOUT } else { StatusCode::BAD_GATEWAY };
+    answer::refusal(status, with_advice(error, cause))
 }
 
 /// Adds what to do, if the cause is a block that could not be fetched.
