@@ -23,6 +23,9 @@ pub(crate) enum Failure {
 /// The exit code after a timeout. In the reference, it comes from Go's deadline errors.
 const TIMEOUT: u8 = 62;
 
+const LOG_IN: &str = "Log in with --basic-auth USER:PASSWORD or --token, or set CLUSTER_CREDENTIALS or CLUSTER_TOKEN. If the \
+                      API has no TLS, also pass --force-http, or an http:// URL as --host or CLUSTER_HOST.";
+
 impl Failure {
     pub(crate) fn local(doing: &'static str, reason: impl fmt::Display) -> Self {
         Self::Local { doing, reason: reason.to_string() }
@@ -33,7 +36,7 @@ impl Failure {
         match self {
             Self::Request(ClientError::Local(reason) | ClientError::Unsupported(reason)) => {
                 eprintln!("error : {}", one_line(reason));
-                advise(reason);
+                advise(advice_for(reason));
                 1
             }
             Self::Request(error @ ClientError::Answer(_)) => {
@@ -49,7 +52,7 @@ impl Failure {
             }
             Self::Request(error) => {
                 print_api_error(error, encoding);
-                advise(&if error.code() == 401 { "no login".into() } else { error.to_string() });
+                advise(if error.code() == 401 { Some(LOG_IN) } else { advice_for(&error.to_string()) });
                 if matches!(error, ClientError::Api { .. }) { 2 } else { 1 }
             }
             Self::Download(error) => {
@@ -58,12 +61,12 @@ impl Failure {
             }
             Self::Local { doing, reason } => {
                 eprintln!("error {doing}: {}", one_line(reason));
-                advise(reason);
+                advise(advice_for(reason));
                 1
             }
             Self::Timeout => {
                 eprintln!("error waiting for pin status: context deadline exceeded");
-                advise("wait timeout");
+                advise(Some("The peers continue. `ipfs-cluster-ctl explain CID` shows what they wait for."));
                 TIMEOUT
             }
             Self::Shown(code) => *code,
@@ -84,18 +87,19 @@ fn address_without_peer(text: &str) -> Option<&str> {
     matches!(cause, "connection refused" | "no such file or directory").then_some(dialed.split_once(' ')?.1)
 }
 
-/// On a terminal, explains errors whose texts are the reference's.
-fn advise(reason: &str) {
+/// Prints advice on a terminal. Scripts get only the reference's text.
+fn advise(advice: Option<&str>) {
+    if let Some(advice) = advice.filter(|_| std::io::stderr().is_terminal()) {
+        eprintln!("{advice}");
+    }
+}
+
+/// Classifies the errors that arrive only as texts: those of a peer, which can be a Go peer, and of `cluster-client`.
+fn advice_for(reason: &str) -> Option<&'static str> {
     let known = [
         ("Recursive option", "Use -r to add a directory."),
         ("replication_factor_min", "Pass both --rmin and --rmax, or --replication for an exact number of copies."),
-        ("wait timeout", "The peers continue. `ipfs-cluster-ctl explain CID` shows what they wait for."),
         ("HTTP request to an HTTPS server", "Pass --https, or use an https:// URL."),
-        (
-            "no login",
-            "Log in with --basic-auth USER:PASSWORD or --token, or set CLUSTER_CREDENTIALS or CLUSTER_TOKEN. If the API \
-             has no TLS, also pass --force-http, or an http:// URL as --host or CLUSTER_HOST.",
-        ),
         ("must begin with /", "--host and CLUSTER_HOST take a URL such as http://127.0.0.1:9094, or a multiaddr."),
         (
             "invalid peer certificate",
@@ -107,9 +111,7 @@ fn advise(reason: &str) {
             "A CID usually begins with Qm or baf. Check that it is complete, or find it with `pin ls --name NAME`.",
         ),
     ];
-    if let Some((_, advice)) = known.iter().find(|(part, _)| reason.contains(part) && std::io::stderr().is_terminal()) {
-        eprintln!("{advice}");
-    }
+    known.into_iter().find(|(part, _)| reason.contains(part)).map(|(_, advice)| advice)
 }
 
 fn print_api_error(error: &ClientError, encoding: Encoding) {
