@@ -36,7 +36,8 @@ pub trait PinTracker: Component {
     /// When the CID is not pinned, and there is nothing left to unpin either.
     async fn recover(&self, cid: &Cid) -> Result<PinInfo, TrackerError>;
 
-    /// Retries all failed pins, and those that the daemon has lost. Returns them in the listing order.
+    /// Retries all failed pins, and those that the daemon has lost. Returns them in the listing order. If the daemon
+    /// does not list its pins, the stream ends with that error.
     fn recover_all(self: Arc<Self>) -> PageStream<PinInfo, TrackerError>;
 
     /// How many pins wait for their turn. Those that are being pinned are not counted, and neither are those that have

@@ -159,12 +159,10 @@ impl Worker for Recovery {
     async fn step(&mut self) -> Result<Step, ClusterError> {
         let mut pages = self.0.parts.rpc.stream::<TrackerRpc::RecoverAll>(Target::Local, ());
         while pages.try_next().await?.is_some() {}
-        // Pins are also queued again while the daemon is down, but that recovers nothing.
-        self.0.parts.connector.id().await?;
         Ok(Step::Done)
     }
 
     fn log(&self, error: &ClusterError) {
-        tracing::warn!(%error, "cannot retry failed pins");
+        tracing::warn!(%error, "cannot recover all pins");
     }
 }

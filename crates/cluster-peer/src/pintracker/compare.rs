@@ -25,9 +25,13 @@ const LARGE_LIST: usize = 1_000_000;
 const INLINED: u64 = 0;
 
 impl TrackerShell {
-    /// Finds pins that have no row or a wrong one, and rows that have no pin, and corrects them. Returns whether it
-    /// could compare all of them.
+    /// As [`try_compare_with_pinset`](Self::try_compare_with_pinset). Returns whether it could compare all pins.
     pub(super) async fn compare_with_pinset(self: &Arc<Self>) -> bool {
+        self.try_compare_with_pinset().await.inspect_err(|error| log_uncompared(error)).is_ok()
+    }
+
+    /// Finds pins that have no row or a wrong one, and rows that have no pin, and corrects them.
+    pub(super) async fn try_compare_with_pinset(self: &Arc<Self>) -> Result<(), TrackerError> {
         let mut ranks = self.share.as_ref().map(OwnShare::uncounted);
         let compared = self.for_each_page(|pairs| {
             let mut failed = Vec::new();
@@ -54,17 +58,13 @@ impl TrackerShell {
             }))?;
             unread
         });
-        let compared = compared
-            .await
-            .inspect_err(|error| tracing::error!(%error, "cannot compare the pinset with the status index"));
-        if let (Some(share), Some(ranks), Ok(())) = (&self.share, ranks, &compared) {
+        compared.await?;
+        if let Some((share, ranks)) = self.share.as_ref().zip(ranks) {
             share.recount(ranks);
         }
-        if compared.is_ok() {
-            self.note_failed_complete(true);
-        }
-        self.compared.fetch_or(compared.is_ok(), Ordering::Release);
-        compared.is_ok()
+        self.note_failed_complete(true);
+        self.compared.store(true, Ordering::Release);
+        Ok(())
     }
 
     fn aim_of(&self, pin: Option<&Pin>) -> Aim {
@@ -97,16 +97,15 @@ impl TrackerShell {
     }
 
     /// Retries failed pins, and CIDs that the daemon turns out to have lost: for this, the daemon lists all its pins.
-    /// Returns the status of all CIDs that are retried.
+    /// Returns the status of all CIDs that are retried. Without the daemon's list, the failed pins are still retried,
+    /// and the stream ends with the error.
     // As go: pintracker/stateless/stateless.go, RecoverAll.
     pub(super) fn recover_everything(self: Arc<Self>) -> PageStream<PinInfo, TrackerError> {
         let pages = async move {
             let held = self.held_by_daemon().await;
-            if let Err(error) = &held {
-                tracing::warn!(%error, "cannot check the IPFS daemon for lost pins; retrying only failed pins");
-            }
+            let unchecked = held.as_ref().err().map(|error| Err(TrackerError::Daemon(error.clone())));
             let held = held.ok();
-            self.pages(move |this, both| this.recover_page(both, held.as_ref()))
+            self.pages(move |this, both| this.recover_page(both, held.as_ref())).chain(futures::stream::iter(unchecked))
         };
         futures::stream::once(pages).flatten().boxed()
     }
@@ -164,6 +163,10 @@ impl TrackerShell {
         }
         true
     }
+}
+
+pub(super) fn log_uncompared(error: &dyn std::fmt::Display) {
+    tracing::error!(%error, "cannot compare the pinset with the status index");
 }
 
 /// What the daemon has pinned. Of each CID only a hash of eight bytes is kept, so that a million pins take little

@@ -9,6 +9,7 @@
 
 mod answering;
 mod compare;
+mod comparison_worker;
 pub mod config;
 mod confirming;
 mod damage;

@@ -51,9 +51,6 @@ use tokio_util::sync::CancellationToken;
 /// How often the machine is asked whether work is due, besides at every change.
 const TICK: Duration = Duration::from_secs(1);
 
-/// How often the pinset is compared with the index.
-const COMPARE_INTERVAL: Duration = Duration::from_secs(12 * 60);
-
 /// After missed changes, the pinset is compared with the index as soon as no new changes come, or after this time.
 /// Changes are often missed while many pins come in at once, and each comparison reads the whole pinset.
 pub(super) const MISSED_MAX: Duration = Duration::from_secs(5);
@@ -128,7 +125,7 @@ pub(super) struct TrackerShell {
     driven: parking_lot::Mutex<Driven>,
     /// The two tasks that lock `driven` most of the time wait for this first, which needs no thread.
     pub(super) turn: tokio::sync::Mutex<()>,
-    memory: Memory,
+    pub(super) memory: Memory,
     pub(super) confirmations: Confirmations,
     /// Decides which pins this peer takes if its disk space is limited. `None` means all of them.
     pub(super) share: Option<OwnShare>,
@@ -477,7 +474,7 @@ impl TrackerShell {
 
     /// Whether there are pins but no rows at all. This happens after the pinset was imported, or if another
     /// implementation ran here until now. In the second case the daemon already has all the CIDs.
-    fn starts_over(&self) -> bool {
+    pub(super) fn starts_over(&self) -> bool {
         self.has_no_rows() && self.state.page(None, 1).is_ok_and(|pins| !pins.is_empty())
     }
 
@@ -488,30 +485,6 @@ impl TrackerShell {
     async fn compare_until_done(self: &Arc<Self>) {
         while !self.compare_with_pinset().await {
             sleep(&*self.parts.clock, MISSED_MAX).await;
-        }
-    }
-
-    async fn keep_comparing(self: Arc<Self>) {
-        let lacks_rows = self.memory == Memory::Lost || self.starts_over();
-        if let Err(error) = blocking(|| self.resume_repairs()) {
-            tracing::error!(%error, "cannot read which copies are damaged: the next check finds them again");
-        }
-        // It adds rows, so it begins only now that it is known whether the index was empty.
-        self.tasks()
-            .iter()
-            .for_each(|tasks| tasks.spawn_until_stopped("tracker-damage", Arc::clone(&self).follow_damage()));
-        let mut is_compared = lacks_rows && self.take_over_what_is_held().await;
-        loop {
-            self.compare_until_done().await;
-            // Once this has worked, the daemon lists all its pins only when somebody calls `recover_all`, as the main
-            // component does regularly. After a start the daemon may not answer yet.
-            is_compared = is_compared || self.compare_with_daemon().await;
-            if self.driven().rows.is_queue_empty() != Ok(true) {
-                self.driven().machine.rescan();
-            }
-            // Now every pin has its row, and all changes that came in during the comparison were handled.
-            self.driven().machine.set_lacks_rows(false);
-            sleep(&*self.parts.clock, COMPARE_INTERVAL).await;
         }
     }
 
@@ -539,7 +512,7 @@ impl TrackerShell {
         for _ in 0..CHECKS_AT_ONCE {
             tasks.spawn_until_stopped("tracker-check", Arc::clone(&self).keep_checking());
         }
-        tasks.spawn_until_stopped("tracker-compare", self.keep_comparing());
+        self.start_comparisons(tasks);
     }
 
     fn shutdown(&self) {

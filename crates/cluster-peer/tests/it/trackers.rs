@@ -6,7 +6,7 @@ mod searches;
 
 use bytes::Bytes;
 use cluster_component::component::{Component, Consensus, IpfsConnector, PinTracker, PinsetChange, State};
-use cluster_component::errors::ConnectorError;
+use cluster_component::errors::{ConnectorError, TrackerError};
 use cluster_component::ports::{Clock, Entropy};
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
@@ -306,6 +306,24 @@ async fn recovering_finds_pins_that_the_daemon_lost() {
     let again: Vec<Cid> = pages.into_iter().flat_map(|page| page.expect("a page")).map(|info| info.cid).collect();
     assert_eq!(again, [cid(2)]);
     eventually("it is held again", all_held).await;
+    tasks.stop().await;
+}
+
+#[tokio::test]
+async fn recovering_without_the_list_of_the_daemon_retries_failed_pins_and_then_fails() {
+    let world = World::new();
+    world.daemon.world().unpinnable.insert(cid(1), "no".into());
+    world.consensus.log_pin(pin(1, "p")).await.expect("pinned");
+    let (tracker, tasks) = world.start(on_disk).await;
+    eventually("it has failed", || status(&tracker, 1).now_or_never() == Some(TrackerStatus::PIN_ERROR)).await;
+    world.daemon.set_down(true);
+
+    let mut pages: Vec<_> = Arc::clone(&tracker).recover_all().collect().await;
+
+    let last = pages.pop();
+    assert!(matches!(last, Some(Err(TrackerError::Daemon(_)))), "{last:?}");
+    let again: Vec<Cid> = pages.into_iter().flat_map(|page| page.expect("a page")).map(|info| info.cid).collect();
+    assert_eq!(again, [cid(1)]);
     tasks.stop().await;
 }
 
