@@ -2,8 +2,10 @@
 
 use super::MainCluster;
 use cluster_component::component::{Leadership, PinsetChange};
+use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::tasks::blocking;
+use cluster_component::worker::{Step, WorkerRecord};
 use cluster_core::allocate::closest::is_closest;
 use cluster_core::pinset::expiry::Expiries;
 use cluster_core::pinset::requests::next_expiry;
@@ -75,16 +77,13 @@ impl MainCluster {
 
     /// Waits for the next pin that expires, and removes it. New expiry times come from the changes of the pinset; at
     /// regular intervals the whole pinset is read as well.
-    pub(super) async fn keep_expiring(self: Arc<Self>) {
-        if self.config.follower_mode {
-            return;
-        }
+    pub(super) async fn keep_expiring(self: Arc<Self>, record: WorkerRecord) {
         let changes = self.parts.consensus.changes();
         let (mut changes, mut expiries) = (changes.ready_chunks(CHANGES_AT_ONCE), Expiries::default());
         let (interval, now) = (self.config.state_sync_interval.get(), || self.parts.clock.now().mono);
         let pings_heard = self.config.monitor_ping_interval.get() * PINGS_HEARD;
         let (mut knows_others, mut wall_at_0, mut is_set) = (now() + pings_heard, self.wall_at_0(), false);
-        self.read_expiries(&mut expiries).await;
+        let mut read = self.read_expiries(&mut expiries).await;
         let mut read_next = now() + interval;
         let (mut changed, mut examine_at) = (Vec::new(), Duration::MAX);
         loop {
@@ -102,11 +101,24 @@ impl MainCluster {
                 (knows_others, is_set) = (now() + pings_heard, true);
             }
             // A wrong clock would end many pins at once.
-            let left = is_set && now() < knows_others || self.expire(&mut expiries, now() >= knows_others).await;
+            let expired = match is_set && now() < knows_others {
+                true => Ok(Step::Skipped),
+                false => self.expire(&mut expiries, now() >= knows_others).await,
+            };
             if expiries.is_blind() || now() >= read_next {
-                self.read_expiries(&mut expiries).await;
+                read = self.read_expiries(&mut expiries).await;
                 read_next = now() + interval;
             }
+            match (&expired, &read) {
+                (Err(error), _) => {
+                    tracing::warn!(%error, "cannot remove an expired pin; retrying");
+                    record.failed(error);
+                }
+                (_, Err(error)) => record.failed(error),
+                (Ok(Step::Done), Ok(())) => record.succeeded(),
+                (Ok(Step::Skipped), Ok(())) => {}
+            }
+            let left = !matches!(expired, Ok(Step::Done));
             let wait = self.until_next(&expiries, left).min(read_next.min(examine_at).saturating_sub(now()));
             // If both are ready, changes are handled first, since they can change what is due.
             let new = tokio::select! {
@@ -159,55 +171,52 @@ impl MainCluster {
         next.max(Duration::from_millis(1))
     }
 
-    async fn read_expiries(&self, expiries: &mut Expiries) {
+    async fn read_expiries(&self, expiries: &mut Expiries) -> Result<(), ClusterError> {
         expiries.clear();
         let mut pages = self.list_entries();
         while let Some(page) = pages.next().await {
-            match page {
-                Ok(entries) => entries.iter().for_each(|entry| self.note_entry(expiries, entry)),
-                Err(error) => tracing::warn!(%error, "cannot list the expiring pins"),
-            }
+            let entries = page.inspect_err(|error| tracing::warn!(%error, "cannot list the expiring pins"))?;
+            entries.iter().for_each(|entry| self.note_entry(expiries, entry));
             tokio::task::yield_now().await;
         }
+        Ok(())
     }
 
-    /// Removes the expired pins that are this peer's to remove. Returns whether any are left, for another peer or for a
-    /// later attempt.
-    async fn expire(&self, expiries: &mut Expiries, knows_others: bool) -> bool {
+    /// Removes the expired pins that are this peer's to remove. The step is skipped if any are left, for another peer or
+    /// for later.
+    async fn expire(&self, expiries: &mut Expiries, knows_others: bool) -> Result<Step, ClusterError> {
         let now = self.parts.clock.now().wall;
         let due = expiries.due(now);
         if due.is_empty() {
-            return false;
+            return Ok(Step::Done);
         }
         if self.parts.consensus.is_catching_up() {
-            return true; // They may have been renewed.
+            return Ok(Step::Skipped); // They may have been renewed.
         }
         let mut actors = self.parts.consensus.peers().await.unwrap_or_default();
         actors.retain(|peer| self.parts.consensus.trusts(peer));
         let ahead = knows_others.then(|| self.clock_ahead(&actors));
-        let (mut left, mut mine) = (false, Vec::new());
+        let mut outcome = Ok(Step::Done);
+        let mut mine = Vec::new();
         for cid in due {
             match self.is_mine_to_expire(&cid, &actors, now, ahead) {
                 Some(true) => mine.push(cid),
-                Some(false) => left = true,
+                Some(false) => outcome = Ok(Step::Skipped),
                 None => self.examine(expiries, &[cid]),
             }
         }
-        if mine.is_empty() {
-            return left;
-        }
         for group in mine.chunks(EXPIRED_AT_ONCE) {
             // Any of them may have been pinned again a moment ago, and that change must be visible first.
-            if let Err(error) = self.parts.consensus.wait_for_sync().await {
-                tracing::warn!(%error, "postponing the removal of expired pins");
-                return true;
-            }
+            self.parts.consensus.wait_for_sync().await?;
             let removed = join_all(group.iter().map(|cid| self.expire_one(cid, now))).await;
-            for (cid, is_done) in group.iter().zip(removed) {
-                if is_done { expiries.forget(cid) } else { left = true }
+            for (cid, removed) in group.iter().zip(removed) {
+                match removed {
+                    Ok(()) | Err(ClusterError::NotPinned) => expiries.forget(cid),
+                    Err(error) => outcome = Err(error),
+                }
             }
         }
-        left
+        outcome
     }
 
     /// By how much this peer's clock is ahead of the clocks of most peers that are present.
@@ -250,20 +259,11 @@ impl MainCluster {
         (!at.is_zero() && at < now).then(|| now.saturating_since(at))
     }
 
-    /// Removes the request that has expired first: the clocks of other peers may not confirm the next one yet. Returns
-    /// whether it is done; false means that it must be retried.
-    async fn expire_one(&self, cid: &Cid, now: Timestamp) -> bool {
-        let Some(late) = self.overdue(cid, now) else { return true };
+    /// Removes the request that has expired first: the clocks of other peers may not confirm the next one yet.
+    async fn expire_one(&self, cid: &Cid, now: Timestamp) -> Result<(), ClusterError> {
+        let Some(late) = self.overdue(cid, now) else { return Ok(()) };
         tracing::info!(%cid, "a pin has expired");
-        match self
-            .log_withdrawal(*cid, |_, pin| pin.is_expired(now) && now.saturating_since(pin.options.expire_at) >= late)
+        self.log_withdrawal(*cid, |_, pin| pin.is_expired(now) && now.saturating_since(pin.options.expire_at) >= late)
             .await
-        {
-            Ok(()) => true,
-            Err(error) => {
-                tracing::warn!(%cid, %error, "an expired pin could not be removed");
-                false
-            }
-        }
     }
 }

@@ -26,7 +26,10 @@ impl Component for MainCluster {
         for informer in &self.parts.informers {
             tasks.spawn_until_stopped("cluster-inform", Arc::clone(&self).keep_informing(Arc::clone(informer), beat));
         }
-        tasks.spawn_until_stopped("cluster-expire", Arc::clone(&self).keep_expiring());
+        if !self.config.follower_mode {
+            let record = tasks.workers().add("cluster-expire", &self.parts.clock);
+            tasks.spawn_until_stopped("cluster-expire", Arc::clone(&self).keep_expiring(record));
+        }
         self.followed.start(tasks);
         self.start_recovery(tasks);
         self.planner.start_repairs(tasks);

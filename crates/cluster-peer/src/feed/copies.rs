@@ -10,6 +10,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster, Target};
 use cluster_component::tasks::blocking;
+use cluster_component::worker::WorkerRecord;
 use cluster_core::feed::copies::Watch;
 use cluster_core::feed::keys::{CHECKED, WATCHED, number_in};
 use cluster_core::pinset::leaving::Report;
@@ -90,13 +91,14 @@ struct Checks {
 }
 
 impl Feed {
-    pub(super) async fn keep_reporting_copies(self: Arc<Self>) {
+    pub(super) async fn keep_reporting_copies(self: Arc<Self>, record: WorkerRecord) {
         let (mut demand, sweep_at) = (self.demand.subscribe(), self.all_heard_at());
         while demand.wait_for(|demand| !demand.readers.is_empty()).await.is_ok() {
             let (watched, queue, wanted, swept_with) = Default::default();
             let checks = Checks { feed: Arc::clone(&self), watched, queue, wanted, swept_with, sweep_at };
-            if let Err(error) = checks.run(&mut demand).await {
+            if let Err(error) = checks.run(&mut demand, &record).await {
                 tracing::warn!(%error, "cannot check the copies of pins for the change feed, retrying");
+                record.failed(&error);
                 sleep(&*self.clock, RETRIED_AFTER).await;
             }
         }
@@ -104,7 +106,7 @@ impl Feed {
 }
 
 impl Checks {
-    async fn run(mut self, demand: &mut watch::Receiver<Demand>) -> Result<(), ClusterError> {
+    async fn run(mut self, demand: &mut watch::Receiver<Demand>, record: &WorkerRecord) -> Result<(), ClusterError> {
         let (clock, mut log) = (Arc::clone(&self.feed.clock), self.feed.log.subscribe());
         loop {
             let (wanted, since): (BTreeSet<_>, _) = {
@@ -122,6 +124,7 @@ impl Checks {
                 wake_at = if is_behind { self.now() } else { self.sweep_at };
             }
             self.check_due().await?;
+            record.succeeded();
             let wake_at = self.queue.first().map_or(wake_at, |(due, _)| wake_at.min(*due));
             sleep(&*clock, PAUSE.0 / 4).await;
             // Any order will do: each starts a whole round.

@@ -111,7 +111,8 @@ impl Feed {
             let events = PinEvents { feed: Arc::clone(self), store, next: NextMove::After(Duration::ZERO) };
             tasks.spawn_worker("feed-pins", &self.clock, retries, Box::new(events));
             tasks.spawn_worker("feed-members", &self.clock, retries, Box::new(members::MemberEvents::new(self)));
-            tasks.spawn_until_stopped("feed-copies", Arc::clone(self).keep_reporting_copies());
+            let record = tasks.workers().add("feed-copies", &self.clock);
+            tasks.spawn_until_stopped("feed-copies", Arc::clone(self).keep_reporting_copies(record));
         }
     }
 
