@@ -1,5 +1,6 @@
 //! A fake IPFS daemon behind its connector. Its pins and blocks are in memory, and tests can make it fail.
 
+use crate::scheduler::INJECTED_PANIC;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::component::{
@@ -48,6 +49,8 @@ pub struct World {
     pub stuck: BTreeMap<Cid, ConnectorError>,
     /// Every call fails, as if the daemon did not run.
     pub down: bool,
+    /// The next call that begins with this, such as `pin `, panics with [`INJECTED_PANIC`].
+    pub panics_at: Option<&'static str>,
     /// How many blocks it can store. Further ones fail, as if the disk were full. `None`: no limit.
     pub room_for_blocks: Option<usize>,
     /// The calls that it got, in order, such as `pin <cid>`.
@@ -111,6 +114,7 @@ impl Default for FakeConnector {
             unpinnable: BTreeMap::new(),
             stuck: BTreeMap::new(),
             down: false,
+            panics_at: None,
             room_for_blocks: None,
             calls: Vec::new(),
         };
@@ -284,6 +288,10 @@ impl FakeConnector {
         let mut world = self.world();
         if world.down {
             return Err(ConnectorError::Unavailable(format!("{call}: connection refused")));
+        }
+        if world.panics_at.take_if(|start| call.starts_with(*start)).is_some() {
+            // Unlike `panic!`, this prints nothing.
+            std::panic::resume_unwind(Box::new(INJECTED_PANIC));
         }
         world.calls.push(call);
         Ok(world)

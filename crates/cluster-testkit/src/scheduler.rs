@@ -5,12 +5,13 @@ use crate::chance::Chance;
 use crate::clock::begin;
 use async_trait::async_trait;
 use cluster_component::ports::Clock;
-use cluster_component::tasks::Spawn;
+use cluster_component::tasks::{Spawn, panic_message};
 use cluster_types::Time;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
@@ -18,6 +19,10 @@ use std::time::Duration;
 
 /// If tasks make this many steps while no time passes, they count as being in an endless loop.
 const STEPS_AT_ONCE_MAX: u64 = 1_000_000;
+
+/// The message of a panic that a simulation injects. It ends only its task, as in a runtime; any other panic fails the
+/// test.
+pub const INJECTED_PANIC: &str = "an injected panic";
 
 /// The tasks of one peer, from a start to the next crash.
 pub type Group = u64;
@@ -269,7 +274,11 @@ impl Scheduler {
             future
         };
         let Some((mut future, waker)) = future else { return };
-        let done = future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
+        let done = match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(&mut Context::from_waker(&waker)))) {
+            Ok(poll) => poll.is_ready(),
+            Err(payload) if panic_message(&*payload) == INJECTED_PANIC => true,
+            Err(payload) => resume_unwind(payload),
+        };
         let mut state = self.state();
         match state.tasks.get_mut(&id) {
             Some(task) if !done => task.future = Some((future, waker)),

@@ -1,6 +1,6 @@
 //! Runs whole clusters in simulated worlds. Messages are late, lost, duplicated and out of order; peers are
-//! disconnected, crash and lose what was not synced, have wrong clocks, and disks that are slow, full or fail.
-//! Each seed runs with crdt and with raft. After each step, the invariants that must
+//! disconnected, crash and lose what was not synced, have wrong clocks, and disks that are slow, full or fail, and
+//! tasks that panic. Each seed runs with crdt and with raft. After each step, the invariants that must
 //! always hold are checked; after the faults have ended, also those that must hold in a healthy cluster.
 //!
 //! If a world fails, it prints its seed and its history. `cargo xtask sim 1 <seed>` runs it again.
@@ -19,6 +19,7 @@ mod raft;
 mod requests;
 mod scenarios;
 mod waits;
+mod workers;
 mod world;
 
 use world::{Planted, World};
@@ -89,7 +90,7 @@ fn sim_one_seed_has_one_history() {
 #[test]
 fn sim_planted_faults_of_clusters_are_noticed() {
     for kind in [Kind::Crdt, Kind::Raft] {
-        for planted in [Planted::LyingDisk, Planted::Apart] {
+        for planted in [Planted::LyingDisk, Planted::Apart, Planted::WetRun] {
             let noticed = (0..100).any(|seed| World::new(seed, kind, planted).live().is_err());
             assert!(noticed, "{planted:?} was not noticed with {kind:?}");
         }

@@ -31,6 +31,7 @@ use cluster_testkit::scheduler::{Group, SimClock};
 use cluster_testkit::{Chance, FakeConnector, Net, Scheduler};
 use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, Table};
 use cluster_types::{Cid, GoDuration, IpfsId, PeerId};
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -220,7 +221,13 @@ impl Peer {
 
     /// Why the process of this peer would end with an error.
     pub(super) fn failure(&self) -> Option<String> {
-        self.running.as_ref()?.cluster.failure().borrow().clone()
+        let running = self.running.as_ref()?;
+        running.tasks.panicked().now_or_never().or_else(|| running.cluster.failure().borrow().clone())
+    }
+
+    /// How many steps of a worker have failed since its last success.
+    pub(super) fn failures_of(&self, worker: &str) -> u64 {
+        self.running.as_ref().expect("it runs").tasks.workers().statuses()[worker].failures
     }
 
     /// For calls to other peers; `None` if the peer is not running.
@@ -229,6 +236,7 @@ impl Peer {
     }
 
     pub(super) fn start(&mut self, ground: &Ground<'_>) {
+        self.daemon.world().panics_at = None;
         let group = ground.scheduler.new_group();
         let tasks = TaskScope::new(super::log::named(ground.scheduler.spawner(group), self.id, ground.scheduler));
         let port = ground.net.join(self.id);
@@ -456,6 +464,7 @@ impl Peer {
     /// Stops the peer in the regular way.
     pub(super) fn stop(&mut self, ground: &Ground<'_>) {
         let Some(running) = self.running.take() else { return };
+        self.daemon.world().panics_at = None;
         let Running { group, tasks, rpc, components, .. } = running;
         let stopped = async move {
             for component in components.iter().rev() {

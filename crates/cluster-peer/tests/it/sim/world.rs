@@ -3,14 +3,18 @@
 use super::ledger::Ledger;
 use super::peer::{Directory, Ground, Peer, Setup, name_of, random_disk_fault, setup};
 use super::{Kind, raft};
-use cluster_component::component::Pins as _;
+use cluster_component::component::{Copies as _, Pins as _};
 use cluster_component::rpc::{Cluster as ClusterRpc, Target};
 use cluster_testkit::disk::DiskFault;
 use cluster_testkit::invariant::{Expected, WorldView};
 use cluster_testkit::net::Faults;
-use cluster_testkit::scheduler::Mark;
+use cluster_testkit::scheduler::{INJECTED_PANIC, Mark};
 use cluster_testkit::{Chance, Net, Scheduler};
+use cluster_types::rebalance::RebalanceOrder;
+use cluster_types::trash::TrashQuery;
 use cluster_types::{Cid, PeerId, Pin, PinOptions};
+use futures::TryStreamExt;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a cluster can take to become healthy. Trackers compare every twelve minutes, and failed pins wait up to
@@ -28,6 +32,8 @@ pub(super) enum Planted {
     LyingDisk,
     /// The network stays divided.
     Apart,
+    /// A dry run that restores pins.
+    WetRun,
 }
 
 pub(super) struct World {
@@ -99,15 +105,16 @@ impl World {
         self.change(number, |peer, ground| peer.set_disk(fault, ground));
     }
 
-    /// Lets time pass, and restarts peers that found no leader at their start, as a service manager does. No fault can
-    /// end a peer in another way.
+    /// Lets time pass, and restarts peers that found no leader at their start or got a panic, as a service manager
+    /// does. No fault can end a peer in another way.
     fn run_for(&mut self, span: Duration) -> Result<(), String> {
         self.scheduler.run_for(span);
         for number in 0..self.peers.len() {
             let Some(reason) = self.peers[number].failure() else { continue };
-            if !reason.starts_with(raft::NO_LEADER) {
+            if !reason.starts_with(raft::NO_LEADER) && !reason.ends_with(INJECTED_PANIC) {
                 return Err(self.with_history(&format!("peer {number} ended: {reason}")));
             }
+            self.scheduler.note(|| format!("peer {number} ends: {reason}"));
             self.stop(number);
             self.start(number);
         }
@@ -174,7 +181,7 @@ impl World {
     /// One random thing happens.
     fn befall(&mut self) {
         let number = self.chance.place(self.peers.len());
-        match self.chance.below(108) {
+        match self.chance.below(120) {
             0..58 if self.stranger == Some(number) => self.intrude(number),
             0..40 => self.pin(number),
             40..58 => self.unpin(number),
@@ -197,6 +204,12 @@ impl World {
                 self.set_disk(number, fault);
                 self.scheduler.note(|| format!("the disk of {number}: {fault:?}"));
             }
+            108..112 => {
+                let call = ["id", "repo_stat", "pin ", "unpin ", "pin_ls"][self.chance.place(5)];
+                self.peers[number].daemon.world().panics_at = Some(call);
+                self.scheduler.note(|| format!("the next call `{call}` of {number} panics"));
+            }
+            112.. => self.dry_runs(number),
             _ => {
                 let ahead = self.chance.below(2_000) as i64 - 1_000;
                 self.peers[number].clock.set_ahead(ahead);
@@ -245,6 +258,20 @@ impl World {
             let done = cluster.unpin(&cid).await;
             scheduler.note(|| format!("unpinning {cid} ends: {:?}", done.as_ref().map(|_| ())));
             ledger.answer(&cid, done.ok().map(|_| Expected::Gone));
+        };
+        self.scheduler.spawner(0).spawn("order", Box::pin(order));
+    }
+
+    /// Tries a restore of the whole trash, and a rebalance. The ledger expects no change.
+    fn dry_runs(&self, number: usize) {
+        let Some(cluster) = self.peers[number].cluster() else { return };
+        self.scheduler.note(|| format!("peer {number} makes dry runs"));
+        let is_dry_run = self.planted != Planted::WetRun;
+        let order = async move {
+            for removed in cluster.trash(TrashQuery::default()).try_concat().await.unwrap_or_default() {
+                drop(cluster.restore(removed, is_dry_run).await);
+            }
+            drop(Arc::clone(&cluster).rebalance(RebalanceOrder::DryRun).await);
         };
         self.scheduler.spawner(0).spawn("order", Box::pin(order));
     }

@@ -1,0 +1,61 @@
+//! Background work that panics or fails.
+
+use super::cluster::{Cluster, cid};
+use super::peer::setup;
+use cluster_component::component::Pins as _;
+use cluster_testkit::disk::DiskFault;
+use cluster_testkit::scheduler::INJECTED_PANIC;
+use cluster_types::Pin;
+
+#[test]
+fn a_panic_in_a_long_lived_task_ends_its_peer() {
+    let cluster = Cluster::of(2, &setup(-1, -1));
+
+    cluster.peers[0].daemon.world().panics_at = Some("repo_stat");
+    cluster.run(60);
+
+    let failure = format!("the task cluster-inform has panicked: {INJECTED_PANIC}");
+    assert_eq!([0, 1].map(|number| cluster.peers[number].failure()), [Some(failure), None]);
+}
+
+#[test]
+fn a_panic_while_pinning_fails_only_that_attempt() {
+    let cluster = Cluster::of(1, &setup(-1, -1));
+    let peer = &cluster.peers[0];
+    peer.daemon.world().panics_at = Some("pin ");
+
+    cluster.pin(0, 1);
+    cluster.run(300);
+
+    assert_eq!(peer.daemon.world().panics_at, None);
+    assert_eq!(peer.failure(), None);
+    assert!(peer.daemon.holds(&cid(1)).is_some());
+}
+
+#[test]
+fn recovery_counts_as_failed_while_the_daemon_is_down() {
+    let cluster = Cluster::of(1, &setup(-1, -1));
+
+    let has_failed = [false, true, false].map(|is_down| {
+        cluster.peers[0].daemon.set_down(is_down);
+        cluster.run(300);
+        cluster.peers[0].failures_of("cluster-recover") > 0
+    });
+
+    assert_eq!(has_failed, [false, true, false]);
+}
+
+#[test]
+fn expiry_counts_as_failed_while_it_cannot_remove_a_pin() {
+    let mut cluster = Cluster::of(1, &setup(-1, -1));
+    let pin = Pin::new(cid(1), cluster.expiring_in(10));
+    cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+
+    let states = [Some(DiskFault::Full), None].map(|fault| {
+        cluster.change(0, |peer, ground| peer.set_disk(fault, ground));
+        cluster.run(300);
+        (cluster.peers[0].failures_of("cluster-expire") > 0, cluster.stored(0, 1).is_some())
+    });
+
+    assert_eq!(states, [(true, true), (false, false)]);
+}
