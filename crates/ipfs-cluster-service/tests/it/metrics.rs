@@ -45,6 +45,23 @@ pub(crate) fn get(port: u16, path: &str) -> String {
     ask(port, "GET", path)
 }
 
+/// Whether a worker has ever succeeded, and whether it has failed since then.
+pub(crate) fn worker(port: u16, name: &str) -> (bool, bool) {
+    let page = get(port, "/metrics");
+    let is_set = |metric: &str| {
+        let start = format!("ipfscluster_worker_{metric}{{worker=\"{name}\"}} ");
+        page.lines().find_map(|line| line.strip_prefix(&start)).expect("a metric of the worker") != "0"
+    };
+    (is_set("last_success_timestamp_seconds"), is_set("failures"))
+}
+
+pub(crate) fn until_worker(port: u16, name: &str, expected: (bool, bool)) {
+    let begun = Instant::now();
+    while worker(port, name) != expected {
+        look_again(begun, format_args!("{name} is not {expected:?}"));
+    }
+}
+
 fn ask(port: u16, method: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
     stream

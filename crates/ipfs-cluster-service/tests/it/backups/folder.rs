@@ -2,6 +2,8 @@
 
 use super::{Cluster, Files, cid_of, in_folder, values};
 use crate::crdt_cluster::until;
+use crate::metrics::until_worker;
+use crate::peer::free_port;
 use crate::tree;
 use std::fs;
 use std::path::Path;
@@ -92,22 +94,31 @@ fn proc_a_damaged_block_is_not_restored_and_a_second_restore_completes_its_pin()
 #[test]
 fn proc_health_reports_scheduled_backups_that_fail_or_lack_content() {
     let home = tempfile::tempdir().expect("a folder");
-    let (folder, schedule) =
-        (home.path().join("disk"), [("CLUSTER_BACKUP_INTERVAL", "1s"), ("CLUSTER_BACKUP_KEEP", "2")]);
+    let folder = home.path().join("disk");
+    let port = free_port();
+    let schedule = [
+        ("CLUSTER_BACKUP_INTERVAL", "1s"),
+        ("CLUSTER_BACKUP_KEEP", "2"),
+        ("CLUSTER_METRICS_ENABLESTATS", "true"),
+        ("CLUSTER_METRICS_PROMETHEUSENDPOINT", &format!("/ip4/127.0.0.1/tcp/{port}")),
+    ];
     let variables = [in_folder(&folder), schedule.map(|(name, value)| (name, value.into())).into()].concat();
     let cluster = Cluster::start("crdt", 1, &variables);
     let (peer, files) = (&cluster.peers[0], cluster.add(1, 1_000, "--name=file"));
     until(peer, &["health"], |health| {
         health.starts_with("degraded") && health.contains("no such folder") && health.contains("backup is late")
     });
+    until_worker(port, "backup-schedule", (false, true));
 
     fs::create_dir(&folder).expect("created");
     let first = until(peer, &["backup", "ls"], |list| list.contains("| complete |"));
     until(peer, &["backup", "ls"], |list| list.matches("| complete |").count() == 2 && !list.contains(&first[..29]));
     until(peer, &["health"], |health| !health.contains("has failed"));
+    until_worker(port, "backup-schedule", (true, false));
 
     cluster.ctl(0, &format!("pin add --no-status {UNKNOWN}"));
     until(peer, &["health"], |health| health.contains("the last backup is incomplete"));
+    until_worker(port, "backup-schedule", (true, true));
     drop(cluster);
     let new = Cluster::start("crdt", 1, &in_folder(&folder));
     assert!(new.ctl(3, "backup verify").contains("| INCOMPLETE: lacks content of 1 pin | 2 pins |"));

@@ -3,6 +3,7 @@
 use super::Cluster;
 use crate::crdt_cluster::until;
 use crate::embedded::get;
+use crate::metrics::{until_worker, worker};
 use crate::peer::Peer;
 use std::process::Command;
 
@@ -11,7 +12,15 @@ fn proc_nothing_is_collected_after_a_lost_datastore_until_the_pinset_is_back() {
     let mut cluster = Cluster::filled("crdt", 2, 1);
     cluster.stop_all();
     std::fs::rename(cluster.folder(1).join("fjall"), cluster.shelf.path().join("fjall")).expect("moved");
+    let port = crate::peer::free_port();
+    cluster.edit(1, |file| {
+        let endpoint = format!("/ip4/127.0.0.1/tcp/{port}");
+        file["observations"]["metrics"] = serde_json::json!({"enable_stats": true, "prometheus_endpoint": endpoint});
+    });
     cluster.peers[1] = Some(Peer::start(cluster.folder(1)));
+    // Both workers take their first step at the same time.
+    until_worker(port, "ipfs-grace", (true, false));
+    assert_eq!(worker(port, "ipfs-gc"), (false, false));
 
     let run = cluster.peer(1).ctl(&["ipfs", "gc", "--local"]);
     assert!(run.code != 0 && run.stdout.contains("pins-lost"), "{run:?}");
