@@ -27,7 +27,9 @@ pub(crate) async fn sign(access: &Access, request: &ApiRequest) -> Result<Answer
     let user = caller(request).map_err(|_| Refused::new(StatusCode::UNAUTHORIZED, "unauthorized"))?;
     let names_others = ROLE.given(&request.query).is_some_and(|role| role.parse() != Ok(user.role))
         || USER.given(&request.query).is_some_and(|name| name != user.name);
-    match access.guard.sign_token(user, lifetime(access, request)?).filter(|_| !names_others) {
+    // It cannot be revoked, so it never lasts longer than the configuration says. Zero is no limit.
+    let limits = [lifetime(access, request)?, access.token_lifetime].into_iter().filter(|limit| !limit.is_zero());
+    match access.guard.sign_token(user, limits.min().unwrap_or_default()).filter(|_| !names_others) {
         Some(token) => Ok(json(StatusCode::OK, line(&serde_json::json!({ "token": token })))),
         None => create(access, request).await,
     }

@@ -5,7 +5,7 @@ use crate::peer::{CtlRun, ctl};
 use crate::pins::cid;
 use crate::place::read;
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
 use std::io::BufRead;
 
@@ -42,6 +42,13 @@ fn proc_a_role_allows_its_routes_by_password_and_by_token() {
     }
     assert_eq!(statuses(&bearer(ask(&peer.api, "POST /token?role=read", &basic("ada")))), [200, 200, 403, 403]);
     assert_eq!(statuses(&bearer(ask(&peer.api, "POST /token?lifetime=1ns", &basic("ada"))))[1], 401);
+    for lifetime in ["0s", "87600h"] {
+        let (_, answer) = ask(&peer.api, &format!("POST /token?lifetime={lifetime}"), &basic("ada"));
+        let claims = answer["token"].as_str().and_then(|token| token.split('.').nth(1)).expect("a signed token");
+        let claims: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(claims).expect("base64")).expect("JSON");
+        let tomorrow = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs() + 25 * 60 * 60;
+        assert!(claims["exp"].as_u64().is_some_and(|end| end < tomorrow), "{lifetime}: {claims}");
+    }
     let limited = bearer(ask(&peer.api, "POST /tokens?role=read", &basic("ada")));
     assert_eq!(statuses(&limited), [200, 200, 403, 403]);
     assert_eq!(["POST /token", "POST /tokens"].map(|request| ask(&peer.api, request, &limited).0), [403; 2]);
