@@ -81,12 +81,12 @@ impl Denylists {
         this.update(&this.files()?, |_, _| true).map(|()| this)
     }
 
-    /// Why a list is not up to date, and which lists have only invalid lines.
+    /// Why a list is not up to date, and which lists have mostly invalid lines.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let lists = Arc::clone(&self.lists.read());
-        let useless = lists.iter().filter(|(_, (_, rules))| rules.count == 0 && rules.skipped > 0).map(|(path, _)| {
+        let useless = lists.iter().filter(|(_, (_, rules))| rules.skipped > rules.count).map(|(path, _)| {
             format!(
-                "the denylist {} denies nothing: no line is valid (see the log, and save it as UTF-8)",
+                "most lines of the denylist {} are invalid, and deny nothing (see the log, and correct it)",
                 path.display()
             )
         });
@@ -244,11 +244,12 @@ mod tests {
     const CID: &str = "bafkreid7gpqhtjk7g47gdy4mnj3z6zquug5xnoefz33qndkfaqcppe55nm";
 
     #[test]
-    fn a_list_without_a_valid_line_is_reported() {
+    fn a_list_with_mostly_invalid_lines_is_reported() {
         let rule = format!("/ipfs/{CID}\n");
         let utf32: Vec<u8> = format!("\u{feff}{rule}").chars().flat_map(|c| u32::from(c).to_le_bytes()).collect();
         let mixed = format!("nonsense\n{rule}");
-        let texts: [&[u8]; 5] = [&utf32, b"<html>Not Found</html>", mixed.as_bytes(), b"# nothing yet\n", b""];
+        let texts: [&[u8]; 6] =
+            [&utf32, &utf32[4..], b"<html>\n/* style */\n</html>", mixed.as_bytes(), b"# nothing yet\n", b""];
 
         let warnings = texts.map(|text| {
             let folder = tempfile::tempdir().expect("a folder");
@@ -256,7 +257,7 @@ mod tests {
             Denylists::open(Some(folder.path().into())).expect("read").warnings().len()
         });
 
-        assert_eq!(warnings, [1, 1, 0, 0, 0]);
+        assert_eq!(warnings, [1, 1, 1, 0, 0, 0]);
     }
 
     #[test]

@@ -98,13 +98,16 @@ impl Root {
 impl Rules {
     /// Reads a list. `invalid` gets the number of each line that is skipped, and the reason.
     pub(super) fn parse(input: impl Read, invalid: &mut dyn FnMut(u32, &str)) -> Result<Self, String> {
-        let text = decode(input).map_err(|error| error.to_string())?;
+        let mut text = decode(input).map_err(|error| error.to_string())?;
+        if !text.contains('\n') {
+            text = text.replace('\r', "\n");
+        }
         let mut rules = Self::default();
         let beginning = &text[..text.floor_char_boundary(HEADER_BYTES_MAX)];
         let header_lines = beginning.lines().position(|line| line.trim_end() == "---").map_or(0, |at| at + 1);
         for (number, line) in (1..).zip(text.lines()) {
             // A rule in the header counts too, so that a line `---` between rules disables none.
-            if number as usize <= header_lines && !line.trim_start_matches('!').starts_with('/') {
+            if number as usize <= header_lines && !looks_like_rule(line) {
                 check_header(line)?;
             } else if !line.trim().is_empty() && !line.trim_start().starts_with('#') {
                 match rules.add(line.trim(), number) {
@@ -142,6 +145,9 @@ impl Rules {
     }
 
     fn add(&mut self, line: &str, number: u32) -> Result<(), String> {
+        if line.contains('\0') {
+            return Err("it is binary data or UTF-32: save the list as UTF-8".into());
+        }
         let allowed = line.strip_prefix(['!', '+', '-']);
         let verdict = Verdict { line: number, allows: allowed.is_some() };
         let line = allowed.unwrap_or(line);
@@ -179,9 +185,13 @@ impl Rules {
 
     fn add_path(&mut self, rule: &str, verdict: Verdict) -> Result<(), String> {
         let (is_prefix, rule) = rule.strip_suffix('*').map_or((false, rule), |rule| (true, rule));
-        let has_root = ["/ipfs/", "/ipld/", "/ipns/"].iter().any(|start| rule.starts_with(start));
-        let (rules, names) = if has_root || !rule.starts_with('/') {
-            let path = IpfsPath::parse_argument(rule).map_err(|_| "expected /ipfs/CID, /ipns/NAME or //HASH")?;
+        let rooted = rule.split_at_checked("/ipfs/".len()).and_then(|(start, rest)| {
+            let start = ["/ipfs/", "/ipld/", "/ipns/"].into_iter().find(|known| known.eq_ignore_ascii_case(start))?;
+            Some(format!("{start}{rest}"))
+        });
+        let (rules, names) = if rooted.is_some() || !rule.starts_with('/') {
+            let path = IpfsPath::parse_argument(rooted.as_deref().unwrap_or(rule))
+                .map_err(|_| "expected /ipfs/CID, /ipns/NAME or //HASH")?;
             let name = || Root::named(path.segments().nth(1).unwrap_or_default());
             let key = path.root().map_or_else(name, |root| Root::Content(*root)).key();
             let rules = self.by_root.entry(key).or_insert_with(|| Vec::with_capacity(1));
@@ -197,6 +207,11 @@ impl Rules {
         }
         Ok(())
     }
+}
+
+fn looks_like_rule(line: &str) -> bool {
+    let rule = line.trim_start_matches('!');
+    rule.starts_with('/') || IpfsPath::parse_argument(rule.split_whitespace().next().unwrap_or_default()).is_ok()
 }
 
 /// The header is YAML, of which only the version matters.

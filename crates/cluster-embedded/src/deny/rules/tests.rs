@@ -105,3 +105,12 @@ fn invalid_lines_are_reported_and_empty_content_cannot_be_denied() {
     assert_eq!(lines, [3, 4, 5]);
     assert_eq!([other, empty].map(|cid| rules.of_block(&cid)), [Some(Verdict { line: 1, allows: false }), None]);
 }
+
+#[test]
+fn a_rule_counts_in_upper_case_before_dashes_and_between_carriage_returns() {
+    let denied = cid(dag::RAW, "a");
+
+    for text in [format!("/IPFS/{denied}"), format!("{denied}\n---\n"), format!("# why\r/ipfs/{denied}\r")] {
+        assert!(denies(&rules(&text), &Root::Content(denied), ""), "{text:?}");
+    }
+}
