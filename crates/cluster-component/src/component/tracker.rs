@@ -99,3 +99,13 @@ pub trait PinTracker: Component {
 
 /// How many pins the daemon is asked about at the same time.
 const HOLDS_AT_ONCE: usize = 16;
+
+/// [`PinTracker::recover_all`] for clients. As in the reference, it succeeds also if the daemon lists no pins.
+pub(crate) fn recovered_pins(tracker: &Arc<dyn PinTracker>) -> PageStream<PinInfo, TrackerError> {
+    let is_reported = |page: &Result<Vec<PinInfo>, TrackerError>| {
+        let Err(error @ TrackerError::Daemon(_)) = page else { return true };
+        tracing::warn!(%error, "cannot check the IPFS daemon for lost pins; only failed pins were retried");
+        false
+    };
+    Arc::clone(tracker).recover_all().filter(move |page| std::future::ready(is_reported(page))).boxed()
+}

@@ -293,7 +293,7 @@ rpc_table! {
         /// Retries all failed pins, at all peers.
         Closed stream RecoverAll (()) -> GlobalPinInfo = |c, ()| Arc::clone(&c.copies).recover_all();
         /// Retries all failed pins, at this peer.
-        Trusted stream RecoverAllLocal (()) -> PinInfo = |c, ()| Arc::clone(&c.tracker).recover_all();
+        Trusted stream RecoverAllLocal (()) -> PinInfo = |c, ()| component::recovered_pins(&c.tracker);
         /// Checks the copies of one pin, or of all pins, at all peers.
         Closed stream Verify (Option<CidOf>) -> CopyCheck = |c, cid| Arc::clone(&c.copies).verify(cid);
         /// Collects garbage at all peers.

@@ -289,7 +289,7 @@ component! {
             if self.error.is_none() {
                 return self.page();
             }
-            stream::once(ready(Err(TrackerError::Daemon(ConnectorError::Unavailable("refused".into()))))).boxed()
+            stream::once(ready(Err(TrackerError::Store(cluster_types::store::StoreError::Io("failed".into()))))).boxed()
         }
     }
     later track(Pin) -> Result<(), TrackerError>;

@@ -2,10 +2,11 @@
 
 use super::cluster::{Cluster, cid};
 use super::peer::setup;
-use cluster_component::component::Pins as _;
+use cluster_component::component::{Copies as _, Pins as _};
 use cluster_testkit::disk::DiskFault;
 use cluster_testkit::scheduler::INJECTED_PANIC;
 use cluster_types::Pin;
+use futures::TryStreamExt;
 
 #[test]
 fn a_panic_in_a_long_lived_task_ends_its_peer() {
@@ -35,10 +36,12 @@ fn a_panic_while_pinning_fails_only_that_attempt() {
 #[test]
 fn recovery_counts_as_failed_while_the_daemon_is_down() {
     let cluster = Cluster::of(1, &setup(-1, -1));
+    cluster.pin(0, 1);
 
     let has_failed = [false, true, false].map(|is_down| {
         cluster.peers[0].daemon.set_down(is_down);
         cluster.run(300);
+        cluster.ask(0, |c| c.recover_all().try_concat()).expect("clients get no error, as in the reference");
         cluster.peers[0].failures_of("cluster-recover") > 0
     });
 
