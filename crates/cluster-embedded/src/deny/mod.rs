@@ -85,10 +85,7 @@ impl Denylists {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let lists = Arc::clone(&self.lists.read());
         let useless = lists.iter().filter(|(_, (_, rules))| rules.skipped > rules.count).map(|(path, _)| {
-            format!(
-                "most lines of the denylist {} are invalid, and deny nothing (see the log, and correct it)",
-                path.display()
-            )
+            format!("most lines of the denylist {} are invalid (see the log, and correct or remove it)", path.display())
         });
         self.failure.lock().clone().into_iter().chain(useless).collect()
     }

@@ -98,14 +98,11 @@ impl Root {
 impl Rules {
     /// Reads a list. `invalid` gets the number of each line that is skipped, and the reason.
     pub(super) fn parse(input: impl Read, invalid: &mut dyn FnMut(u32, &str)) -> Result<Self, String> {
-        let mut text = decode(input).map_err(|error| error.to_string())?;
-        if !text.contains('\n') {
-            text = text.replace('\r', "\n");
-        }
+        let text = decode(input).map_err(|error| error.to_string())?;
         let mut rules = Self::default();
         let beginning = &text[..text.floor_char_boundary(HEADER_BYTES_MAX)];
-        let header_lines = beginning.lines().position(|line| line.trim_end() == "---").map_or(0, |at| at + 1);
-        for (number, line) in (1..).zip(text.lines()) {
+        let header_lines = lines(beginning).position(|line| line.trim_end() == "---").map_or(0, |at| at + 1);
+        for (number, line) in (1..).zip(lines(&text)) {
             // A rule in the header counts too, so that a line `---` between rules disables none.
             if number as usize <= header_lines && !looks_like_rule(line) {
                 check_header(line)?;
@@ -207,6 +204,11 @@ impl Rules {
         }
         Ok(())
     }
+}
+
+/// A line ends with a line feed, a carriage return, or both.
+fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('\r'))
 }
 
 fn looks_like_rule(line: &str) -> bool {

@@ -110,7 +110,7 @@ fn invalid_lines_are_reported_and_empty_content_cannot_be_denied() {
 fn a_rule_counts_in_upper_case_before_dashes_and_between_carriage_returns() {
     let denied = cid(dag::RAW, "a");
 
-    for text in [format!("/IPFS/{denied}"), format!("{denied}\n---\n"), format!("# why\r/ipfs/{denied}\r")] {
+    for text in [format!("/IPFS/{denied}"), format!("{denied}\n---\n"), format!("# why\r/ipfs/{denied}\r\n")] {
         assert!(denies(&rules(&text), &Root::Content(denied), ""), "{text:?}");
     }
 }
