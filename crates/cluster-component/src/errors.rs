@@ -67,6 +67,15 @@ pub enum ConsensusError {
     NoLeader(String),
 }
 
+impl From<StateError> for ConsensusError {
+    fn from(error: StateError) -> Self {
+        match error {
+            StateError::Store(error) => Self::Store(error),
+            other => Self::Busy(other.to_string()),
+        }
+    }
+}
+
 /// Why the IPFS daemon did not do what was asked.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

@@ -1,6 +1,7 @@
 //! The consensus: it keeps the pinset, and knows the members.
 
-use super::{Component, StateRead, edited};
+use super::decision::judge_then_log;
+use super::{Component, Decision, StateRead, Verdict, edited};
 use crate::errors::{ConsensusError, TAKES_NO_MESSAGES};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -100,6 +101,19 @@ pub trait Consensus: Component {
             None => self.log_unpin(cid),
         });
         futures::future::try_join_all(logged).await.map(drop)
+    }
+
+    /// Applies those of these decisions that are not outdated, in order, and returns a verdict for each. When this
+    /// returns, they are durable.
+    ///
+    /// The default judges them by the pinset of this peer before it logs them, so it can overwrite a change that
+    /// another peer makes at that moment.
+    ///
+    /// # Errors
+    /// As [`log_pin`](Self::log_pin).
+    async fn log_decisions(&self, decisions: Vec<Decision>) -> Result<Vec<Verdict>, ConsensusError> {
+        self.wait_for_sync().await?;
+        judge_then_log(self, decisions).await
     }
 
     /// The pinset, for reading.

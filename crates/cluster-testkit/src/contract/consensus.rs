@@ -3,8 +3,10 @@
 
 use super::{check_edited, cid, edits, pin};
 use crate::eventually;
+use cluster_component::component::{Basis, Decision, Verdict};
 use cluster_component::component::{Consensus, Leadership, PinsetChange};
 use cluster_component::errors::ConsensusError;
+use cluster_types::Owner;
 use cluster_types::request::RECORD_BYTES_MAX;
 use cluster_types::{Edit, PeerId};
 use futures::{FutureExt, StreamExt};
@@ -44,6 +46,7 @@ pub async fn run(subject: &Subject) {
     ) {
         run_edits(&**consensus).await;
     }
+    run_decisions(&**consensus).await;
     many_at_once_are_all_there(consensus).await;
     consensus.wait_for_sync().await.expect("in sync");
 
@@ -67,6 +70,29 @@ pub async fn run_edits(consensus: &dyn Consensus) {
     let too_large = Edit::Record("a/3".into(), Some(vec![0; RECORD_BYTES_MAX + 1]));
     consensus.log_edits([&steps[1][..], &[too_large]].concat()).await.expect_err("a record is too large");
     check_edited(&*consensus.state(), &steps);
+}
+
+/// Runs the part of the suite for decisions. It leaves the pinset as it was.
+///
+/// # Panics
+/// When the component violates the contract.
+pub async fn run_decisions(consensus: &dyn Consensus) {
+    let present = || Some(Basis::of(cid(9), &consensus.state().requests(&cid(9)).expect("read")));
+    let name = || consensus.state().get(&cid(9)).expect("read").map(|pin| pin.options.name);
+    let naming = |basis, name| Decision { basis, edits: vec![Edit::Request(Owner::SHARED, pin(9, name))] };
+    let unpinning = |basis| Decision { basis, edits: vec![Edit::Unpin(cid(9))] };
+    let unpinned = present();
+
+    let verdicts = consensus.log_decisions(vec![naming(unpinned, "first"), naming(unpinned, "second")]).await;
+    assert_eq!((verdicts, name()), (Ok(vec![Verdict::Applied, Verdict::Outdated]), Some("first".into())));
+
+    let first = present();
+    consensus.log_pin(pin(9, "renewed")).await.expect("pinned");
+    let verdicts = consensus.log_decisions(vec![unpinning(first)]).await;
+    assert_eq!((verdicts, name()), (Ok(vec![Verdict::Outdated]), Some("renewed".into())));
+
+    let verdicts = consensus.log_decisions(vec![naming(first, "late"), unpinning(present())]).await;
+    assert_eq!((verdicts, name()), (Ok(vec![Verdict::Outdated, Verdict::Applied]), None));
 }
 
 fn trust_can_change(consensus: &dyn Consensus) {

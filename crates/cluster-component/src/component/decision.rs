@@ -1,0 +1,121 @@
+//! Edits that take effect only if their CID is still as it was when they were decided. A peer reads the requests for a
+//! CID, decides, and writes later; without this check, it would undo what was written in between.
+
+use super::{Consensus, StateRead};
+use crate::errors::{ConsensusError, StateError};
+use crate::tasks::blocking;
+use cluster_types::{Cid, Edit, Owner, Requests};
+use sha2::{Digest, Sha256};
+use std::collections::HashSet;
+
+/// Edits, and what they were decided from.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Decision {
+    /// `None`: the edits take effect in any case.
+    pub basis: Option<Basis>,
+    /// With a basis, they are all of its CID.
+    pub edits: Vec<Edit>,
+}
+
+impl Decision {
+    /// Edits that do not depend on the pinset.
+    #[must_use]
+    pub fn unconditional(edits: Vec<Edit>) -> Self {
+        Self { basis: None, edits }
+    }
+}
+
+/// The state of a CID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Basis {
+    /// The CID.
+    pub cid: Cid,
+    /// The beginning of the SHA-256 of [`Requests::to_proto`]; zeros without requests. Raft sends it to the leader, so
+    /// all versions must compute the same.
+    pub digest: [u8; 16],
+}
+
+impl Basis {
+    /// The state of a CID with these requests.
+    #[must_use]
+    pub fn of(cid: Cid, requests: &Requests) -> Self {
+        let digest = requests.to_proto().and_then(|stored| Sha256::digest(stored).first_chunk().copied());
+        Self { cid, digest: digest.unwrap_or_default() }
+    }
+}
+
+/// What has become of a [`Decision`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// Its edits have taken effect.
+    Applied,
+    /// Its CID has changed, so none of them has. The caller can read it, and decide again.
+    Outdated,
+}
+
+/// Collects the edits of decisions that are still valid. Nothing else can write to the state until they are written.
+#[allow(missing_debug_implementations)] // The state is a trait without `Debug`.
+pub struct Draft<'a, S: ?Sized> {
+    state: &'a S,
+    edits: Vec<Edit>,
+    /// The CIDs of these edits. No later decision can have seen them.
+    changed: HashSet<Cid>,
+}
+
+impl<'a, S: StateRead + ?Sized> Draft<'a, S> {
+    /// A draft without edits.
+    pub fn new(state: &'a S) -> Self {
+        Self { state, edits: Vec::new(), changed: HashSet::new() }
+    }
+
+    /// Judges a decision, and keeps its edits unless it is outdated.
+    ///
+    /// # Errors
+    /// When the state cannot be read.
+    pub fn add(&mut self, decision: Decision) -> Result<Verdict, StateError> {
+        if !decision.basis.map_or(Ok(true), |basis| self.is_current(basis))? {
+            return Ok(Verdict::Outdated);
+        }
+        self.changed.extend(decision.edits.iter().filter_map(Edit::cid));
+        self.edits.extend(decision.edits);
+        Ok(Verdict::Applied)
+    }
+
+    /// The edits to write, in their order.
+    #[must_use]
+    pub fn into_edits(self) -> Vec<Edit> {
+        self.edits
+    }
+
+    /// A damaged pin contradicts nothing. Only another member can have read it, and its change repairs or removes it.
+    fn is_current(&self, basis: Basis) -> Result<bool, StateError> {
+        match self.state.requests(&basis.cid) {
+            _ if self.changed.contains(&basis.cid) => Ok(false),
+            Ok(requests) => Ok(Basis::of(basis.cid, &requests) == basis),
+            Err(StateError::Damaged { .. }) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Judges decisions by the pinset of this peer, and then logs the valid ones. This is for a consensus that cannot do
+/// both in one step: a change from another peer can come in between.
+///
+/// # Errors
+/// As [`Consensus::log_edits`].
+pub(super) async fn judge_then_log<C: Consensus + ?Sized>(
+    consensus: &C,
+    decisions: Vec<Decision>,
+) -> Result<Vec<Verdict>, ConsensusError> {
+    let state = consensus.state();
+    let mut draft = Draft::new(&*state);
+    let verdicts = blocking(|| decisions.into_iter().map(|decision| draft.add(decision)).collect::<Result<_, _>>())?;
+    // Plain edits take the calls that every consensus has.
+    match <[Edit; 1]>::try_from(draft.into_edits()) {
+        Ok([Edit::Request(owner, pin)]) if owner == Owner::SHARED => consensus.log_pin(pin).await?,
+        Ok([Edit::Unpin(cid)]) => consensus.log_unpin(&cid).await?,
+        Err(edits) if edits.is_empty() => {}
+        edits => consensus.log_edits(edits.map_or_else(|all| all, Vec::from)).await?,
+    }
+    Ok(verdicts)
+}
