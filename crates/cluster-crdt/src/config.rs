@@ -42,13 +42,13 @@ pub struct CrdtConfig {
     pub datastore_namespace: String,
 }
 
-/// How changes are batched. Changes that wait for the same sync are always batched.
+/// How changes are batched. All that wait for the same sync are one batch, whatever its size and age.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Batching {
-    /// A batch is committed when it has this many changes. 0: no batching. Default 0.
+    /// Has no effect here: all changes that wait for the same sync are one batch. Default 0.
     pub max_batch_size: i64,
-    /// A batch is committed when it reaches this age. 0: no batching. Default `0s`.
+    /// Has no effect here: a change is in the pinset before it is acknowledged. Default `0s`.
     pub max_batch_age: GoDuration,
     /// The most changes that can wait to be written. Default 50000.
     #[serde(skip_serializing_if = "is_default_queue")]

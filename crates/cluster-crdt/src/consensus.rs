@@ -8,11 +8,11 @@ use crate::fetching::{Fetching, Want};
 use crate::members::Notes;
 use crate::reports::Reports;
 use crate::shared::Shared;
-use crate::writer::{Answer, Grouping, Order, Orders, Outbound, Writer, WriterParts};
+use crate::writer::{Order, Orders, Outbound, Writer, WriterParts};
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster_component::burst::{Rarely, log_changes};
-use cluster_component::component::{Component, Consensus, Leadership, PinsetChange, StateRead};
+use cluster_component::component::{Component, Consensus, Decision, Leadership, PinsetChange, StateRead, Verdict};
 use cluster_component::errors::{ConsensusError, StartError, TAKES_NO_MESSAGES};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Accepts, BlockExchange, Clock, Entropy, PubSub, Topic, in_time, sleep};
@@ -142,10 +142,10 @@ impl CrdtConsensus {
         running.as_ref().map(|r| r.orders.clone()).ok_or(ConsensusError::NotRunning)
     }
 
-    /// Sends an order to the writer, and waits until it is done.
-    async fn order(&self, order: impl FnOnce(Answer) -> Order) -> Result<(), ConsensusError> {
+    /// Sends decisions to the writer, and waits until they are written.
+    async fn order(&self, decisions: Vec<Decision>) -> Result<Vec<Verdict>, ConsensusError> {
         let (answer, answered) = oneshot::channel();
-        self.orders()?.try_send(order(answer)).map_err(|error| match error {
+        self.orders()?.try_send(Order::Decide(decisions, answer)).map_err(|error| match error {
             TrySendError::Full(_) => ConsensusError::Busy(
                 "error batching item: batching max_queue_size reached. Too many operations are waiting to be batched. \
                  Try increasing the max_queue_size or adjusting the batching options"
@@ -167,12 +167,6 @@ impl CrdtConsensus {
 
     fn settings(&self) -> Settings {
         self.config.settings(self.parts.me, self.parts.is_follower, self.parts.ping_interval)
-    }
-
-    fn grouping(&self) -> Option<Grouping> {
-        let batching = &self.config.batching;
-        let size = usize::try_from(batching.max_batch_size).ok().filter(|size| *size > 0)?;
-        (batching.max_batch_age.0 > 0).then(|| Grouping { size, age: batching.max_batch_age.get() })
     }
 
     fn caller(&self) -> Caller {
@@ -347,7 +341,7 @@ impl Component for CrdtConsensus {
             orders: receiver,
             changes: self.changes.clone(),
             outbound: outbound.clone(),
-            grouping: self.grouping(),
+            state: Arc::clone(&self.parts.state),
             metrics: Arc::clone(&self.parts.metrics),
         });
         let writer = writer.map_err(|e| failed(e.to_string()))?;
@@ -386,7 +380,7 @@ impl Component for CrdtConsensus {
         let running = self.running.lock().take();
         let Some(running) = running else { return };
         let (closer, closed) = oneshot::channel();
-        running.orders.send(Order::Close(closer)).await;
+        running.orders.send(Order::Decide(Vec::new(), closer)).await;
         let _the_writer_logs_a_failure = closed.await;
         let Outbound { progress, heads, .. } = &running.outbound;
         if (progress.are_fresh() || heads.are_fresh()) && !(self.parts.members)().is_empty() {
@@ -418,8 +412,13 @@ impl Consensus for CrdtConsensus {
     }
 
     async fn log_edits(&self, edits: Vec<Edit>) -> Result<(), ConsensusError> {
-        edits.iter().try_for_each(Edit::check).map_err(ConsensusError::Unsupported)?;
-        self.order(|answer| Order::Edit(edits, answer)).await
+        self.log_decisions(vec![Decision::unconditional(edits)]).await.map(drop)
+    }
+
+    async fn log_decisions(&self, decisions: Vec<Decision>) -> Result<Vec<Verdict>, ConsensusError> {
+        let mut edits = decisions.iter().flat_map(|decision| &decision.edits);
+        edits.try_for_each(Edit::check).map_err(ConsensusError::Unsupported)?;
+        self.order(decisions).await
     }
 
     fn state(&self) -> Arc<dyn StateRead> {
@@ -498,8 +497,7 @@ impl Consensus for CrdtConsensus {
     }
 
     async fn wait_for_sync(&self) -> Result<(), ConsensusError> {
-        // Without `batching`, everything that was acknowledged is in the pinset already.
-        if self.grouping().is_some() { self.order(Order::Close).await } else { Ok(()) }
+        Ok(()) // Everything that was acknowledged here is in the pinset already.
     }
 
     fn behind(&self) -> Duration {

@@ -1,7 +1,7 @@
 //! Checks that hold for the readers of the notes about members and of promised changes, whatever bytes they read.
 
 use crate::members::{decode, encode};
-use crate::promised;
+use crate::open_batch;
 use cluster_core::crdt::keys::PREFIX_PROMISED;
 use cluster_types::Cid;
 
@@ -20,7 +20,7 @@ pub fn check(bytes: &[u8]) {
     if let Ok(notes) = decode(bytes) {
         assert_eq!(decode(&encode(&notes)), Ok(notes));
     }
-    let _valid_or_not = promised::decode(&[PREFIX_PROMISED, bytes].concat(), bytes);
+    let _valid_or_not = open_batch::decode(&[PREFIX_PROMISED, bytes].concat(), bytes);
 }
 
 #[test]

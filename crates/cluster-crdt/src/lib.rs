@@ -2,8 +2,8 @@
 //! the datastore and the network.
 //!
 //! Reading order: [`config`] (section `consensus.crdt`), [`consensus`] (the component), `writer` (the thread that owns
-//! the replica: it groups edits, syncs them and acknowledges them), `promised` (edits that are acknowledged before their
-//! group closes), `announcing` and `calling` (what is said to other peers), `following` (how far this peer is behind),
+//! the replica: it groups edits, syncs them and acknowledges them), `open_batch` (edits that an earlier build has left
+//! unmerged), `announcing` and `calling` (what is said to other peers), `following` (how far this peer is behind),
 //! `members` (which peers were removed), [`offline`] (the replica of a peer that is not running). For the bridge:
 //! `reports`, `fetching`, `blocks` and [`graph`].
 
@@ -19,7 +19,7 @@ pub mod fuzzing;
 pub mod graph;
 mod members;
 pub mod offline;
-mod promised;
+mod open_batch;
 mod reports;
 mod shared;
 mod writer;

@@ -1,6 +1,6 @@
 //! Works on the replica of a peer that is not running: converts, completes, replaces or removes it.
 
-use crate::promised::Promised;
+use crate::open_batch::OpenBatch;
 use crate::writer::new_author;
 use cluster_component::ports::{Clock, Entropy};
 use cluster_core::crdt::Halt;
@@ -137,12 +137,12 @@ pub fn convert(store: &dyn Datastore, check_room: impl Fn(u64) -> Result<(), Sto
 /// When the store fails, or the replica is incomplete.
 pub fn catch_up(store: &dyn Datastore, entropy: &dyn Entropy, clock: &dyn Clock) -> Result<(), ReplicaError> {
     let mut replica = Replica::load(store, Settings::default(), new_author(entropy, clock), clock.now())?;
-    let (promised, edits) = Promised::load(store)?;
-    if edits.is_empty() {
+    let open = OpenBatch::load(store)?;
+    if open.edits.is_empty() {
         return Ok(());
     }
-    let (mut batch, _) = replica.step(Event::Local(edits), clock.now(), store)?;
-    promised.remove(&mut batch);
+    let (mut batch, _) = replica.step(Event::Local(open.edits.clone()), clock.now(), store)?;
+    open.remove(&mut batch);
     store.write(batch)?;
     Ok(store.sync()?)
 }

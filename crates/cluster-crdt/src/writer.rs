@@ -1,7 +1,7 @@
 //! The thread that owns the replica. It combines all local changes that wait, a group, into one update, writes and syncs
 //! it once, and only then acknowledges the changes. While one sync is under way, the next group collects changes: so a
-//! busy peer writes large updates, and an idle one answers at once. With the section `batching` a group stays open for
-//! longer, and its changes are acknowledged before it closes (`promised`).
+//! busy peer writes large updates, and an idle one answers at once. It is the only writer of the
+//! pinset, so it can judge [decisions](Decision) and write them in one step.
 
 mod stepping;
 
@@ -11,19 +11,19 @@ use crate::calling::Call;
 use crate::fetching::Want;
 use crate::following::Following;
 use crate::graph;
-use crate::promised::Promised;
+use crate::open_batch::OpenBatch;
 use crate::shared::Shared;
 use cluster_component::backoff::Backoff;
 use cluster_component::burst::Rarely;
-use cluster_component::component::PinsetChange;
-use cluster_component::errors::ConsensusError;
+use cluster_component::component::{Decision, Draft, PinsetChange, StateRead, Verdict};
+use cluster_component::errors::{ConsensusError, StateError};
 use cluster_component::metrics::Metrics;
 use cluster_component::ports::{Clock, Entropy, in_time};
 use cluster_core::crdt::set::Space;
 use cluster_core::crdt::set::message::{Reply, Request};
 use cluster_core::crdt::{Event, Halt, Replica, ReplicaError, Settings};
-use cluster_types::store::{Batch, Datastore, StoreError};
-use cluster_types::{Cid, Edit, Time};
+use cluster_types::store::{Datastore, StoreError};
+use cluster_types::{Cid, Time};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
@@ -45,24 +45,22 @@ const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Sends the result of an order to its caller.
-pub(crate) type Answer = oneshot::Sender<Result<(), ConsensusError>>;
+pub(crate) type Answer = oneshot::Sender<Result<Vec<Verdict>, ConsensusError>>;
 
 /// Sends the reply to the request of another peer.
 type ReplyTo = oneshot::Sender<Result<Reply, StoreError>>;
 
 /// A request to the writer.
 pub(crate) enum Order {
-    /// Make these edits, and answer once they are durable.
-    Edit(Vec<Edit>, Answer),
+    /// Apply these decisions, and answer once they are durable.
+    Decide(Vec<Decision>, Answer),
     /// Pass this event, which comes from another peer or from the clock, to the replica.
     Event(Box<Event>),
     /// Answer the request of another peer.
     Serve(Space, Box<Request>, ReplyTo),
     /// Announce what this peer has: to new peers, or at the regular time.
     Announce { is_greeting: bool },
-    /// Close the group now, and answer once everything that was acknowledged is in the pinset.
-    Close(Answer),
-    /// Close the open group, and end.
+    /// Write the changes that came before, and end.
     Stop,
 }
 
@@ -109,16 +107,11 @@ pub(crate) struct Outbound {
     pub(crate) fetch: mpsc::UnboundedSender<Want>,
 }
 
-/// When a group closes: once it has this many changes, or once its first change is this old. Section `batching`.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Grouping {
-    pub(crate) size: usize,
-    pub(crate) age: Duration,
-}
-
 /// Owns the replica. Everything else uses it by [`Orders`].
 pub(crate) struct Writer {
     store: Arc<dyn Datastore>,
+    /// Reads the pinset in that store.
+    state: Arc<dyn StateRead>,
     replica: Replica,
     /// All times here are its monotonic ones.
     clock: Arc<dyn Clock>,
@@ -126,13 +119,8 @@ pub(crate) struct Writer {
     /// Publishes the changes of the pinset.
     changes: broadcast::Sender<PinsetChange>,
     outbound: Outbound,
-    grouping: Option<Grouping>,
-    /// Local changes that become one update when the group closes. Those that are acknowledged already come first.
-    group: Vec<Waiting>,
-    /// The rows of the changes that are acknowledged already.
-    promised: Promised,
-    /// Callers who want the group to be closed now.
-    closers: Vec<Answer>,
+    /// It is merged before any other change.
+    open_batch: OpenBatch,
     /// The requests of other peers in this turn.
     requests: Vec<(Space, Request, ReplyTo)>,
     /// Since when the store has something that is written but not synced.
@@ -166,7 +154,7 @@ pub(crate) struct WriterParts {
     pub(crate) orders: mpsc::Receiver<Order>,
     pub(crate) changes: broadcast::Sender<PinsetChange>,
     pub(crate) outbound: Outbound,
-    pub(crate) grouping: Option<Grouping>,
+    pub(crate) state: Arc<dyn StateRead>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) settings: Settings,
     pub(crate) entropy: Arc<dyn Entropy>,
@@ -176,16 +164,14 @@ pub(crate) struct WriterParts {
 impl Writer {
     /// Loads the replica from the store. Requests the blocks again that it still wanted when the peer stopped.
     pub(crate) fn open(parts: WriterParts) -> Result<Self, ReplicaError> {
-        let WriterParts { store, clock, orders, changes, outbound, grouping, metrics, settings, entropy, shared } =
-            parts;
-        let since = clock.now().mono;
+        let WriterParts { store, clock, orders, changes, outbound, state, metrics, settings, entropy, shared } = parts;
         Halt::check(&*store)?;
         let replica = Replica::load(&*store, settings, new_author(&*entropy, &*clock), clock.now())?;
         for wanted in replica.walks().wanted() {
             let _peer_is_alone = outbound.fetch.send(Want::new(wanted, Vec::new()));
         }
-        let (promised, acknowledged) = Promised::load(&*store)?;
-        Ok(Self {
+        let mut this = Self {
+            open_batch: OpenBatch::load(&*store)?,
             entropy,
             shared,
             dirty: graph::is_dirty(&*store)?,
@@ -194,10 +180,7 @@ impl Writer {
             orders,
             changes,
             outbound,
-            grouping,
-            group: acknowledged.into_iter().map(|edit| Waiting { since, edits: vec![edit], answer: None }).collect(),
-            promised,
-            closers: Vec::new(),
+            state,
             requests: Vec::new(),
             unsynced_since: None,
             unsynced_changes: Vec::new(),
@@ -208,7 +191,10 @@ impl Writer {
             is_stale: false,
             last_used: clock.now(),
             clock,
-        })
+        };
+        // Reads must work on a full disk, so a failure is retried later.
+        this.commit(Vec::new());
+        Ok(this)
     }
 
     /// Runs until it gets [`Order::Stop`], or until all [`Orders`] are dropped.
@@ -229,7 +215,7 @@ impl Writer {
 
     /// Waits for the next order. Returns `None` if something else is due first.
     async fn next_order(&mut self) -> Option<Order> {
-        let due = self.group_closes_at().into_iter().chain(self.settles_at()).chain(self.works_at()).min();
+        let due = self.settles_at().into_iter().chain(self.works_at()).min();
         // A timer takes up to a millisecond, even if its time has come.
         if self.is_due(due) {
             return self.orders.try_recv().ok();
@@ -248,29 +234,6 @@ impl Writer {
 
     fn note_unsynced(&mut self) {
         self.unsynced_since.get_or_insert_with(|| self.clock.now().mono);
-    }
-
-    /// When the open group closes; `None` if it is empty.
-    fn group_closes_at(&self) -> Option<Duration> {
-        let first = self.group.first()?;
-        let mut new = self.group.iter().rev().take_while(|waiting| waiting.answer.is_some());
-        let closes = match self.grouping {
-            Some(grouping) if !self.is_full() && new.all(|waiting| Promised::takes(&waiting.edits)) => {
-                first.since + grouping.age
-            }
-            _ => first.since,
-        };
-        // When the store has failed, a caller who waits for an answer is to get the error at once. Changes that are
-        // acknowledged already wait until the store is retried.
-        Some(
-            self.retry_at
-                .filter(|_| self.group.last().is_some_and(|last| last.answer.is_none()))
-                .map_or(closes, |retry_at| closes.max(retry_at)),
-        )
-    }
-
-    fn is_full(&self) -> bool {
-        self.group.len() >= self.grouping.map_or(GROUP_MAX, |grouping| grouping.size.min(GROUP_MAX))
     }
 
     /// When to call [`settle`](Self::settle), unless an order leads to it earlier.
@@ -316,11 +279,9 @@ impl Writer {
 
     /// Handles an order and those that wait behind it, and does what is due. Returns whether to stop.
     fn turn(&mut self, first: Option<Order>) -> bool {
-        let (events, stop) = self.gather(first);
-        if stop || !self.closers.is_empty() || self.is_due(self.group_closes_at()) {
-            self.commit();
-        } else {
-            self.promise();
+        let Turn { group, events, stop } = self.gather(first);
+        if !group.is_empty() || self.retry_at.is_none() {
+            self.commit(group);
         }
         for (space, request, reply) in std::mem::take(&mut self.requests) {
             let _gave_up = reply.send(self.answer(space, request));
@@ -352,94 +313,66 @@ impl Writer {
         self.following.report(self.replica.behind_since(), self.replica.pin_count(), self.now());
     }
 
-    /// Takes all orders that wait, up to a limit. Adds the changes to the group. Returns the events, and whether to
-    /// stop.
-    fn gather(&mut self, first: Option<Order>) -> (Vec<Event>, bool) {
-        let (mut events, mut next, since) = (Vec::new(), first, self.now());
+    /// Takes all orders that wait, up to a limit.
+    fn gather(&mut self, first: Option<Order>) -> Turn {
+        let mut turn = Turn::default();
+        let mut next = first;
         while let Some(order) = next {
             self.following.metrics().writer_queue.add(-1);
             match order {
-                Order::Edit(edits, answer) => self.group.push(Waiting { since, edits, answer: Some(answer) }),
-                Order::Event(event) => events.push(*event),
+                Order::Decide(decisions, answer) => turn.group.push((decisions, answer)),
+                Order::Event(event) => turn.events.push(*event),
                 Order::Serve(space, request, reply) => self.requests.push((space, *request, reply)),
                 Order::Announce { is_greeting } => self.announce(is_greeting),
-                Order::Close(closer) => self.closers.push(closer),
-                Order::Stop => return (events, true),
+                Order::Stop => turn.stop = true,
             }
-            if self.is_full() || events.len() >= GROUP_MAX {
+            if turn.stop || turn.group.len().max(turn.events.len()) >= GROUP_MAX {
                 break;
             }
             next = self.orders.try_recv().ok();
         }
-        (events, false)
+        turn
     }
 
-    /// Closes the group: one step, one batch, one sync, and then the answers.
-    fn commit(&mut self) {
-        let cause = self.cause();
-        let waiting = std::mem::take(&mut self.group);
-        let promised: Vec<_> = waiting.iter().filter(|w| w.answer.is_none()).map(|w| w.edits.clone()).collect();
-        let (changes, answers): (Vec<_>, Vec<_>) = waiting.into_iter().map(|w| (w.edits, w.answer)).unzip();
-        let count = changes.len();
-        let done =
-            if changes.is_empty() { Ok(()) } else { self.step(Event::Local(changes.into_iter().flatten().collect())) };
-        if let Err(error) = &done {
-            tracing::error!(%error, pins = answers.len(), "cannot persist pinset changes");
-            let since = self.now();
-            self.group = promised.into_iter().map(|edits| Waiting { since, edits, answer: None }).collect();
-        } else if self.grouping.is_some() && count > 0 {
-            tracing::info!("batch commit ({cause}): {count} items");
-        }
-        let result = done.map_err(ConsensusError::from);
-        answer_all(answers.into_iter().flatten().chain(self.closers.drain(..)), &result);
-    }
-
-    /// Why the group closes, as the reference calls it.
-    fn cause(&self) -> &'static str {
-        match self.group_closes_at() {
-            _ if self.is_full() => "size",
-            closes if self.is_due(closes) => "max age",
-            _ if self.closers.is_empty() => "shutdown",
-            _ => "sync",
-        }
-    }
-
-    /// Acknowledges the new changes of the open group. Until the group closes, each of them is durable in a row of its
-    /// own.
-    fn promise(&mut self) {
-        let new = self.group.partition_point(|waiting| waiting.answer.is_none());
-        if new == self.group.len() {
+    /// Writes a group: one step, one batch, one sync, and then the answers.
+    fn commit(&mut self, group: Vec<(Vec<Decision>, Answer)>) {
+        if group.is_empty() && self.open_batch.edits.is_empty() {
             return;
         }
-        let mut batch = Batch::new();
-        self.group[new..].iter().for_each(|waiting| self.promised.add(&waiting.edits, &mut batch));
-        let written = self.reload_after_failure().and_then(|()| {
-            self.note_unsynced();
-            self.store.write(batch)?;
-            self.sync()
-        });
-        let answers: Vec<_> = self.group[new..].iter_mut().filter_map(|waiting| waiting.answer.take()).collect();
-        if let Err(error) = &written {
-            tracing::error!(%error, pins = answers.len(), "cannot persist pinset changes");
-            self.group.truncate(new);
-            self.note_failure();
+        let (orders, answers): (Vec<_>, Vec<_>) = group.into_iter().unzip();
+        let results = match self.judge_and_write(orders) {
+            Ok(verdicts) => verdicts.into_iter().map(Ok).collect(),
+            Err(error) => {
+                tracing::error!(%error, pins = answers.len(), "cannot persist pinset changes");
+                vec![Err(error); answers.len()]
+            }
+        };
+        for (answer, result) in answers.into_iter().zip(results) {
+            let _gave_up = answer.send(result); // The caller may be gone.
         }
-        answer_all(answers, &written.map_err(ConsensusError::from));
+    }
+
+    fn judge_and_write(&mut self, orders: Vec<Vec<Decision>>) -> Result<Vec<Vec<Verdict>>, ConsensusError> {
+        // A store that has failed can lose what was not synced when it is opened again.
+        self.reload_after_failure().inspect_err(|_| self.note_failure())?;
+        let mut draft = Draft::new(&*self.state);
+        draft.add(Decision::unconditional(self.open_batch.edits.clone()))?;
+        let judge = |decisions: Vec<Decision>| decisions.into_iter().map(|decision| draft.add(decision)).collect();
+        let verdicts: Result<_, StateError> = orders.into_iter().map(judge).collect();
+        let edits = draft.into_edits();
+        let verdicts = verdicts.inspect_err(|_| self.note_failure())?;
+        self.step(Event::Local(edits))?;
+        Ok(verdicts)
     }
 }
 
-/// A change in the open group.
-struct Waiting {
-    since: Duration,
-    edits: Vec<Edit>,
-    /// Where to send the result; `None`: the change is acknowledged already.
-    answer: Option<Answer>,
-}
-
-fn answer_all(answers: impl IntoIterator<Item = Answer>, result: &Result<(), ConsensusError>) {
-    for answer in answers {
-        let _gave_up = answer.send(result.clone()); // The caller may be gone.
-    }
+/// The orders that are handled together.
+#[derive(Default)]
+struct Turn {
+    /// Local changes, which become one update.
+    group: Vec<(Vec<Decision>, Answer)>,
+    events: Vec<Event>,
+    stop: bool,
 }
 
 #[cfg(test)]

@@ -127,7 +127,7 @@ async fn until_pinned(proxy: &Proxy, cid: Cid, note: impl Fn(&PinInfoShort)) -> 
     }
 }
 
-/// The result of a pin, or `None` while a peer can still get the content. With batching, no peer knows a new pin at
+/// The result of a pin, or `None` while a peer can still get the content. Other peers do not know a new pin at
 /// first: `was_tracked` is whether one has known it.
 fn outcome(peers: &[PinInfoShort], was_tracked: bool) -> Option<Result<(), String>> {
     let with = |status: TrackerStatus| peers.iter().find(|peer| peer.status == status);

@@ -15,7 +15,7 @@
 //!              S "c" author              → the context: its dots that were seen here
 //!              S "m", S "g", S "s" author → a merge: its position, and the progress and the context of its source
 //!              2 "e" key                 → the living additions of a record
-//!              "promised" number CID     → a change of an open group: 1 and the pin, or 0: unpinned
+//!              "promised" number CID     → a change of an earlier build: 1 and the pin, or 0: unpinned
 //!              "m" peer ID, "left"       → removed members, and when this peer last left by itself
 //!              "tracked"                 → empty: the index of the tracker belongs to this pinset
 //!

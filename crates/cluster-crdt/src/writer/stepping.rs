@@ -3,6 +3,7 @@
 
 use super::Writer;
 use crate::fetching::Want;
+use crate::open_batch::OpenBatch;
 use cluster_component::component::PinsetChange;
 use cluster_component::ports::{Clock, Entropy};
 use cluster_core::crdt::bridge::delta::encode_heads;
@@ -118,14 +119,14 @@ impl Writer {
         let stepped = self.replica.step(event, self.clock.now(), &*self.store);
         let (mut batch, mut effects) = stepped.map_err(|error| self.store_error(error))?;
         if is_ours {
-            self.promised.remove(&mut batch);
+            self.open_batch.remove(&mut batch);
         }
         if !batch.is_empty() {
             self.note_unsynced();
             self.store.write(batch)?;
         }
         if is_ours {
-            self.promised.note_removed();
+            self.open_batch = OpenBatch::default();
         }
         let is_announcement = |effect: &mut Effect| matches!(effect, Effect::Announce | Effect::AnnounceHeads);
         let announcements: Vec<_> = effects.extract_if(.., is_announcement).collect();

@@ -2,11 +2,13 @@
 
 use super::*;
 use cluster_core::crdt::bridge::delta::{self, Delta, Node};
+use cluster_core::crdt::keys::PREFIX_PROMISED;
 use cluster_core::crdt::set::Row;
 use cluster_datastore::MemoryStore;
+use cluster_peer::state::replicastate::ReplicaState;
 use cluster_testkit::ManualClock;
-use cluster_types::store::{DatastoreReadExt, Table};
-use cluster_types::{Owner, PeerId, Pin};
+use cluster_types::store::{Batch, Table};
+use cluster_types::{Edit, Owner, PeerId, Pin};
 
 fn writer(store: &Arc<dyn Datastore>) -> (Writer, mpsc::Sender<Order>, mpsc::UnboundedReceiver<Want>) {
     let (queue, orders) = mpsc::channel(16);
@@ -22,7 +24,7 @@ fn writer(store: &Arc<dyn Datastore>) -> (Writer, mpsc::Sender<Order>, mpsc::Unb
             calls: mpsc::unbounded_channel().0,
             fetch,
         },
-        grouping: None,
+        state: Arc::new(ReplicaState::new(Arc::clone(store))),
         metrics: Arc::default(),
         settings: Settings::default(),
         entropy: Arc::new(cluster_testkit::Chance::new(u64::from_be_bytes(
@@ -86,7 +88,7 @@ fn changes_that_wait_together_share_one_update_and_one_sync() {
     let syncs = memory.syncs();
     writer.turn(Some(first));
 
-    assert!(answers.iter_mut().all(|answered| matches!(answered.try_recv(), Ok(Ok(())))));
+    assert!(answers.iter_mut().all(|answered| matches!(answered.try_recv(), Ok(Ok(_)))));
     assert_eq!((memory.syncs() - syncs, writer.shared.history.lock().entries), (1, 1 + 10));
 }
 
@@ -145,76 +147,53 @@ fn heads(heads: Vec<Cid>) -> Event {
     Event::Heads(PeerId::random(), heads)
 }
 
-const LONG: Grouping = Grouping { size: 3, age: Duration::from_secs(3_600) };
-
-fn order(change: Edit) -> (Order, oneshot::Receiver<Result<(), ConsensusError>>) {
+fn order(change: Edit) -> (Order, oneshot::Receiver<Result<Vec<Verdict>, ConsensusError>>) {
     let (answer, answered) = oneshot::channel();
-    (Order::Edit(vec![change], answer), answered)
+    (Order::Decide(vec![Decision::unconditional(vec![change])], answer), answered)
 }
 
-/// Changes of other peers are merged at once. Otherwise peers that send one block at a time could deliver only one
-/// block per group.
-#[test]
-fn an_open_group_delays_only_its_own_changes() {
-    let store: Arc<dyn Datastore> = Arc::new(MemoryStore::new());
-    let (mut writer, queue, mut fetched) = writer(&store);
-    writer.grouping = Some(LONG);
-    let head = delta::cid_of(b"a head");
-
-    queue.try_send(Order::event(heads(vec![head]))).expect("taken");
-    writer.turn(Some(order(put(head)).0));
-
-    assert_eq!(fetched.try_recv().expect("asked for").cid(), head);
-    assert!(writer.replica.pin_count() == 0, "the group is open");
-}
-
-/// Otherwise a client that pins sequentially could add only one pin per group.
-#[test]
-fn changes_are_acknowledged_while_their_group_is_open_and_survive_a_crash() {
+/// A store in which an earlier build has acknowledged two pins, and then the unpin of the first.
+fn with_open_batch(first: Cid, second: Cid) -> Arc<MemoryStore> {
     let memory = Arc::new(MemoryStore::new());
-    let (mut first, ..) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
-    first.grouping = Some(LONG);
-    let (one, two) = (delta::cid_of(b"one"), delta::cid_of(b"two"));
-    for change in [put(one), put(two)] {
-        let (order, mut answered) = order(change);
-        first.turn(Some(order));
-        assert!(matches!(answered.try_recv(), Ok(Ok(()))));
+    let pinned = |cid| (cid, [vec![1], Pin::new(cid, Default::default()).to_proto()].concat());
+    let mut batch = Batch::new();
+    for (number, (cid, row)) in (0_u64..).zip([pinned(first), pinned(second), (first, vec![0])]) {
+        batch.put(Table::CrdtMeta, [PREFIX_PROMISED, &number.to_be_bytes(), &cid.to_bytes()].concat(), row);
     }
-    assert!(first.replica.pin_count() == 0, "the group is open");
-    let store: Arc<dyn Datastore> = Arc::new(memory.crash());
+    memory.write(batch).and_then(|()| memory.sync()).expect("written");
+    memory
+}
 
-    let (mut again, ..) = writer(&store);
-    again.grouping = Some(LONG);
-    let (last, _) = order(Edit::Unpin(one));
-    again.turn(Some(last));
-
-    assert_eq!(again.replica.pin_count(), 1, "it was the third");
-    let left = store.page(Table::CrdtPins, std::ops::Bound::Unbounded, 9).expect("read");
-    assert_eq!(left.into_iter().map(|(key, _)| key.to_vec()).collect::<Vec<_>>(), [two.sort_key()]);
-    assert!(Promised::load(&*store).expect("read").1.is_empty(), "nothing is left to be done");
+fn pinned(writer: &Writer) -> Vec<Cid> {
+    writer.state.page(None, 9).expect("read").into_iter().map(|pin| pin.cid).collect()
 }
 
 #[test]
-fn acknowledged_changes_survive_a_store_failure_when_the_group_closes() {
-    let memory = Arc::new(MemoryStore::new());
-    let (mut writer, ..) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
-    writer.grouping = Some(LONG);
-    writer.turn(Some(order(put(delta::cid_of(b"one"))).0));
+fn the_open_batch_of_an_earlier_build_is_merged_once_at_the_start() {
+    let [first, second] = [b"1", b"2"].map(|data| delta::cid_of(data));
+    let store: Arc<dyn Datastore> = with_open_batch(first, second);
 
+    let (mut started, ..) = writer(&store);
+    assert_eq!(pinned(&started), [second]);
+
+    started.turn(Some(order(Edit::Unpin(second)).0));
+    assert_eq!(pinned(&writer(&store).0), []);
+}
+
+#[test]
+fn an_open_batch_outlives_a_full_disk_and_comes_before_later_changes() {
+    let [first, second] = [b"1", b"2"].map(|data| delta::cid_of(data));
+    let memory = with_open_batch(first, second);
     memory.break_writes(Some(StoreError::Full("test".into())));
-    let (closer, mut closed) = oneshot::channel();
-    writer.turn(Some(Order::Close(closer)));
-    assert!(matches!(closed.try_recv(), Ok(Err(_))));
-    let (refused, mut answered) = order(put(delta::cid_of(b"two")));
+    let (mut writer, ..) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
+    let (refused, mut answered) = order(Edit::Unpin(second));
     writer.turn(Some(refused));
     assert!(matches!(answered.try_recv(), Ok(Err(_))));
     memory.break_writes(None);
 
-    let (closer, mut closed) = oneshot::channel();
-    writer.turn(Some(Order::Close(closer)));
-    assert!(matches!(closed.try_recv(), Ok(Ok(()))));
-    let left = writer.store.page(Table::CrdtPins, std::ops::Bound::Unbounded, 9).expect("read");
-    assert_eq!(left.len(), 1, "the one that was acknowledged");
+    writer.turn(Some(order(put(first)).0));
+
+    assert_eq!(pinned(&writer).len(), 2);
 }
 
 #[test]

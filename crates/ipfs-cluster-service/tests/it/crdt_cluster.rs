@@ -108,9 +108,9 @@ fn proc_removing_a_peer_that_nothing_lists_fails_only_if_it_was_never_known() {
     }
 }
 
-/// A batch that stays open for an hour makes nobody wait, and nothing in it is lost.
+/// The keys of the reference are valid, and make nobody wait.
 #[tokio::test(flavor = "multi_thread")]
-async fn proc_pins_in_an_open_batch_are_acknowledged_durable_and_can_be_unpinned() {
+async fn proc_pins_with_batching_are_visible_and_durable_at_once() {
     let place = Place::new(&[], "127.0.0.1");
     place.configure(&[], |file| {
         file["consensus"]["crdt"]["batching"] = json!({"max_batch_size": 500, "max_batch_age": "1h"});
@@ -119,6 +119,7 @@ async fn proc_pins_in_an_open_batch_are_acknowledged_durable_and_can_be_unpinned
     peer.client().pin(&cid(1), &named("first")).await.expect("pinned");
     peer.client().unpin(&cid(1)).await.expect("unpinned");
     peer.client().pin(&cid(2), &named("second")).await.expect("pinned");
+    assert!(peer.ctl(&["pin", "ls"]).stdout.contains("second"));
     peer.kill();
 
     let peer = peer.again();

@@ -1,7 +1,7 @@
 //! What manages a peer: a service manager, the probes of a container platform, and people who back up its pinset.
 
 use crate::metrics::get;
-use crate::peer::{DEADLINE, Peer, READY, free_port, init, service};
+use crate::peer::{DEADLINE, Peer, free_port, init, service};
 use crate::state::state;
 use cluster_testkit::kubo::FakeKubo;
 use cluster_types::PinOptions;
@@ -76,9 +76,7 @@ async fn proc_the_log_shows_where_a_peer_listens_and_what_is_pinned() {
     let home = tempfile::tempdir().expect("home");
     let kubo = FakeKubo::start();
     init(home.path(), &kubo);
-    let mut program = service();
-    program.env("CLUSTER_CRDT_BATCHING_MAXBATCHSIZE", "1").env("CLUSTER_CRDT_BATCHING_MAXBATCHAGE", "1h");
-    let peer = Peer::start_by(program, home.path(), &[], READY);
+    let peer = Peer::start(home.path());
     let id = peer.client().id().await.expect("it answers").id.expect("a name");
     for text in ["IPFS Cluster v1.1.6 listening on:", &format!("/p2p/{id}"), "'trust all' mode enabled"] {
         assert!(peer.last_said(|line| line.contains(text)).is_some(), "{text}");
@@ -87,7 +85,7 @@ async fn proc_the_log_shows_where_a_peer_listens_and_what_is_pinned() {
 
     peer.client().pin(&cid, &PinOptions::default()).await.expect("pinned");
     let added = format!("new pin added: {cid}");
-    hear_all(&peer, vec!["batch commit (size): 1 items", &added, &format!("IPFS Pin request succeeded: {cid}")]);
+    hear_all(&peer, vec![&added, &format!("IPFS Pin request succeeded: {cid}")]);
     peer.client().unpin(&cid).await.expect("unpinned");
     let removed = peer.hear(&format!("pin removed: {cid}"));
     // These lines must belong to the component `crdt`, so that `--loglevel crdt:error` hides them.
