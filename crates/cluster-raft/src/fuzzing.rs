@@ -48,6 +48,8 @@ pub fn samples() -> Vec<Vec<u8>> {
         body(&Message::ReadIndex(me)),
         body(&Answer::Append(Ok(AppendEntriesResponse::HigherVote(vote)))),
         body(&Answer::Hello(Hello { members: [me].into(), progress: 1, begun: true, ..Hello::default() })),
+        body(&Answer::Judged(Some(log_id), vec![0, 2])),
+        [&[7; 16][..], &cid.to_bytes()].concat(),
         changes.to_vec(),
         piece,
     ]
@@ -61,6 +63,9 @@ pub fn check(bytes: &[u8]) {
     again::<Message>(&sealed).as_ref().map(Message::sender);
     again::<Answer>(&sealed);
     again::<Entry<TypeConfig>>(&sealed);
+    if let Some(basis) = crate::judge::read_basis(bytes) {
+        assert_eq!(crate::judge::read_basis(&crate::judge::write_basis(basis)), Some(basis));
+    }
     let mut edits = Vec::new();
     Group { from: Member::default(), number: 1, changes: bytes.to_vec().into() }.read(&mut edits);
     assert!(edits.len() <= bytes.len() / 4);

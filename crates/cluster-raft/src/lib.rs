@@ -5,7 +5,8 @@
 //! `log` and `snapshot` (rows of the datastore), `disk` (waits while it fails),
 //! `machine` (applies log entries to the pinset), [`wire`] (messages between
 //! members, and the interface that carries them), `identity` (tells clusters apart), `proposer` (combines many changes
-//! into one log entry, at the leader), `members` (adds and removes members), `founding` (decides whether a peer can
+//! into one log entry, at the leader), `judge` (refuses outdated changes there),
+//! `members` (adds and removes members), `founding` (decides whether a peer can
 //! found a cluster), [`consensus`] (the component), [`offline`] (works on a peer that is not running). `runtime` gives
 //! all of them, and openraft, the clock, tasks and random numbers of the peer.
 //!
@@ -19,6 +20,7 @@ mod founding;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod identity;
+mod judge;
 mod log;
 mod machine;
 mod members;

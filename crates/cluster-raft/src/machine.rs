@@ -155,6 +155,10 @@ impl Machine {
         self.state.has_requests()
     }
 
+    pub(crate) fn state(&self) -> &dyn State {
+        &*self.state
+    }
+
     pub(crate) fn snapshots(&self) -> &Snapshots {
         &self.snapshots
     }

@@ -7,13 +7,17 @@
 //! for this. It never sends two groups at once: they could arrive in the wrong order, and the one with the lower number
 //! would then be taken for a duplicate, and ignored.
 
+use crate::judge::{Judge, Proposed, write_basis};
 use crate::machine::Machine;
 use crate::runtime::{Instant, in_time, sleep, spawn};
 use crate::types::{Change, Engine, Group, LogId, Member, Proposal};
 use crate::wire::{Answer, Courier, Message, ask};
 use bytes::BytesMut;
+use cluster_component::component::{Basis, Verdict};
 use cluster_component::errors::ConsensusError;
+use cluster_component::tasks::blocking;
 use openraft::error::{ClientWriteError, RaftError};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -32,14 +36,14 @@ pub(crate) const QUEUE_MAX: usize = 50_000;
 /// waits.
 const UNSEEN_MAX: usize = 8;
 
-type Waiting = Vec<oneshot::Sender<Result<(), ConsensusError>>>;
+type Caller = oneshot::Sender<Result<Verdict, ConsensusError>>;
 
 /// A request to the proposer.
 pub(crate) enum Order {
     /// A change that was requested at this peer.
-    Own(Change, oneshot::Sender<Result<(), ConsensusError>>),
+    Own(Change, Option<Basis>, Caller),
     /// A group from another peer, which takes this one for the leader.
-    Forwarded(Group, oneshot::Sender<Answer>),
+    Forwarded(Proposed, oneshot::Sender<Answer>),
 }
 
 /// The timeouts and retries from the configuration.
@@ -60,35 +64,44 @@ pub(crate) struct Proposer {
     /// The number of this peer's last group. It is higher than the number of any group of this peer that a log may
     /// already have.
     pub(crate) number: u64,
+    pub(crate) judge: Judge,
+    /// The last leader that has judged changes of this peer. An earlier version does not.
+    pub(crate) judging_leader: Arc<Mutex<Option<Member>>>,
 }
 
 /// The orders that are committed together.
 #[derive(Default)]
 struct Gathered {
-    changes: BytesMut,
-    answers: Waiting,
-    forwarded: Vec<(Group, oneshot::Sender<Answer>)>,
+    own: Vec<Own>,
+    forwarded: Vec<(Proposed, oneshot::Sender<Answer>)>,
     bytes: usize,
+}
+
+/// A change that was requested at this peer.
+struct Own {
+    encoded: BytesMut,
+    basis: Option<Basis>,
+    caller: Caller,
 }
 
 impl Gathered {
     fn take(&mut self, order: Order) {
         match order {
-            Order::Own(change, answer) => {
-                let before = self.changes.len();
-                Group::write(&mut self.changes, &change);
-                self.bytes += self.changes.len() - before;
-                self.answers.push(answer);
+            Order::Own(change, basis, caller) => {
+                let mut encoded = BytesMut::new();
+                Group::write(&mut encoded, &change);
+                self.bytes += encoded.len();
+                self.own.push(Own { encoded, basis, caller });
             }
-            Order::Forwarded(group, answer) => {
-                self.bytes += group.changes.len();
-                self.forwarded.push((group, answer));
+            Order::Forwarded(proposed, answer) => {
+                self.bytes += proposed.group.changes.len();
+                self.forwarded.push((proposed, answer));
             }
         }
     }
 
     fn is_full(&self) -> bool {
-        self.answers.len() + self.forwarded.len() >= GROUP_MAX || self.bytes >= GROUP_BYTES
+        self.own.len() + self.forwarded.len() >= GROUP_MAX || self.bytes >= GROUP_BYTES
     }
 }
 
@@ -108,55 +121,79 @@ impl Proposer {
         }
     }
 
+    /// If some changes of this peer are outdated, the others are proposed again, as a new group.
     async fn commit(&mut self, gathered: Gathered, unseen: &Arc<Semaphore>) {
-        let own = (!gathered.answers.is_empty()).then(|| {
-            self.number = self.number.max(self.machine.last_group(self.me)) + 1;
-            Group { from: self.me, number: self.number, changes: gathered.changes.freeze() }
-        });
-        let mut done = None;
-        if leader(&self.engine) == Some(self.me) {
-            let others = gathered.forwarded.iter().map(|(group, _)| group.clone());
-            let written = self.write(own.iter().cloned().chain(others).collect()).await;
-            let failed = |error: &Failed| match error {
-                Failed::NotLeader => Answer::NotLeader(leader(&self.engine).filter(|leader| *leader != self.me)),
-                other => Answer::Refused(other.to_string()),
+        let Gathered { mut own, forwarded, .. } = gathered;
+        let mut proposed = self.next_group(&own);
+        let mut done = self.commit_as_leader(proposed.as_ref(), forwarded).await;
+        while let Some(group) = proposed {
+            let result = match done.take() {
+                Some(judged) => Ok(judged),
+                None => self.keep_trying(&group).await,
             };
-            for (_, answer) in gathered.forwarded {
-                let said = written.as_ref().map_or_else(failed, |index| Answer::Index(Some(*index)));
-                let _gave_up = answer.send(said); // The caller may be gone.
+            let Judged { elsewhere, outdated } = match result {
+                Ok(judged) => judged,
+                Err(error) => return own.into_iter().for_each(|own| drop(own.caller.send(Err(error.clone())))),
+            };
+            let verdict = if outdated.is_empty() { Verdict::Applied } else { Verdict::Outdated };
+            let mut positions = 0..;
+            let is_answered =
+                |_: &mut Own| outdated.is_empty() || positions.next().is_some_and(|at| outdated.contains(&at));
+            let callers = own.extract_if(.., is_answered).map(|own| own.caller).collect();
+            match elsewhere {
+                Some(index) => self.answer_once_seen(index, callers, verdict, unseen).await,
+                None => answer(callers, verdict),
             }
-            done = written.ok();
-        } else {
-            let leader = leader(&self.engine);
-            gathered.forwarded.into_iter().for_each(|(_, answer)| drop(answer.send(Answer::NotLeader(leader))));
-        }
-        let Some(own) = own else { return };
-        let result = match done {
-            Some(_) => Ok(Confirmed::Here),
-            None => self.keep_trying(own).await,
-        };
-        match result {
-            Ok(Confirmed::Elsewhere(index)) => self.answer_once_seen(index, gathered.answers, unseen).await,
-            Ok(Confirmed::Here) => answer(gathered.answers, &Ok(())),
-            Err(error) => answer(gathered.answers, &Err(error)),
+            proposed = self.next_group(&own);
         }
     }
 
-    /// Answers the callers once their changes are applied here too. That happens in a task of its own, so that the next
-    /// group can be sent meanwhile.
-    async fn answer_once_seen(&self, index: Option<LogId>, answers: Waiting, unseen: &Arc<Semaphore>) {
+    /// `None` without changes.
+    fn next_group(&mut self, own: &[Own]) -> Option<Proposed> {
+        own.first()?;
+        self.number = self.number.max(self.machine.last_group(self.me)) + 1;
+        let changes = own.iter().map(|own| &own.encoded[..]).collect::<Vec<_>>().concat().into();
+        let has_bases = own.iter().any(|own| own.basis.is_some());
+        let bases = own.iter().filter(|_| has_bases).map(|own| own.basis).collect();
+        Some(Proposed { group: Group { from: self.me, number: self.number, changes }, bases })
+    }
+
+    /// Answers the forwarded groups. Returns what has become of the own one, unless it must be retried.
+    async fn commit_as_leader(
+        &mut self,
+        own: Option<&Proposed>,
+        forwarded: Vec<(Proposed, oneshot::Sender<Answer>)>,
+    ) -> Option<Judged> {
+        let groups: Vec<&Proposed> = forwarded.iter().map(|(proposed, _)| proposed).chain(own).collect();
+        let is_leader = leader(&self.engine) == Some(self.me);
+        let written = if is_leader { self.write(&groups).await } else { Err(Failed::NotLeader) };
+        for (at, (proposed, answer)) in forwarded.into_iter().enumerate() {
+            let said = match &written {
+                Ok((index, _)) if proposed.bases.is_empty() => Answer::Index(*index),
+                Ok((index, outdated)) => Answer::Judged(*index, outdated[at].clone()),
+                Err(Failed::NotLeader) => Answer::NotLeader(leader(&self.engine).filter(|leader| *leader != self.me)),
+                Err(other) => Answer::Refused(other.to_string()),
+            };
+            let _gave_up = answer.send(said); // The caller may be gone.
+        }
+        written.ok()?.1.pop().map(|outdated| Judged { elsewhere: None, outdated })
+    }
+
+    /// Answers the callers once the log is applied here too. That happens in a task of its own, so that the next group
+    /// can be sent meanwhile.
+    async fn answer_once_seen(&self, index: LogId, callers: Vec<Caller>, verdict: Verdict, unseen: &Arc<Semaphore>) {
         let place = Arc::clone(unseen).acquire_owned().await;
         let (engine, within) = (self.engine.clone(), self.patience.network);
         spawn("raft-unseen", async move {
-            see(&engine, index, within).await;
-            answer(answers, &Ok(()));
+            see(&engine, Some(index), within).await;
+            answer(callers, verdict);
             drop(place);
         });
     }
 
-    /// Proposes a group of this peer to the leader, whichever peer that is, until it is confirmed. Gives up when both
-    /// the time to wait for a leader is over and the configured number of retries is used up.
-    async fn keep_trying(&self, group: Group) -> Result<Confirmed, ConsensusError> {
+    /// Proposes a group of this peer to the leader, whichever peer that is, until it is judged. Gives up when both the
+    /// time to wait for a leader is over and the configured number of retries is used up.
+    async fn keep_trying(&mut self, proposed: &Proposed) -> Result<Judged, ConsensusError> {
         let until = Instant::now() + self.patience.leader;
         let mut tries = 0;
         loop {
@@ -164,14 +201,14 @@ impl Proposer {
                 return Err(ConsensusError::NoLeader("context deadline exceeded".into()));
             };
             let failed = if leader == self.me {
-                match self.write(vec![group.clone()]).await {
-                    Ok(_) => return Ok(Confirmed::Here),
+                match self.write(&[proposed]).await {
+                    Ok((_, outdated)) => return Ok(Judged { elsewhere: None, outdated: outdated.concat() }),
                     Err(Failed::Stopped) => return Err(ConsensusError::NotRunning),
                     Err(other) => other,
                 }
             } else {
-                match self.forward(leader, &group).await {
-                    Ok(index) => return Ok(Confirmed::Elsewhere(index)),
+                match self.forward(leader, proposed).await {
+                    Ok(judged) => return Ok(judged),
                     Err(failed) => failed,
                 }
             };
@@ -184,25 +221,68 @@ impl Proposer {
         }
     }
 
-    /// Writes groups to the log, at the leader, and waits until they are committed.
-    async fn write(&self, groups: Vec<Group>) -> Result<LogId, Failed> {
+    /// Writes the groups without outdated changes to the log, at the leader, and waits until they are committed.
+    /// Returns the end of the log, and the positions of the outdated changes of each group.
+    async fn write(&mut self, groups: &[&Proposed]) -> Result<(Option<LogId>, Vec<Vec<u32>>), Failed> {
+        let engine = self.engine.clone();
+        let me = self.me;
+        let within = self.patience.network;
         // Order: first an answer, then the loss of leadership, then the timeout.
         tokio::select! {
             biased;
-            written = self.engine.client_write(Proposal { groups }) => match written {
-                Ok(response) => Ok(response.log_id),
-                Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(Failed::NotLeader),
-                Err(RaftError::Fatal(openraft::error::Fatal::Stopped)) => Err(Failed::Stopped),
-                Err(other) => Err(Failed::Other(other.to_string())),
-            },
-            () = until_led_by_other(&self.engine, self.me) => Err(Failed::NotLeader),
-            () = sleep(self.patience.network) => Err(Failed::NoMajority),
+            written = self.judge_and_write(groups) => written,
+            () = until_led_by_other(&engine, me) => Err(Failed::NotLeader),
+            () = sleep(within) => Err(Failed::NoMajority),
         }
     }
 
-    async fn forward(&self, leader: Member, group: &Group) -> Result<Option<LogId>, Failed> {
-        let Group { from, number, changes } = group.clone();
-        let message = Message::Propose { from, number, changes, cluster: self.machine.cluster() };
+    async fn judge_and_write(&mut self, groups: &[&Proposed]) -> Result<(Option<LogId>, Vec<Vec<u32>>), Failed> {
+        let mut end = None;
+        let mut outdated = vec![Vec::new(); groups.len()];
+        if groups.iter().any(|proposed| !proposed.bases.is_empty()) {
+            let applied = self.until_all_is_applied().await?;
+            // A group that is in the log already was valid, and is not applied again.
+            let is_new = |at: &usize| groups[*at].group.number > self.machine.last_group(groups[*at].group.from);
+            let new: Vec<usize> = (0..groups.len()).filter(is_new).collect();
+            let unjudged: Vec<&Proposed> = new.iter().map(|at| groups[*at]).collect();
+            let verdicts = blocking(|| self.judge.judge(self.machine.state(), &unjudged));
+            for (at, positions) in new.into_iter().zip(verdicts.map_err(|error| Failed::Other(error.to_string()))?) {
+                outdated[at] = positions;
+            }
+            // While the disk was read, another peer can have led the cluster.
+            if self.engine.metrics().borrow().current_term != applied.leader_id.term {
+                return Err(Failed::NotLeader);
+            }
+            end = Some(applied);
+        }
+        let valid = groups.iter().zip(&outdated).filter(|(_, positions)| positions.is_empty());
+        let groups: Vec<Group> = valid.map(|(proposed, _)| proposed.group.clone()).collect();
+        if groups.is_empty() {
+            return Ok((end, outdated));
+        }
+        match self.engine.client_write(Proposal { groups }).await {
+            Ok(response) => Ok((Some(response.log_id), outdated)),
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(Failed::NotLeader),
+            Err(RaftError::Fatal(openraft::error::Fatal::Stopped)) => Err(Failed::Stopped),
+            Err(other) => Err(Failed::Other(other.to_string())),
+        }
+    }
+
+    /// Waits until this peer leads, and has applied its whole log: the entries of earlier leaders, and those for which
+    /// it has stopped waiting. Only the proposer adds changes after that.
+    async fn until_all_is_applied(&self) -> Result<LogId, Failed> {
+        let mut metrics = self.engine.metrics();
+        let whole = metrics.wait_for(|now| {
+            let is_last = |id: LogId| id.leader_id.term == now.current_term && Some(id.index) == now.last_log_index;
+            now.current_leader == Some(self.me) && now.last_applied.is_some_and(is_last)
+        });
+        whole.await.ok().and_then(|now| now.last_applied).ok_or(Failed::Stopped)
+    }
+
+    async fn forward(&self, leader: Member, proposed: &Proposed) -> Result<Judged, Failed> {
+        let Group { from, number, changes } = proposed.group.clone();
+        let bases = proposed.bases.iter().copied().map(write_basis).collect();
+        let message = Message::Propose { from, number, changes, bases, cluster: self.machine.cluster() };
         // Order: an answer goes before a change of leader.
         let answer = tokio::select! {
             biased;
@@ -210,7 +290,14 @@ impl Proposer {
             () = until_led_by_other(&self.engine, leader) => return Err(Failed::NotLeader),
         };
         match answer {
-            Ok(Answer::Index(index)) => Ok(index),
+            Ok(Answer::Index(index)) => {
+                self.judging_leader.lock().take_if(|_| !proposed.bases.is_empty());
+                Ok(Judged { elsewhere: index, outdated: Vec::new() })
+            }
+            Ok(Answer::Judged(index, outdated)) if outdated.iter().all(|at| (*at as usize) < proposed.bases.len()) => {
+                *self.judging_leader.lock() = Some(leader);
+                Ok(Judged { elsewhere: index, outdated })
+            }
             Ok(Answer::NotLeader(_)) => Err(Failed::NotLeader),
             Ok(Answer::Refused(reason)) => Err(Failed::Other(reason)),
             Ok(_) => Err(Failed::Other(format!("{leader} sent an unexpected response"))),
@@ -219,16 +306,16 @@ impl Proposer {
     }
 }
 
-/// Which peer was the leader that committed a group.
-enum Confirmed {
-    /// This peer: the changes are applied here already.
-    Here,
-    /// Another peer: the changes are applied here once this log entry is.
-    Elsewhere(Option<LogId>),
+/// What has become of a group.
+struct Judged {
+    /// If another peer is the leader: the entry up to which this one must apply the log to see the result.
+    elsewhere: Option<LogId>,
+    /// The positions of its outdated changes. It is committed if there are none.
+    outdated: Vec<u32>,
 }
 
-fn answer(waiting: Waiting, result: &Result<(), ConsensusError>) {
-    waiting.into_iter().for_each(|answer| drop(answer.send(result.clone())));
+fn answer(callers: Vec<Caller>, verdict: Verdict) {
+    callers.into_iter().for_each(|caller| drop(caller.send(Ok(verdict))));
 }
 
 /// Waits until a committed entry is applied here too. A timeout is only logged, since the change is committed in any

@@ -134,8 +134,14 @@ impl Group {
 
     /// Appends the decoded changes to `edits`. Invalid ones are skipped, by every peer alike, and logged.
     pub(crate) fn read(&self, edits: &mut Vec<Edit>) {
+        edits.extend(self.read_each().flatten());
+    }
+
+    /// The edits of each change. An invalid one has none.
+    pub(crate) fn read_each(&self) -> impl Iterator<Item = Vec<Edit>> {
         let mut rest = &self.changes[..];
-        while let Some((kind, bytes)) = next(&mut rest) {
+        std::iter::from_fn(move || next(&mut rest)).map(|(kind, bytes)| {
+            let mut edits = Vec::new();
             let read = match kind {
                 PUT => {
                     Pin::from_proto(bytes, None).map(|pin| edits.push(Edit::Request(Owner::SHARED, pin))).map_err(text)
@@ -147,7 +153,8 @@ impl Group {
             if let Err(error) = read {
                 tracing::warn!(from = %self.from, error, "skipping an invalid change");
             }
-        }
+            edits
+        })
     }
 }
 

@@ -91,6 +91,9 @@ pub(crate) enum Message {
         from: Member,
         number: u64,
         changes: Bytes,
+        /// For each change, its [basis](crate::judge::write_basis). Earlier versions ignore them.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        bases: Vec<Bytes>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         cluster: Option<ClusterId>,
     },
@@ -149,6 +152,9 @@ pub(crate) enum Answer {
     Installed(Result<SnapshotResponse<Member>, Fatal<Member>>),
     /// To `Propose`: the changes are committed, in this entry. To `ReadIndex`: apply the log up to this entry.
     Index(Option<LogId>),
+    /// To `Propose` with bases: the changes at these positions are outdated. Unless there are none, nothing was logged.
+    /// Apply the log up to this entry.
+    Judged(Option<LogId>, Vec<u32>),
     /// I am not the leader. Ask this one, if there is one.
     NotLeader(Option<Member>),
     /// Refused, for this reason.
@@ -261,7 +267,13 @@ mod tests {
                 Message::Vote { vote, last_log_id: Some(id), cluster },
                 Message::Piece { snapshot: 1, piece: 2, data: Bytes::from_static(b"data"), cluster },
                 Message::Install { snapshot: 1, pieces: 3, vote, meta: meta(), cluster },
-                Message::Propose { from, number, changes, cluster },
+                Message::Propose {
+                    from,
+                    number,
+                    changes,
+                    bases: Vec::from_iter(cluster.map(|_| Bytes::new())),
+                    cluster,
+                },
             ]
         };
         let earlier = [

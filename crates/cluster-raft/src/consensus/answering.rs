@@ -4,6 +4,7 @@ use super::asking::{change_members, read_index_here};
 use super::{RaftConsensus, Running};
 use crate::founding;
 use crate::identity::ClusterId;
+use crate::judge::{Proposed, read_basis};
 use crate::members::MemberChange;
 use crate::proposer::{Order, leader};
 use crate::runtime::Instant;
@@ -80,13 +81,16 @@ impl RaftConsensus {
                     running.engine.install_full_snapshot(vote, openraft::Snapshot { meta, snapshot: file }).await,
                 )
             }
-            Message::Propose { from, number, changes, cluster } => {
+            Message::Propose { from, number, changes, bases, cluster } => {
                 // Either this peer has just been elected and has not applied the identity yet, or it has lost its data
                 // and founded another cluster, which has none yet. There the changes would be lost.
                 if cluster.is_some() && cluster != running.machine.cluster() {
                     return Ok(Answer::NotLeader(None));
                 }
-                let group = Group { from, number, changes };
+                let Some(bases) = bases.iter().map(|basis| read_basis(basis)).collect() else {
+                    return Ok(refused(&"the basis of a change is invalid"));
+                };
+                let group = Proposed { group: Group { from, number, changes }, bases };
                 let (answer, answered) = oneshot::channel();
                 match running.orders.try_send(Order::Forwarded(group, answer)) {
                     Ok(()) => answered.await.unwrap_or(Answer::NotLeader(None)),

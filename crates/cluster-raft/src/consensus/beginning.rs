@@ -4,6 +4,7 @@
 use super::{RaftConsensus, Running, UPKEEP};
 use crate::founding::{self, Plan, Said, plan};
 use crate::identity::{ClusterId, naming_group};
+use crate::judge::Proposed;
 use crate::log::LogError;
 use crate::members::MemberChange;
 use crate::proposer::Order;
@@ -128,7 +129,7 @@ impl RaftConsensus {
         let Ok(running) = self.running() else { return };
         let (me, mut metrics) = (self.me(), running.engine.metrics());
         // If it is not confirmed in time, it may still be committed later. So the same one is proposed again.
-        let group = naming_group();
+        let group = Proposed { group: naming_group(), bases: Vec::new() };
         while running.machine.cluster().is_none() {
             if metrics.wait_for(|now| now.current_leader == Some(me)).await.is_err() {
                 return;

@@ -7,10 +7,10 @@ use crate::proposer::leader;
 use crate::runtime::{Instant, sleep};
 use crate::types::{Change, Member};
 use crate::wire::{Answer, Message, ask};
-use cluster_component::component::{Consensus, edited};
+use cluster_component::component::{Basis, Consensus, Decision, Verdict, edited};
 use cluster_component::errors::ConsensusError;
 use cluster_component::tasks::blocking;
-use cluster_types::Edit;
+use cluster_types::{Edit, Owner};
 use futures::future::{join_all, try_join_all};
 use std::sync::Arc;
 
@@ -29,6 +29,43 @@ impl RaftConsensus {
         };
         // They are first polled, and so queued, in their order.
         try_join_all(changes.into_iter().map(|change| self.change(change))).await.map(drop)
+    }
+
+    /// The leader judges them. One of an earlier version does not, so this peer does that too, until it knows better.
+    pub(super) async fn propose_decisions(
+        &self,
+        running: &Running,
+        decisions: Vec<Decision>,
+    ) -> Result<Vec<Verdict>, ConsensusError> {
+        let mut edits = decisions.iter().flat_map(|decision| &decision.edits);
+        edits.try_for_each(Edit::check).map_err(ConsensusError::Unsupported)?;
+        let judging = *self.judging_leader.lock();
+        let judges_here = leader(&running.engine).is_some_and(|leader| leader != self.me() && Some(leader) != judging);
+        if judges_here {
+            self.wait_for_sync().await?;
+        }
+        let propose = async |Decision { basis, edits }| {
+            let Some(basis) = basis else { return self.propose_edits(running, edits).await.map(|()| Verdict::Applied) };
+            if judges_here && Basis::of(basis.cid, &blocking(|| self.parts.state.requests(&basis.cid))?) != basis {
+                return Ok(Verdict::Outdated);
+            }
+            self.propose(self.as_one_change(running, edits).await?, Some(basis)).await
+        };
+        // They are first polled, and so queued, in their order.
+        try_join_all(decisions.into_iter().map(propose)).await
+    }
+
+    /// The change for edits of one CID. Plain ones have the same form in each format.
+    async fn as_one_change(&self, running: &Running, edits: Vec<Edit>) -> Result<Change, ConsensusError> {
+        Ok(match &edits[..] {
+            [Edit::Request(owner, pin)] if *owner == Owner::SHARED => Change::Put(pin.to_proto()),
+            [Edit::Unpin(cid)] => Change::Remove(*cid),
+            _ if self.can_log_edits(running).await? => Change::Edits(edits),
+            _ => self
+                .as_whole_pins(edits)?
+                .pop()
+                .ok_or_else(|| ConsensusError::Unsupported("a decision needs edits".into()))?,
+        })
     }
 
     /// Switches to format 2 as soon as this peer leads members that all read it. Later, one of them may be down.

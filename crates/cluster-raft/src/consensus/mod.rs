@@ -21,6 +21,7 @@ use crate::types::{Change, Engine, LogId, Member, decode, encode};
 use crate::wire::Courier;
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster_component::component::{Basis, Decision, Verdict};
 use cluster_component::component::{Component, Consensus, Leadership, PinsetChange, State, StateRead};
 use cluster_component::errors::{ConsensusError, StartError};
 use cluster_component::ports::{Clock, Entropy};
@@ -95,6 +96,8 @@ pub struct RaftConsensus {
     receiving: tokio::sync::Mutex<Option<Receiving>>,
     /// When the members were last asked whether all of them read format 2, and the result.
     formats: tokio::sync::Mutex<Option<(Instant, bool)>>,
+    /// Shared with the proposer.
+    judging_leader: Arc<Mutex<Option<Member>>>,
 }
 
 #[derive(Clone)]
@@ -157,6 +160,7 @@ impl RaftConsensus {
             logged: LoggedPeers::default(),
             receiving: tokio::sync::Mutex::new(None),
             formats: tokio::sync::Mutex::new(None),
+            judging_leader: Arc::default(),
         }
     }
 
@@ -179,10 +183,14 @@ impl RaftConsensus {
     }
 
     async fn change(&self, change: Change) -> Result<(), ConsensusError> {
+        self.propose(change, None).await.map(drop)
+    }
+
+    async fn propose(&self, change: Change, basis: Option<Basis>) -> Result<Verdict, ConsensusError> {
         let (answer, answered) = oneshot::channel();
         let Running { orders, log, .. } = self.running()?;
         log.disk.check()?;
-        orders.try_send(Order::Own(change, answer)).map_err(|error| match error {
+        orders.try_send(Order::Own(change, basis, answer)).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
                 ConsensusError::Busy(format!("{QUEUE_MAX} changes are already waiting to be committed: retry later"))
             }
@@ -377,6 +385,11 @@ impl Consensus for RaftConsensus {
     async fn log_edits(&self, edits: Vec<Edit>) -> Result<(), ConsensusError> {
         let running = self.running()?;
         running.runtime.enter(self.propose_edits(&running, edits)).await
+    }
+
+    async fn log_decisions(&self, decisions: Vec<Decision>) -> Result<Vec<Verdict>, ConsensusError> {
+        let running = self.running()?;
+        running.runtime.enter(self.propose_decisions(&running, decisions)).await
     }
 
     fn state(&self) -> Arc<dyn StateRead> {

@@ -67,6 +67,8 @@ impl RaftConsensus {
         let (orders, waiting) = mpsc::channel(QUEUE_MAX);
         let patience = self.patience();
         let proposer = Proposer {
+            judge: crate::judge::Judge::default(),
+            judging_leader: Arc::clone(&self.judging_leader),
             me,
             engine: engine.clone(),
             courier: Arc::clone(&courier),
