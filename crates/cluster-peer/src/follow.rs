@@ -2,7 +2,7 @@
 //! rules are in `cluster_core::pinset::follow`.
 
 use crate::cluster::{ClusterConfig, Parts};
-use crate::pinlog::PinLog;
+use crate::pinlog::{Change, PinLog};
 use crate::placement::Roster;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
@@ -14,7 +14,7 @@ use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::pinset::follow::{self, Copies};
 use cluster_types::follow::{Followed, followed_path};
-use cluster_types::{Cid, Edit, Owner, Pin, PinOptions, PinType, Purpose, TrackerStatus};
+use cluster_types::{Cid, Edit, Owner, Pin, PinOptions, PinType, Purpose, Requests, TrackerStatus};
 use futures::StreamExt;
 use parking_lot::Mutex;
 use std::cmp::Reverse;
@@ -29,7 +29,7 @@ const NAMES_AT_ONCE: usize = 16;
 pub(crate) struct FollowedNames {
     interval: Duration,
     rpc: Rpc,
-    pin_log: PinLog,
+    pin_log: Arc<PinLog>,
     roster: Arc<Roster>,
     consensus: Arc<dyn Consensus>,
     state: Arc<dyn StateRead>,
@@ -50,11 +50,11 @@ struct Name {
 }
 
 impl FollowedNames {
-    pub(crate) fn new(config: &ClusterConfig, parts: &Parts, roster: Arc<Roster>) -> Self {
+    pub(crate) fn new(config: &ClusterConfig, parts: &Parts, roster: Arc<Roster>, pin_log: Arc<PinLog>) -> Self {
         Self {
             interval: config.follow_interval.get(),
             rpc: parts.rpc.clone(),
-            pin_log: PinLog::new(config, parts),
+            pin_log,
             roster,
             consensus: Arc::clone(&parts.consensus),
             state: parts.consensus.state(),
@@ -204,14 +204,18 @@ impl FollowedNames {
 
     /// Withdraws a version. A request that also stands for something else only loses its entry for this name.
     async fn release(&self, cid: Cid, path: &str) -> Result<(), ClusterError> {
-        self.pin_log.check_writable()?;
-        let (requests, mut owners) = (self.state.requests(&cid)?, Vec::new());
-        for (owner, _) in requests.by_owner.iter().filter(|(_, pin)| Followed::of(&pin.options, path).is_some()) {
-            match requests.of(owner).and_then(|pin| follow::released(pin, path)) {
-                Some(rest) => self.pin_log.log(vec![Edit::Request(owner.clone(), rest)]).await?,
-                None => owners.push(owner.clone()),
+        let decide = |requests: Requests| {
+            let mut edits = Vec::new();
+            let mut owners = Vec::new();
+            for (owner, _) in requests.by_owner.iter().filter(|(_, pin)| Followed::of(&pin.options, path).is_some()) {
+                match requests.of(owner).and_then(|pin| follow::released(pin, path)) {
+                    Some(rest) => edits.push(Edit::Request(owner.clone(), rest)),
+                    None => owners.push(owner.clone()),
+                }
             }
-        }
+            std::future::ready(Ok(Change::removing(edits, owners)))
+        };
+        let owners = self.pin_log.change(cid, decide).await?;
         Ok(self.rpc.call::<Cluster::Withdraw>(Target::Local, (cid, owners)).await?)
     }
 

@@ -26,4 +26,5 @@ mod pinlog;
 pub mod pintracker;
 mod placement;
 pub mod state;
+mod turns;
 pub mod usage;

@@ -1,28 +1,79 @@
-//! Writes finished pins to the consensus, and decides whether this peer can change the pinset at all.
+//! The one way in which requests are changed: read those of a CID, decide, and write unless they have changed meanwhile.
+//! It also decides whether this peer can change the pinset at all.
 
 use crate::cluster::{ClusterConfig, Parts, REMOVED};
-use cluster_component::component::Consensus;
+use crate::turns::Turns;
+use cluster_component::component::{Basis, Consensus, Decision, StateRead, Verdict};
 use cluster_component::errors::{ClusterError, ConsensusError};
-use cluster_component::ports::Network;
+use cluster_component::ports::{Clock, Network};
 use cluster_component::rpc::Caller;
+use cluster_component::tasks::SharedBlocking;
 use cluster_component::trace::{self, SpanKind, TraceId, Tracer, Value};
-use cluster_types::{Cid, Owner};
-use cluster_types::{Edit, PeerId, Pin, PinType, Timestamp};
+use cluster_types::{Cid, Edit, Owner, PeerId, Pin, Requests, Timestamp};
 use std::sync::Arc;
+use std::time::Duration;
 
-#[derive(Clone)]
+/// For how long a change is decided again. Raft lets the members take turns, so it normally needs a few attempts.
+const RETRIED_FOR: Duration = Duration::from_secs(30);
+
+/// What a caller of [`PinLog::change`] has decided.
+pub(crate) struct Change<T> {
+    edits: Vec<Edit>,
+    /// The pin that results, unless the edits remove requests. It is for traces.
+    pin: Option<Pin>,
+    result: T,
+}
+
+impl<T> Change<T> {
+    pub(crate) fn none(result: T) -> Self {
+        Self::removing(Vec::new(), result)
+    }
+
+    /// Makes this pin the shared request.
+    pub(crate) fn shared(pin: Pin, result: T) -> Self {
+        Self::pinning(pin.clone(), vec![Edit::Request(Owner::SHARED, pin)], result)
+    }
+
+    /// Edits that result in this pin.
+    pub(crate) fn pinning(pin: Pin, edits: Vec<Edit>, result: T) -> Self {
+        Self { edits, pin: Some(pin), result }
+    }
+
+    /// Edits that remove requests.
+    pub(crate) fn removing(edits: Vec<Edit>, result: T) -> Self {
+        Self { edits, pin: None, result }
+    }
+
+    pub(crate) fn map<U>(self, map: impl FnOnce(T) -> U) -> Change<U> {
+        Change { edits: self.edits, pin: self.pin, result: map(self.result) }
+    }
+}
+
 pub(crate) struct PinLog {
     me: PeerId,
     is_follower: bool,
     consensus: Arc<dyn Consensus>,
+    state: Arc<dyn StateRead>,
     network: Arc<dyn Network>,
+    clock: Arc<dyn Clock>,
     tracer: Tracer,
+    reads: SharedBlocking,
+    turns: Turns,
 }
 
 impl PinLog {
     pub(crate) fn new(config: &ClusterConfig, parts: &Parts) -> Self {
-        let (consensus, network) = (Arc::clone(&parts.consensus), Arc::clone(&parts.network));
-        Self { me: parts.rpc.me(), is_follower: config.follower_mode, consensus, network, tracer: parts.tracer.clone() }
+        Self {
+            me: parts.rpc.me(),
+            is_follower: config.follower_mode,
+            consensus: Arc::clone(&parts.consensus),
+            state: parts.consensus.state(),
+            network: Arc::clone(&parts.network),
+            clock: Arc::clone(&parts.clock),
+            tracer: parts.tracer.clone(),
+            reads: SharedBlocking::default(),
+            turns: Turns::default(),
+        }
     }
 
     /// Fails if this peer must not accept changes of the pinset. Call this before a change.
@@ -50,48 +101,86 @@ impl PinLog {
         Ok(())
     }
 
-    /// Logs a pin in the consensus, and reports spans about it. The trace ID follows from the pin's timestamp, so the
-    /// span of the whole operation, which began earlier, is created only here.
-    pub(crate) async fn commit(&self, pin: &Pin, begun: Timestamp) -> Result<(), ClusterError> {
-        self.commit_edits(pin, vec![Edit::Request(Owner::SHARED, pin.clone())], begun).await
+    /// Reads the requests for a CID, together with the reads of other clients.
+    pub(crate) async fn requests(&self, cid: Cid) -> Result<Requests, ClusterError> {
+        let state = Arc::clone(&self.state);
+        Ok(self.reads.run(move || state.requests(&cid)).await.ok_or(ClusterError::Shutdown)??)
     }
 
-    /// Logs edits that remove requests of a CID, and reports spans about it.
-    pub(crate) async fn commit_removal(&self, cid: &Cid, edits: Vec<Edit>) -> Result<(), ClusterError> {
-        let trace = || TraceId::of_unpin(cid);
-        let root = self.tracer.root(trace, "cluster/Unpin").map(|span| span.with("cid", Value::Text(cid.to_string())));
-        let span = self.tracer.begin(trace, "consensus/LogUnpin", SpanKind::Internal);
-        let logged = self.log(edits).await;
-        trace::end(span, &logged);
-        trace::end(root, &logged);
-        Ok(logged?)
-    }
-
-    /// Logs edits in the name of the user for whom this task works. Plain ones take the calls that every consensus has.
-    pub(crate) async fn log(&self, edits: Vec<Edit>) -> Result<(), ConsensusError> {
-        let actor = Caller::current().map(|caller| caller.actor.clone()).unwrap_or_default();
-        let edits: Vec<Edit> = edits.into_iter().map(|edit| edit.by(actor.clone())).collect();
-        match <[Edit; 1]>::try_from(edits) {
-            Ok([Edit::Request(owner, pin)]) if owner == Owner::SHARED => self.consensus.log_pin(pin).await,
-            Ok([Edit::Unpin(cid)]) => self.consensus.log_unpin(&cid).await,
-            edits => self.consensus.log_edits(edits.map_or_else(|all| all, Vec::from)).await,
+    /// Changes a CID as `decide` says for its requests, and returns the result of the decision that took effect.
+    /// `decide` is called again if the requests were not current. It must not change the pinset itself.
+    pub(crate) async fn change<T, F>(&self, cid: Cid, decide: impl Fn(Requests) -> F) -> Result<T, ClusterError>
+    where
+        F: Future<Output = Result<Change<T>, ClusterError>>,
+    {
+        self.check_writable()?;
+        let begun = self.clock.now().wall;
+        let turn = self.turns.take(cid).await?;
+        let until = self.clock.now().mono + RETRIED_FOR;
+        let mut is_synced = false;
+        let mut outdated = None;
+        while outdated.is_none() || self.clock.now().mono < until {
+            let requests = self.requests(cid).await?;
+            let basis = Basis::of(cid, &requests);
+            // Unless this peer has received the change that came in between, the decision would be the same again.
+            if outdated.take() != Some(basis) {
+                match decide(requests).await {
+                    Ok(Change { edits, pin, result }) if !edits.is_empty() => {
+                        if self.log(basis, edits, pin, begun).await.inspect_err(|error| turn.fail(error))?
+                            == Verdict::Applied
+                        {
+                            return Ok(result);
+                        }
+                        outdated = Some(basis);
+                        continue;
+                    }
+                    // The consensus does not check a decision without edits. A change that another peer has
+                    // acknowledged can still be on its way.
+                    Ok(_) | Err(ClusterError::NotPinned) if !is_synced => {}
+                    decided => return decided.map(|change| change.result),
+                }
+            }
+            self.consensus.wait_for_sync().await.inspect_err(|error| turn.fail(error))?;
+            is_synced = true;
         }
+        let error = ConsensusError::Busy(format!(
+            "cannot change {cid}: other peers keep changing it, or their pinset differs (retry, or check `ipfs-cluster-ctl health`)"
+        ));
+        turn.fail(&error);
+        Err(error.into())
     }
 
-    /// As [`commit`](Self::commit), for the edits that result in this pin.
-    pub(crate) async fn commit_edits(&self, pin: &Pin, edits: Vec<Edit>, begun: Timestamp) -> Result<(), ClusterError> {
-        let trace = || TraceId::of_pin(pin);
-        let root = self.tracer.root(trace, "cluster/Pin").map(|span| {
-            let allocations = Value::Number(i64::try_from(pin.allocations.len()).unwrap_or(i64::MAX));
-            span.since(begun).with("cid", Value::Text(pin.cid.to_string())).with("allocations", allocations)
+    /// Makes a pin the shared request, whatever requests its CID has.
+    pub(crate) async fn set(&self, pin: &Pin) -> Result<(), ClusterError> {
+        self.change(pin.cid, |_| std::future::ready(Ok(Change::shared(pin.clone(), ())))).await
+    }
+
+    /// Logs edits in the name of the user for whom this task works, and reports spans about it. The trace ID of a pin
+    /// follows from its timestamp, so the span of the whole operation, which began earlier, is created only here.
+    async fn log(
+        &self,
+        basis: Basis,
+        edits: Vec<Edit>,
+        pin: Option<Pin>,
+        begun: Timestamp,
+    ) -> Result<Verdict, ConsensusError> {
+        let actor = Caller::current().map(|caller| caller.actor.clone()).unwrap_or_default();
+        let edits = edits.into_iter().map(|edit| edit.by(actor.clone())).collect();
+        let trace = || pin.as_ref().map_or_else(|| TraceId::of_unpin(&basis.cid), TraceId::of_pin);
+        let [outer, inner] =
+            if pin.is_some() { ["cluster/Pin", "consensus/LogPin"] } else { ["cluster/Unpin", "consensus/LogUnpin"] };
+        let root = self.tracer.root(trace, outer).map(|span| {
+            let span = span.since(begun).with("cid", Value::Text(basis.cid.to_string()));
+            let Some(pin) = &pin else { return span };
+            span.with("allocations", Value::Number(i64::try_from(pin.allocations.len()).unwrap_or(i64::MAX)))
         });
-        let span = self.tracer.begin(trace, "consensus/LogPin", SpanKind::Internal);
-        let logged = self.log(edits).await;
+        let span = self.tracer.begin(trace, inner, SpanKind::Internal);
+        let logged = self.consensus.log_decisions(vec![Decision { basis: Some(basis), edits }]).await;
         trace::end(span, &logged);
+        if logged.as_deref() == Ok(&[Verdict::Outdated]) {
+            return Ok(Verdict::Outdated);
+        }
         trace::end(root, &logged);
-        logged?;
-        // A sharded add looks up the pins that it has made, and unpins them if it fails: they must be visible when this
-        // returns.
-        if pin.kind == PinType::Data { Ok(()) } else { Ok(self.consensus.wait_for_sync().await?) }
+        logged.map(|_| Verdict::Applied)
     }
 }

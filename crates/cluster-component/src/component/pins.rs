@@ -96,6 +96,9 @@ pub trait Pins: Send + Sync + 'static {
     /// The entries of the trash that can be restored.
     fn trash(&self, query: TrashQuery) -> PageStream<Removed, ClusterError>;
 
+    /// Fails if [`unpin`](Self::unpin) would, and changes nothing.
+    async fn check_unpin(&self, cid: Cid) -> Result<(), ClusterError>;
+
     /// Restores an entry of the trash. A dry run only looks for the content.
     async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError>;
 

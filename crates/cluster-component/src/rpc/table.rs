@@ -327,6 +327,8 @@ rpc_table! {
         Closed unary Usage (()) -> Vec<UsageOf> = for pins |_c, ()| pins.usage();
         /// Begins an upload. Only that of a tenant is counted.
         Closed unary Upload (()) -> Option<Arc<dyn UploadOf>> = for pins |_c, ()| async { pins.upload() };
+        /// Fails if an unpin would.
+        Closed unary CheckUnpin (CidOf) -> () = for pins |_c, cid| pins.check_unpin(cid);
         /// The requests in the trash.
         Closed stream Trash (TrashQuery) -> Removed = for pins |_c, query| pins.trash(query);
         /// Restores a request from the trash, or only looks for its content.

@@ -2,12 +2,16 @@
 
 use super::MainCluster;
 use super::pin::invalid;
+use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::{self, requests};
 use cluster_types::follow::KEY_PREFIX;
 use cluster_types::pin_change::PinChange;
-use cluster_types::{Cid, Owner, Pin, PinType};
+use cluster_types::{Cid, Owner, Pin, PinType, Requests};
 use std::collections::BTreeMap;
+
+/// Refuses a request with its new name and metadata.
+type Check = fn(&Pin) -> Result<(), ClusterError>;
 
 impl MainCluster {
     /// Changes the request of `only` this owner, and returns it. Without an owner, it changes the combined pin: the
@@ -17,22 +21,39 @@ impl MainCluster {
         cid: Cid,
         change: &PinChange,
         only: Option<&Owner>,
+        check: Check,
     ) -> Result<Pin, ClusterError> {
-        self.pin_log.check_writable()?;
+        let after = self.pin_log.change(cid, |before| self.decide_change(change, only, check, before)).await?;
+        let new = after.pin().ok_or(ClusterError::NotPinned)?;
+        if new.kind == PinType::Meta {
+            return Ok(self.log_sharded(new, &BTreeMap::new()).await?.0);
+        }
+        Ok(only.and_then(|owner| after.of(owner)).unwrap_or(new))
+    }
+
+    /// Sharded content is left to the caller, because its parts change too.
+    async fn decide_change(
+        &self,
+        change: &PinChange,
+        only: Option<&Owner>,
+        check: Check,
+        before: Requests,
+    ) -> Result<Change<Requests>, ClusterError> {
+        let named = only.or(before.first_owner());
+        let mut labelled = named.and_then(|owner| before.of(owner)).ok_or(ClusterError::NotPinned)?;
+        change.apply_labels(&mut labelled.options);
+        check(&labelled)?;
         if change.metadata.keys().any(|key| key.starts_with(KEY_PREFIX)) {
             return Err(ClusterError::Invalid(format!(
                 "the metadata {KEY_PREFIX}… is that of followed names: use `pin add --follow`"
             )));
         }
-        // An earlier change that was acknowledged must not be undone.
-        self.parts.consensus.wait_for_sync().await?;
-        let (before, now) = (self.stored_requests(cid).await?, self.parts.clock.now().wall);
-        let named = only.or(before.first_owner()).filter(|owner| before.by_owner.contains_key(owner));
-        let ((named, old), mut after) = (named.zip(before.pin()).ok_or(ClusterError::NotPinned)?, before.clone());
-        for (owner, request) in after.by_owner.iter_mut().filter(|(owner, _)| only.is_none() || *owner == named) {
+        let now = self.parts.clock.now().wall;
+        let mut after = before.clone();
+        for (owner, request) in after.by_owner.iter_mut().filter(|(owner, _)| only.is_none() || Some(*owner) == named) {
             let mut changed = request.clone();
             change.apply_terms(&mut changed.options);
-            if owner == named {
+            if Some(owner) == named {
                 change.apply_labels(&mut changed.options);
             }
             if changed != *request {
@@ -41,18 +62,16 @@ impl MainCluster {
             }
         }
         requests::check_size(&after).map_err(invalid)?;
-        let mut new = after.pin().ok_or(ClusterError::NotPinned)?;
+        let (old, mut new) = before.pin().zip(after.pin()).ok_or(ClusterError::NotPinned)?;
         let copies = |pin: &Pin| (pin.options.replication_factor_min, pin.options.replication_factor_max);
         match new.kind {
             PinType::Data if copies(&new) == copies(&old) => {}
             PinType::Data => after.allocations = self.allocate(&new, Some(old)).await?,
-            PinType::Meta => return Ok(self.log_sharded(new, &BTreeMap::new()).await?.0),
+            PinType::Meta => return Ok(Change::none(after)),
             _ => return Err(ClusterError::Invalid("this pin is a part of sharded content: change its root".into())),
         }
         new.allocations.clone_from(&after.allocations);
-        if after != before {
-            self.pin_log.commit_edits(&new, requests::edits(cid, &before, &after, None), now).await?;
-        }
-        Ok(only.and_then(|owner| after.of(owner)).unwrap_or(new))
+        let edits = requests::edits(new.cid, &before, &after, None);
+        Ok(Change::pinning(new, edits, after))
     }
 }

@@ -206,12 +206,14 @@ impl MainCluster {
             }
         }
         for group in mine.chunks(EXPIRED_AT_ONCE) {
-            // Any of them may have been pinned again a moment ago, and that change must be visible first.
-            self.parts.consensus.wait_for_sync().await?;
+            // The clients of the others can have renewed them, and this peer would delete their content.
+            if !self.planner.hears_majority().await? {
+                return Err(ClusterError::NotReady("most members do not answer, so this peer lets no pins expire"));
+            }
             let removed = join_all(group.iter().map(|cid| self.expire_one(cid, now))).await;
             for (cid, removed) in group.iter().zip(removed) {
                 match removed {
-                    Ok(()) | Err(ClusterError::NotPinned) => expiries.forget(cid),
+                    Ok(()) | Err(ClusterError::NotPinned) => self.examine(expiries, &[*cid]),
                     Err(error) => outcome = Err(error),
                 }
             }
@@ -263,7 +265,7 @@ impl MainCluster {
     async fn expire_one(&self, cid: &Cid, now: Timestamp) -> Result<(), ClusterError> {
         let Some(late) = self.overdue(cid, now) else { return Ok(()) };
         tracing::info!(%cid, "a pin has expired");
-        self.log_withdrawal(*cid, |_, pin| pin.is_expired(now) && now.saturating_since(pin.options.expire_at) >= late)
-            .await
+        let goes = |_: &_, pin: &Pin| pin.is_expired(now) && now.saturating_since(pin.options.expire_at) >= late;
+        self.log_withdrawal(*cid, goes).await.map(drop)
     }
 }

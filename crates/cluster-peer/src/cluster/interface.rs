@@ -40,7 +40,7 @@ impl Pins for MainCluster {
     }
 
     async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError> {
-        self.log_change(cid, &change, None).await
+        self.log_change(cid, &change, None, |_| Ok(())).await
     }
 
     async fn request(&self, owner: Owner, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
@@ -51,12 +51,17 @@ impl Pins for MainCluster {
         self.log_unpin(cid).await
     }
 
+    async fn check_unpin(&self, cid: Cid) -> Result<(), ClusterError> {
+        self.pin_log.check_writable()?;
+        cluster_core::pinset::check_unpin(&self.pinned(&cid).await?).map_err(super::pin::invalid)
+    }
+
     async fn unpin_path(&self, path: &str) -> Result<Pin, ClusterError> {
         self.followed.resolve_and_unpin(path).await
     }
 
     async fn withdraw(&self, cid: Cid, owners: Vec<Owner>) -> Result<(), ClusterError> {
-        self.log_withdrawal(cid, |owner, _| owners.contains(owner)).await
+        self.log_withdrawal(cid, |owner, _| owners.contains(owner)).await.map(drop)
     }
 
     async fn pin_get(&self, cid: &Cid) -> Result<Pin, ClusterError> {

@@ -127,7 +127,7 @@ pub struct MainCluster {
     failed: watch::Sender<Option<String>>,
     roster: Arc<Roster>,
     planner: Arc<Planner>,
-    pin_log: PinLog,
+    pin_log: Arc<PinLog>,
     health: Health,
     followed: Arc<FollowedNames>,
     feed: Arc<Feed>,
@@ -173,10 +173,11 @@ impl MainCluster {
         let drain = Arc::clone(&own_drain);
         let roster = Arc::new(Roster::new(&config, &parts, Box::new(move || drain.is_on())));
         let planner = Arc::new(Planner::new(&config, &parts, Arc::clone(&roster)));
-        let followed = Arc::new(FollowedNames::new(&config, &parts, Arc::clone(&roster)));
+        let pin_log = Arc::new(PinLog::new(&config, &parts));
+        let followed = Arc::new(FollowedNames::new(&config, &parts, Arc::clone(&roster), Arc::clone(&pin_log)));
         let ledger = parts.sizes.ledger();
         Self {
-            pin_log: PinLog::new(&config, &parts),
+            pin_log,
             health: Health::new(&config, &parts, Arc::clone(&roster), Arc::clone(&planner), Arc::clone(&followed)),
             feed: Arc::new(Feed::new(&config, &parts, Arc::clone(&roster), Arc::clone(&ledger))),
             ledger,

@@ -2,12 +2,13 @@
 //! result in the consensus.
 
 use super::MainCluster;
+use crate::pinlog::Change;
 use cluster_component::component::Pins;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::{self, Refusal, follow, sharded};
 use cluster_types::Edit;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Timestamp, TrackerStatus};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, Timestamp, TrackerStatus};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -18,24 +19,58 @@ pub(super) fn invalid(refusal: Refusal) -> ClusterError {
     }
 }
 
+/// What a pin has become, with what is left to do.
+pub(super) enum Logged {
+    Pin(Pin),
+    Requests(Requests),
+    /// A root that was cut into other shards before, and the list of those.
+    Recut(Pin, Cid),
+    /// Nothing yet: this root must be pinned again with all its parts.
+    Sharded(Pin),
+}
+
 impl MainCluster {
     /// Logs a pin. Returns it as it was logged: with the defaults filled in, and with the peers that were chosen.
     pub(super) async fn log_pin(&self, pin: Pin) -> Result<Pin, ClusterError> {
+        let logged = self.pin_log.change(pin.cid, |requests| self.decide_pin(pin.clone(), requests)).await?;
+        self.finish_pin(logged).await
+    }
+
+    pub(super) async fn decide_pin(&self, pin: Pin, requests: Requests) -> Result<Change<Logged>, ClusterError> {
         let now = self.parts.clock.now().wall;
-        let requests = self.stored_requests(pin.cid).await?;
         let existing = requests.pin();
         if let Some(root) = existing.as_ref().and_then(|existing| sharded::with_other_copies(existing, &pin)) {
-            // In a box, because it is rare and large.
-            return Ok(Box::pin(self.log_sharded(root, &BTreeMap::new())).await?.0);
+            return Ok(Change::none(Logged::Sharded(root)));
         }
         if let Some(existing) = existing.as_ref().filter(|existing| existing.kind != PinType::Data) {
-            return Box::pin(self.log_uploaded_part(pin, existing, now)).await;
+            // In a box, because it is rare and large.
+            return Box::pin(self.decide_uploaded_part(pin, existing, now)).await;
         }
         if !requests.is_plain() || existing.iter().any(|pin| Followed::all(&pin.options).next().is_some()) {
-            return Box::pin(self.log_replacement(pin, Purpose::Pin)).await;
+            let change = Box::pin(self.decide_request(&Owner::SHARED, pin, Purpose::Pin, true, requests)).await?;
+            return Ok(change.map(Logged::Requests));
         }
         let pin = self.prepared(pin, existing, now).await?;
-        self.pin_log.commit(&pin, now).await?;
+        Ok(Change::shared(pin.clone(), Logged::Pin(pin)))
+    }
+
+    pub(super) async fn finish_pin(&self, logged: Logged) -> Result<Pin, ClusterError> {
+        let pin = match logged {
+            Logged::Pin(pin) => pin,
+            Logged::Requests(requests) => self.noted(requests).pin().ok_or(ClusterError::NotPinned)?,
+            Logged::Recut(pin, list) => {
+                if let Err(error) = Box::pin(self.unpin_shards(list)).await {
+                    // After an error, the upload would unpin the new shards, which the root needs now.
+                    tracing::warn!(cid = %pin.cid, %error, "cannot unpin the earlier shards of content that was added again");
+                }
+                pin
+            }
+            Logged::Sharded(root) => Box::pin(self.log_sharded(root, &BTreeMap::new())).await?.0,
+        };
+        if pin.kind != PinType::Data {
+            // A sharded add looks up the pins that it has made, and unpins them if it fails.
+            self.parts.consensus.wait_for_sync().await?;
+        }
         tracing::debug!(cid = %pin.cid, allocations = pin.allocations.len(), "pinned");
         Ok(pin)
     }
@@ -118,14 +153,24 @@ impl MainCluster {
     }
 
     pub(super) async fn log_unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {
-        self.pin_log.check_writable()?;
-        let pin = self.pinned(cid).await?;
-        pinset::check_unpin(&pin).map_err(invalid)?;
-        if let (PinType::Meta, Some(shards)) = (pin.kind, pin.reference) {
-            self.unpin_shards(shards).await?;
+        let mut released = None;
+        loop {
+            // A root goes after its shards, so that an interruption can be repeated.
+            let decide = |requests: Requests| async move {
+                let pin = requests.pin().ok_or(ClusterError::NotPinned)?;
+                pinset::check_unpin(&pin).map_err(invalid)?;
+                Ok(match pin.reference.filter(|list| pin.kind == PinType::Meta && released != Some(*list)) {
+                    Some(list) => Change::none((pin, Some(list))),
+                    None => Change::removing(vec![Edit::Unpin(*cid)], (pin, None)),
+                })
+            };
+            let (pin, list) = self.pin_log.change(*cid, decide).await?;
+            let Some(list) = list else {
+                tracing::debug!(%cid, "unpinned");
+                return Ok(pin);
+            };
+            self.unpin_shards(list).await?;
+            released = Some(list);
         }
-        self.pin_log.commit_removal(cid, vec![Edit::Unpin(*cid)]).await?;
-        tracing::debug!(%cid, "unpinned");
-        Ok(pin)
     }
 }

@@ -3,6 +3,7 @@
 
 use super::MainCluster;
 use super::pin::invalid;
+use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_core::pinset::{follow, requests};
@@ -13,8 +14,7 @@ use std::sync::Arc;
 impl MainCluster {
     /// Reads the requests for a CID, together with the reads of other clients.
     pub(super) async fn stored_requests(&self, cid: Cid) -> Result<Requests, ClusterError> {
-        let state = Arc::clone(&self.state);
-        Ok(self.reads.run(move || state.requests(&cid)).await.ok_or(ClusterError::Shutdown)??)
+        self.pin_log.requests(cid).await
     }
 
     /// All pins with their requests.
@@ -49,15 +49,19 @@ impl MainCluster {
     }
 
     /// Sharded content has only the shared request. So an upload by a user cannot lower its copies.
-    async fn log_part(&self, owner: &Owner, mut pin: Pin) -> Result<Pin, ClusterError> {
-        if pin.kind == PinType::Meta
-            && let Some(earlier) = self.stored_pin(pin.cid).await?
-        {
-            let can_lower = *owner == Owner::SHARED && names_copies(&pin);
-            pin = self.checked(owner, pin, Some(&earlier), self.parts.clock.now().wall).await?;
-            requests::extend(&mut pin, &earlier, can_lower);
-        }
-        self.log_pin(pin).await
+    async fn log_part(&self, owner: &Owner, pin: Pin) -> Result<Pin, ClusterError> {
+        let decide = |before: Requests| {
+            let mut pin = pin.clone();
+            async move {
+                if let Some(earlier) = before.pin().filter(|_| pin.kind == PinType::Meta) {
+                    let can_lower = *owner == Owner::SHARED && names_copies(&pin);
+                    pin = self.checked(owner, pin, Some(&earlier), self.parts.clock.now().wall).await?;
+                    requests::extend(&mut pin, &earlier, can_lower);
+                }
+                self.decide_pin(pin, before).await
+            }
+        };
+        self.finish_pin(self.pin_log.change(pin.cid, decide).await?).await
     }
 
     async fn set_request(
@@ -67,8 +71,27 @@ impl MainCluster {
         purpose: Purpose,
         replaces: bool,
     ) -> Result<Requests, ClusterError> {
-        let (cid, now, names_copies) = (pin.cid, self.parts.clock.now().wall, names_copies(&pin));
-        let before = self.stored_requests(cid).await?;
+        let decide = |before| self.decide_request(owner, pin.clone(), purpose, replaces, before);
+        Ok(self.noted(self.pin_log.change(pin.cid, decide).await?))
+    }
+
+    /// Makes requests that were just logged known to the lists of their users.
+    pub(super) fn noted(&self, requests: Requests) -> Requests {
+        requests.cid().into_iter().for_each(|cid| self.overlaps.lock().note(cid, &requests));
+        requests
+    }
+
+    pub(super) async fn decide_request(
+        &self,
+        owner: &Owner,
+        pin: Pin,
+        purpose: Purpose,
+        replaces: bool,
+        before: Requests,
+    ) -> Result<Change<Requests>, ClusterError> {
+        let cid = pin.cid;
+        let now = self.parts.clock.now().wall;
+        let names_copies = names_copies(&pin);
         let mut after = before.clone();
         follow::separate(&mut after);
         let existing =
@@ -84,14 +107,10 @@ impl MainCluster {
         requests::check_size(&after).map_err(invalid)?;
         after.allocations = self.allocate_with(&pin, &before, &after).await?;
         let combined = after.pin().ok_or(ClusterError::NotPinned)?;
-        match before.is_plain() && after.is_plain() {
-            true => self.pin_log.commit(&combined, now).await?,
-            false => {
-                self.pin_log.commit_edits(&combined, requests::edits(cid, &before, &after, Some(owner)), now).await?
-            }
+        if before.is_plain() && after.is_plain() {
+            return Ok(Change::shared(combined, after));
         }
-        self.overlaps.lock().note(cid, &after);
-        Ok(after)
+        Ok(Change::pinning(combined, requests::edits(cid, &before, &after, Some(owner)), after))
     }
 
     /// Checks a request, and completes it for its purpose.
@@ -148,23 +167,33 @@ impl MainCluster {
         Ok(own)
     }
 
-    /// Removes the requests that `goes` chooses. Sharded content is unpinned as a whole.
+    /// Removes the requests that `goes` chooses, and returns all that the CID had. Sharded content is unpinned as a
+    /// whole.
     pub(super) async fn log_withdrawal(
         &self,
         cid: Cid,
         goes: impl Fn(&Owner, &Pin) -> bool,
-    ) -> Result<(), ClusterError> {
-        self.pin_log.check_writable()?;
-        let (pin, before) = (self.pinned(&cid).await?, self.stored_requests(cid).await?);
-        let mut after = before.clone();
-        after.by_owner.retain(|owner, request| !goes(owner, request));
-        match after.pin() {
-            _ if after == before => return Ok(()),
-            None if pin.kind != PinType::Data => return self.log_unpin(&cid).await.map(drop),
-            Some(rest) if copies(&rest) != copies(&pin) => after.allocations = self.allocate_rest(&rest, pin).await?,
-            _ => {}
+    ) -> Result<Requests, ClusterError> {
+        let decide = |before: Requests| {
+            let mut after = before.clone();
+            after.by_owner.retain(|owner, request| !goes(owner, request));
+            async move {
+                let pin = before.pin().ok_or(ClusterError::NotPinned)?;
+                match after.pin() {
+                    None if pin.kind != PinType::Data => return Ok(Change::none((before, true))),
+                    Some(rest) if copies(&rest) != copies(&pin) => {
+                        after.allocations = self.allocate_rest(&rest, pin).await?
+                    }
+                    _ => {}
+                }
+                Ok(Change::removing(requests::edits(cid, &before, &after, None), (before, false)))
+            }
+        };
+        let (before, is_sharded) = self.pin_log.change(cid, decide).await?;
+        if is_sharded {
+            self.log_unpin(&cid).await?;
         }
-        self.pin_log.commit_removal(&cid, requests::edits(cid, &before, &after, None)).await
+        Ok(before)
     }
 
     /// The allocations for the requests that are left. If too few peers are up, the holders stay.

@@ -15,7 +15,7 @@ impl MainCluster {
     pub(super) async fn log_restored(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
         let (pin, shards, restored) = self.plan_restore(removed).await?;
         let logged = match pin.kind {
-            _ if is_dry_run => Ok(()),
+            _ if is_dry_run => self.pin_log.check_writable(),
             PinType::Meta => self.log_sharded(pin, &shards).await.map(drop),
             _ => self.log_request(&restored.owner, pin, Purpose::Verbatim).await.map(drop),
         };

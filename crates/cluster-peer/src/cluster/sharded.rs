@@ -1,11 +1,13 @@
 //! Sharded content as a whole: finds its shards, pins it again, and unpins it.
 
 use super::MainCluster;
+use super::pin::Logged;
+use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_core::pinset::sharded;
 use cluster_types::Edit;
-use cluster_types::{Cid, Pin, PinType, Timestamp};
+use cluster_types::{Cid, Pin, PinType, Requests, Timestamp};
 use futures::StreamExt;
 use futures::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,31 +36,29 @@ impl MainCluster {
         let mut parts = self.prepared_shards(&root, &top, &shards, exported).await?;
         parts.push(self.prepared(sharded::list(top, root.cid, &root.options), self.state.get(&top)?, now).await?);
         // The root comes last, so that it never stands for shards that are not pinned.
-        try_join_all(parts.iter().map(|part| self.pin_log.commit(part, now))).await?;
-        self.pin_log.commit(&root, now).await?;
+        try_join_all(parts.iter().map(|part| self.pin_log.set(part))).await?;
+        self.pin_log.set(&root).await?;
+        self.parts.consensus.wait_for_sync().await?;
         Ok((root, shards.into_iter().chain([top]).collect()))
     }
 
-    /// Logs a pin of an upload in place of an existing one. A shard keeps its copies, because other content can need
+    /// Puts a pin of an upload in place of an existing one. A shard keeps its copies, because other content can need
     /// them. A root that was cut into other shards before releases those.
-    pub(super) async fn log_uploaded_part(
+    pub(super) async fn decide_uploaded_part(
         &self,
         pin: Pin,
         existing: &Pin,
         now: Timestamp,
-    ) -> Result<Pin, ClusterError> {
+    ) -> Result<Change<Logged>, ClusterError> {
         let mut pin = self.prepared(pin, Some(existing.clone()), now).await?;
         if pin.kind == PinType::Shard && sharded::has_fewer_copies(&pin, existing) {
             pin = Pin { timestamp: now, ..existing.clone() };
         }
-        self.pin_log.commit(&pin, now).await?;
-        if let Some(top) = existing.reference.filter(|top| pin.kind == PinType::Meta && pin.reference != Some(*top))
-            && let Err(error) = self.unpin_shards(top).await
-        {
-            // After an error, the upload would unpin the new shards, which the root needs now.
-            tracing::warn!(cid = %pin.cid, %error, "cannot unpin the earlier shards of content that was added again");
-        }
-        Ok(pin)
+        let logged = match existing.reference.filter(|top| pin.kind == PinType::Meta && pin.reference != Some(*top)) {
+            Some(top) => Logged::Recut(pin.clone(), top),
+            None => Logged::Pin(pin.clone()),
+        };
+        Ok(Change::shared(pin, logged))
     }
 
     pub(super) async fn shards_to_pin(&self, top: &Cid) -> Result<Vec<Cid>, ClusterError> {
@@ -122,12 +122,19 @@ impl MainCluster {
             shards.clear();
         }
         for shard in shards {
-            if self.state.get(&shard)?.is_some_and(|pin| pin.kind == PinType::Shard) {
-                self.pin_log.log(vec![Edit::Unpin(shard)]).await?;
-            }
+            self.unpin_part(shard, PinType::Shard).await?;
         }
-        self.pin_log.log(vec![Edit::Unpin(top)]).await?;
+        self.unpin_part(top, PinType::ClusterDag).await?;
         Ok(self.parts.consensus.wait_for_sync().await?)
+    }
+
+    /// Unpins a CID if its pin is of this kind.
+    async fn unpin_part(&self, cid: Cid, kind: PinType) -> Result<(), ClusterError> {
+        let decide = |requests: Requests| {
+            let edits = requests.pin().filter(|pin| pin.kind == kind).map(|_| Edit::Unpin(cid));
+            std::future::ready(Ok(Change::removing(edits.into_iter().collect(), ())))
+        };
+        self.pin_log.change(cid, decide).await
     }
 
     /// Removes from `shards` those that other sharded pins have too: pins with the same content share shards.

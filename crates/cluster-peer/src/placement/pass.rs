@@ -2,6 +2,7 @@
 
 use super::survey::Survey;
 use super::{Choice, Planner};
+use cluster_component::component::{Basis, Decision, Verdict};
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_core::allocate::facts::{Facts, Fate, Reach};
@@ -113,34 +114,40 @@ impl Planner {
             return Ok(0);
         }
         self.consensus.wait_for_sync().await?; // So that all acknowledged changes are visible.
-        let mut edits = Vec::new();
+        let mut decisions = Vec::new();
         blocking(|| {
             for (pin, allocations) in moves {
+                let basis = Basis::of(pin.cid, &self.state.requests(&pin.cid)?);
                 if self.state.get(&pin.cid)?.as_ref() == Some(&pin) {
                     tracing::info!(cid = %pin.cid, ?allocations, "reallocating a pin");
-                    edits.push(Edit::Place(pin.cid, allocations));
+                    decisions.push(Decision { basis: Some(basis), edits: vec![Edit::Place(pin.cid, allocations)] });
                 }
             }
             Ok::<_, ClusterError>(())
         })?;
-        let moved = edits.len();
-        if moved > 0 {
-            self.consensus.log_edits(edits).await?;
+        if decisions.is_empty() {
+            return Ok(0);
         }
-        Ok(moved)
+        let verdicts = self.consensus.log_decisions(decisions).await?;
+        Ok(verdicts.into_iter().filter(|verdict| *verdict == Verdict::Applied).count())
     }
 
     /// As [`log_all`](Self::log_all), for moves that no client has just asked for. Peers that know no requests get
-    /// a move as a whole pin, which would undo what clients do out of reach. Pings stay valid for a while after a
-    /// partition, so the members are called.
+    /// a move as a whole pin, which would undo what clients do out of reach.
     pub(super) async fn log_with_majority(&self, moves: Vec<Move>) -> Result<usize, ClusterError> {
         if moves.is_empty() {
             return Ok(0);
         }
-        if !self.has_majority(|peer| async move { self.answers(&peer).await }).await? {
+        if !self.hears_majority().await? {
             return Err(ClusterError::NotReady("most members do not answer, so this peer moves no copies"));
         }
         self.log_all(moves).await
+    }
+
+    /// Whether more than half of the members answer. Pings stay valid for a while after a partition, so they are
+    /// called.
+    pub(crate) async fn hears_majority(&self) -> Result<bool, ClusterError> {
+        self.has_majority(|peer| async move { self.answers(&peer).await }).await
     }
 
     /// Whether more than half of the members are present and agree. Returns as soon as enough have.

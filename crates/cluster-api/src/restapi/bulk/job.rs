@@ -3,7 +3,7 @@
 use super::options::Defaults;
 use crate::restapi::pin_list::{Content, Line, REQUESTS};
 use crate::restapi::query::{Pairs, first};
-use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, Target};
+use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, Rpc, Target};
 use cluster_http::server::LARGE_BYTES;
 use cluster_types::bulk::LineResult;
 use cluster_types::{Cid, Pin, PinType, Purpose, Requests, StateEntry};
@@ -117,13 +117,7 @@ impl Job {
 
     /// The errors are those of the removal.
     async fn check_unpin(&self, cid: Cid) -> Result<(), String> {
-        let part = match self.rpc.call::<Cluster::PinGet>(Target::Local, cid).await.map_err(|error| error.message)?.kind
-        {
-            PinType::Shard => "a shard",
-            PinType::ClusterDag => "a Cluster DAG",
-            _ => return Ok(()),
-        };
-        Err(format!("cannot unpin {part} directly. Unpin content root CID instead"))
+        self.rpc.call::<Accounts::CheckUnpin>(Target::Local, cid).await.map_err(|error| error.message)
     }
 }
 

@@ -243,6 +243,7 @@ component! {
     later explain(Cid) -> Answer<Explanation>;
     later recover(&Cid) -> Answer<GlobalPinInfo>;
     later usage() -> Answer<Vec<Usage>>;
+    later check_unpin(Cid) -> Answer<()>;
     later restore(Removed, bool) -> Answer<Restored>;
     now overlaps(&Owner) -> Vec<Cid>;
     now changes(FeedRequest) -> PageStream<UserEvent, ClusterError>;

@@ -59,16 +59,18 @@ impl Pins for TenantView {
     }
 
     async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError> {
-        let mut changed = self.pin_get(&cid).await?;
-        change.apply_labels(&mut changed.options);
-        admission::check(&changed)?;
-        self.cluster.log_change(cid, &change, Some(&self.owner)).await
+        self.cluster.log_change(cid, &change, Some(&self.owner), admission::check).await
     }
 
     async fn unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {
-        let pin = self.pin_get(cid).await?;
-        self.cluster.log_withdrawal(*cid, |owner, _| *owner == self.owner).await?;
+        let before = self.cluster.log_withdrawal(*cid, |owner, _| *owner == self.owner).await?;
+        let pin = before.of(&self.owner).ok_or(ClusterError::NotPinned)?;
         self.count_now(*cid, Size::default()).await.map(|()| pin)
+    }
+
+    async fn check_unpin(&self, cid: Cid) -> Result<(), ClusterError> {
+        self.cluster.pin_log.check_writable()?;
+        self.pin_get(&cid).await.map(drop)
     }
 
     async fn unpin_path(&self, path: &str) -> Result<Pin, ClusterError> {
@@ -165,7 +167,11 @@ impl Pins for TenantView {
         let own = Some(removed).filter(|removed| removed.owner == self.owner).ok_or(ClusterError::NotPinned)?;
         let (pin, _, restored) = self.cluster.plan_restore(own).await?;
         let size = Size { is_complete: pin.options.shard_size > 0, bytes: pin.options.shard_size };
-        let logged = if is_dry_run { Ok(()) } else { self.admit(pin, Purpose::Verbatim, size).await.map(drop) };
+        let logged = if is_dry_run {
+            self.cluster.pin_log.check_writable()
+        } else {
+            self.admit(pin, Purpose::Verbatim, size).await.map(drop)
+        };
         Ok(with_outcome(restored, logged))
     }
 
