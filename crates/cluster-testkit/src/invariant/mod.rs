@@ -1,7 +1,6 @@
 //! Invariants of every cluster, one file each. They are checks of a [`WorldView`]. Some must hold at any time, the
 //! others once everything is healed.
 
-pub mod acknowledged;
 pub mod allocations;
 pub mod daemon;
 pub mod pinset;
@@ -36,31 +35,15 @@ pub struct PeerView {
     pub trusts: Option<BTreeSet<PeerId>>,
 }
 
-/// What must be true of a CID, according to the changes that were acknowledged.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Expected {
-    /// It is pinned.
-    Pinned,
-    /// It is not.
-    Gone,
-    /// Not known: a change was requested and not acknowledged, or other peers may have changed the pin too.
-    Unknown,
-}
-
 /// The present state of the whole simulated cluster.
 #[derive(Debug, Clone, Default)]
 pub struct WorldView {
     /// The peers that run.
     pub peers: BTreeMap<PeerId, PeerView>,
-    /// What must be true of each CID, and at which peer it was acknowledged.
-    pub expected: BTreeMap<Cid, (PeerId, Expected)>,
     /// Whether pins of peers that are lost for good are allocated to others.
     pub repins: bool,
     /// Whether a peer is lost for good. Then nobody can get the blocks that only this peer had.
     pub one_is_lost: bool,
-    /// Whether an acknowledged change can take a while to show at its own peer: with `batching`, and with raft after a
-    /// restart.
-    pub shows_late: bool,
 }
 
 impl WorldView {
@@ -69,8 +52,7 @@ impl WorldView {
     /// # Errors
     /// A description of what does not hold.
     pub fn check_safety(&self) -> Result<(), String> {
-        let checks =
-            [pinset::digests_distinguish_pinsets, acknowledged::at_its_peer, allocations::at_most, queue::counters];
+        let checks = [pinset::digests_distinguish_pinsets, allocations::at_most, queue::counters];
         checks.iter().chain([&(trust::nothing_for_strangers as fn(&Self) -> _)]).try_for_each(|check| check(self))
     }
 
@@ -79,8 +61,7 @@ impl WorldView {
     /// # Errors
     /// A description of what does not hold.
     pub fn check_healed(&self) -> Result<(), String> {
-        let checks =
-            [pinset::same_everywhere, acknowledged::at_all_peers, allocations::at_least, daemon::holds_its_own];
+        let checks = [pinset::same_everywhere, allocations::at_least, daemon::holds_its_own];
         checks.iter().try_for_each(|check| check(self))
     }
 }
@@ -102,7 +83,7 @@ mod tests {
         Pin { allocations: allocations.to_vec(), ..Pin::new(cid(number), options) }
     }
 
-    /// Two peers that both have one pin, which the first one has acknowledged.
+    /// Two peers that both have one pin.
     pub(super) fn healthy() -> (WorldView, PeerId, PeerId) {
         let (one, other) = (PeerId::random(), PeerId::random());
         let pin = pin(1, 2, 2, &[one, other]);
@@ -111,13 +92,7 @@ mod tests {
             held: [(pin.cid, IpfsPinStatus::Recursive)].into(),
             ..PeerView::default()
         };
-        let world = WorldView {
-            peers: [(one, view.clone()), (other, view)].into(),
-            expected: [(pin.cid, (one, Expected::Pinned))].into(),
-            repins: true,
-            one_is_lost: false,
-            shows_late: false,
-        };
+        let world = WorldView { peers: [(one, view.clone()), (other, view)].into(), repins: true, one_is_lost: false };
         (world, one, other)
     }
 

@@ -2,17 +2,27 @@
 
 use cluster_core::feed::Log;
 use cluster_core::search::index;
-use cluster_types::Pin;
 use cluster_types::event::EventKind;
 use cluster_types::store::{DatastoreRead, DatastoreReadExt, Table};
+use cluster_types::{Pin, Requests};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-pub(super) fn check(store: &dyn DatastoreRead, pins: &[Pin]) -> Result<(), String> {
+pub(super) fn check(store: &dyn DatastoreRead, requests: &[Requests]) -> Result<(), String> {
     // A peer whose disk failed at its first start has neither.
     let Some(log) = Log::load(store).expect("the disk works") else { return Ok(()) };
     let rows = store.page(Table::Search, Bound::Unbounded, usize::MAX).expect("the disk works");
-    if !rows.iter().map(|(key, _)| key.to_vec()).eq(pins.iter().flat_map(index::keys).collect::<BTreeSet<_>>()) {
+    let pins: Vec<Pin> = requests.iter().filter_map(Requests::pin).collect();
+    let mut keys: BTreeSet<Vec<u8>> = rows.iter().map(|(key, _)| key.to_vec()).collect();
+    let has_pins = pins.iter().flat_map(index::keys).all(|key| keys.remove(&key));
+    // The request of a user has the same rows after a prefix, and one for its CID.
+    let of_users =
+        requests.iter().flat_map(|all| all.by_owner.keys().filter(|o| o.is_user()).filter_map(|o| all.of(o)));
+    let ends: Vec<Vec<u8>> = of_users
+        .flat_map(|pin| index::keys(&pin).into_iter().chain([[b"c", &pin.cid.sort_key()[..]].concat()]))
+        .collect();
+    let has_users = ends.iter().all(|end| keys.iter().any(|key| key.ends_with(end)));
+    if !has_pins || !has_users || keys.len() != ends.len() {
         return Err("the search indexes differ from the pinset".into());
     }
     let mut names = BTreeMap::new();

@@ -1,18 +1,20 @@
 //! Runs whole clusters in simulated worlds. Messages are late, lost, duplicated and out of order; peers are
 //! disconnected, crash and lose what was not synced, have wrong clocks, and disks that are slow, full or fail, and
 //! tasks that panic. Each seed runs with crdt and with raft. After each step, the invariants that must
-//! always hold are checked; after the faults have ended, also those that must hold in a healthy cluster.
+//! always hold are checked; after the faults have ended, also those that must hold in a healthy cluster. Then the
+//! calls of the clients must explain the pinset.
 //!
 //! If a world fails, it prints its seed and its history. `cargo xtask sim 1 <seed>` runs it again.
 
+mod clients;
 mod cluster;
 mod content;
 mod derived;
 mod embedded;
 mod follow;
 mod health;
-mod ledger;
 mod log;
+mod oracle;
 mod peer;
 mod placement;
 mod raft;

@@ -230,6 +230,11 @@ impl Peer {
         self.running.as_ref().expect("it runs").tasks.workers().statuses()[worker].failures
     }
 
+    /// Runs the request of a client, which ends with this peer.
+    pub(super) fn serve(&self, scheduler: &Scheduler, request: impl Future<Output = ()> + Send + 'static) {
+        scheduler.spawner(self.running.as_ref().expect("it runs").group).spawn("request", Box::pin(request));
+    }
+
     /// For calls to other peers; `None` if the peer is not running.
     pub(super) fn rpc(&self) -> Option<Rpc> {
         self.running.as_ref().map(|running| running.rpc.clone())
@@ -490,9 +495,11 @@ impl Peer {
 
     /// Checks the search indexes and the change feed against the pinset.
     pub(super) fn check_derived(&self) -> Result<(), String> {
-        let pins =
-            self.running.as_ref().map(|running| running.consensus.state().page(None, 10_000).expect("the disk works"));
-        pins.map_or(Ok(()), |pins| super::derived::check(&*self.store, &pins))
+        let Some(running) = &self.running else { return Ok(()) };
+        super::derived::check(
+            &*self.store,
+            &running.consensus.state().requests_page(None, 10_000).expect("the disk works"),
+        )
     }
 
     /// What the invariants check.

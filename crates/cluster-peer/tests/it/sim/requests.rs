@@ -6,7 +6,10 @@ use super::raft::founded_by;
 use cluster_component::component::Pins as _;
 use cluster_component::errors::ClusterError;
 use cluster_types::follow::Followed;
+use cluster_types::pin_change::PinChange;
 use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose};
+use futures::future::try_join_all;
+use std::sync::Arc;
 
 const PATH: &str = "/ipns/example.test";
 
@@ -56,6 +59,8 @@ fn a_member_keeps_the_contract_for_edits() {
     for cluster in clusters() {
         let consensus = cluster.peers[1].consensus();
         cluster.ask(1, |_| async move { cluster_testkit::contract::consensus::run_edits(&*consensus).await });
+        let consensus = cluster.peers[2].consensus();
+        cluster.ask(2, |_| async move { cluster_testkit::contract::consensus::run_decisions(&*consensus).await });
     }
 }
 
@@ -179,5 +184,82 @@ fn following_and_pinning_do_not_undo_each_other_also_with_the_pins_of_earlier_ve
             let found = [cluster.copies_after(180, 1), cluster.copies_after(0, 2)];
             assert_eq!(found, [usize::from(way > 0), 2], "way {way}, written by {written_by}");
         }
+    }
+}
+
+/// With crdt they call one peer, and with raft all of them.
+#[test]
+fn sim_hundreds_of_clients_that_change_one_cid_all_succeed_and_no_change_is_lost() {
+    const CLIENTS: usize = 300;
+    for cluster in clusters() {
+        cluster.pin(0, 1);
+        let peers = if cluster.peers[0].setup.raft.is_some() { &cluster.peers[..] } else { &cluster.peers[..1] };
+        let peers: Vec<_> = peers.iter().filter_map(|peer| peer.cluster()).collect();
+        let label = |client: usize| {
+            let peer = Arc::clone(&peers[client % peers.len()]);
+            let mut change = PinChange::default();
+            change.metadata.insert(client.to_string(), Some("yes".into()));
+            async move { peer.pin_set(cid(1), change).await }
+        };
+
+        cluster.ask(0, |_| try_join_all((0..CLIENTS).map(label))).expect("changed");
+
+        cluster.run(1);
+        assert_eq!(cluster.stored(0, 1).and_then(|pin| pin.options.metadata).map(|keys| keys.len()), Some(CLIENTS));
+    }
+}
+
+/// The others can have renewed it, and it would be listed afterwards without its content.
+#[test]
+fn a_minority_lets_no_pin_expire() {
+    let cluster = Cluster::of(5, &setup(2, 2));
+    let ids: Vec<_> = (0..5).map(|number| cluster.id(number)).collect();
+    let options = PinOptions { user_allocations: Some(ids[..2].to_vec()), ..cluster.expiring_in(200) };
+    cluster.ask(0, |c| async move { c.pin(Pin::new(cid(1), options)).await }).expect("pinned");
+    cluster.run(10);
+    cluster.net.partition(&[&ids[..2], &ids[2..]]);
+    let mut for_good = PinChange::default();
+    for_good.expire_at = Some(cluster_types::Timestamp::ZERO);
+    cluster.ask(2, |c| async move { c.pin_set(cid(1), for_good).await }).expect("changed");
+
+    assert_eq!(cluster.copies_after(600, 1), 2);
+    assert!(cluster.peers[0].failures_of("cluster-expire") > 0);
+}
+
+/// The basis of a follower is a round trip old, and that of the leader never.
+#[test]
+fn sim_raft_members_take_turns_at_a_cid_that_all_keep_changing() {
+    let cluster = Cluster::of(3, &Setup { raft: Some(founded_by(3)), ..setup(1, 1) });
+    cluster.pin(0, 1);
+    let changes = Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let keep_changing = |number: usize| {
+        let peer = cluster.peers[number].cluster().expect("it runs");
+        let changes = Arc::clone(&changes);
+        async move {
+            for round in 0..30 {
+                let mut change = PinChange::default();
+                change.name = Some(format!("{number} {round}"));
+                peer.pin_set(cid(1), change).await?;
+                changes.lock().push(number);
+            }
+            Ok::<_, ClusterError>(())
+        }
+    };
+
+    cluster.ask(0, |_| try_join_all((0..3).map(keep_changing))).expect("changed");
+
+    let first = changes.lock()[..30].to_vec();
+    assert!((0..3).all(|number| first.iter().filter(|by| **by == number).count() >= 3), "{first:?}");
+}
+
+#[test]
+fn a_dry_run_of_an_unpin_fails_where_the_unpin_does() {
+    let cluster = Cluster::with(vec![setup(-1, -1), Setup { follows: true, ..setup(-1, -1) }]);
+    cluster.pin(0, 1);
+    cluster.run(10);
+
+    for (peer, item) in [(1, 1), (0, 2), (0, 1)] {
+        let dry = cluster.ask(peer, move |c| async move { c.check_unpin(cid(item)).await });
+        assert_eq!(dry, cluster.ask(peer, move |c| async move { c.unpin(&cid(item)).await.map(drop) }));
     }
 }

@@ -1,18 +1,19 @@
 //! A simulated world: peers, their network, and the faults that happen to them. Everything follows from one seed.
 
-use super::ledger::Ledger;
+use super::clients::{Clients, copies_of};
+use super::oracle::Rules;
 use super::peer::{Directory, Ground, Peer, Setup, name_of, random_disk_fault, setup};
 use super::{Kind, raft};
 use cluster_component::component::{Copies as _, Pins as _};
 use cluster_component::rpc::{Cluster as ClusterRpc, Target};
 use cluster_testkit::disk::DiskFault;
-use cluster_testkit::invariant::{Expected, WorldView};
+use cluster_testkit::invariant::WorldView;
 use cluster_testkit::net::Faults;
 use cluster_testkit::scheduler::{INJECTED_PANIC, Mark};
 use cluster_testkit::{Chance, Net, Scheduler};
+use cluster_types::PeerId;
 use cluster_types::rebalance::RebalanceOrder;
 use cluster_types::trash::TrashQuery;
-use cluster_types::{Cid, PeerId, Pin, PinOptions};
 use futures::TryStreamExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,8 @@ pub(super) struct World {
     chance: Chance,
     directory: Directory,
     peers: Vec<Peer>,
-    ledger: Ledger,
+    clients: Clients,
+    kind: Kind,
     repins: bool,
     planted: Planted,
     /// A peer that never restarts.
@@ -82,9 +84,21 @@ impl World {
         let directory = Directory::new(&net);
         let ground = Ground { scheduler: &scheduler, net: &net, chance: &chance, directory: &directory };
         let peers = setups.into_iter().enumerate().map(|(number, setup)| Peer::new(number, setup, &ground)).collect();
-        let (ledger, lost) = (Ledger::default(), None);
-        let mut world =
-            Self { seed, scheduler, net, chance, directory, peers, ledger, repins, planted, lost, stranger };
+        let clients = Clients::new(&scheduler);
+        let mut world = Self {
+            seed,
+            scheduler,
+            net,
+            chance,
+            directory,
+            peers,
+            clients,
+            kind,
+            repins,
+            planted,
+            lost: None,
+            stranger,
+        };
         for number in 0..world.peers.len() {
             world.peers[number].daemon.world().repo.storage_max += world.chance.below(1_000);
             world.start(number);
@@ -171,11 +185,21 @@ impl World {
             let view = self.view();
             view.check_safety().map_err(|what| self.with_history(&what))?;
             match view.check_healed().and_then(|()| self.peers.iter().try_for_each(Peer::check_derived)) {
-                Ok(()) => return Ok(()),
+                Ok(()) => return self.check_calls().map_err(|what| self.with_history(&what)),
                 Err(what) if self.scheduler.now() >= until => return Err(self.with_history(&what)),
                 Err(_) => {}
             }
         }
+    }
+
+    /// The pinsets are the same by now. With raft, they can all lack the end of the log until there is a leader.
+    fn check_calls(&self) -> Result<(), String> {
+        let peer = self.peers.iter().find(|peer| peer.is_up()).expect("at most one is lost");
+        let consensus = peer.consensus();
+        let synced = self.scheduler.complete(HEALING_MAX, async move { consensus.wait_for_sync().await });
+        synced.ok_or("the pinset never gets in sync")?.map_err(|error| error.to_string())?;
+        let default_copies = copies_of(peer.setup.factor_min, peer.setup.factor_max);
+        self.clients.check(Rules { kind: self.kind, default_copies, lost: self.lost }, peer)
     }
 
     /// One random thing happens.
@@ -183,8 +207,7 @@ impl World {
         let number = self.chance.place(self.peers.len());
         match self.chance.below(120) {
             0..58 if self.stranger == Some(number) => self.intrude(number),
-            0..40 => self.pin(number),
-            40..58 => self.unpin(number),
+            0..58 => self.clients.call_at_once(&self.peers[..self.stranger.unwrap_or(self.peers.len())], &self.chance),
             58..66 => self.crash(number),
             66..69 => self.stop(number),
             69..79 => self.restart(),
@@ -218,51 +241,7 @@ impl World {
         }
     }
 
-    /// A random CID out of those that only this peer changes.
-    fn cid_of(&self, number: usize) -> Cid {
-        let mut bytes = vec![0x01, 0x55, 0x12, 0x20, number as u8, self.chance.below(4) as u8];
-        bytes.resize(36, 7);
-        Cid::from_bytes(&bytes).expect("a CID")
-    }
-
-    fn pin(&mut self, number: usize) {
-        let cid = self.cid_of(number);
-        let Some(cluster) = self.peers[number].cluster() else { return };
-        let mut options = PinOptions { name: format!("{}", self.chance.below(3)), ..PinOptions::default() };
-        if self.chance.below(8) == 0 {
-            (options.replication_factor_min, options.replication_factor_max) = (1, 1 + self.chance.below(3) as i32);
-        }
-        let expires = self.chance.below(12) == 0;
-        if expires {
-            let now = cluster_component::ports::Clock::now(&*self.peers[number].clock).wall;
-            options.expire_at = now.saturating_add(Duration::from_secs(5 + self.chance.below(60)));
-        }
-        self.scheduler.note(|| format!("peer {number} pins {cid}"));
-        let (ledger, scheduler, peer) = (self.ledger.clone(), self.scheduler.clone(), self.peers[number].id);
-        ledger.ask(cid, peer, expires);
-        let order = async move {
-            let done = cluster.pin(Pin::new(cid, options)).await;
-            scheduler.note(|| format!("pinning {cid} ends: {:?}", done.as_ref().map(|pin| &pin.allocations)));
-            ledger.answer(&cid, done.ok().map(|_| Expected::Pinned));
-        };
-        self.scheduler.spawner(0).spawn("order", Box::pin(order));
-    }
-
-    fn unpin(&mut self, number: usize) {
-        let cid = self.cid_of(number);
-        let Some(cluster) = self.peers[number].cluster() else { return };
-        self.scheduler.note(|| format!("peer {number} unpins {cid}"));
-        let (ledger, scheduler, peer) = (self.ledger.clone(), self.scheduler.clone(), self.peers[number].id);
-        ledger.ask(cid, peer, false);
-        let order = async move {
-            let done = cluster.unpin(&cid).await;
-            scheduler.note(|| format!("unpinning {cid} ends: {:?}", done.as_ref().map(|_| ())));
-            ledger.answer(&cid, done.ok().map(|_| Expected::Gone));
-        };
-        self.scheduler.spawner(0).spawn("order", Box::pin(order));
-    }
-
-    /// Tries a restore of the whole trash, and a rebalance. The ledger expects no change.
+    /// Tries a restore of the whole trash, and a rebalance. The oracle expects no change.
     fn dry_runs(&self, number: usize) {
         let Some(cluster) = self.peers[number].cluster() else { return };
         self.scheduler.note(|| format!("peer {number} makes dry runs"));
@@ -297,10 +276,6 @@ impl World {
             && self.stranger.is_none_or(|stranger| stranger == number);
         if may_be_lost && self.chance.below(2) == 0 {
             self.lost = Some(number);
-            // With raft, a majority has what this peer acknowledged.
-            if self.peers[number].setup.raft.is_none() {
-                self.ledger.forget(&self.peers[number].id);
-            }
         }
     }
 
@@ -340,10 +315,8 @@ impl World {
     fn view(&self) -> WorldView {
         WorldView {
             peers: self.peers.iter().filter_map(|peer| Some((peer.id, peer.view(&self.directory)?))).collect(),
-            expected: self.ledger.expected(self.repins),
             repins: self.repins,
             one_is_lost: self.lost.is_some(),
-            shows_late: self.peers.iter().any(|peer| peer.setup.raft.is_some() || peer.setup.batches),
         }
     }
 }

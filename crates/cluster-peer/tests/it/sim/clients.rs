@@ -1,0 +1,220 @@
+//! Clients that change a few CIDs at the same time, at any peers. Their calls and answers are recorded for the oracle.
+
+use super::oracle::{self, Action, Answer, Call, Copies, Life, Options, Request, Rules, SHARED, UPLOADER};
+use super::peer::Peer;
+use cluster_component::component::Pins as _;
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::{Clock, sleep};
+use cluster_peer::cluster::MainCluster;
+use cluster_testkit::{Chance, Scheduler};
+use cluster_types::pin_change::PinChange;
+use cluster_types::{Cid, Owner, Pin, PinOptions, Purpose, Requests, Timestamp};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How many CIDs are in use at a time.
+const CIDS_AT_ONCE: usize = 2;
+
+/// After this many calls, another CID takes the place of one. The oracle's work grows exponentially with it.
+const CALLS_OF_A_CID: u8 = 6;
+
+/// Long lives end after this time, in the year 2100.
+const LONG_FROM: i64 = 4_102_444_800;
+
+pub(super) struct Clients {
+    scheduler: Scheduler,
+    record: Arc<Mutex<Record>>,
+    /// The numbers of the CIDs in use, each with the number of its calls.
+    in_use: [(u8, u8); CIDS_AT_ONCE],
+}
+
+#[derive(Default)]
+struct Record {
+    calls: BTreeMap<u8, Vec<Call>>,
+    moments: u64,
+}
+
+impl Record {
+    fn moment(&mut self) -> u64 {
+        self.moments += 1;
+        self.moments
+    }
+}
+
+impl Clients {
+    pub(super) fn new(scheduler: &Scheduler) -> Self {
+        Self { scheduler: scheduler.clone(), record: Arc::default(), in_use: [(0, 0), (1, 0)] }
+    }
+
+    /// Makes up to three calls for one CID within a moment, often at one peer. A client can renew a request in the
+    /// moment in which it expires.
+    pub(super) fn call_at_once(&mut self, peers: &[Peer], chance: &Chance) {
+        let slot = chance.place(CIDS_AT_ONCE);
+        let first = chance.place(peers.len());
+        for _ in 0..=chance.below(3) {
+            let at = if chance.one_in(2) { first } else { chance.place(peers.len()) };
+            let peer = &peers[at];
+            let now = peer.clock.now().wall;
+            let (item, label) = self.take(slot);
+            let action = random_action(peer, label, chance);
+            self.call(peer, at, item, action, Duration::from_millis(chance.below(2) * chance.below(20)));
+            if let Some(end) = short_end(action).filter(|_| self.in_use[slot].1 < CALLS_OF_A_CID && chance.below(4) > 0)
+            {
+                let (_, label) = self.take(slot);
+                let options = Options { life: Some(Life::Forever), labels: label, ..Options::default() };
+                let renewal = [Action::Pin, Action::Set, Action::UserPin][chance.place(3)](options);
+                let delay = Timestamp::from_unix(end, 0).saturating_since(now) + Duration::from_millis(chance.below(3));
+                self.call(peer, at, item, renewal, delay);
+            }
+        }
+    }
+
+    /// Checks that the calls explain the requests at a peer.
+    pub(super) fn check(&self, rules: Rules, peer: &Peer) -> Result<(), String> {
+        let state = peer.consensus().state();
+        for (item, calls) in &self.record.lock().calls {
+            let requests = in_model(&state.requests(&super::cluster::cid(*item)).expect("the disk works"));
+            if !oracle::explains(rules, calls, &requests) {
+                let calls: Vec<String> = calls.iter().map(|call| format!("\n  {call:?}")).collect();
+                return Err(format!("no order of the calls for CID {item} leaves {requests:?}:{}", calls.concat()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the CID for the next call, and a key of the metadata that no other call for it has.
+    fn take(&mut self, slot: usize) -> (u8, u8) {
+        let (item, calls) = &mut self.in_use[slot];
+        if *calls == CALLS_OF_A_CID {
+            *item += CIDS_AT_ONCE as u8;
+            *calls = 0;
+        }
+        *calls += 1;
+        (*item, 1 << *calls)
+    }
+
+    /// The call ends without an answer if its peer does.
+    fn call(&self, peer: &Peer, at: usize, item: u8, action: Action, delay: Duration) {
+        let Some(cluster) = peer.cluster() else { return };
+        let clock = Arc::clone(&peer.clock);
+        let record = Arc::clone(&self.record);
+        let scheduler = self.scheduler.clone();
+        peer.serve(&self.scheduler, async move {
+            sleep(&*clock, delay).await;
+            let position = {
+                let mut record = record.lock();
+                let begun = record.moment();
+                let calls = record.calls.entry(item).or_default();
+                calls.push(Call { peer: at, action, begun, answer: None });
+                calls.len() - 1
+            };
+            scheduler.note(|| format!("peer {at}, CID {item}: {action:?}"));
+            let result = carry_out(&cluster, super::cluster::cid(item), action).await;
+            scheduler.note(|| format!("peer {at}, CID {item}, call {position}: {result:?}"));
+            let answer = match result {
+                Ok(answer) => answer,
+                Err(ClusterError::NotPinned) => Answer::NotPinned,
+                Err(ClusterError::Invalid(_) | ClusterError::Allocation(_)) => Answer::Refused,
+                Err(_) => return,
+            };
+            let mut record = record.lock();
+            let moment = record.moment();
+            record.calls.entry(item).or_default()[position].answer = Some((moment, answer));
+        });
+    }
+}
+
+fn random_action(peer: &Peer, label: u8, chance: &Chance) -> Action {
+    let life = match chance.below(6) {
+        0 => Some(Life::Short(peer.clock.now().wall.unix_secs() + 2 + chance.below(10) as i64)),
+        1 | 2 => Some(Life::Long(LONG_FROM + chance.below(1_000) as i64)),
+        3 => Some(Life::Forever),
+        _ => None,
+    };
+    let copies = [Copies::Between(1, 1), Copies::Between(2, 3)].get(chance.place(8)).copied();
+    let options = Options { life, copies, labels: label };
+    match chance.below(20) {
+        0..4 => Action::Pin(options),
+        4..8 => Action::Upload([SHARED, UPLOADER][chance.place(2)], options),
+        8..10 => Action::UserPin(options),
+        10 => Action::UserUnpin,
+        11..16 => Action::Set(options),
+        // A raft peer answers reads from what it has applied, which can be little after a restart.
+        16 if peer.setup.raft.is_none() => Action::Read,
+        _ => Action::Unpin,
+    }
+}
+
+/// When the request of a call expires, if that is soon.
+fn short_end(action: Action) -> Option<i64> {
+    let (Action::Pin(options) | Action::Upload(_, options) | Action::UserPin(options) | Action::Set(options)) = action
+    else {
+        return None;
+    };
+    if let Some(Life::Short(end)) = options.life { Some(end) } else { None }
+}
+
+fn owners() -> [Owner; 3] {
+    [Owner::SHARED, Owner::uploader("ann"), Owner::user("ben")]
+}
+
+async fn carry_out(cluster: &MainCluster, cid: Cid, action: Action) -> Result<Answer, ClusterError> {
+    let [.., user] = owners();
+    match action {
+        Action::Pin(options) => drop(cluster.pin(pin_with(cid, options)).await?),
+        Action::Upload(owner, options) => {
+            cluster.request(owners()[owner].clone(), pin_with(cid, options), Purpose::Upload).await?;
+        }
+        Action::UserPin(options) => drop(cluster.request(user, pin_with(cid, options), Purpose::Pin).await?),
+        Action::UserUnpin => cluster.withdraw(cid, vec![user]).await?,
+        Action::Set(options) => drop(cluster.pin_set(cid, change_of(options)).await?),
+        Action::Unpin => drop(cluster.unpin(&cid).await?),
+        Action::Read => return Ok(Answer::Read(in_model(&cluster.requests(cid).await?))),
+    }
+    Ok(Answer::Done)
+}
+
+fn change_of(options: Options) -> PinChange {
+    let mut change = PinChange::default();
+    change.expire_at = options.life.map(|life| match life {
+        Life::Short(end) | Life::Long(end) => Timestamp::from_unix(end, 0),
+        Life::Forever => Timestamp::ZERO,
+    });
+    if let Some(Copies::Between(min, max)) = options.copies {
+        change.replication_min = Some(min);
+        change.replication_max = Some(max);
+    }
+    change.metadata.insert(options.labels.to_string(), Some("yes".into()));
+    change
+}
+
+fn pin_with(cid: Cid, options: Options) -> Pin {
+    let change = change_of(options);
+    let options = PinOptions {
+        expire_at: change.expire_at.unwrap_or(Timestamp::ZERO),
+        replication_factor_min: change.replication_min.unwrap_or(0),
+        replication_factor_max: change.replication_max.unwrap_or(0),
+        metadata: Some(change.metadata.into_keys().map(|key| (key, "yes".into())).collect()),
+        ..PinOptions::default()
+    };
+    Pin::new(cid, options)
+}
+
+pub(super) fn copies_of(min: i32, max: i32) -> Copies {
+    if min == -1 { Copies::Everywhere } else { Copies::Between(min, max) }
+}
+
+fn in_model(requests: &Requests) -> oracle::Requests {
+    let request = |options: &PinOptions| Request {
+        life: match options.expire_at.unix_secs() {
+            _ if options.expire_at.is_zero() => Life::Forever,
+            end @ LONG_FROM.. => Life::Long(end),
+            end => Life::Short(end),
+        },
+        copies: copies_of(options.replication_factor_min, options.replication_factor_max),
+        labels: options.metadata.iter().flatten().map(|(key, _)| key.parse::<u8>().expect("a label")).sum(),
+    };
+    owners().map(|owner| requests.by_owner.get(&owner).map(|pin| request(&pin.options)))
+}

@@ -1,0 +1,325 @@
+//! Decides whether the calls of clients for one CID explain its requests. The rules are those of
+//! `docs/guides/requests.md` and `docs/design/replication.md`; no code of the product is used.
+//!
+//! It searches for an order of the calls in which no call comes before one that was answered before it began. With
+//! raft, each call sees all earlier ones. With crdt, it sees those of its own peer and any of the others, and replaces
+//! only the versions that it sees.
+
+use super::Kind;
+
+/// The owners, as indexes of [`Requests`].
+pub(super) const SHARED: usize = 0;
+pub(super) const UPLOADER: usize = 1;
+pub(super) const USER: usize = 2;
+const OWNERS: usize = 3;
+
+/// When a request ends, in seconds since 1970. A longer life is greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Life {
+    /// During the simulation. Clocks are wrong, so the request can be gone at any time.
+    Short(i64),
+    /// After the simulation.
+    Long(i64),
+    Forever,
+}
+
+/// More copies are greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Copies {
+    Between(i32, i32),
+    Everywhere,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Request {
+    pub(super) life: Life,
+    pub(super) copies: Copies,
+    /// A bit for each key of its metadata.
+    pub(super) labels: u8,
+}
+
+pub(super) type Requests = [Option<Request>; OWNERS];
+
+/// The options of a call. Those that it does not name are `None`, or no bits.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Options {
+    pub(super) life: Option<Life>,
+    pub(super) copies: Option<Copies>,
+    pub(super) labels: u8,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Action {
+    /// `pin add`.
+    Pin(Options),
+    /// `add`, for this owner.
+    Upload(usize, Options),
+    /// A pin at the Pinning Service API.
+    UserPin(Options),
+    /// Its removal.
+    UserUnpin,
+    /// `pin set`.
+    Set(Options),
+    /// `pin rm`.
+    Unpin,
+    Read,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Answer {
+    Done,
+    NotPinned,
+    Read(Requests),
+    /// The request was invalid, so it has no effect.
+    Refused,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Call {
+    pub(super) peer: usize,
+    pub(super) action: Action,
+    /// The moments of all calls are numbered in their order.
+    pub(super) begun: u64,
+    /// `None`: there is no answer, or an error of the peer. The call can take effect at any later time, or never.
+    pub(super) answer: Option<(u64, Answer)>,
+}
+
+/// What is fixed in a cluster.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Rules {
+    pub(super) kind: Kind,
+    pub(super) default_copies: Copies,
+    /// A peer that never returns. With crdt, the others may lack its changes.
+    pub(super) lost: Option<usize>,
+}
+
+/// Whether these calls can leave these requests, once all peers have exchanged their changes.
+pub(super) fn explains(rules: Rules, calls: &[Call], requests: &Requests) -> bool {
+    let calls = calls.iter().filter(|call| !matches!(call.answer, Some((_, Answer::Refused))));
+    Search { rules, calls: calls.copied().collect(), requests: *requests, made: Vec::new() }.succeeds()
+}
+
+/// A bit for each call, by its position in the order.
+type View = u32;
+
+/// For each owner: `None` if a call leaves their request alone, and otherwise what takes its place.
+type Writes = [Option<Option<Request>>; OWNERS];
+
+/// A call that has its position in the order.
+struct Made {
+    call: usize,
+    view: View,
+    writes: Writes,
+}
+
+struct Search {
+    rules: Rules,
+    calls: Vec<Call>,
+    requests: Requests,
+    made: Vec<Made>,
+}
+
+impl Search {
+    /// Whether the order so far can be completed.
+    fn succeeds(&mut self) -> bool {
+        let open: Vec<usize> = (0..self.calls.len()).filter(|at| self.made.iter().all(|m| m.call != *at)).collect();
+        let first_answer = open.iter().filter_map(|at| self.calls[*at].answer).map(|(moment, _)| moment).min();
+        if first_answer.is_none() && self.ends_right() {
+            return true;
+        }
+        open.into_iter()
+            .any(|at| first_answer.is_none_or(|moment| self.calls[at].begun < moment) && self.succeeds_with(at))
+    }
+
+    fn succeeds_with(&mut self, at: usize) -> bool {
+        let call = self.calls[at];
+        for view in self.views(self.known_at(call.peer)) {
+            for before in self.states(view) {
+                for (answer, writes) in effects(call.action, before, self.rules.default_copies) {
+                    let has_effect = writes.iter().any(Option::is_some);
+                    if !call.answer.map_or(has_effect, |(_, given)| given == answer) {
+                        continue;
+                    }
+                    self.made.push(Made { call: at, view, writes });
+                    if self.succeeds() {
+                        return true;
+                    }
+                    self.made.pop();
+                }
+            }
+        }
+        false
+    }
+
+    fn ends_right(&self) -> bool {
+        let is_durable = |call: &Call| call.answer.is_some() && self.rules.lost != Some(call.peer);
+        let durable = self.view_of(|made| is_durable(&self.calls[made.call]));
+        self.views(durable).any(|view| self.states(view).contains(&self.requests))
+    }
+
+    fn view_of(&self, includes: impl Fn(&Made) -> bool) -> View {
+        self.made.iter().enumerate().filter(|(_, made)| includes(made)).map(|(at, _)| 1 << at).sum()
+    }
+
+    /// The changes that a peer has acknowledged, and all that these have seen.
+    fn known_at(&self, peer: usize) -> View {
+        let is_own = |made: &Made| {
+            let call = &self.calls[made.call];
+            call.peer == peer && call.answer.is_some() && made.writes.iter().any(Option::is_some)
+        };
+        self.made.iter().filter(|made| is_own(made)).fold(self.view_of(is_own), |view, made| view | made.view)
+    }
+
+    /// The views of the changes so far that include these, beginning with the largest.
+    fn views(&self, known: View) -> impl Iterator<Item = View> + use<> {
+        let all = self.view_of(|made| made.writes.iter().any(Option::is_some));
+        let known = if self.rules.kind == Kind::Raft { all } else { known & all };
+        (0..=all).rev().filter(move |view| view & all == *view && view & known == known)
+    }
+
+    /// What a peer with this view can show.
+    fn states(&self, view: View) -> Vec<Requests> {
+        let mut states = Vec::new();
+        for shared in self.versions(view, SHARED) {
+            for uploader in self.versions(view, UPLOADER) {
+                states.extend(self.versions(view, USER).into_iter().map(|user| [shared, uploader, user]));
+            }
+        }
+        states
+    }
+
+    /// What the request of an owner can be. Of concurrent versions one counts, and its expiry ends the request.
+    fn versions(&self, view: View, owner: usize) -> Vec<Option<Request>> {
+        let positions = 0..self.made.len();
+        let sees = |at: usize, other: usize| self.made[at].view & 1 << other != 0;
+        let version = |at: usize| self.made[at].writes[owner].flatten();
+        let is_short = |at: usize| matches!(version(at), Some(Request { life: Life::Short(_), .. }));
+        let seen = positions.clone().filter(|at| view & 1 << at != 0 && self.made[*at].writes[owner].is_some());
+        let living = seen.clone().filter(|at| version(*at).is_some() && !seen.clone().any(|later| sees(later, *at)));
+        let can_expire = |at| positions.clone().any(|other| is_short(other) && !sees(at, other) && !sees(other, at));
+        let mut versions: Vec<_> = living.clone().map(version).collect();
+        versions.extend(living.clone().all(can_expire).then_some(None));
+        versions
+    }
+}
+
+/// The answers that a call can get, each with what it writes.
+fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Answer, Writes)> {
+    let new = |options: Options| Request {
+        life: options.life.unwrap_or(Life::Forever),
+        copies: options.copies.unwrap_or(default_copies),
+        labels: options.labels,
+    };
+    let mut writes = Writes::default();
+    match action {
+        Action::Read => return vec![(Answer::Read(before), writes)],
+        Action::Unpin | Action::UserUnpin | Action::Set(_) if before == [None; OWNERS] => {
+            return vec![(Answer::NotPinned, writes)];
+        }
+        Action::Unpin => writes = [Some(None); OWNERS],
+        Action::UserUnpin => writes[USER] = before[USER].map(|_| None),
+        Action::UserPin(options) => writes[USER] = Some(Some(new(options))),
+        Action::Pin(options) => {
+            writes[SHARED] = Some(Some(new(options)));
+            writes[UPLOADER] = before[UPLOADER].map(|_| None);
+            writes[USER] = changed(before[USER], Options { copies: options.copies, ..Options::default() });
+        }
+        Action::Upload(owner, options) => {
+            let asked = new(options);
+            let extended = |earlier: Request| Request {
+                life: earlier.life.max(asked.life),
+                copies: options.copies.unwrap_or(earlier.copies.max(default_copies)),
+                labels: earlier.labels | asked.labels,
+            };
+            writes[owner] = Some(Some(before[owner].map_or(asked, extended)));
+        }
+        // Without a shared request, the oldest gets the metadata. Wrong clocks can make either one the oldest.
+        Action::Set(options) => {
+            let can_be_named =
+                |owner: &usize| before[*owner].is_some() && (*owner == SHARED || before[SHARED].is_none());
+            let set = |named: usize| {
+                let options_of = |owner| Options { labels: if owner == named { options.labels } else { 0 }, ..options };
+                (Answer::Done, std::array::from_fn(|owner| changed(before[owner], options_of(owner))))
+            };
+            return (0..OWNERS).filter(can_be_named).map(set).collect();
+        }
+    }
+    vec![(Answer::Done, writes)]
+}
+
+/// The new version of a request, if these options change it.
+fn changed(request: Option<Request>, options: Options) -> Option<Option<Request>> {
+    let request = request?;
+    let new = Request {
+        life: options.life.unwrap_or(request.life),
+        copies: options.copies.unwrap_or(request.copies),
+        labels: request.labels | options.labels,
+    };
+    (new != request).then_some(Some(new))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PLAIN: Options = Options { life: None, copies: None, labels: 0 };
+
+    fn call(peer: usize, action: Action, begun: u64, answered: u64) -> Call {
+        Call { peer, action, begun, answer: Some((answered, Answer::Done)) }
+    }
+
+    fn living(life: Life) -> Options {
+        Options { life: Some(life), ..PLAIN }
+    }
+
+    /// Whether the calls can leave this shared request, with crdt and with raft.
+    fn can_leave(calls: &[Call], shared: Option<(Life, u8)>) -> [bool; 2] {
+        let shared = shared.map(|(life, labels)| Request { life, copies: Copies::Everywhere, labels });
+        let rules = |kind| Rules { kind, default_copies: Copies::Everywhere, lost: None };
+        [Kind::Crdt, Kind::Raft].map(|kind| explains(rules(kind), calls, &[shared, None, None]))
+    }
+
+    #[test]
+    fn an_expiry_does_not_explain_the_loss_of_a_renewed_pin() {
+        let calls = [call(0, Action::Pin(living(Life::Short(9))), 0, 1), call(0, Action::Pin(PLAIN), 2, 3)];
+
+        assert_eq!(can_leave(&calls[..1], None), [true; 2]);
+        assert_eq!(can_leave(&calls, None), [false; 2]);
+    }
+
+    #[test]
+    fn of_two_changes_at_once_both_count_unless_two_crdt_peers_make_them() {
+        let calls = |other_peer| {
+            [
+                call(0, Action::Pin(living(Life::Long(9))), 0, 1),
+                call(0, Action::Set(living(Life::Forever)), 2, 5),
+                call(other_peer, Action::Set(Options { labels: 1, ..PLAIN }), 3, 4),
+            ]
+        };
+
+        assert_eq!(can_leave(&calls(0), Some((Life::Forever, 1))), [true; 2]);
+        assert_eq!(can_leave(&calls(0), Some((Life::Forever, 0))), [false; 2]);
+        assert_eq!(can_leave(&calls(1), Some((Life::Forever, 0))), [true, false]);
+    }
+
+    #[test]
+    fn overlapping_calls_can_have_either_order_and_others_only_one() {
+        let calls = |unpin_begun| {
+            [
+                call(0, Action::Pin(PLAIN), 0, 1),
+                call(0, Action::Pin(PLAIN), 2, 4),
+                call(0, Action::Unpin, unpin_begun, 6),
+            ]
+        };
+
+        assert_eq!([3, 5].map(|begun| can_leave(&calls(begun), None)), [[true; 2]; 2]);
+        assert_eq!([3, 5].map(|begun| can_leave(&calls(begun), Some((Life::Forever, 0)))), [[true; 2], [false; 2]]);
+    }
+
+    #[test]
+    fn a_call_without_an_answer_can_take_effect_or_not() {
+        let calls = [call(0, Action::Pin(PLAIN), 0, 1), Call { answer: None, ..call(1, Action::Unpin, 2, 3) }];
+
+        assert_eq!([None, Some((Life::Forever, 0))].map(|shared| can_leave(&calls, shared)), [[true; 2]; 2]);
+    }
+}
