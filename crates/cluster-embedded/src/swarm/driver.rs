@@ -67,6 +67,8 @@ pub(super) struct Standing {
     pub(super) relays: bool,
     latency: Option<Duration>,
     identity: Option<PeerIdentity>,
+    /// The direct dial, if it has come through a relay.
+    dial_back: Option<ConnectionId>,
 }
 
 /// Runs the swarm.
@@ -165,6 +167,7 @@ impl Driver {
                     self.test_addresses();
                     self.set_dht_modes();
                     self.use_relays();
+                    self.dial_back();
                     self.forget_unused();
                     self.trim(None);
                 }
@@ -256,12 +259,33 @@ impl Driver {
         }
     }
 
+    /// Dials peers that have come through a relay and are still there, once, at their own addresses. The library only
+    /// punches holes, which needs both sides to dial in the same moment, and does not retry if the other side refuses.
+    /// It uses the listening port, so this takes a new one.
+    fn dial_back(&mut self) {
+        for (peer, standing) in &mut self.standing {
+            let is_waiting =
+                is_relayed(&standing.address) && !standing.dialed && standing.since.elapsed() >= DIAL_EVERY;
+            if is_waiting && standing.dial_back.is_none() && !standing.listens.is_empty() {
+                let options = DialOpts::peer_id(*peer).addresses(standing.listens.clone()).allocate_new_port();
+                let options = options.condition(PeerCondition::Always).build();
+                standing.dial_back = Some(options.connection_id());
+                if let Err(error) = self.gate.through(NamedBy::Stranger, || self.swarm.dial(options)) {
+                    tracing::debug!(%peer, %error, "cannot dial a peer that has come through a relay");
+                }
+            }
+        }
+    }
+
     fn on_event(&mut self, event: SwarmEvent<BehaviourEvent>, tasks: &TaskScope) {
         match event {
             SwarmEvent::Behaviour(event) => self.on_behaviour(event, tasks),
             SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, num_established, .. } => {
-                // Only AutoNAT dials from a new port, to see whether a connected peer can be reached.
+                // AutoNAT dials from a new port, only to see whether a connected peer can be reached.
+                let is_dial_back =
+                    self.standing.get(&peer_id).is_some_and(|peer| peer.dial_back == Some(connection_id));
                 if matches!(endpoint, ConnectedPoint::Dialer { port_use: PortUse::New, .. })
+                    && !is_dial_back
                     && num_established.get() > 1
                 {
                     self.swarm.close_connection(connection_id);
@@ -339,6 +363,7 @@ impl Driver {
             relays: false,
             latency: None,
             identity: None,
+            dial_back: None,
         };
         self.standing.insert(peer, standing);
         lock(&self.shared.connected).insert(peer);

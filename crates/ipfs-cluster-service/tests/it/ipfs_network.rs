@@ -105,12 +105,18 @@ fn content_passes_two_routers(listen: &str) {
     offer.giver.hear("cannot be reached directly");
 }
 
-fn kubo_fetches_through_a_router(listen: &str) {
+fn kubo_fetches_through_a_router(listen: &str, punches_holes: bool) {
     let Some(offer) = RealKubo::program().and_then(|_| Offer::new(listen)) else { return };
+    // After a search without a result, Kubo waits for a minute.
+    until(&offer.giver, &["explain", &offer.cid], |text| text.contains("Announced in the DHT at 20"));
     offer.machines.add("kubo", "5.5.5.3");
     let (own, bootstrap) = (json!([format!("/ip4/5.5.5.3/{listen}")]).to_string(), json!(offer.bootstrap).to_string());
     let launcher = offer.machines.on("kubo", &Command::new("env"));
-    let settings = [("Addresses.Swarm", &own[..]), ("Bootstrap", &bootstrap[..])];
+    let settings = [
+        ("Addresses.Swarm", &own[..]),
+        ("Bootstrap", &bootstrap[..]),
+        ("Swarm.EnableHolePunching", &punches_holes.to_string()),
+    ];
     let kubo = RealKubo::start_by(Some(&launcher), "dht", &settings).expect("there is a program");
 
     let read = kubo.command(&["--timeout", "100s", "cat", &offer.cid]).output().expect("ipfs runs");
@@ -130,12 +136,17 @@ fn proc_embedded_nodes_behind_routers_exchange_content_by_quic() {
 
 #[test]
 fn proc_a_kubo_finds_and_fetches_content_behind_a_router_by_tcp() {
-    kubo_fetches_through_a_router("tcp/4001");
+    kubo_fetches_through_a_router("tcp/4001", true);
+}
+
+#[test]
+fn proc_a_public_kubo_is_dialed_back_if_no_hole_is_punched() {
+    kubo_fetches_through_a_router("tcp/4001", false);
 }
 
 #[test]
 fn proc_a_kubo_finds_and_fetches_content_behind_a_router_by_quic() {
-    kubo_fetches_through_a_router("udp/4001/quic-v1");
+    kubo_fetches_through_a_router("udp/4001/quic-v1", true);
 }
 
 /// AutoNAT v1 confirms only one address. A Kubo tests none in IPv6 before it has made many such connections.
