@@ -65,6 +65,8 @@ pub(crate) struct Proposer {
     /// already have.
     pub(crate) number: u64,
     pub(crate) judge: Judge,
+    /// Whether the engine may still be working on an entry for which this peer has stopped waiting.
+    pub(crate) has_abandoned: bool,
     /// The last leader that has judged changes of this peer. An earlier version does not.
     pub(crate) judging_leader: Arc<Mutex<Option<Member>>>,
 }
@@ -240,15 +242,23 @@ impl Proposer {
         let mut end = None;
         let mut outdated = vec![Vec::new(); groups.len()];
         if groups.iter().any(|proposed| !proposed.bases.is_empty()) {
+            // The engine reports no metrics while it waits for the disk. An empty entry is applied after all others.
+            if self.has_abandoned {
+                self.append(Vec::new()).await?;
+            }
             let applied = self.until_all_is_applied().await?;
             // A group that is in the log already was valid, and is not applied again.
             let is_new = |at: &usize| groups[*at].group.number > self.machine.last_group(groups[*at].group.from);
-            let new: Vec<usize> = (0..groups.len()).filter(is_new).collect();
+            // A peer that has timed out sends its group again, and waits only for the answer to that copy.
+            let name = |at: usize| (groups[at].group.from, groups[at].group.number);
+            let original = |at: usize| (0..at).find(|earlier| name(*earlier) == name(at)).unwrap_or(at);
+            let new: Vec<usize> = (0..groups.len()).filter(|at| is_new(at) && original(*at) == *at).collect();
             let unjudged: Vec<&Proposed> = new.iter().map(|at| groups[*at]).collect();
             let verdicts = blocking(|| self.judge.judge(self.machine.state(), &unjudged));
             for (at, positions) in new.into_iter().zip(verdicts.map_err(|error| Failed::Other(error.to_string()))?) {
                 outdated[at] = positions;
             }
+            outdated = (0..groups.len()).map(|at| outdated[original(at)].clone()).collect();
             // While the disk was read, another peer can have led the cluster.
             if self.engine.metrics().borrow().current_term != applied.leader_id.term {
                 return Err(Failed::NotLeader);
@@ -260,16 +270,25 @@ impl Proposer {
         if groups.is_empty() {
             return Ok((end, outdated));
         }
+        Ok((Some(self.append(groups).await?), outdated))
+    }
+
+    /// Writes one entry, and waits until it is applied.
+    async fn append(&mut self, groups: Vec<Group>) -> Result<LogId, Failed> {
+        self.has_abandoned = true;
         match self.engine.client_write(Proposal { groups }).await {
-            Ok(response) => Ok((Some(response.log_id), outdated)),
+            Ok(response) => {
+                self.has_abandoned = false;
+                Ok(response.log_id)
+            }
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(Failed::NotLeader),
             Err(RaftError::Fatal(openraft::error::Fatal::Stopped)) => Err(Failed::Stopped),
             Err(other) => Err(Failed::Other(other.to_string())),
         }
     }
 
-    /// Waits until this peer leads, and has applied its whole log: the entries of earlier leaders, and those for which
-    /// it has stopped waiting. Only the proposer adds changes after that.
+    /// Waits until this peer leads, and has applied the entries of earlier leaders. Only the proposer adds changes after
+    /// that.
     async fn until_all_is_applied(&self) -> Result<LogId, Failed> {
         let mut metrics = self.engine.metrics();
         let whole = metrics.wait_for(|now| {

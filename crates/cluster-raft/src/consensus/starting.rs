@@ -67,6 +67,7 @@ impl RaftConsensus {
         let (orders, waiting) = mpsc::channel(QUEUE_MAX);
         let patience = self.patience();
         let proposer = Proposer {
+            has_abandoned: false,
             judge: crate::judge::Judge::default(),
             judging_leader: Arc::clone(&self.judging_leader),
             me,
