@@ -43,6 +43,8 @@ const CHANGES_AT_ONCE: usize = 256;
 const EXAMINED_AFTER: Duration = Duration::from_millis(250);
 const EXAMINED_MAX: usize = 250;
 
+const NO_MAJORITY: &str = "most members do not answer, so this peer lets no pins expire";
+
 impl MainCluster {
     /// Notes when a pin expires; shards expire with their meta pin. Followed names are noted here too, so that the
     /// pinset is not read a second time for them.
@@ -85,6 +87,7 @@ impl MainCluster {
         let (mut knows_others, mut wall_at_0, mut is_set) = (now() + pings_heard, self.wall_at_0(), false);
         let mut read = self.read_expiries(&mut expiries).await;
         let mut read_next = now() + interval;
+        let mut has_failed = false;
         let (mut changed, mut examine_at) = (Vec::new(), Duration::MAX);
         loop {
             if now() >= examine_at {
@@ -97,11 +100,14 @@ impl MainCluster {
                 );
                 (knows_others, wall_at_0, is_set) = (now() + pings_heard, self.wall_at_0(), true);
             }
-            if expiries.next().is_some_and(|next| next < self.parts.clock.now().wall) && self.is_alone().await {
+            let is_due = expiries.next().is_some_and(|next| next < self.parts.clock.now().wall);
+            let is_alone = is_due && self.is_alone().await;
+            if is_alone {
                 (knows_others, is_set) = (now() + pings_heard, true);
             }
             // A wrong clock would end many pins at once.
             let expired = match is_set && now() < knows_others {
+                true if is_alone => Err(ClusterError::NotReady(NO_MAJORITY)),
                 true => Ok(Step::Skipped),
                 false => self.expire(&mut expiries, now() >= knows_others).await,
             };
@@ -111,13 +117,17 @@ impl MainCluster {
             }
             match (&expired, &read) {
                 (Err(error), _) => {
-                    tracing::warn!(%error, "cannot remove an expired pin; retrying");
+                    // Each change of the pinset begins a round.
+                    if !has_failed {
+                        tracing::warn!(%error, "cannot remove an expired pin; retrying");
+                    }
                     record.failed(error);
                 }
                 (_, Err(error)) => record.failed(error),
                 (Ok(Step::Done), Ok(())) => record.succeeded(),
                 (Ok(Step::Skipped), Ok(())) => {}
             }
+            has_failed = expired.is_err();
             let left = !matches!(expired, Ok(Step::Done));
             let wait = self.until_next(&expiries, left).min(read_next.min(examine_at).saturating_sub(now()));
             // If both are ready, changes are handled first, since they can change what is due.
@@ -208,7 +218,7 @@ impl MainCluster {
         for group in mine.chunks(EXPIRED_AT_ONCE) {
             // The clients of the others can have renewed them, and this peer would delete their content.
             if !self.planner.hears_majority().await? {
-                return Err(ClusterError::NotReady("most members do not answer, so this peer lets no pins expire"));
+                return Err(ClusterError::NotReady(NO_MAJORITY));
             }
             let removed = join_all(group.iter().map(|cid| self.expire_one(cid, now))).await;
             for (cid, removed) in group.iter().zip(removed) {

@@ -62,3 +62,15 @@ fn expiry_counts_as_failed_while_it_cannot_remove_a_pin() {
 
     assert_eq!(states, [(true, true), (false, false)]);
 }
+
+#[test]
+fn expiry_counts_as_failed_while_no_other_member_is_present() {
+    let mut cluster = Cluster::of(2, &setup(-1, -1));
+    let pin = Pin::new(cid(1), cluster.expiring_in(200));
+    cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+
+    cluster.crash(1);
+    cluster.run(300);
+
+    assert!(cluster.peers[0].failures_of("cluster-expire") > 0 && cluster.stored(0, 1).is_some());
+}
