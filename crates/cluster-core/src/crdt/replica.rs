@@ -262,7 +262,7 @@ impl Replica {
         let (mut bridge, is_local) =
             (bridge::Step::begin(&mut self.bridge, &mut pins), matches!(event, Event::Local(_)));
         handle(event, &mut bridge, &mut records)?;
-        bridge.pins.remove_orphans()?;
+        bridge.pins.settle()?;
         bridge.end(is_local)?;
         pins.ask();
         records.ask();
@@ -308,6 +308,7 @@ fn handle<'a>(event: Event, bridge: &mut bridge::Step<'a, '_>, records: &mut Ste
                     step.trim()?;
                 }
             }
+            bridge.pins.find_conflicts();
             bridge.work()?;
         }
     }

@@ -11,7 +11,7 @@
 //! ```
 
 use super::delta::Delta;
-use crate::crdt::set::{Author, Dot, Dots};
+use crate::crdt::set::{Addition, Author, Dot, Dots};
 use prost::Message;
 use ring::digest::{SHA256, digest};
 
@@ -80,6 +80,11 @@ pub(super) fn dots_of(block: &[u8], delta: &Delta) -> (Dot, Dots) {
         (Author { high: delta.priority, low: fingerprint }, UNSTAMPED)
     });
     (Dot { author, counter: first }, Dots::range(author, first, last))
+}
+
+/// Whether an addition is an element of the reference or of an earlier version.
+pub(in crate::crdt) fn is_element(addition: &Addition) -> bool {
+    [STAMPED, addition.height].contains(&addition.dot.author.high)
 }
 
 /// The dots of the nodes that a seal lists. None if it is invalid.

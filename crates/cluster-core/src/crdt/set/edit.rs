@@ -37,7 +37,7 @@ impl Step<'_> {
     }
 
     /// `first` is the dot of the first addition that the edits have made.
-    fn write_edited(&mut self, mut changes: Changes, first: Dot) -> Result<(), StoreError> {
+    pub(super) fn write_edited(&mut self, mut changes: Changes, first: Dot) -> Result<(), StoreError> {
         changes.list.retain_mut(|Change { added, removed, .. }| {
             let is_changed = !added.dots().eq(removed.iter().copied());
             removed.retain(|dot| !added.contains(*dot));
@@ -48,18 +48,7 @@ impl Step<'_> {
         self.write(changes.list, seen.into_iter().collect())
     }
 
-    /// Removes the placements whose last request was removed concurrently.
-    pub(in crate::crdt) fn remove_orphans(&mut self) -> Result<(), StoreError> {
-        let mut edits = Vec::new();
-        for key in std::mem::take(&mut self.orphans) {
-            if !self.set.settings.is_follower && !self.row(&key)?.has_request() {
-                edits.extend(Cid::from_sort_key(&key).map(Edit::Unpin));
-            }
-        }
-        self.edit(edits)
-    }
-
-    fn edit_row(&mut self, row: &mut Row, edit: Edit) {
+    pub(super) fn edit_row(&mut self, row: &mut Row, edit: Edit) {
         let higher = (self.set.head.height.max(row.height()) + 1).min(HEIGHT_MAX);
         match edit {
             Edit::Request(owner, pin) => {
@@ -93,6 +82,10 @@ impl Step<'_> {
 
     fn replace(&mut self, row: &mut Row, owner: Option<Owner>, height: u64, value: Bytes) {
         row.0.retain(|addition| addition.owner != owner);
+        self.add(row, owner, height, value);
+    }
+
+    pub(super) fn add(&mut self, row: &mut Row, owner: Option<Owner>, height: u64, value: Bytes) {
         row.insert(Addition { dot: self.set.next, height, owner, value });
         self.set.next.counter += 1;
     }

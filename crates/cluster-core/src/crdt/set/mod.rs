@@ -1,9 +1,11 @@
 //! An observed-remove set. Each addition has a permanent name, its dot. A key's row lists its living additions, and
 //! the context has the dots that this peer has seen: an addition that is in the context and not in its row is removed.
 //!
-//! `step` applies facts, and `edit` turns the edits of clients into them. `log` passes them on as updates; `merge`
-//! copies the state of a peer whose log lacks some. `sources` decides whom to ask, and `serve` answers.
+//! `step` applies facts, and `edit` turns the edits of clients into them; `conflict` settles concurrent ones. `log`
+//! passes them on as updates; `merge` copies the state of a peer whose log lacks some. `sources` decides whom to ask,
+//! and `serve` answers.
 
+mod conflict;
 mod dot;
 mod edit;
 mod log;
@@ -27,6 +29,7 @@ use super::draft::{all, decode, read};
 use super::keys::part;
 use super::{Settings, stored};
 use crate::pinset::totals::Totals;
+use bytes::Bytes;
 use cluster_types::request::RECORD_KEY_BYTES_MAX;
 use cluster_types::store::{DatastoreRead, StoreError, Table};
 use cluster_types::{Cid, PeerId};
@@ -89,6 +92,8 @@ pub(super) struct Set {
     merge: Option<Merge>,
     audit: Audit,
     is_trimming: bool,
+    /// The stored rows after this key were not checked for conflicts yet.
+    unsettled_after: Option<Bytes>,
 }
 
 /// The row that changes with each step.
@@ -137,7 +142,9 @@ impl Set {
             merge,
             audit: Audit::default(),
             is_trimming: false,
+            unsettled_after: None,
         };
+        set.unsettled_after = (set.totals.pins > 0 && !settings.is_follower).then(Bytes::new);
         for (_, tip) in all(store, &space.key(part::TIP, &[]))? {
             set.note_tip(decode(tip)?);
         }

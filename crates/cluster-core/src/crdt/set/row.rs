@@ -27,6 +27,7 @@ pub struct Addition {
     /// Its name.
     pub dot: Dot,
     /// Of the concurrent versions of a request, the one with the greatest height wins, and then the greatest value.
+    /// That is their [combination](Self::is_combination), if they have one.
     pub height: u64,
     /// Whose request it is. `None`: it is a placement. Records have the shared owner.
     pub owner: Option<Owner>,

@@ -84,7 +84,9 @@ impl Set {
 
     /// When there is something to do.
     pub(in crate::crdt) fn due_at(&self) -> Option<Duration> {
-        let has_work = self.is_trimming || self.merge.as_ref().is_some_and(|merge| merge.source().is_none());
+        let has_work = self.is_trimming
+            || self.unsettled_after.is_some()
+            || self.merge.as_ref().is_some_and(|merge| merge.source().is_none());
         if has_work { Some(Duration::ZERO) } else { self.next_source().map(|(at, _)| at) }
     }
 

@@ -9,8 +9,8 @@ use crate::pinset::derived::Hook;
 use bytes::Bytes;
 use cluster_types::store::{Batch, DatastoreRead, StoreError, Table};
 use cluster_types::{Cid, Time};
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A set, and what this step has changed.
 pub(in crate::crdt) struct Step<'a> {
@@ -22,8 +22,8 @@ pub(in crate::crdt) struct Step<'a> {
     pub(in crate::crdt) touched: Vec<Bytes>,
     /// Whether this peer has written an update.
     pub(in crate::crdt) has_written: bool,
-    /// Those of `touched` that were left with a placement and no request.
-    pub(super) orphans: Vec<Bytes>,
+    /// Those of `touched` in which concurrent changes can have met.
+    pub(super) unsettled: BTreeSet<Bytes>,
     /// The rows that were read of the own context and of that of a merge's source, each with its stored checksum.
     contexts: BTreeMap<(u8, Author), (Dots, u64)>,
     /// Begun with the first change of a pin.
@@ -42,7 +42,7 @@ impl<'a> Step<'a> {
             effects: Vec::new(),
             touched: Vec::new(),
             has_written: false,
-            orphans: Vec::new(),
+            unsettled: BTreeSet::new(),
             contexts: BTreeMap::new(),
             hook: None,
             pins: Vec::new(),
@@ -151,8 +151,8 @@ impl<'a> Step<'a> {
     fn derive(&mut self, Change { key, by, .. }: &Change, before: &Row, after: &Row) -> Result<(), StoreError> {
         let (Space::Pins, Ok(cid)) = (self.set.space, Cid::from_sort_key(key)) else { return Ok(()) };
         self.touched.push(key.clone());
-        if !after.0.is_empty() && !after.has_request() {
-            self.orphans.push(key.clone());
+        if after.is_unsettled(cid) {
+            self.unsettled.insert(key.clone());
         }
         if before.winners() != after.winners() && (before.has_request() || after.has_request()) {
             let hook = match &mut self.hook {

@@ -2,6 +2,7 @@
 //! set, and in chosen cases.
 
 mod bridge;
+mod conflicts;
 mod earlier;
 mod guards;
 mod oracle;

@@ -6,10 +6,11 @@ use super::plain::Plain;
 use cluster_core::crdt::bridge::delta::{Node, cid_of_key};
 use cluster_core::crdt::set::{Addition, Dot, Space};
 use cluster_types::{Cid, Edit, Owner, Pin};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) type Name = (Space, Dot);
-/// Requests and records, each with its key. Placements are left out.
+/// Requests and records, each with its key. Placements and combinations are left out.
 pub(super) type Additions = BTreeMap<Name, (Vec<u8>, Addition)>;
 
 #[derive(Default)]
@@ -18,13 +19,15 @@ pub(super) struct Oracle {
     pub(super) removed: BTreeSet<Name>,
     /// What the element of a node stands for, by node and pin.
     elements: BTreeMap<Cid, BTreeMap<Cid, Vec<Name>>>,
+    /// The additions that peers of the reference have made.
+    of_reference: BTreeSet<Name>,
 }
 
 pub(super) fn additions(peer: &Peer) -> Additions {
     let mut found = Additions::new();
     for space in [Space::Pins, Space::Records] {
         for (key, row) in peer.rows(space) {
-            let requests = row.0.into_iter().filter(|addition| addition.owner.is_some());
+            let requests = row.0.into_iter().filter(|addition| addition.owner.is_some() && !addition.is_combination());
             found.extend(requests.map(|addition| ((space, addition.dot), (key.clone(), addition))));
         }
     }
@@ -86,6 +89,7 @@ impl Oracle {
         if self.elements.insert(node, [(cid, new.keys().copied().collect())].into()).is_none() {
             assert!(new.keys().all(|name| !self.added.contains_key(name)), "a dot is used twice");
         }
+        self.of_reference.extend(new.keys());
         self.added.extend(new);
     }
 
@@ -109,14 +113,22 @@ impl Oracle {
         }
     }
 
-    /// The requests for a CID that follow from these additions.
-    pub(super) fn requests(living: &Additions, cid: Cid) -> BTreeMap<Owner, Pin> {
-        let mut versions: Vec<_> = living.values().filter(|(key, _)| *key == cid.sort_key()).map(|(_, a)| a).collect();
-        versions.sort_by_key(|addition| (addition.height, addition.value.clone()));
-        let pin = |value| Pin { allocations: Vec::new(), ..Pin::from_proto(value, Some(cid)).expect("a pin") };
-        versions
-            .into_iter()
-            .map(|addition| (addition.owner.clone().expect("a request"), pin(&addition.value)))
-            .collect()
+    /// The requests for a CID that follow from these additions: the highest version of each, with the most copies of
+    /// any. A version of the reference replaces the lower ones.
+    pub(super) fn requests(&self, living: &Additions, cid: Cid) -> BTreeMap<Owner, Pin> {
+        let mut versions: Vec<_> = living.iter().filter(|(_, (key, _))| *key == cid.sort_key()).collect();
+        versions.sort_by_key(|(name, (_, addition))| (addition.height, addition.value.clone(), Reverse(*name)));
+        let mut requests = BTreeMap::<Owner, Pin>::new();
+        for (name, (_, addition)) in versions {
+            let owner = addition.owner.clone().expect("a request");
+            let mut pin =
+                Pin { allocations: Vec::new(), ..Pin::from_proto(&addition.value, Some(cid)).expect("a pin") };
+            if let Some(lower) = requests.get(&owner).filter(|_| !self.of_reference.contains(name)) {
+                let copies = &mut pin.options.replication_factor_max;
+                *copies = lower.options.replication_factor_max.max(*copies);
+            }
+            requests.insert(owner, pin);
+        }
+        requests
     }
 }

@@ -140,10 +140,10 @@ impl World {
         self.writes += u64::from(!batch.is_empty());
     }
 
-    /// There are few values, so many additions are equal.
-    fn any_pin(&self, number: u64) -> Pin {
-        let mut pin =
-            Pin { allocations: vec![id(self.chance.below(2))], ..pin(number, ["a", "b"][self.chance.place(2)]) };
+    /// There are few values, so many additions are equal. Users have other names than the reference, whose pins
+    /// would count as moves otherwise.
+    fn any_pin(&self, number: u64, names: [&str; 2]) -> Pin {
+        let mut pin = Pin { allocations: vec![id(self.chance.below(2))], ..pin(number, names[self.chance.place(2)]) };
         pin.options.replication_factor_max = [1, 2][self.chance.place(2)];
         pin
     }
@@ -161,10 +161,10 @@ impl World {
                 0..3 if number > 0 => Edit::Unpin(cid),
                 3 if number > 0 => Edit::Withdraw(cid, Owner::SHARED),
                 0..5 if number > 0 || requests.by_owner.contains_key(&Owner::SHARED) => Edit::Withdraw(cid, user),
-                5 | 6 => Edit::Request(user, self.any_pin(number)),
+                5 | 6 => Edit::Request(user, self.any_pin(number, ["c", "d"])),
                 7 => Edit::Place(cid, vec![id(self.chance.below(4))]),
                 8 => Edit::Record((number % 2).to_string(), (!self.chance.one_in(3)).then(|| vec![number as u8])),
-                _ => Edit::Request(Owner::SHARED, self.any_pin(number)),
+                _ => Edit::Request(Owner::SHARED, self.any_pin(number, ["a", "b"])),
             };
             requests.apply(edit.clone());
             // One user for each CID: the oracle sees only whole steps, and a second user begins another update.
@@ -308,7 +308,7 @@ impl World {
             }
             3..11 => {
                 let number = self.chance.below(PINS);
-                let pin = (number == 0 || self.chance.one_in(2)).then(|| self.any_pin(number));
+                let pin = (number == 0 || self.chance.one_in(2)).then(|| self.any_pin(number, ["a", "b"]));
                 self.log(|| format!("plain {which} changes {}: {pin:?}", numbered_cid(number)));
                 self.oracle.change_at(&mut self.plains[which].1, numbered_cid(number), pin);
             }
@@ -388,7 +388,7 @@ impl World {
             .collect();
         assert!(wrong.is_empty(), "lost, or not removed: {wrong:?}");
         for cid in (0..PINS).map(numbered_cid) {
-            assert_eq!(first.peer.requests(cid).by_owner, Oracle::requests(&living, cid));
+            assert_eq!(first.peer.requests(cid).by_owner, self.oracle.requests(&living, cid));
         }
         let (pinset, [pins, records]) =
             (first.peer.pinset(), [Space::Pins, Space::Records].map(|space| first.peer.rows(space)));

@@ -1,0 +1,161 @@
+//! Settles rows in which concurrent changes have met. The result is written as further changes, and not computed on
+//! reading, so that every version of this program and the reference show the same pin.
+//!
+//! None of these changes can bring a request back: they remove additions, or add ones that go with the last request.
+
+use super::step::Changes;
+use super::{Addition, Row, Space, Step, value_of};
+use crate::crdt::bridge::stamp::is_element;
+use crate::crdt::draft::page;
+use bytes::Bytes;
+use cluster_types::store::StoreError;
+use cluster_types::{Cid, Edit, Owner, PeerId, Pin, PinOptions, Requests};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// Begins the value of a combination: field 1001, which readers of pins ignore. No pin begins with a greater byte, so a
+/// combination wins against the versions of its own height.
+const COMBINATION: [u8; 3] = [0xc8, 0x3e, 1];
+
+impl Addition {
+    /// Whether it only stands for concurrent versions of a request. It is removed when they are.
+    #[must_use]
+    pub fn is_combination(&self) -> bool {
+        self.value.starts_with(&COMBINATION) && !is_element(self)
+    }
+}
+
+impl Row {
+    /// Whether it has anything but one version of one request.
+    fn can_conflict(&self) -> bool {
+        self.0.len() > 1 || self.0.iter().any(|addition| addition.owner.is_none() || addition.is_combination())
+    }
+
+    /// Whether a row that has just changed can need to be settled.
+    pub(super) fn is_unsettled(&self, cid: Cid) -> bool {
+        self.can_conflict() || self.cut_allocations(cid).is_some()
+    }
+
+    /// The allocations that stay, if there are too many: the request that wanted them was removed. The reference keeps
+    /// such allocations on purpose.
+    fn cut_allocations(&self, cid: Cid) -> Option<Vec<PeerId>> {
+        let mut pin = match self.winners()[..] {
+            [only] if is_element(only) => return None,
+            [only] => Pin::from_proto(&only.value, Some(cid)).ok()?,
+            _ => self.requests(cid).ok()?.pin()?,
+        };
+        let most = usize::try_from(pin.options.replication_factor_max).ok().filter(|most| *most > 0)?;
+        (pin.allocations.len() > most).then(|| pin.allocations.drain(..most).collect())
+    }
+}
+
+impl Step<'_> {
+    /// Settles the rows that this step has changed. A follower gets the result from the others.
+    pub(in crate::crdt) fn settle(&mut self) -> Result<(), StoreError> {
+        let keys = std::mem::take(&mut self.unsettled);
+        if self.set.settings.is_follower {
+            return Ok(());
+        }
+        let mut changes = Changes::default();
+        let first = self.set.next;
+        for key in keys {
+            let Ok(cid) = Cid::from_sort_key(&key) else { continue };
+            let (change, _) = changes.of(&key);
+            change.added = self.row(&key)?;
+            change.removed = change.added.dots().collect();
+            self.settle_row(cid, &mut change.added);
+        }
+        self.write_edited(changes, first)
+    }
+
+    /// Notes the next page of the rows that were stored before this start: an earlier version can have written them.
+    pub(in crate::crdt) fn find_conflicts(&mut self) {
+        let Some(after) = self.set.unsettled_after.take() else { return };
+        // The audit, and all that read the pins, report damage.
+        let Ok(page) = page(self.draft.store, Space::Pins.rows(), &after, self.set.settings.page_rows) else { return };
+        let found = page.rows.into_iter().filter(|(_, row)| Row::decode(row).is_some_and(|row| row.can_conflict()));
+        self.unsettled.extend(found.map(|(key, _)| key));
+        self.set.unsettled_after = page.end;
+    }
+
+    fn settle_row(&mut self, cid: Cid, row: &mut Row) {
+        if is_moved_by_reference(cid, row) {
+            self.edit_row(row, Edit::Withdraw(cid, Owner::SHARED));
+        }
+        self.combine_versions(cid, row);
+        if !row.has_request() {
+            row.0.clear();
+        }
+        // A request that is alone in its row is shown byte for byte, and that would include the mark.
+        if matches!(row.winners()[..], [only] if only.is_combination()) {
+            self.add(row, None, 0, value_of(cid, &Pin::new(cid, PinOptions::default()).to_proto()));
+        }
+        if let Some(peers) = row.cut_allocations(cid) {
+            self.edit_row(row, Edit::Place(cid, peers));
+        }
+    }
+
+    /// Leaves a combination for exactly those requests whose highest version lacks something that another one has.
+    fn combine_versions(&mut self, cid: Cid, row: &mut Row) {
+        let mut versions = BTreeMap::<&Option<Owner>, Vec<&Addition>>::new();
+        for addition in row.0.iter().filter(|addition| addition.owner.is_some() && !addition.is_combination()) {
+            versions.entry(&addition.owner).or_default().push(addition);
+        }
+        let wanted: BTreeMap<Option<Owner>, (u64, Bytes)> = versions
+            .into_iter()
+            .filter_map(|(owner, versions)| Some((owner.clone(), combination(cid, versions)?)))
+            .collect();
+        let is_wanted = |addition: &Addition| {
+            wanted
+                .get(&addition.owner)
+                .is_some_and(|(height, value)| (*height, value) == (addition.height, &addition.value))
+        };
+        row.0.retain(|addition| !addition.is_combination() || is_wanted(addition));
+        for (owner, (height, value)) in wanted {
+            if !row.0.iter().any(|addition| addition.owner == owner && addition.is_combination()) {
+                self.add(row, owner, height, value);
+            }
+        }
+    }
+}
+
+/// The height and the value of the addition that combines these versions, as the requests of several owners combine.
+/// `None` if the highest one says the same.
+fn combination(cid: Cid, mut versions: Vec<&Addition>) -> Option<(u64, Bytes)> {
+    versions.sort_by_key(|version| Reverse((version.height, &version.value)));
+    // The reference does not remove the versions that it replaces: all below one of its elements count as replaced.
+    versions.truncate(versions.iter().position(|version| is_element(version)).map_or(usize::MAX, |at| at + 1));
+    let [highest, others @ ..] = &versions[..] else { return None };
+    if others.iter().all(|other| other.value == highest.value) {
+        return None;
+    }
+    let pin = Pin::from_proto(&highest.value, Some(cid)).ok()?;
+    let mut requests = Requests::shared(pin.clone());
+    for (number, other) in others.iter().enumerate() {
+        let owner = Owner::from_text(number.to_string());
+        requests.by_owner.extend(Pin::from_proto(&other.value, Some(cid)).ok().map(|other| (owner, other)));
+    }
+    let combined = requests.pin().filter(|combined| *combined != pin)?;
+    Some((highest.height, [&COMBINATION[..], &value_of(cid, &combined.to_proto())].concat().into()))
+}
+
+/// Whether the shared request is only what the reference has written to move the copies of other owners' requests. It
+/// writes their combined pin again, with other allocations and a new time. A pin that has nothing but defaults can
+/// also be that of a client.
+fn is_moved_by_reference(cid: Cid, row: &Row) -> bool {
+    let is_shared = |addition: &&Addition| addition.owner.as_ref() == Some(&Owner::SHARED);
+    if !row.0.iter().any(|addition| is_shared(&addition) && is_element(addition)) {
+        return false;
+    }
+    let (shared, others): (Vec<&Addition>, Vec<&Addition>) = row.0.iter().partition(is_shared);
+    let others = Row(others.into_iter().cloned().collect());
+    let Some(before) = others.requests(cid).ok().and_then(|requests| requests.pin()) else { return false };
+    let is_distinct = before.label_bytes() > 0 || before.options.shard_size > 0 || !before.options.expire_at.is_zero();
+    let is_move = |addition: &&Addition| {
+        let Ok(pin) = Pin::from_proto(&addition.value, Some(cid)) else { return false };
+        let has_moved = pin.allocations != before.allocations;
+        let rest = Pin { allocations: before.allocations.clone(), timestamp: before.timestamp, ..pin };
+        is_element(addition) && addition.height > others.height() && has_moved && rest == before
+    };
+    is_distinct && shared.iter().all(is_move)
+}

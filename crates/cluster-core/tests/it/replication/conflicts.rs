@@ -1,0 +1,131 @@
+//! Chosen cases in which concurrent changes meet.
+
+use super::peer::{Peer, id, pin, unpin};
+use super::plain::Plain;
+use super::set::pair;
+use cluster_core::crdt::Settings;
+use cluster_testkit::chance::numbered_cid;
+use cluster_types::{Edit, Owner, Pin, Timestamp};
+
+/// A version of pin 0. It expires at this second, unless that is 0.
+fn version(name: &str, end: i64, copies: u64) -> Pin {
+    let mut pin = Pin { allocations: (0..copies).map(id).collect(), ..pin(0, name) };
+    pin.options.replication_factor_max = copies as i32;
+    pin.options.expire_at = if end == 0 { Timestamp::ZERO } else { Timestamp::from_unix(end, 0) };
+    pin
+}
+
+fn request(pin: Pin) -> Edit {
+    Edit::Request(Owner::SHARED, pin)
+}
+
+fn exchange(one: &mut Peer, other: &mut Peer) {
+    for _ in 0..3 {
+        one.pull(other);
+        other.pull(one);
+    }
+}
+
+fn shown(peer: &Peer) -> Option<Pin> {
+    peer.requests(numbered_cid(0)).pin()
+}
+
+/// The first peer has the higher version, which expires, and has more copies.
+fn in_conflict() -> (Peer, Peer) {
+    let (mut one, mut other) = pair(1);
+    (0..3).for_each(|_| one.edit([request(version("busy", 9, 2))]));
+    other.edit([request(version("calm", 0, 1))]);
+    (one, other)
+}
+
+#[test]
+fn concurrent_versions_have_the_longest_life_and_the_most_copies_also_at_the_reference() {
+    let (mut one, mut other) = in_conflict();
+    let mut plain = Plain::default();
+
+    exchange(&mut one, &mut other);
+    plain.meet(&mut one);
+
+    assert_eq!(one.pinset()[&numbered_cid(0)], version("busy", 0, 2).to_proto());
+    assert!(one.pinset() == other.pinset() && one.pinset() == plain.pinset());
+}
+
+#[test]
+fn a_combination_does_not_outlive_its_versions() {
+    let (mut one, mut other) = in_conflict();
+    let mut third = Peer::new(3);
+    third.pull(&mut one);
+    third.pull(&mut other);
+
+    // Each removes the version that it has seen.
+    one.edit([unpin(0)]);
+    third.pull(&mut one);
+    assert_eq!(shown(&third), Some(version("calm", 0, 1)));
+    other.edit([unpin(0)]);
+    exchange(&mut other, &mut third);
+    exchange(&mut one, &mut third);
+
+    assert_eq!([&one, &other, &third].map(shown), [None, None, None]);
+}
+
+/// A follower combines nothing, so it leaves the rows that an earlier version does.
+#[test]
+fn versions_that_were_stored_before_the_start_are_combined() {
+    let (mut one, mut other) = in_conflict();
+    let settings = one.settings;
+    one = Peer::open(one.store.copy(), Settings { is_follower: true, ..settings }, one.now);
+    one.pull(&mut other);
+    assert_eq!(shown(&one), Some(version("busy", 9, 2)));
+
+    one = Peer::open(one.store.copy(), settings, one.now);
+    one.rest();
+
+    assert_eq!(shown(&one), Some(version("busy", 0, 2)));
+}
+
+#[test]
+fn allocations_are_cut_to_the_requests_that_are_left() {
+    let (mut one, mut other) = pair(1);
+    one.edit([Edit::Request(Owner::user("ann"), version("hers", 0, 3))]);
+    other.pull(&mut one);
+    one.edit([Edit::Withdraw(numbered_cid(0), Owner::user("ann")), Edit::Place(numbered_cid(0), vec![id(0)])]);
+    other.edit([Edit::Place(numbered_cid(0), vec![id(3), id(4), id(5)])]);
+
+    exchange(&mut one, &mut other);
+
+    assert_eq!([&one, &other].map(|peer| shown(peer).expect("pinned").allocations), [[id(3)], [id(3)]]);
+}
+
+#[test]
+fn a_later_pin_at_the_reference_can_shorten_a_life() {
+    let mut peer = Peer::bridging(1);
+    let mut plain = Plain::default();
+    peer.edit([request(version("ours", 0, 2))]);
+
+    for end in [9, 5] {
+        plain.meet(&mut peer);
+        plain.change(numbered_cid(0), Some(version("theirs", end, 1).to_proto()));
+        plain.meet(&mut peer);
+        assert_eq!(shown(&peer), Some(version("theirs", end, 1)));
+    }
+}
+
+#[test]
+fn a_move_at_the_reference_is_no_request_unless_a_client_can_have_made_it() {
+    for (name, is_left) in [("hers", false), ("", true)] {
+        let mut peer = Peer::bridging(1);
+        let mut plain = Plain::default();
+        peer.edit([Edit::Request(Owner::user("ann"), version(name, 0, 1))]);
+        plain.meet(&mut peer);
+
+        let moved = Pin { allocations: vec![id(7)], timestamp: Timestamp::from_unix(99, 0), ..version(name, 0, 1) };
+        plain.change(numbered_cid(0), Some(moved.to_proto()));
+        plain.meet(&mut peer);
+        assert_eq!(shown(&peer).expect("pinned").allocations, [id(7)]);
+        assert!(plain.unpinned.is_empty());
+        peer.edit([Edit::Withdraw(numbered_cid(0), Owner::user("ann"))]);
+        plain.meet(&mut peer);
+
+        assert_eq!([shown(&peer).is_some(), !plain.pinset().is_empty()], [is_left; 2]);
+    }
+}
