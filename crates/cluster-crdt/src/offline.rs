@@ -1,13 +1,13 @@
 //! Works on the replica of a peer that is not running: converts, completes, replaces or removes it.
 
 use crate::open_batch::OpenBatch;
-use crate::writer::new_author;
+pub use crate::writer::new_author;
 use cluster_component::ports::{Clock, Entropy};
 use cluster_core::crdt::Halt;
 use cluster_core::crdt::import::{Import, PINS_AT_ONCE};
 use cluster_core::crdt::keys::{BRIDGE_TABLES, KEY_VERSION, VERSION_REMOVING};
 use cluster_core::crdt::migration::Migration;
-use cluster_core::crdt::set::Space;
+use cluster_core::crdt::set::{Author, Space};
 use cluster_core::crdt::{Event, Replica, ReplicaError, Settings};
 use cluster_types::Cid;
 use cluster_types::store::DatastoreReadExt;
@@ -29,7 +29,7 @@ const WRITES_AHEAD: usize = 1;
 
 /// Replaces all of the replica but the records of the cluster by these pins, given in the stored form of their requests. Returns the
 /// number of pins. No CID may come twice. If the pins are not `sorted` by their sort keys, their rows are kept in
-/// memory until the end. Durable when this returns.
+/// memory until the end. Durable when this returns. `author` must be a [new one](new_author).
 ///
 /// If this is interrupted, the peer refuses what is left until this or [`clean`] is done again. Otherwise it would take
 /// a part of the pinset for all of it, and unpin the rest.
@@ -40,13 +40,14 @@ pub fn import<E: From<StoreError>>(
     store: &dyn Datastore,
     pins: impl Iterator<Item = Result<(Cid, Vec<u8>), E>>,
     sorted: bool,
+    author: Author,
 ) -> Result<u64, E> {
     // A replica that has stopped itself can be wrong in either set.
     remove_all_but_mark(store, Halt::check(store).is_ok())?;
     let (made, loaded) = thread::scope(|scope| {
         let (to_writer, rows) = mpsc::sync_channel(WRITES_AHEAD);
         let writer = scope.spawn(move || load_pins(store, rows, sorted));
-        (make_rows(store, pins, to_writer), writer.join().unwrap_or_else(|panic| resume_unwind(panic)))
+        (make_rows(store, pins, author, to_writer), writer.join().unwrap_or_else(|panic| resume_unwind(panic)))
     });
     // If the writer has failed, `make_rows` has only stopped, so its error goes first.
     loaded?;
@@ -74,10 +75,11 @@ fn load_pins(store: &dyn Datastore, rows: mpsc::Receiver<Rows>, sorted: bool) ->
 fn make_rows<E: From<StoreError>>(
     store: &dyn Datastore,
     mut pins: impl Iterator<Item = Result<(Cid, Vec<u8>), E>>,
+    author: Author,
     to_writer: mpsc::SyncSender<Rows>,
 ) -> Result<(Batch, u64), E> {
     // Most of the other rows are written again and again.
-    let (mut import, mut others) = (Import::begin(store)?, BTreeMap::new());
+    let (mut import, mut others) = (Import::begin(store, author)?, BTreeMap::new());
     loop {
         let (next, mut rows) = (pins.by_ref().take(PINS_AT_ONCE).collect::<Result<Vec<_>, E>>()?, Rows::new());
         if next.is_empty() {
@@ -203,7 +205,7 @@ mod tests {
     fn the_replica_is_rejected_until_an_interrupted_cleanup_is_repeated() {
         let memory = MemoryStore::new();
         let pins = [b"one", b"two"].map(|item| Ok::<_, ReplicaError>((cid_of(item), Vec::new())));
-        import(&memory, pins.into_iter(), false).expect("imported");
+        import(&memory, pins.into_iter(), false, Author::default()).expect("imported");
         let before = load(&memory);
         memory.break_syncs(Some(StoreError::Io("interrupted".into())));
         assert!(clean(&memory).is_err());
@@ -228,17 +230,17 @@ mod tests {
     fn the_replica_is_rejected_until_an_interrupted_import_is_repeated() {
         let memory = MemoryStore::new();
         let pins = |items: [&[u8]; 2]| items.map(|item| Ok::<_, ReplicaError>((cid_of(item), Vec::new()))).into_iter();
-        import(&memory, pins([b"one", b"two"]), false).expect("imported");
+        import(&memory, pins([b"one", b"two"]), false, Author::default()).expect("imported");
         let before = load(&memory);
         memory.break_syncs(Some(StoreError::Io("interrupted".into())));
-        assert!(import(&memory, pins([b"three", b"four"]), false).is_err());
+        assert!(import(&memory, pins([b"three", b"four"]), false, Author::default()).is_err());
 
         for kept in 0..=memory.unsynced() {
             let store = memory.crash_keeping(kept);
             let expected = if kept == 0 { before.clone() } else { Err(ReplicaError::Removing) };
             assert_eq!(load(&store), expected, "{kept} batches");
 
-            import(&store, pins([b"three", b"four"]), false).expect("imported");
+            import(&store, pins([b"three", b"four"]), false, Author::default()).expect("imported");
             assert_eq!(load(&store), Ok((2, true)));
         }
     }

@@ -5,7 +5,7 @@
 
 mod stepping;
 
-pub(crate) use self::stepping::new_author;
+pub use self::stepping::new_author;
 use crate::announcing::Announcements;
 use crate::calling::Call;
 use crate::fetching::Want;

@@ -265,7 +265,10 @@ impl Offline {
             }
         });
         let imported = match &self.raft {
-            None => offline::import(&*self.store, pins, sorted)?,
+            None => {
+                let author = offline::new_author(&SystemEntropy::new(), &SystemClock::new());
+                offline::import(&*self.store, pins, sorted, author)?
+            }
             Some(raft) => {
                 self.back_up_best_effort(raft);
                 let damaged = |reason: String| StateError::Damaged { cid: "(import)".into(), reason };

@@ -1,5 +1,5 @@
-//! Makes the replica of a whole pinset at once. The dots follow from the pins, so peers that import the same file have
-//! the same additions, and need not merge.
+//! Makes the replica of a whole pinset at once. Each import has dots of its own: with those of an earlier import, the
+//! pins that were removed since would count as removed again.
 
 use super::Settings;
 use super::set::message::Change;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cluster_types::store::{Batch, DatastoreRead, StoreError, Table};
 use cluster_types::{Cid, Owner, Pin, Requests};
 
-/// How many pins share an author. Imports with other numbers would name the same pins differently.
+/// How many pins make a batch.
 pub const PINS_AT_ONCE: usize = 5_000;
 
 /// Fills an empty store with pins that are all different. The rows of its batches can be written at any time; those of
@@ -16,17 +16,17 @@ pub const PINS_AT_ONCE: usize = 5_000;
 #[derive(Debug)]
 pub struct Import {
     set: Set,
-    author: Author,
+    /// The dot of the last addition.
+    last: Dot,
 }
 
 impl Import {
-    /// Begins an import.
+    /// Begins an import. No other import, and no run of a peer, may have the same author.
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub fn begin(store: &dyn DatastoreRead) -> Result<Self, StoreError> {
-        let author = Author::default();
-        Ok(Self { set: Set::load(store, Space::Pins, Settings::default(), author)?, author })
+    pub fn begin(store: &dyn DatastoreRead, author: Author) -> Result<Self, StoreError> {
+        Ok(Self { set: Set::load(store, Space::Pins, Settings::default(), author)?, last: Dot { author, counter: 0 } })
     }
 
     /// Adds the next [`PINS_AT_ONCE`] CIDs, each with the stored form of its requests.
@@ -34,14 +34,13 @@ impl Import {
     /// # Errors
     /// When the store cannot be read.
     pub fn add(&mut self, store: &dyn DatastoreRead, pins: &[(Cid, Vec<u8>)]) -> Result<Batch, StoreError> {
-        let keys: Vec<Bytes> = pins.iter().map(|(cid, _)| cid.sort_key().into()).collect();
-        let parts = keys.iter().zip(pins).flat_map(|(key, (_, stored))| [&key[..], stored]);
-        self.author = Author::of(parts.chain([&self.author.to_bytes()[..]]));
-        let (mut step, mut dot) = (Step::offline(&mut self.set, store), Dot { author: self.author, counter: 0 });
-        for (key, (cid, stored)) in keys.into_iter().zip(pins) {
+        let mut step = Step::offline(&mut self.set, store);
+        let dot = &mut self.last;
+        for (cid, stored) in pins {
+            let key = Bytes::from(cid.sort_key());
             let addition = |(owner, value)| {
                 dot.counter += 1;
-                Addition { dot, height: 1, owner: Some(owner), value }
+                Addition { dot: *dot, height: 1, owner: Some(owner), value }
             };
             let added = Row(requests(*cid, stored).into_iter().map(addition).collect());
             step.draft.expect(Table::CrdtPins, key.clone(), None);

@@ -194,8 +194,9 @@ impl Writer {
     }
 }
 
-/// The time is a part of it, because a snapshot of the memory includes the generator of the random numbers.
-pub(crate) fn new_author(entropy: &dyn Entropy, clock: &dyn Clock) -> Author {
+/// An author that no other run has. The time is a part of it, because a snapshot of the memory includes the generator of the random numbers.
+#[must_use]
+pub fn new_author(entropy: &dyn Entropy, clock: &dyn Clock) -> Author {
     let numbers = [entropy.next_u64(), entropy.next_u64(), clock.now().wall.unix_nanos().cast_unsigned()];
     Author::of([numbers.map(u64::to_be_bytes).as_flattened()])
 }

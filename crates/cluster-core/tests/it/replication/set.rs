@@ -1,6 +1,6 @@
 //! Chosen cases of the set: placements, traffic, the log and imports.
 
-use super::peer::{Peer, id, pin, put, settings, unpin};
+use super::peer::{Peer, author, id, pin, put, settings, unpin};
 use cluster_core::crdt::import::Import;
 use cluster_core::crdt::{Event, stored};
 use cluster_datastore::MemoryStore;
@@ -102,18 +102,27 @@ fn records_are_listed_by_prefix() {
 }
 
 #[test]
-fn peers_that_import_the_same_pins_have_the_same_additions() {
+fn a_second_import_brings_back_the_pins_that_were_removed_after_the_first() {
     let mut requests = Requests::shared(pin(1, "shared"));
     requests.apply(Edit::Request(Owner::user("ann"), Pin { allocations: vec![id(1)], ..pin(1, "hers") }));
-    let [mut one, mut other] = [1, 2].map(|number| {
+    let imported = |number| {
         let (store, stored) = (MemoryStore::new(), requests.to_proto().expect("requests"));
-        let mut import = Import::begin(&store).expect("begun");
-        let rows = import.add(&store, &[(numbered_cid(0), pin(0, "plain").to_proto()), (numbered_cid(1), stored)]);
-        store.write(rows.expect("made")).and_then(|()| store.write(import.finish(&store).0)).expect("written");
+        let mut import = Import::begin(&store, author()).expect("begun");
+        for pins in [(numbered_cid(0), pin(0, "plain").to_proto()), (numbered_cid(1), stored)].chunks(1) {
+            store.write(import.add(&store, pins).expect("made")).expect("written");
+        }
+        store.write(import.finish(&store).0).expect("written");
         Peer::open(store, settings(number), Duration::ZERO)
-    });
-    assert_eq!((one.pull(&mut other), one.requests(numbered_cid(1))), (0, requests));
+    };
+    let mut one = imported(1);
     one.edit([unpin(1)]);
+
+    let mut other = imported(2);
+    one.pull(&mut other);
     other.pull(&mut one);
-    assert_eq!(other.names(), ["plain"]);
+
+    assert_eq!([&one, &other].map(|peer| peer.requests(numbered_cid(1))), [requests.clone(), requests]);
+    one.edit([unpin(0), unpin(1)]);
+    other.pull(&mut one);
+    assert!(other.pinset().is_empty());
 }
