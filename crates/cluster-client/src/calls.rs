@@ -206,6 +206,14 @@ impl Client {
         self.object(Ask::new(Method::DELETE, pins(path))).await
     }
 
+    /// Fails if [`unpin`](Self::unpin) would, and changes nothing. Returns the pin.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. The code is also 404 if the peer has no such check.
+    pub async fn check_unpin(&self, cid: &Cid) -> Result<Pin, ClientError> {
+        self.object(Ask::get(format!("/allocations/{cid}/unpin/check"))).await
+    }
+
     /// Returns a pin of the pinset.
     ///
     /// # Errors

@@ -16,6 +16,14 @@ impl Client {
         let target = format!("/allocations/{cid}/options?{}", query(&parameters(change)));
         self.object(Ask::post(target).needing(Feature::Accounts)).await
     }
+
+    /// Fails if [`pin_set`](Self::pin_set) would, and changes nothing. Returns the pin as it is.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. The code is also 404 if the peer has no such check.
+    pub async fn check_pin_set(&self, cid: &Cid, change: &PinChange) -> Result<Pin, ClientError> {
+        self.object(Ask::get(format!("/allocations/{cid}/options/check?{}", query(&parameters(change))))).await
+    }
 }
 
 fn parameters(change: &PinChange) -> Vec<(String, String)> {

@@ -150,6 +150,16 @@ impl PinLog {
         Err(error.into())
     }
 
+    /// Fails if [`change`](Self::change) would, and writes nothing.
+    pub(crate) async fn check<T, F>(&self, cid: Cid, decide: impl FnOnce(Requests) -> F) -> Result<(), ClusterError>
+    where
+        F: Future<Output = Result<Change<T>, ClusterError>>,
+    {
+        self.check_writable()?;
+        self.consensus.wait_for_sync().await?;
+        decide(self.requests(cid).await?).await.map(drop)
+    }
+
     /// Makes a pin the shared request, whatever requests its CID has.
     pub(crate) async fn set(&self, pin: &Pin) -> Result<(), ClusterError> {
         self.change(pin.cid, |_| std::future::ready(Ok(Change::shared(pin.clone(), ())))).await

@@ -9,7 +9,7 @@ use super::query::{self, bad_request};
 use super::search;
 use super::service::{ApiRequest, RestApi};
 use cluster_component::PageStream;
-use cluster_component::rpc::{Cluster, IPFSConnector, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_types::integrity::{CheckedExplanation, CopyCheck};
 use cluster_types::pin_change::PinChange;
 use cluster_types::{Cid, GlobalPinInfo, IpfsPath, Pin, PinInfo, PinOptions, StateEntry, TrackerStatus, pin_query};
@@ -237,12 +237,39 @@ pub(super) async fn pin(api: &RestApi, hash: &str, request: &ApiRequest) -> Answ
     }
 }
 
+fn change(api: &RestApi, hash: &str, request: &ApiRequest) -> Result<(Cid, PinChange), Answer> {
+    Ok((query::cid(hash)?, PinChange::from_pairs(&request.query, api.clock.now().wall).map_err(bad_request)?))
+}
+
 pub(super) async fn set(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {
-    let change = || PinChange::from_pairs(&request.query, api.clock.now().wall).map_err(bad_request);
-    match query::cid(hash).and_then(|cid| Ok((cid, change()?))) {
+    match change(api, hash, request) {
         Ok(order) => answer::written(api.rpc.call::<Cluster::PinSet>(Target::Local, order).await, write_pin),
         Err(refusal) => refusal,
     }
+}
+
+/// The checks have routes of their own, which an earlier version cannot take for the change.
+pub(super) async fn check_set(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {
+    match change(api, hash, request) {
+        Ok(order) => checked(api, order.0, api.rpc.call::<Accounts::CheckPinSet>(Target::Local, order).await).await,
+        Err(refusal) => refusal,
+    }
+}
+
+pub(super) async fn check_unpin(api: &RestApi, hash: &str) -> Answer {
+    match query::cid(hash) {
+        Ok(cid) => checked(api, cid, api.rpc.call::<Accounts::CheckUnpin>(Target::Local, cid).await).await,
+        Err(refusal) => refusal,
+    }
+}
+
+/// The error of a check, or else the pin.
+async fn checked(api: &RestApi, cid: Cid, check: Result<(), RpcError>) -> Answer {
+    let pin = match check {
+        Ok(()) => api.rpc.call::<Cluster::PinGet>(Target::Local, cid).await,
+        Err(error) => Err(error),
+    };
+    answer::written(naming_pinned_form(api, cid, pin).await, write_pin)
 }
 
 pub(super) async fn pin_path(api: &RestApi, path: &str, request: &ApiRequest) -> Answer {

@@ -26,6 +26,8 @@ table::routes! {
     Trash: GET [Is("trash")] READ_OWN only [trash::CONDITIONS, trash::LIST],
     Restore: POST [Is("trash"), Is("restore")] PIN_OWN only [trash::RESTORE, trash::CONDITIONS],
     PinSet: POST [Is("allocations"), Any, Is("options")] PIN_OWN takes [pin::CHANGE],
+    CheckPinSet: GET [Is("allocations"), Any, Is("options"), Is("check")] PIN_OWN takes [pin::CHANGE],
+    CheckUnpin: GET [Is("allocations"), Any, Is("unpin"), Is("check")] PIN_OWN,
     Changes: GET [Is("changes")] READ_OWN takes [feed::FOLLOW],
     Content: GET [Is("content"), Namespace, Rest] READ_OWN takes [DOWNLOAD],
     Ls: GET [Is("ls"), Namespace, Rest] READ_OWN,

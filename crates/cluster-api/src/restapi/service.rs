@@ -151,6 +151,8 @@ impl RestApi {
             Route::Trash => trash::list(self, &request).await,
             Route::Restore => trash::restore(self, &request).await,
             Route::PinSet => pins::set(self, argument, &request).await,
+            Route::CheckPinSet => pins::check_set(self, argument, &request).await,
+            Route::CheckUnpin => pins::check_unpin(self, argument).await,
             Route::Id => peers::id(self).await,
             Route::Version => peers::version(self).await,
             Route::Peers => peers::list(self, &request).await,

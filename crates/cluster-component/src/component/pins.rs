@@ -99,6 +99,9 @@ pub trait Pins: Send + Sync + 'static {
     /// Fails if [`unpin`](Self::unpin) would, and changes nothing.
     async fn check_unpin(&self, cid: Cid) -> Result<(), ClusterError>;
 
+    /// Fails if [`pin_set`](Self::pin_set) would, and changes nothing.
+    async fn check_pin_set(&self, cid: Cid, change: PinChange) -> Result<(), ClusterError>;
+
     /// Restores an entry of the trash. A dry run only looks for the content.
     async fn restore(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError>;
 

@@ -329,6 +329,8 @@ rpc_table! {
         Closed unary Upload (()) -> Option<Arc<dyn UploadOf>> = for pins |_c, ()| async { pins.upload() };
         /// Fails if an unpin would.
         Closed unary CheckUnpin (CidOf) -> () = for pins |_c, cid| pins.check_unpin(cid);
+        /// Fails if a change of options would.
+        Closed unary CheckPinSet ((CidOf, PinChange)) -> () = for pins |_c, (cid, change)| pins.check_pin_set(cid, change);
         /// The requests in the trash.
         Closed stream Trash (TrashQuery) -> Removed = for pins |_c, query| pins.trash(query);
         /// Restores a request from the trash, or only looks for its content.

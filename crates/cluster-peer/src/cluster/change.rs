@@ -32,7 +32,7 @@ impl MainCluster {
     }
 
     /// Sharded content is left to the caller, because its parts change too.
-    async fn decide_change(
+    pub(super) async fn decide_change(
         &self,
         change: &PinChange,
         only: Option<&Owner>,

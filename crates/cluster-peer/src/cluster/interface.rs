@@ -56,6 +56,10 @@ impl Pins for MainCluster {
         cluster_core::pinset::check_unpin(&self.pinned(&cid).await?).map_err(super::pin::invalid)
     }
 
+    async fn check_pin_set(&self, cid: Cid, change: PinChange) -> Result<(), ClusterError> {
+        self.pin_log.check(cid, |before| self.decide_change(&change, None, |_| Ok(()), before)).await
+    }
+
     async fn unpin_path(&self, path: &str) -> Result<Pin, ClusterError> {
         self.followed.resolve_and_unpin(path).await
     }

@@ -4,6 +4,7 @@ mod add;
 mod backup;
 mod bulk;
 mod content;
+mod dry_run;
 mod gc;
 mod health;
 mod options;

@@ -1,6 +1,6 @@
 //! `pin set`: changes some options of the named pins, or of the results of a search.
 
-use super::{Context, bulk, options, search};
+use super::{Context, bulk, dry_run, options, search};
 use crate::cli::{Encoding, PinSet, Search, Where};
 use crate::failure::{Doing, Failure};
 use crate::format::{human, json};
@@ -22,8 +22,9 @@ pub(super) async fn run(context: &Context, args: PinSet) -> Result<(), Failure> 
         true => find(context, *args.conditions, args.all).await?,
         false => args.cids.into_iter().collect(),
     };
-    let apply = async |cid| {
-        (cid, if args.dry_run { client.allocation(&cid).await } else { client.pin_set(&cid, &change).await })
+    let apply = async |cid| match args.dry_run {
+        true => (cid, dry_run::or_read(client, &cid, client.check_pin_set(&cid, &change).await).await),
+        false => (cid, client.pin_set(&cid, &change).await),
     };
     let mut results = stream::iter(cids).map(apply).buffered(CHANGES_AT_ONCE);
     let (verb, outcome) = if args.dry_run { ("would change", "would be changed") } else { ("changed", "changed") };

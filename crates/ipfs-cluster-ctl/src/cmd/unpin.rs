@@ -2,14 +2,14 @@
 
 use super::options::path;
 use super::wait::{Goal, finish};
-use super::{Context, PROGRAM, bulk, pin};
+use super::{Context, PROGRAM, bulk, dry_run, pin};
 use crate::cli::PinRm;
 use crate::failure::{Doing, Failure};
 use cluster_cli::terminal::{Prompt, harmless};
 use cluster_client::{Client, ClientError};
 use cluster_types::bulk::LineResult;
 use cluster_types::follow::{Followed, followed_path};
-use cluster_types::{Cid, PinType, Timestamp};
+use cluster_types::{Cid, Timestamp};
 use futures::{TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -41,29 +41,31 @@ pub(super) async fn run(context: &Context, args: PinRm) -> Result<(), Failure> {
 
 async fn dry_run(context: &Context, path: &str) -> Result<(), Failure> {
     let (client, doing) = (&context.client, "in the dry run");
-    let pins = if let Some(name) = followed_path(path) {
+    let cids: Vec<Cid> = if let Some(name) = followed_path(path) {
         let versions = pin::versions(context, &name).await?;
         versions
             .first()
             .ok_or("the name is not followed, and a dry run cannot resolve it: give its CID")
             .doing(doing)?;
-        eprintln!("This would stop following {name}. Versions that a user or another name has pinned too would stay.");
-        versions
+        versions.iter().map(|pin| pin.cid).collect()
     } else if let Some(cid) = path
         .trim_end_matches('/')
         .splitn(3, '/')
         .last()
         .and_then(|rest| rest.parse().ok().filter(|_| !rest.contains('/')))
     {
-        vec![client.allocation(&cid).await?]
+        vec![cid]
     } else {
         let list = serde_json::json!({ "cid": path }).to_string().into();
         return bulk::show(context, client.unpin_list_dry_run(list).await?, bulk::WOULD_REMOVE).await;
     };
-    if pins.iter().any(|pin| matches!(pin.kind, PinType::Shard | PinType::ClusterDag)) {
-        return Err(Failure::local(doing, "this pin is a part of sharded content: remove its root"));
+    for cid in &cids {
+        dry_run::or_read(client, cid, client.check_unpin(cid).await).await?;
     }
-    let results = pins.iter().map(|pin| Ok(LineResult { line: 1, cid: Some(pin.cid), error: String::new() }));
+    if let Some(name) = followed_path(path) {
+        eprintln!("This would stop following {name}. Versions that a user or another name has pinned too would stay.");
+    }
+    let results = cids.into_iter().map(|cid| Ok(LineResult { line: 1, cid: Some(cid), error: String::new() }));
     bulk::show(context, stream::iter(results), bulk::WOULD_REMOVE).await
 }
 

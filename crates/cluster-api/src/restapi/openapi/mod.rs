@@ -56,6 +56,8 @@ fn row(route: Route) -> Row {
         Route::Trash => ("List removed and expired pins, the latest first", Lines("Removed")),
         Route::Restore => ("Restore pins from the trash", Lines("Restored")),
         Route::PinSet => ("Change only the given options of a pin", One("Pin")),
+        Route::CheckPinSet => ("Check whether these options of a pin can be changed, and get it as it is", One("Pin")),
+        Route::CheckUnpin => ("Check whether a pin can be removed, and get it", One("Pin")),
         Route::Id => ("Get this peer's identity", One("ID")),
         Route::Version => ("Get this peer's version", One("Version")),
         Route::Peers => ("List the members of the cluster", Lines("ID")),

@@ -244,6 +244,7 @@ component! {
     later recover(&Cid) -> Answer<GlobalPinInfo>;
     later usage() -> Answer<Vec<Usage>>;
     later check_unpin(Cid) -> Answer<()>;
+    later check_pin_set(Cid, PinChange) -> Answer<()>;
     later restore(Removed, bool) -> Answer<Restored>;
     now overlaps(&Owner) -> Vec<Cid>;
     now changes(FeedRequest) -> PageStream<UserEvent, ClusterError>;

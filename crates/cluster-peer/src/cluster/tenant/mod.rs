@@ -73,6 +73,11 @@ impl Pins for TenantView {
         self.pin_get(&cid).await.map(drop)
     }
 
+    async fn check_pin_set(&self, cid: Cid, change: PinChange) -> Result<(), ClusterError> {
+        let decide = |before| self.cluster.decide_change(&change, Some(&self.owner), admission::check, before);
+        self.cluster.pin_log.check(cid, decide).await
+    }
+
     async fn unpin_path(&self, path: &str) -> Result<Pin, ClusterError> {
         self.unpin(&self.cluster.parts.connector.resolve(path).await?).await
     }
