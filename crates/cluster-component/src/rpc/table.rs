@@ -166,6 +166,12 @@ fn report(consensus: &dyn component::Consensus) -> Result<PinsetReport, ClusterE
     Ok(PinsetReport { digest: consensus.state().digest()?, is_behind })
 }
 
+fn request_digests(consensus: &dyn component::Consensus, cids: &[CidOf]) -> Result<Vec<bytes::Bytes>, ClusterError> {
+    let state = consensus.state();
+    let digest = |cid: &CidOf| Ok(component::Basis::of(*cid, &state.requests(cid)?).digest.to_vec().into());
+    crate::tasks::blocking(|| cids.iter().map(digest).collect())
+}
+
 async fn statuses(tracker: &dyn component::PinTracker, cids: Vec<CidOf>) -> Result<Vec<PinInfo>, RpcError> {
     /// How many pins the daemon is asked about at the same time.
     const AT_ONCE: usize = 16;
@@ -224,6 +230,8 @@ rpc_table! {
         Closed unary PeerDrain ((PeerId, Option<DrainOrder>)) -> DrainProgress = |c, (peer, order)| c.members.peer_drain(peer, order);
         /// The digest of this peer's pinset, and whether it is still receiving changes.
         Open unary PinsetReport (()) -> PinsetReport = |c, ()| async move { report(&*c.consensus) };
+        /// The digest of this peer's requests for each CID.
+        Trusted unary RequestDigests (Vec<CidOf>) -> Vec<bytes::Bytes> = |c, cids| async move { request_digests(&*c.consensus, &cids) };
         /// The state of the whole cluster.
         Closed unary Health (()) -> ClusterHealth = |c, ()| Arc::clone(&c.reports).health();
         /// Moves copies to peers with more free space, or only reports the plan.

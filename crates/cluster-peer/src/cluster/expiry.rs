@@ -217,11 +217,12 @@ impl MainCluster {
         }
         for group in mine.chunks(EXPIRED_AT_ONCE) {
             // The clients of the others can have renewed them, and this peer would delete their content.
-            if !self.planner.hears_majority().await? {
-                return Err(ClusterError::NotReady(NO_MAJORITY));
+            let confirmed = self.planner.confirmed(group).await?;
+            if confirmed.len() < group.len() {
+                outcome = outcome.and(Ok(Step::Skipped));
             }
-            let removed = join_all(group.iter().map(|cid| self.expire_one(cid, now))).await;
-            for (cid, removed) in group.iter().zip(removed) {
+            let removed = join_all(confirmed.iter().map(|cid| self.expire_one(cid, now))).await;
+            for (cid, removed) in confirmed.iter().zip(removed) {
                 match removed {
                     Ok(()) | Err(ClusterError::NotPinned) => self.examine(expiries, &[*cid]),
                     Err(error) => outcome = Err(error),

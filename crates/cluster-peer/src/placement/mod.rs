@@ -2,9 +2,11 @@
 //!
 //! [`Roster`] knows the members, and gives the facts that the planner and the health report share. [`Planner`] is the
 //! worker: `choice` finds the peers that can take a pin, `survey` asks them for their copies, `pass` plans and logs the
-//! moves of many pins, `repair` decides when to do that, and `rebalance` and `removal` do it on request.
+//! moves of many pins, `repair` decides when to do that, and `rebalance` and `removal` do it on request. `majority`
+//! asks whether this peer can act by itself.
 
 mod choice;
+mod majority;
 mod pass;
 mod ping;
 mod rebalance;

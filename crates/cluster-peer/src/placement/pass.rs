@@ -9,8 +9,6 @@ use cluster_core::allocate::facts::{Facts, Fate, Reach};
 use cluster_core::allocate::plan::{Case, Goal, Held, Plan, plan};
 use cluster_core::allocate::room::Room;
 use cluster_types::{Cid, Edit, PeerId, Pin, PinInfoShort, TrackerStatus};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// After this many attempts, a peer counts as failing for a pin.
@@ -142,27 +140,5 @@ impl Planner {
             return Err(ClusterError::NotReady("most members do not answer, so this peer moves no copies"));
         }
         self.log_all(moves).await
-    }
-
-    /// Whether more than half of the members answer. Pings stay valid for a while after a partition, so they are
-    /// called.
-    pub(crate) async fn hears_majority(&self) -> Result<bool, ClusterError> {
-        self.has_majority(|peer| async move { self.answers(&peer).await }).await
-    }
-
-    /// Whether more than half of the members are present and agree. Returns as soon as enough have.
-    pub(super) async fn has_majority<F>(&self, agrees: impl Fn(PeerId) -> F) -> Result<bool, ClusterError>
-    where
-        F: Future<Output = bool>,
-    {
-        let quorum = self.roster.quorum().await?;
-        let mut answers: FuturesUnordered<F> = quorum.present.iter().copied().map(agrees).collect();
-        let mut count = 0;
-        while !quorum.is_reached_by(count)
-            && let Some(agrees) = answers.next().await
-        {
-            count += usize::from(agrees);
-        }
-        Ok(quorum.is_reached_by(count))
     }
 }

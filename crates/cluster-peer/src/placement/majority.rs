@@ -1,0 +1,66 @@
+//! Asks whether most members agree, before this peer does something that no client has asked for. At most one side of
+//! a partition has a majority, and any two majorities have a member in common.
+
+use super::Planner;
+use super::survey::CALL_TIMEOUT;
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::in_time;
+use cluster_component::rpc::{Cluster, Target};
+use cluster_types::{Cid, PeerId};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+
+impl Planner {
+    /// Whether more than half of the members answer. Pings stay valid for a while after a partition, so they are
+    /// called.
+    pub(super) async fn hears_majority(&self) -> Result<bool, ClusterError> {
+        self.has_majority(|peer| async move { self.answers(&peer).await }).await
+    }
+
+    /// Whether more than half of the members are present and agree. Returns as soon as enough have.
+    pub(super) async fn has_majority<F>(&self, agrees: impl Fn(PeerId) -> F) -> Result<bool, ClusterError>
+    where
+        F: Future<Output = bool>,
+    {
+        let quorum = self.roster.quorum().await?;
+        let mut answers: FuturesUnordered<F> = quorum.present.iter().copied().map(agrees).collect();
+        let mut count = 0;
+        while !quorum.is_reached_by(count)
+            && let Some(agrees) = answers.next().await
+        {
+            count += usize::from(agrees);
+        }
+        Ok(quorum.is_reached_by(count))
+    }
+
+    /// Those of these CIDs for which most members have the same requests as this peer. So it lacks no change of them
+    /// that has reached a majority, also if it has just returned from a partition.
+    pub(crate) async fn confirmed(&self, cids: &[Cid]) -> Result<Vec<Cid>, ClusterError> {
+        self.consensus.wait_for_sync().await?;
+        let own = &self.rpc.call::<Cluster::RequestDigests>(Target::Local, cids.to_vec()).await?;
+        let ask = |peer: PeerId| async move {
+            let asking = self.rpc.call::<Cluster::RequestDigests>(Target::Peer(peer), cids.to_vec());
+            match in_time(&*self.clock, CALL_TIMEOUT, asking).await? {
+                // The reference and earlier versions cannot say, and neither can a peer that does not trust this one.
+                Err(error) if error.is_unknown_call() => Some(own.clone()),
+                answer => answer.ok(),
+            }
+        };
+        let quorum = self.roster.quorum().await?;
+        let mut answers: FuturesUnordered<_> = quorum.present.iter().copied().map(ask).collect();
+        let mut votes = vec![0; cids.len()];
+        let mut answered = 0;
+        while !votes.iter().all(|votes| quorum.is_reached_by(*votes))
+            && let Some(answer) = answers.next().await
+        {
+            answered += usize::from(answer.is_some());
+            for ((votes, own), theirs) in votes.iter_mut().zip(own).zip(answer.iter().flatten()) {
+                *votes += usize::from(own == theirs);
+            }
+        }
+        if !cids.is_empty() && !quorum.is_reached_by(answered) {
+            return Err(ClusterError::NotReady("most members do not answer, so this peer removes no pins by itself"));
+        }
+        Ok(cids.iter().zip(votes).filter(|(_, votes)| quorum.is_reached_by(*votes)).map(|(cid, _)| *cid).collect())
+    }
+}
