@@ -55,7 +55,7 @@ pub trait Pins: Send + Sync + 'static {
 
     /// The CIDs that both this user and another owner have requested, or recently had. A search of all pins finds them
     /// only by their combined pin.
-    fn overlaps(&self, user: &Owner) -> Vec<Cid>;
+    async fn overlaps(self: Arc<Self>, user: Owner) -> Result<Vec<Cid>, ClusterError>;
 
     /// All pins in the listing order.
     fn pins(self: Arc<Self>) -> PageStream<Pin, ClusterError>;

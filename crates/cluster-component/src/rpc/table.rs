@@ -271,7 +271,7 @@ rpc_table! {
         /// The requests for a CID.
         Closed unary Requests (CidOf) -> RequestsOf = for pins |_c, cid| pins.requests(cid);
         /// The CIDs that both this user and another owner have requested.
-        Closed unary Overlaps (Owner) -> Vec<CidOf> = for pins |_c, user| value(pins.overlaps(&user));
+        Closed unary Overlaps (Owner) -> Vec<CidOf> = for pins |_c, user| pins.overlaps(user);
         /// All pins with their requests.
         Closed stream Export (()) -> StateEntry = for pins |_c, ()| pins.export();
         /// The pins that match a query.

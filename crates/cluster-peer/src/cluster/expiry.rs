@@ -38,10 +38,10 @@ const READ_AFTER_MISSED: Duration = Duration::from_secs(5);
 /// The maximum number of changes that are handled together. After each group, all pins that are due are handled.
 const CHANGES_AT_ONCE: usize = 256;
 
-/// A change has only the combined pin. Its requests are read after this time, for at most so many CIDs, so that a burst
-/// of pins costs no further reads. The requests of the other CIDs are found when the whole pinset is read.
+/// A change has only the combined pin. Its requests are read after this time, together with those of other changes, or
+/// as soon as so many CIDs wait.
 const EXAMINED_AFTER: Duration = Duration::from_millis(250);
-const EXAMINED_MAX: usize = 250;
+const EXAMINED_AT_ONCE: usize = 1_000;
 
 const NO_MAJORITY: &str = "most members do not answer, so this peer lets no pins expire";
 
@@ -90,7 +90,7 @@ impl MainCluster {
         let mut has_failed = false;
         let (mut changed, mut examine_at) = (Vec::new(), Duration::MAX);
         loop {
-            if now() >= examine_at {
+            if now() >= examine_at || changed.len() >= EXAMINED_AT_ONCE {
                 self.examine(&mut expiries, &std::mem::take(&mut changed));
                 examine_at = Duration::MAX;
             }
@@ -147,13 +147,16 @@ impl MainCluster {
                         if changed.is_empty() {
                             examine_at = now() + EXAMINED_AFTER;
                         }
-                        changed.extend((changed.len() < EXAMINED_MAX).then_some(pin.cid));
+                        changed.push(pin.cid);
                     }
                     PinsetChange::Unpinned(cid) => {
                         expiries.forget(&cid);
                         self.overlaps.lock().forget(&cid);
                     }
-                    PinsetChange::Resync => read_next = read_next.min(now() + READ_AFTER_MISSED),
+                    PinsetChange::Resync => {
+                        self.overlaps.lock().doubt();
+                        read_next = read_next.min(now() + READ_AFTER_MISSED);
+                    }
                 }
             }
         }
@@ -183,12 +186,14 @@ impl MainCluster {
 
     async fn read_expiries(&self, expiries: &mut Expiries) -> Result<(), ClusterError> {
         expiries.clear();
+        self.overlaps.lock().begin_reading();
         let mut pages = self.list_entries();
         while let Some(page) = pages.next().await {
             let entries = page.inspect_err(|error| tracing::warn!(%error, "cannot list the expiring pins"))?;
             entries.iter().for_each(|entry| self.note_entry(expiries, entry));
             tokio::task::yield_now().await;
         }
+        self.overlaps.lock().end_reading();
         Ok(())
     }
 

@@ -80,8 +80,8 @@ impl Pins for MainCluster {
         self.shards_of(root).await
     }
 
-    fn overlaps(&self, user: &Owner) -> Vec<Cid> {
-        self.overlaps.lock().of(user)
+    async fn overlaps(self: Arc<Self>, user: Owner) -> Result<Vec<Cid>, ClusterError> {
+        self.find_overlaps(user).await
     }
 
     fn pins(self: Arc<Self>) -> PageStream<Pin, ClusterError> {

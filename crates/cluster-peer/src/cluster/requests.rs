@@ -5,10 +5,12 @@ use super::MainCluster;
 use super::pin::invalid;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
+use cluster_component::tasks::blocking;
 use cluster_component::{PAGE_MAX, PageStream};
 use cluster_core::pinset::{follow, requests};
+use cluster_types::search::PinQuery;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, StateEntry};
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
 
 impl MainCluster {
@@ -25,6 +27,26 @@ impl MainCluster {
             Ok(page.last().map(StateEntry::cid).map(|last| (page, (state, last))))
         });
         pages.boxed()
+    }
+
+    /// The CIDs that a user has in common with other owners. If not all are remembered, the user's requests are read.
+    pub(super) async fn find_overlaps(self: Arc<Self>, user: Owner) -> Result<Vec<Cid>, ClusterError> {
+        if let Some(cids) = self.overlaps.lock().of(&user) {
+            return Ok(cids);
+        }
+        let mut query = PinQuery::default();
+        query.owner = Some(user);
+        let mut pages = Arc::clone(&self).find_pins(query);
+        let mut cids = Vec::new();
+        while let Some(page) = pages.try_next().await? {
+            blocking(|| {
+                for pin in page {
+                    cids.extend((self.state.requests(&pin.cid)?.by_owner.len() > 1).then_some(pin.cid));
+                }
+                Ok::<_, ClusterError>(())
+            })?;
+        }
+        Ok(cids)
     }
 
     /// Sets the shared request in place of those that it replaces. Returns the combined pin.

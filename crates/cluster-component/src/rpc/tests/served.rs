@@ -225,7 +225,9 @@ component! {
 }
 
 component! {
-    Pins {}
+    Pins {
+        async fn overlaps(self: Arc<Self>, _: Owner) -> Answer<Vec<Cid>> { not_recorded() }
+    }
     later pin(Pin) -> Answer<Pin>;
     later pin_successor(Cid, Pin) -> Answer<Pin>;
     later pin_path(&str, PinOptions) -> Answer<Pin>;
@@ -246,7 +248,6 @@ component! {
     later check_unpin(Cid) -> Answer<()>;
     later check_pin_set(Cid, PinChange) -> Answer<()>;
     later restore(Removed, bool) -> Answer<Restored>;
-    now overlaps(&Owner) -> Vec<Cid>;
     now changes(FeedRequest) -> PageStream<UserEvent, ClusterError>;
     now status_all_local(TrackerStatus) -> PageStream<PinInfo, ClusterError>;
     now trash(TrashQuery) -> PageStream<Removed, ClusterError>;

@@ -101,8 +101,8 @@ impl Pins for TenantView {
         self.pin_get(&root).await.map(|_| Vec::new())
     }
 
-    fn overlaps(&self, _: &Owner) -> Vec<Cid> {
-        Vec::new()
+    async fn overlaps(self: Arc<Self>, _: Owner) -> Result<Vec<Cid>, ClusterError> {
+        Ok(Vec::new())
     }
 
     fn pins(self: Arc<Self>) -> PageStream<Pin, ClusterError> {
