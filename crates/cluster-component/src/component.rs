@@ -20,7 +20,7 @@ mod verify;
 pub use self::accounts::{Accounts, Quota};
 pub use self::adder::{AddTurn, Adder, DirectorySharding, Ingest, Part, PartKind};
 pub use self::backups::{BackupReports, Backups};
-pub use self::cluster::{Copies, Members, Reports};
+pub use self::cluster::{Copies, Members, PartsHold, Reports, ShardedOrder};
 pub use self::connector::{BlockLease, Blocks, IpfsConnector, PinProgress, ProgressSink};
 pub use self::consensus::{Consensus, Leadership, PinsetChange};
 pub use self::decision::{Basis, Decision, Draft, Verdict};

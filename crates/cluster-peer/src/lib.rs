@@ -7,8 +7,8 @@
 //! [`state`] (the pinset), [`monitor`] (the metrics of all peers), [`allocator`] (chooses peers for a pin),
 //! [`informer`] (measures this peer), [`add`] (stores uploaded content).
 //!
-//! The main component starts five workers, each with only the handles that it needs: `placement` (moves copies),
-//! `health` (reports what is wrong), `follow` (pins that follow a name), `feed` (events and trash) and
+//! The main component starts workers, each with only the handles that it needs: `placement` (moves copies),
+//! `health` (reports what is wrong), `follow` (pins that follow a name), `sharding` (roots and their parts), `feed` (events and trash) and
 //! [`usage`] (quotas). They reach the main
 //! component by RPC, as the APIs do.
 
@@ -25,6 +25,7 @@ pub mod monitor;
 mod pinlog;
 pub mod pintracker;
 mod placement;
+mod sharding;
 pub mod state;
 mod turns;
 pub mod usage;

@@ -160,11 +160,6 @@ impl PinLog {
         decide(self.requests(cid).await?).await.map(drop)
     }
 
-    /// Makes a pin the shared request, whatever requests its CID has.
-    pub(crate) async fn set(&self, pin: &Pin) -> Result<(), ClusterError> {
-        self.change(pin.cid, |_| std::future::ready(Ok(Change::shared(pin.clone(), ())))).await
-    }
-
     /// Logs edits in the name of the user for whom this task works, and reports spans about it. The trace ID of a pin
     /// follows from its timestamp, so the span of the whole operation, which began earlier, is created only here.
     async fn log(

@@ -5,9 +5,9 @@ use super::reader::Reader;
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};
 use crate::job::Job;
-use cluster_component::component::{Adder, Ingest};
+use cluster_component::component::{Adder, Ingest, ShardedOrder};
 use cluster_component::rpc::{Cluster, Rpc, RpcError, RpcErrorKind, Target};
-use cluster_core::pinset::sharded;
+use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::backup::BackupReport;
 use cluster_types::{Block, Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, TrackerStatus};
 use futures::future::try_join;
@@ -52,28 +52,42 @@ impl Restorer<'_> {
         Ok(())
     }
 
-    /// The root comes last, so that it never stands for shards that are not pinned.
+    /// As in an upload, the parts are held until the root is pinned.
     async fn restore_sharded(&self, saved: Pin, list: Cid) -> Result<Outcome> {
         let existing = self.existing(&saved).await?.pin();
         let root = existing.clone().unwrap_or(saved);
         let Some(shards) = self.catalog.get(list)?.and_then(|placed| placed.entry.linked()) else {
             return Err(failure(format!("the list of its shards, {list}, is not in the backup")));
         };
-        let mut outcome = Outcome::Unchanged;
-        for (number, cid) in shards.iter().enumerate() {
-            let shard =
-                sharded::shard(*cid, number, shards[..number].last().copied(), self.size_of(*cid)?, &root.options);
-            outcome = outcome.max(self.restore_requests(Requests::shared(shard)).await?);
+        let mut parts: Vec<Pin> = sharded::parts(Whole { root: root.cid, list }, &shards, &root.options).collect();
+        if existing.is_some() && self.are_stored(&parts).await? {
+            return Ok(Outcome::Unchanged);
         }
-        outcome =
-            outcome.max(self.restore_requests(Requests::shared(sharded::list(list, root.cid, &root.options))).await?);
-        if existing.is_some() {
-            return Ok(outcome);
+        let hold = self.rpc.call::<Cluster::HoldParts>(Target::Local, ()).await?;
+        let mut outcome = Outcome::Restored;
+        for part in &mut parts {
+            if part.kind == PinType::Shard {
+                part.options.shard_size = self.size_of(part.cid)?;
+            }
+            let held = Requests { by_owner: [(hold.owner.clone(), part.clone())].into(), allocations: Vec::new() };
+            outcome = outcome.max(self.restore_requests(held).await?);
         }
         if !self.is_dry_run {
-            self.rpc.call::<Cluster::PinSharded>(Target::Local, (root, Default::default())).await?;
+            let order =
+                ShardedOrder { root, parts: Default::default(), hold: Some(hold.owner.clone()), uploader: None };
+            self.rpc.call::<Cluster::PinSharded>(Target::Local, order).await?;
         }
-        Ok(outcome.max(Outcome::Restored))
+        Ok(outcome)
+    }
+
+    /// Whether all of these parts are pinned, and a peer has each.
+    async fn are_stored(&self, parts: &[Pin]) -> Result<bool> {
+        for part in parts {
+            if !self.holders(&self.existing(part).await?, part).await?.1 {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// The size of the blocks of a shard.
@@ -97,7 +111,7 @@ impl Restorer<'_> {
         if is_stored {
             return self.log_stored(to_log, &existing.allocations).await;
         }
-        if holders.is_empty() {
+        if holders.is_empty() && pin.kind == PinType::Data {
             // If the pin exists, none of its holders is left. Logging a request again moves it.
             to_log.extend(existing.by_owner.clone().pop_first());
         }

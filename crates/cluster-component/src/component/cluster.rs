@@ -10,7 +10,7 @@ use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::IndexProgress;
 use cluster_types::{
     Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress, GlobalPinInfo,
-    GlobalRepoGc, Multiaddr, PeerId, PeerInfo, Pin, PinInfo, RepoGc,
+    GlobalRepoGc, Multiaddr, Owner, PeerId, PeerInfo, Pin, PinInfo, RepoGc,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,15 +52,40 @@ pub trait Members: Send + Sync + 'static {
     async fn send_metrics(&self);
 }
 
+/// Keeps the parts of sharded content pinned until their root is: request them for its owner. When it is dropped, or
+/// the peer has stopped, the requests that are left end by themselves.
+#[allow(missing_debug_implementations)] // A lease has nothing to show.
+pub struct PartsHold {
+    /// The owner of the requests.
+    pub owner: Owner,
+    /// Says that the work goes on.
+    pub lease: BlockLease,
+}
+
+/// Sharded content to pin.
+#[derive(Debug, Clone)]
+pub struct ShardedOrder {
+    /// Its meta pin.
+    pub root: Pin,
+    /// What is known of its parts: their sizes, and the peers that have them or are preferred.
+    pub parts: Arc<BTreeMap<Cid, Pin>>,
+    /// The owner of the [hold](PartsHold) whose place the root takes.
+    pub hold: Option<Owner>,
+    /// Who has uploaded it. An upload extends the pin that the root has, and can cut it into other shards.
+    pub uploader: Option<Owner>,
+}
+
 /// The copies of content: where they go, and their checks and repairs.
 #[async_trait]
 pub trait Copies: Send + Sync + 'static {
     /// Chooses the peers that are to store the blocks of an add with these options.
     async fn block_allocate(&self, pin: Pin) -> Result<Vec<PeerId>, ClusterError>;
 
-    /// Pins sharded content again, from the meta pin of an export. `exported` has the sizes and the preferred peers of
-    /// shards. Returns the CIDs of all parts.
-    async fn pin_sharded(&self, root: Pin, exported: &BTreeMap<Cid, Pin>) -> Result<Vec<Cid>, ClusterError>;
+    /// Begins an upload or a restore of sharded content.
+    fn hold_parts(&self) -> PartsHold;
+
+    /// Pins the root of sharded content, and then gives its parts their requests. Returns the pins of the parts.
+    async fn pin_sharded(&self, order: ShardedOrder) -> Result<Vec<Pin>, ClusterError>;
 
     /// Retries one failed pin, at this peer.
     async fn recover_local(&self, cid: &Cid) -> Result<PinInfo, ClusterError>;

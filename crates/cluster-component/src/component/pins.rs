@@ -35,7 +35,7 @@ pub trait Pins: Send + Sync + 'static {
     /// Sets the request of one owner, and returns it with the allocations of its CID. A tenant always sets their own.
     async fn request(&self, owner: Owner, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError>;
 
-    /// Removes a pin, and returns it. A part of sharded content cannot be removed alone.
+    /// Removes a pin, and returns it. A part of sharded content can be removed only if nothing uses it.
     async fn unpin(&self, cid: &Cid) -> Result<Pin, ClusterError>;
 
     /// Resolves a path, and removes the pin of the CID that it resolves to.

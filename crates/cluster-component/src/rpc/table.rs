@@ -18,7 +18,7 @@ use super::method::{Form, Method, MethodInfo, Policy, Shape, StreamMethod, Unary
 use super::server::{self, Run, Served};
 use super::stored;
 use crate::PageStream;
-use crate::component::{self, BackupReports, Leadership, Pins, Upload as UploadOf};
+use crate::component::{self, BackupReports, Leadership, PartsHold, Pins, ShardedOrder, Upload as UploadOf};
 use crate::content::Content as ContentOf;
 use crate::errors::ClusterError;
 use crate::ports::Block;
@@ -42,7 +42,6 @@ use cluster_types::{
 };
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 macro_rules! rpc_table {
@@ -248,8 +247,10 @@ rpc_table! {
         Closed unary Pin (PinOf) -> PinOf = for pins |_c, pin| pins.pin(pin);
         /// Pins the successor of a pin that is about to be removed.
         Closed unary PinSuccessor ((CidOf, PinOf)) -> PinOf = for pins |_c, (old, pin)| pins.pin_successor(old, pin);
-        /// Pins sharded content again, from the lines of an export.
-        Closed unary PinSharded ((PinOf, Arc<BTreeMap<CidOf, PinOf>>)) -> Vec<CidOf> = |c, (root, parts)| c.copies.pin_sharded(root, &parts);
+        /// Begins an upload or a restore of sharded content.
+        Closed unary HoldParts (()) -> PartsHold = |c, ()| value(c.copies.hold_parts());
+        /// Pins the root of sharded content, and its parts.
+        Closed unary PinSharded (ShardedOrder) -> Vec<PinOf> = |c, order| c.copies.pin_sharded(order);
         /// The pins of the shards of a root.
         Closed unary Shards (CidOf) -> Vec<PinOf> = for pins |_c, root| pins.shards(root);
         /// Resolves a path, and pins the CID that it resolves to.

@@ -4,8 +4,109 @@
 //! meta-pin(root) ─reference→ clusterdag-pin ─links→ shard-pin k ─links→ blocks
 //!        ↑────reference────────────┘         shard-pin k ─reference→ shard-pin k-1
 //! ```
+//!
+//! The list and the shards are its *parts*. Each has a request for every root that uses it, and one for every upload
+//! that *holds* it until its root exists. The reference and earlier versions give parts only the shared request.
 
-use cluster_types::{Cid, Pin, PinMode, PinOptions, PinType};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinOptions, PinType, Requests, Timestamp, peer_id};
+use std::time::Duration;
+
+const ROOT: &str = "root:";
+const HOLD: &str = "adding:";
+
+/// A root, cut into the shards of one list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Whole {
+    /// The root.
+    pub root: Cid,
+    /// The cluster DAG.
+    pub list: Cid,
+}
+
+impl Whole {
+    /// The sharded content whose root this pin is.
+    #[must_use]
+    pub fn of(pin: &Pin) -> Option<Self> {
+        pin.reference.filter(|_| pin.kind == PinType::Meta).map(|list| Self { root: pin.cid, list })
+    }
+
+    /// The owner of its requests for its parts.
+    #[must_use]
+    pub fn owner(&self) -> Owner {
+        Owner::from_text(format!("{ROOT}{}/{}", self.root, self.list))
+    }
+
+    /// The sharded content that an owner stands for.
+    #[must_use]
+    pub fn of_owner(owner: &Owner) -> Option<Self> {
+        let (root, list) = owner.as_str().strip_prefix(ROOT)?.split_once('/')?;
+        Some(Self { root: root.parse().ok()?, list: list.parse().ok()? })
+    }
+}
+
+/// The owner under which a peer holds the parts of one upload.
+#[must_use]
+pub fn hold(peer: PeerId, begun: Timestamp, number: u64) -> Owner {
+    Owner::from_text(format!("{HOLD}{peer}/{}-{number}", begun.unix_nanos()))
+}
+
+/// The peer whose [hold] an owner is.
+#[must_use]
+pub fn holder(owner: &Owner) -> Option<PeerId> {
+    peer_id::parse(owner.as_str().strip_prefix(HOLD)?.split_once('/')?.0).ok()
+}
+
+/// Whether a pin is a shard, or a list of shards.
+#[must_use]
+pub fn is_part(pin: &Pin) -> bool {
+    matches!(pin.kind, PinType::Shard | PinType::ClusterDag)
+}
+
+/// The requests of a root for its parts, without sizes and allocations: the shards in their order, and then the list.
+pub fn parts(whole: Whole, shards: &[Cid], options: &PinOptions) -> impl Iterator<Item = Pin> {
+    let pin = |(number, cid): (usize, &Cid)| shard(*cid, number, shards[..number].last().copied(), 0, options);
+    shards.iter().enumerate().map(pin).chain([list(whole.list, whole.root, options)])
+}
+
+/// The request for a part again, with these options of its root.
+#[must_use]
+pub fn with_options(part: &Pin, options: &PinOptions) -> Pin {
+    let number = part.options.name.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(0);
+    let mut pin = match part.reference.filter(|_| part.kind == PinType::ClusterDag) {
+        Some(root) => list(part.cid, root, options),
+        None => shard(part.cid, number, part.reference, part.options.shard_size, options),
+    };
+    pin.options.user_allocations.clone_from(&part.options.user_allocations);
+    Pin { allocations: part.allocations.clone(), ..pin }
+}
+
+/// Whether two pins ask for the same copies and the same life.
+#[must_use]
+pub fn has_same_terms(pin: &Pin, other: &Pin) -> bool {
+    let terms = |PinOptions { replication_factor_min, replication_factor_max, expire_at, .. }: &PinOptions| {
+        (*replication_factor_min, *replication_factor_max, *expire_at)
+    };
+    terms(&pin.options) == terms(&other.options)
+}
+
+/// Sets a request for a part. It is later than all that the part has. So it differs from the one that it replaces, and
+/// a removal that was decided for that one is outdated.
+pub fn request(requests: &mut Requests, owner: &Owner, pin: &Pin, now: Timestamp) {
+    let later = requests.by_owner.values().map(|earlier| earlier.timestamp.saturating_add(Duration::from_secs(1)));
+    let timestamp = later.fold(now, Timestamp::max);
+    requests.by_owner.insert(owner.clone(), Pin { allocations: Vec::new(), timestamp, ..pin.clone() });
+}
+
+/// As in the reference, a part that several roots use is listed like that of the root which was pinned last. The
+/// combined pin is named by the oldest request, so that one gets the labels.
+pub fn relabel(requests: &mut Requests, pin: &Pin) {
+    let Some(first) = requests.first_owner().cloned().and_then(|owner| requests.by_owner.get_mut(&owner)) else {
+        return;
+    };
+    first.reference = pin.reference;
+    first.options.name.clone_from(&pin.options.name);
+    first.options.metadata.clone_from(&pin.options.metadata);
+}
 
 /// The pin that stands for the whole content. No peer holds it.
 #[must_use]

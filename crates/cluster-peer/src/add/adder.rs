@@ -128,7 +128,7 @@ impl BlockAdder {
         lines: &mpsc::Sender<Result<Added, ClusterError>>,
     ) -> Result<(), ClusterError> {
         let _lease = self.connector.lease();
-        let mut shards = Shards::new(self.for_user.clone(), self.tasks.clone(), self.owner(), params);
+        let mut shards = Shards::begin(self.for_user.clone(), self.tasks.clone(), self.owner(), params).await?;
         let mut entries = Entries::new(params, options, Sink::Sharded(&mut shards), lines);
         entries.connector = Some(&*self.connector);
         let roots = entries.read(parts).await;
@@ -139,11 +139,11 @@ impl BlockAdder {
         let [root] = roots?[..] else {
             return Err(ClusterError::Body("there is nothing to shard".into()));
         };
-        let (last_lines, pins) = shards.finish(root).await?;
+        let (last_lines, root) = shards.finish(root).await?;
         for line in last_lines {
             lines.send(Ok(line)).await.map_err(|_| gone())?;
         }
-        shards.keep(pins).await
+        shards.keep(root).await
     }
 
     async fn begin(&self, pin: Pin, holders: Vec<PeerId>) -> Result<BlockIngest, ClusterError> {

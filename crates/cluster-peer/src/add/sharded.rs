@@ -1,22 +1,23 @@
 //! Sends the blocks of a sharded add to their peers, which are chosen for each shard.
 //!
-//! Each shard is pinned as soon as it is stored: it can take hours until all shards are, and in that time garbage
-//! collection would remove an unpinned one. At the end, two more pins are made: the cluster DAG, which links to all
-//! shards, at every peer; and the root, as the meta pin that represents all of this. If the add fails before that, its
-//! pins are removed.
+//! Each shard is pinned as soon as it is stored, under the hold of this add: it can take hours until all shards are, and
+//! in that time garbage collection would remove an unpinned one. So is the cluster DAG, which links to all shards. At the
+//! end the root is pinned, and its requests take the place of the hold.
 
 use super::destinations::{Destinations, Outcome};
 use super::ingest::{Origin, allocate, protect};
 use cluster_component::allowance::Allowance;
+use cluster_component::component::{PartsHold, ShardedOrder};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
-use cluster_component::rpc::{Cluster as ClusterRpc, Consensus as ConsensusRpc, Rpc, RpcErrorKind, Target};
+use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
 use cluster_component::tasks::TaskScope;
 use cluster_core::pinset::sharded;
 use cluster_types::{AddParams, Added, Cid, Owner, PeerId, Pin, PinMode, PinOptions, PinType, Purpose};
 use dag::shard::LINKS_MAX;
 use futures::future::join_all;
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 use tokio::task::JoinSet;
 
 /// The size of a shard in bytes if the client sets none. As in the reference: `DefaultShardSize`.
@@ -29,23 +30,24 @@ const SEEN_MAX: usize = 1 << 20;
 /// The memory for one of them. If the peer has none left, fewer are remembered.
 const SEEN_BYTES: usize = 48;
 
-/// The shards of one add. If this is dropped before [`keep`](Self::keep) was called, everything that the add has pinned
-/// is unpinned.
+/// The shards of one add. If this is dropped before [`keep`](Self::keep) has asked for the root, its requests are
+/// withdrawn.
 pub(super) struct Shards {
     rpc: Rpc,
-    /// Runs the unpinning after the add has ended.
+    /// Runs the withdrawal after the add has ended.
     tasks: TaskScope,
     owner: Owner,
     options: PinOptions,
-    no_pin: bool,
     limit: u64,
     /// The first half of the hash of each block, which is enough to distinguish them.
     seen: HashSet<u128>,
     allowance: Allowance,
     open: Option<Shard>,
     done: Vec<Pin>,
-    /// The pins that this add has made and that did not exist before, as they are in the pinset.
-    pinned: BTreeMap<Cid, Pin>,
+    /// `None` if the client wants nothing to be pinned.
+    hold: Option<PartsHold>,
+    /// The parts that can have a request of the hold.
+    held: Vec<Cid>,
 }
 
 /// The shard that takes the next blocks.
@@ -101,64 +103,63 @@ async fn ended(stored: &mut JoinSet<Outcome>) -> Outcome {
 }
 
 impl Shards {
-    pub(super) fn new(rpc: Rpc, tasks: TaskScope, owner: Owner, params: &AddParams) -> Self {
+    pub(super) async fn begin(
+        rpc: Rpc,
+        tasks: TaskScope,
+        owner: Owner,
+        params: &AddParams,
+    ) -> Result<Self, ClusterError> {
+        let hold = match params.no_pin {
+            true => None,
+            false => Some(rpc.call::<ClusterRpc::HoldParts>(Target::Local, ()).await?),
+        };
         let options = PinOptions { mode: PinMode::Recursive, ..params.pin.clone() };
         let limit = if options.shard_size == 0 { SHARD_SIZE } else { options.shard_size };
-        Self {
+        Ok(Self {
             rpc,
             tasks,
             owner,
             options,
-            no_pin: params.no_pin,
             limit,
             seen: HashSet::new(),
             allowance: Allowance::default(),
             open: None,
             done: Vec::new(),
-            pinned: BTreeMap::new(),
-        }
+            hold,
+            held: Vec::new(),
+        })
     }
 
-    /// Pins a shard or the root, unless the client wants nothing to be pinned. Returns the pin as it was logged.
-    async fn pin(&mut self, pin: Pin) -> Result<Pin, ClusterError> {
-        if self.no_pin {
-            return Ok(pin);
-        }
-        let cid = pin.cid;
-        let before = pinned(&self.rpc, cid).await?;
-        let is_ours = before.is_none() || before.as_ref() == self.pinned.get(&cid);
-        let stored = match pin.kind {
-            PinType::Shard => pin.allocations.clone(),
-            PinType::ClusterDag => vec![self.rpc.me()],
-            _ => Vec::new(),
-        };
-        let made =
-            self.rpc.call::<ClusterRpc::Request>(Target::Local, (self.owner.clone(), pin, Purpose::Upload)).await?;
-        if is_ours && let Some(pin) = pinned(&self.rpc, cid).await? {
-            self.pinned.insert(cid, pin);
-        }
-        protect(&self.rpc, &made, &stored, Origin::Files).await?;
-        Ok(made)
+    /// Pins a part under the hold, and has a peer that has stored its blocks protect them.
+    async fn hold(&mut self, pin: &Pin) -> Result<(), ClusterError> {
+        let Some(hold) = &self.hold else { return Ok(()) };
+        self.held.push(pin.cid);
+        let request = (hold.owner.clone(), pin.clone(), Purpose::Upload);
+        let logged = self.rpc.call::<ClusterRpc::Request>(Target::Local, request).await?;
+        self.protect(&logged, pin).await
     }
 
-    /// Makes the pins of [`finish`](Self::finish), and keeps them.
+    async fn protect(&self, logged: &Pin, sent: &Pin) -> Result<(), ClusterError> {
+        let stored = if sent.kind == PinType::Shard { sent.allocations.clone() } else { vec![self.rpc.me()] };
+        protect(&self.rpc, logged, &stored, Origin::Files).await
+    }
+
+    /// Pins the root of [`finish`](Self::finish).
     ///
     /// # Errors
-    /// If one could not be made.
-    pub(super) async fn keep(mut self, pins: Vec<Pin>) -> Result<(), ClusterError> {
-        let mut made = Vec::new();
-        for pin in pins {
-            made.push(self.pin(pin).await?);
-        }
-        self.pinned.clear();
-        // Pins that existed can have kept their copies. The shards that only this root has now follow it.
-        if let Some(root) = made.pop()
-            && made.iter().any(|part| {
-                part.kind == PinType::Shard
-                    && (sharded::has_fewer_copies(&root, part) || sharded::has_fewer_copies(part, &root))
-            })
-        {
-            self.rpc.call::<ClusterRpc::PinSharded>(Target::Local, (root, Default::default())).await?;
+    /// If it or one of its parts could not be pinned.
+    pub(super) async fn keep(mut self, root: Pin) -> Result<(), ClusterError> {
+        let Some(hold) = &self.hold else { return Ok(()) };
+        // From here on, the root can exist also after an error. Only the main component finds that out.
+        self.held.clear();
+        let parts: Arc<BTreeMap<Cid, Pin>> = Arc::new(self.done.drain(..).map(|part| (part.cid, part)).collect());
+        let uploader = Some(self.owner.clone());
+        let order = ShardedOrder { root, parts: Arc::clone(&parts), hold: Some(hold.owner.clone()), uploader };
+        // The reference and earlier versions unpin a shard with all its requests, so a hold can have been lost.
+        for logged in self.rpc.call::<ClusterRpc::PinSharded>(Target::Local, order).await? {
+            if let Some(sent) = parts.get(&logged.cid) {
+                self.protect(&logged, sent).await?;
+            }
         }
         Ok(())
     }
@@ -220,11 +221,7 @@ impl Shards {
         let previous = self.done.last().map(|before| before.cid);
         let pin =
             Pin { allocations: allocations.clone(), ..sharded::shard(cid, number, previous, size, &self.options) };
-        // If this CID is already pinned, it may be part of another sharded pin. That pin stays unchanged until all
-        // content of this add is stored.
-        if pinned(&self.rpc, cid).await?.is_none() {
-            self.pin(pin.clone()).await?;
-        }
+        self.hold(&pin).await?;
         self.done.push(pin);
         Ok(Added { name: format!("shard-{number}"), cid: Some(cid), bytes: 0, size, allocations })
     }
@@ -237,12 +234,11 @@ impl Shards {
     }
 
     /// Ends the last shard, and stores the cluster DAG at this peer. Returns the lines about both for the client, and
-    /// the pins to make. These include the shards once more, because another add that failed may have unpinned some of
-    /// them.
+    /// the pin of the root.
     ///
     /// # Errors
     /// If there is nothing to store, or if storing fails.
-    pub(super) async fn finish(&mut self, root: Cid) -> Result<(Vec<Added>, Vec<Pin>), ClusterError> {
+    pub(super) async fn finish(&mut self, root: Cid) -> Result<(Vec<Added>, Pin), ClusterError> {
         let Some(last) = self.open.take() else {
             return Err(ClusterError::Body("there is nothing to shard: all content is inlined in CIDs".into()));
         };
@@ -253,43 +249,21 @@ impl Shards {
         let list = sharded::list(cid, root, &self.options);
         let size = self.done.iter().map(|pin| pin.options.shard_size).sum();
         let line = Added { name: list.options.name.clone(), cid: Some(cid), size, ..Added::default() };
-        let mut pins = std::mem::take(&mut self.done);
-        pins.extend([list, sharded::root(root, cid, &self.options)]);
-        Ok((vec![shard, line], pins))
+        self.hold(&list).await?;
+        self.done.push(list);
+        Ok((vec![shard, line], sharded::root(root, cid, &self.options)))
     }
 }
 
 impl Drop for Shards {
     fn drop(&mut self) {
+        let held = std::mem::take(&mut self.held);
+        let Some(hold) = self.hold.take().filter(|_| !held.is_empty()) else { return };
         let rpc = self.rpc.clone();
-        let pinned = std::mem::take(&mut self.pinned);
-        if pinned.is_empty() {
-            return;
-        }
         self.tasks.spawn("add-undo", async move {
-            let unpinned = pinned.into_values().map(|pin| unpin(&rpc, pin));
-            join_all(unpinned).await;
+            let withdraw = |cid| rpc.call::<ClusterRpc::Withdraw>(Target::Local, (cid, vec![hold.owner.clone()]));
+            let _the_sweep_ends_the_rest = join_all(held.into_iter().map(withdraw)).await;
+            drop(hold);
         });
-    }
-}
-
-/// Returns the pin of a CID, if there is one.
-async fn pinned(rpc: &Rpc, cid: Cid) -> Result<Option<Pin>, ClusterError> {
-    match rpc.call::<ClusterRpc::PinGet>(Target::Local, cid).await {
-        Ok(pin) => Ok(Some(pin)),
-        Err(error) if error.kind == RpcErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Removes a pin, unless somebody has pinned the CID again in the meantime.
-async fn unpin(rpc: &Rpc, pin: Pin) {
-    let cid = pin.cid;
-    if !pinned(rpc, cid).await.is_ok_and(|now| now.as_ref() == Some(&pin)) {
-        return;
-    }
-    // This calls the consensus directly, because the main component refuses to unpin a part of a sharded pin.
-    if let Err(error) = rpc.call::<ConsensusRpc::LogUnpin>(Target::Local, pin).await {
-        tracing::warn!(%cid, %error, "cannot unpin a part of a failed add");
     }
 }

@@ -2,6 +2,7 @@
 
 use super::MainCluster;
 use super::pin::invalid;
+use super::sharded::Root;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::{self, requests};
@@ -23,22 +24,22 @@ impl MainCluster {
         only: Option<&Owner>,
         check: Check,
     ) -> Result<Pin, ClusterError> {
-        let after = self.pin_log.change(cid, |before| self.decide_change(change, only, check, before)).await?;
+        let (after, root) = self.pin_log.change(cid, |before| self.decide_change(change, only, check, before)).await?;
         let new = after.pin().ok_or(ClusterError::NotPinned)?;
-        if new.kind == PinType::Meta {
-            return Ok(self.log_sharded(new, &BTreeMap::new()).await?.0);
+        if let Some(root) = root {
+            Box::pin(self.finish_root(&root, &BTreeMap::new(), None)).await?;
         }
         Ok(only.and_then(|owner| after.of(owner)).unwrap_or(new))
     }
 
-    /// Sharded content is left to the caller, because its parts change too.
+    /// Returns the requests afterwards, and the root of sharded content, whose parts must follow.
     pub(super) async fn decide_change(
         &self,
         change: &PinChange,
         only: Option<&Owner>,
         check: Check,
         before: Requests,
-    ) -> Result<Change<Requests>, ClusterError> {
+    ) -> Result<Change<(Requests, Option<Root>)>, ClusterError> {
         let named = only.or(before.first_owner());
         let mut labelled = named.and_then(|owner| before.of(owner)).ok_or(ClusterError::NotPinned)?;
         change.apply_labels(&mut labelled.options);
@@ -65,13 +66,17 @@ impl MainCluster {
         let (old, mut new) = before.pin().zip(after.pin()).ok_or(ClusterError::NotPinned)?;
         let copies = |pin: &Pin| (pin.options.replication_factor_min, pin.options.replication_factor_max);
         match new.kind {
-            PinType::Data if copies(&new) == copies(&old) => {}
+            PinType::Data | PinType::Meta if copies(&new) == copies(&old) => {}
             PinType::Data => after.allocations = self.allocate(&new, Some(old)).await?,
-            PinType::Meta => return Ok(Change::none(after)),
+            PinType::Meta => self.check_copies(&new).await?,
             _ => return Err(ClusterError::Invalid("this pin is a part of sharded content: change its root".into())),
         }
         new.allocations.clone_from(&after.allocations);
         let edits = requests::edits(new.cid, &before, &after, None);
-        Ok(Change::pinning(new, edits, after))
+        let root = match new.kind {
+            PinType::Meta => Some(Box::pin(self.checked_root(new.clone(), None)).await?),
+            _ => None,
+        };
+        Ok(Change::pinning(new, edits, (after, root)))
     }
 }

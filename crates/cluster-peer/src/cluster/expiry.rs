@@ -46,17 +46,21 @@ const EXAMINED_AT_ONCE: usize = 1_000;
 const NO_MAJORITY: &str = "most members do not answer, so this peer lets no pins expire";
 
 impl MainCluster {
-    /// Notes when a pin expires; shards expire with their meta pin. Followed names are noted here too, so that the
-    /// pinset is not read a second time for them.
+    /// Notes when a pin expires; shards expire with their meta pin. Followed names and sharded content are noted
+    /// here too, so that the pinset is not read for each.
     fn note(&self, expiries: &mut Expiries, pin: &Pin) {
         let is_whole = matches!(pin.kind, PinType::Data | PinType::Meta);
         expiries.note(pin.cid, if is_whole { pin.options.expire_at } else { Timestamp::ZERO });
         self.followed.note(pin);
+        self.sharding.note(pin);
     }
 
     fn note_requests(&self, expiries: &mut Expiries, cid: Cid, requests: &Requests) {
         expiries.note(cid, next_expiry(requests));
-        requests.by_owner.values().for_each(|request| self.followed.note(request));
+        for request in requests.by_owner.values() {
+            self.followed.note(request);
+            self.sharding.note(request);
+        }
         self.overlaps.lock().note(cid, requests);
     }
 
@@ -151,6 +155,7 @@ impl MainCluster {
                     }
                     PinsetChange::Unpinned(cid) => {
                         expiries.forget(&cid);
+                        self.sharding.note_unpinned(&cid);
                         self.overlaps.lock().forget(&cid);
                     }
                     PinsetChange::Resync => {

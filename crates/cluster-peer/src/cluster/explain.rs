@@ -2,10 +2,8 @@
 //! shards.
 
 use super::MainCluster;
-use super::sharded::LISTED_WITHIN;
 use cluster_component::component::Pins;
 use cluster_component::errors::ClusterError;
-use cluster_component::ports::in_time;
 use cluster_core::allocate::facts::needed;
 use cluster_core::pinset::leaving::is_kept;
 use cluster_types::explain::explain;
@@ -17,9 +15,14 @@ impl MainCluster {
         self.add_kept_copies(cid, &mut status).await?;
         let mut explanation = explain(cid, pin.as_ref(), &status);
         if let Some(Pin { kind: PinType::Meta, reference: Some(top), .. }) = pin {
-            let shards = match in_time(&*self.parts.clock, LISTED_WITHIN, self.shard_pins(&top)).await {
-                Some(Ok(shards)) => self.summarize_shards(&shards).await?,
-                _ => format!("The list of the shards cannot be read: see `ipfs-cluster-ctl explain {top}`."),
+            let shards = match self.shard_pins(&top).await {
+                Ok((shards, missing)) if missing.is_empty() => self.summarize_shards(&shards).await?,
+                Ok((shards, missing)) => format!(
+                    "Shards that are not pinned: {} of {}. The cluster pins them again.",
+                    missing.len(),
+                    shards.len() + missing.len()
+                ),
+                Err(_) => format!("The list of the shards cannot be read: see `ipfs-cluster-ctl explain {top}`."),
             };
             explanation.summary = format!("{shards} {}", explanation.summary);
         }

@@ -4,9 +4,12 @@
 use super::{MainCluster, VERSION};
 use async_trait::async_trait;
 use cluster_component::PageStream;
-use cluster_component::component::{BlockLease, Copies, GcRoots, Leadership, Members, Pins, Reports, Upload};
+use cluster_component::component::{
+    BlockLease, Copies, GcRoots, Leadership, Members, PartsHold, Pins, Reports, ShardedOrder, Upload,
+};
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::PinTracker as TrackerRpc;
+use cluster_core::pinset::sharded;
 use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::CopyCheck;
@@ -21,7 +24,6 @@ use cluster_types::{
     Requests, StateEntry, Timestamp, TrackerStatus,
 };
 use futures::{StreamExt, TryStreamExt};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -52,8 +54,7 @@ impl Pins for MainCluster {
     }
 
     async fn check_unpin(&self, cid: Cid) -> Result<(), ClusterError> {
-        self.pin_log.check_writable()?;
-        cluster_core::pinset::check_unpin(&self.pinned(&cid).await?).map_err(super::pin::invalid)
+        self.pin_log.check(cid, |requests| self.decide_unpin(requests)).await
     }
 
     async fn check_pin_set(&self, cid: Cid, change: PinChange) -> Result<(), ClusterError> {
@@ -65,7 +66,9 @@ impl Pins for MainCluster {
     }
 
     async fn withdraw(&self, cid: Cid, owners: Vec<Owner>) -> Result<(), ClusterError> {
-        self.log_withdrawal(cid, |owner, _| owners.contains(owner)).await.map(drop)
+        // Roots can rely on the other requests for a part.
+        let can_go = |owner: &Owner, pin: &Pin| !sharded::is_part(pin) || sharded::holder(owner).is_some();
+        self.log_withdrawal(cid, |owner, pin| owners.contains(owner) && can_go(owner, pin)).await.map(drop)
     }
 
     async fn pin_get(&self, cid: &Cid) -> Result<Pin, ClusterError> {
@@ -105,19 +108,19 @@ impl Pins for MainCluster {
     }
 
     async fn status(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError> {
-        self.ask_about::<TrackerRpc::Status>(cid).await
+        Ok(self.with_damage(self.ask_about::<TrackerRpc::Status>(cid).await?))
     }
 
     async fn status_local(&self, cid: &Cid) -> Result<PinInfo, ClusterError> {
-        Ok(self.parts.tracker.status(cid).await)
+        Ok(self.with_damage(self.parts.tracker.status(cid).await))
     }
 
     fn status_all(self: Arc<Self>, filter: TrackerStatus) -> PageStream<GlobalPinInfo, ClusterError> {
-        self.list_status(filter)
+        self.list_with_damage(Arc::clone(&self).list_status(filter), filter)
     }
 
     fn status_all_local(&self, filter: TrackerStatus) -> PageStream<PinInfo, ClusterError> {
-        Arc::clone(&self.parts.tracker).status_all(filter).err_into().boxed()
+        self.list_with_damage(Arc::clone(&self.parts.tracker).status_all(filter).err_into().boxed(), filter)
     }
 
     async fn explain(&self, cid: Cid) -> Result<Explanation, ClusterError> {
@@ -125,7 +128,7 @@ impl Pins for MainCluster {
     }
 
     async fn recover(&self, cid: &Cid) -> Result<GlobalPinInfo, ClusterError> {
-        self.ask_about::<TrackerRpc::Recover>(cid).await
+        Ok(self.with_damage(self.ask_about::<TrackerRpc::Recover>(cid).await?))
     }
 
     async fn usage(&self) -> Result<Vec<Usage>, ClusterError> {
@@ -196,8 +199,12 @@ impl Copies for MainCluster {
         self.allocate_blocks(pin).await
     }
 
-    async fn pin_sharded(&self, root: Pin, exported: &BTreeMap<Cid, Pin>) -> Result<Vec<Cid>, ClusterError> {
-        Ok(self.log_sharded(root, exported).await?.1)
+    fn hold_parts(&self) -> PartsHold {
+        self.sharding.hold()
+    }
+
+    async fn pin_sharded(&self, order: ShardedOrder) -> Result<Vec<Pin>, ClusterError> {
+        self.log_sharded(order).await
     }
 
     async fn recover_local(&self, cid: &Cid) -> Result<PinInfo, ClusterError> {

@@ -29,6 +29,7 @@ impl Component for MainCluster {
         if !self.config.follower_mode {
             let record = tasks.workers().add("cluster-expire", &self.parts.clock);
             tasks.spawn_until_stopped("cluster-expire", Arc::clone(&self).keep_expiring(record));
+            self.start_sweep(tasks);
         }
         self.followed.start(tasks);
         self.start_recovery(tasks);

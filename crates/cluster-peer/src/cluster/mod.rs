@@ -48,6 +48,7 @@ use crate::health::Health;
 use crate::holders::Holders;
 use crate::pinlog::PinLog;
 use crate::placement::{Planner, Roster};
+use crate::sharding::Sharding;
 use crate::usage::{Ledger, Sizes};
 use cluster_component::component::{
     Backups, Consensus, Informer, IpfsConnector, PeerMonitor, PinAllocator, PinTracker, StateRead,
@@ -130,12 +131,11 @@ pub struct MainCluster {
     pin_log: Arc<PinLog>,
     health: Health,
     followed: Arc<FollowedNames>,
+    sharding: Arc<Sharding>,
     feed: Arc<Feed>,
     ledger: Arc<Ledger>,
     /// Held while a member is added or removed, since only one such change can happen at a time.
     membership: tokio::sync::Mutex<()>,
-    /// Held while the shards of a sharded pin are pinned again or unpinned.
-    changing_shards: tokio::sync::Mutex<()>,
     /// Notified when this peer has joined a cluster.
     joined: Notify,
     own_drain: Arc<OwnDrain>,
@@ -175,13 +175,22 @@ impl MainCluster {
         let planner = Arc::new(Planner::new(&config, &parts, Arc::clone(&roster)));
         let pin_log = Arc::new(PinLog::new(&config, &parts));
         let followed = Arc::new(FollowedNames::new(&config, &parts, Arc::clone(&roster), Arc::clone(&pin_log)));
+        let sharding = Arc::new(Sharding::new(&parts, Arc::clone(&roster)));
         let ledger = parts.sizes.ledger();
         Self {
             pin_log,
-            health: Health::new(&config, &parts, Arc::clone(&roster), Arc::clone(&planner), Arc::clone(&followed)),
+            health: Health::new(
+                &config,
+                &parts,
+                Arc::clone(&roster),
+                Arc::clone(&planner),
+                Arc::clone(&followed),
+                Arc::clone(&sharding),
+            ),
             feed: Arc::new(Feed::new(&config, &parts, Arc::clone(&roster), Arc::clone(&ledger))),
             ledger,
             followed,
+            sharding,
             config,
             parts,
             state,
@@ -194,7 +203,6 @@ impl MainCluster {
             roster,
             planner,
             membership: tokio::sync::Mutex::default(),
-            changing_shards: tokio::sync::Mutex::default(),
             joined: Notify::new(),
             own_drain,
             reads: SharedBlocking::default(),

@@ -2,10 +2,12 @@
 //! result in the consensus.
 
 use super::MainCluster;
+use super::sharded::Root;
 use crate::pinlog::Change;
 use cluster_component::component::Pins;
 use cluster_component::errors::ClusterError;
-use cluster_core::pinset::{self, Refusal, follow, sharded};
+use cluster_core::pinset::sharded::{self, Whole};
+use cluster_core::pinset::{self, Refusal, follow};
 use cluster_types::Edit;
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, Timestamp, TrackerStatus};
@@ -20,13 +22,12 @@ pub(super) fn invalid(refusal: Refusal) -> ClusterError {
 }
 
 /// What a pin has become, with what is left to do.
-pub(super) enum Logged {
+#[allow(clippy::large_enum_variant)] // Nearly all are pins.
+enum Logged {
     Pin(Pin),
     Requests(Requests),
-    /// A root that was cut into other shards before, and the list of those.
-    Recut(Pin, Cid),
-    /// Nothing yet: this root must be pinned again with all its parts.
-    Sharded(Pin),
+    /// A root whose parts must follow.
+    Root(Box<Root>),
 }
 
 impl MainCluster {
@@ -36,15 +37,17 @@ impl MainCluster {
         self.finish_pin(logged).await
     }
 
-    pub(super) async fn decide_pin(&self, pin: Pin, requests: Requests) -> Result<Change<Logged>, ClusterError> {
+    async fn decide_pin(&self, pin: Pin, requests: Requests) -> Result<Change<Logged>, ClusterError> {
         let now = self.parts.clock.now().wall;
         let existing = requests.pin();
         if let Some(root) = existing.as_ref().and_then(|existing| sharded::with_other_copies(existing, &pin)) {
-            return Ok(Change::none(Logged::Sharded(root)));
-        }
-        if let Some(existing) = existing.as_ref().filter(|existing| existing.kind != PinType::Data) {
             // In a box, because it is rare and large.
-            return Box::pin(self.decide_uploaded_part(pin, existing, now)).await;
+            return Box::pin(async {
+                let root = self.checked(&Owner::SHARED, root, existing.as_ref(), now).await?;
+                self.check_copies(&root).await?;
+                Ok(Change::shared(root.clone(), Logged::Root(Box::new(self.checked_root(root, None).await?))))
+            })
+            .await;
         }
         if !requests.is_plain() || existing.iter().any(|pin| Followed::all(&pin.options).next().is_some()) {
             let change = Box::pin(self.decide_request(&Owner::SHARED, pin, Purpose::Pin, true, requests)).await?;
@@ -54,23 +57,15 @@ impl MainCluster {
         Ok(Change::shared(pin.clone(), Logged::Pin(pin)))
     }
 
-    pub(super) async fn finish_pin(&self, logged: Logged) -> Result<Pin, ClusterError> {
+    async fn finish_pin(&self, logged: Logged) -> Result<Pin, ClusterError> {
         let pin = match logged {
             Logged::Pin(pin) => pin,
             Logged::Requests(requests) => self.noted(requests).pin().ok_or(ClusterError::NotPinned)?,
-            Logged::Recut(pin, list) => {
-                if let Err(error) = Box::pin(self.unpin_shards(list)).await {
-                    // After an error, the upload would unpin the new shards, which the root needs now.
-                    tracing::warn!(cid = %pin.cid, %error, "cannot unpin the earlier shards of content that was added again");
-                }
-                pin
+            Logged::Root(root) => {
+                Box::pin(self.finish_root(&root, &BTreeMap::new(), None)).await?;
+                root.pin
             }
-            Logged::Sharded(root) => Box::pin(self.log_sharded(root, &BTreeMap::new())).await?.0,
         };
-        if pin.kind != PinType::Data {
-            // A sharded add looks up the pins that it has made, and unpins them if it fails.
-            self.parts.consensus.wait_for_sync().await?;
-        }
         tracing::debug!(cid = %pin.cid, allocations = pin.allocations.len(), "pinned");
         Ok(pin)
     }
@@ -84,7 +79,7 @@ impl MainCluster {
     }
 
     /// Checks a pin, fills in its defaults, and chooses its peers. `existing` is the pin that its CID has now.
-    pub(super) async fn prepared(&self, pin: Pin, existing: Option<Pin>, now: Timestamp) -> Result<Pin, ClusterError> {
+    async fn prepared(&self, pin: Pin, existing: Option<Pin>, now: Timestamp) -> Result<Pin, ClusterError> {
         let mut pin = self.checked(&Owner::SHARED, pin, existing.as_ref(), now).await?;
         // A pin that every peer holds has no allocations, so the metrics are not needed.
         if pin.kind != PinType::Meta && pin.allocations.is_empty() && !pin.is_everywhere() {
@@ -153,24 +148,22 @@ impl MainCluster {
     }
 
     pub(super) async fn log_unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {
-        let mut released = None;
-        loop {
-            // A root goes after its shards, so that an interruption can be repeated.
-            let decide = |requests: Requests| async move {
-                let pin = requests.pin().ok_or(ClusterError::NotPinned)?;
-                pinset::check_unpin(&pin).map_err(invalid)?;
-                Ok(match pin.reference.filter(|list| pin.kind == PinType::Meta && released != Some(*list)) {
-                    Some(list) => Change::none((pin, Some(list))),
-                    None => Change::removing(vec![Edit::Unpin(*cid)], (pin, None)),
-                })
-            };
-            let (pin, list) = self.pin_log.change(*cid, decide).await?;
-            let Some(list) = list else {
-                tracing::debug!(%cid, "unpinned");
-                return Ok(pin);
-            };
-            self.unpin_shards(list).await?;
-            released = Some(list);
+        let pin = self.pin_log.change(*cid, |requests| self.decide_unpin(requests)).await?;
+        if let Some(whole) = Whole::of(&pin) {
+            Box::pin(self.finish_unpinned(whole)).await;
         }
+        tracing::debug!(%cid, "unpinned");
+        Ok(pin)
+    }
+
+    pub(super) async fn decide_unpin(&self, requests: Requests) -> Result<Change<Pin>, ClusterError> {
+        let pin = requests.pin().ok_or(ClusterError::NotPinned)?;
+        if let Err(refusal) = pinset::check_unpin(&pin) {
+            self.parts.consensus.wait_for_sync().await?;
+            if !Box::pin(self.sharding.is_unused(&requests)).await? {
+                return Err(invalid(refusal));
+            }
+        }
+        Ok(Change::removing(vec![Edit::Unpin(pin.cid)], pin))
     }
 }

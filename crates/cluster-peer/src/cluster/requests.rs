@@ -7,6 +7,7 @@ use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_component::{PAGE_MAX, PageStream};
+use cluster_core::pinset::sharded::{self, Whole};
 use cluster_core::pinset::{follow, requests};
 use cluster_types::search::PinQuery;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, StateEntry};
@@ -56,8 +57,12 @@ impl MainCluster {
 
     /// Sets the request of one owner, and returns it.
     pub(super) async fn log_request(&self, owner: &Owner, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
-        if pin.kind != PinType::Data {
-            return Box::pin(self.log_part(owner, pin)).await;
+        match pin.kind {
+            PinType::Data => {}
+            _ if sharded::is_part(&pin) && sharded::holder(owner).is_some() => {
+                return Box::pin(self.hold_part(owner, pin)).await;
+            }
+            _ => return Box::pin(self.log_pin(pin)).await,
         }
         let (cid, logged) = (pin.cid, self.set_request(owner, pin, purpose, false).await?);
         // A consensus without requests has stored only the combined pin. The user needs the ID of that.
@@ -68,22 +73,6 @@ impl MainCluster {
             }
         }
         logged.of(owner).ok_or(ClusterError::NotPinned)
-    }
-
-    /// Sharded content has only the shared request. So an upload by a user cannot lower its copies.
-    async fn log_part(&self, owner: &Owner, pin: Pin) -> Result<Pin, ClusterError> {
-        let decide = |before: Requests| {
-            let mut pin = pin.clone();
-            async move {
-                if let Some(earlier) = before.pin().filter(|_| pin.kind == PinType::Meta) {
-                    let can_lower = *owner == Owner::SHARED && names_copies(&pin);
-                    pin = self.checked(owner, pin, Some(&earlier), self.parts.clock.now().wall).await?;
-                    requests::extend(&mut pin, &earlier, can_lower);
-                }
-                self.decide_pin(pin, before).await
-            }
-        };
-        self.finish_pin(self.pin_log.change(pin.cid, decide).await?).await
     }
 
     async fn set_request(
@@ -164,7 +153,7 @@ impl MainCluster {
     }
 
     /// The allocations of a CID after a new request. Those of the request itself are where its blocks are.
-    async fn allocate_with(
+    pub(super) async fn allocate_with(
         &self,
         request: &Pin,
         before: &Requests,
@@ -189,8 +178,8 @@ impl MainCluster {
         Ok(own)
     }
 
-    /// Removes the requests that `goes` chooses, and returns all that the CID had. Sharded content is unpinned as a
-    /// whole.
+    /// Removes the requests that `goes` chooses, and returns all that the CID had. The parts of sharded content follow
+    /// their root.
     pub(super) async fn log_withdrawal(
         &self,
         cid: Cid,
@@ -200,22 +189,26 @@ impl MainCluster {
             let mut after = before.clone();
             after.by_owner.retain(|owner, request| !goes(owner, request));
             async move {
-                let pin = before.pin().ok_or(ClusterError::NotPinned)?;
-                match after.pin() {
-                    None if pin.kind != PinType::Data => return Ok(Change::none((before, true))),
-                    Some(rest) if copies(&rest) != copies(&pin) => {
-                        after.allocations = self.allocate_rest(&rest, pin).await?
-                    }
-                    _ => {}
-                }
-                Ok(Change::removing(requests::edits(cid, &before, &after, None), (before, false)))
+                let whole = Whole::of(&before.pin().ok_or(ClusterError::NotPinned)?);
+                let ended = whole.filter(|_| after.pin().as_ref().and_then(Whole::of) != whole);
+                Ok(self.decide_rest(&before, after).await?.map(|()| (before, ended)))
             }
         };
-        let (before, is_sharded) = self.pin_log.change(cid, decide).await?;
-        if is_sharded {
-            self.log_unpin(&cid).await?;
+        let (before, ended) = self.pin_log.change(cid, decide).await?;
+        if let Some(whole) = ended {
+            Box::pin(self.finish_unpinned(whole)).await;
         }
         Ok(before)
+    }
+
+    /// The change that leaves only these requests, at no more peers than they need.
+    pub(super) async fn decide_rest(&self, before: &Requests, mut after: Requests) -> Result<Change<()>, ClusterError> {
+        let Some(pin) = before.pin() else { return Ok(Change::none(())) };
+        let cid = pin.cid;
+        if let Some(rest) = after.pin().filter(|rest| rest.kind != PinType::Meta && copies(rest) != copies(&pin)) {
+            after.allocations = self.allocate_rest(&rest, pin).await?;
+        }
+        Ok(Change::removing(requests::edits(cid, before, &after, None), ()))
     }
 
     /// The allocations for the requests that are left. If too few peers are up, the holders stay.
@@ -232,12 +225,12 @@ impl MainCluster {
 }
 
 /// Whether a client has chosen the copies, and not left them to the defaults.
-fn names_copies(pin: &Pin) -> bool {
+pub(super) fn names_copies(pin: &Pin) -> bool {
     (pin.options.replication_factor_min, pin.options.replication_factor_max) != (0, 0)
 }
 
 /// The minimum and the maximum of a pin's copies.
-fn copies(pin: &Pin) -> (usize, usize) {
+pub(super) fn copies(pin: &Pin) -> (usize, usize) {
     let count = |factor: i32| usize::try_from(factor).unwrap_or(usize::MAX);
     (count(pin.options.replication_factor_min), count(pin.options.replication_factor_max))
 }

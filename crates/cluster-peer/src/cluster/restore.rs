@@ -3,6 +3,7 @@
 //! A garbage collection removes all blocks that nothing needs. So a peer that has the root has what it had before.
 
 use super::MainCluster;
+use cluster_component::component::ShardedOrder;
 use cluster_component::errors::ClusterError;
 use cluster_core::feed::trash;
 use cluster_types::account::Fact;
@@ -10,13 +11,17 @@ use cluster_types::trash::{Remains, Removed, Restored};
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Timestamp};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 impl MainCluster {
     pub(super) async fn log_restored(&self, removed: Removed, is_dry_run: bool) -> Result<Restored, ClusterError> {
         let (pin, shards, restored) = self.plan_restore(removed).await?;
         let logged = match pin.kind {
             _ if is_dry_run => self.pin_log.check_writable(),
-            PinType::Meta => self.log_sharded(pin, &shards).await.map(drop),
+            PinType::Meta => {
+                let order = ShardedOrder { root: pin, parts: Arc::new(shards), hold: None, uploader: None };
+                self.log_sharded(order).await.map(drop)
+            }
             _ => self.log_request(&restored.owner, pin, Purpose::Verbatim).await.map(drop),
         };
         Ok(with_outcome(restored, logged))
@@ -35,7 +40,7 @@ impl MainCluster {
         let (mut content, mut peers) = self.prefer_holders(pin.reference.unwrap_or(pin.cid), &mut pin).await?;
         if let Some(list) = pin.reference.filter(|_| content == Remains::Stored) {
             peers.clear();
-            for cid in self.shards_to_pin(&list).await? {
+            for cid in self.sharding.shards_in(&list).await? {
                 let removed = trash::latest(&*self.parts.store, &cid, &Owner::SHARED)?;
                 let mut shard = removed.map_or_else(|| Pin::new(cid, Default::default()), |removed| removed.pin);
                 let (remains, holders) = self.prefer_holders(cid, &mut shard).await?;
@@ -50,7 +55,11 @@ impl MainCluster {
 
     /// Finds the peers that have a block, and makes a pin prefer them. Former holders come first: another peer can have
     /// read only a part of the content.
-    async fn prefer_holders(&self, block: Cid, pin: &mut Pin) -> Result<(Remains, BTreeSet<PeerId>), ClusterError> {
+    pub(super) async fn prefer_holders(
+        &self,
+        block: Cid,
+        pin: &mut Pin,
+    ) -> Result<(Remains, BTreeSet<PeerId>), ClusterError> {
         let former = BTreeSet::from_iter(std::mem::take(&mut pin.allocations));
         let (members, mut remains) = (self.roster.present().await?, Remains::Gone);
         let mut missing = self.roster.missing().await?.into_iter();

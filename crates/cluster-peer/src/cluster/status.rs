@@ -127,7 +127,7 @@ impl MainCluster {
         let recover = |cid| self.parts.rpc.call::<TrackerRpc::Recover>(Target::Local, cid);
         if let Some(Pin { kind: PinType::Meta, reference: Some(top), .. }) = self.state.get(cid)? {
             recover(top).await?;
-            for shard in self.shards_in(&top).await? {
+            for shard in self.sharding.shards_in(&top).await? {
                 recover(shard).await?;
             }
         }

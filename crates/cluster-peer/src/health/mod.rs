@@ -8,6 +8,7 @@ mod problems;
 use crate::cluster::{ClusterConfig, Parts};
 use crate::follow::FollowedNames;
 use crate::placement::{Planner, Roster};
+use crate::sharding::Sharding;
 use cluster_component::component::{Consensus, PeerMonitor, StateRead};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, in_time, sleep};
@@ -37,6 +38,7 @@ pub(crate) struct Health {
     roster: Arc<Roster>,
     planner: Arc<Planner>,
     followed: Arc<FollowedNames>,
+    sharding: Arc<Sharding>,
     consensus: Arc<dyn Consensus>,
     state: Arc<dyn StateRead>,
     monitor: Arc<dyn PeerMonitor>,
@@ -58,6 +60,7 @@ impl Health {
         roster: Arc<Roster>,
         planner: Arc<Planner>,
         followed: Arc<FollowedNames>,
+        sharding: Arc<Sharding>,
     ) -> Self {
         Self {
             is_repinning_disabled: config.disable_repinning,
@@ -65,6 +68,7 @@ impl Health {
             roster,
             planner,
             followed,
+            sharding,
             consensus: Arc::clone(&parts.consensus),
             state: parts.consensus.state(),
             monitor: Arc::clone(&parts.monitor),
@@ -88,8 +92,12 @@ impl Health {
         for peer in &self.roster.draining() & &present {
             health.drains.extend(self.rpc.call::<ClusterRpc::PeerDrain>(Target::Local, (peer, None)).await.ok());
         }
-        let problems =
-            [self.member_problems(&health.peers, &facts).await?, self.pin_problems(&copies, &facts)?, warnings];
+        let problems = [
+            self.member_problems(&health.peers, &facts).await?,
+            self.pin_problems(&copies, &facts)?,
+            self.sharding.problems(),
+            warnings,
+        ];
         let problems = problems.concat();
         health.status = problems.iter().map(|(condition, _)| *condition).max().unwrap_or_default();
         health.problems = problems.into_iter().map(|(_, text)| text).collect();

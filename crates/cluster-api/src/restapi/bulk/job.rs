@@ -3,6 +3,7 @@
 use super::options::Defaults;
 use crate::restapi::pin_list::{Content, Line, REQUESTS};
 use crate::restapi::query::{Pairs, first};
+use cluster_component::component::ShardedOrder;
 use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, Rpc, Target};
 use cluster_http::server::LARGE_BYTES;
 use cluster_types::bulk::LineResult;
@@ -126,12 +127,13 @@ pub(super) async fn restore_sharded(rpc: &Rpc, pins: Vec<Pin>) -> Outcomes {
     let (roots, parts): (Vec<Pin>, Vec<Pin>) = pins.into_iter().partition(|pin| pin.kind == PinType::Meta);
     let parts = &Arc::new(parts.into_iter().map(|pin| (pin.cid, pin)).collect());
     let restore = |root: Pin| async move {
-        (root.cid, rpc.call::<Cluster::PinSharded>(Target::Local, (root, Arc::clone(parts))).await)
+        let order = ShardedOrder { root, parts: Arc::clone(parts), hold: None, uploader: None };
+        (order.root.cid, rpc.call::<Cluster::PinSharded>(Target::Local, order).await)
     };
     let mut restored = stream::iter(roots).map(restore).buffered(ROOTS_AT_ONCE);
     let mut outcomes = Outcomes::new();
     while let Some((root, result)) = restored.next().await {
-        outcomes.extend(result.iter().flatten().map(|part| (*part, String::new())));
+        outcomes.extend(result.iter().flatten().map(|part| (part.cid, String::new())));
         outcomes.insert(root, result.err().map(|error| error.message).unwrap_or_default());
     }
     outcomes

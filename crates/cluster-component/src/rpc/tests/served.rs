@@ -193,9 +193,10 @@ component! {
         async fn rebalance(self: Arc<Self>, _: RebalanceOrder) -> Answer<Rebalance> { not_recorded() }
     }
     later block_allocate(Pin) -> Answer<Vec<PeerId>>;
-    later pin_sharded(Pin, &BTreeMap<Cid, Pin>) -> Answer<Vec<Cid>>;
+    later pin_sharded(component::ShardedOrder) -> Answer<Vec<Pin>>;
     later recover_local(&Cid) -> Answer<PinInfo>;
     later repo_gc() -> Answer<GlobalRepoGc>;
+    now hold_parts() -> component::PartsHold;
     pages recover_all() -> GlobalPinInfo, ClusterError;
     pages verify(Option<Cid>) -> CopyCheck, ClusterError;
 }

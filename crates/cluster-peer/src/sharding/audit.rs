@@ -1,0 +1,148 @@
+//! Compares the roots of sharded content with the requests for their parts. It reads the whole pinset, and every list
+//! of shards.
+
+use super::Sharding;
+use cluster_component::errors::ClusterError;
+use cluster_component::tasks::blocking;
+use cluster_core::pinset::sharded::{self, Whole};
+use cluster_types::{Cid, Owner, PeerId, Requests};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// How many lists the daemon is asked for at a time.
+const LISTS_AT_ONCE: usize = 16;
+
+/// The result of an audit. It has at most one CID for each part, and in a cluster that is in order only `claimed`.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    /// The parts that a root needs, and for which it has no request of its own.
+    pub(crate) claimed: BTreeSet<Cid>,
+    /// The owners whose requests a root can need whose list cannot be read, each with that error.
+    pub(crate) doubts: BTreeMap<Owner, String>,
+    /// The parts that a root needs, and that are not pinned.
+    pub(crate) missing: BTreeMap<Whole, Vec<Cid>>,
+    /// The parts whose requests do not follow from their root: they are missing, outdated, or have outlived it.
+    pub(crate) unsettled: BTreeMap<Whole, BTreeSet<Cid>>,
+    /// The parts that are held for uploads which have ended, and that no root claims.
+    pub(crate) abandoned: Vec<(Cid, Owner)>,
+    /// The parts that nothing is known to use, and that do not end by themselves.
+    pub(crate) leftovers: Vec<Cid>,
+    /// Whether a list could not be read.
+    pub(crate) is_partial: bool,
+}
+
+impl Findings {
+    /// Whether no root can depend on this request, which is the shared one or that of a hold.
+    pub(crate) fn is_unclaimed(&self, part: &Cid, owner: &Owner) -> bool {
+        !self.claimed.contains(part) && !self.doubts.contains_key(owner)
+    }
+}
+
+impl Sharding {
+    pub(super) async fn examine(&self) -> Result<Findings, ClusterError> {
+        self.holds.forget_ended();
+        if self.consensus.is_catching_up() {
+            return Err(ClusterError::NotReady("the pinset is still being received from the other peers"));
+        }
+        let (wholes, parts) = self.find_sharded().await?;
+        let mut findings = Findings::default();
+        let read = |whole: Whole| async move { (whole, self.shards_in(&whole.list).await) };
+        let mut lists = stream::iter(wholes).map(read).buffered(LISTS_AT_ONCE);
+        while let Some((whole, shards)) = lists.next().await {
+            blocking(|| self.examine_root(whole, shards, &mut findings))?;
+        }
+        let voters = self.roster.voters().await?;
+        for part in parts {
+            let requests = blocking(|| self.state.requests(&part))?;
+            self.examine_part(part, &requests, &voters, &mut findings).await?;
+        }
+        Ok(findings)
+    }
+
+    /// All roots, and all parts.
+    async fn find_sharded(&self) -> Result<(Vec<Whole>, Vec<Cid>), ClusterError> {
+        let mut wholes = Vec::new();
+        let mut parts = Vec::new();
+        let mut pages = Arc::clone(&self.state).list();
+        while let Some(page) = pages.try_next().await? {
+            wholes.extend(page.iter().filter_map(Whole::of));
+            parts.extend(page.iter().filter(|pin| sharded::is_part(pin)).map(|pin| pin.cid));
+            tokio::task::yield_now().await;
+        }
+        Ok((wholes, parts))
+    }
+
+    fn examine_root(
+        &self,
+        whole: Whole,
+        shards: Result<Vec<Cid>, ClusterError>,
+        findings: &mut Findings,
+    ) -> Result<(), ClusterError> {
+        let Some(root) = self.root_of(whole)? else { return Ok(()) };
+        let owner = whole.owner();
+        if let Err(error) = &shards {
+            findings.is_partial = true;
+            // The list gets the request of its root after all shards have theirs.
+            let owners = self.state.requests(&whole.list)?.by_owner;
+            if !owners.contains_key(&owner) {
+                let owners = owners.into_keys().chain([Owner::SHARED]);
+                findings.doubts.extend(owners.map(|owner| (owner, error.to_string())));
+            }
+        }
+        for wanted in sharded::parts(whole, &shards.unwrap_or_default(), &root.options) {
+            let requests = self.state.requests(&wanted.cid)?.by_owner;
+            let is_settled = match requests.get(&owner) {
+                Some(own) => sharded::has_same_terms(own, &wanted),
+                None => {
+                    findings.claimed.insert(wanted.cid);
+                    requests.contains_key(&Owner::SHARED)
+                }
+            };
+            if !is_settled {
+                findings.unsettled.entry(whole).or_default().insert(wanted.cid);
+            }
+            if requests.is_empty() {
+                findings.missing.entry(whole).or_default().push(wanted.cid);
+            }
+        }
+        Ok(())
+    }
+
+    async fn examine_part(
+        &self,
+        part: Cid,
+        requests: &Requests,
+        voters: &BTreeSet<PeerId>,
+        findings: &mut Findings,
+    ) -> Result<(), ClusterError> {
+        let mut is_leftover = !requests.by_owner.is_empty();
+        for (owner, request) in &requests.by_owner {
+            if let Some(whole) = Whole::of_owner(owner) {
+                is_leftover = false;
+                if blocking(|| self.root_of(whole))?.is_none() {
+                    findings.unsettled.entry(whole).or_default().insert(part);
+                }
+                continue;
+            }
+            let holder = sharded::holder(owner);
+            let is_held = holder.is_some_and(|peer| self.can_hold(peer, owner, voters));
+            if is_held || !sharded::is_part(request) || !findings.is_unclaimed(&part, owner) {
+                is_leftover = false;
+            // A peer that this one has never heard of can be cut off, and still be uploading.
+            } else if let Some(peer) = holder
+                && (peer == self.me || self.roster.has_left(&peer).await?)
+            {
+                is_leftover = false;
+                findings.abandoned.push((part, owner.clone()));
+            }
+        }
+        findings.leftovers.extend(is_leftover.then_some(part));
+        Ok(())
+    }
+
+    /// Whether the upload of a hold can be running at a member. Only its own peer knows that it is not.
+    pub(super) fn can_hold(&self, peer: PeerId, owner: &Owner, voters: &BTreeSet<PeerId>) -> bool {
+        if peer == self.me { self.holds.contains(owner) } else { voters.contains(&peer) }
+    }
+}

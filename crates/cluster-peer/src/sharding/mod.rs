@@ -1,0 +1,183 @@
+//! Knows the state of sharded content: which uploads are running (`holds`), and where roots and parts do not match
+//! (`audit`). The main component changes the pins, in `cluster::sharded`.
+
+mod audit;
+mod holds;
+
+pub(crate) use audit::Findings;
+
+use crate::cluster::Parts;
+use crate::placement::Roster;
+use cluster_component::component::{Consensus, IpfsConnector, PartsHold, StateRead};
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::{Clock, in_time};
+use cluster_component::tasks::blocking;
+use cluster_core::pinset::sharded::{self, Whole};
+use cluster_types::Condition::{self, Critical, Degraded};
+use cluster_types::{Cid, PeerId, Pin, PinType, Requests};
+use holds::Holds;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// How long the daemon can search for the list of the shards. Every peer should have it.
+const LISTED_WITHIN: Duration = Duration::from_secs(10);
+
+/// The codec of the CIDs of parts.
+const DAG_CBOR: u64 = 0x71;
+
+pub(crate) struct Sharding {
+    me: PeerId,
+    consensus: Arc<dyn Consensus>,
+    state: Arc<dyn StateRead>,
+    connector: Arc<dyn IpfsConnector>,
+    clock: Arc<dyn Clock>,
+    roster: Arc<Roster>,
+    holds: Holds,
+    /// Notified when an audit can have another result than the last.
+    changed: Arc<Notify>,
+    /// How many audits have begun.
+    audits: AtomicU64,
+    /// The number of the last audit that has ended. It is held during an audit, so that callers share the next one.
+    audited: tokio::sync::Mutex<u64>,
+    findings: Mutex<Arc<Findings>>,
+}
+
+impl Sharding {
+    pub(crate) fn new(parts: &Parts, roster: Arc<Roster>) -> Self {
+        let changed = Arc::<Notify>::default();
+        Self {
+            me: parts.rpc.me(),
+            consensus: Arc::clone(&parts.consensus),
+            state: parts.consensus.state(),
+            connector: Arc::clone(&parts.connector),
+            clock: Arc::clone(&parts.clock),
+            roster,
+            holds: Holds::new(Arc::clone(&changed)),
+            changed,
+            audits: AtomicU64::new(0),
+            audited: tokio::sync::Mutex::default(),
+            findings: Mutex::default(),
+        }
+    }
+
+    /// Begins work on several pins. If that ends early, the next audit finds what is left to do.
+    pub(crate) fn hold(&self) -> PartsHold {
+        self.holds.begin(self.me, self.clock.now().wall)
+    }
+
+    /// Call this for pins that were changed or read.
+    pub(crate) fn note(&self, pin: &Pin) {
+        if pin.kind != PinType::Data {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Call this for a CID that was unpinned.
+    pub(crate) fn note_unpinned(&self, cid: &Cid) {
+        if cid.codec() == DAG_CBOR {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Returns when an audit is due. Without sharded content, that is rare.
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Returns the shards that a cluster DAG lists.
+    pub(crate) async fn shards_in(&self, list: &Cid) -> Result<Vec<Cid>, ClusterError> {
+        let cause = match in_time(&*self.clock, LISTED_WITHIN, self.connector.block_get(list)).await {
+            Some(Ok(data)) => match dag::shard::links(&dag::Block { cid: **list, data }) {
+                Ok(shards) if shards.len() <= dag::shard::LINKS_MAX => {
+                    return Ok(shards.into_iter().map(Cid).collect());
+                }
+                Ok(_) => format!("it has more than {} entries", dag::shard::LINKS_MAX),
+                Err(error) => error.to_string(),
+            },
+            Some(Err(error)) => error.to_string(),
+            None => "no peer has sent it".to_owned(),
+        };
+        Err(ClusterError::Invalid(format!(
+            "cannot read the list of the shards, {list}: {cause} (start or restore a peer that has it, or add the content again)"
+        )))
+    }
+
+    /// The root's pin, if it is pinned with this list.
+    pub(crate) fn root_of(&self, whole: Whole) -> Result<Option<Pin>, ClusterError> {
+        Ok(self.state.get(&whole.root)?.filter(|root| Whole::of(root) == Some(whole)))
+    }
+
+    /// Returns the result of an audit that has begun after this call.
+    pub(crate) async fn audit(&self) -> Result<Arc<Findings>, ClusterError> {
+        let earlier = self.audits.load(Ordering::SeqCst);
+        let mut audited = self.audited.lock().await;
+        if *audited <= earlier {
+            let number = self.audits.fetch_add(1, Ordering::SeqCst) + 1;
+            let findings = self.examine().await?;
+            *self.findings.lock() = Arc::new(findings);
+            *audited = number;
+        }
+        Ok(Arc::clone(&self.findings.lock()))
+    }
+
+    /// Whether these requests are those of a part that nothing uses.
+    pub(crate) async fn is_unused(&self, requests: &Requests) -> Result<bool, ClusterError> {
+        let Some(cid) = requests.cid().filter(|_| requests.by_owner.values().all(sharded::is_part)) else {
+            return Ok(false);
+        };
+        let voters = self.roster.voters().await?;
+        for owner in requests.by_owner.keys() {
+            let is_held = sharded::holder(owner).is_some_and(|peer| self.can_hold(peer, owner, &voters));
+            if is_held || Whole::of_owner(owner).map(|whole| self.root_of(whole)).transpose()?.flatten().is_some() {
+                return Ok(false);
+            }
+        }
+        let findings = self.audit().await?;
+        if let Some(error) = requests.by_owner.keys().find_map(|owner| findings.doubts.get(owner)) {
+            return Err(ClusterError::Invalid(format!("cannot find out whether a root uses {cid}: {error}")));
+        }
+        Ok(!findings.claimed.contains(&cid))
+    }
+
+    /// The roots that lacked a part at the last audit and still do, each with its error.
+    pub(crate) fn damaged(&self) -> BTreeMap<Cid, (Pin, String)> {
+        let findings = Arc::clone(&self.findings.lock());
+        let damage = |(whole, parts): (&Whole, &Vec<Cid>)| {
+            let root = self.root_of(*whole).ok()??;
+            let missing: Vec<&Cid> = parts.iter().filter(|part| self.state.contains(part) == Ok(false)).collect();
+            let error = format!(
+                "the sharded content is damaged: it lacks the pins of {} of its parts, such as {}",
+                missing.len(),
+                missing.first()?
+            );
+            Some((whole.root, (root, error)))
+        };
+        if findings.missing.is_empty() {
+            return BTreeMap::new();
+        }
+        blocking(|| findings.missing.iter().filter_map(damage).collect())
+    }
+
+    /// What the last audit has found, as far as it still holds.
+    pub(crate) fn problems(&self) -> Vec<(Condition, String)> {
+        let findings = Arc::clone(&self.findings.lock());
+        let damaged = self.damaged();
+        let damage = damaged.keys().next().map(|root| {
+            let advice = "the cluster pins them again. If their blocks are gone, add the content again";
+            (Critical, format!("sharded pins that lack shards: {}, such as {root}; {advice}", damaged.len()))
+        });
+        let left: Vec<&Cid> =
+            blocking(|| findings.leftovers.iter().filter(|part| self.state.contains(part) == Ok(true)).collect());
+        let leftovers = left.first().map(|part| {
+            let advice = "unless a Go peer or an earlier build is adding them, remove them with `ipfs-cluster-ctl --enc \
+                          json pin ls --filter shard-pin,clusterdag-pin | ipfs-cluster-ctl pin rm -f -`, which refuses \
+                          those that are in use";
+            (Degraded, format!("leftover shards that no root uses: {}, such as {part}; {advice}", left.len()))
+        });
+        damage.into_iter().chain(leftovers).collect()
+    }
+}
