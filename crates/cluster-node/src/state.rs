@@ -14,6 +14,7 @@ use cluster_crdt::graph::{self, GraphError};
 use cluster_crdt::offline;
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_raft::offline::Pinset;
+use cluster_types::account::HAS_USERS;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreRead, StoreError, Table};
 use cluster_types::{PeerId, Pin, StateEntry, peer_id};
 use std::collections::BTreeSet;
@@ -247,7 +248,7 @@ impl Offline {
             match self.pinset().ok().and_then(|pinset| pinset.records().ok()).unwrap_or_default() {
                 own if own.is_empty() => {}
                 own if members.len() == 1 => records = own,
-                _ if records.is_empty() => return Err(OfflineError::HasUsers),
+                own if records.is_empty() && own.iter().any(is_about_users) => return Err(OfflineError::HasUsers),
                 _ => {}
             }
         }
@@ -355,6 +356,10 @@ impl Offline {
             tracing::warn!(%error, "the Raft state is removed without a backup");
         }
     }
+}
+
+fn is_about_users(record: &StateEntry) -> bool {
+    matches!(record, StateEntry::Record(key, _) if key == HAS_USERS)
 }
 
 /// This row, in the table `RaftMeta`, records that this peer left its cluster when it was stopped. It is removed with

@@ -8,7 +8,7 @@
 //! [`informer`] (measures this peer), [`add`] (stores uploaded content).
 //!
 //! The main component starts workers, each with only the handles that it needs: `placement` (moves copies),
-//! `health` (reports what is wrong), `follow` (pins that follow a name), `sharding` (roots and their parts), `feed` (events and trash) and
+//! `health` (reports what is wrong), `follow` (the versions of followed names), `sharding` (roots and their parts), `feed` (events and trash) and
 //! [`usage`] (quotas). They reach the main
 //! component by RPC, as the APIs do.
 

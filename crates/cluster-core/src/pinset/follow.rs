@@ -1,5 +1,6 @@
 //! The versions of a followed name: which pin a new one gets, and when an old one goes.
 
+use super::following::Version;
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
 use cluster_types::{Cid, Owner, Pin, Requests, Timestamp};
 
@@ -77,6 +78,19 @@ pub fn released(mut pin: Pin, path: &str) -> Option<Pin> {
         pin.options.metadata.as_mut()?.remove(KEY_PINNED_BEFORE)?;
     }
     Some(pin)
+}
+
+/// Removes a version of a name from the requests for its CID, unless that has become another version. A request that
+/// also stands for something else only loses its entry for this name.
+pub fn release(requests: &mut Requests, path: &str, goes: Version) {
+    if version(requests, path).is_none_or(|(pin, followed)| Version::of(&pin, &followed) != goes) {
+        return;
+    }
+    let rest = |(owner, pin): (Owner, Pin)| match Followed::of(&pin.options, path) {
+        Some(_) => Some((owner, released(pin, path)?)),
+        None => Some((owner, pin)),
+    };
+    requests.by_owner = std::mem::take(&mut requests.by_owner).into_iter().filter_map(rest).collect();
 }
 
 /// Whether a pin exists only for one name, so that its options are those of that name.

@@ -7,6 +7,7 @@ pub mod derived;
 pub mod digest;
 pub mod expiry;
 pub mod follow;
+pub mod following;
 pub mod handover;
 pub mod leaving;
 pub mod overlaps;

@@ -38,7 +38,7 @@ impl Pins for MainCluster {
     }
 
     async fn pin_path(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
-        self.followed.resolve_and_pin(path, options).await
+        self.resolve_and_pin(path, options).await
     }
 
     async fn pin_set(&self, cid: Cid, change: PinChange) -> Result<Pin, ClusterError> {
@@ -62,7 +62,7 @@ impl Pins for MainCluster {
     }
 
     async fn unpin_path(&self, path: &str) -> Result<Pin, ClusterError> {
-        self.followed.resolve_and_unpin(path).await
+        self.resolve_and_unpin(path).await
     }
 
     async fn withdraw(&self, cid: Cid, owners: Vec<Owner>) -> Result<(), ClusterError> {

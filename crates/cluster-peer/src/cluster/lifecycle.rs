@@ -30,8 +30,8 @@ impl Component for MainCluster {
             let record = tasks.workers().add("cluster-expire", &self.parts.clock);
             tasks.spawn_until_stopped("cluster-expire", Arc::clone(&self).keep_expiring(record));
             self.start_sweep(tasks);
+            self.start_following(tasks);
         }
-        self.followed.start(tasks);
         self.start_recovery(tasks);
         self.planner.start_repairs(tasks);
         self.start_watching_members(tasks);

@@ -5,7 +5,7 @@
 //! (which peers get a pin), `status` with `source` and `merge` (one list from the answers of all members), `members`
 //! (who they are), `membership` (adding and removing peers, joining, leaving), `presence` and `alerts`
 //! (peers that come and go), `drain` with `common` (this peer moves its content to others),
-//! `replacing` (removing peers that cannot do that), `search`, `sharded`, `expiry`, `explain`, `gc`, `verify`, `graph`,
+//! `replacing` (removing peers that cannot do that), `search`, `sharded`, `follow`, `expiry`, `explain`, `gc`, `verify`, `graph`,
 //! `requests` (those of single owners), `change` (single options), `accounts` (users), `tenant` (their
 //! views), `restore` (from the trash), and `upkeep` (periodic work).
 
@@ -18,6 +18,7 @@ pub mod config;
 mod drain;
 mod expiry;
 mod explain;
+mod follow;
 mod gc;
 mod graph;
 mod heartbeat;
@@ -128,7 +129,7 @@ pub struct MainCluster {
     failed: watch::Sender<Option<String>>,
     roster: Arc<Roster>,
     planner: Arc<Planner>,
-    pin_log: Arc<PinLog>,
+    pin_log: PinLog,
     health: Health,
     followed: Arc<FollowedNames>,
     sharding: Arc<Sharding>,
@@ -173,12 +174,11 @@ impl MainCluster {
         let drain = Arc::clone(&own_drain);
         let roster = Arc::new(Roster::new(&config, &parts, Box::new(move || drain.is_on())));
         let planner = Arc::new(Planner::new(&config, &parts, Arc::clone(&roster)));
-        let pin_log = Arc::new(PinLog::new(&config, &parts));
-        let followed = Arc::new(FollowedNames::new(&config, &parts, Arc::clone(&roster), Arc::clone(&pin_log)));
+        let followed = Arc::new(FollowedNames::new(Arc::clone(&state)));
         let sharding = Arc::new(Sharding::new(&parts, Arc::clone(&roster)));
         let ledger = parts.sizes.ledger();
         Self {
-            pin_log,
+            pin_log: PinLog::new(&config, &parts),
             health: Health::new(
                 &config,
                 &parts,

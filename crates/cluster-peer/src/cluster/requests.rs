@@ -64,7 +64,11 @@ impl MainCluster {
             }
             _ => return Box::pin(self.log_pin(pin)).await,
         }
-        let (cid, logged) = (pin.cid, self.set_request(owner, pin, purpose, false).await?);
+        if owner.is_followed() {
+            Box::pin(self.resume_following(&pin)).await?;
+        }
+        let cid = pin.cid;
+        let logged = self.set_request(owner, pin, purpose, false).await?;
         // A consensus without requests has stored only the combined pin. The user needs the ID of that.
         if owner.is_user() && logged.by_owner.len() > 1 {
             self.parts.consensus.wait_for_sync().await?;
@@ -75,7 +79,7 @@ impl MainCluster {
         logged.of(owner).ok_or(ClusterError::NotPinned)
     }
 
-    async fn set_request(
+    pub(super) async fn set_request(
         &self,
         owner: &Owner,
         pin: Pin,
@@ -86,9 +90,10 @@ impl MainCluster {
         Ok(self.noted(self.pin_log.change(pin.cid, decide).await?))
     }
 
-    /// Makes requests that were just logged known to the lists of their users.
+    /// Makes requests that were just logged known to the lists of their users, and to their followed names.
     pub(super) fn noted(&self, requests: Requests) -> Requests {
         requests.cid().into_iter().for_each(|cid| self.overlaps.lock().note(cid, &requests));
+        requests.by_owner.values().for_each(|request| self.followed.note(request));
         requests
     }
 

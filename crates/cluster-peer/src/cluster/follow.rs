@@ -1,0 +1,237 @@
+//! Follows names: pins the content that a name resolves to now, and unpins earlier versions once that is complete. The
+//! rules are in `cluster_core::pinset::follow`, and the records in `following` next to it.
+
+use super::MainCluster;
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
+use cluster_component::component::Pins;
+use cluster_component::errors::{ClusterError, ConsensusError};
+use cluster_component::ports::sleep;
+use cluster_component::tasks::{TaskScope, blocking};
+use cluster_component::worker::{Step, Worker};
+use cluster_core::pinset::follow::{self, Copies};
+use cluster_core::pinset::following::{Following, Version};
+use cluster_types::follow::{Followed, followed_path};
+use cluster_types::{Cid, Edit, Owner, Pin, PinOptions, PinType, Purpose, Requests, TrackerStatus};
+use futures::StreamExt;
+use std::sync::Arc;
+
+/// How many names are looked up at a time. One lookup can take a minute.
+const NAMES_AT_ONCE: usize = 16;
+
+const STOPPED: &str = "following it was stopped, and it has versions again: run `ipfs-cluster-ctl pin add --follow` or \
+                       `pin rm` with the name";
+
+impl MainCluster {
+    pub(super) async fn resolve_and_pin(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
+        self.pin_log.refuse_if_follower()?;
+        let mut pin = Pin::new(self.parts.connector.resolve(path).await?, options);
+        let asked = followed_path(path).and_then(|path| Followed::of(&pin.options, &path).map(|asked| (path, asked)));
+        let Some((path, asked)) = asked else {
+            return self.log_pin(pin).await.inspect(|pin| self.followed.note(pin));
+        };
+        if pin.options.name.is_empty() {
+            pin.options.name = self.state.get(&pin.cid)?.map_or_else(|| path.clone(), |existing| existing.options.name);
+        }
+        let latest = self.followed.versions(&path)?.first().map(|(_, latest)| *latest);
+        self.version_after(latest, asked.keep).set(&mut pin.options, &path);
+        // An update would copy all metadata from another pin, and so lose the name.
+        pin.options.pin_update = None;
+        self.log_request(&Owner::followed(&path), pin, Purpose::Pin).await
+    }
+
+    /// Call this before a client sets the request of a followed name.
+    pub(super) async fn resume_following(&self, request: &Pin) -> Result<(), ClusterError> {
+        for (path, _) in Followed::all(&request.options) {
+            self.log_records(self.following(path)?.start()).await?;
+        }
+        Ok(())
+    }
+
+    /// Unpins the content of a path. A followed name is not followed any more, and all its versions are unpinned.
+    pub(super) async fn resolve_and_unpin(&self, path: &str) -> Result<Pin, ClusterError> {
+        self.pin_log.check_writable()?;
+        if let Some(path) = followed_path(path)
+            && let Some(latest) = self.find_versions(&path).await?
+        {
+            // The versions are read after the record is written, and a lookup reads the record after its version. So
+            // one of the two removes a version that this peer makes meanwhile.
+            self.log_records(self.following(&path)?.stop()).await?;
+            self.remove_versions(&path, &identities(&self.followed.versions(&path)?)).await?;
+            return Ok(latest);
+        }
+        self.log_unpin(&self.parts.connector.resolve(path).await?).await
+    }
+
+    /// Reads the pinset for the versions of a name, and returns the latest. What is remembered can lag behind.
+    async fn find_versions(&self, path: &str) -> Result<Option<Pin>, ClusterError> {
+        self.parts.consensus.wait_for_sync().await?;
+        let mut pages = Arc::clone(&self.state).list();
+        while let Some(page) = pages.next().await {
+            page?.iter().for_each(|pin| self.followed.note(pin));
+            tokio::task::yield_now().await;
+        }
+        Ok(self.followed.versions(path)?.into_iter().next().map(|(latest, _)| latest))
+    }
+
+    /// Starts to look the names up at regular intervals.
+    pub(super) fn start_following(self: &Arc<Self>, tasks: &TaskScope) {
+        let retries = Backoff::fixed(self.config.follow_interval.get());
+        tasks.spawn_worker("cluster-follow", &self.parts.clock, retries, Box::new(Lookups(Arc::clone(self))));
+    }
+
+    async fn follow(&self, path: &str) -> Result<(), ClusterError> {
+        let Some((_, latest)) = self.followed.versions(path)?.into_iter().next() else { return Ok(()) };
+        let present = self.roster.present().await?;
+        // Peers can get different answers while a change spreads. So only one of them looks, as long as it is there.
+        let is_left_to_other = latest.by.is_some_and(|by| by != self.parts.rpc.me() && present.contains(&by));
+        if self.parts.consensus.is_catching_up() {
+            return Ok(());
+        }
+        if self.following(path)?.is_stopped() {
+            let has_others = self.remove_late(path).await?;
+            return if has_others && !is_left_to_other { Err(ClusterError::Invalid(STOPPED.into())) } else { Ok(()) };
+        }
+        if is_left_to_other {
+            return Ok(());
+        }
+        let resolved = self.parts.connector.resolve(path).await;
+        if let Ok(cid) = resolved {
+            self.pin_version(path, cid).await?;
+        }
+        if self.following(path)?.is_stopped() {
+            return self.remove_late(path).await.map(drop);
+        }
+        self.remove_superseded(path).await?;
+        Ok(resolved.map(drop)?)
+    }
+
+    async fn pin_version(&self, path: &str, cid: Cid) -> Result<(), ClusterError> {
+        let versions = self.followed.versions(path)?;
+        let Some((latest, followed)) = versions.first().filter(|(latest, _)| latest.cid != cid) else { return Ok(()) };
+        let template = versions.iter().map(|(pin, _)| pin).find(|pin| follow::is_exclusive(pin)).unwrap_or(latest);
+        if self.state.get(&cid)?.is_some_and(|existing| existing.kind != PinType::Data) {
+            return Err(ClusterError::Invalid(format!("it resolves to {cid}, which is pinned in shards")));
+        }
+        let next = self.version_after(Some(*followed), followed.keep);
+        let pin = follow::next_version(template, cid, path, next, self.parts.clock.now().wall);
+        let made = self.following(path)?.make(self.parts.rpc.me(), Version::of(&pin, &next), &identities(&versions));
+        self.log_records(made).await?;
+        self.set_request(&Owner::followed(path), pin, Purpose::Verbatim, false).await?;
+        tracing::info!(path, %cid, version = next.version, "a followed name resolves to new content");
+        Ok(self.parts.consensus.wait_for_sync().await?)
+    }
+
+    /// Removes the versions of a stopped name that peers have made before they knew it. Returns whether it has others.
+    async fn remove_late(&self, path: &str) -> Result<bool, ClusterError> {
+        let versions = identities(&self.followed.versions(path)?);
+        let following = self.following(path)?;
+        let (mut late, others): (Vec<Version>, _) = versions.into_iter().partition(|it| following.was_made(*it));
+        let confirmed = self.planner.confirmed(&Vec::from_iter(late.iter().map(|version| version.cid))).await?;
+        late.retain(|version| confirmed.contains(&version.cid));
+        if self.following(path)?.is_stopped() {
+            self.remove_versions(path, &late).await?;
+        }
+        Ok(!others.is_empty())
+    }
+
+    async fn remove_superseded(&self, path: &str) -> Result<(), ClusterError> {
+        let versions = self.followed.versions(path)?;
+        let keep = versions.first().map_or(usize::MAX, |(_, latest)| latest.keep as usize);
+        if versions.len() <= keep {
+            return Ok(());
+        }
+        let mut copies = Vec::new();
+        for (pin, _) in &versions {
+            copies.push(self.copies_of(pin).await?);
+        }
+        let superseded = identities(&versions).into_iter().zip(follow::superseded(&copies, keep));
+        let superseded: Vec<Version> = superseded.filter(|(_, goes)| *goes).map(|(version, _)| version).collect();
+        if superseded.is_empty() {
+            return Ok(());
+        }
+        let cids: Vec<Cid> = versions.iter().map(|(pin, _)| pin.cid).collect();
+        // A user or another peer can have changed the versions while the holders were asked.
+        if self.planner.confirmed(&cids).await? == cids && self.followed.versions(path)? == versions {
+            self.remove_versions(path, &superseded).await?;
+        }
+        Ok(())
+    }
+
+    async fn copies_of(&self, pin: &Pin) -> Result<Copies, ClusterError> {
+        let holders = self.status(&pin.cid).await?.peer_map;
+        let count =
+            |statuses: TrackerStatus| holders.values().filter(|holder| holder.status.intersects(statuses)).count();
+        let (pinned, holders) = (count(TrackerStatus::PINNED), holders.len() - count(TrackerStatus::REMOTE));
+        Ok(match usize::try_from(pin.options.replication_factor_min).unwrap_or(holders).max(1) {
+            needed if pinned >= needed => Copies::Complete,
+            _ if count(TrackerStatus::PIN_QUEUED | TrackerStatus::PINNING | TrackerStatus::PIN_ERROR) == holders => {
+                Copies::Unfetched
+            }
+            _ => Copies::Partial,
+        })
+    }
+
+    /// The latest is removed last, so that the name still has its options after an interruption.
+    async fn remove_versions(&self, path: &str, versions: &[Version]) -> Result<(), ClusterError> {
+        for version in versions.iter().rev() {
+            let decide = |before: Requests| async move {
+                let mut after = before.clone();
+                follow::release(&mut after, path, *version);
+                self.decide_rest(&before, after).await
+            };
+            self.pin_log.change(version.cid, decide).await?;
+        }
+        self.log_records(self.following(path)?.forget(versions)).await
+    }
+
+    fn following(&self, path: &str) -> Result<Following, ClusterError> {
+        Ok(blocking(|| Following::read(path, |prefix| self.state.records(prefix)))?)
+    }
+
+    /// With a consensus that has no records, a name is followed while it has versions.
+    async fn log_records(&self, edits: Vec<Edit>) -> Result<(), ClusterError> {
+        if edits.is_empty() {
+            return Ok(());
+        }
+        self.pin_log.check_writable()?;
+        match self.parts.consensus.log_edits(edits).await {
+            Ok(()) | Err(ConsensusError::Unsupported(_)) => Ok(self.parts.consensus.wait_for_sync().await?),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The entry of the version after this one.
+    fn version_after(&self, latest: Option<Followed>, keep: u32) -> Followed {
+        let version = latest.map_or(0, |latest| latest.version).saturating_add(1);
+        Followed { keep, version, by: Some(self.parts.rpc.me()) }
+    }
+}
+
+fn identities(versions: &[(Pin, Followed)]) -> Vec<Version> {
+    versions.iter().map(|(pin, followed)| Version::of(pin, followed)).collect()
+}
+
+struct Lookups(Arc<MainCluster>);
+
+#[async_trait]
+impl Worker for Lookups {
+    async fn wait(&mut self) {
+        sleep(&*self.0.parts.clock, self.0.config.follow_interval.get()).await;
+    }
+
+    /// The error of a name is kept with it, and does not affect the others.
+    async fn step(&mut self) -> Result<Step, ClusterError> {
+        let cluster = &*self.0;
+        let follow = |path: String| async move {
+            let error = cluster.follow(&path).await.err();
+            cluster.followed.set_error(&path, error.map(|error| error.to_string()));
+        };
+        futures::stream::iter(cluster.followed.paths()).for_each_concurrent(NAMES_AT_ONCE, follow).await;
+        Ok(Step::Done)
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "cannot follow the names, retrying");
+    }
+}
