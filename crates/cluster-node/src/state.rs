@@ -7,16 +7,18 @@ use crate::import::Checked;
 use crate::ports::{SystemClock, SystemEntropy};
 use cluster_component::component::State;
 use cluster_component::errors::StateError;
+use cluster_component::ports::Clock;
 use cluster_core::crdt::ReplicaError;
 use cluster_core::pinset::derived;
 pub use cluster_crdt::graph::Info as CrdtInfo;
 use cluster_crdt::graph::{self, GraphError};
 use cluster_crdt::offline;
+use cluster_peer::former;
 use cluster_peer::state::replicastate::ReplicaState;
 use cluster_raft::offline::Pinset;
 use cluster_types::account::HAS_USERS;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreRead, StoreError, Table};
-use cluster_types::{PeerId, Pin, StateEntry, peer_id};
+use cluster_types::{PeerId, Pin, StateEntry, Timestamp, peer_id};
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::ops::Bound;
@@ -256,8 +258,7 @@ impl Offline {
         if checked.count == 0 && !self.pinset().is_ok_and(|pinset| pinset.is_empty() == Ok(true)) {
             return Err(OfflineError::Empty);
         }
-        forget_statuses(&*self.store)?;
-        self.store.write(derived::close())?;
+        self.forget_pinset()?;
         let (mut done, all, sorted) = (0, checked.count, checked.is_sorted());
         let pins = checked.into_rows()?.inspect(|_| {
             done += 1;
@@ -335,14 +336,33 @@ impl Offline {
 
     fn remove(&self) -> Result<(), OfflineError> {
         // A request to drain or to leave applies only to the cluster of this pinset.
-        self.store.remove_range(Table::Peer, Bound::Unbounded, Bound::Unbounded)?;
-        forget_statuses(&*self.store)?;
-        self.store.write(derived::close())?;
+        let [first, after] = former::KEYS;
+        self.store.remove_range(Table::Peer, Bound::Unbounded, Bound::Excluded(first))?;
+        self.store.remove_range(Table::Peer, Bound::Included(after), Bound::Unbounded)?;
+        self.forget_pinset()?;
         match &self.raft {
             None => offline::clean(&*self.store)?,
             Some(raft) => cluster_raft::offline::clean(&*self.store, &*raft.state)?,
         }
         Ok(self.store.close()?)
+    }
+
+    /// Removes what follows from the pinset, before that is removed or replaced.
+    fn forget_pinset(&self) -> Result<(), StoreError> {
+        // A damaged store can still be cleaned up.
+        if let Err(error) = former::remember(&*self.store, next_second) {
+            tracing::warn!(%error, "cannot note what the IPFS daemon holds: it keeps that also if the next pinset lacks it");
+        }
+        forget_statuses(&*self.store)?;
+        self.store.write(derived::close())
+    }
+
+    /// Whether the pinset was removed, and the peer has had no garbage collection with a new one.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn was_cleaned(&self) -> Result<bool, OfflineError> {
+        Ok(former::since(&*self.store)?.is_some())
     }
 
     /// Makes as complete a backup as possible. A damaged pinset can still be removed, because the user asked for it. If
@@ -356,6 +376,15 @@ impl Offline {
             tracing::warn!(%error, "the Raft state is removed without a backup");
         }
     }
+}
+
+/// Waits for the next second to begin, and returns it. Pins have whole seconds, so all earlier ones are older, and no
+/// later one is.
+fn next_second() -> Timestamp {
+    let now = SystemClock::new().now().wall;
+    let next = Timestamp::from_unix(now.unix_secs() + 1, 0);
+    std::thread::sleep(next.saturating_since(now));
+    next
 }
 
 fn is_about_users(record: &StateEntry) -> bool {

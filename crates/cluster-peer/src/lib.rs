@@ -18,6 +18,7 @@ mod backoff;
 pub mod cluster;
 mod feed;
 mod follow;
+pub mod former;
 mod health;
 mod holders;
 pub mod informer;

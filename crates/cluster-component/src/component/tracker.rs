@@ -24,6 +24,15 @@ pub trait PinTracker: Component {
     /// When that failed; the next comparison with the pinset makes up for it.
     async fn untrack(&self, cid: &Cid) -> Result<(), TrackerError>;
 
+    /// Unpins those of these CIDs that this peer need not hold, although it does not remember having pinned them. By
+    /// default it does nothing.
+    ///
+    /// # Errors
+    /// When the store fails.
+    async fn release(&self, _cids: Vec<Cid>) -> Result<(), TrackerError> {
+        Ok(())
+    }
+
     /// The status of one pin. The daemon is asked; if that fails, the answer says so.
     async fn status(&self, cid: &Cid) -> PinInfo;
 

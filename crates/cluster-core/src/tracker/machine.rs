@@ -91,6 +91,8 @@ pub enum Event {
     /// The pinset wants this, as a comparison found. Nothing happens if the pin is in that state already, or on its way
     /// there.
     Compare(Cid, Aim),
+    /// As `Track`, for a CID that the daemon can hold although its row does not say so.
+    Release(Cid, Aim),
     /// A piece of work has ended. Of a pin: how much the daemon had fetched, if it said so.
     Done(OpId, Result<Option<PinProgress>, Failure>),
     /// A user asks to retry this pin now.
@@ -293,8 +295,9 @@ impl Tracker {
     ) -> Result<(), StoreError> {
         let mut step = Step { tracker: self, now, jitter, store, batch: Batch::new(), effects };
         match event {
-            Event::Track(cid, aim) => step.track(cid, aim, true)?,
-            Event::Compare(cid, aim) => step.track(cid, aim, false)?,
+            Event::Track(cid, aim) => step.track(cid, aim, true, false)?,
+            Event::Compare(cid, aim) => step.track(cid, aim, false, false)?,
+            Event::Release(cid, aim) => step.track(cid, aim, true, true)?,
             Event::Done(op, result) => step.done(op, result)?,
             Event::Recover(cid) => step.recover(cid)?,
             Event::Retry(cid) => step.retry(cid)?,
@@ -464,11 +467,11 @@ impl Step<'_> {
         }
     }
 
-    fn track(&mut self, cid: Cid, aim: Aim, changed: bool) -> Result<(), StoreError> {
+    fn track(&mut self, cid: Cid, aim: Aim, changed: bool, was_held: bool) -> Result<(), StoreError> {
         let before = read(self.store, &cid)?;
         let flying = self.tracker.in_flight(&cid).map(|(kind, _)| kind);
         let is_unknown = before.is_none() && changed && self.tracker.lacks_rows;
-        let held = before.as_ref().is_some_and(may_be_held) || flying.is_some() || is_unknown;
+        let held = before.as_ref().is_some_and(may_be_held) || flying.is_some() || is_unknown || was_held;
         let wanted = match aim {
             Aim::Pinned(_) => Kind::Pin,
             _ => Kind::Unpin,
@@ -760,7 +763,8 @@ fn is_unpin(status: TrackerStatus) -> bool {
 
 /// Whether the daemon may have pinned a CID with this row. This includes a remote CID that is still waiting to be
 /// unpinned here.
-fn may_be_held(row: &Row) -> bool {
+#[must_use]
+pub fn may_be_held(row: &Row) -> bool {
     is_pin(row.status) || is_unpin(row.status) || row.waiting.is_some()
 }
 

@@ -1,10 +1,12 @@
 //! Garbage collection over all peers, and what it must keep in addition to the pins of the daemon.
 
 use super::MainCluster;
+use crate::former;
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
+use cluster_component::tasks::blocking;
 use cluster_types::health::PinsetState;
 use cluster_types::{Cid, GlobalRepoGc, PeerId, Pin, Placement, RepoGc, Timestamp, TrackerStatus};
 use futures::stream::FuturesUnordered;
@@ -38,11 +40,28 @@ impl MainCluster {
     }
 
     pub(super) async fn gc_here(&self) -> Result<RepoGc, ClusterError> {
+        self.release_former().await?;
         let _errors_only_leave_garbage = in_time(&*self.parts.clock, UNPINNED_WITHIN, self.wait_for_unpins()).await;
         self.refuse_if_catching_up()?;
         let keys = self.parts.connector.repo_gc().await?;
         let (peer, peername) = (self.parts.rpc.me(), self.config.peername.clone());
         Ok(RepoGc { peer, peername, keys, error: String::new() })
+    }
+
+    /// Unpins what the daemon has kept from before a cleanup or an import, once the pinset is back and lacks it.
+    async fn release_former(&self) -> Result<(), ClusterError> {
+        let store = &*self.parts.store;
+        let Some(since) = blocking(|| former::since(store))? else { return Ok(()) };
+        if !self.is_pinset_back(since).await? {
+            tracing::warn!("the content from before `state cleanup` or `state import` stays until the pinset is back");
+            return Ok(());
+        }
+        let mut cids = blocking(|| former::page(store, None))?;
+        while let Some(last) = cids.last().copied() {
+            self.parts.tracker.release(cids).await?;
+            cids = blocking(|| former::page(store, Some(&last)))?;
+        }
+        Ok(blocking(|| former::forget(store))?)
     }
 
     fn refuse_if_catching_up(&self) -> Result<(), ClusterError> {

@@ -15,6 +15,7 @@ use cluster_component::ports::{Clock, in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
 use cluster_core::pinset::handover::{Left, Pace};
 use cluster_types::health::{Copying, MemberHealth, PinsetState, Presence};
+use cluster_types::store::Datastore;
 use cluster_types::{ClusterHealth, PeerId, PinsetReport};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -41,6 +42,7 @@ pub(crate) struct Health {
     sharding: Arc<Sharding>,
     consensus: Arc<dyn Consensus>,
     state: Arc<dyn StateRead>,
+    store: Arc<dyn Datastore>,
     monitor: Arc<dyn PeerMonitor>,
     clock: Arc<dyn Clock>,
     repairs: Mutex<Repairs>,
@@ -71,6 +73,7 @@ impl Health {
             sharding,
             consensus: Arc::clone(&parts.consensus),
             state: parts.consensus.state(),
+            store: Arc::clone(&parts.store),
             monitor: Arc::clone(&parts.monitor),
             clock: Arc::clone(&parts.clock),
             repairs: Mutex::default(),

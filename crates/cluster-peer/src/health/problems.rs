@@ -3,6 +3,7 @@
 use super::copies::Copies;
 use super::{Health, REPORT_TIMEOUT};
 use crate::cluster::REMOVED;
+use crate::former;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::in_time;
 use cluster_component::rpc::{Backups, Cluster, IPFSConnector, PinTracker, Target};
@@ -35,6 +36,11 @@ impl Health {
         }
         if self.consensus.has_left(&self.rpc.me()) {
             problems.push((Degraded, REMOVED.to_owned()));
+        }
+        let is_alone = peers.iter().filter(|member| member.state != Presence::Missing).count() <= 1;
+        if is_alone && self.state.is_empty()? && former::since(&*self.store)?.is_some() {
+            let advice = "connect it to the other members, import the pinset, or begin a new one with a pin";
+            problems.push((Degraded, format!("the pinset of this peer was removed by `state cleanup`: {advice}")));
         }
         if let Some((path, error)) = self.followed.failing() {
             problems.push((Degraded, format!("cannot follow {path}, so its pins can be out of date: {error}")));

@@ -67,6 +67,15 @@ impl TrackerShell {
         Ok(())
     }
 
+    /// As in a comparison, each pin is read under the lock of the machine. One that cannot be read stays.
+    pub(super) fn release(self: &Arc<Self>, cids: Vec<Cid>) -> Result<(), TrackerError> {
+        let event = |cid| match self.aim_of(self.state.get(&cid).ok()?.as_ref()) {
+            Aim::Pinned(_) => None,
+            aim => Some(Event::Release(cid, aim)),
+        };
+        Ok(self.apply(cids.into_iter().filter_map(event))?)
+    }
+
     fn aim_of(&self, pin: Option<&Pin>) -> Aim {
         pin.map_or(Aim::Gone, |pin| self.aim(pin))
     }

@@ -559,6 +559,10 @@ impl PinTracker for TrackerComponent {
         Ok(self.0.apply([Event::Track(*cid, Aim::Gone)])?)
     }
 
+    async fn release(&self, cids: Vec<Cid>) -> Result<(), TrackerError> {
+        self.0.release(cids)
+    }
+
     async fn status(&self, cid: &Cid) -> PinInfo {
         self.0.status_now(cid).await
     }

@@ -2,7 +2,7 @@
 
 use super::daemon::load;
 use super::output::Output;
-use super::state::export_bar;
+use super::state::{NOT_REPLACED, export_bar, has_content};
 use crate::failure::{Doing, Failure};
 use cluster_client::{Client, ClientError, Host};
 use cluster_node::config::RestApiConfig;
@@ -21,18 +21,24 @@ pub(super) fn export(folder: &Folder, file: Option<&Path>) -> Result<(), Failure
         let mut pins = client.export().await.map_err(describe_failure).doing(doing)?;
         let (mut out, progress) = (Output::open(file)?, export_bar(file));
         let written = async {
-            let (mut out, mut line) = (progress.watch(&mut out), Vec::new());
+            let mut out = progress.watch(&mut out);
+            let mut line = Vec::new();
             while let Some(pin) = pins.try_next().await.map_err(io::Error::other)? {
                 line.clear();
                 pin.write_line(&mut line);
                 out.write_all(&line)?;
             }
-            out.flush()
+            out.flush().map(|()| line.is_empty())
         };
-        let written: io::Result<()> = written.await;
-        let written = written.and_then(|()| out.finish());
+        let is_empty = written.await.inspect_err(|_| progress.done()).doing(doing)?;
         progress.done();
-        written.doing(doing)
+        if is_empty
+            && has_content(file)
+            && !client.cluster_health().await.is_ok_and(|health| health.problems.is_empty())
+        {
+            return Err(Failure::new(doing, NOT_REPLACED));
+        }
+        out.finish().doing(doing)
     })?;
     tracing::info!("state successfully exported");
     Ok(())

@@ -40,11 +40,24 @@ fn export(folder: &Folder, file: Option<&Path>) -> Result<(), Failure> {
     let (mut out, progress) = (Output::open(file)?, export_bar(file));
     let state = Offline::open(&configuration, folder).doing(doing)?;
     let exported = state.export(&mut progress.watch(&mut out)).doing(doing);
-    let exported = exported.and_then(|_| out.finish().doing(doing));
+    let exported = exported.and_then(|pins| {
+        if pins == 0 && has_content(file) && state.was_cleaned().doing(doing)? {
+            return Err(Failure::new(doing, NOT_REPLACED));
+        }
+        out.finish().doing(doing)
+    });
     progress.done();
     exported?;
     tracing::info!("state successfully exported");
     Ok(())
+}
+
+/// Why an empty export does not replace an earlier one.
+pub(super) const NOT_REPLACED: &str = "the peer has no pins, and may only lack its pinset: the file was not replaced (see \
+                                       `ipfs-cluster-ctl health`, or remove the file first)";
+
+pub(super) fn has_content(file: Option<&Path>) -> bool {
+    file.is_some_and(|path| path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0))
 }
 
 /// Shows progress while the export is written, unless it is written to the same terminal.

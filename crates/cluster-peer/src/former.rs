@@ -1,0 +1,59 @@
+//! Remembers what the daemon held when the pinset was removed or replaced. The tracker must forget that, or it would
+//! unpin everything before the pinset is back. A garbage collection that an operator asks for releases it later.
+//!
+//! ```text
+//! peer   "former"            → when the pinset was removed, as JSON
+//!        "former/" sort key  → empty
+//! ```
+
+use cluster_component::PAGE_MAX;
+use cluster_core::tracker::machine::may_be_held;
+use cluster_core::tracker::row::Row;
+use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreReadExt, StoreError, StoredValue, Table};
+use cluster_types::{Cid, Timestamp};
+use std::ops::Bound;
+
+/// The keys from the first to before the second are those of this module.
+pub const KEYS: [&[u8]; 2] = [b"former", b"formes"];
+
+const SINCE: StoredValue<Timestamp> = StoredValue::new(Table::Peer, KEYS[0]);
+const PREFIX: &[u8] = b"former/";
+
+/// Call this before the index of the tracker is removed. `now` is called if the daemon holds anything, and must return
+/// a time after that of every earlier pin. An earlier time stays.
+///
+/// # Errors
+/// When the store fails.
+pub fn remember(store: &dyn Datastore, now: impl FnOnce() -> Timestamp) -> Result<(), StoreError> {
+    let mut has_any = false;
+    let mut rows = store.page(Table::Status, Bound::Unbounded, PAGE_MAX)?;
+    while let Some((last, _)) = rows.last() {
+        let mut batch = Batch::new();
+        for (key, _) in rows.iter().filter(|(_, row)| Row::decode(row).is_some_and(|row| may_be_held(&row))) {
+            batch.put(Table::Peer, [PREFIX, key].concat(), Vec::new());
+        }
+        has_any |= !batch.is_empty();
+        store.write(batch)?;
+        rows = store.page(Table::Status, Bound::Excluded(last), PAGE_MAX)?;
+    }
+    if has_any && since(store)?.is_none() { SINCE.set(store, Some(&now())) } else { Ok(()) }
+}
+
+/// When the pinset was removed, if the daemon can still hold content of it.
+///
+/// # Errors
+/// When the store fails.
+pub fn since(store: &dyn Datastore) -> Result<Option<Timestamp>, StoreError> {
+    SINCE.get(store)
+}
+
+/// The next CIDs after this one. There are none at the end.
+pub(crate) fn page(store: &dyn Datastore, after: Option<&Cid>) -> Result<Vec<Cid>, StoreError> {
+    let after = [PREFIX, &after.map(Cid::sort_key).unwrap_or_default()].concat();
+    let rows = store.page(Table::Peer, Bound::Excluded(&after), PAGE_MAX)?;
+    Ok(rows.iter().filter_map(|(key, _)| Cid::from_sort_key(key.strip_prefix(PREFIX)?).ok()).collect())
+}
+
+pub(crate) fn forget(store: &dyn Datastore) -> Result<(), StoreError> {
+    store.remove_range(Table::Peer, Bound::Included(KEYS[0]), Bound::Excluded(KEYS[1]))
+}
