@@ -150,6 +150,7 @@ impl Health {
         if peer == self.rpc.me() {
             return PinsetState::Same;
         }
+        let mut earlier = None;
         for number in 0..COMPARED_MAX {
             if number > 0 {
                 sleep(&*self.clock, COMPARED_EVERY).await;
@@ -163,7 +164,9 @@ impl Health {
             if theirs.digest == before.digest || theirs.digest == after.digest {
                 return PinsetState::Same;
             }
-            if theirs.is_behind || after.is_behind || before.digest != after.digest {
+            // A peer that gets none of this one's changes is not behind, however many there are.
+            let is_changing = earlier.replace(theirs.digest).is_some_and(|earlier| earlier != theirs.digest);
+            if theirs.is_behind || after.is_behind || is_changing {
                 return PinsetState::Behind;
             }
         }

@@ -58,7 +58,13 @@ impl Health {
                 problems.push((Degraded, format!("the IPFS daemon of {name} does not answer: {advice}")));
             }
             if member.pinset == PinsetState::Differs {
-                let advice = "it may not trust the peers that make changes: see consensus.crdt.trusted_peers";
+                let advice = match self.roster.is_voter(&peer) {
+                    true => "it may not trust the peers that make changes: see consensus.crdt.trusted_peers",
+                    false => {
+                        "run `ipfs-cluster-service state cleanup` there if the trusted peers were restored, or else \
+                         check its consensus.crdt.trusted_peers"
+                    }
+                };
                 problems.push((Degraded, format!("{name} has a different pinset than this peer: {advice}")));
             }
         }
