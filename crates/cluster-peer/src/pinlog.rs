@@ -101,6 +101,17 @@ impl PinLog {
         Ok(())
     }
 
+    /// The history of the reference arrives with its latest changes first, and has every version of a pin. A removal
+    /// would miss the earlier ones, which then pin the CID again.
+    fn check_removable(&self) -> Result<(), ClusterError> {
+        if self.consensus.is_catching_up() && self.consensus.history().is_some_and(|it| !it.waits_for.is_empty()) {
+            return Err(ClusterError::NotReady(
+                "the history of the pinset is still being received from Go peers: unpin when this peer is ready",
+            ));
+        }
+        Ok(())
+    }
+
     /// Reads the requests for a CID, together with the reads of other clients.
     pub(crate) async fn requests(&self, cid: Cid) -> Result<Requests, ClusterError> {
         let state = Arc::clone(&self.state);
@@ -126,6 +137,9 @@ impl PinLog {
             if outdated.take() != Some(basis) {
                 match decide(requests).await {
                     Ok(Change { edits, pin, result }) if !edits.is_empty() => {
+                        if pin.is_none() {
+                            self.check_removable()?;
+                        }
                         if self.log(basis, edits, pin, begun).await.inspect_err(|error| turn.fail(error))?
                             == Verdict::Applied
                         {
