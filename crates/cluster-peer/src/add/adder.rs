@@ -68,8 +68,8 @@ impl fmt::Debug for BlockAdder {
 
 impl BlockAdder {
     /// Creates an adder. It asks the main component for peers and pins, and sends blocks to the peers. During an add,
-    /// the connector protects the blocks that are stored here from garbage collection. `tasks` runs the unpinning after
-    /// a sharded add has failed.
+    /// the connector protects the blocks that are stored here from garbage collection. `tasks` runs its work in the
+    /// background.
     #[must_use]
     pub fn new(rpc: Rpc, connector: Arc<dyn IpfsConnector>, tasks: TaskScope, clock: Arc<dyn Clock>) -> Self {
         let turns = Arc::new(Semaphore::new(ADDS_AT_ONCE));
@@ -96,7 +96,7 @@ impl BlockAdder {
         let produce = |destinations| async {
             let mut destinations = destinations;
             let sink = Sink::Whole(&mut destinations, &allocations);
-            let mut entries = Entries::new(&params, (options, form), sink, &lines);
+            let mut entries = Entries::new(&params, (options, form), sink, &lines, &self.tasks);
             entries.quota = quota.as_mut();
             entries.connector = Some(&*self.connector);
             let roots = entries.read(parts).await;
@@ -129,7 +129,7 @@ impl BlockAdder {
     ) -> Result<(), ClusterError> {
         let _lease = self.connector.lease();
         let mut shards = Shards::begin(self.for_user.clone(), self.tasks.clone(), self.owner(), params).await?;
-        let mut entries = Entries::new(params, options, Sink::Sharded(&mut shards), lines);
+        let mut entries = Entries::new(params, options, Sink::Sharded(&mut shards), lines, &self.tasks);
         entries.connector = Some(&*self.connector);
         let roots = entries.read(parts).await;
         drop(entries);
@@ -188,7 +188,7 @@ impl Adder for BlockAdder {
         lines_of(turn, move |lines| async move {
             let options = options(&params)?;
             let form = form(&params, options.naming, self.threshold)?;
-            Entries::new(&params, (options, form), Sink::Nowhere, &lines).read(parts).await.map(drop)
+            Entries::new(&params, (options, form), Sink::Nowhere, &lines, &self.tasks).read(parts).await.map(drop)
         })
     }
 

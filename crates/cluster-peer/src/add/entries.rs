@@ -12,13 +12,14 @@ use cluster_component::component::IpfsConnector;
 use cluster_component::component::{Part, PartKind};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
+use cluster_component::tasks::TaskScope;
 use cluster_types::{AddFormat, AddParams, Added, Cid, PeerId, Timestamp};
 use dag::file::Options;
 use dag::options::Chunker;
 use dag::pb::Attributes;
 use dag::tree::{Directory, Entry, Form, TreeError, symlink};
-use futures::StreamExt;
 use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
 use tokio::sync::mpsc;
 
 /// The client receives a progress line each time this many bytes were read.
@@ -61,6 +62,7 @@ pub(super) struct Entries<'a> {
     pub(super) connector: Option<&'a dyn IpfsConnector>,
     sink: Sink<'a>,
     lines: &'a mpsc::Sender<Result<Added, ClusterError>>,
+    tasks: &'a TaskScope,
     threads: usize,
     allowance: Allowance,
 }
@@ -71,6 +73,7 @@ impl<'a> Entries<'a> {
         (options, form): (Options, Form),
         sink: Sink<'a>,
         lines: &'a mpsc::Sender<Result<Added, ClusterError>>,
+        tasks: &'a TaskScope,
     ) -> Self {
         Self {
             params,
@@ -80,6 +83,7 @@ impl<'a> Entries<'a> {
             connector: None,
             sink,
             lines,
+            tasks,
             threads: threads(),
             allowance: Allowance::default(),
         }
@@ -302,19 +306,23 @@ impl<'a> Entries<'a> {
         make: impl FnOnce(&mut dyn FnMut(dag::Block), &mut dyn FnMut(&str, Entry)) -> Result<T, TreeError> + Send + 'static,
     ) -> Result<T, ClusterError> {
         let (sender, mut made) = mpsc::channel(DIRECTORIES_AHEAD);
-        let work = tokio::task::spawn_blocking(move || {
+        let work = self.tasks.run_blocking(move || {
             // Sending fails only if the add has failed. Then nobody needs the blocks.
             let mut out = |block| drop(sender.blocking_send(Made::Block(block)));
             let mut done = |path: &str, entry| drop(sender.blocking_send(Made::Directory(path.to_owned(), entry)));
             make(&mut out, &mut done)
         });
-        while let Some(made) = made.recv().await {
-            match made {
-                Made::Block(block) => self.send(vec![block]).await?,
-                Made::Directory(path, entry) => self.report(&path, entry).await?,
+        let send = async move {
+            while let Some(made) = made.recv().await {
+                match made {
+                    Made::Block(block) => self.send(vec![block]).await?,
+                    Made::Directory(path, entry) => self.report(&path, entry).await?,
+                }
             }
-        }
-        work.await.map_err(|_| ClusterError::Shutdown)?.map_err(|error| ClusterError::Body(error.to_string()))
+            Ok::<_, ClusterError>(())
+        };
+        let (built, ()) = futures::future::try_join(work.map(Ok), send).await?;
+        built.ok_or(ClusterError::Shutdown)?.map_err(|error| ClusterError::Body(error.to_string()))
     }
 }
 

@@ -15,10 +15,11 @@ use cluster_component::tasks::TaskScope;
 use cluster_core::pinset::sharded;
 use cluster_types::{AddParams, Added, Cid, Owner, PeerId, Pin, PinMode, PinOptions, PinType, Purpose};
 use dag::shard::LINKS_MAX;
-use futures::future::join_all;
+use futures::channel::oneshot;
+use futures::future::{Either, join_all, select};
 use std::collections::{BTreeMap, HashSet};
+use std::pin::pin;
 use std::sync::Arc;
-use tokio::task::JoinSet;
 
 /// The size of a shard in bytes if the client sets none. As in the reference: `DefaultShardSize`.
 const SHARD_SIZE: u64 = 100 << 20;
@@ -34,7 +35,7 @@ const SEEN_BYTES: usize = 48;
 /// withdrawn.
 pub(super) struct Shards {
     rpc: Rpc,
-    /// Runs the withdrawal after the add has ended.
+    /// Runs the streams, and the withdrawal after the add has ended.
     tasks: TaskScope,
     owner: Owner,
     options: PinOptions,
@@ -50,26 +51,36 @@ pub(super) struct Shards {
     held: Vec<Cid>,
 }
 
+type Stored = oneshot::Receiver<Outcome>;
+
 /// The shard that takes the next blocks.
 struct Shard {
     allocations: Vec<PeerId>,
     blocks: Destinations,
-    /// The task that sends the blocks. It is cancelled if the shard is dropped.
-    stored: JoinSet<Outcome>,
+    /// The outcome of the task that sends the blocks. That ends if the shard is dropped.
+    stored: Option<Stored>,
     links: Vec<Cid>,
     size: u64,
 }
 
 impl Shard {
-    async fn open(rpc: &Rpc, options: &PinOptions) -> Result<Self, ClusterError> {
+    async fn open(rpc: &Rpc, tasks: &TaskScope, options: &PinOptions) -> Result<Self, ClusterError> {
         let pin = Pin::new(Cid(Default::default()), options.clone());
-        Ok(Self::to(rpc, allocate(rpc, pin).await?))
+        Ok(Self::to(rpc, tasks, allocate(rpc, pin).await?))
     }
 
-    fn to(rpc: &Rpc, allocations: Vec<PeerId>) -> Self {
+    fn to(rpc: &Rpc, tasks: &TaskScope, allocations: Vec<PeerId>) -> Self {
         let (blocks, stored) = Destinations::open(rpc, &allocations);
-        let stored = JoinSet::from_iter([stored]);
-        Self { allocations, blocks, stored, links: Vec::new(), size: 0 }
+        let (mut outcome, received) = oneshot::channel();
+        let task = async move {
+            let ended = match select(pin!(stored), outcome.cancellation()).await {
+                Either::Left((ended, _)) => ended,
+                Either::Right(_) => return,
+            };
+            let _nobody_waits = outcome.send(ended);
+        };
+        tasks.spawn_isolated("add-shard", tasks.until_stopped(Box::pin(task)));
+        Self { allocations, blocks, stored: Some(received), links: Vec::new(), size: 0 }
     }
 
     async fn send(&mut self, block: Block) -> Result<(), ClusterError> {
@@ -95,11 +106,8 @@ impl Shard {
 
 /// Waits for the outcome of the streams to a shard's peers. It can be asked for only once: after that, this returns an
 /// error.
-async fn ended(stored: &mut JoinSet<Outcome>) -> Outcome {
-    match stored.join_next().await {
-        Some(ended) => ended.map_err(|_| ClusterError::Shutdown)?,
-        None => Err(ClusterError::Shutdown),
-    }
+async fn ended(stored: &mut Option<Stored>) -> Outcome {
+    stored.take().ok_or(ClusterError::Shutdown)?.await.unwrap_or(Err(ClusterError::Shutdown))
 }
 
 impl Shards {
@@ -191,7 +199,7 @@ impl Shards {
         };
         let shard = match &mut self.open {
             Some(shard) => shard,
-            open => open.insert(Shard::open(&self.rpc, &self.options).await?),
+            open => open.insert(Shard::open(&self.rpc, &self.tasks, &self.options).await?),
         };
         shard.size += size;
         shard.links.push(block.cid);
@@ -243,7 +251,7 @@ impl Shards {
             return Err(ClusterError::Body("there is nothing to shard: all content is inlined in CIDs".into()));
         };
         let shard = self.close(last).await?;
-        let mut top = Shard::to(&self.rpc, vec![self.rpc.me()]);
+        let mut top = Shard::to(&self.rpc, &self.tasks, vec![self.rpc.me()]);
         top.links = self.done.iter().map(|pin| pin.cid).collect();
         let (cid, _) = top.finish().await?;
         let list = sharded::list(cid, root, &self.options);
