@@ -1,11 +1,15 @@
 //! A pin has at most as many allocations as its maximum; once healed, at least as many as its minimum.
 
 use super::WorldView;
-use cluster_types::Pin;
+use cluster_types::{Pin, PinType};
 use std::collections::BTreeSet;
 
 fn all_pins(world: &WorldView) -> impl Iterator<Item = &Pin> {
-    world.peers.values().flat_map(|view| view.pins.values()).filter(|pin| !pin.is_everywhere())
+    world
+        .peers
+        .values()
+        .flat_map(|view| view.pins.values())
+        .filter(|pin| !pin.is_everywhere() && pin.kind != PinType::Meta)
 }
 
 /// At any time: no more than the maximum, and none twice.

@@ -1,7 +1,7 @@
 //! Once healed, each daemon has exactly the pins that are allocated to its peer, each to the right depth.
 
 use super::{PeerView, WorldView};
-use cluster_types::{Cid, PeerId};
+use cluster_types::{Cid, PeerId, Pin, PinType};
 use std::collections::BTreeSet;
 
 /// Checks that no daemon has fewer or more pins than it should.
@@ -13,7 +13,8 @@ pub fn holds_its_own(world: &WorldView) -> Result<(), String> {
 }
 
 fn check(peer: &PeerId, view: &PeerView) -> Result<(), String> {
-    let mine: BTreeSet<Cid> = view.pins.values().filter(|pin| !pin.is_remote_to(peer)).map(|pin| pin.cid).collect();
+    let is_mine = |pin: &&Pin| !pin.is_remote_to(peer) && pin.kind != PinType::Meta;
+    let mine: BTreeSet<Cid> = view.pins.values().filter(is_mine).map(|pin| pin.cid).collect();
     for cid in &mine {
         let satisfied = view.held.get(cid).is_some_and(|status| status.satisfies(view.pins[cid].max_depth));
         if !satisfied {

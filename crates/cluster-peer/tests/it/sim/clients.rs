@@ -2,13 +2,16 @@
 
 use super::oracle::{self, Action, Answer, Call, Copies, Life, Options, Request, Rules, SHARED, UPLOADER};
 use super::peer::Peer;
-use cluster_component::component::Pins as _;
+use super::uploads::{self, SHARD_SIZES, Uploads};
+use cluster_component::component::{Accounts as _, Adder, Pins as _};
 use cluster_component::errors::ClusterError;
-use cluster_component::ports::{Clock, sleep};
+use cluster_component::ports::{Block, Clock, sleep};
 use cluster_peer::cluster::MainCluster;
 use cluster_testkit::{Chance, Scheduler};
 use cluster_types::pin_change::PinChange;
+use cluster_types::trash::{Removed, TrashQuery};
 use cluster_types::{Cid, Owner, Pin, PinOptions, Purpose, Requests, Timestamp};
+use futures::TryStreamExt;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,11 +26,30 @@ const CALLS_OF_A_CID: u8 = 6;
 /// Long lives end after this time, in the year 2100.
 const LONG_FROM: i64 = 4_102_444_800;
 
+/// The name of the tenant.
+pub(super) const TENANT: &str = "ben";
+
+/// More than a list of the trash can take.
+const LISTED_WITHIN: Duration = Duration::from_secs(60);
+
+/// A call that is about to be made.
+struct Order {
+    item: u8,
+    action: Action,
+    /// 0: an upload is not sharded.
+    shard_size: u64,
+    /// What is restored.
+    removed: Option<Removed>,
+}
+
 pub(super) struct Clients {
     scheduler: Scheduler,
     record: Arc<Mutex<Record>>,
     /// The numbers of the CIDs in use, each with the number of its calls.
     in_use: [(u8, u8); CIDS_AT_ONCE],
+    pub(super) uploads: Uploads,
+    /// Whether all content is sharded.
+    shards: bool,
 }
 
 #[derive(Default)]
@@ -44,38 +66,80 @@ impl Record {
 }
 
 impl Clients {
-    pub(super) fn new(scheduler: &Scheduler) -> Self {
-        Self { scheduler: scheduler.clone(), record: Arc::default(), in_use: [(0, 0), (1, 0)] }
+    pub(super) fn new(scheduler: &Scheduler, uploads: Uploads, shards: bool) -> Self {
+        Self { scheduler: scheduler.clone(), record: Arc::default(), in_use: [(0, 0), (1, 0)], uploads, shards }
     }
 
     /// Makes up to three calls for one CID within a moment, often at one peer. A client can renew a request in the
     /// moment in which it expires.
     pub(super) fn call_at_once(&mut self, peers: &[Peer], chance: &Chance) {
-        let slot = chance.place(CIDS_AT_ONCE);
+        let first_slot = chance.place(CIDS_AT_ONCE);
         let first = chance.place(peers.len());
         for _ in 0..=chance.below(3) {
             let at = if chance.one_in(2) { first } else { chance.place(peers.len()) };
+            // Different roots have a shard in common.
+            let slot = if self.shards { chance.place(CIDS_AT_ONCE) } else { first_slot };
             let peer = &peers[at];
             let now = peer.clock.now().wall;
             let (item, label) = self.take(slot);
-            let action = random_action(peer, label, chance);
-            self.call(peer, at, item, action, Duration::from_millis(chance.below(2) * chance.below(20)));
+            let action = random_action(peer, label, self.shards, chance);
+            let shard_size = if self.shards { SHARD_SIZES[usize::from(chance.one_in(5))] } else { 0 };
+            let delay = Duration::from_millis(chance.below(2) * chance.below(20));
+            self.call(peer, at, Order { item, action, shard_size, removed: None }, delay);
             if let Some(end) = short_end(action).filter(|_| self.in_use[slot].1 < CALLS_OF_A_CID && chance.below(4) > 0)
             {
                 let (_, label) = self.take(slot);
                 let options = Options { life: Some(Life::Forever), labels: label, ..Options::default() };
-                let renewal = [Action::Pin, Action::Set, Action::UserPin][chance.place(3)](options);
+                let renewal =
+                    [Action::Set, Action::Pin, Action::UserPin][if self.shards { 0 } else { chance.place(3) }](options);
                 let delay = Timestamp::from_unix(end, 0).saturating_since(now) + Duration::from_millis(chance.below(3));
-                self.call(peer, at, item, renewal, delay);
+                self.call(peer, at, Order { item, action: renewal, shard_size, removed: None }, delay);
             }
         }
+    }
+
+    /// Restores a request from the trash of a peer, if it has one that does not expire soon.
+    pub(super) fn restore(&mut self, peer: &Peer, at: usize, chance: &Chance) {
+        let Some(cluster) = peer.cluster() else { return };
+        let (item, _) = self.take(chance.place(CIDS_AT_ONCE));
+        let mut query = TrashQuery::default();
+        query.cid = Some(uploads::root(item));
+        let found = self.scheduler.complete(LISTED_WITHIN, cluster.trash(query).try_concat());
+        let Some(removed) = found.and_then(|found| found.ok()?.pop()) else { return };
+        let request = request_of(&removed.pin.options);
+        let owner = owners().iter().position(|owner| *owner == removed.owner).expect("a client");
+        if !matches!(request.life, Life::Short(_)) {
+            let order = Order { item, action: Action::Restore(owner, request), shard_size: 0, removed: Some(removed) };
+            self.call(peer, at, order, Duration::ZERO);
+        }
+    }
+
+    pub(super) fn uses(&self, cid: &Cid) -> bool {
+        self.record.lock().calls.keys().any(|item| uploads::root(*item) == *cid)
+    }
+
+    /// Whether a root was restored. It is pinned before its parts then.
+    pub(super) fn has_restored(&self) -> bool {
+        self.record.lock().calls.values().flatten().any(|call| matches!(call.action, Action::Restore(..)))
+    }
+
+    /// Checks that the embedded nodes have the bytes of all uploads that are still pinned.
+    pub(super) fn check_content(&self, peers: &[Peer]) -> Result<(), String> {
+        for (item, calls) in self.record.lock().calls.iter().filter(|(_, calls)| oracle::owes_content(calls)) {
+            let is_stored =
+                |block: &[Block]| peers.iter().any(|peer| peer.node.iter().any(|node| node.has(block) == Some(true)));
+            if !uploads::blocks(*item).chunks(1).all(is_stored) {
+                return Err(format!("the content of CID {item} is lost after {calls:#?}"));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the calls explain the requests at a peer.
     pub(super) fn check(&self, rules: Rules, peer: &Peer) -> Result<(), String> {
         let state = peer.consensus().state();
         for (item, calls) in &self.record.lock().calls {
-            let requests = in_model(&state.requests(&super::cluster::cid(*item)).expect("the disk works"));
+            let requests = in_model(&state.requests(&uploads::root(*item)).expect("the disk works"));
             if !oracle::explains(rules, calls, &requests) {
                 let calls: Vec<String> = calls.iter().map(|call| format!("\n  {call:?}")).collect();
                 return Err(format!("no order of the calls for CID {item} leaves {requests:?}:{}", calls.concat()));
@@ -96,8 +160,12 @@ impl Clients {
     }
 
     /// The call ends without an answer if its peer does.
-    fn call(&self, peer: &Peer, at: usize, item: u8, action: Action, delay: Duration) {
+    fn call(&self, peer: &Peer, at: usize, order: Order, delay: Duration) {
         let Some(cluster) = peer.cluster() else { return };
+        let Order { item, action, .. } = order;
+        let uploads = self.uploads.clone();
+        // Without content, more calls overlap.
+        let adder = (self.shards || peer.node.is_some()).then(|| peer.adder());
         let clock = Arc::clone(&peer.clock);
         let record = Arc::clone(&self.record);
         let scheduler = self.scheduler.clone();
@@ -111,7 +179,7 @@ impl Clients {
                 calls.len() - 1
             };
             scheduler.note(|| format!("peer {at}, CID {item}: {action:?}"));
-            let result = carry_out(&cluster, super::cluster::cid(item), action).await;
+            let result = carry_out(cluster, adder, &uploads, order).await;
             scheduler.note(|| format!("peer {at}, CID {item}, call {position}: {result:?}"));
             let answer = match result {
                 Ok(answer) => answer,
@@ -126,7 +194,7 @@ impl Clients {
     }
 }
 
-fn random_action(peer: &Peer, label: u8, chance: &Chance) -> Action {
+fn random_action(peer: &Peer, label: u8, shards: bool, chance: &Chance) -> Action {
     let life = match chance.below(6) {
         0 => Some(Life::Short(peer.clock.now().wall.unix_secs() + 2 + chance.below(10) as i64)),
         1 | 2 => Some(Life::Long(LONG_FROM + chance.below(1_000) as i64)),
@@ -136,6 +204,8 @@ fn random_action(peer: &Peer, label: u8, chance: &Chance) -> Action {
     let copies = [Copies::Between(1, 1), Copies::Between(2, 3)].get(chance.place(8)).copied();
     let options = Options { life, copies, labels: label };
     match chance.below(20) {
+        0..11 if shards => Action::Upload(SHARED, options),
+        2..8 if peer.node.is_some() => Action::Upload(SHARED, options),
         0..4 => Action::Pin(options),
         4..8 => Action::Upload([SHARED, UPLOADER][chance.place(2)], options),
         8..10 => Action::UserPin(options),
@@ -157,18 +227,34 @@ fn short_end(action: Action) -> Option<i64> {
 }
 
 fn owners() -> [Owner; 3] {
-    [Owner::SHARED, Owner::uploader("ann"), Owner::user("ben")]
+    [Owner::SHARED, Owner::uploader("ann"), Owner::user(TENANT)]
 }
 
-async fn carry_out(cluster: &MainCluster, cid: Cid, action: Action) -> Result<Answer, ClusterError> {
-    let [.., user] = owners();
-    match action {
+async fn carry_out(
+    cluster: Arc<MainCluster>,
+    adder: Option<Arc<dyn Adder>>,
+    uploads: &Uploads,
+    order: Order,
+) -> Result<Answer, ClusterError> {
+    let cid = uploads::root(order.item);
+    let tenant = Arc::clone(&cluster).tenant(Owner::user(TENANT));
+    match order.action {
         Action::Pin(options) => drop(cluster.pin(pin_with(cid, options)).await?),
-        Action::Upload(owner, options) => {
-            cluster.request(owners()[owner].clone(), pin_with(cid, options), Purpose::Upload).await?;
+        Action::Upload(owner, options) => match adder {
+            Some(adder) => {
+                let options = PinOptions { shard_size: order.shard_size, ..pin_with(cid, options).options };
+                uploads.add(adder, order.item, options, true).await?;
+            }
+            None => drop(cluster.request(owners()[owner].clone(), pin_with(cid, options), Purpose::Upload).await?),
+        },
+        Action::Restore(..) => {
+            // The error does not say whether anything was changed.
+            if !cluster.restore(order.removed.expect("an entry"), false).await?.error.is_empty() {
+                return Err(ClusterError::NotReady("the restore has failed"));
+            }
         }
-        Action::UserPin(options) => drop(cluster.request(user, pin_with(cid, options), Purpose::Pin).await?),
-        Action::UserUnpin => cluster.withdraw(cid, vec![user]).await?,
+        Action::UserPin(options) => drop(tenant.pin(pin_with(cid, options)).await?),
+        Action::UserUnpin => drop(tenant.unpin(&cid).await?),
         Action::Set(options) => drop(cluster.pin_set(cid, change_of(options)).await?),
         Action::Unpin => drop(cluster.unpin(&cid).await?),
         Action::Read => return Ok(Answer::Read(in_model(&cluster.requests(cid).await?))),
@@ -206,8 +292,8 @@ pub(super) fn copies_of(min: i32, max: i32) -> Copies {
     if min == -1 { Copies::Everywhere } else { Copies::Between(min, max) }
 }
 
-fn in_model(requests: &Requests) -> oracle::Requests {
-    let request = |options: &PinOptions| Request {
+fn request_of(options: &PinOptions) -> Request {
+    Request {
         life: match options.expire_at.unix_secs() {
             _ if options.expire_at.is_zero() => Life::Forever,
             end @ LONG_FROM.. => Life::Long(end),
@@ -215,6 +301,9 @@ fn in_model(requests: &Requests) -> oracle::Requests {
         },
         copies: copies_of(options.replication_factor_min, options.replication_factor_max),
         labels: options.metadata.iter().flatten().map(|(key, _)| key.parse::<u8>().expect("a label")).sum(),
-    };
-    owners().map(|owner| requests.by_owner.get(&owner).map(|pin| request(&pin.options)))
+    }
+}
+
+pub(super) fn in_model(requests: &Requests) -> oracle::Requests {
+    owners().map(|owner| requests.by_owner.get(&owner).map(|pin| request_of(&pin.options)))
 }

@@ -30,6 +30,8 @@ pub(super) fn check(store: &dyn DatastoreRead, requests: &[Requests]) -> Result<
         match event.kind {
             EventKind::PinAdded | EventKind::PinChanged => drop(names.insert(event.cid, event.event.name)),
             EventKind::PinRemoved => drop(names.remove(&event.cid)),
+            // The reader must list the pinset again.
+            EventKind::PinsetReplaced => return Ok(()),
             _ => {}
         }
     }

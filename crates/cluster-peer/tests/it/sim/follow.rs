@@ -5,6 +5,7 @@ use super::peer::setup;
 use cluster_component::component::{Pins as _, Reports as _};
 use cluster_types::follow::Followed;
 use cluster_types::{Condition, PinOptions};
+use futures::TryStreamExt;
 
 const PATH: &str = "/ipns/example.test";
 
@@ -64,4 +65,34 @@ fn a_name_that_cannot_be_resolved_keeps_its_pin_and_is_reported() {
 
     let health = cluster.ask(0, |c| c.health()).expect("a report");
     assert!(health.status == Condition::Degraded && health.problems[0].contains(PATH), "{health:?}");
+}
+
+#[test]
+fn a_peer_that_was_cut_off_does_not_follow_a_removed_name_again() {
+    let cluster = following();
+    cluster.run(5);
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    cluster.ask(1, |c| async move { c.unpin_path(PATH).await }).expect("unpinned");
+
+    point(&cluster, &[0, 1, 2], 2);
+    cluster.run(180);
+    assert!(cluster.stored(2, 1).is_some() && cluster.stored(2, 2).is_some(), "it removes nothing by itself");
+    cluster.net.heal();
+    point(&cluster, &[0, 1, 2], 3);
+
+    assert_eq!(pinned(&cluster), [0_u8; 0]);
+}
+
+#[test]
+fn a_version_that_is_restored_from_the_trash_is_followed_again() {
+    let cluster = following();
+    point(&cluster, &[0, 1, 2], 2);
+    assert_eq!(pinned(&cluster), [2]);
+    cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).expect("unpinned");
+
+    let removed = cluster.ask(0, |c| c.trash(Default::default()).try_concat()).expect("a list").remove(0);
+    cluster.ask(0, |c| async move { c.restore(removed, false).await }).expect("restored");
+    point(&cluster, &[0, 1, 2], 3);
+
+    assert_eq!(pinned(&cluster), [3]);
 }

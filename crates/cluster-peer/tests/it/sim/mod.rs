@@ -2,7 +2,8 @@
 //! disconnected, crash and lose what was not synced, have wrong clocks, and disks that are slow, full or fail, and
 //! tasks that panic. Each seed runs with crdt and with raft. After each step, the invariants that must
 //! always hold are checked; after the faults have ended, also those that must hold in a healthy cluster. Then the
-//! calls of the clients must explain the pinset.
+//! calls of the clients must explain the pinset, and their uploads must be readable. The clients pin, upload, shard,
+//! follow a name, restore from the trash and import; one is a tenant.
 //!
 //! If a world fails, it prints its seed and its history. `cargo xtask sim 1 <seed>` runs it again.
 
@@ -14,12 +15,15 @@ mod embedded;
 mod follow;
 mod health;
 mod log;
+mod names;
 mod oracle;
 mod peer;
 mod placement;
 mod raft;
 mod requests;
 mod scenarios;
+mod shards;
+mod uploads;
 mod waits;
 mod workers;
 mod world;
@@ -97,4 +101,7 @@ fn sim_planted_faults_of_clusters_are_noticed() {
             assert!(noticed, "{planted:?} was not noticed with {kind:?}");
         }
     }
+    let lacks_part =
+        |seed| World::new(seed, Kind::Raft, Planted::LostShard).live().is_err_and(|why| why.contains("lacks its part"));
+    assert!((0..100).any(lacks_part), "a lost shard was not noticed");
 }

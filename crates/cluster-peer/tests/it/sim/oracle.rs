@@ -30,6 +30,18 @@ pub(super) enum Copies {
     Everywhere,
 }
 
+impl Copies {
+    /// What satisfies both.
+    pub(super) fn and(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Between(min, max), Self::Between(other_min, other_max)) => {
+                Self::Between(min.max(other_min), max.max(other_max))
+            }
+            _ => Self::Everywhere,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) life: Life,
@@ -54,7 +66,9 @@ pub(super) enum Action {
     Pin(Options),
     /// `add`, for this owner.
     Upload(usize, Options),
-    /// A pin at the Pinning Service API.
+    /// `pin restore`, or a line of an export, for this owner.
+    Restore(usize, Request),
+    /// A pin of the tenant.
     UserPin(Options),
     /// Its removal.
     UserUnpin,
@@ -97,6 +111,21 @@ pub(super) struct Rules {
 pub(super) fn explains(rules: Rules, calls: &[Call], requests: &Requests) -> bool {
     let calls = calls.iter().filter(|call| !matches!(call.answer, Some((_, Answer::Refused))));
     Search { rules, calls: calls.copied().collect(), requests: *requests, made: Vec::new() }.succeeds()
+}
+
+/// Whether the content of a CID must be there: an upload was acknowledged, and nothing can have ended its pin since.
+pub(super) fn owes_content(calls: &[Call]) -> bool {
+    let is_short = |options: Options| matches!(options.life, Some(Life::Short(_)));
+    let is_safe_from = |upload: &Call, call: &Call| match call.action {
+        _ if matches!(call.answer, Some((_, Answer::Refused))) => true,
+        Action::Pin(options) | Action::Upload(_, options) | Action::UserPin(options) | Action::Set(options) => {
+            !is_short(options)
+        }
+        Action::Unpin => call.answer.is_some_and(|(moment, _)| moment < upload.begun),
+        Action::Restore(..) | Action::UserUnpin | Action::Read => true,
+    };
+    let is_upload = |call: &&Call| matches!((call.action, call.answer), (Action::Upload(..), Some((_, Answer::Done))));
+    calls.iter().filter(is_upload).any(|upload| calls.iter().all(|call| is_safe_from(upload, call)))
 }
 
 /// A bit for each call, by its position in the order.
@@ -188,17 +217,31 @@ impl Search {
         states
     }
 
-    /// What the request of an owner can be. Of concurrent versions one counts, and its expiry ends the request.
+    /// What the request of an owner can be. Concurrent versions have the longest life and the most copies of all, and the
+    /// metadata of one. Only those that expire can be gone.
     fn versions(&self, view: View, owner: usize) -> Vec<Option<Request>> {
-        let positions = 0..self.made.len();
-        let sees = |at: usize, other: usize| self.made[at].view & 1 << other != 0;
-        let version = |at: usize| self.made[at].writes[owner].flatten();
-        let is_short = |at: usize| matches!(version(at), Some(Request { life: Life::Short(_), .. }));
-        let seen = positions.clone().filter(|at| view & 1 << at != 0 && self.made[*at].writes[owner].is_some());
-        let living = seen.clone().filter(|at| version(*at).is_some() && !seen.clone().any(|later| sees(later, *at)));
-        let can_expire = |at| positions.clone().any(|other| is_short(other) && !sees(at, other) && !sees(other, at));
-        let mut versions: Vec<_> = living.clone().map(version).collect();
-        versions.extend(living.clone().all(can_expire).then_some(None));
+        let seen = (0..self.made.len()).filter(|at| view & 1 << at != 0 && self.made[*at].writes[owner].is_some());
+        let is_replaced = |at: &usize| seen.clone().any(|later| self.made[later].view & 1 << at != 0);
+        let living = seen.clone().filter(|at| !is_replaced(at)).filter_map(|at| self.made[at].writes[owner].flatten());
+        let (short, long): (Vec<Request>, _) = living.partition(|version| matches!(version.life, Life::Short(_)));
+        let mut versions = Vec::new();
+        for kept in 0..1 << short.len() {
+            let short = short.iter().enumerate().filter(|(at, _)| kept & 1 << at != 0).map(|(_, version)| version);
+            let left: Vec<Request> = long.iter().chain(short).copied().collect();
+            let combined = |named: &Request| {
+                let and = |all: Request, one: &Request| Request {
+                    life: all.life.max(one.life),
+                    copies: all.copies.and(one.copies),
+                    ..all
+                };
+                Some(left.iter().fold(*named, and))
+            };
+            for version in left.iter().map(combined).chain(left.is_empty().then_some(None)) {
+                if !versions.contains(&version) {
+                    versions.push(version);
+                }
+            }
+        }
         versions
     }
 }
@@ -213,11 +256,13 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
     let mut writes = Writes::default();
     match action {
         Action::Read => return vec![(Answer::Read(before), writes)],
-        Action::Unpin | Action::UserUnpin | Action::Set(_) if before == [None; OWNERS] => {
+        Action::UserUnpin if before[USER].is_none() => return vec![(Answer::NotPinned, writes)],
+        Action::Unpin | Action::Set(_) if before == [None; OWNERS] => {
             return vec![(Answer::NotPinned, writes)];
         }
         Action::Unpin => writes = [Some(None); OWNERS],
-        Action::UserUnpin => writes[USER] = before[USER].map(|_| None),
+        Action::UserUnpin => writes[USER] = Some(None),
+        Action::Restore(owner, request) => writes[owner] = Some(Some(request)),
         Action::UserPin(options) => writes[USER] = Some(Some(new(options))),
         Action::Pin(options) => {
             writes[SHARED] = Some(Some(new(options)));
@@ -300,6 +345,18 @@ mod tests {
         assert_eq!(can_leave(&calls(0), Some((Life::Forever, 1))), [true; 2]);
         assert_eq!(can_leave(&calls(0), Some((Life::Forever, 0))), [false; 2]);
         assert_eq!(can_leave(&calls(1), Some((Life::Forever, 0))), [true, false]);
+    }
+
+    #[test]
+    fn a_concurrent_rename_does_not_explain_the_expiry_of_a_permanent_pin() {
+        let calls = [
+            call(0, Action::Pin(living(Life::Long(9))), 0, 1),
+            call(0, Action::Set(Options { labels: 1, ..PLAIN }), 2, 3),
+            call(1, Action::Set(living(Life::Forever)), 4, 5),
+        ];
+
+        assert_eq!(can_leave(&calls, Some((Life::Forever, 1))), [true; 2]);
+        assert_eq!(can_leave(&calls, Some((Life::Long(9), 1))), [false; 2]);
     }
 
     #[test]

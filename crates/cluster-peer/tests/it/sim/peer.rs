@@ -3,7 +3,7 @@
 use super::embedded::{Served, SimNode, has_pinned, indexed_end};
 use super::raft::SimCourier;
 use cluster_component::component::{
-    Component, Consensus, GcRootsPort, Informer, IpfsConnector, PeerMonitor, PinTracker, StateRead,
+    Adder, Component, Consensus, GcRootsPort, Informer, IpfsConnector, PeerMonitor, PinTracker, StateRead,
 };
 use cluster_component::ports::{BlockExchange, Clock, LocalBlocks, Network, PubSub};
 use cluster_component::rpc::{MethodInfo, Others, Rpc, RpcError, RpcErrorKind};
@@ -11,9 +11,10 @@ use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
 use cluster_core::pinset::leaving::Report;
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
-use cluster_crdt::{CrdtConfig, CrdtConsensus, ReplicaBlocks};
+use cluster_crdt::{CrdtConfig, CrdtConsensus, ReplicaBlocks, offline};
 use cluster_datastore::MemoryStore;
 use cluster_embedded::connector::Wanted;
+use cluster_peer::add::BlockAdder;
 use cluster_peer::allocator::balanced::{BalancedAllocator, BalancedConfig};
 use cluster_peer::cluster::{ClusterConfig, MainCluster};
 use cluster_peer::informer::disk::{DiskConfig, DiskInformer};
@@ -29,13 +30,13 @@ use cluster_testkit::invariant::PeerView;
 use cluster_testkit::net::Port;
 use cluster_testkit::scheduler::{Group, SimClock};
 use cluster_testkit::{Chance, FakeConnector, Net, Scheduler};
-use cluster_types::store::{Datastore, DatastoreReadExt, StoreError, Table};
-use cluster_types::{Cid, GoDuration, IpfsId, PeerId};
+use cluster_types::store::{Datastore, DatastoreExt, DatastoreReadExt, StoreError, Table};
+use cluster_types::{Cid, GoDuration, IpfsId, PeerId, Requests};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,6 +73,7 @@ pub(super) struct Setup {
     /// The tag by which the allocator divides peers first.
     pub(super) region: &'static str,
     pub(super) ping_interval: GoDuration,
+    pub(super) follow_interval: GoDuration,
     pub(super) rebroadcast_interval: GoDuration,
 }
 
@@ -95,6 +97,7 @@ pub(super) fn setup(factor_min: i32, factor_max: i32) -> Setup {
         pins_at_trusted: None,
         region: "default",
         ping_interval: GoDuration::from_secs(15),
+        follow_interval: ClusterConfig::default().follow_interval,
         rebroadcast_interval: GoDuration::from_secs(10),
     }
 }
@@ -124,6 +127,7 @@ struct Running {
     cluster: Arc<MainCluster>,
     consensus: Arc<dyn Consensus>,
     tracker: Arc<TrackerComponent>,
+    connector: Arc<dyn IpfsConnector>,
     /// The components, in the order in which they were started.
     components: Vec<Arc<dyn Component>>,
 }
@@ -217,6 +221,28 @@ impl Peer {
 
     pub(super) fn consensus(&self) -> Arc<dyn Consensus> {
         Arc::clone(&self.running.as_ref().expect("it runs").consensus)
+    }
+
+    pub(super) fn adder(&self) -> Arc<dyn Adder> {
+        let Running { rpc, connector, tasks, .. } = self.running.as_ref().expect("it runs");
+        Arc::new(BlockAdder::new(rpc.clone(), Arc::clone(connector), tasks.clone(), Arc::clone(&self.clock) as _))
+    }
+
+    /// The pins with their requests.
+    pub(super) fn export(&self) -> Vec<Requests> {
+        self.consensus().state().requests_page(None, 10_000).expect("the disk works")
+    }
+
+    /// Replaces the pinset of a crdt peer that is stopped, as `state import` does.
+    pub(super) fn import(&self, export: &[Requests], ground: &Ground<'_>) {
+        for table in [Table::Status, Table::Failed, Table::Attention] {
+            self.store.remove_range(table, Bound::Unbounded, Bound::Unbounded).expect("the disk works");
+        }
+        self.store.write(cluster_core::pinset::derived::close()).expect("the disk works");
+        let pins =
+            export.iter().filter_map(|requests| requests.cid().zip(requests.to_proto())).map(Ok::<_, StoreError>);
+        let author = offline::new_author(&Chance::new(ground.chance.next()), &*self.clock);
+        offline::import(&*self.store, pins, true, author).expect("the disk works");
     }
 
     /// Why the process of this peer would end with an error.
@@ -349,7 +375,7 @@ impl Peer {
             let (consensus, me) = (Arc::clone(&consensus), self.id);
             tasks.spawn_until_stopped("join", async move { drop(consensus.add_peer(me).await) });
         }
-        self.running = Some(Running { group, tasks, rpc, cluster, consensus, tracker, components });
+        self.running = Some(Running { group, tasks, rpc, cluster, consensus, tracker, connector, components });
     }
 
     fn cluster_config(&self) -> ClusterConfig {
@@ -366,6 +392,7 @@ impl Peer {
             pin_only_on_untrusted_peers: self.setup.pins_at_trusted == Some(false),
             state_sync_interval: GoDuration::from_secs(60),
             pin_recover_interval: GoDuration::from_secs(120),
+            follow_interval: self.setup.follow_interval,
             scrub_interval: self.setup.scrub_interval,
             monitor_ping_interval: self.setup.ping_interval,
             ..ClusterConfig::default()

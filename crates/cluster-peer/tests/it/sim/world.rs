@@ -1,20 +1,24 @@
 //! A simulated world: peers, their network, and the faults that happen to them. Everything follows from one seed.
 
-use super::clients::{Clients, copies_of};
-use super::oracle::Rules;
+use super::clients::{Clients, TENANT, copies_of, in_model};
+use super::names::Name;
+use super::oracle::{Life, Rules};
 use super::peer::{Directory, Ground, Peer, Setup, name_of, random_disk_fault, setup};
+use super::uploads::Uploads;
 use super::{Kind, raft};
-use cluster_component::component::{Copies as _, Pins as _};
+use cluster_component::component::{Accounts as _, Copies as _, Pins as _};
 use cluster_component::rpc::{Cluster as ClusterRpc, Target};
 use cluster_testkit::disk::DiskFault;
-use cluster_testkit::invariant::WorldView;
+use cluster_testkit::invariant::{WorldView, allocations, pinset};
 use cluster_testkit::net::Faults;
 use cluster_testkit::scheduler::{INJECTED_PANIC, Mark};
 use cluster_testkit::{Chance, Net, Scheduler};
-use cluster_types::PeerId;
+use cluster_types::account::Account;
 use cluster_types::rebalance::RebalanceOrder;
 use cluster_types::trash::TrashQuery;
+use cluster_types::{Cid, GoDuration, PeerId, Pin, PinType, Requests};
 use futures::TryStreamExt;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +28,9 @@ const HEALING_MAX: Duration = Duration::from_secs(40 * 60);
 
 /// How often it is checked whether the cluster is healthy.
 const HEALING_STEP: Duration = Duration::from_secs(20);
+
+/// One in this many worlds has embedded nodes. They have real content, and collect garbage.
+const EMBEDDED_ONE_IN: u64 = 4;
 
 /// Faults that are planted on purpose, to see whether they are noticed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +42,8 @@ pub(super) enum Planted {
     Apart,
     /// A dry run that restores pins.
     WetRun,
+    /// A client that unpins a shard of a root, as the reference can.
+    LostShard,
 }
 
 pub(super) struct World {
@@ -45,6 +54,10 @@ pub(super) struct World {
     directory: Directory,
     peers: Vec<Peer>,
     clients: Clients,
+    name: Name,
+    /// An export from some moment, which is imported at the end.
+    export: Option<Vec<Requests>>,
+    embeds: bool,
     kind: Kind,
     repins: bool,
     planted: Planted,
@@ -64,10 +77,13 @@ impl World {
         let (factor_min, factor_max) = [(-1, -1), (1, 2), (2, 2), (2, 3)][chance.place(4)];
         let repins = factor_min > 0 && chance.below(2) == 0;
         let raft = (kind == Kind::Raft).then(|| raft::random_config(count, &chance));
+        let embeds = chance.one_in(EMBEDDED_ONE_IN);
         let mut setups = vec![
             Setup {
                 raft,
                 repins,
+                embeds,
+                follow_interval: GoDuration::from_secs(4),
                 batches: chance.one_in(5),
                 trims: seed.is_multiple_of(2),
                 ..setup(factor_min, factor_max)
@@ -83,8 +99,12 @@ impl World {
         }
         let directory = Directory::new(&net);
         let ground = Ground { scheduler: &scheduler, net: &net, chance: &chance, directory: &directory };
-        let peers = setups.into_iter().enumerate().map(|(number, setup)| Peer::new(number, setup, &ground)).collect();
-        let clients = Clients::new(&scheduler);
+        let peers: Vec<Peer> =
+            setups.into_iter().enumerate().map(|(number, setup)| Peer::new(number, setup, &ground)).collect();
+        let uploads = Uploads::with(peers.iter().map(|peer| Arc::clone(&peer.daemon)).collect());
+        let clients = Clients::new(&scheduler, uploads, chance.one_in(3));
+        let mut name = Name::default();
+        name.point(&peers, &chance);
         let mut world = Self {
             seed,
             scheduler,
@@ -93,6 +113,9 @@ impl World {
             directory,
             peers,
             clients,
+            name,
+            export: None,
+            embeds,
             kind,
             repins,
             planted,
@@ -149,13 +172,115 @@ impl World {
     pub(super) fn live(&mut self) -> Result<(), String> {
         let steps = 10 + self.chance.below(16);
         self.scheduler.run_for(Duration::from_secs(2));
+        self.add_tenant();
         for _ in 0..steps {
             self.befall();
+            self.use_content();
             let span = Duration::from_millis(50 + self.chance.below(6_000));
             self.run_for(span)?;
-            self.view().check_safety().map_err(|what| self.with_history(&what))?;
+            self.check_safety(&self.view()).map_err(|what| self.with_history(&what))?;
         }
-        self.heal()
+        self.heal()?;
+        self.import()
+    }
+
+    fn add_tenant(&self) {
+        let cluster = self.peers[0].cluster().expect("it runs");
+        let rights = serde_json::from_str(r#"{"role": "pin", "tenant": true}"#).expect("rights");
+        let edits = Account::add(TENANT, rights, "hash", "id");
+        self.peers[0].serve(&self.scheduler, async move { drop(cluster.edit_records(edits).await) });
+    }
+
+    /// The members that take calls.
+    fn trusted(&self) -> usize {
+        self.stranger.unwrap_or(self.peers.len())
+    }
+
+    /// Embedded nodes collect garbage. In the other worlds, the name changes, and clients follow it.
+    fn use_content(&mut self) {
+        let number = self.chance.place(self.trusted());
+        match self.chance.below(8) {
+            0..4 if self.embeds => (0..self.peers.len()).for_each(|number| self.collect_garbage(number)),
+            0 => self.name.call(&self.scheduler, &self.peers, number, &self.chance),
+            1 | 2 => self.name.point(&self.peers, &self.chance),
+            4 if self.peers[number].is_up() && self.kind == Kind::Crdt && self.chance.one_in(4) => {
+                self.export = Some(self.peers[number].export());
+            }
+            5 if self.planted == Planted::LostShard && self.peers[number].is_up() => {
+                let consensus = self.peers[number].consensus();
+                let mut pins = self.peers[number].export().into_iter().filter_map(|requests| requests.pin());
+                let Some(shard) = pins.find(|pin| pin.kind == PinType::Shard) else { return };
+                self.peers[number].serve(&self.scheduler, async move { drop(consensus.log_unpin(&shard.cid).await) });
+            }
+            _ => {}
+        }
+    }
+
+    fn collect_garbage(&self, number: usize) {
+        let Some(cluster) = self.peers[number].cluster() else { return };
+        self.scheduler.note(|| format!("peer {number} collects garbage"));
+        self.peers[number].serve(&self.scheduler, async move { drop(cluster.repo_gc_local().await) });
+    }
+
+    /// With crdt, a peer can receive a root before the parts that its own client has released meanwhile.
+    fn check_safety(&self, view: &WorldView) -> Result<(), String> {
+        view.check_safety()?;
+        let mut peers = view.peers.values().filter(|_| self.kind == Kind::Raft && !self.clients.has_restored());
+        peers.try_for_each(|peer| self.clients.uploads.check_roots(&peer.pins))
+    }
+
+    /// An embedded node cannot pin content that nobody has uploaded, and the uploads of a lost peer end only when it is
+    /// removed.
+    fn check_healed(&self, view: &WorldView) -> Result<(), String> {
+        match self.embeds {
+            true => pinset::same_everywhere(view).and_then(|()| allocations::at_least(view))?,
+            false => view.check_healed()?,
+        }
+        self.peers.iter().try_for_each(Peer::check_derived)?;
+        let pins = &view.peers.values().next().expect("at most one is lost").pins;
+        self.clients.uploads.check_roots(pins)?;
+        if self.lost.is_none() { self.clients.uploads.check_parts(pins) } else { Ok(()) }
+    }
+
+    /// Runs until the cluster is healthy, and this holds too.
+    fn wait_until(&mut self, holds: impl Fn(&Self, &BTreeMap<Cid, Pin>) -> Result<(), String>) -> Result<(), String> {
+        let until = self.scheduler.now() + HEALING_MAX;
+        loop {
+            self.run_for(HEALING_STEP)?;
+            let view = self.view();
+            self.check_safety(&view).map_err(|what| self.with_history(&what))?;
+            let pins = &view.peers.values().next().expect("at most one is lost").pins;
+            match self.check_healed(&view).and_then(|()| holds(self, pins)) {
+                Err(what) if self.scheduler.now() < until => drop(what),
+                result => return result.map_err(|what| self.with_history(&what)),
+            }
+        }
+    }
+
+    /// Imports an earlier export at one peer. The cluster then has its requests in addition to those that it had.
+    fn import(&mut self) -> Result<(), String> {
+        let Some(export) = self.export.take().filter(|_| self.lost != Some(0)) else { return Ok(()) };
+        let before = self.peers[0].export();
+        self.scheduler.note(|| format!("peer 0 imports {} pins", export.len()));
+        self.stop(0);
+        self.change(0, |peer, ground| peer.import(&export, ground));
+        self.start(0);
+        self.wait_until(|world, _| {
+            let state = world.peers[0].consensus().state();
+            let is_of_client = |requests: &&Requests| requests.cid().is_some_and(|cid| world.clients.uses(&cid));
+            for wanted in export.iter().chain(&before).filter(is_of_client) {
+                let found = state.requests(&wanted.cid().expect("a pin")).expect("the disk works");
+                for (wanted, found) in in_model(wanted).into_iter().zip(in_model(&found)) {
+                    let Some(wanted) = wanted.filter(|wanted| !matches!(wanted.life, Life::Short(_))) else { continue };
+                    if !found.is_some_and(|found| {
+                        found.life >= wanted.life && found.copies.and(wanted.copies) == found.copies
+                    }) {
+                        return Err(format!("after the import, {wanted:?} has become {found:?}"));
+                    }
+                }
+            }
+            Ok(())
+        })
     }
 
     fn with_history(&self, what: &str) -> String {
@@ -179,17 +304,19 @@ impl World {
                 self.start(number);
             }
         }
-        let until = self.scheduler.now() + HEALING_MAX;
-        loop {
+        self.wait_until(|world, pins| world.name.check(world.rules(), pins))?;
+        self.check_calls().map_err(|what| self.with_history(&what))?;
+        if self.embeds && self.lost.is_none() {
+            (0..self.peers.len()).for_each(|number| self.collect_garbage(number));
             self.run_for(HEALING_STEP)?;
-            let view = self.view();
-            view.check_safety().map_err(|what| self.with_history(&what))?;
-            match view.check_healed().and_then(|()| self.peers.iter().try_for_each(Peer::check_derived)) {
-                Ok(()) => return self.check_calls().map_err(|what| self.with_history(&what)),
-                Err(what) if self.scheduler.now() >= until => return Err(self.with_history(&what)),
-                Err(_) => {}
-            }
+            self.clients.check_content(&self.peers).map_err(|what| self.with_history(&what))?;
         }
+        Ok(())
+    }
+
+    fn rules(&self) -> Rules {
+        let setup = &self.peers[0].setup;
+        Rules { kind: self.kind, default_copies: copies_of(setup.factor_min, setup.factor_max), lost: self.lost }
     }
 
     /// The pinsets are the same by now. With raft, they can all lack the end of the log until there is a leader.
@@ -198,8 +325,7 @@ impl World {
         let consensus = peer.consensus();
         let synced = self.scheduler.complete(HEALING_MAX, async move { consensus.wait_for_sync().await });
         synced.ok_or("the pinset never gets in sync")?.map_err(|error| error.to_string())?;
-        let default_copies = copies_of(peer.setup.factor_min, peer.setup.factor_max);
-        self.clients.check(Rules { kind: self.kind, default_copies, lost: self.lost }, peer)
+        self.clients.check(self.rules(), peer)
     }
 
     /// One random thing happens.
@@ -207,7 +333,8 @@ impl World {
         let number = self.chance.place(self.peers.len());
         match self.chance.below(120) {
             0..58 if self.stranger == Some(number) => self.intrude(number),
-            0..58 => self.clients.call_at_once(&self.peers[..self.stranger.unwrap_or(self.peers.len())], &self.chance),
+            0..6 => self.clients.restore(&self.peers[number], number, &self.chance),
+            6..58 => self.clients.call_at_once(&self.peers[..self.stranger.unwrap_or(self.peers.len())], &self.chance),
             58..66 => self.crash(number),
             66..69 => self.stop(number),
             69..79 => self.restart(),

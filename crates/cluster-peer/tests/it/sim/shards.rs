@@ -1,0 +1,161 @@
+//! Chosen cases of sharded content: interruptions, damage, and the parts of earlier versions.
+
+use super::cluster::Cluster;
+use super::peer::{Peer, setup};
+use super::uploads::{SHARD_SIZES, Uploads, root};
+use cluster_component::component::{Copies as _, Pins as _, Reports as _};
+use cluster_types::integrity::CheckResult;
+use cluster_types::{Cid, Condition, Edit, Owner, Pin, PinOptions, PinType, TrackerStatus};
+use futures::TryStreamExt;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+struct Sharded {
+    cluster: Cluster,
+    uploads: Uploads,
+}
+
+fn options() -> PinOptions {
+    PinOptions { shard_size: SHARD_SIZES[0], ..PinOptions::default() }
+}
+
+impl Sharded {
+    /// Three peers with these files.
+    fn with(items: &[u8]) -> Self {
+        let cluster = Cluster::of(3, &setup(2, 2));
+        let uploads = Uploads::with(cluster.peers.iter().map(|peer| Arc::clone(&peer.daemon)).collect());
+        for item in items.iter().copied() {
+            let adder = cluster.peers[0].adder();
+            let uploads = uploads.clone();
+            cluster.ask(0, |_| async move { uploads.add(adder, item, options(), true).await }).expect("added");
+        }
+        cluster.run(5);
+        Self { cluster, uploads }
+    }
+
+    fn pins(&self) -> BTreeMap<Cid, Pin> {
+        let pins = self.cluster.peers[1].export().into_iter().filter_map(|requests| requests.pin());
+        pins.map(|pin| (pin.cid, pin)).collect()
+    }
+
+    fn parts(&self, item: u8) -> Vec<Cid> {
+        self.uploads.parts(&self.pins()[&root(item)])
+    }
+
+    /// Edits the pinset as another version does.
+    fn edit(&self, edits: Vec<Edit>) {
+        let consensus = self.cluster.peers[0].consensus();
+        self.cluster.ask(0, |_| async move { consensus.log_edits(edits).await }).expect("logged");
+        self.cluster.run(5);
+    }
+
+    /// Leaves only shared requests.
+    fn as_of_earlier_version(self) -> Self {
+        let rewritten = |pin: Pin| [Edit::Unpin(pin.cid), Edit::Request(Owner::SHARED, pin)];
+        self.edit(self.pins().into_values().flat_map(rewritten).collect());
+        self
+    }
+
+    fn unpin(&self, cid: Cid) -> bool {
+        let is_unpinned = self.cluster.ask(0, move |c| async move { c.unpin(&cid).await }).is_ok();
+        self.cluster.run(2);
+        is_unpinned
+    }
+
+    fn health(&self) -> Condition {
+        self.cluster.ask(1, |c| c.health()).expect("a report").status
+    }
+
+    fn is_in_order(&self) -> bool {
+        self.uploads.check_roots(&self.pins()).and(self.uploads.check_parts(&self.pins())).is_ok()
+    }
+}
+
+#[test]
+fn the_shards_of_an_upload_stay_while_its_peer_is_away_and_end_when_it_returns() {
+    let mut world = Sharded::with(&[1]);
+    let before = world.pins();
+    let adder = world.cluster.peers[0].adder();
+    let uploads = world.uploads.clone();
+    let stalled = async move { drop(uploads.add(adder, 2, options(), false).await) };
+    world.cluster.peers[0].serve(&world.cluster.scheduler, stalled);
+    world.cluster.run(300);
+    assert_eq!((world.pins().len(), world.health()), (before.len() + 1, Condition::Ok));
+
+    world.cluster.crash(0);
+    world.cluster.run(300);
+    assert_eq!(world.pins().len(), before.len() + 1);
+    world.cluster.change(0, Peer::start);
+    world.cluster.run(60);
+
+    assert!(world.pins().keys().eq(before.keys()) && world.is_in_order());
+}
+
+#[test]
+fn the_parts_of_a_root_whose_unpin_was_interrupted_end() {
+    let world = Sharded::with(&[1, 2]);
+
+    world.edit(vec![Edit::Unpin(root(1))]);
+    world.cluster.run(120);
+
+    assert!(world.is_in_order() && world.pins().len() == 1 + world.parts(2).len());
+}
+
+#[test]
+fn a_root_that_lacks_a_shard_is_damaged_until_that_is_pinned_again() {
+    let world = Sharded::with(&[1]);
+    let shard = world.parts(1)[1];
+    let state = || {
+        let status = world.cluster.ask(1, |c| async move { c.status(&root(1)).await }).expect("a status");
+        let failed = world.cluster.ask(1, |c| c.status_all(TrackerStatus::ERROR).try_concat()).expect("a list");
+        let missing = [Some(root(1)), None].map(|cid| {
+            let reports = world.cluster.ask(1, |c| c.verify(cid).try_concat()).expect("reports");
+            reports.iter().any(|report| (report.cid, report.result) == (Some(shard), CheckResult::Missing))
+        });
+        (status.peer_map[&world.cluster.id(1)].status, failed.len(), missing, world.health())
+    };
+
+    world.edit(vec![Edit::Unpin(shard)]);
+    assert_eq!(state(), (TrackerStatus::PIN_ERROR, 1, [true; 2], Condition::Critical));
+    world.cluster.run(90);
+
+    assert_eq!(state(), (TrackerStatus::SHARDED, 0, [false; 2], Condition::Ok));
+}
+
+#[test]
+fn a_minority_releases_no_parts() {
+    let world = Sharded::with(&[1]);
+    let count = world.pins().len();
+    let [one, two, three] = [0, 1, 2].map(|number| world.cluster.id(number));
+    world.edit(vec![Edit::Unpin(root(1))]);
+
+    world.cluster.net.partition(&[&[one], &[two], &[three]]);
+    world.cluster.scheduler.run_for(Duration::from_secs(300));
+
+    assert_eq!(world.pins().len(), count - 1);
+}
+
+#[test]
+fn a_shard_of_an_earlier_version_goes_with_the_last_root_that_lists_it() {
+    let world = Sharded::with(&[1, 2]).as_of_earlier_version();
+    assert!(!world.unpin(world.parts(1)[0]));
+
+    assert!(world.unpin(root(1)) && world.is_in_order());
+    assert!(world.unpin(root(2)));
+
+    assert_eq!(world.pins(), BTreeMap::new());
+}
+
+#[test]
+fn leftovers_are_reported_and_only_they_can_be_removed() {
+    let world = Sharded::with(&[1, 2]).as_of_earlier_version();
+    world.edit(vec![Edit::Unpin(root(1))]);
+    world.cluster.run(300);
+    assert_eq!(world.health(), Condition::Degraded);
+
+    let parts = world.pins().into_values().filter(|pin| pin.kind != PinType::Meta);
+    let removed = parts.filter(|part| world.unpin(part.cid)).count();
+
+    assert_eq!((removed, world.is_in_order(), world.health()), (3, true, Condition::Ok));
+}
