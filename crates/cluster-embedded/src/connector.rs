@@ -438,9 +438,18 @@ impl IpfsConnector for Embedded {
         Ok(())
     }
 
+    /// A collection removes a root together with its blocks. It can have done so, because a lease does not outlive a
+    /// restart, or an unpin of the same CID.
+    async fn check_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
+        let root = pin.cid;
+        let size = self.node.blocking(move |node| node.store.size(&root)).await?;
+        size.map(drop).ok_or_else(|| ConnectorError::NotFound(format!("the block {root} is not stored")))
+    }
+
     async fn pin_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
         let root = pin.cid;
-        self.node.blocking(move |node| node.keep_upload(&root)).await
+        self.node.blocking(move |node| node.keep_upload(&root)).await?;
+        self.check_stored(pin).await
     }
 
     async fn has_block(&self, cid: &Cid) -> Result<bool, ConnectorError> {

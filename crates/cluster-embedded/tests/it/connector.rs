@@ -623,6 +623,7 @@ async fn an_upload_whose_pin_has_not_arrived_outlives_a_crash_and_a_collection_u
     assert_eq!(made.node.repo_gc().await, Ok(Vec::new()));
     made.node.unpin(&root).await.expect("unpinned");
     assert_eq!(made.node.repo_gc().await.expect("collected").len(), blocks.len());
+    assert!(made.node.pin_stored(&recursive(root)).await.is_err(), "an upload whose blocks were collected fails");
 }
 
 async fn hours_until_empty(

@@ -8,8 +8,8 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_component::rpc::{IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_types::PeerId;
-use futures::StreamExt;
 use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt};
 use tokio::sync::mpsc;
 
 /// The number of blocks that can wait for each peer.
@@ -33,13 +33,17 @@ impl Destinations {
         let mut open = Vec::new();
         let mut uploads = Vec::new();
         for peer in peers.iter().copied() {
-            let (sender, receiver) = mpsc::channel(BLOCKS_AHEAD);
+            let (sender, receiver) = mpsc::channel::<Result<Block, RpcError>>(BLOCKS_AHEAD);
             let blocks = futures::stream::unfold(receiver, |mut receiver| async move {
                 receiver.recv().await.map(|block| (block, receiver))
             });
+            // Another peer checks the blocks itself, also if it runs in this process.
+            let is_own = peer == rpc.me();
+            let blocks =
+                blocks.map_ok(move |block: Block| if is_own { block } else { Block::claimed(block.cid, block.data) });
             let rpc = rpc.clone();
             uploads.push(async move {
-                let target = if peer == rpc.me() { Target::Local } else { Target::Peer(peer) };
+                let target = if is_own { Target::Local } else { Target::Peer(peer) };
                 (peer, rpc.upload::<IPFSConnector::BlockStream>(target, blocks.boxed()).await)
             });
             open.push((peer, sender));
