@@ -155,6 +155,25 @@ fn proc_pin_set_changes_only_the_named_options_of_the_chosen_pins() {
 }
 
 #[test]
+fn proc_a_dry_run_for_one_pin_fails_where_the_change_would_and_changes_nothing() {
+    let team = Team::new();
+    team.ok("ada", "user add rex --role read --password pw");
+    team.ok("ann", "pin add --no-status CID");
+    let before = team.pin("ada");
+
+    for change in ["pin rm --dry-run CID", "pin set --name x --dry-run CID"] {
+        team.ok("ann", change);
+        for refused in ["bob", "rex"] {
+            assert_ne!(team.run(refused, change, "").code, 0, "{refused}: {change}");
+        }
+    }
+    team.fails("ada", "pin set --rmin 3 --rmax 2 --dry-run CID", 1, "larger than max");
+    team.fails("ada", "pin set --replication 2 --dry-run CID", 1, "not enough peers");
+
+    assert_eq!(team.pin("ada"), before);
+}
+
+#[test]
 #[cfg(target_os = "linux")] // `script` of util-linux provides the terminal.
 fn proc_a_large_removal_asks_at_the_terminal() {
     let team = Team::new();

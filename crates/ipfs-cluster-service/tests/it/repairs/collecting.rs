@@ -5,6 +5,7 @@ use crate::crdt_cluster::until;
 use crate::embedded::get;
 use crate::metrics::{until_worker, worker};
 use crate::peer::Peer;
+use crate::state::state;
 use std::process::Command;
 
 #[test]
@@ -32,6 +33,32 @@ fn proc_nothing_is_collected_after_a_lost_datastore_until_the_pinset_is_back() {
     cluster.ctl(1, &["pin", "rm", "--no-status", "bafkqaaa"]);
 
     cluster.peers[0] = Some(Peer::start_with(cluster.folder(0), &["--bootstrap", &cluster.places[1].address]));
+    cluster.read_everything();
+}
+
+#[test]
+fn proc_a_cleanup_keeps_all_content_until_the_pinset_is_back_and_then_only_that_of_its_pins() {
+    let mut cluster = Cluster::empty("crdt", 2);
+    (0..2).for_each(|_| cluster.add(vec![1]));
+    cluster.wait_until_pinned();
+    cluster.export(1);
+    cluster.stop(1);
+    let removed = cluster.files.remove(1);
+    cluster.ctl(0, &["pin", "rm", "--no-status", &removed.cid]);
+    cluster.stop(0);
+    assert!(state(cluster.folder(1), &["cleanup", "--force"]).status.success());
+    let export = cluster.folder(1).join("pins.json");
+    let collected = |cluster: &Cluster| cluster.peer(1).ctl(&["ipfs", "gc", "--local"]).stdout.matches("baf").count();
+
+    cluster.restart(1);
+    assert!(cluster.peer(1).ctl(&["health"]).stdout.contains("state cleanup"));
+    let exported = state(cluster.folder(1), &["export", "--running", "-f", export.to_str().expect("a path")]);
+    assert!(!exported.status.success() && export.metadata().expect("a file").len() > 0, "{exported:?}");
+    assert_eq!(collected(&cluster), 0);
+
+    cluster.peers[0] = Some(Peer::start_with(cluster.folder(0), &["--bootstrap", &cluster.places[1].address]));
+    until(cluster.peer(1), &["health"], |health| health.starts_with("ok") && health.contains("Pins: 1,"));
+    assert_eq!(collected(&cluster), 3, "two leaves and a root");
     cluster.read_everything();
 }
 
