@@ -10,7 +10,10 @@ use cluster_raft::{Courier, RaftConfig, RpcCourier};
 use cluster_testkit::disk::DiskFault;
 use cluster_testkit::net::Faults;
 use cluster_testkit::{Chance, Net};
+use cluster_types::pin_change::PinChange;
 use cluster_types::{GoDuration, PeerId, Pin, PinOptions};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How the error of a peer begins that ends because it found no leader at its start.
@@ -124,6 +127,37 @@ fn sim_a_raft_leader_whose_disk_fails_names_the_fault_serves_reads_and_continues
         cluster.pin(first, 4);
         assert!(cluster.stored(first, 3).is_some());
         assert_eq!(cluster.peers[first].failure(), None);
+    }
+}
+
+/// The leader stops waiting for its entry, and the others send their changes again.
+#[test]
+fn sim_no_acknowledged_change_is_lost_while_the_disk_of_the_leader_stalls() {
+    for stall_secs in [8, 12, 25] {
+        let mut cluster = three();
+        let first = leader(&cluster, 0);
+        cluster.pin(first, 1);
+        let stall = DiskFault::Slow(Duration::from_secs(stall_secs));
+        cluster.change(first, |peer, ground| peer.set_disk(Some(stall), ground));
+        let acknowledged = Arc::new(Mutex::new(Vec::new()));
+        for number in 0..12 {
+            let peer = &cluster.peers[number % 3];
+            let main = peer.cluster().expect("it runs");
+            let acknowledged = Arc::clone(&acknowledged);
+            let mut change = PinChange::default();
+            change.metadata.insert(number.to_string(), Some("yes".into()));
+            peer.serve(&cluster.scheduler, async move {
+                let result = main.pin_set(cid(1), change).await;
+                acknowledged.lock().extend(result.ok().map(|_| number.to_string()));
+            });
+            cluster.run(3);
+        }
+        cluster.change(first, |peer, ground| peer.set_disk(None, ground));
+        cluster.run(120);
+
+        let metadata = cluster.stored(first, 1).expect("pinned").options.metadata.unwrap_or_default();
+        let acknowledged = acknowledged.lock();
+        assert!(!acknowledged.is_empty() && acknowledged.iter().all(|key| metadata.contains_key(key)), "{metadata:?}");
     }
 }
 
