@@ -26,7 +26,15 @@ pub(super) fn check(store: &dyn DatastoreRead, requests: &[Requests]) -> Result<
         return Err("the search indexes differ from the pinset".into());
     }
     let mut names = BTreeMap::new();
-    for event in log.read(store, 0).expect("the disk works").expect("the log is short") {
+    let mut events = Vec::new();
+    loop {
+        let page = log.read(store, events.len() as u64).expect("the disk works").expect("no event is removed");
+        if page.is_empty() {
+            break;
+        }
+        events.extend(page);
+    }
+    for event in events {
         match event.kind {
             EventKind::PinAdded | EventKind::PinChanged => drop(names.insert(event.cid, event.event.name)),
             EventKind::PinRemoved => drop(names.remove(&event.cid)),

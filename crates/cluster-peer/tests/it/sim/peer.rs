@@ -428,7 +428,7 @@ impl Peer {
             exchange: Arc::clone(port) as Arc<dyn BlockExchange>,
             entropy: Arc::new(Chance::new(ground.chance.next())),
             rpc: rpc.clone(),
-            is_follower: false,
+            is_follower: self.setup.follows,
             members: Arc::new(move || monitor.senders("ping")),
             ping_interval: self.setup.ping_interval.get(),
             metrics: Arc::default(),
