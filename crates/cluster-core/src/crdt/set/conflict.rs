@@ -8,8 +8,9 @@ use super::{Addition, Row, Space, Step, value_of};
 use crate::crdt::bridge::stamp::is_element;
 use crate::crdt::draft::page;
 use bytes::Bytes;
+use cluster_types::follow::Followed;
 use cluster_types::store::StoreError;
-use cluster_types::{Cid, Edit, Owner, PeerId, Pin, PinOptions, Requests};
+use cluster_types::{Cid, Edit, Owner, PeerId, Pin, PinOptions, PinType, Requests};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -130,13 +131,23 @@ fn combination(cid: Cid, mut versions: Vec<&Addition>) -> Option<(u64, Bytes)> {
         return None;
     }
     let pin = Pin::from_proto(&highest.value, Some(cid)).ok()?;
-    let mut requests = Requests::shared(pin.clone());
-    for (number, other) in others.iter().enumerate() {
-        let owner = Owner::from_text(number.to_string());
-        requests.by_owner.extend(Pin::from_proto(&other.value, Some(cid)).ok().map(|other| (owner, other)));
+    let mut pins =
+        Vec::from_iter(versions.iter().filter_map(|version| Pin::from_proto(&version.value, Some(cid)).ok()));
+    // A direct pin would keep one block in place of all shards.
+    if let Some(at) = pins.iter().position(|root| root.kind == PinType::Meta)
+        && pins[..at].iter().all(|higher| higher.max_depth != -1)
+    {
+        pins[..=at].rotate_right(1);
     }
-    let combined = requests.pin().filter(|combined| *combined != pin)?;
-    Some((highest.height, [&COMBINATION[..], &value_of(cid, &combined.to_proto())].concat().into()))
+    let owners = [Owner::SHARED].into_iter().chain((0..).map(|number: usize| Owner::from_text(number.to_string())));
+    let mut requests = Requests::shared(pins[0].clone());
+    requests.by_owner.extend(owners.zip(&pins).skip(1).map(|(owner, other)| (owner, other.clone())));
+    let mut combined = requests.pin()?;
+    // The version of a followed name is known by its entry and its time, so both come from one request.
+    let has_names = |other: &&Pin| Followed::all(&other.options).eq(Followed::all(&combined.options));
+    combined.timestamp = pins.iter().find(has_names).unwrap_or(&combined).timestamp;
+    (combined != pin)
+        .then(|| (highest.height, [&COMBINATION[..], &value_of(cid, &combined.to_proto())].concat().into()))
 }
 
 /// Whether the shared request is only what the reference has written to move the copies of other owners' requests. It

@@ -4,8 +4,10 @@ use super::peer::{Peer, id, pin, unpin};
 use super::plain::Plain;
 use super::set::pair;
 use cluster_core::crdt::Settings;
+use cluster_core::pinset::sharded::{self, Whole};
 use cluster_testkit::chance::numbered_cid;
-use cluster_types::{Edit, Owner, Pin, Timestamp};
+use cluster_types::follow::Followed;
+use cluster_types::{Edit, Owner, Pin, PinMode, Timestamp};
 
 /// A version of pin 0. It expires at this second, unless that is 0.
 fn version(name: &str, end: i64, copies: u64) -> Pin {
@@ -48,6 +50,40 @@ fn concurrent_versions_have_the_longest_life_and_the_most_copies_also_at_the_ref
 
     assert_eq!(one.pinset()[&numbered_cid(0)], version("busy", 0, 2).to_proto());
     assert!(one.pinset() == other.pinset() && one.pinset() == plain.pinset());
+}
+
+/// What two peers show after the first has made the higher version.
+fn combined(higher: &Pin, lower: &Pin) -> Pin {
+    let (mut one, mut other) = pair(1);
+    (0..3).for_each(|_| one.edit([request(higher.clone())]));
+    other.edit([request(lower.clone())]);
+    exchange(&mut one, &mut other);
+    assert_eq!(shown(&one), shown(&other));
+    shown(&one).expect("pinned")
+}
+
+#[test]
+fn a_sharded_root_wins_against_a_direct_pin() {
+    let root = sharded::root(numbered_cid(0), numbered_cid(1), &version("root", 0, 1).options);
+    let mut direct = Pin { max_depth: 0, ..version("direct", 0, 2) };
+    direct.options.mode = PinMode::Direct;
+
+    for pin in [combined(&direct, &root), combined(&root, &direct)] {
+        assert_eq!((Whole::of(&pin), pin.options.replication_factor_max), (Whole::of(&root), 2));
+    }
+}
+
+#[test]
+fn concurrent_versions_of_a_name_combine_to_one_of_them() {
+    let made = |by, number| {
+        let mut pin = Pin { timestamp: Timestamp::from_unix(by as i64, 0), ..version("site", 0, 1) };
+        Followed { keep: 1, version: number, by: Some(id(by)) }.set(&mut pin.options, "/ipns/a");
+        pin
+    };
+    for (higher, lower) in [(made(1, 2), made(2, 2)), (made(1, 2), made(2, 3)), (made(1, 3), made(2, 2))] {
+        let pin = combined(&higher, &lower);
+        assert!([higher.to_proto(), lower.to_proto()].contains(&pin.to_proto()), "{pin:?}");
+    }
 }
 
 #[test]
