@@ -100,15 +100,19 @@ impl BlockAdder {
             entries.quota = quota.as_mut();
             entries.connector = Some(&*self.connector);
             let roots = entries.read(parts).await;
+            let absent = std::mem::take(&mut entries.absent_roots);
             drop(entries);
-            (destinations, roots)
+            (destinations, roots.map(|roots| (roots, absent)))
         };
-        let roots = ingest.store(&peers, produce).await?;
+        let (roots, absent) = ingest.store(&peers, produce).await?;
         if params.no_pin {
             return Ok(());
         }
-        let origin = if params.format == AddFormat::Car { Origin::CarFiles } else { Origin::Files };
         for root in &roots {
+            let origin = match params.format {
+                AddFormat::Car => Origin::CarFiles { has_root: !absent.contains(root) },
+                _ => Origin::Files,
+            };
             let pin = pin_of(&params, *root, &allocations);
             let logged = match &quota {
                 Some(quota) => quota.pin(pin, roots.len()).await?,

@@ -1,5 +1,6 @@
 //! Adds CAR files: their blocks are stored as they are, and their roots are pinned.
 
+use super::coverage::Coverage;
 use super::entries::Entries;
 use bytes::Bytes;
 use cluster_component::component::{Part, PartKind};
@@ -19,13 +20,14 @@ const ROOTS_MAX: usize = 1_000;
 const ONE_ROOT: &str = "add without shard=true, or add each root separately";
 
 impl Entries<'_> {
-    /// Reads all CAR files, and returns their roots. If the block of a root is not in the file, it is fetched when the
-    /// root is pinned.
+    /// Reads all CAR files, and returns their roots. Blocks that are not in the file are fetched when the root is
+    /// pinned, unless the add is sharded: that needs them all.
     pub(super) async fn cars(
         &mut self,
         mut parts: BoxStream<'static, Result<Part, ClusterError>>,
     ) -> Result<Vec<Cid>, ClusterError> {
         let mut roots = Vec::new();
+        let mut coverage = self.is_sharded().then(Coverage::default);
         while let Some(part) = parts.next().await {
             let part = part?;
             super::entries::check_path(&part.path)?;
@@ -33,7 +35,7 @@ impl Entries<'_> {
                 return Err(ClusterError::Body("expected CAR file is not of type file".into()));
             };
             self.check_roots(roots.len() + 1, ONE_ROOT)?;
-            roots.extend(self.car(&part.path, bytes).await?);
+            roots.extend(self.car(&part.path, bytes, &mut coverage).await?);
         }
         Ok(roots)
     }
@@ -42,6 +44,7 @@ impl Entries<'_> {
         &mut self,
         name: &str,
         mut file: BoxStream<'static, Result<Bytes, ClusterError>>,
+        coverage: &mut Option<Coverage>,
     ) -> Result<Vec<Cid>, ClusterError> {
         let wrong = |error: CarError| ClusterError::Body(error.to_string());
         // The roots in order, and for each root that is a file its size, if it is known.
@@ -68,6 +71,9 @@ impl Entries<'_> {
             for block in blocks.iter().filter(|block| roots.contains(&block.cid)) {
                 sizes.insert(block.cid, file_size(block));
             }
+            if let Some(coverage) = coverage {
+                blocks.iter().try_for_each(|block| coverage.receive(block))?;
+            }
             bytes += blocks.iter().map(|block| block.data.len() as u64).sum::<u64>();
             self.send(blocks).await?;
         }
@@ -76,6 +82,11 @@ impl Entries<'_> {
             return Err(ClusterError::Body("empty car, no roots".into()));
         }
         self.count_roots(roots.len())?;
+        if let Some(coverage) = coverage {
+            roots.iter().try_for_each(|root| coverage.want(Cid(*root)))?;
+            coverage.check()?;
+        }
+        self.absent_roots.extend(roots.iter().filter(|root| !sizes.contains_key(root)).copied().map(Cid));
         for root in &roots {
             self.report_cid(name, Cid(*root), bytes, sizes.get(root).copied().unwrap_or(0)).await?;
         }
@@ -83,7 +94,7 @@ impl Entries<'_> {
     }
 }
 
-/// The size in bytes of a root that is a file. As in the reference: 0 foreverything else.
+/// The size in bytes of a root that is a file. As in the reference: 0 for everything else.
 fn file_size(root: &dag::Block) -> u64 {
     let node = (root.cid.codec() == dag::DAG_PB).then(|| Node::decode(&root.data).ok()).flatten();
     node.and_then(|node| UnixFs::decode(&node.data).ok()).and_then(|file| file.file_size).unwrap_or(0)

@@ -60,6 +60,8 @@ pub(super) struct Entries<'a> {
     pub(super) quota: Option<&'a mut QuotaCounter>,
     /// Its denylists apply, wherever the blocks go.
     pub(super) connector: Option<&'a dyn IpfsConnector>,
+    /// The roots of CAR files whose blocks were not in them.
+    pub(super) absent_roots: Vec<Cid>,
     sink: Sink<'a>,
     lines: &'a mpsc::Sender<Result<Added, ClusterError>>,
     tasks: &'a TaskScope,
@@ -81,12 +83,17 @@ impl<'a> Entries<'a> {
             form,
             quota: None,
             connector: None,
+            absent_roots: Vec::new(),
             sink,
             lines,
             tasks,
             threads: threads(),
             allowance: Allowance::default(),
         }
+    }
+
+    pub(super) fn is_sharded(&self) -> bool {
+        matches!(self.sink, Sink::Sharded(_))
     }
 
     /// Reads all entries, and returns the CIDs of the roots.

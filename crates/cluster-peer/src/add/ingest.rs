@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use cluster_component::component::{BlockLease, Blocks, Ingest, IpfsConnector};
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{Cluster, Consensus, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
-use cluster_types::{Cid, Owner, PeerId, Pin, Purpose};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinOptions, Purpose};
 use futures::TryStreamExt;
 
 /// Where stored blocks come from.
@@ -16,7 +16,7 @@ pub(super) enum Origin {
     /// An add has made all blocks of the pin.
     Files,
     /// A CAR file can lack blocks, which the trackers then fetch.
-    CarFiles,
+    CarFiles { has_root: bool },
     /// A restore has found all blocks of the pin.
     Backup,
 }
@@ -155,8 +155,19 @@ pub(super) async fn protect(rpc: &Rpc, pin: &Pin, stored: &[PeerId], origin: Ori
     let mut is_left_to_tracker = false;
     for peer in peers {
         let target = if peer == rpc.me() { Target::Local } else { Target::Peer(peer) };
-        if origin == Origin::CarFiles && rpc.call::<IPFSConnector::CheckStored>(target, pin.clone()).await.is_err() {
-            return Ok(());
+        if let Origin::CarFiles { has_root } = origin
+            && rpc.call::<IPFSConnector::CheckStored>(target, pin.clone()).await.is_err()
+        {
+            // The trackers fetch what the file lacked. But if the root is gone too, the upload was collected.
+            let root = Pin {
+                max_depth: 0,
+                ..Pin::new(pin.cid, PinOptions { mode: PinMode::Direct, ..PinOptions::default() })
+            };
+            match rpc.call::<IPFSConnector::CheckStored>(target, root).await {
+                Err(error) if has_root && !error.is_unknown_call() => failure = Some((peer, error)),
+                _ => return Ok(()),
+            }
+            continue;
         }
         match rpc.call::<IPFSConnector::PinStored>(target, pin.clone()).await {
             Ok(()) => return Ok(()),

@@ -3,6 +3,7 @@
 pub mod adder;
 
 mod car;
+mod coverage;
 mod cutter;
 mod destinations;
 mod entries;
