@@ -4,6 +4,7 @@
 //! ```text
 //! follow/HASH/on                 a client has asked to follow the name. It wins against a concurrent `off`
 //! follow/HASH/off                a client has stopped it
+//! follow/HASH/plain              since then, a client has pinned the path without following it
 //! follow/HASH/made/VERSION       the peer that has made this version by itself. It is written before the version
 //! ```
 //!
@@ -56,6 +57,18 @@ impl Following {
         self.records.contains_key(&self.key("off")) && !self.records.contains_key(&self.key("on"))
     }
 
+    /// Whether an unpin of the path would only repeat the stop. It must not remove the pin of somebody else.
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.is_stopped() && !self.records.contains_key(&self.key("plain"))
+    }
+
+    /// The edits by which a client pins the path without following it.
+    #[must_use]
+    pub fn pin_plainly(&self) -> Vec<Edit> {
+        Vec::from_iter(self.is_removed().then(|| Edit::Record(self.key("plain"), Some(vec![1]))))
+    }
+
     /// Whether a peer has made this version by itself, and no client has removed it since.
     #[must_use]
     pub fn was_made(&self, version: Version) -> bool {
@@ -71,15 +84,16 @@ impl Following {
     /// The edits by which a client stops it.
     #[must_use]
     pub fn stop(&self) -> Vec<Edit> {
-        vec![Edit::Record(self.key("off"), Some(vec![1])), Edit::Record(self.key("on"), None)]
+        let remove = |key| Edit::Record(self.key(key), None);
+        vec![Edit::Record(self.key("off"), Some(vec![1])), remove("on"), remove("plain")]
     }
 
-    /// The edits before a peer makes a version. They also remove its records of versions that are not `current`.
+    /// The edits before a peer makes a version. They also remove its records for CIDs that no `current` version has.
     #[must_use]
     pub fn make(&self, me: PeerId, new: Version, current: &[Version]) -> Vec<Edit> {
         let me = me.to_bytes();
-        let kept: Vec<String> = current.iter().map(|version| self.key_of(*version)).collect();
-        let gone = self.records.iter().filter(|(key, maker)| **maker == me && !kept.contains(key));
+        let is_kept = |key: &str| current.iter().any(|version| key.contains(&format!("/{}/", version.cid)));
+        let gone = self.records.iter().filter(|(key, maker)| **maker == me && !is_kept(key));
         let gone = gone.map(|(key, _)| Edit::Record(key.clone(), None));
         gone.chain([Edit::Record(self.key_of(new), Some(me.clone()))]).collect()
     }

@@ -11,6 +11,7 @@ use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_core::pinset::follow::{self, Copies};
 use cluster_core::pinset::following::{Following, Version};
+use cluster_core::pinset::requests;
 use cluster_types::follow::{Followed, followed_path};
 use cluster_types::{Cid, Edit, Owner, Pin, PinOptions, PinType, Purpose, Requests, TrackerStatus};
 use futures::StreamExt;
@@ -28,6 +29,9 @@ impl MainCluster {
         let mut pin = Pin::new(self.parts.connector.resolve(path).await?, options);
         let asked = followed_path(path).and_then(|path| Followed::of(&pin.options, &path).map(|asked| (path, asked)));
         let Some((path, asked)) = asked else {
+            if let Some(path) = followed_path(path) {
+                self.log_records(self.following(&path)?.pin_plainly()).await?;
+            }
             return self.log_pin(pin).await.inspect(|pin| self.followed.note(pin));
         };
         if pin.options.name.is_empty() {
@@ -48,17 +52,57 @@ impl MainCluster {
         Ok(())
     }
 
+    /// Call this after a client has unpinned a CID. Without its last version, a name is not followed any more.
+    pub(super) async fn stop_if_last(&self, removed: &Pin) -> Result<(), ClusterError> {
+        for (path, _) in Followed::all(&removed.options) {
+            self.parts.consensus.wait_for_sync().await?;
+            if self.followed.versions(path)?.is_empty() && self.find_versions(path).await?.is_none() {
+                self.log_records(self.following(path)?.stop()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Call this before a request is restored. Following a name must not remove it again at the next lookup. So a
+    /// stopped name is resumed only by its present content, and a version that is one too many becomes an ordinary pin:
+    /// then this returns the shared request that takes its place.
+    pub(super) async fn prepare_restored(&self, restored: &Pin) -> Result<Option<Pin>, ClusterError> {
+        for (path, followed) in Followed::all(&restored.options) {
+            self.parts.consensus.wait_for_sync().await?;
+            let mut others = self.followed.versions(path)?;
+            others.retain(|(other, _)| other.cid != restored.cid);
+            let has_room = others.len() < others.first().map_or(followed, |(_, latest)| *latest).keep.max(1) as usize;
+            let following = self.following(path)?;
+            if following.is_stopped() {
+                if has_room && self.parts.connector.resolve(path).await.is_ok_and(|cid| cid == restored.cid) {
+                    self.log_records(following.start()).await?;
+                }
+            } else if !has_room {
+                let mut pin = follow::unfollowed(restored.clone());
+                pin.options.pin_update = None;
+                if let Some(shared) = self.stored_requests(pin.cid).await?.of(&Owner::SHARED) {
+                    requests::extend(&mut pin, &follow::unfollowed(shared), false);
+                }
+                return Ok(Some(pin));
+            }
+        }
+        Ok(None)
+    }
+
     /// Unpins the content of a path. A followed name is not followed any more, and all its versions are unpinned.
     pub(super) async fn resolve_and_unpin(&self, path: &str) -> Result<Pin, ClusterError> {
         self.pin_log.check_writable()?;
-        if let Some(path) = followed_path(path)
-            && let Some(latest) = self.find_versions(&path).await?
-        {
-            // The versions are read after the record is written, and a lookup reads the record after its version. So
-            // one of the two removes a version that this peer makes meanwhile.
-            self.log_records(self.following(&path)?.stop()).await?;
-            self.remove_versions(&path, &identities(&self.followed.versions(&path)?)).await?;
-            return Ok(latest);
+        if let Some(path) = followed_path(path) {
+            if let Some(latest) = self.find_versions(&path).await? {
+                // The versions are read after the record is written, and a lookup reads the record after its version.
+                // So one of the two removes a version that this peer makes meanwhile.
+                self.log_records(self.following(&path)?.stop()).await?;
+                self.remove_versions(&path, &identities(&self.followed.versions(&path)?)).await?;
+                return Ok(latest);
+            }
+            if self.following(&path)?.is_removed() {
+                return Err(ClusterError::NotPinned);
+            }
         }
         self.log_unpin(&self.parts.connector.resolve(path).await?).await
     }
@@ -158,7 +202,7 @@ impl MainCluster {
         Ok(())
     }
 
-    async fn copies_of(&self, pin: &Pin) -> Result<Copies, ClusterError> {
+    pub(super) async fn copies_of(&self, pin: &Pin) -> Result<Copies, ClusterError> {
         let holders = self.status(&pin.cid).await?.peer_map;
         let count =
             |statuses: TrackerStatus| holders.values().filter(|holder| holder.status.intersects(statuses)).count();

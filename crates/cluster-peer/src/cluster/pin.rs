@@ -99,7 +99,9 @@ impl MainCluster {
     ) -> Result<Pin, ClusterError> {
         self.pin_log.check_writable()?;
         self.parts.connector.check_allowed(&pin.cid)?;
-        if let Some(from) = pin.options.pin_update {
+        // An update is not checked against the existing pin, and must not land on sharded content.
+        let is_sharded = existing.is_some_and(|existing| existing.kind != PinType::Data);
+        if let Some(from) = pin.options.pin_update.filter(|_| !is_sharded) {
             match self.pinned(&from).await {
                 Ok(combined) => {
                     let own = self.state.requests(&from)?.of(owner).filter(|_| !owner.is_replaceable());
@@ -152,6 +154,7 @@ impl MainCluster {
         if let Some(whole) = Whole::of(&pin) {
             Box::pin(self.finish_unpinned(whole)).await;
         }
+        Box::pin(self.stop_if_last(&pin)).await?;
         tracing::debug!(%cid, "unpinned");
         Ok(pin)
     }

@@ -64,7 +64,14 @@ impl MainCluster {
             }
             _ => return Box::pin(self.log_pin(pin)).await,
         }
-        if owner.is_followed() {
+        if purpose == Purpose::Verbatim {
+            if (owner.is_followed() || *owner == Owner::SHARED)
+                && let Some(plain) = Box::pin(self.prepare_restored(&pin)).await?
+            {
+                let logged = Box::pin(self.set_request(&Owner::SHARED, plain, Purpose::Upload, false)).await?;
+                return logged.of(&Owner::SHARED).ok_or(ClusterError::NotPinned);
+            }
+        } else if owner.is_followed() {
             Box::pin(self.resume_following(&pin)).await?;
         }
         let cid = pin.cid;
@@ -138,9 +145,7 @@ impl MainCluster {
         existing: Option<&Pin>,
     ) -> Result<Pin, ClusterError> {
         let (timestamp, can_lower, size) = (pin.timestamp, names_copies(&pin), pin.options.shard_size);
-        // An update is not checked against the existing pin, and must not land on sharded content.
-        let is_sharded = existing.is_some_and(|existing| existing.kind != PinType::Data);
-        let update = pin.options.pin_update.take_if(|_| purpose == Purpose::Verbatim || is_sharded);
+        let update = pin.options.pin_update.take_if(|_| purpose == Purpose::Verbatim);
         let mut pin = self.checked(owner, pin, existing, self.parts.clock.now().wall).await?;
         if owner.is_user() {
             // It is the size of the content, which an update must not copy from another CID.

@@ -69,18 +69,22 @@ fn a_name_that_cannot_be_resolved_keeps_its_pin_and_is_reported() {
 
 #[test]
 fn a_peer_that_was_cut_off_does_not_follow_a_removed_name_again() {
-    let cluster = following();
-    cluster.run(5);
-    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
-    cluster.ask(1, |c| async move { c.unpin_path(PATH).await }).expect("unpinned");
+    for is_by_cid in [false, true] {
+        let cluster = following();
+        cluster.run(5);
+        cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+        let unpinned = cluster
+            .ask(1, |c| async move { if is_by_cid { c.unpin(&cid(1)).await } else { c.unpin_path(PATH).await } });
+        unpinned.expect("unpinned");
 
-    point(&cluster, &[0, 1, 2], 2);
-    cluster.run(180);
-    assert!(cluster.stored(2, 1).is_some() && cluster.stored(2, 2).is_some(), "it removes nothing by itself");
-    cluster.net.heal();
-    point(&cluster, &[0, 1, 2], 3);
+        point(&cluster, &[0, 1, 2], 2);
+        cluster.run(180);
+        assert!(cluster.stored(2, 1).is_some() && cluster.stored(2, 2).is_some(), "it removes nothing by itself");
+        cluster.net.heal();
+        point(&cluster, &[0, 1, 2], 3);
 
-    assert_eq!(pinned(&cluster), [0_u8; 0]);
+        assert_eq!(pinned(&cluster), [0_u8; 0]);
+    }
 }
 
 #[test]
@@ -95,4 +99,41 @@ fn a_version_that_is_restored_from_the_trash_is_followed_again() {
     point(&cluster, &[0, 1, 2], 3);
 
     assert_eq!(pinned(&cluster), [3]);
+}
+
+/// Restores the version of the name with this content from the trash.
+fn restore(cluster: &Cluster, item: u8) {
+    let trash: Vec<_> = cluster.ask(0, |c| c.trash(Default::default()).try_concat()).expect("a list");
+    let removed = trash.into_iter().find(|removed| removed.pin.cid == cid(item)).expect("in the trash");
+    cluster.ask(0, |c| async move { c.restore(removed, false).await }).expect("restored");
+}
+
+#[test]
+fn a_restored_version_stays_also_if_it_is_outdated() {
+    for is_stopped in [false, true] {
+        let cluster = following();
+        point(&cluster, &[0, 1, 2], 2);
+        assert_eq!(pinned(&cluster), [2]);
+        if is_stopped {
+            cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).expect("unpinned");
+        }
+
+        restore(&cluster, 1);
+        point(&cluster, &[0, 1, 2], 3);
+
+        assert_eq!(pinned(&cluster), if is_stopped { vec![1] } else { vec![1, 3] });
+    }
+}
+
+#[test]
+fn removing_a_name_again_leaves_the_pins_of_others() {
+    let cluster = following();
+    let unpin = || cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).is_ok();
+    cluster.pin(0, 1);
+
+    assert!(unpin() && !unpin());
+    assert_eq!(pinned(&cluster), [1]);
+
+    cluster.ask(0, |c| async move { c.pin_path(PATH, PinOptions::default()).await }).expect("pinned");
+    assert!(unpin() && pinned(&cluster).is_empty());
 }
