@@ -22,7 +22,8 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]. The code is also 404 if the peer has no such check.
     pub async fn check_pin_set(&self, cid: &Cid, change: &PinChange) -> Result<Pin, ClientError> {
-        self.object(Ask::get(format!("/allocations/{cid}/options/check?{}", query(&parameters(change))))).await
+        let target = format!("/allocations/{cid}/options/check?{}", query(&parameters(change)));
+        self.object(Ask::get(target).needing(Feature::Accounts)).await
     }
 }
 

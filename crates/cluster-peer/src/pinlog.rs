@@ -171,7 +171,8 @@ impl PinLog {
     {
         self.check_writable()?;
         self.consensus.wait_for_sync().await?;
-        decide(self.requests(cid).await?).await.map(drop)
+        let Change { edits, pin, .. } = decide(self.requests(cid).await?).await?;
+        if pin.is_none() && !edits.is_empty() { self.check_removable() } else { Ok(()) }
     }
 
     /// Logs edits in the name of the user for whom this task works, and reports spans about it. The trace ID of a pin

@@ -69,8 +69,12 @@ impl Pins for TenantView {
     }
 
     async fn check_unpin(&self, cid: Cid) -> Result<(), ClusterError> {
-        self.cluster.pin_log.check_writable()?;
-        self.pin_get(&cid).await.map(drop)
+        let decide = |before: Requests| async move {
+            let mut after = before.clone();
+            after.by_owner.remove(&self.owner).ok_or(ClusterError::NotPinned)?;
+            self.cluster.decide_rest(&before, after).await
+        };
+        self.cluster.pin_log.check(cid, decide).await
     }
 
     async fn check_pin_set(&self, cid: Cid, change: PinChange) -> Result<(), ClusterError> {
