@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! peer   "former"            → when the pinset was removed, as JSON
+//!        "former-cleaned"    → true, unless a pinset was imported since
 //!        "former/" sort key  → empty
 //! ```
 
@@ -17,6 +18,7 @@ use std::ops::Bound;
 pub const KEYS: [&[u8]; 2] = [b"former", b"formes"];
 
 const SINCE: StoredValue<Timestamp> = StoredValue::new(Table::Peer, KEYS[0]);
+const CLEANED: StoredValue<bool> = StoredValue::new(Table::Peer, b"former-cleaned");
 const PREFIX: &[u8] = b"former/";
 
 /// Call this before the index of the tracker is removed. `now` is called if the daemon holds anything, and must return
@@ -45,6 +47,19 @@ pub fn remember(store: &dyn Datastore, now: impl FnOnce() -> Timestamp) -> Resul
 /// When the store fails.
 pub fn since(store: &dyn Datastore) -> Result<Option<Timestamp>, StoreError> {
     SINCE.get(store)
+}
+
+/// Notes whether the pinset was removed, and not replaced by another.
+///
+/// # Errors
+/// When the store fails.
+pub fn set_cleaned(store: &dyn Datastore, is_cleaned: bool) -> Result<(), StoreError> {
+    let is_noted = is_cleaned && since(store)?.is_some();
+    CLEANED.set(store, is_noted.then_some(&true))
+}
+
+pub(crate) fn is_cleaned(store: &dyn Datastore) -> Result<bool, StoreError> {
+    Ok(CLEANED.get(store)?.is_some())
 }
 
 /// The next CIDs after this one. There are none at the end.

@@ -104,6 +104,11 @@ pub trait Copies: Send + Sync + 'static {
 
     /// Collects garbage at this peer.
     async fn repo_gc_local(&self) -> Result<RepoGc, ClusterError>;
+
+    /// Whether the pinset of this peer was removed, and is not known to be complete again. By default it was not.
+    async fn was_cleaned(&self) -> Result<bool, ClusterError> {
+        Ok(false)
+    }
 }
 
 /// The state of this peer and of its cluster. These calls change nothing.

@@ -309,6 +309,8 @@ rpc_table! {
         Closed unary RepoGC (()) -> GlobalRepoGc = |c, ()| c.copies.repo_gc();
         /// Collects garbage at this peer.
         Trusted long RepoGCLocal (()) -> RepoGcOf = |c, ()| c.copies.repo_gc_local();
+        /// Whether the pinset of this peer was removed, and is not known to be complete again.
+        Trusted unary WasCleaned (()) -> bool = |c, ()| c.copies.was_cleaned();
         /// The digest of the pinset, and how far behind this peer is.
         Closed unary StateDigest (()) -> StateDigestOf = |c, ()| async move { digest(&*c.consensus) };
         /// The size of the pinset and of its history, at this peer.

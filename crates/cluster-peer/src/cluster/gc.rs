@@ -42,7 +42,7 @@ impl MainCluster {
     pub(super) async fn gc_here(&self) -> Result<RepoGc, ClusterError> {
         self.release_former().await?;
         let _errors_only_leave_garbage = in_time(&*self.parts.clock, UNPINNED_WITHIN, self.wait_for_unpins()).await;
-        self.refuse_if_catching_up()?;
+        self.check_collectable().await?;
         let keys = self.parts.connector.repo_gc().await?;
         let (peer, peername) = (self.parts.rpc.me(), self.config.peername.clone());
         Ok(RepoGc { peer, peername, keys, error: String::new() })
@@ -53,15 +53,31 @@ impl MainCluster {
         let store = &*self.parts.store;
         let Some(since) = blocking(|| former::since(store))? else { return Ok(()) };
         if !self.is_pinset_back(since).await? {
-            tracing::warn!("the content from before `state cleanup` or `state import` stays until the pinset is back");
+            tracing::warn!(
+                "the content from before `state cleanup` or `state import` stays until the pinset is back, from a member \
+                 that has kept it or by `state import`"
+            );
             return Ok(());
         }
+        self.check_collectable().await?;
         let mut cids = blocking(|| former::page(store, None))?;
         while let Some(last) = cids.last().copied() {
             self.parts.tracker.release(cids).await?;
             cids = blocking(|| former::page(store, Some(&last)))?;
         }
         Ok(blocking(|| former::forget(store))?)
+    }
+
+    /// Fails while the pins of the daemon lack content that the pinset wants.
+    async fn check_collectable(&self) -> Result<(), ClusterError> {
+        self.refuse_if_catching_up()?;
+        if !self.sharding.audit().await?.missing.is_empty() {
+            return Err(ClusterError::NotReady(
+                "sharded content lacks the pins of some shards, and the cluster pins them again: collect garbage when \
+                 `ipfs-cluster-ctl health` does not name it any more, or unpin its root",
+            ));
+        }
+        Ok(())
     }
 
     fn refuse_if_catching_up(&self) -> Result<(), ClusterError> {
@@ -73,17 +89,20 @@ impl MainCluster {
         Ok(())
     }
 
-    /// The pins that have too few peers or one that is down, and those that a peer reports as lacking. A CID can come
-    /// twice.
+    /// The pins that have too few peers or one that is down, those that a peer reports as lacking, and the shards that
+    /// have lost their pins. A CID can come twice.
     pub(super) fn gc_roots(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
             self.refuse_if_catching_up()?;
+            let findings = self.sharding.audit().await?;
+            let unpinned =
+                findings.missing.values().flatten().map(|part| Pin::new(*part, Default::default())).collect();
             let facts = self.roster.facts_of_present().await?;
             let peers: BTreeSet<PeerId> = facts.up().copied().chain([self.parts.rpc.me()]).collect();
             let is_short = move |at: &Placement| facts.is_short(at) || facts.holders(at).len() < at.peers.len();
             let short = self.planner.placed(Arc::new(is_short)).err_into();
             let lacking = stream::iter(peers).flat_map(move |peer| Arc::clone(&self.planner).lacking_at(peer));
-            Ok::<_, ClusterError>(short.chain(lacking))
+            Ok::<_, ClusterError>(short.chain(lacking).chain(stream::once(ready(Ok(unpinned)))))
         };
         let with_replaced =
             |pins: Vec<Pin>| pins.iter().flat_map(|pin| [Some(pin.cid), pin.options.pin_update]).flatten().collect();
@@ -91,7 +110,8 @@ impl MainCluster {
     }
 
     /// Whether the pinset is the one from before a loss, and complete. A pin from before that time shows the former: a
-    /// peer can also have begun a new pinset. If there are other members, one of them must have the same pinset.
+    /// peer can also have begun a new pinset. If there are other members, one of them must have the same pinset. A
+    /// restore brings old pins back too, but not all. So that member or this peer must have kept or imported the pinset.
     pub(super) async fn is_pinset_back(&self, lost_at: Timestamp) -> Result<bool, ClusterError> {
         let pages = Arc::clone(&self.state).list();
         if self.health.report_pinset()?.is_behind
@@ -102,8 +122,22 @@ impl MainCluster {
         // All are asked: the pings of a member arrive only some time after a join.
         let mut others = self.roster.voters().await?;
         let is_voter = others.remove(&self.parts.rpc.me());
-        let states: FuturesUnordered<_> = others.iter().map(|peer| self.health.compare_pinset(*peer)).collect();
-        Ok((is_voter && others.is_empty()) || states.any(|state| ready(state == PinsetState::Same)).await)
+        let is_imported = !self.is_cleaned()?;
+        let confirms = |peer: PeerId| async move {
+            let has_kept = async {
+                match self.parts.rpc.call::<ClusterRpc::WasCleaned>(Target::Peer(peer), ()).await {
+                    Ok(was_cleaned) => !was_cleaned,
+                    Err(error) => error.is_unknown_call(),
+                }
+            };
+            self.health.compare_pinset(peer).await == PinsetState::Same && (is_imported || has_kept.await)
+        };
+        let answers: FuturesUnordered<_> = others.iter().copied().map(confirms).collect();
+        Ok((is_imported && is_voter && others.is_empty()) || answers.any(ready).await)
+    }
+
+    pub(super) fn is_cleaned(&self) -> Result<bool, ClusterError> {
+        Ok(blocking(|| former::is_cleaned(&*self.parts.store))?)
     }
 
     /// Returns when the daemon has unpinned what has left the pinset. An unpin is acknowledged before that.

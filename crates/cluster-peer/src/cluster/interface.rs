@@ -232,6 +232,10 @@ impl Copies for MainCluster {
     async fn repo_gc_local(&self) -> Result<RepoGc, ClusterError> {
         self.gc_here().await
     }
+
+    async fn was_cleaned(&self) -> Result<bool, ClusterError> {
+        self.is_cleaned()
+    }
 }
 
 #[async_trait]

@@ -9,6 +9,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
+use cluster_core::pinset::follow::Copies;
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_types::{Cid, Owner, Pin};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +58,12 @@ impl MainCluster {
             return Ok(());
         }
         let Some(root) = self.sharding.root_of(whole)? else {
+            // After a conflict, the root can be pinned as a whole. Its peers get the blocks from these shards.
+            if let Some(pin) = self.stored_pin(whole.root).await?.filter(|pin| pin.max_depth == -1)
+                && self.copies_of(&pin).await? != Copies::Complete
+            {
+                return Ok(());
+            }
             tracing::info!(root = %whole.root, parts = unsettled.len(), "releasing the shards of content that is unpinned");
             return self.release_parts(whole, &Vec::from_iter(unsettled.iter().copied())).await;
         };

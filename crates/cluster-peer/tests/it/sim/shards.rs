@@ -51,7 +51,7 @@ impl Sharded {
     }
 
     /// Leaves only shared requests.
-    fn as_of_earlier_version(self) -> Self {
+    fn written_by_earlier_version(self) -> Self {
         let rewritten = |pin: Pin| [Edit::Unpin(pin.cid), Edit::Request(Owner::SHARED, pin)];
         self.edit(self.pins().into_values().flat_map(rewritten).collect());
         self
@@ -116,11 +116,43 @@ fn a_root_that_lacks_a_shard_is_damaged_until_that_is_pinned_again() {
         (status.peer_map[&world.cluster.id(1)].status, failed.len(), missing, world.health())
     };
 
+    let collects = || world.cluster.ask(1, |c| async move { c.repo_gc_local().await }).is_ok();
+
     world.edit(vec![Edit::Unpin(shard)]);
     assert_eq!(state(), (TrackerStatus::PIN_ERROR, 1, [true; 2], Condition::Critical));
+    assert!(!collects());
     world.cluster.run(90);
 
     assert_eq!(state(), (TrackerStatus::SHARDED, 0, [false; 2], Condition::Ok));
+    assert!(collects());
+}
+
+#[test]
+fn an_update_does_not_replace_a_root() {
+    let world = Sharded::with(&[1]);
+    let source = world.cluster.pin(0, 9).cid;
+    let update = Pin::new(root(1), PinOptions { pin_update: Some(source), ..PinOptions::default() });
+
+    assert!(world.cluster.ask(0, |c| async move { c.pin(update).await }).is_err());
+
+    assert_eq!(world.pins()[&root(1)].kind, PinType::Meta);
+}
+
+#[test]
+fn shards_stay_until_the_pin_that_has_replaced_their_root_has_its_copies() {
+    let world = Sharded::with(&[1]);
+    let count = world.pins().len();
+    let daemons = || world.cluster.peers.iter().map(|peer| peer.daemon.world());
+    daemons().for_each(|mut daemon| drop(daemon.unpinnable.insert(root(1), "no room".into())));
+    let options = PinOptions { replication_factor_min: -1, replication_factor_max: -1, ..PinOptions::default() };
+
+    world.edit(vec![Edit::Request(Owner::SHARED, Pin::new(root(1), options))]);
+    world.cluster.run(300);
+    assert_eq!(world.pins().len(), count);
+    daemons().for_each(|mut daemon| daemon.unpinnable.clear());
+    world.cluster.run(1_200);
+
+    assert_eq!(world.pins().len(), 1);
 }
 
 #[test]
@@ -138,7 +170,7 @@ fn a_minority_releases_no_parts() {
 
 #[test]
 fn a_shard_of_an_earlier_version_goes_with_the_last_root_that_lists_it() {
-    let world = Sharded::with(&[1, 2]).as_of_earlier_version();
+    let world = Sharded::with(&[1, 2]).written_by_earlier_version();
     assert!(!world.unpin(world.parts(1)[0]));
 
     assert!(world.unpin(root(1)) && world.is_in_order());
@@ -149,7 +181,7 @@ fn a_shard_of_an_earlier_version_goes_with_the_last_root_that_lists_it() {
 
 #[test]
 fn leftovers_are_reported_and_only_they_can_be_removed() {
-    let world = Sharded::with(&[1, 2]).as_of_earlier_version();
+    let world = Sharded::with(&[1, 2]).written_by_earlier_version();
     world.edit(vec![Edit::Unpin(root(1))]);
     world.cluster.run(300);
     assert_eq!(world.health(), Condition::Degraded);

@@ -63,6 +63,24 @@ fn proc_a_cleanup_keeps_all_content_until_the_pinset_is_back_and_then_only_that_
 }
 
 #[test]
+fn proc_pins_that_are_restored_after_a_cleanup_do_not_free_the_content_of_the_others() {
+    let mut cluster = Cluster::empty("crdt", 1);
+    (0..2).for_each(|_| cluster.add(vec![0]));
+    cluster.wait_until_pinned();
+    let list = cluster.shelf.path().join("one.json");
+    std::fs::write(&list, cluster.peer(0).ctl(&["--enc", "json", "pin", "ls", &cluster.files[0].cid]).stdout)
+        .expect("written");
+    cluster.stop(0);
+    assert!(state(cluster.folder(0), &["cleanup", "--force"]).status.success());
+    cluster.restart(0);
+
+    cluster.ctl(0, &["pin", "add", "-f", list.to_str().expect("a path")]);
+
+    assert_eq!(cluster.peer(0).ctl(&["ipfs", "gc", "--local"]).stdout.matches("baf").count(), 0);
+    cluster.read_everything();
+}
+
+#[test]
 fn proc_blocks_of_a_pin_that_lacks_copies_are_kept_at_any_peer() {
     let mut cluster = Cluster::empty("crdt", 2);
     cluster.add(vec![0]);
