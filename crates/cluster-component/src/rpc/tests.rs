@@ -91,6 +91,8 @@ fn method_policies_match_the_reference() {
         "Accounts.Sizes",
         "Backups.Health",
         "IPFSConnector.StoredBlocks",
+        "Cluster.RequestDigests",
+        "Cluster.WasCleaned",
     ];
     for method in METHODS {
         let expected = match method.name {

@@ -103,7 +103,7 @@ pub(crate) fn any_pin(chance: &Chance, cids: u64) -> Pin {
     let time = || {
         if chance.one_in(4) { Timestamp::ZERO } else { Timestamp::from_unix(250 + chance.below(12).cast_signed(), 0) }
     };
-    let factor = if chance.one_in(4) { -1 } else { 1 };
+    let factor = if chance.one_in(4) { -1 } else { 2 };
     let metadata = Some((0..chance.below(3)).map(|key| (key.to_string(), chance.below(2).to_string())).collect());
     let options = PinOptions {
         name: any_name(chance),
