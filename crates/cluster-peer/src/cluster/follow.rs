@@ -63,28 +63,29 @@ impl MainCluster {
         Ok(())
     }
 
-    /// Call this before a request is restored. Following a name must not remove it again at the next lookup. So a
-    /// stopped name is resumed only by its present content, and a version that is one too many becomes an ordinary pin:
-    /// then this returns the shared request that takes its place.
+    /// Call this before a request is restored. An earlier version must not meet later ones: the next lookup would remove
+    /// it again, or take its options. So it stays a version only if the name has none, and if a stopped name still
+    /// resolves to it. Otherwise this returns the shared request that takes its place.
     pub(super) async fn prepare_restored(&self, restored: &Pin) -> Result<Option<Pin>, ClusterError> {
         for (path, followed) in Followed::all(&restored.options) {
             self.parts.consensus.wait_for_sync().await?;
-            let mut others = self.followed.versions(path)?;
-            others.retain(|(other, _)| other.cid != restored.cid);
-            let has_room = others.len() < others.first().map_or(followed, |(_, latest)| *latest).keep.max(1) as usize;
-            let following = self.following(path)?;
-            if following.is_stopped() {
-                if has_room && self.parts.connector.resolve(path).await.is_ok_and(|cid| cid == restored.cid) {
-                    self.log_records(following.start()).await?;
-                }
-            } else if !has_room {
-                let mut pin = follow::unfollowed(restored.clone());
-                pin.options.pin_update = None;
-                if let Some(shared) = self.stored_requests(pin.cid).await?.of(&Owner::SHARED) {
-                    requests::extend(&mut pin, &follow::unfollowed(shared), false);
-                }
-                return Ok(Some(pin));
+            let (versions, following) = (self.followed.versions(path)?, self.following(path)?);
+            if versions.iter().any(|(pin, entry)| (pin.cid, *entry) == (restored.cid, followed)) {
+                continue;
             }
+            if versions.is_empty() && !following.is_stopped() {
+                continue;
+            }
+            if versions.is_empty() && self.parts.connector.resolve(path).await.is_ok_and(|cid| cid == restored.cid) {
+                self.log_records(following.start()).await?;
+                continue;
+            }
+            let mut pin = follow::unfollowed(restored.clone());
+            pin.options.pin_update = None;
+            if let Some(shared) = self.stored_requests(pin.cid).await?.of(&Owner::SHARED) {
+                requests::extend(&mut pin, &follow::unfollowed(shared), false);
+            }
+            return Ok(Some(pin));
         }
         Ok(None)
     }

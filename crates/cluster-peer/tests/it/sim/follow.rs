@@ -126,6 +126,23 @@ fn a_restored_version_stays_also_if_it_is_outdated() {
 }
 
 #[test]
+fn a_restored_version_does_not_change_how_many_are_kept() {
+    let cluster = following();
+    point(&cluster, &[0, 1, 2], 3);
+    assert_eq!(pinned(&cluster), [3]);
+    cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).expect("unpinned");
+    point(&cluster, &[0, 1, 2], 1);
+    let mut options = PinOptions::default();
+    Followed { keep: 5, ..Followed::default() }.set(&mut options, PATH);
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+
+    restore(&cluster, 3);
+    point(&cluster, &[0, 1, 2], 2);
+
+    assert_eq!(pinned(&cluster), [1, 2, 3]);
+}
+
+#[test]
 fn removing_a_name_again_leaves_the_pins_of_others() {
     let cluster = following();
     let unpin = || cluster.ask(0, |c| async move { c.unpin_path(PATH).await }).is_ok();
