@@ -11,5 +11,6 @@ pub(super) async fn run(context: &Context, local: bool) -> Result<(), Failure> {
     if collected.peer_map.values().flat_map(|peer| &peer.keys).any(RepoGcKey::reports_damage) {
         eprintln!("a pinned copy is damaged: its peer is looking for it (`ipfs-cluster-ctl verify --all` is faster)");
     }
-    Ok(())
+    let has_failed = !collected.peer_map.is_empty() && collected.peer_map.values().all(|peer| !peer.error.is_empty());
+    if has_failed { Err(Failure::Shown(1)) } else { Ok(()) }
 }
