@@ -258,7 +258,8 @@ impl Offline {
         if checked.count == 0 && !self.pinset().is_ok_and(|pinset| pinset.is_empty() == Ok(true)) {
             return Err(OfflineError::Empty);
         }
-        self.forget_pinset(false)?;
+        self.forget_pinset()?;
+        former::note_import(&*self.store)?;
         let (mut done, all, sorted) = (0, checked.count, checked.is_sorted());
         let pins = checked.into_rows()?.inspect(|_| {
             done += 1;
@@ -339,7 +340,7 @@ impl Offline {
         let [first, after] = former::KEYS;
         self.store.remove_range(Table::Peer, Bound::Unbounded, Bound::Excluded(first))?;
         self.store.remove_range(Table::Peer, Bound::Included(after), Bound::Unbounded)?;
-        self.forget_pinset(true)?;
+        self.forget_pinset()?;
         match &self.raft {
             None => offline::clean(&*self.store)?,
             Some(raft) => cluster_raft::offline::clean(&*self.store, &*raft.state)?,
@@ -348,10 +349,9 @@ impl Offline {
     }
 
     /// Removes what follows from the pinset, before that is removed or replaced.
-    fn forget_pinset(&self, is_cleanup: bool) -> Result<(), StoreError> {
+    fn forget_pinset(&self) -> Result<(), StoreError> {
         // A damaged store can still be cleaned up.
-        let store = &*self.store;
-        if let Err(error) = former::remember(store, next_second).and_then(|()| former::set_cleaned(store, is_cleanup)) {
+        if let Err(error) = former::remember(&*self.store, next_second) {
             tracing::warn!(%error, "cannot note what the IPFS daemon holds: it keeps that also if the next pinset lacks it");
         }
         forget_statuses(&*self.store)?;

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! peer   "former"            → when the pinset was removed, as JSON
-//!        "former-cleaned"    → true, unless a pinset was imported since
+//!        "kept"              → since when the peer has its pinset, as JSON. A cleanup removes it
 //!        "former/" sort key  → empty
 //! ```
 
@@ -14,11 +14,11 @@ use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreReadExt, Sto
 use cluster_types::{Cid, Timestamp};
 use std::ops::Bound;
 
-/// The keys from the first to before the second are those of this module.
+/// The rows from the first key to before the second outlive a cleanup.
 pub const KEYS: [&[u8]; 2] = [b"former", b"formes"];
 
 const SINCE: StoredValue<Timestamp> = StoredValue::new(Table::Peer, KEYS[0]);
-const CLEANED: StoredValue<bool> = StoredValue::new(Table::Peer, b"former-cleaned");
+const KEPT: StoredValue<Timestamp> = StoredValue::new(Table::Peer, b"kept");
 const PREFIX: &[u8] = b"former/";
 
 /// Call this before the index of the tracker is removed. `now` is called if the daemon holds anything, and must return
@@ -49,17 +49,21 @@ pub fn since(store: &dyn Datastore) -> Result<Option<Timestamp>, StoreError> {
     SINCE.get(store)
 }
 
-/// Notes whether the pinset was removed, and not replaced by another.
+/// Call this for an import. Its pinset takes the place of all earlier ones.
 ///
 /// # Errors
 /// When the store fails.
-pub fn set_cleaned(store: &dyn Datastore, is_cleaned: bool) -> Result<(), StoreError> {
-    let is_noted = is_cleaned && since(store)?.is_some();
-    CLEANED.set(store, is_noted.then_some(&true))
+pub fn note_import(store: &dyn Datastore) -> Result<(), StoreError> {
+    KEPT.set(store, Some(&Timestamp::ZERO))
 }
 
-pub(crate) fn is_cleaned(store: &dyn Datastore) -> Result<bool, StoreError> {
-    Ok(CLEANED.get(store)?.is_some())
+pub(crate) fn note_start(store: &dyn Datastore, now: Timestamp) -> Result<(), StoreError> {
+    if KEPT.get(store)?.is_none() { KEPT.set(store, Some(&now)) } else { Ok(()) }
+}
+
+/// Whether the peer has had its pinset since before this time, or has imported it.
+pub(crate) fn has_kept(store: &dyn Datastore, before: Timestamp) -> Result<bool, StoreError> {
+    Ok(KEPT.get(store)?.is_some_and(|since| since.is_zero() || since < before))
 }
 
 /// The next CIDs after this one. There are none at the end.

@@ -10,7 +10,7 @@ use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::IndexProgress;
 use cluster_types::{
     Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress, GlobalPinInfo,
-    GlobalRepoGc, Multiaddr, Owner, PeerId, PeerInfo, Pin, PinInfo, RepoGc,
+    GlobalRepoGc, Multiaddr, Owner, PeerId, PeerInfo, Pin, PinInfo, RepoGc, Timestamp,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -105,8 +105,8 @@ pub trait Copies: Send + Sync + 'static {
     /// Collects garbage at this peer.
     async fn repo_gc_local(&self) -> Result<RepoGc, ClusterError>;
 
-    /// Whether the pinset of this peer was removed, and is not known to be complete again. By default it was not.
-    async fn was_cleaned(&self) -> Result<bool, ClusterError> {
+    /// Whether this peer has had its pinset since before this time. By default that is not known.
+    async fn has_kept_pinset(&self, _before: Timestamp) -> Result<bool, ClusterError> {
         Ok(false)
     }
 }

@@ -38,7 +38,7 @@ use cluster_types::{
     DrainProgress, DrainRequest, Explanation, GlobalPinInfo, GlobalRepoGc, Holding, IpfsPin, IpfsPinStatus, Metric,
     MetricName, Multiaddr, Owner, PeerId, PeerInfo, Pin as PinOf, PinInfo, PinOptions, PinsetReport, Purpose,
     RepoGc as RepoGcOf, RepoStat as RepoStatOf, Requests as RequestsOf, StateDigest as StateDigestOf, StateEntry,
-    StateInfo as StateInfoOf, TrackerStatus, Version as VersionOf,
+    StateInfo as StateInfoOf, Timestamp, TrackerStatus, Version as VersionOf,
 };
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -309,8 +309,8 @@ rpc_table! {
         Closed unary RepoGC (()) -> GlobalRepoGc = |c, ()| c.copies.repo_gc();
         /// Collects garbage at this peer.
         Trusted long RepoGCLocal (()) -> RepoGcOf = |c, ()| c.copies.repo_gc_local();
-        /// Whether the pinset of this peer was removed, and is not known to be complete again.
-        Trusted unary WasCleaned (()) -> bool = |c, ()| c.copies.was_cleaned();
+        /// Whether this peer has had its pinset since before this time.
+        Trusted unary HasKeptPinset (Timestamp) -> bool = |c, time| c.copies.has_kept_pinset(time);
         /// The digest of the pinset, and how far behind this peer is.
         Closed unary StateDigest (()) -> StateDigestOf = |c, ()| async move { digest(&*c.consensus) };
         /// The size of the pinset and of its history, at this peer.

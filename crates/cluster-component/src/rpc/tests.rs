@@ -92,7 +92,7 @@ fn method_policies_match_the_reference() {
         "Backups.Health",
         "IPFSConnector.StoredBlocks",
         "Cluster.RequestDigests",
-        "Cluster.WasCleaned",
+        "Cluster.HasKeptPinset",
     ];
     for method in METHODS {
         let expected = match method.name {

@@ -122,22 +122,18 @@ impl MainCluster {
         // All are asked: the pings of a member arrive only some time after a join.
         let mut others = self.roster.voters().await?;
         let is_voter = others.remove(&self.parts.rpc.me());
-        let is_imported = !self.is_cleaned()?;
+        let is_imported = self.has_kept(lost_at)?;
         let confirms = |peer: PeerId| async move {
-            let has_kept = async {
-                match self.parts.rpc.call::<ClusterRpc::WasCleaned>(Target::Peer(peer), ()).await {
-                    Ok(was_cleaned) => !was_cleaned,
-                    Err(error) => error.is_unknown_call(),
-                }
-            };
-            self.health.compare_pinset(peer).await == PinsetState::Same && (is_imported || has_kept.await)
+            let has_kept = self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), lost_at);
+            self.health.compare_pinset(peer).await == PinsetState::Same
+                && (is_imported || has_kept.await.is_ok_and(|has| has))
         };
         let answers: FuturesUnordered<_> = others.iter().copied().map(confirms).collect();
         Ok((is_imported && is_voter && others.is_empty()) || answers.any(ready).await)
     }
 
-    pub(super) fn is_cleaned(&self) -> Result<bool, ClusterError> {
-        Ok(blocking(|| former::is_cleaned(&*self.parts.store))?)
+    pub(super) fn has_kept(&self, before: Timestamp) -> Result<bool, ClusterError> {
+        Ok(blocking(|| former::has_kept(&*self.parts.store, before))?)
     }
 
     /// Returns when the daemon has unpinned what has left the pinset. An unpin is acknowledged before that.

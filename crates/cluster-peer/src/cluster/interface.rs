@@ -233,8 +233,8 @@ impl Copies for MainCluster {
         self.gc_here().await
     }
 
-    async fn was_cleaned(&self) -> Result<bool, ClusterError> {
-        self.is_cleaned()
+    async fn has_kept_pinset(&self, before: Timestamp) -> Result<bool, ClusterError> {
+        self.has_kept(before)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::MainCluster;
 use super::heartbeat::Heartbeat;
+use crate::former;
 use async_trait::async_trait;
 use cluster_component::component::Component;
 use cluster_component::errors::StartError;
@@ -17,6 +18,9 @@ impl Component for MainCluster {
         let loaded = self.resume_drain().and_then(|()| self.roster.load());
         loaded.map_err(|error| StartError { component: "cluster", reason: error.to_string() })?;
         let _first_start = self.tasks.set(tasks.clone());
+        if let Err(error) = former::note_start(&*self.parts.store, self.parts.clock.now().wall) {
+            tracing::warn!(%error, "cannot note since when this peer has its pinset");
+        }
         self.expect_metrics();
         self.report_addresses();
         tasks.spawn_until_stopped("cluster-ready", Arc::clone(&self).become_ready());

@@ -169,6 +169,7 @@ as_json! {
     PinsetReport, "pinset report";
     Fact, "question";
     Size, "size";
+    Timestamp, "time";
     bool, "answer";
 }
 

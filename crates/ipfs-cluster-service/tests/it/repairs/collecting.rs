@@ -1,6 +1,6 @@
 //! docs/design/integrity.md: what a garbage collection keeps, and when it is refused.
 
-use super::Cluster;
+use super::{Cluster, can_choose};
 use crate::crdt_cluster::until;
 use crate::embedded::get;
 use crate::metrics::{until_worker, worker};
@@ -25,6 +25,7 @@ fn proc_nothing_is_collected_after_a_lost_datastore_until_the_pinset_is_back() {
 
     let run = cluster.peer(1).ctl(&["ipfs", "gc", "--local"]);
     assert!(run.code != 0 && run.stdout.contains("pins-lost"), "{run:?}");
+    assert_eq!(cluster.peer(1).ctl(&["ipfs", "gc"]).code, 1);
     let answer = at_proxy(&cluster, 1, "repo/gc?stream-errors=true");
     assert!(answer.contains("pins-lost"), "{answer}");
     // A new pin begins another pinset, which says nothing about the old content.
@@ -64,19 +65,25 @@ fn proc_a_cleanup_keeps_all_content_until_the_pinset_is_back_and_then_only_that_
 
 #[test]
 fn proc_pins_that_are_restored_after_a_cleanup_do_not_free_the_content_of_the_others() {
-    let mut cluster = Cluster::empty("crdt", 1);
+    let mut cluster = Cluster::empty("crdt", 2);
     (0..2).for_each(|_| cluster.add(vec![0]));
     cluster.wait_until_pinned();
     let list = cluster.shelf.path().join("one.json");
     std::fs::write(&list, cluster.peer(0).ctl(&["--enc", "json", "pin", "ls", &cluster.files[0].cid]).stdout)
         .expect("written");
-    cluster.stop(0);
-    assert!(state(cluster.folder(0), &["cleanup", "--force"]).status.success());
-    cluster.restart(0);
+    for at in 0..2 {
+        cluster.stop(at);
+        assert!(state(cluster.folder(at), &["cleanup", "--force"]).status.success());
+    }
+    cluster.restart(1);
+    cluster.peers[0] = Some(Peer::start_with(cluster.folder(0), &["--bootstrap", &cluster.places[1].address]));
 
+    can_choose(cluster.peer(0), 2);
     cluster.ctl(0, &["pin", "add", "-f", list.to_str().expect("a path")]);
+    until(cluster.peer(1), &["health"], |health| health.starts_with("ok") && health.contains("Pins: 1,"));
 
     assert_eq!(cluster.peer(0).ctl(&["ipfs", "gc", "--local"]).stdout.matches("baf").count(), 0);
+    cluster.ctl(0, &["pin", "add", "--no-status", &cluster.files[1].cid]);
     cluster.read_everything();
 }
 
