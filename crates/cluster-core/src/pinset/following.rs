@@ -51,6 +51,12 @@ impl Following {
         Ok(Self { records: records(&prefix)?, prefix })
     }
 
+    /// Whether the name has no history in this cluster: its versions come from a backup, an import or an earlier build.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
     /// Whether a client has stopped the name.
     #[must_use]
     pub fn is_stopped(&self) -> bool {

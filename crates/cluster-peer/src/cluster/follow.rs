@@ -63,17 +63,16 @@ impl MainCluster {
         Ok(())
     }
 
-    /// Call this before a request is restored. An earlier version must not meet later ones: the next lookup would remove
-    /// it again, or take its options. So it stays a version only if the name has none, and if a stopped name still
-    /// resolves to it. Otherwise this returns the shared request that takes its place.
+    /// Call this before a request is restored. A version must not meet those that the cluster has made since: the next
+    /// lookup would remove it again, or take its options. Then this returns the shared request that takes its place.
     pub(super) async fn prepare_restored(&self, restored: &Pin) -> Result<Option<Pin>, ClusterError> {
         for (path, followed) in Followed::all(&restored.options) {
             self.parts.consensus.wait_for_sync().await?;
             let (versions, following) = (self.followed.versions(path)?, self.following(path)?);
-            if versions.iter().any(|(pin, entry)| (pin.cid, *entry) == (restored.cid, followed)) {
-                continue;
-            }
-            if versions.is_empty() && !following.is_stopped() {
+            let is_present = versions.iter().any(|(pin, entry)| (pin.cid, *entry) == (restored.cid, followed));
+            let later = versions.iter().filter(|(_, entry)| entry.version > followed.version).count();
+            let is_superseded = versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
+            if is_present || following.is_empty() && !is_superseded {
                 continue;
             }
             if versions.is_empty() && self.parts.connector.resolve(path).await.is_ok_and(|cid| cid == restored.cid) {

@@ -4,7 +4,7 @@ use super::cluster::{Cluster, cid};
 use super::peer::setup;
 use cluster_component::component::{Pins as _, Reports as _};
 use cluster_types::follow::Followed;
-use cluster_types::{Condition, PinOptions};
+use cluster_types::{Condition, Owner, Pin, PinOptions, Purpose};
 use futures::TryStreamExt;
 
 const PATH: &str = "/ipns/example.test";
@@ -140,6 +140,24 @@ fn a_restored_version_does_not_change_how_many_are_kept() {
     point(&cluster, &[0, 1, 2], 2);
 
     assert_eq!(pinned(&cluster), [1, 2, 3]);
+}
+
+#[test]
+fn a_new_cluster_gets_all_versions_of_a_backup_in_any_order() {
+    for order in [[1, 2], [2, 1]] {
+        let cluster = Cluster::of(3, &setup(2, 2));
+        for item in order {
+            let mut pin = Pin::new(cid(item), PinOptions::default());
+            Followed { keep: u32::from(item), version: u64::from(item), by: None }.set(&mut pin.options, PATH);
+            let restored =
+                cluster.ask(0, |c| async move { c.request(Owner::followed(PATH), pin, Purpose::Verbatim).await });
+            restored.expect("restored");
+        }
+
+        point(&cluster, &[0, 1, 2], 3);
+
+        assert_eq!(pinned(&cluster), [2, 3]);
+    }
 }
 
 #[test]
