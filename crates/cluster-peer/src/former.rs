@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! peer   "former"            → when the pinset was removed, as JSON
+//!        "former-last"       → when the daemon last got a pin of it, as JSON
 //!        "kept"              → since when the peer has its pinset, as JSON. A cleanup removes it
 //!        "former/" sort key  → empty
 //! ```
@@ -18,6 +19,7 @@ use std::ops::Bound;
 pub const KEYS: [&[u8]; 2] = [b"former", b"formes"];
 
 const SINCE: StoredValue<Timestamp> = StoredValue::new(Table::Peer, KEYS[0]);
+const LAST: StoredValue<Timestamp> = StoredValue::new(Table::Peer, b"former-last");
 const KEPT: StoredValue<Timestamp> = StoredValue::new(Table::Peer, b"kept");
 const PREFIX: &[u8] = b"former/";
 
@@ -27,18 +29,27 @@ const PREFIX: &[u8] = b"former/";
 /// # Errors
 /// When the store fails.
 pub fn remember(store: &dyn Datastore, now: impl FnOnce() -> Timestamp) -> Result<(), StoreError> {
-    let mut has_any = false;
+    let mut latest = None;
     let mut rows = store.page(Table::Status, Bound::Unbounded, PAGE_MAX)?;
     while let Some((last, _)) = rows.last() {
         let mut batch = Batch::new();
-        for (key, _) in rows.iter().filter(|(_, row)| Row::decode(row).is_some_and(|row| may_be_held(&row))) {
+        for (key, row) in rows.iter().filter_map(|(key, row)| Some((key, Row::decode(row).filter(may_be_held)?))) {
+            latest = latest.max(Some(row.since));
             batch.put(Table::Peer, [PREFIX, key].concat(), Vec::new());
         }
-        has_any |= !batch.is_empty();
         store.write(batch)?;
         rows = store.page(Table::Status, Bound::Excluded(last), PAGE_MAX)?;
     }
-    if has_any && since(store)?.is_none() { SINCE.set(store, Some(&now())) } else { Ok(()) }
+    if latest.is_some() && since(store)?.is_none() {
+        LAST.set(store, latest.as_ref())?;
+        SINCE.set(store, Some(&now()))?;
+    }
+    Ok(())
+}
+
+/// When the daemon last got a pin of the pinset that was removed. A peer that began later can lack that pin.
+pub(crate) fn last_pinned(store: &dyn Datastore) -> Result<Timestamp, StoreError> {
+    Ok(LAST.get(store)?.unwrap_or(Timestamp::ZERO))
 }
 
 /// When the pinset was removed, if the daemon can still hold content of it.

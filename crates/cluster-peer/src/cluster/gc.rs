@@ -111,7 +111,7 @@ impl MainCluster {
 
     /// Whether the pinset is the one from before a loss, and complete. A pin from before that time shows the former: a
     /// peer can also have begun a new pinset. If there are other members, one of them must have the same pinset. A
-    /// restore brings old pins back too, but not all. So that member or this peer must have kept or imported the pinset.
+    /// restore brings old pins back too, but not all. So that member must have had its pinset all the time, unless one was imported.
     pub(super) async fn is_pinset_back(&self, lost_at: Timestamp) -> Result<bool, ClusterError> {
         let pages = Arc::clone(&self.state).list();
         if self.health.report_pinset()?.is_behind
@@ -123,8 +123,9 @@ impl MainCluster {
         let mut others = self.roster.voters().await?;
         let is_voter = others.remove(&self.parts.rpc.me());
         let is_imported = self.has_kept(lost_at)?;
+        let last_pinned = blocking(|| former::last_pinned(&*self.parts.store))?;
         let confirms = |peer: PeerId| async move {
-            let has_kept = self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), lost_at);
+            let has_kept = self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), last_pinned);
             self.health.compare_pinset(peer).await == PinsetState::Same
                 && (is_imported || has_kept.await.is_ok_and(|has| has))
         };
