@@ -51,10 +51,11 @@ impl Following {
         Ok(Self { records: records(&prefix)?, prefix })
     }
 
-    /// Whether the name has no history in this cluster: its versions come from a backup, an import or an earlier build.
+    /// Whether no client has followed or stopped the name in this cluster: it comes from a backup, an import or an
+    /// earlier build.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.records.is_empty()
+    pub fn is_inherited(&self) -> bool {
+        ["on", "off"].iter().all(|key| !self.records.contains_key(&self.key(key)))
     }
 
     /// Whether a client has stopped the name.

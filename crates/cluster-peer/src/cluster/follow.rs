@@ -63,7 +63,7 @@ impl MainCluster {
         Ok(())
     }
 
-    /// Call this before a request is restored. A version must not meet those that the cluster has made since: the next
+    /// Call this before a request is restored. A version must not meet those of a later following: the next
     /// lookup would remove it again, or take its options. Then this returns the shared request that takes its place.
     pub(super) async fn prepare_restored(&self, restored: &Pin) -> Result<Option<Pin>, ClusterError> {
         for (path, followed) in Followed::all(&restored.options) {
@@ -72,7 +72,7 @@ impl MainCluster {
             let is_present = versions.iter().any(|(pin, entry)| (pin.cid, *entry) == (restored.cid, followed));
             let later = versions.iter().filter(|(_, entry)| entry.version > followed.version).count();
             let is_superseded = versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
-            if is_present || following.is_empty() && !is_superseded {
+            if is_present || following.is_inherited() && !is_superseded {
                 continue;
             }
             if versions.is_empty() && self.parts.connector.resolve(path).await.is_ok_and(|cid| cid == restored.cid) {
