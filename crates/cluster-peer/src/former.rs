@@ -3,27 +3,38 @@
 //!
 //! ```text
 //! peer   "former"            → when the pinset was removed, as JSON
-//!        "former-last"       → when the daemon last got a pin of it, as JSON
+//!        "former-witnesses"  → who can confirm that it is back, as JSON
 //!        "kept"              → since when the peer has its pinset, as JSON. A cleanup removes it
 //!        "former/" sort key  → empty
 //! ```
 
+use crate::placement::stored_members;
 use cluster_component::PAGE_MAX;
 use cluster_core::tracker::machine::may_be_held;
 use cluster_core::tracker::row::Row;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreReadExt, StoreError, StoredValue, Table};
 use cluster_types::{Cid, Timestamp};
+use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 
 /// The rows from the first key to before the second outlive a cleanup.
 pub const KEYS: [&[u8]; 2] = [b"former", b"formes"];
 
 const SINCE: StoredValue<Timestamp> = StoredValue::new(Table::Peer, KEYS[0]);
-const LAST: StoredValue<Timestamp> = StoredValue::new(Table::Peer, b"former-last");
+const WITNESSES: StoredValue<Witnesses> = StoredValue::new(Table::Peer, b"former-witnesses");
 const KEPT: StoredValue<Timestamp> = StoredValue::new(Table::Peer, b"kept");
 const PREFIX: &[u8] = b"former/";
 
-/// Call this before the index of the tracker is removed. `now` is called if the daemon holds anything, and must return
+/// The peers that can have the pinset which was removed.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Witnesses {
+    /// The IDs of the other members at that time.
+    pub(crate) members: Vec<String>,
+    /// When the daemon last got a pin of it. A member that has begun again since then can lack that pin.
+    pub(crate) kept_since: Timestamp,
+}
+
+/// Call this before the index of the tracker and the members are removed. `now` is called if the daemon holds anything, and must return
 /// a time after that of every earlier pin. An earlier time stays.
 ///
 /// # Errors
@@ -40,16 +51,18 @@ pub fn remember(store: &dyn Datastore, now: impl FnOnce() -> Timestamp) -> Resul
         store.write(batch)?;
         rows = store.page(Table::Status, Bound::Excluded(last), PAGE_MAX)?;
     }
-    if latest.is_some() && since(store)?.is_none() {
-        LAST.set(store, latest.as_ref())?;
+    if let Some(kept_since) = latest
+        && since(store)?.is_none()
+    {
+        let members = stored_members(store)?.iter().map(ToString::to_string).collect();
+        WITNESSES.set(store, Some(&Witnesses { members, kept_since }))?;
         SINCE.set(store, Some(&now()))?;
     }
     Ok(())
 }
 
-/// When the daemon last got a pin of the pinset that was removed. A peer that began later can lack that pin.
-pub(crate) fn last_pinned(store: &dyn Datastore) -> Result<Timestamp, StoreError> {
-    Ok(LAST.get(store)?.unwrap_or(Timestamp::ZERO))
+pub(crate) fn witnesses(store: &dyn Datastore) -> Result<Witnesses, StoreError> {
+    Ok(WITNESSES.get(store)?.unwrap_or_default())
 }
 
 /// When the pinset was removed, if the daemon can still hold content of it.

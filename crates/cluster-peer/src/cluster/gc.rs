@@ -52,7 +52,7 @@ impl MainCluster {
     async fn release_former(&self) -> Result<(), ClusterError> {
         let store = &*self.parts.store;
         let Some(since) = blocking(|| former::since(store))? else { return Ok(()) };
-        if !self.is_pinset_back(since).await? {
+        if !self.is_former_pinset_back(since).await? {
             tracing::warn!(
                 "the content from before `state cleanup` or `state import` stays until the pinset is back, from a member \
                  that has kept it or by `state import`"
@@ -110,8 +110,7 @@ impl MainCluster {
     }
 
     /// Whether the pinset is the one from before a loss, and complete. A pin from before that time shows the former: a
-    /// peer can also have begun a new pinset. If there are other members, one of them must have the same pinset. A
-    /// restore brings old pins back too, but not all. So that member must have had its pinset all the time, unless one was imported.
+    /// peer can also have begun a new pinset. If there are other members, one of them must have the same pinset.
     pub(super) async fn is_pinset_back(&self, lost_at: Timestamp) -> Result<bool, ClusterError> {
         let pages = Arc::clone(&self.state).list();
         if self.health.report_pinset()?.is_behind
@@ -122,15 +121,27 @@ impl MainCluster {
         // All are asked: the pings of a member arrive only some time after a join.
         let mut others = self.roster.voters().await?;
         let is_voter = others.remove(&self.parts.rpc.me());
-        let is_imported = self.has_kept(lost_at)?;
-        let last_pinned = blocking(|| former::last_pinned(&*self.parts.store))?;
+        let states: FuturesUnordered<_> = others.iter().map(|peer| self.health.compare_pinset(*peer)).collect();
+        Ok((is_voter && others.is_empty()) || states.any(|state| ready(state == PinsetState::Same)).await)
+    }
+
+    /// The same after a cleanup or an import. A restore brings old pins back too, but not all. So unless the pinset was
+    /// imported, an earlier member must have had it all the time.
+    async fn is_former_pinset_back(&self, lost_at: Timestamp) -> Result<bool, ClusterError> {
+        if !self.is_pinset_back(lost_at).await? {
+            return Ok(false);
+        }
+        if self.has_kept(lost_at)? {
+            return Ok(true);
+        }
+        let witnesses = &blocking(|| former::witnesses(&*self.parts.store))?;
         let confirms = |peer: PeerId| async move {
-            let has_kept = self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), last_pinned);
-            self.health.compare_pinset(peer).await == PinsetState::Same
-                && (is_imported || has_kept.await.is_ok_and(|has| has))
+            let has_kept = self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), witnesses.kept_since);
+            self.health.compare_pinset(peer).await == PinsetState::Same && has_kept.await.is_ok_and(|has| has)
         };
-        let answers: FuturesUnordered<_> = others.iter().copied().map(confirms).collect();
-        Ok((is_imported && is_voter && others.is_empty()) || answers.any(ready).await)
+        let mut members = self.roster.voters().await?;
+        members.retain(|peer| witnesses.members.contains(&peer.to_string()));
+        Ok(members.into_iter().map(confirms).collect::<FuturesUnordered<_>>().any(ready).await)
     }
 
     pub(super) fn has_kept(&self, before: Timestamp) -> Result<bool, ClusterError> {

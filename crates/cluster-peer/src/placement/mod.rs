@@ -18,7 +18,7 @@ mod survey;
 pub(crate) use choice::Choice;
 pub(crate) use ping::Notes;
 pub(crate) use removal::Obstacles;
-pub(crate) use roster::Roster;
+pub(crate) use roster::{Roster, stored_members};
 
 use crate::cluster::{ClusterConfig, Parts};
 use cluster_component::PageStream;

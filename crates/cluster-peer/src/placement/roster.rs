@@ -50,6 +50,21 @@ pub(crate) struct Roster {
     since: Mutex<BTreeMap<PeerId, Since>>,
 }
 
+/// The other members that a peer knew when it ran last.
+pub(crate) fn stored_members(store: &dyn Datastore) -> Result<Vec<PeerId>, StoreError> {
+    Ok(read_rows(store)?.into_keys().collect())
+}
+
+fn read_rows(store: &dyn Datastore) -> Result<BTreeMap<PeerId, Row>, StoreError> {
+    let mut rows = BTreeMap::new();
+    store.scan_prefix(Table::Peer, PREFIX, &mut |key, row| {
+        let row = serde_json::from_slice(row).unwrap_or_default();
+        rows.extend(PeerId::from_bytes(&key[PREFIX.len()..]).ok().map(|peer| (peer, row)));
+        ControlFlow::Continue(())
+    })?;
+    Ok(rows)
+}
+
 #[derive(Default)]
 struct Rows {
     known: BTreeMap<PeerId, Row>,
@@ -122,12 +137,7 @@ impl Roster {
 
     /// Reads the stored members.
     pub(crate) fn load(&self) -> Result<(), StoreError> {
-        let mut stored = BTreeMap::new();
-        self.store.scan_prefix(Table::Peer, PREFIX, &mut |key, row| {
-            let row = serde_json::from_slice(row).unwrap_or_default();
-            stored.extend(PeerId::from_bytes(&key[PREFIX.len()..]).ok().map(|peer| (peer, row)));
-            ControlFlow::Continue(())
-        })?;
+        let stored = read_rows(&*self.store)?;
         *self.rows.lock() = Rows { known: stored.clone(), stored };
         Ok(())
     }
