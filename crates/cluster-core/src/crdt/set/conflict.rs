@@ -24,6 +24,11 @@ impl Addition {
     pub fn is_combination(&self) -> bool {
         self.value.starts_with(&COMBINATION) && !is_element(self)
     }
+
+    /// Its value, without the mark of a combination.
+    pub(super) fn unmarked(&self) -> &[u8] {
+        &self.value[if self.is_combination() { COMBINATION.len() } else { 0 }..]
+    }
 }
 
 impl Row {
@@ -87,7 +92,7 @@ impl Step<'_> {
         if !row.has_request() {
             row.0.clear();
         }
-        // A request that is alone in its row is shown byte for byte, and that would include the mark.
+        // Earlier builds show a request that is alone in its row byte for byte, and that would include the mark.
         if matches!(row.winners()[..], [only] if only.is_combination()) {
             self.add(row, None, 0, value_of(cid, &Pin::new(cid, PinOptions::default()).to_proto()));
         }

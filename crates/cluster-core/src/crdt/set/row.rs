@@ -105,7 +105,7 @@ impl Row {
         let winners = self.winners();
         let request = winners.iter().find(|winner| winner.owner.is_some())?;
         let combined = (winners.len() > 1).then(|| self.requests(cid).ok()?.pin()).flatten();
-        Some(combined.map_or_else(|| [&cid_field(cid), &request.value[..]].concat(), |pin| pin.to_proto()))
+        Some(combined.map_or_else(|| [&cid_field(cid), request.unmarked()].concat(), |pin| pin.to_proto()))
     }
 
     /// Appends the requests to the [stored pin](Self::stored_pin), as [`Requests::to_proto`] does.

@@ -4,6 +4,7 @@ use super::peer::{Peer, id, pin, unpin};
 use super::plain::Plain;
 use super::set::pair;
 use cluster_core::crdt::Settings;
+use cluster_core::crdt::set::Space;
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_testkit::chance::numbered_cid;
 use cluster_types::follow::Followed;
@@ -102,6 +103,21 @@ fn a_combination_does_not_outlive_its_versions() {
     exchange(&mut one, &mut third);
 
     assert_eq!([&one, &other, &third].map(shown), [None, None, None]);
+}
+
+/// A peer can get a combination before the placement that goes with it.
+#[test]
+fn a_combination_is_shown_without_its_mark_also_if_it_is_alone() {
+    let (mut one, mut other) = in_conflict();
+    exchange(&mut one, &mut other);
+    let cid = numbered_cid(0);
+    let mut row = one.rows(Space::Pins).into_values().next().expect("a row");
+    let with_placement = row.stored_pin(cid);
+
+    row.0.retain(|addition| addition.owner.is_some());
+
+    assert!(row.0.iter().any(|addition| addition.is_combination()));
+    assert_eq!(row.stored_pin(cid), with_placement);
 }
 
 /// A follower combines nothing, so it leaves the rows that an earlier version does.
