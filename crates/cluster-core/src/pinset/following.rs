@@ -2,11 +2,14 @@
 //! a peer makes at the same time. The records say that it belongs to a name which is not followed any more.
 //!
 //! ```text
-//! follow/HASH/on                 a client has asked to follow the name. It wins against a concurrent `off`
-//! follow/HASH/off                a client has stopped it
+//! follow/HASH/on                 a client has asked to follow the name: the origin of its version
+//! follow/HASH/off                a client has stopped it: the origins of the versions that its peer had, one per line
 //! follow/HASH/plain              since then, a client has pinned the path without following it
 //! follow/HASH/made/VERSION       the peer that has made this version by itself. It is written before the version
 //! ```
+//!
+//! `on` wins against a concurrent `off`, unless that has seen the client's version or a later one of the same peer:
+//! records and pins arrive separately, so a stop can come before the `on` that it ends.
 //!
 //! A name without records is followed while it has versions: those can come from an import, or from an earlier build.
 //! No version is removed for the lack of a record.
@@ -14,7 +17,10 @@
 use super::digest::short_hash;
 use cluster_types::account::Records;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Edit, PeerId, Pin};
+use cluster_types::{Cid, Edit, PeerId, Pin, Timestamp};
+
+/// A stop names only the latest versions, so that its record stays small.
+const ORIGINS_MAX: usize = 16;
 
 /// What tells a version from all others, also from one with the same number that another peer or attempt has made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +67,8 @@ impl Following {
     /// Whether a client has stopped the name.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        self.records.contains_key(&self.key("off")) && !self.records.contains_key(&self.key("on"))
+        let Some(seen) = self.origins("off") else { return false };
+        self.origins("on").is_none_or(|on| on.iter().any(|on| seen.iter().any(|seen| seen.is_same_or_after(on))))
     }
 
     /// Whether an unpin of the path would only repeat the stop. It must not remove the pin of somebody else.
@@ -82,17 +89,22 @@ impl Following {
         self.records.contains_key(&self.key_of(version))
     }
 
-    /// The edits by which a client follows the name.
+    /// The edits by which a client follows the name, before it sets this version.
     #[must_use]
-    pub fn start(&self) -> Vec<Edit> {
-        vec![Edit::Record(self.key("on"), Some(vec![1])), Edit::Record(self.key("off"), None)]
+    pub fn start(&self, version: Version, now: Timestamp) -> Vec<Edit> {
+        // A start in the same second as the last one must not be taken for it.
+        let earlier = self.origins("on").unwrap_or_default();
+        let secs = earlier.iter().map(|on| on.secs.saturating_add(1)).fold(now.unix_secs(), i64::max);
+        let origin = Origin { secs, ..Origin::of(version) };
+        vec![Edit::Record(self.key("on"), Some(origin.line().into())), Edit::Record(self.key("off"), None)]
     }
 
-    /// The edits by which a client stops it.
+    /// The edits by which a client stops it, at a peer that has these versions.
     #[must_use]
-    pub fn stop(&self) -> Vec<Edit> {
+    pub fn stop(&self, seen: &[Version]) -> Vec<Edit> {
+        let origins: String = seen.iter().take(ORIGINS_MAX).map(|version| Origin::of(*version).line()).collect();
         let remove = |key| Edit::Record(self.key(key), None);
-        vec![Edit::Record(self.key("off"), Some(vec![1])), remove("on"), remove("plain")]
+        vec![Edit::Record(self.key("off"), Some(origins.into())), remove("on"), remove("plain")]
     }
 
     /// The edits before a peer makes a version. They also remove its records for CIDs that no `current` version has.
@@ -112,6 +124,11 @@ impl Following {
         known.map(|version| Edit::Record(self.key_of(*version), None)).collect()
     }
 
+    fn origins(&self, key: &str) -> Option<Vec<Origin>> {
+        let text = String::from_utf8_lossy(self.records.get(&self.key(key))?);
+        Some(text.lines().filter_map(Origin::parse).collect())
+    }
+
     fn key_of(&self, Version { cid, number, by, made_secs }: Version) -> String {
         let by = by.map(|peer| peer.to_string()).unwrap_or_default();
         self.key(&format!("made/{number}/{cid}/{by}/{made_secs}"))
@@ -119,5 +136,76 @@ impl Following {
 
     fn key(&self, rest: &str) -> String {
         format!("{}{rest}", self.prefix)
+    }
+}
+
+/// When a peer has made a version, or has started to follow a name. It is stored as `NUMBER SECONDS PEER`.
+struct Origin {
+    number: u64,
+    secs: i64,
+    peer: String,
+}
+
+impl Origin {
+    fn of(version: Version) -> Self {
+        let peer = version.by.map(|peer| peer.to_string()).unwrap_or_default();
+        Self { number: version.number, secs: version.made_secs, peer }
+    }
+
+    fn parse(line: &str) -> Option<Self> {
+        let mut words = line.split(' ');
+        Some(Self {
+            number: words.next()?.parse().ok()?,
+            secs: words.next()?.parse().ok()?,
+            peer: words.next()?.into(),
+        })
+    }
+
+    fn line(&self) -> String {
+        format!("{} {} {}\n", self.number, self.secs, self.peer)
+    }
+
+    fn is_same_or_after(&self, other: &Self) -> bool {
+        self.peer == other.peer && self.number >= other.number && self.secs >= other.secs
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::convert::Infallible;
+
+    fn version(number: u64, made_secs: i64) -> Version {
+        Version { cid: Cid(Default::default()), number, by: None, made_secs }
+    }
+
+    /// Whether the name is stopped after these starts, and a stop that has not seen their records.
+    fn is_stopped(started: &[Version], seen: &[Version]) -> bool {
+        let mut following = Following::read("/ipns/name", |_| Ok::<_, Infallible>(Records::new())).expect("read");
+        let written = |edit| match edit {
+            Edit::Record(key, Some(value)) => Some((key, value)),
+            _ => None,
+        };
+        for version in started {
+            let edits = following.start(*version, Timestamp::from_unix(version.made_secs, 0));
+            following.records.extend(edits.into_iter().filter_map(written));
+        }
+        let edits = following.stop(seen);
+        following.records.extend(edits.into_iter().filter_map(written));
+        following.is_stopped()
+    }
+
+    #[test]
+    fn a_stop_ends_a_start_whose_version_it_has_seen() {
+        assert!(is_stopped(&[version(1, 100)], &[version(1, 100)]));
+        assert!(is_stopped(&[version(1, 100)], &[version(2, 160)]), "a later version has replaced it");
+    }
+
+    #[test]
+    fn a_start_that_a_stop_has_not_seen_wins() {
+        assert!(!is_stopped(&[version(2, 100)], &[version(1, 100)]));
+        assert!(!is_stopped(&[version(1, 160)], &[version(3, 100)]), "the name is followed again");
+        assert!(!is_stopped(&[version(1, 100)], &[]));
+        assert!(!is_stopped(&[version(1, 100); 2], &[version(1, 100)]), "it is followed again in the same second");
     }
 }

@@ -46,18 +46,19 @@ impl MainCluster {
 
     /// Call this before a client sets the request of a followed name.
     pub(super) async fn resume_following(&self, request: &Pin) -> Result<(), ClusterError> {
-        for (path, _) in Followed::all(&request.options) {
-            self.log_records(self.following(path)?.start()).await?;
+        for (path, followed) in Followed::all(&request.options) {
+            let version = Version::of(request, &followed);
+            self.log_records(self.following(path)?.start(version, self.parts.clock.now().wall)).await?;
         }
         Ok(())
     }
 
     /// Call this after a client has unpinned a CID. Without its last version, a name is not followed any more.
     pub(super) async fn stop_if_last(&self, removed: &Pin) -> Result<(), ClusterError> {
-        for (path, _) in Followed::all(&removed.options) {
+        for (path, followed) in Followed::all(&removed.options) {
             self.parts.consensus.wait_for_sync().await?;
             if self.followed.versions(path)?.is_empty() && self.find_versions(path).await?.is_none() {
-                self.log_records(self.following(path)?.stop()).await?;
+                self.log_records(self.following(path)?.stop(&[Version::of(removed, &followed)])).await?;
             }
         }
         Ok(())
@@ -76,7 +77,8 @@ impl MainCluster {
                 continue;
             }
             if versions.is_empty() && self.parts.connector.resolve(path).await.is_ok_and(|cid| cid == restored.cid) {
-                self.log_records(following.start()).await?;
+                let version = Version::of(restored, &followed);
+                self.log_records(following.start(version, self.parts.clock.now().wall)).await?;
                 continue;
             }
             let mut pin = follow::unfollowed(restored.clone());
@@ -96,7 +98,8 @@ impl MainCluster {
             if let Some(latest) = self.find_versions(&path).await? {
                 // The versions are read after the record is written, and a lookup reads the record after its version.
                 // So one of the two removes a version that this peer makes meanwhile.
-                self.log_records(self.following(&path)?.stop()).await?;
+                let seen = identities(&self.followed.versions(&path)?);
+                self.log_records(self.following(&path)?.stop(&seen)).await?;
                 self.remove_versions(&path, &identities(&self.followed.versions(&path)?)).await?;
                 return Ok(latest);
             }
