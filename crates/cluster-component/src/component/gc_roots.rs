@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 /// What a garbage collection must keep in addition to the pins of the daemon.
 #[async_trait]
 pub trait GcRoots: Send + Sync + 'static {
-    /// The roots whose stored blocks must stay: pins that lack a copy at any peer, and the versions that they replace.
+    /// The roots whose stored blocks must stay: pins whose copies are not all confirmed, and the versions that they replace.
     /// It fails while the pinset is incomplete.
     fn roots(self: Arc<Self>) -> PageStream<Cid, ClusterError>;
 

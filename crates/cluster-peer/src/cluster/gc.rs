@@ -11,14 +11,18 @@ use cluster_types::health::PinsetState;
 use cluster_types::{Cid, GlobalRepoGc, PeerId, Pin, Placement, RepoGc, Timestamp, TrackerStatus};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a collection waits for unpins. One takes milliseconds; a long queue is left to the next collection.
 const UNPINNED_WITHIN: Duration = Duration::from_secs(2);
+/// How long it waits for the pinset. A peer that has just started needs a moment for the changes that it has missed.
+const RECEIVED_WITHIN: Duration = Duration::from_secs(10);
 const LOOKED_FOR_EVERY: Duration = Duration::from_millis(10);
+
+/// How many roots the daemon is asked for at a time.
+const LOOKUPS_AT_ONCE: usize = 8;
 
 impl MainCluster {
     pub(super) async fn gc_everywhere(&self) -> Result<GlobalRepoGc, ClusterError> {
@@ -40,9 +44,9 @@ impl MainCluster {
     }
 
     pub(super) async fn gc_here(&self) -> Result<RepoGc, ClusterError> {
+        self.check_collectable().await?;
         self.release_former().await?;
         let _errors_only_leave_garbage = in_time(&*self.parts.clock, UNPINNED_WITHIN, self.wait_for_unpins()).await;
-        self.check_collectable().await?;
         let keys = self.parts.connector.repo_gc().await?;
         let (peer, peername) = (self.parts.rpc.me(), self.config.peername.clone());
         Ok(RepoGc { peer, peername, keys, error: String::new() })
@@ -59,7 +63,6 @@ impl MainCluster {
             );
             return Ok(());
         }
-        self.check_collectable().await?;
         let mut cids = blocking(|| former::page(store, None))?;
         while let Some(last) = cids.last().copied() {
             self.parts.tracker.release(cids).await?;
@@ -70,7 +73,7 @@ impl MainCluster {
 
     /// Fails while the pins of the daemon lack content that the pinset wants.
     async fn check_collectable(&self) -> Result<(), ClusterError> {
-        self.refuse_if_catching_up()?;
+        self.wait_for_pinset().await?;
         if !self.sharding.audit().await?.missing.is_empty() {
             return Err(ClusterError::NotReady(
                 "sharded content lacks the pins of some shards, and the cluster pins them again: collect garbage when \
@@ -80,33 +83,61 @@ impl MainCluster {
         Ok(())
     }
 
-    fn refuse_if_catching_up(&self) -> Result<(), ClusterError> {
-        if self.parts.consensus.is_catching_up() {
-            return Err(ClusterError::NotReady(
-                "the pinset is still being received: collect garbage when the peer is ready",
-            ));
-        }
-        Ok(())
+    async fn wait_for_pinset(&self) -> Result<(), ClusterError> {
+        let clock = &*self.parts.clock;
+        let received = async {
+            while self.parts.consensus.is_catching_up() {
+                sleep(clock, LOOKED_FOR_EVERY).await;
+            }
+        };
+        in_time(clock, RECEIVED_WITHIN, received)
+            .await
+            .ok_or(ClusterError::NotReady("the pinset is still being received: collect garbage when the peer is ready"))
     }
 
-    /// The pins that have too few peers or one that is down, those that a peer reports as lacking, and the shards that
-    /// have lost their pins. A CID can come twice.
+    /// The pins that this peer lacks, the shards that have lost their pins, and what is stored here of pins whose holders
+    /// do not confirm their copies. A CID can come twice.
     pub(super) fn gc_roots(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
-            self.refuse_if_catching_up()?;
-            let findings = self.sharding.audit().await?;
-            let unpinned =
-                findings.missing.values().flatten().map(|part| Pin::new(*part, Default::default())).collect();
-            let facts = self.roster.facts_of_present().await?;
-            let peers: BTreeSet<PeerId> = facts.up().copied().chain([self.parts.rpc.me()]).collect();
-            let is_short = move |at: &Placement| facts.is_short(at) || facts.holders(at).len() < at.peers.len();
-            let short = self.planner.placed(Arc::new(is_short)).err_into();
-            let lacking = stream::iter(peers).flat_map(move |peer| Arc::clone(&self.planner).lacking_at(peer));
-            Ok::<_, ClusterError>(short.chain(lacking).chain(stream::once(ready(Ok(unpinned)))))
+            self.wait_for_pinset().await?;
+            let unpinned = self.sharding.audit().await?.missing.values().flatten().copied().collect();
+            let lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me());
+            let lacking = lacking.map_ok(|pins| pins.iter().map(|pin| pin.cid).collect());
+            let pins = Arc::clone(&self.state).list().err_into();
+            let unconfirmed = pins.and_then(move |page| Arc::clone(&self).unconfirmed_roots(page));
+            Ok::<_, ClusterError>(lacking.chain(unconfirmed).chain(stream::once(ready(Ok(unpinned)))))
         };
-        let with_replaced =
-            |pins: Vec<Pin>| pins.iter().flat_map(|pin| [Some(pin.cid), pin.options.pin_update]).flatten().collect();
-        stream::once(lists).try_flatten().map_ok(with_replaced).boxed()
+        stream::once(lists).try_flatten().boxed()
+    }
+
+    /// The roots of these pins, and of the versions that they replace, that can be the only copy.
+    async fn unconfirmed_roots(self: Arc<Self>, pins: Vec<Pin>) -> Result<Vec<Cid>, ClusterError> {
+        let me = self.parts.rpc.me();
+        let mut roots = Vec::new();
+        for pin in pins {
+            let Some(at) = Placement::of(&pin) else { continue };
+            let unpinned = pin.is_remote_to(&me).then_some(pin.cid).into_iter().chain(pin.options.pin_update);
+            roots.extend(unpinned.map(|root| (root, pin.cid, at.clone())));
+        }
+        let connector = &self.parts.connector;
+        let if_stored = |(root, cid, at)| async move {
+            connector.has_block(&root).await.unwrap_or(true).then_some((root, cid, at))
+        };
+        let stored: Vec<_> =
+            stream::iter(roots).map(if_stored).buffered(LOOKUPS_AT_ONCE).filter_map(ready).collect().await;
+        if stored.is_empty() {
+            return Ok(Vec::new());
+        }
+        let facts = self.roster.facts_of_present().await?;
+        let mut holders = stored.iter().flat_map(|(.., at)| facts.holders(at)).collect();
+        let survey =
+            self.planner.quick_survey(&mut holders, &Vec::from_iter(stored.iter().map(|(_, cid, _)| *cid))).await;
+        let is_confirmed = |cid: &Cid, at: &Placement| match at.is_everywhere() {
+            // Not all members answer, for example to a follower.
+            true => survey.is_pinned_at(cid, &me) && survey.of(cid).all(|(peer, _)| survey.is_pinned_at(cid, peer)),
+            false => !facts.is_short(at) && at.peers.iter().all(|peer| survey.is_pinned_at(cid, peer)),
+        };
+        Ok(stored.into_iter().filter(|(_, cid, at)| !is_confirmed(cid, at)).map(|(root, ..)| root).collect())
     }
 
     /// Whether the pinset is the one from before a loss, and complete. A pin from before that time shows the former: a

@@ -48,6 +48,11 @@ impl Survey {
         self.of(cid).filter(move |(_, at)| at.status == TrackerStatus::PINNED || keeps(at)).map(|(peer, _)| peer)
     }
 
+    /// Whether a peer has said that it has all of a pin. One that has not heard of the pin does not.
+    pub(crate) fn is_pinned_at(&self, cid: &Cid, peer: &PeerId) -> bool {
+        self.0.get(cid).and_then(|peers| peers.get(peer)).is_some_and(|at| at.status == TrackerStatus::PINNED)
+    }
+
     /// Whether a former holder has only a damaged copy.
     pub(crate) fn is_kept_damaged(&self, cid: &Cid) -> bool {
         self.of(cid).any(|(_, at)| at.error.starts_with(KEPT_DAMAGED))

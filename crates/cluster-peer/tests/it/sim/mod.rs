@@ -13,6 +13,7 @@ mod content;
 mod derived;
 mod embedded;
 mod follow;
+mod gc;
 mod health;
 mod log;
 mod names;

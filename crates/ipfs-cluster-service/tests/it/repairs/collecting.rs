@@ -4,9 +4,10 @@ use super::{Cluster, can_choose};
 use crate::crdt_cluster::until;
 use crate::embedded::get;
 use crate::metrics::{until_worker, worker};
-use crate::peer::Peer;
+use crate::peer::{DEADLINE, Peer};
 use crate::state::state;
 use std::process::Command;
+use std::time::Instant;
 
 #[test]
 fn proc_nothing_is_collected_after_a_lost_datastore_until_the_pinset_is_back() {
@@ -134,4 +135,20 @@ fn proc_updates_in_a_row_keep_the_last_version_that_arrived() {
     cluster.ctl(0, &["ipfs", "gc"]);
 
     assert!(get(cluster.peer(0), &format!("/ipfs/{}", file.cid)) == file.content);
+}
+
+#[test]
+fn proc_a_collection_right_after_a_start_waits_for_the_changes_that_the_peer_has_missed() {
+    let mut cluster = Cluster::empty("crdt", 2);
+    for _ in 0..3 {
+        cluster.stop(1);
+        cluster.add(vec![0]);
+        cluster.restart(1);
+
+        let begun = Instant::now();
+        while cluster.peer(1).last_said(|line| line.contains("the pinset is in sync")).is_none() {
+            assert!(begun.elapsed() < DEADLINE, "the peer does not catch up");
+            cluster.ctl(1, &["ipfs", "gc", "--local"]);
+        }
+    }
 }
