@@ -44,9 +44,15 @@ impl Writer {
         done
     }
 
-    /// Answers another peer. That needs no sync, because no author is used again after a crash. So a peer whose disk is
-    /// full still passes on what it has.
+    /// Answers another peer. That needs no sync unless the peer asks for one, because no author is used again after a
+    /// crash. So a peer whose disk is full still passes on what it has.
     pub(super) fn answer(&mut self, space: Space, request: Request) -> Result<Reply, StoreError> {
+        if request.wants_durable && !self.unsynced_changes.is_empty() {
+            if self.retry_at.is_some() {
+                return Err(StoreError::Io("the latest changes of the pinset are not durable".into()));
+            }
+            self.sync().inspect_err(|_| self.note_failure())?;
+        }
         self.refresh()?;
         self.replica.answer(space, request, &*self.store).map_err(|error| self.store_error(error))
     }

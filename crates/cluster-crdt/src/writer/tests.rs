@@ -55,6 +55,26 @@ fn blocks_received_during_a_store_failure_are_requested_again() {
     assert!(writer.replica.walks().is_walking() && writer.replica.walks().heads().is_empty());
 }
 
+/// A crash can take such a change, and the follower would keep it for ever.
+#[test]
+fn a_follower_gets_no_change_whose_sync_has_failed() {
+    let memory = Arc::new(MemoryStore::new());
+    let (mut writer, _queue, _fetched) = writer(&(Arc::clone(&memory) as Arc<dyn Datastore>));
+    let answers = |writer: &mut Writer, wants_durable| {
+        let mut request = Request::default();
+        request.wants_durable = wants_durable;
+        writer.answer(Space::Pins, request).is_ok()
+    };
+    memory.break_syncs(Some(StoreError::Io("test".into())));
+    assert!(writer.step(Event::Local(vec![put(delta::cid_of(b"pin"))])).is_err());
+
+    assert_eq!([true, false].map(|is_follower| answers(&mut writer, is_follower)), [false, true]);
+
+    memory.break_syncs(None);
+    writer.settle();
+    assert!(answers(&mut writer, true));
+}
+
 /// The thread must not spin while the disk is full.
 #[test]
 fn a_failing_store_is_retried_with_backoff() {

@@ -64,7 +64,7 @@ impl Merge {
             _ if self.differs => Question::Rows,
             _ => Question::Sum,
         };
-        Request { run: self.at.run, question: Some(question(self.at.after.clone())), id: 0 }
+        Request { run: self.at.run, question: Some(question(self.at.after.clone())), ..Request::default() }
     }
 
     pub(super) fn has_passed(&self, key: &[u8]) -> bool {

@@ -113,6 +113,9 @@ pub struct Request {
     /// Differs for each request, so that its sender takes no late reply for that to a later one.
     #[prost(fixed64, tag = "6")]
     pub(super) id: u64,
+    /// Whether the reply may have only changes that are durable. Nobody gets lost changes back from a follower.
+    #[prost(bool, tag = "7")]
+    pub wants_durable: bool,
 }
 
 /// The questions of a merge have the key after which their page begins.

@@ -240,11 +240,12 @@ impl Step<'_> {
                 _ => Request {
                     run: source.run,
                     question: Some(Question::Log(LogQuestion { since: source.heard, after })),
-                    id: 0,
+                    ..Request::default()
                 },
             };
             self.set.last_request = self.set.last_request.wrapping_add(1);
             source.request.id = self.set.last_request;
+            source.request.wants_durable = self.set.settings.is_follower;
             (source.is_asked, source.asked_at, source.latest_when_asked) = (true, now, source.latest);
             self.effects.push(Effect::Ask(peer, self.set.space, source.request.clone()));
             self.set.sources.insert(peer, source);
