@@ -2,6 +2,8 @@
 //! reading, so that every version of this program and the reference show the same pin.
 //!
 //! None of these changes can bring a request back: they remove additions, or add ones that go with the last request.
+//! What they add follows from the other additions of the row, and is removed when it no longer does. So peers agree even
+//! if nobody fetches what one of them has added.
 
 use super::step::Changes;
 use super::{Addition, Row, Space, Step, value_of};
@@ -15,19 +17,35 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// Begins the value of a combination: field 1001, which readers of pins ignore. No pin begins with a greater byte, so a
-/// combination wins against the versions of its own height.
-const COMBINATION: [u8; 3] = [0xc8, 0x3e, 1];
+/// combination wins against the versions of its own height. The field has its [`Kind`].
+const COMBINATION: [u8; 2] = [0xc8, 0x3e];
+
+/// Who has written a combination. A peer maintains those of its own kind and above, and takes the others as they are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Shared = 1,
+    /// A follower has it until the shared one arrives.
+    Provisional = 2,
+}
+
+/// The height and the value of the combination for each owner, and for the placement.
+type Combinations = BTreeMap<Option<Owner>, (u64, Bytes)>;
 
 impl Addition {
-    /// Whether it only stands for concurrent versions of a request. It is removed when they are.
+    /// Whether it only stands for concurrent additions of its row. It is removed when they are.
     #[must_use]
     pub fn is_combination(&self) -> bool {
-        self.value.starts_with(&COMBINATION) && !is_element(self)
+        self.is_maintained_as(Kind::Shared)
+    }
+
+    fn is_maintained_as(&self, kind: Kind) -> bool {
+        let mark = self.value.strip_prefix(&COMBINATION).and_then(|rest| rest.first());
+        mark.is_some_and(|mark| (kind as u8..=Kind::Provisional as u8).contains(mark)) && !is_element(self)
     }
 
     /// Its value, without the mark of a combination.
     pub(super) fn unmarked(&self) -> &[u8] {
-        &self.value[if self.is_combination() { COMBINATION.len() } else { 0 }..]
+        &self.value[if self.is_combination() { COMBINATION.len() + 1 } else { 0 }..]
     }
 }
 
@@ -53,15 +71,35 @@ impl Row {
         let most = usize::try_from(pin.options.replication_factor_max).ok().filter(|most| *most > 0)?;
         (pin.allocations.len() > most).then(|| pin.allocations.drain(..most).collect())
     }
+
+    /// A combination for exactly those requests whose highest version lacks something that another one has.
+    fn combined_requests(&self, cid: Cid, kind: Kind) -> Combinations {
+        let mut versions = BTreeMap::<&Option<Owner>, Vec<&Addition>>::new();
+        for addition in self.0.iter().filter(|addition| addition.owner.is_some() && !addition.is_maintained_as(kind)) {
+            versions.entry(&addition.owner).or_default().push(addition);
+        }
+        versions
+            .into_iter()
+            .filter_map(|(owner, versions)| Some((owner.clone(), combination(cid, versions, kind)?)))
+            .collect()
+    }
+
+    /// The placement that goes with the combined requests, if the row lacks it.
+    fn combined_placement(&self, cid: Cid, kind: Kind) -> Combinations {
+        let mut row = self.clone();
+        row.0.retain(|addition| addition.owner.is_some() || !addition.is_maintained_as(kind));
+        // Earlier builds show a request that is alone in its row byte for byte, and that would include the mark.
+        let is_alone = matches!(row.winners()[..], [only] if only.is_combination());
+        let peers = row.cut_allocations(cid).or_else(|| Some(row.requests(cid).ok().filter(|_| is_alone)?.allocations));
+        let pin = peers.map(|allocations| Pin { allocations, ..Pin::new(cid, PinOptions::default()) });
+        pin.into_iter().map(|pin| (None, (row.height(), marked(&pin, kind)))).collect()
+    }
 }
 
 impl Step<'_> {
-    /// Settles the rows that this step has changed. A follower gets the result from the others.
+    /// Settles the rows that this step has changed.
     pub(in crate::crdt) fn settle(&mut self) -> Result<(), StoreError> {
         let keys = std::mem::take(&mut self.unsettled);
-        if self.set.settings.is_follower {
-            return Ok(());
-        }
         let mut changes = Changes::default();
         let first = self.set.next;
         for key in keys {
@@ -84,41 +122,37 @@ impl Step<'_> {
         self.set.unsettled_after = page.end;
     }
 
+    fn kind(&self) -> Kind {
+        if self.set.settings.is_follower { Kind::Provisional } else { Kind::Shared }
+    }
+
     fn settle_row(&mut self, cid: Cid, row: &mut Row) {
-        if is_moved_by_reference(cid, row) {
+        // Nobody would learn that a follower has removed the additions of others.
+        let kind = self.kind();
+        let can_remove = kind == Kind::Shared;
+        if can_remove && is_moved_by_reference(cid, row) {
             self.edit_row(row, Edit::Withdraw(cid, Owner::SHARED));
         }
-        self.combine_versions(cid, row);
-        if !row.has_request() {
+        let requests = row.combined_requests(cid, kind);
+        self.set_combinations(row, Option::is_some, requests);
+        let placement = row.combined_placement(cid, kind);
+        self.set_combinations(row, Option::is_none, placement);
+        if can_remove && !row.has_request() {
             row.0.clear();
-        }
-        // Earlier builds show a request that is alone in its row byte for byte, and that would include the mark.
-        if matches!(row.winners()[..], [only] if only.is_combination()) {
-            self.add(row, None, 0, value_of(cid, &Pin::new(cid, PinOptions::default()).to_proto()));
-        }
-        if let Some(peers) = row.cut_allocations(cid) {
-            self.edit_row(row, Edit::Place(cid, peers));
         }
     }
 
-    /// Leaves a combination for exactly those requests whose highest version lacks something that another one has.
-    fn combine_versions(&mut self, cid: Cid, row: &mut Row) {
-        let mut versions = BTreeMap::<&Option<Owner>, Vec<&Addition>>::new();
-        for addition in row.0.iter().filter(|addition| addition.owner.is_some() && !addition.is_combination()) {
-            versions.entry(&addition.owner).or_default().push(addition);
-        }
-        let wanted: BTreeMap<Option<Owner>, (u64, Bytes)> = versions
-            .into_iter()
-            .filter_map(|(owner, versions)| Some((owner.clone(), combination(cid, versions)?)))
-            .collect();
+    /// Leaves exactly these combinations for the owners that are `chosen`.
+    fn set_combinations(&mut self, row: &mut Row, chosen: fn(&Option<Owner>) -> bool, wanted: Combinations) {
+        let kind = self.kind();
         let is_wanted = |addition: &Addition| {
             wanted
                 .get(&addition.owner)
                 .is_some_and(|(height, value)| (*height, value) == (addition.height, &addition.value))
         };
-        row.0.retain(|addition| !addition.is_combination() || is_wanted(addition));
+        row.0.retain(|addition| !chosen(&addition.owner) || !addition.is_maintained_as(kind) || is_wanted(addition));
         for (owner, (height, value)) in wanted {
-            if !row.0.iter().any(|addition| addition.owner == owner && addition.is_combination()) {
+            if !row.0.iter().any(|addition| addition.owner == owner && addition.is_maintained_as(kind)) {
                 self.add(row, owner, height, value);
             }
         }
@@ -127,7 +161,7 @@ impl Step<'_> {
 
 /// The height and the value of the addition that combines these versions, as the requests of several owners combine.
 /// `None` if the highest one says the same.
-fn combination(cid: Cid, mut versions: Vec<&Addition>) -> Option<(u64, Bytes)> {
+fn combination(cid: Cid, mut versions: Vec<&Addition>, kind: Kind) -> Option<(u64, Bytes)> {
     versions.sort_by_key(|version| Reverse((version.height, &version.value)));
     // The reference does not remove the versions that it replaces: all below one of its elements count as replaced.
     versions.truncate(versions.iter().position(|version| is_element(version)).map_or(usize::MAX, |at| at + 1));
@@ -151,8 +185,11 @@ fn combination(cid: Cid, mut versions: Vec<&Addition>) -> Option<(u64, Bytes)> {
     // The version of a followed name is known by its entry and its time, so both come from one request.
     let has_names = |other: &&Pin| Followed::all(&other.options).eq(Followed::all(&combined.options));
     combined.timestamp = pins.iter().find(has_names).unwrap_or(&combined).timestamp;
-    (combined != pin)
-        .then(|| (highest.height, [&COMBINATION[..], &value_of(cid, &combined.to_proto())].concat().into()))
+    (combined != pin).then(|| (highest.height, marked(&combined, kind)))
+}
+
+fn marked(pin: &Pin, kind: Kind) -> Bytes {
+    [&COMBINATION[..], &[kind as u8], &value_of(pin.cid, &pin.to_proto())].concat().into()
 }
 
 /// Whether the shared request is only what the reference has written to move the copies of other owners' requests. It

@@ -144,7 +144,7 @@ impl Set {
             is_trimming: false,
             unsettled_after: None,
         };
-        set.unsettled_after = (set.totals.pins > 0 && !settings.is_follower).then(Bytes::new);
+        set.unsettled_after = (set.totals.pins > 0).then(Bytes::new);
         for (_, tip) in all(store, &space.key(part::TIP, &[]))? {
             set.note_tip(decode(tip)?);
         }

@@ -120,19 +120,50 @@ fn a_combination_is_shown_without_its_mark_also_if_it_is_alone() {
     assert_eq!(row.stored_pin(cid), with_placement);
 }
 
-/// A follower combines nothing, so it leaves the rows that an earlier version does.
-#[test]
-fn versions_that_were_stored_before_the_start_are_combined() {
-    let (mut one, mut other) = in_conflict();
-    let settings = one.settings;
-    one = Peer::open(one.store.copy(), Settings { is_follower: true, ..settings }, one.now);
-    one.pull(&mut other);
-    assert_eq!(shown(&one), Some(version("busy", 9, 2)));
+fn as_follower(peer: &Peer) -> Peer {
+    Peer::open(peer.store.copy(), Settings { is_follower: true, ..peer.settings }, peer.now)
+}
 
-    one = Peer::open(one.store.copy(), settings, one.now);
+#[test]
+fn a_follower_has_its_own_combination_until_that_of_a_trusted_peer_arrives() {
+    let (mut one, mut other) = in_conflict();
+    let mut follower = as_follower(&Peer::new(3));
+
+    follower.pull(&mut one);
+    follower.pull(&mut other);
+    assert_eq!(shown(&follower), Some(version("busy", 0, 2)));
+
+    exchange(&mut one, &mut other);
+    follower.pull(&mut one);
+    assert_eq!(follower.rows(Space::Pins), one.rows(Space::Pins));
+}
+
+#[test]
+fn rows_that_were_stored_before_the_start_are_settled() {
+    let (one, mut other) = in_conflict();
+    let mut follower = as_follower(&one);
+    follower.pull(&mut other);
+
+    let mut one = Peer::open(follower.store.copy(), one.settings, one.now);
     one.rest();
 
+    assert_ne!(one.rows(Space::Pins), follower.rows(Space::Pins), "the combination is a shared one now");
     assert_eq!(shown(&one), Some(version("busy", 0, 2)));
+}
+
+#[test]
+fn a_cut_that_nobody_has_fetched_ends_with_the_next_placement() {
+    let (mut one, mut other) = pair(1);
+    let mut untrusted = Peer::new(3);
+    one.edit([request(version("ours", 0, 1))]);
+    one.edit([Edit::Place(numbered_cid(0), vec![id(8), id(9)])]);
+    untrusted.pull(&mut one);
+
+    other.pull(&mut one);
+    other.edit([Edit::Place(numbered_cid(0), vec![id(0)])]);
+    untrusted.pull(&mut other);
+
+    assert_eq!(shown(&untrusted), shown(&other));
 }
 
 #[test]
