@@ -9,13 +9,17 @@ pub const MISSING_BLOCK: &str = "ipld: could not find";
 /// What Kubo puts before [`MISSING_BLOCK`] if it was not allowed to use the network.
 pub const OFFLINE: &str = "block was not found locally (offline): ";
 
+/// Kubo's words for a block that it has read, and that does not match its CID.
+pub const WRONG_HASH: &str = "block in storage has different hash than requested";
+
 /// Parts of Kubo's messages, and what they mean. The first that matches counts.
-const MESSAGES: [(&[&str], RefusalCause); 4] = [
+const MESSAGES: [(&[&str], RefusalCause); 5] = [
     (&[MISSING_BLOCK, "block was not found locally", "block not found"], RefusalCause::MissingBlock),
     (
         &["insecure hash functions not allowed", "digest too small", "digest too large", "hashes must be at"],
         RefusalCause::UnsupportedHash,
     ),
+    (&[WRONG_HASH], RefusalCause::WrongHash),
     (&[BLOCKED], RefusalCause::Blocked),
     (&["context canceled", "deadline exceeded", "closed", "too many open files"], RefusalCause::Transient),
 ];
@@ -31,6 +35,8 @@ pub enum RefusalCause {
     MissingBlock,
     /// It stores no blocks with such a hash.
     UnsupportedHash,
+    /// It has read a block, and the bytes do not match the CID.
+    WrongHash,
     /// It has no such pin.
     NotPinned,
     /// One of its denylists names the content.
@@ -132,6 +138,7 @@ mod tests {
             ("/ipfs/x is blocked and cannot be provided", RefusalCause::Blocked, false),
             ("path 'x' is not pinned", RefusalCause::NotPinned, false),
             ("not pinned or pinned indirectly", RefusalCause::NotPinned, false),
+            (WRONG_HASH, RefusalCause::WrongHash, false),
             ("context canceled", RefusalCause::Transient, false),
             ("open blocks/AB/x.data: permission denied", RefusalCause::Failed, false),
         ];

@@ -5,6 +5,7 @@ use crate::chance::numbered_cid;
 use bytes::Bytes;
 use cid::CidGeneric;
 use cid::multihash::Multihash;
+use cluster_component::refusal::WRONG_HASH;
 use cluster_types::Cid;
 use futures::StreamExt;
 use http::header::{
@@ -35,6 +36,7 @@ const ADDRESS: &str = "/ip4/10.9.9.9/tcp/4001";
 
 /// The error for a block that it does not have.
 const NOT_FOUND: &str = "block was not found locally (offline): ipld: could not find it";
+const UNREADABLE: &str = "open blocks/AB/CIQAB.data: permission denied";
 
 /// What the daemon has, and how it misbehaves.
 #[derive(Debug, Default)]
@@ -65,6 +67,10 @@ pub struct World {
     pub lost: BTreeSet<String>,
     /// CIDs that it has reported as stored in [`scripted`](Self::scripted) responses.
     pub reported: BTreeSet<String>,
+    /// Blocks whose files it cannot read.
+    pub unreadable: BTreeSet<String>,
+    /// How often `repo/verify` has run.
+    pub scans: u64,
     /// Whether `repo/verify` ignores `drop`, as in old versions.
     pub keeps_corrupt: bool,
     /// Pinning never answers.
@@ -243,12 +249,13 @@ async fn answer(request: Request<Incoming>, world: &Mutex<World>) -> Response<Bo
             plain("")
         }
         "block/put" => block_put(request, world).await,
+        "block/get" if lock(world).unreadable.contains(&get("arg")) => error(UNREADABLE),
         "block/get" => block_get(&get("arg"), get("offline") == "true", world).await,
         "block/stat" if get("offline") == "true" => match lock(world).blocks.get(&get("arg")) {
             Some(block) => plain(format!("{{\"Key\":\"{}\",\"Size\":{}}}\n", get("arg"), block.len())),
             None => error(NOT_FOUND),
         },
-        "repo/verify" => repo_verify(&mut lock(world)),
+        "repo/verify" => repo_verify(&mut lock(world), get("drop") == "true"),
         "version" => {
             let mut response = plain("{\"Version\":\"0.44.0\"}");
             let exposed = HeaderValue::from_static("X-Stream-Output, X-Chunked-Output, X-Content-Length");
@@ -473,15 +480,21 @@ async fn block_get(cid: &str, is_offline: bool, world: &Mutex<World>) -> Respons
     }
 }
 
-/// Removes the blocks that do not match their CIDs.
-fn repo_verify(world: &mut World) -> Response<Body> {
-    let is_corrupt = |cid: &str, data: &Bytes| cid.parse::<Cid>().is_ok_and(|cid| !dag::hash::verify(&cid, data));
-    let outcome = if world.keeps_corrupt { "" } else { ", removed" };
-    let corrupt = world.blocks.iter().filter(|(cid, data)| is_corrupt(cid, data));
-    let rows: String = corrupt.map(|(cid, _)| format!("{{\"Msg\":\"block {cid} was corrupt{outcome}\"}}\n")).collect();
-    if !world.keeps_corrupt {
-        world.blocks.retain(|cid, data| !is_corrupt(cid, data));
-    }
+/// Lists the blocks that do not match their CIDs, and like Kubo also those that it cannot read. It can remove both.
+fn repo_verify(world: &mut World, drops: bool) -> Response<Body> {
+    let drops = drops && !world.keeps_corrupt;
+    let World { blocks, unreadable, .. } = world;
+    let mut rows = String::new();
+    blocks.retain(|cid, data| {
+        let is_corrupt = cid.parse::<Cid>().is_ok_and(|cid| !dag::hash::verify(&cid, data));
+        let Some(reason) = unreadable.contains(cid).then_some(UNREADABLE).or(is_corrupt.then_some(WRONG_HASH)) else {
+            return true;
+        };
+        let outcome = if drops { ", removed" } else { "" };
+        rows.push_str(&format!("{{\"Msg\":\"block {cid} was corrupt ({reason}){outcome}\"}}\n"));
+        !drops
+    });
+    world.scans += 1;
     plain(rows)
 }
 

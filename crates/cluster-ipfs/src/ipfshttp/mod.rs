@@ -87,8 +87,8 @@ pub struct IpfsHttp {
     damaged: repair::Damaged,
     /// How often damaged blocks were found. Kubo has no index of the pins that need a block.
     findings: Sender<u64>,
-    /// Held while the daemon scans its repository. `true`: it is too old to remove corrupt blocks.
-    scanning: Mutex<bool>,
+    /// Held while the daemon scans its repository.
+    scanning: Mutex<Option<repair::Obstacle>>,
     /// Held exclusively during a garbage collection, and shared by unpins: what is unpinned after the spared roots were
     /// listed may have become one of them.
     collecting: RwLock<()>,

@@ -2,13 +2,15 @@
 //!
 //! Kubo neither overwrites nor fetches a block that it has, and `block/rm` refuses pinned blocks. Only
 //! `repo/verify?drop=true` removes them, and it reads the whole repository. Kubo's cache then lists such a block until
-//! a read of it has failed.
+//! a read of it has failed. That command also deletes every file that it cannot read, so it runs only after a scan
+//! without the option has found none.
 
 use super::IpfsHttp;
 use super::shards::is_shard;
 use super::verify::{Stored, walk};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::in_time;
+use cluster_component::refusal::RefusalCause;
 use cluster_types::{Cid, Pin};
 use dag::links::short;
 use parking_lot::Mutex;
@@ -39,6 +41,15 @@ impl Damaged {
     }
 }
 
+/// Why the last scan has removed nothing. As long as that holds, another one would be in vain.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Obstacle {
+    /// The daemon ignores the option.
+    TooOld,
+    /// It cannot read this block.
+    Unreadable(Cid),
+}
+
 #[derive(Deserialize)]
 struct ScanRow {
     #[serde(rename = "Msg", default)]
@@ -67,46 +78,89 @@ impl IpfsHttp {
 
     /// Reads a block. A corrupt one is removed, so that the daemon can store it again, and then counts as missing.
     pub(super) async fn unless_corrupt(&self, cid: Cid) -> Result<Stored, ConnectorError> {
-        let stored = self.stored(cid).await?;
+        let stored = self.readable(cid).await?;
         if !matches!(stored, Stored::Corrupt) {
             return Ok(stored);
         }
-        let mut cannot_drop = self.scanning.lock().await;
+        let mut obstacle = self.scanning.lock().await;
         // One scan removes all corrupt blocks, so the one before may have removed this one.
-        let mut stored = self.stored(cid).await?;
-        if matches!(stored, Stored::Corrupt) && !*cannot_drop {
+        let mut stored = self.readable(cid).await?;
+        if let Some(Obstacle::Unreadable(other)) = *obstacle
+            && !matches!(self.stored(other).await?, Stored::Unreadable(_))
+        {
+            *obstacle = None;
+        }
+        if matches!(stored, Stored::Corrupt) && obstacle.is_none() {
             tracing::warn!(block = %cid, "the IPFS daemon has a damaged block: scanning its repository to remove it");
-            *cannot_drop = self.drop_corrupt().await?;
-            stored = self.stored(cid).await?;
+            *obstacle = self.drop_corrupt().await?;
+            stored = self.readable(cid).await?;
             // The scan can have removed blocks of other pins too.
             if matches!(stored, Stored::Missing) {
                 self.report_damaged_blocks();
             }
         }
-        let advice = match stored {
-            Stored::Corrupt if *cannot_drop => {
+        let advice = match (&stored, *obstacle) {
+            (Stored::Corrupt, Some(Obstacle::TooOld)) => {
                 "its `ipfs repo verify` has no --drop: upgrade to Kubo 0.40 or later, or delete the file of the block"
+                    .into()
             }
-            Stored::Corrupt => "check its disk with `ipfs repo verify`, and added files with `ipfs filestore verify`",
+            (Stored::Corrupt, Some(Obstacle::Unreadable(other))) => format!(
+                "it would also delete the block {other}, which it cannot read: see `ipfs repo verify`, and correct or \
+                 delete that file"
+            ),
+            (Stored::Corrupt, None) => {
+                "check its disk with `ipfs repo verify`, and added files with `ipfs filestore verify`".into()
+            }
             _ => return Ok(stored),
         };
         Err(ConnectorError::Refused(format!("the IPFS daemon cannot remove its damaged block {cid} ({advice})")))
     }
 
-    /// Has the daemon remove all its corrupt blocks. Returns whether it is too old: then it ignores the option, and
-    /// only lists them.
-    async fn drop_corrupt(&self) -> Result<bool, ConnectorError> {
-        let mut lines = self.daemon.lines("repo/verify?drop=true", self.timeout()).await?;
-        let (mut has_found, mut has_tried) = (false, false);
+    /// Reads a block, and fails if the daemon cannot read its file.
+    async fn readable(&self, cid: Cid) -> Result<Stored, ConnectorError> {
+        match self.stored(cid).await? {
+            Stored::Unreadable(reason) => Err(ConnectorError::Refused(format!(
+                "the IPFS daemon cannot read its block {cid}: {reason} (correct that, or delete the file if it is beyond \
+                 repair, and the block is fetched again)"
+            ))),
+            stored => Ok(stored),
+        }
+    }
+
+    /// Has the daemon remove all its corrupt blocks, unless it would remove others too.
+    async fn drop_corrupt(&self) -> Result<Option<Obstacle>, ConnectorError> {
+        let mut has_found = false;
+        let mut unreadable = None;
+        let check = |finding: &str| {
+            has_found = true;
+            if RefusalCause::of_message(finding) != RefusalCause::WrongHash {
+                unreadable.get_or_insert_with(|| finding.to_owned());
+            }
+        };
+        self.scan("repo/verify", check).await?;
+        if let Some(finding) = unreadable {
+            let block = finding.split(' ').find_map(|word| word.parse().ok());
+            let unknown = || ConnectorError::Refused(format!("the scan of the IPFS daemon reports: {finding}"));
+            return block.map(|block| Some(Obstacle::Unreadable(block))).ok_or_else(unknown);
+        }
+        if !has_found {
+            return Ok(None);
+        }
+        let mut is_ignored = false;
+        self.scan("repo/verify?drop=true", |finding| is_ignored |= !finding.contains("remove")).await?;
+        Ok(is_ignored.then_some(Obstacle::TooOld))
+    }
+
+    /// Passes on what the daemon says about each block that it calls corrupt.
+    async fn scan(&self, call: &str, mut found: impl FnMut(&str)) -> Result<(), ConnectorError> {
+        let mut lines = self.daemon.lines(call, self.timeout()).await?;
         loop {
             match self.unless_halted(lines.next::<ScanRow>()).await? {
-                Ok(Some(row)) if row.message.contains("was corrupt") => {
-                    has_found = true;
-                    has_tried |= row.message.contains("remove");
-                }
+                Ok(Some(row)) if row.message.contains("was corrupt") => found(&row.message),
                 Ok(Some(_)) => {}
+                Ok(None) => return Ok(()),
                 // The daemon ends with an error if corrupt blocks remain.
-                Ok(None) | Err(ConnectorError::Daemon(_)) => return Ok(has_found && !has_tried),
+                Err(error) if error.refusal() == Some(RefusalCause::Failed) => return Ok(()),
                 Err(error) => return Err(error),
             }
         }

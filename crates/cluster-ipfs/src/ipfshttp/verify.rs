@@ -5,7 +5,7 @@ use super::shards::is_shard;
 use bytes::Bytes;
 use cluster_component::component::{Pace, Verified};
 use cluster_component::errors::ConnectorError;
-use cluster_component::refusal::RefusalCause;
+use cluster_component::refusal::{DaemonRefusal, RefusalCause};
 use cluster_component::tasks::blocking;
 use cluster_types::{Cid, IpfsPinStatus, Pin};
 use dag::hash::{HashFunction, Naming};
@@ -29,8 +29,10 @@ pub(super) enum Stored {
     Unchecked(Bytes),
     /// Nothing.
     Missing,
-    /// Other bytes, or a file that it cannot read.
+    /// Other bytes.
     Corrupt,
+    /// A file that it cannot read at the moment, with its error. The bytes can be good.
+    Unreadable(String),
     /// Not known: the daemon does not let this peer read blocks.
     Hidden,
 }
@@ -74,7 +76,10 @@ impl IpfsHttp {
             Err(error) => match error.refusal() {
                 Some(cause) if cause.is_absent() => Ok(Stored::Missing),
                 Some(RefusalCause::Forbidden) => Ok(Stored::Hidden),
-                Some(RefusalCause::Failed) => Ok(Stored::Corrupt),
+                Some(RefusalCause::WrongHash) => Ok(Stored::Corrupt),
+                Some(RefusalCause::Failed) => {
+                    Ok(Stored::Unreadable(DaemonRefusal::message_in(&error.to_string()).into()))
+                }
                 // A denied block, too, must neither be repaired nor let its copy count as checked.
                 _ => Err(error),
             },
@@ -90,7 +95,7 @@ impl IpfsHttp {
     async fn cover_is_damaged(&self, pin: &Pin) -> Result<bool, ConnectorError> {
         let cover = if is_shard(&pin.cid, pin.max_depth) { self.cover_here(&pin.cid).await? } else { None };
         let Some(cover) = cover else { return Ok(false) };
-        Ok(matches!(self.stored(Cid(cover.list.cid)).await?, Stored::Missing | Stored::Corrupt)
+        Ok(matches!(self.stored(Cid(cover.list.cid)).await?, Stored::Missing | Stored::Corrupt | Stored::Unreadable(_))
             && self.held_as(cover.root, "recursive").await? == IpfsPinStatus::Recursive)
     }
 }
@@ -121,7 +126,7 @@ pub(super) async fn walk<F: Future<Output = Result<Stored, ConnectorError>>>(
                 is_checked = false;
                 data
             }
-            Stored::Missing | Stored::Corrupt => {
+            Stored::Missing | Stored::Corrupt | Stored::Unreadable(_) => {
                 verified.damaged += 1;
                 continue;
             }

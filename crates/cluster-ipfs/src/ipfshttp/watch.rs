@@ -70,8 +70,8 @@ impl IpfsHttp {
                 tracing::info!("the IPFS daemon is back, or was restarted: comparing its pins with the pinset");
                 self.restarts.send_modify(|count| *count += 1);
                 // It may have been upgraded. A scan that is running decides that by itself.
-                if let Ok(mut cannot_drop) = self.scanning.try_lock() {
-                    *cannot_drop = false;
+                if let Ok(mut obstacle) = self.scanning.try_lock() {
+                    *obstacle = None;
                 }
             }
         }

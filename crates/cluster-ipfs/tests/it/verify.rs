@@ -121,6 +121,45 @@ async fn a_block_that_the_daemon_denies_fails_the_check_and_starts_no_repair() {
 }
 
 #[tokio::test]
+async fn a_block_that_cannot_be_read_is_reported_and_never_removed() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let (pin, blocks) = pinned(&connector).await;
+    kubo.world().unreadable.insert(blocks[1].cid.to_string());
+
+    assert_eq!(damaged(&connector, &pin).await, Some(1));
+    let refused = connector.pin(&pin, None).await.expect_err("not repaired");
+
+    assert!(refused.to_string().contains("permission denied"), "{refused}");
+    assert_eq!(kubo.world().scans, 0);
+    kubo.world().unreadable.clear();
+    connector.pin(&pin, None).await.expect("it is whole");
+}
+
+#[tokio::test]
+async fn a_corrupt_block_stays_while_its_removal_would_take_an_unreadable_one() {
+    let kubo = FakeKubo::start();
+    let (connector, _tasks) = connector(&kubo).await;
+    let (pin, blocks) = pinned(&connector).await;
+    let other = numbered(1, 10).remove(0);
+    kubo.world().blocks.insert(other.cid.to_string(), other.data.clone());
+    kubo.world().unreadable.insert(other.cid.to_string());
+    corrupt(&kubo, &blocks[1]);
+    assert_eq!(damaged(&connector, &pin).await, Some(1));
+
+    for _ in 0..2 {
+        let refused = connector.pin(&pin, None).await.expect_err("not repaired");
+        assert!(refused.to_string().contains(&format!("would also delete the block {}", other.cid)), "{refused}");
+    }
+
+    assert_eq!(kubo.world().scans, 1, "the second attempt needs no scan");
+    kubo.world().unreadable.clear();
+    store(&*connector, &blocks).await;
+    assert_eq!(damaged(&connector, &pin).await, Some(0));
+    assert_eq!(kubo.world().blocks.get(&other.cid.to_string()), Some(&other.data));
+}
+
+#[tokio::test]
 async fn an_add_replaces_a_damaged_block_or_names_the_kubo_that_can() {
     let kubo = FakeKubo::start();
     let (connector, _tasks) = connector(&kubo).await;
