@@ -21,6 +21,8 @@ const NEARLY_FULL: u128 = 90;
 const WARNINGS_MAX: usize = 64;
 const WARNING_CHARS_MAX: usize = 1_000;
 
+const NODE_HANGS: &str = "the IPFS daemon does not report its state in time: check its disks, one can hang";
+
 type Problems = Vec<(Condition, String)>;
 
 impl Health {
@@ -134,7 +136,12 @@ impl Health {
 
     async fn of_node(&self, peer: PeerId) -> Problems {
         let asking = self.rpc.call::<IPFSConnector::Warnings>(Target::Peer(peer), ());
-        let warnings = in_time(&*self.clock, REPORT_TIMEOUT, asking).await.and_then(Result::ok).unwrap_or_default();
+        let warnings = match in_time(&*self.clock, REPORT_TIMEOUT, asking).await {
+            Some(answer) => answer.unwrap_or_default(),
+            // A peer that does not answer at all is a problem of its own.
+            None if self.rpc.is_silent(&peer) => Vec::new(),
+            None => vec![NODE_HANGS.to_owned()],
+        };
         self.reported_by(peer, &warnings)
     }
 
