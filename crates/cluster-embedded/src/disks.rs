@@ -11,7 +11,7 @@ use crate::store::{BlockError, Blockstore, DiskState, Folder, Limits, Marker, Si
 use cluster_component::file::{self, PRIVATE};
 use cluster_component::ports::sleep;
 use cluster_types::store::{Batch, Datastore, DatastoreReadExt, StoreError, Table};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::fs::{DirBuilder, File};
 use std::io;
 use std::ops::ControlFlow;
@@ -20,8 +20,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The beginning of the keys of empty rows in [`Table::BlockMeta`], which end with the path of a disk.
+/// The beginning of the keys of rows in [`Table::BlockMeta`], which end with the path of a disk. They are empty, or
+/// [`EMPTIED`].
 const KNOWN: &str = "disk/";
+
+/// All segments of the disk were copied to others. It can still have them, if it is read-only.
+const EMPTIED: &[u8] = b"emptied";
+
+/// The paths that have had a marker, and whether each was emptied.
+type Known = BTreeMap<String, bool>;
 
 /// The pause after a pass that has left segments on a disk that is emptied.
 const EMPTIED_AGAIN: Duration = Duration::from_secs(10);
@@ -56,15 +63,16 @@ pub(crate) fn open_blocks(
     let mut changes = Batch::new();
     for disk in &config.disks {
         let path = Path::new(&disk.path);
-        let is_known = known.contains(&disk.path);
+        let is_known = known.contains_key(&disk.path);
+        let is_filled_again = known.get(&disk.path) == Some(&true) && limits(&disk.capacity).most != Size::Bytes(0);
         let id = id.as_deref().map_err(|error| format!("cannot read the marker of the node: {error}"));
         let marker = id.and_then(|id| claim(path, id, is_known, accept));
-        if marker.is_ok() && !is_known {
+        if marker.is_ok() && (!is_known || is_filled_again) {
             changes.put(Table::BlockMeta, key_of(&disk.path), Vec::new());
         }
         folders.push(Folder { segments: path.join(SEGMENTS), limits: limits(&disk.capacity), marker: Some(marker) });
     }
-    for gone in known.iter().filter(|path| config.disks.iter().all(|disk| disk.path != **path)) {
+    for gone in known.keys().filter(|path| config.disks.iter().all(|disk| disk.path != **path)) {
         changes.delete(Table::BlockMeta, key_of(gone));
     }
     if !changes.is_empty() {
@@ -73,21 +81,35 @@ pub(crate) fn open_blocks(
     Blockstore::open_on(folders, Arc::clone(store)).map_err(|error| error.to_string())
 }
 
+/// Fails if a listed disk is not mounted. An index that is built without it would lack its blocks.
+pub(crate) fn check_all_present(config: &EmbeddedConfig, store: &dyn Datastore) -> Result<(), String> {
+    let known = known(store).map_err(|error| error.to_string())?;
+    let is_absent = |path: &str| {
+        let disk = Path::new(path);
+        !disk.is_dir() || known.contains_key(path) && !disk.join(MARKER).exists() && !has_segments(&disk.join(SEGMENTS))
+    };
+    let Some(absent) = config.disks.iter().find(|disk| is_absent(&disk.path)) else { return Ok(()) };
+    Err(format!(
+        "nothing was changed, because the disk {} is missing: mount it, or remove it from ipfs_connector.embedded.disks",
+        absent.path
+    ))
+}
+
 fn key_of(path: &str) -> Vec<u8> {
     format!("{KNOWN}{path}").into_bytes()
 }
 
-fn known(store: &dyn Datastore) -> Result<BTreeSet<String>, StoreError> {
-    let mut paths = BTreeSet::new();
-    store.scan_prefix(Table::BlockMeta, KNOWN.as_bytes(), &mut |key, _| {
-        paths.insert(String::from_utf8_lossy(&key[KNOWN.len()..]).into_owned());
+fn known(store: &dyn Datastore) -> Result<Known, StoreError> {
+    let mut paths = Known::new();
+    store.scan_prefix(Table::BlockMeta, KNOWN.as_bytes(), &mut |key, row| {
+        paths.insert(String::from_utf8_lossy(&key[KNOWN.len()..]).into_owned(), row == EMPTIED);
         ControlFlow::Continue(())
     })?;
     Ok(paths)
 }
 
 /// Fails if the configuration has a folder twice, or lacks one that has blocks of this node.
-fn check_list(config: &EmbeddedConfig, own: &Path, known: &BTreeSet<String>, id: &[u8]) -> Result<(), String> {
+fn check_list(config: &EmbeddedConfig, own: &Path, known: &Known, id: &[u8]) -> Result<(), String> {
     let place = |path: &Path| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
     let mut listed: HashSet<_> = place(own).into_iter().collect();
     if let Some(twice) = config.disks.iter().find(|disk| place(disk.path.as_ref()).is_some_and(|it| !listed.insert(it)))
@@ -101,7 +123,8 @@ fn check_list(config: &EmbeddedConfig, own: &Path, known: &BTreeSet<String>, id:
         std::fs::read(path.join(MARKER)).is_ok_and(|found| found.trim_ascii() == id.trim_ascii())
             && has_segments(&path.join(SEGMENTS))
     };
-    let unlisted = known.iter().map(Path::new).filter(|path| place(path).is_some_and(|it| !listed.contains(&it)));
+    let used = known.iter().filter(|(_, is_emptied)| !**is_emptied).map(|(path, _)| Path::new(path));
+    let unlisted = used.filter(|path| place(path).is_some_and(|it| !listed.contains(&it)));
     unlisted.filter(is_in_use).try_for_each(|path| {
         Err(format!(
             "{0} still has blocks of this peer, but is not in ipfs_connector.embedded.disks: list it with the capacity 0 \
@@ -160,6 +183,9 @@ impl Node {
                 // A segment that cannot be read must not hold up the others.
                 failure = self.blocking(move |node| node.store.move_segment(number)).await.err().or(failure);
             }
+            if failure.is_none() {
+                failure = self.blocking(Self::note_emptied).await.err();
+            }
             let failure = failure.map(|error| error.to_string());
             let former = std::mem::replace(&mut *self.own.emptying_failure.lock(), failure.clone());
             let Some(error) = failure else { return tracing::info!("the disks with the capacity 0 are empty") };
@@ -168,6 +194,19 @@ impl Node {
             }
             sleep(&*self.clock, EMPTIED_AGAIN).await;
         }
+    }
+
+    fn note_emptied(&self) -> Result<(), BlockError> {
+        let states = self.store.disk_states();
+        let is_empty = |path: &str| {
+            states.iter().any(|(disk, state)| Path::new(disk) == Path::new(path) && *state == DiskState::Emptying(0))
+        };
+        let mut batch = Batch::new();
+        for disk in self.config.disks.iter().filter(|disk| is_empty(&disk.path)) {
+            batch.put(Table::BlockMeta, key_of(&disk.path), EMPTIED);
+        }
+        self.own.datastore.write(batch)?;
+        Ok(self.own.datastore.sync()?)
     }
 
     /// What the operator must know about the disks. This can wait for them.

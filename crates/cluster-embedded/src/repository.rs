@@ -55,9 +55,11 @@ impl Repository {
     /// Each pin is checked, or fetched again, when the peer runs. No block is removed.
     ///
     /// # Errors
-    /// When the folder or the datastore cannot be used.
+    /// When the folder, one of the disks or the datastore cannot be used.
     pub fn rebuild(config: &EmbeddedConfig, folder: &Path, store: Arc<dyn Datastore>) -> Result<Self, StartError> {
-        marker::forget_folder(&store).map_err(|e| StartError { component: "embedded", reason: e.to_string() })?;
+        let failed = |reason| StartError { component: "embedded", reason };
+        crate::disks::check_all_present(config, &*store).map_err(failed)?;
+        marker::forget_folder(&store).map_err(|error| failed(error.to_string()))?;
         Self::open_with(config, folder, store, Accept::AnyBlocks)
     }
 

@@ -69,6 +69,7 @@ impl Blockstore {
         if let Err(error) = self.compact(&live_bytes, &mut collected.failures) {
             collected.failures.push(format!("cannot reclaim all space: {error}"));
         }
+        self.advance_generations();
         collected.freed_bytes = before.saturating_sub(self.bytes());
         Ok(collected)
     }
@@ -100,6 +101,7 @@ impl Blockstore {
         roots: &mut impl FnMut(&mut dyn FnMut(Root) -> Result<(), BlockError>) -> Result<(), BlockError>,
         sweep: impl FnOnce(&HashSet<u128>, &mut Vec<(Key, Location)>) -> Result<T, BlockError>,
     ) -> Result<(Collected, T), BlockError> {
+        self.check_no_disk_is_lost()?;
         self.sync()?;
         let (live, incomplete, damaged) = Default::default();
         let mut kept = Kept { store: self, live, seen: None, incomplete, damaged, swept: Vec::new() };
@@ -119,6 +121,16 @@ impl Blockstore {
         let removed = swept.into_iter().filter(|(key, _)| !live.contains(&short(key)));
         let removed = removed.map(|(key, _)| Cid::new_v1(dag::RAW, key)).collect();
         Ok((Collected { removed, damaged: damaged.into_iter().collect(), ..Collected::default() }, result))
+    }
+
+    /// The blocks of a lost disk can link to any other block, also if the index does not know them.
+    fn check_no_disk_is_lost(&self) -> Result<(), BlockError> {
+        let Some(disk) = self.disks.all.iter().find(|disk| disk.is_lost()) else { return Ok(()) };
+        Err(BlockError::Busy(format!(
+            "nothing was removed, because the disk {} cannot be used, and its blocks can refer to others: mount it, or \
+             remove it from ipfs_connector.embedded.disks, and restart the peer",
+            disk.name()
+        )))
     }
 
     /// Removes the index rows of garbage, and adds them to `swept`. Returns how many bytes of each segment are kept.

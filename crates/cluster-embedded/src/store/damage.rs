@@ -178,6 +178,7 @@ impl Blockstore {
     /// When the folder or the index cannot be read.
     pub fn check_segments(&self) -> Result<(), BlockError> {
         self.disks.check();
+        self.advance_generations();
         let mut suspects = lock(&self.suspects);
         let short = self.short_segments()?;
         for (&number, &length) in &short {

@@ -20,6 +20,9 @@ const LENGTH: &[u8] = b"segment/";
 /// The key of an empty row in [`Table::BlockMeta`] that exists while damage was not traced to the pins that it affects.
 const UNTRACED: &[u8] = b"untraced";
 
+/// The beginning of the keys of rows in [`Table::BlockMeta`] that end with the ID of a disk, and have its generation.
+const GENERATION: &[u8] = b"generation/";
+
 /// The version of the format.
 const VERSION: u8 = 1;
 
@@ -38,6 +41,18 @@ impl Index {
     pub(super) fn get(&self, key: &Key) -> Result<Option<Location>, StoreError> {
         let row = self.store.get(Table::BlockIndex, &key.to_bytes())?;
         row.map(|row| Location::from_row(&row).ok_or_else(|| damaged(key))).transpose()
+    }
+
+    /// The last generation of a disk; 0 if it is unknown.
+    pub(super) fn generation(&self, id: &str) -> Result<u64, StoreError> {
+        let row = self.store.get(Table::BlockMeta, &[GENERATION, id.as_bytes()].concat())?;
+        Ok(row.and_then(|row| row.first_chunk().copied()).map_or(0, u64::from_be_bytes))
+    }
+
+    pub(super) fn set_generation(&self, id: &str, number: u64) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        batch.put(Table::BlockMeta, [GENERATION, id.as_bytes()].concat(), number.to_be_bytes().to_vec());
+        self.store.write(batch)
     }
 
     pub(super) fn put(&self, rows: &[(Key, Location)]) -> Result<(), StoreError> {
@@ -133,6 +148,10 @@ impl Index {
         }
         let mut batch = Batch::new();
         self.lengths()?.into_keys().for_each(|segment| batch.delete(Table::BlockMeta, length_key(segment)));
+        self.store.scan_prefix(Table::BlockMeta, GENERATION, &mut |key, _| {
+            batch.delete(Table::BlockMeta, key.to_vec());
+            ControlFlow::Continue(())
+        })?;
         batch.delete(Table::BlockMeta, CHECKPOINT);
         self.store.write(batch)
     }

@@ -11,6 +11,7 @@ mod disks;
 mod emptying;
 mod error;
 mod files;
+mod generation;
 mod group;
 mod index;
 mod lease;
@@ -77,6 +78,8 @@ pub struct Blockstore {
     collecting: Mutex<()>,
     /// Held while a segment is rewritten, or moves to another disk.
     moving: Mutex<()>,
+    /// The bytes of each disk when it got its generation. Held while it gets the next.
+    held_in_generation: Mutex<BTreeMap<usize, u64>>,
     arrived: AtomicU64,
     /// How often damage was noticed since the start. It changes while `log` is locked.
     damages: AtomicU64,

@@ -9,7 +9,7 @@ use super::lease::Leases;
 use super::log::{Log, sync_folder};
 use super::room::Limits;
 use super::segment::{Location, MAGIC, Scan, number_of, path};
-use super::{Blockstore, lock};
+use super::{Blockstore, generation, lock};
 use cluster_types::store::{Datastore, StoreError};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, HashMap};
@@ -41,6 +41,7 @@ impl Blockstore {
         let (disks, index) = (Arc::new(Disks::new(folders)), Index::new(store));
         let own = &disks.all[0].segments;
         DirBuilder::new().recursive(true).mode(0o700).create(own).map_err(|e| BlockError::io(own, &e))?;
+        generation::check(&disks, &index)?;
         let mut sizes = find_segments(&disks, &index)?;
         let suspects = loop {
             let mut at = 0;
@@ -79,6 +80,7 @@ impl Blockstore {
             leases: Leases::default(),
             group: Group::default(),
             collecting: Mutex::new(()),
+            held_in_generation: Mutex::default(),
             arrived: AtomicU64::new(0),
             damages: AtomicU64::new(0),
             noticed: Notify::new(),
@@ -100,6 +102,7 @@ impl Blockstore {
     pub fn close(&self) -> Result<(), BlockError> {
         self.sync()?;
         self.retry_unindexed()?;
+        self.advance_generations();
         let last = lock(&self.log).sizes().last_key_value().map_or(0, |(number, _)| *number);
         self.advance_checkpoint(last)?;
         self.disks.unlock();

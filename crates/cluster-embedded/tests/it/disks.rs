@@ -11,6 +11,7 @@ use cluster_testkit::{ManualClock, TokioSpawn};
 use cluster_types::Cid;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
@@ -148,10 +149,57 @@ async fn a_disk_that_is_away_costs_only_its_blocks_and_they_count_again_when_it_
     assert_eq!(missing(&made, 12).await, [2, 3, 8, 9]);
     assert!(warnings(&made).await.contains(&format!("the disk {} cannot be used", shelf.disk(1).display())));
     fill(&made, [2, 12, 13]).await;
-    made.node.repo_gc().await.expect("collected");
     shelf.mount(1, &away);
     let made = restarted(made, shelf.config("0", &capacities)).await;
     assert_eq!((missing(&made, 14).await, warnings(&made).await), (vec![], String::new()));
+}
+
+#[tokio::test]
+async fn nothing_is_collected_or_rebuilt_until_a_disk_is_back_or_is_not_listed() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"; 2]);
+    let made = filled(config.clone(), 4).await;
+    shelf.unmount(1);
+    let name = shelf.disk(1).display().to_string();
+
+    let refused = made.node.repo_gc().await.expect_err("a disk is away");
+    assert!(refused.to_string().contains(&name), "{refused}");
+    let (folder, store) = stopped(made).await;
+    let refused = Repository::rebuild(&config, folder.path(), Arc::clone(&store) as _).map(drop).expect_err("away");
+    assert!(refused.reason.contains(&name), "{refused}");
+
+    let made = reopen_with(shelf.config("0", &["20MB"]), folder, store);
+    made.node.repo_gc().await.expect("collected");
+    assert_eq!(missing(&made, 4).await, [2, 3]);
+}
+
+#[tokio::test]
+async fn an_older_state_of_a_disk_is_not_used_unless_a_rebuild_accepts_it() {
+    let shelf = Shelf::new();
+    let config = shelf.config("0", &["20MB"]);
+    let (folder, store) = stopped(filled(config.clone(), 2).await).await;
+    let (older, newer) = (shelf.disk(0).with_extension("older"), shelf.disk(0).with_extension("newer"));
+    assert!(Command::new("cp").arg("-a").args([&shelf.disk(0), &older]).status().expect("cp runs").success());
+    let made = reopen_with(config.clone(), folder, store);
+    fill(&made, 2..4).await;
+    let swap = |to: &Path, from: &Path| fs::rename(shelf.disk(0), to).and_then(|()| fs::rename(from, shelf.disk(0)));
+    let (folder, store) = stopped(made).await;
+
+    swap(&newer, &older).expect("swapped");
+    let made = reopen_with(config.clone(), folder, store);
+    assert!(warnings(&made).await.contains("older state"));
+    assert!(made.node.repo_gc().await.is_err());
+    let (folder, store) = stopped(made).await;
+
+    swap(&older, &newer).expect("swapped");
+    let made = reopen_with(config.clone(), folder, store);
+    assert_eq!((missing(&made, 4).await, warnings(&made).await), (vec![], String::new()));
+    let (folder, store) = stopped(made).await;
+
+    swap(&newer, &older).expect("swapped");
+    drop(Repository::rebuild(&config, folder.path(), Arc::clone(&store) as _).expect("rebuilt"));
+    let made = reopen_with(config, folder, store);
+    assert_eq!((missing(&made, 4).await, warnings(&made).await), (vec![2, 3], String::new()));
 }
 
 #[tokio::test]

@@ -1,0 +1,92 @@
+//! Recognizes a disk in an older state, such as a snapshot or the stale half of a mirror. Its segments would take the
+//! place of newer ones, and what is written to it would be gone when the right one is back.
+//!
+//! Each further disk has a file with an ID and a number, which grows after its segments have changed. The index has the
+//! last number of each ID. The file is durable first, so only a disk that has lost changes is behind the index.
+
+use super::disks::{Disk, Disks};
+use super::index::Index;
+use super::{BlockError, Blockstore, lock};
+use cluster_component::file::{self, PRIVATE};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+
+const OLDER: &str = "it is in an older state than the peer has left it in. If the newer one is lost, \
+                     `ipfs-cluster-service embedded rebuild` accepts this one";
+
+/// The content of the file: `ID NUMBER`.
+struct Generation {
+    id: String,
+    number: u64,
+}
+
+impl Generation {
+    fn path(disk: &Disk) -> PathBuf {
+        disk.segments.with_file_name("generation")
+    }
+
+    fn read(disk: &Disk) -> Option<Self> {
+        let text = std::fs::read_to_string(Self::path(disk)).ok()?;
+        let (id, number) = text.trim().split_once(' ')?;
+        Some(Self { id: id.to_owned(), number: number.parse().ok()? })
+    }
+
+    fn first() -> io::Result<Self> {
+        let mut random = [0; 16];
+        aws_lc_rs::rand::fill(&mut random).map_err(|_| io::Error::other("no random numbers"))?;
+        Ok(Self { id: data_encoding::HEXLOWER.encode(&random), number: 0 })
+    }
+
+    fn is_behind(&self, index: &Index) -> Result<bool, BlockError> {
+        Ok(self.number < index.generation(&self.id)?)
+    }
+}
+
+/// Gives up the disks that are in an older state. Call this before their segments are read.
+pub(super) fn check(disks: &Disks, index: &Index) -> Result<(), BlockError> {
+    let mut ids = BTreeSet::new();
+    for disk in disks.all.iter().skip(1).filter(|disk| !disk.is_lost()) {
+        let Some(found) = Generation::read(disk) else { continue };
+        if found.is_behind(index)? {
+            disk.lose(OLDER.into());
+        } else if !ids.insert(found.id) {
+            // It is a copy of another listed disk, and goes its own way from now on.
+            let _read_only = std::fs::remove_file(Generation::path(disk));
+        }
+    }
+    Ok(())
+}
+
+impl Blockstore {
+    /// Gives a new generation to each disk whose segments have changed. One that cannot be written keeps its own.
+    pub(super) fn advance_generations(&self) {
+        let mut counted = lock(&self.held_in_generation);
+        let held = lock(&self.log).held().to_vec();
+        for (at, disk) in self.disks.all.iter().enumerate().skip(1) {
+            if disk.is_lost() || counted.get(&at) == Some(&held[at]) {
+                continue;
+            }
+            match self.advance_generation(disk) {
+                Ok(()) => drop(counted.insert(at, held[at])),
+                Err(error) => tracing::debug!(%error, disk = %disk.name(), "cannot record the state of a disk"),
+            }
+        }
+    }
+
+    fn advance_generation(&self, disk: &Disk) -> Result<(), BlockError> {
+        let path = Generation::path(disk);
+        let failed = |error| BlockError::io(&path, &error);
+        let last = Generation::read(disk).map_or_else(Generation::first, Ok).map_err(failed)?;
+        if last.is_behind(&self.index)? {
+            disk.lose(OLDER.into());
+        }
+        disk.check_marker();
+        if disk.is_lost() {
+            return Ok(());
+        }
+        let number = last.number.saturating_add(1);
+        file::replace(&path, format!("{} {number}\n", last.id).as_bytes(), PRIVATE).map_err(failed)?;
+        Ok(self.index.set_generation(&last.id, number)?)
+    }
+}
