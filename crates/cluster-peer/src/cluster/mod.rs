@@ -37,6 +37,7 @@ mod search;
 mod sharded;
 mod source;
 mod status;
+mod successor;
 mod tenant;
 mod upkeep;
 mod verify;

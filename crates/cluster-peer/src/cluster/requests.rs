@@ -154,11 +154,14 @@ impl MainCluster {
         match (purpose, existing) {
             (Purpose::Verbatim, _) => (pin.timestamp, pin.options.pin_update) = (timestamp, update),
             (Purpose::Upload, Some(earlier)) => requests::extend(&mut pin, earlier, can_lower),
-            (Purpose::Successor(old), _) if old != pin.cid => {
-                pin.options.pin_update = Some(self.stored_version(old).await?)
-            }
             _ => {}
         }
+        pin.options.pin_update = match purpose {
+            Purpose::Successor(old) if old != pin.cid => {
+                Some(Box::pin(self.version_to_keep(owner, old, existing)).await?)
+            }
+            _ => self.still_replaced(existing).await?.or(pin.options.pin_update),
+        };
         Ok(pin)
     }
 

@@ -1,14 +1,29 @@
-//! What a garbage collection keeps of the pins of other peers.
+//! What a garbage collection keeps of the pins of other peers, and of replaced versions.
 
 use super::cluster::Cluster;
 use super::embedded::file;
 use super::peer::{Setup, setup};
-use cluster_component::component::Pins as _;
-use cluster_component::component::{Copies as _, IpfsConnector};
+use cluster_component::component::{Copies as _, IpfsConnector, Pins as _};
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::Block;
 use cluster_testkit::disk::DiskFault;
-use cluster_types::{Pin, PinOptions};
+use cluster_types::{Cid, Owner, Pin, PinOptions, Purpose};
 use futures::{StreamExt, stream};
 use std::time::Duration;
+
+fn root(number: u8) -> Cid {
+    file(number).last().expect("a root").cid
+}
+
+fn store(cluster: &Cluster, at: usize, blocks: Vec<Block>) {
+    let node = cluster.peers[at].node.as_ref().and_then(|node| node.running.clone()).expect("it runs");
+    let put = async move { node.block_put(stream::iter(blocks).map(Ok).boxed()).await };
+    assert_eq!(cluster.scheduler.complete(Duration::from_secs(1), put), Some(Ok(())));
+}
+
+fn collect(cluster: &Cluster) {
+    cluster.ask(0, |c| async move { c.repo_gc_local().await }).expect("collected");
+}
 
 #[test]
 fn sim_blocks_stay_until_the_holder_of_their_pin_says_that_it_has_them() {
@@ -16,16 +31,11 @@ fn sim_blocks_stay_until_the_holder_of_their_pin_says_that_it_has_them() {
     let blocks = file(0);
     let has_them =
         |cluster: &Cluster| [0, 1].map(|at| cluster.peers[at].node.as_ref().and_then(|node| node.has(&blocks)));
-    let collect = |cluster: &Cluster| cluster.ask(0, |c| async move { c.repo_gc_local().await }).expect("collected");
-    let node = cluster.peers[0].node.as_ref().and_then(|node| node.running.clone()).expect("it runs");
-    let stored = stream::iter(blocks.clone()).map(Ok).boxed();
-    let put = cluster.scheduler.complete(Duration::from_secs(1), async move { node.block_put(stored).await });
-    assert_eq!(put, Some(Ok(())));
+    store(&cluster, 0, blocks.clone());
 
     // The holder answers, but cannot store the pin, so it does not know that it lacks anything.
     cluster.change(1, |peer, ground| peer.set_disk(Some(DiskFault::Full), ground));
-    let root = blocks.last().expect("a root").cid;
-    let pin = Pin { allocations: vec![cluster.id(1)], ..Pin::new(root, PinOptions::default()) };
+    let pin = Pin { allocations: vec![cluster.id(1)], ..Pin::new(root(0), PinOptions::default()) };
     cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
     cluster.run(5);
     collect(&cluster);
@@ -35,4 +45,73 @@ fn sim_blocks_stay_until_the_holder_of_their_pin_says_that_it_has_them() {
     cluster.run(120);
     collect(&cluster);
     assert_eq!(has_them(&cluster), [Some(false), Some(true)]);
+}
+
+/// Two embedded peers that hold the files 0 and 1, each for a user of its own. Nobody has the other files.
+struct Replacing(Cluster);
+
+impl Replacing {
+    fn new() -> Self {
+        let this = Self(Cluster::of(2, &Setup { embeds: true, ..setup(-1, -1) }));
+        for (number, user) in [(0, "ann"), (1, "bob")] {
+            store(&this.0, 0, file(number));
+            this.request(user, number, Purpose::Pin).expect("pinned");
+        }
+        this.0.run(30);
+        this
+    }
+
+    fn request(&self, user: &str, number: u8, purpose: Purpose) -> Result<Pin, ClusterError> {
+        let owner = Owner::user(user);
+        let pin = Pin::new(root(number), PinOptions::default());
+        self.0.ask(0, move |c| async move { c.request(owner, pin, purpose).await })
+    }
+
+    fn replace(&self, user: &str, old: u8, new: u8) -> Result<(), ClusterError> {
+        self.request(user, new, Purpose::Successor(root(old)))?;
+        self.0.ask(0, move |c| async move { c.unpin(&root(old)).await }).map(drop)
+    }
+
+    /// Whether the first peer has the files 0 and 1 after a collection.
+    fn kept(&self) -> [bool; 2] {
+        self.0.run(5);
+        collect(&self.0);
+        [0, 1].map(|number| self.0.peers[0].node.as_ref().and_then(|node| node.has(&file(number))) == Some(true))
+    }
+}
+
+#[test]
+fn sim_the_versions_that_several_owners_replace_by_one_pin_all_stay() {
+    let world = Replacing::new();
+    world.replace("ann", 0, 2).expect("replaced");
+    world.replace("bob", 1, 2).expect("replaced");
+    assert_eq!(world.kept(), [true, true]);
+
+    store(&world.0, 0, file(2));
+    world.0.run(900);
+
+    assert_eq!(world.kept(), [false, false]);
+}
+
+#[test]
+fn sim_a_repeated_request_keeps_the_version_that_it_replaces() {
+    let world = Replacing::new();
+    world.replace("ann", 0, 2).expect("replaced");
+
+    world.request("ann", 2, Purpose::Pin).expect("pinned");
+    world.request("ann", 2, Purpose::Successor(root(2))).expect("pinned");
+    world.replace("ann", 1, 2).expect_err("the request can keep only one version");
+
+    assert_eq!(world.kept(), [true, true]);
+}
+
+#[test]
+fn sim_a_holder_that_is_down_does_not_make_a_version_count_as_complete() {
+    let mut world = Replacing::new();
+    world.replace("ann", 0, 2).expect("replaced");
+    world.0.crash(1);
+
+    world.replace("ann", 2, 3).expect("replaced");
+
+    assert_eq!(world.kept(), [true, true]);
 }
