@@ -9,8 +9,10 @@ use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
 use cluster_types::health::PinsetState;
 use cluster_types::{Cid, GlobalRepoGc, PeerId, Pin, Placement, RepoGc, Timestamp, TrackerStatus};
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +61,7 @@ impl MainCluster {
         if !self.is_former_pinset_back(since).await? {
             tracing::warn!(
                 "the content from before `state cleanup` or `state import` stays until the pinset is back, from a member \
-                 that has kept it or by `state import`"
+                 that has kept it or by `state import`, and all earlier members have the same one or are removed"
             );
             return Ok(());
         }
@@ -116,8 +118,12 @@ impl MainCluster {
         let mut roots = Vec::new();
         for pin in pins {
             let Some(at) = Placement::of(&pin) else { continue };
-            let unpinned = pin.is_remote_to(&me).then_some(pin.cid).into_iter().chain(pin.options.pin_update);
-            roots.extend(unpinned.map(|root| (root, pin.cid, at.clone())));
+            let mut unpinned = BTreeSet::from_iter(pin.is_remote_to(&me).then_some(pin.cid));
+            if pin.options.pin_update.is_some() {
+                let requests = blocking(|| self.state.requests(&pin.cid))?.by_owner;
+                unpinned.extend(requests.values().filter_map(|request| request.options.pin_update));
+            }
+            roots.extend(unpinned.into_iter().map(|root| (root, pin.cid, at.clone())));
         }
         let connector = &self.parts.connector;
         let if_stored = |(root, cid, at)| async move {
@@ -156,23 +162,21 @@ impl MainCluster {
         Ok((is_voter && others.is_empty()) || states.any(|state| ready(state == PinsetState::Same)).await)
     }
 
-    /// The same after a cleanup or an import. A restore brings old pins back too, but not all. So unless the pinset was
-    /// imported, an earlier member must have had it all the time.
+    /// The same after a cleanup or an import. Any earlier member can be the only one that has a pin, so all must agree.
+    /// A restore brings old pins back too, but not all. So unless the pinset was imported, one of them must have had it
+    /// all the time.
     async fn is_former_pinset_back(&self, lost_at: Timestamp) -> Result<bool, ClusterError> {
-        if !self.is_pinset_back(lost_at).await? {
+        let witnesses = blocking(|| former::witnesses(&*self.parts.store))?;
+        let mut members = Vec::new();
+        for peer in witnesses.members.iter().filter_map(|id| id.parse::<PeerId>().ok()) {
+            members.extend((!self.roster.has_left(&peer).await?).then_some(peer));
+        }
+        let states = join_all(members.iter().map(|peer| self.health.compare_pinset(*peer))).await;
+        if states.iter().any(|state| *state != PinsetState::Same) || !self.is_pinset_back(lost_at).await? {
             return Ok(false);
         }
-        if self.has_kept(lost_at)? {
-            return Ok(true);
-        }
-        let witnesses = &blocking(|| former::witnesses(&*self.parts.store))?;
-        let confirms = |peer: PeerId| async move {
-            let has_kept = self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), witnesses.kept_since);
-            self.health.compare_pinset(peer).await == PinsetState::Same && has_kept.await.is_ok_and(|has| has)
-        };
-        let mut members = self.roster.voters().await?;
-        members.retain(|peer| witnesses.members.contains(&peer.to_string()));
-        Ok(members.into_iter().map(confirms).collect::<FuturesUnordered<_>>().any(ready).await)
+        let ask = |peer| self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), witnesses.kept_since);
+        Ok(self.has_kept(lost_at)? || join_all(members.into_iter().map(ask)).await.contains(&Ok(true)))
     }
 
     pub(super) fn has_kept(&self, before: Timestamp) -> Result<bool, ClusterError> {

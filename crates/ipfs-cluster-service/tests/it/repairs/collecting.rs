@@ -152,3 +152,24 @@ fn proc_a_collection_right_after_a_start_waits_for_the_changes_that_the_peer_has
         }
     }
 }
+
+#[test]
+fn proc_a_member_that_has_missed_a_pin_is_no_proof_after_a_cleanup() {
+    let mut cluster = Cluster::empty("crdt", 3);
+    cluster.add(vec![0]);
+    until(cluster.peer(2), &["health"], |health| health.starts_with("ok") && health.contains("Pins: 1,"));
+    cluster.stop(0);
+    cluster.add(vec![2]);
+    cluster.wait_until_pinned();
+    until(cluster.peer(1), &["pin", "ls"], |pins| pins.lines().count() == 2);
+    cluster.stop_all();
+    assert!(state(cluster.folder(2), &["cleanup", "--force"]).status.success());
+    cluster.restart(0);
+    cluster.peers[2] = Some(Peer::start_with(cluster.folder(2), &["--bootstrap", &cluster.places[0].address]));
+    until(cluster.peer(2), &["pin", "ls"], |pins| pins.lines().count() == 1);
+
+    cluster.ctl(2, &["ipfs", "gc", "--local"]);
+
+    cluster.restart(1);
+    cluster.read_everything();
+}
