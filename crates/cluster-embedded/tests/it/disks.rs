@@ -7,8 +7,9 @@ use cluster_component::ports::Block;
 use cluster_component::tasks::TaskScope;
 use cluster_datastore::MemoryStore;
 use cluster_embedded::{DiskConfig, Embedded, EmbeddedConfig, Parts, Repository};
-use cluster_testkit::{ManualClock, TokioSpawn};
+use cluster_testkit::{ManualClock, TokioSpawn, eventually};
 use cluster_types::Cid;
+use cluster_types::store::{DatastoreRead, Table};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -244,6 +245,25 @@ async fn a_disk_with_the_capacity_0_is_emptied_also_after_an_interrupted_move() 
     let made = restarted(made, config).await;
     made.node.repo_gc().await.expect("collected");
     assert_eq!((missing(&made, 10).await, warnings(&made).await), (vec![], String::new()));
+}
+
+#[tokio::test]
+async fn an_emptied_disk_can_leave_the_list_also_if_its_files_could_not_be_removed() {
+    let shelf = Shelf::new();
+    let (folder, store) = stopped(filled(shelf.config("0", &["5MB"]), 2).await).await;
+    let files = segments(&shelf.disk(0)).into_iter().map(|path| (fs::read(&path).expect("read"), path));
+    let files: Vec<_> = files.collect();
+    let made = reopen_with(shelf.config("20MB", &["0"]), folder, Arc::clone(&store));
+    let tasks = TaskScope::new(Arc::new(TokioSpawn));
+    Component::start(Arc::clone(&made.node), &tasks).await.expect("started");
+    let key = format!("disk/{}", shelf.disk(0).display());
+    let is_noted = || store.get(Table::BlockMeta, key.as_bytes()).expect("read").is_some_and(|row| !row.is_empty());
+    eventually("the disk is emptied", is_noted).await;
+    tasks.stop().await;
+
+    files.into_iter().for_each(|(bytes, path)| fs::write(path, bytes).expect("written"));
+
+    assert_eq!(missing(&restarted(made, shelf.config("20MB", &[])).await, 2).await, [0; 0]);
 }
 
 #[tokio::test]
