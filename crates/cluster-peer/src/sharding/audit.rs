@@ -5,7 +5,7 @@ use super::Sharding;
 use cluster_component::errors::ClusterError;
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::sharded::{self, Whole};
-use cluster_types::{Cid, Owner, PeerId, Requests};
+use cluster_types::{Cid, Owner, PeerId, Pin, Requests};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -120,7 +120,10 @@ impl Sharding {
         for (owner, request) in &requests.by_owner {
             if let Some(whole) = Whole::of_owner(owner) {
                 is_leftover = false;
-                if blocking(|| self.root_of(whole))?.is_none() {
+                // This needs no list, which can be lost.
+                let follows =
+                    |root: Pin| sharded::has_same_terms(request, &sharded::with_options(request, &root.options));
+                if !blocking(|| self.root_of(whole))?.is_some_and(follows) {
                     findings.unsettled.entry(whole).or_default().insert(part);
                 }
                 continue;

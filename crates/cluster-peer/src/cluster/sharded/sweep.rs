@@ -72,6 +72,10 @@ impl MainCluster {
         let shards = self.sharding.shards_in(&whole.list).await.unwrap_or_default();
         let mut parts: Vec<Pin> = sharded::parts(whole, &shards, &root.options).collect();
         parts.retain(|part| unsettled.contains(&part.cid));
+        let listed: BTreeSet<Cid> = parts.iter().map(|part| part.cid).collect();
+        for part in unsettled.difference(&listed) {
+            parts.extend(self.stored_requests(*part).await?.by_owner.remove(&whole.owner()));
+        }
         for part in &mut parts {
             if !self.state.contains(&part.cid)? {
                 self.prefer_holders(part.cid, part).await?;

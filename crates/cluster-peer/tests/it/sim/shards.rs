@@ -128,6 +128,20 @@ fn a_root_that_lacks_a_shard_is_damaged_until_that_is_pinned_again() {
 }
 
 #[test]
+fn shards_follow_their_root_also_if_its_list_is_lost() {
+    let world = Sharded::with(&[1]);
+    let list = *world.parts(1).last().expect("a list");
+    world.cluster.peers.iter().for_each(|peer| drop(peer.daemon.world().blocks.remove(&list)));
+    let mut raised = world.pins()[&root(1)].clone();
+    raised.options.replication_factor_max = 3;
+
+    world.edit(vec![Edit::Request(Owner::SHARED, raised)]);
+    world.cluster.run(120);
+
+    assert!(world.is_in_order());
+}
+
+#[test]
 fn an_update_does_not_replace_a_root() {
     let world = Sharded::with(&[1]);
     let source = world.cluster.pin(0, 9).cid;
