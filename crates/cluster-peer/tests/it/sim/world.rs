@@ -237,6 +237,10 @@ impl World {
             false => view.check_healed()?,
         }
         self.peers.iter().try_for_each(Peer::check_derived)?;
+        let exports: Vec<_> = self.peers.iter().filter(|peer| peer.is_up()).map(Peer::export).collect();
+        if exports.iter().any(|export| *export != exports[0]) {
+            return Err("the peers have the same pins, but different requests".into());
+        }
         let pins = &view.peers.values().next().expect("at most one is lost").pins;
         self.clients.uploads.check_roots(pins)?;
         if self.lost.is_none() { self.clients.uploads.check_parts(pins) } else { Ok(()) }
