@@ -10,6 +10,7 @@ use cluster_component::errors::StateError;
 use cluster_component::ports::Clock;
 use cluster_core::crdt::ReplicaError;
 use cluster_core::pinset::derived;
+use cluster_core::pinset::replaced::Replacements;
 pub use cluster_crdt::graph::Info as CrdtInfo;
 use cluster_crdt::graph::{self, GraphError};
 use cluster_crdt::offline;
@@ -351,7 +352,17 @@ impl Offline {
     /// Removes what follows from the pinset, before that is removed or replaced.
     fn forget_pinset(&self) -> Result<(), StoreError> {
         // A damaged store can still be cleaned up.
-        if let Err(error) = former::remember(&*self.store, next_second) {
+        let pinset = match &self.raft {
+            None => Pinset::stored(Arc::new(ReplicaState::new(self.store()))),
+            Some(raft) => self.pinset().unwrap_or_else(|_| Pinset::stored(Arc::clone(&raft.state) as _)),
+        };
+        let records = pinset.records().unwrap_or_default().into_iter().filter_map(|entry| match entry {
+            StateEntry::Record(key, value) => Some((key, value)),
+            _ => None,
+        });
+        let replacements = Replacements::read(&records.collect());
+        let mut pins = pinset.pins().map_while(Result::ok).fuse();
+        if let Err(error) = former::remember(&*self.store, &mut pins, &replacements, next_second) {
             tracing::warn!(%error, "cannot note what the IPFS daemon holds: it keeps that also if the next pinset lacks it");
         }
         forget_statuses(&*self.store)?;

@@ -5,16 +5,19 @@
 //! peer   "former"            → when the pinset was removed, as JSON
 //!        "former-witnesses"  → who can confirm that it is back, as JSON
 //!        "kept"              → since when the peer has its pinset, as JSON. A cleanup removes it
-//!        "former/" sort key  → empty
+//!        "former/" sort key  → empty: the daemon has held it
+//!        "former-pin/" sort key  → empty: a pin, or a version that one replaces. Its stored blocks stay
 //! ```
 
 use crate::placement::stored_members;
 use cluster_component::PAGE_MAX;
+use cluster_core::pinset::replaced::Replacements;
 use cluster_core::tracker::machine::may_be_held;
 use cluster_core::tracker::row::Row;
 use cluster_types::store::{Batch, Datastore, DatastoreExt, DatastoreReadExt, StoreError, StoredValue, Table};
-use cluster_types::{Cid, Timestamp};
+use cluster_types::{Cid, Pin, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 /// The rows from the first key to before the second outlive a cleanup.
@@ -23,42 +26,75 @@ pub const KEYS: [&[u8]; 2] = [b"former", b"formes"];
 const SINCE: StoredValue<Timestamp> = StoredValue::new(Table::Peer, KEYS[0]);
 const WITNESSES: StoredValue<Witnesses> = StoredValue::new(Table::Peer, b"former-witnesses");
 const KEPT: StoredValue<Timestamp> = StoredValue::new(Table::Peer, b"kept");
-const PREFIX: &[u8] = b"former/";
+
+/// The lists of CIDs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum List {
+    Held,
+    Pinset,
+}
+
+impl List {
+    fn prefix(self) -> &'static [u8] {
+        match self {
+            Self::Held => b"former/",
+            Self::Pinset => b"former-pin/",
+        }
+    }
+}
 
 /// The peers that can have the pinset which was removed.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Witnesses {
     /// The IDs of the other members at that time.
-    pub(crate) members: Vec<String>,
+    pub(crate) members: BTreeSet<String>,
     /// When the daemon last got a pin of it. A member that has begun again since then can lack that pin.
     pub(crate) kept_since: Timestamp,
 }
 
-/// Call this before the index of the tracker and the members are removed. `now` is called if the daemon holds anything, and must return
-/// a time after that of every earlier pin. An earlier time stays.
+/// Call this before the index of the tracker and the members are removed. `now` is called if there is anything to
+/// remember, and must return a time after that of every earlier pin. An earlier time stays.
 ///
 /// # Errors
 /// When the store fails.
-pub fn remember(store: &dyn Datastore, now: impl FnOnce() -> Timestamp) -> Result<(), StoreError> {
+pub fn remember(
+    store: &dyn Datastore,
+    pins: &mut dyn Iterator<Item = Pin>,
+    replacements: &Replacements,
+    now: impl FnOnce() -> Timestamp,
+) -> Result<(), StoreError> {
+    let mut last_pin = None;
+    loop {
+        let mut batch = Batch::new();
+        for pin in pins.take(PAGE_MAX) {
+            last_pin = last_pin.max(Some(pin.timestamp));
+            for cid in replacements.before(&pin).into_iter().chain([pin.cid]) {
+                batch.put(Table::Peer, [List::Pinset.prefix(), &cid.sort_key()].concat(), Vec::new());
+            }
+        }
+        if batch.is_empty() {
+            break;
+        }
+        store.write(batch)?;
+    }
     let mut latest = None;
     let mut rows = store.page(Table::Status, Bound::Unbounded, PAGE_MAX)?;
     while let Some((last, _)) = rows.last() {
         let mut batch = Batch::new();
         for (key, row) in rows.iter().filter_map(|(key, row)| Some((key, Row::decode(row).filter(may_be_held)?))) {
             latest = latest.max(Some(row.since));
-            batch.put(Table::Peer, [PREFIX, key].concat(), Vec::new());
+            batch.put(Table::Peer, [List::Held.prefix(), key].concat(), Vec::new());
         }
         store.write(batch)?;
         rows = store.page(Table::Status, Bound::Excluded(last), PAGE_MAX)?;
     }
-    if let Some(kept_since) = latest
-        && since(store)?.is_none()
-    {
-        let members = stored_members(store)?.iter().map(ToString::to_string).collect();
-        WITNESSES.set(store, Some(&Witnesses { members, kept_since }))?;
-        SINCE.set(store, Some(&now()))?;
-    }
-    Ok(())
+    let Some(latest) = latest.or(last_pin) else { return Ok(()) };
+    // What an earlier cleanup has left is released together with this.
+    let mut witnesses = witnesses(store)?;
+    witnesses.members.extend(stored_members(store)?.iter().map(ToString::to_string));
+    witnesses.kept_since = witnesses.kept_since.max(latest);
+    WITNESSES.set(store, Some(&witnesses))?;
+    if since(store)?.is_none() { SINCE.set(store, Some(&now())) } else { Ok(()) }
 }
 
 pub(crate) fn witnesses(store: &dyn Datastore) -> Result<Witnesses, StoreError> {
@@ -90,13 +126,39 @@ pub(crate) fn has_kept(store: &dyn Datastore, before: Timestamp) -> Result<bool,
     Ok(KEPT.get(store)?.is_some_and(|since| since.is_zero() || since < before))
 }
 
-/// The next CIDs after this one. There are none at the end.
-pub(crate) fn page(store: &dyn Datastore, after: Option<&Cid>) -> Result<Vec<Cid>, StoreError> {
-    let after = [PREFIX, &after.map(Cid::sort_key).unwrap_or_default()].concat();
+/// The next CIDs of a list after this one. There are none at the end.
+pub(crate) fn page(store: &dyn Datastore, list: List, after: Option<&Cid>) -> Result<Vec<Cid>, StoreError> {
+    let after = [list.prefix(), &after.map(Cid::sort_key).unwrap_or_default()].concat();
     let rows = store.page(Table::Peer, Bound::Excluded(&after), PAGE_MAX)?;
-    Ok(rows.iter().filter_map(|(key, _)| Cid::from_sort_key(key.strip_prefix(PREFIX)?).ok()).collect())
+    Ok(rows.iter().filter_map(|(key, _)| Cid::from_sort_key(key.strip_prefix(list.prefix())?).ok()).collect())
 }
 
 pub(crate) fn forget(store: &dyn Datastore) -> Result<(), StoreError> {
     store.remove_range(Table::Peer, Bound::Included(KEYS[0]), Bound::Excluded(KEYS[1]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_datastore::MemoryStore;
+    use cluster_types::{PeerId, PinOptions};
+
+    #[test]
+    fn a_second_cleanup_adds_its_members_and_its_time_to_those_of_the_first() {
+        let store = MemoryStore::new();
+        let members = [PeerId::random(), PeerId::random()];
+        for (secs, member) in [(10, members[0]), (20, members[1])] {
+            let mut batch = Batch::new();
+            batch.put(Table::Peer, [b"member/", &member.to_bytes()[..]].concat(), b"{}".to_vec());
+            store.remove_range(Table::Peer, Bound::Included(KEYS[1]), Bound::Unbounded).expect("removed");
+            store.write(batch).expect("written");
+            let timestamp = Timestamp::from_unix(secs, 0);
+            let pin = Pin { timestamp, ..Pin::new(Cid(Default::default()), PinOptions::default()) };
+            remember(&store, &mut [pin].into_iter(), &Replacements::default(), || timestamp).expect("written");
+        }
+
+        let witnesses = witnesses(&store).expect("read");
+        assert_eq!(witnesses.members, members.map(|peer| peer.to_string()).into());
+        assert_eq!(witnesses.kept_since, Timestamp::from_unix(20, 0));
+    }
 }

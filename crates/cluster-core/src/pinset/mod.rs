@@ -11,6 +11,7 @@ pub mod following;
 pub mod handover;
 pub mod leaving;
 pub mod overlaps;
+pub mod replaced;
 pub mod requests;
 pub mod sharded;
 pub mod share;

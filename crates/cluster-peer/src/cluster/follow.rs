@@ -236,8 +236,8 @@ impl MainCluster {
         Ok(blocking(|| Following::read(path, |prefix| self.state.records(prefix)))?)
     }
 
-    /// With a consensus that has no records, a name is followed while it has versions.
-    async fn log_records(&self, edits: Vec<Edit>) -> Result<(), ClusterError> {
+    /// A consensus that has no records is no error: the pins alone then say what is followed, or replaced.
+    pub(super) async fn log_records(&self, edits: Vec<Edit>) -> Result<(), ClusterError> {
         if edits.is_empty() {
             return Ok(());
         }

@@ -1,18 +1,19 @@
 //! Garbage collection over all peers, and what it must keep in addition to the pins of the daemon.
 
 use super::MainCluster;
-use crate::former;
+use crate::former::{self, List};
 use cluster_component::PageStream;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
+use cluster_core::pinset::replaced::Replacements;
 use cluster_types::health::PinsetState;
-use cluster_types::{Cid, GlobalRepoGc, PeerId, Pin, Placement, RepoGc, Timestamp, TrackerStatus};
+use cluster_types::{Cid, GlobalRepoGc, PeerId, Pin, PinType, Placement, RepoGc, Timestamp, TrackerStatus};
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,10 +66,10 @@ impl MainCluster {
             );
             return Ok(());
         }
-        let mut cids = blocking(|| former::page(store, None))?;
+        let mut cids = blocking(|| former::page(store, List::Held, None))?;
         while let Some(last) = cids.last().copied() {
             self.parts.tracker.release(cids).await?;
-            cids = blocking(|| former::page(store, Some(&last)))?;
+            cids = blocking(|| former::page(store, List::Held, Some(&last)))?;
         }
         Ok(blocking(|| former::forget(store))?)
     }
@@ -97,53 +98,67 @@ impl MainCluster {
             .ok_or(ClusterError::NotReady("the pinset is still being received: collect garbage when the peer is ready"))
     }
 
-    /// The pins that this peer lacks, the shards that have lost their pins, and what is stored here of pins whose holders
-    /// do not confirm their copies. A CID can come twice.
+    /// The pins that this peer lacks, the shards that have lost their pins, what is stored here of pins whose holders do
+    /// not confirm their copies, and the pinset from before a cleanup. A CID can come twice.
     pub(super) fn gc_roots(self: Arc<Self>) -> PageStream<Cid, ClusterError> {
         let lists = async move {
             self.wait_for_pinset().await?;
             let unpinned = self.sharding.audit().await?.missing.values().flatten().copied().collect();
             let lacking = Arc::clone(&self.planner).lacking_at(self.parts.rpc.me());
             let lacking = lacking.map_ok(|pins| pins.iter().map(|pin| pin.cid).collect());
+            let former = stream::try_unfold((Arc::clone(&self.parts.store), None), |(store, after)| async move {
+                let cids = blocking(|| former::page(&*store, List::Pinset, after.as_ref()))?;
+                Ok(cids.last().copied().map(|last| (cids, (store, Some(last)))))
+            });
+            let replacements = Arc::new(self.replacements()?);
             let pins = Arc::clone(&self.state).list().err_into();
-            let unconfirmed = pins.and_then(move |page| Arc::clone(&self).unconfirmed_roots(page));
-            Ok::<_, ClusterError>(lacking.chain(unconfirmed).chain(stream::once(ready(Ok(unpinned)))))
+            let unconfirmed =
+                pins.and_then(move |page| Arc::clone(&self).unconfirmed_roots(page, Arc::clone(&replacements)));
+            Ok::<_, ClusterError>(lacking.chain(former).chain(unconfirmed).chain(stream::once(ready(Ok(unpinned)))))
         };
         stream::once(lists).try_flatten().boxed()
     }
 
     /// The roots of these pins, and of the versions that they replace, that can be the only copy.
-    async fn unconfirmed_roots(self: Arc<Self>, pins: Vec<Pin>) -> Result<Vec<Cid>, ClusterError> {
+    async fn unconfirmed_roots(
+        self: Arc<Self>,
+        mut pins: Vec<Pin>,
+        replacements: Arc<Replacements>,
+    ) -> Result<Vec<Cid>, ClusterError> {
         let me = self.parts.rpc.me();
         let mut roots = Vec::new();
-        for pin in pins {
-            let Some(at) = Placement::of(&pin) else { continue };
-            let mut unpinned = BTreeSet::from_iter(pin.is_remote_to(&me).then_some(pin.cid));
-            if pin.options.pin_update.is_some() {
-                let requests = blocking(|| self.state.requests(&pin.cid))?.by_owner;
-                unpinned.extend(requests.values().filter_map(|request| request.options.pin_update));
-            }
-            roots.extend(unpinned.into_iter().map(|root| (root, pin.cid, at.clone())));
+        for pin in pins.iter().filter(|pin| pin.kind != PinType::Meta) {
+            let unpinned = replacements.before(pin).into_iter().chain(pin.is_remote_to(&me).then_some(pin.cid));
+            roots.extend(unpinned.map(|root| (root, pin.cid)));
         }
         let connector = &self.parts.connector;
-        let if_stored = |(root, cid, at)| async move {
-            connector.has_block(&root).await.unwrap_or(true).then_some((root, cid, at))
-        };
+        let if_stored =
+            |(root, cid)| async move { connector.has_block(&root).await.unwrap_or(true).then_some((root, cid)) };
         let stored: Vec<_> =
             stream::iter(roots).map(if_stored).buffered(LOOKUPS_AT_ONCE).filter_map(ready).collect().await;
-        if stored.is_empty() {
-            return Ok(Vec::new());
+        let asked: BTreeSet<Cid> = stored.iter().map(|(_, cid)| *cid).collect();
+        pins.retain(|pin| asked.contains(&pin.cid));
+        let unconfirmed = self.unconfirmed(&pins).await?;
+        Ok(stored.into_iter().filter(|(_, cid)| unconfirmed.contains(cid)).map(|(root, _)| root).collect())
+    }
+
+    /// Those of these pins that have too few holders, or one that does not say that it has all of the content.
+    pub(super) async fn unconfirmed(&self, pins: &[Pin]) -> Result<BTreeSet<Cid>, ClusterError> {
+        let placed: BTreeMap<Cid, Placement> =
+            pins.iter().filter_map(|pin| Some((pin.cid, Placement::of(pin)?))).collect();
+        if placed.is_empty() {
+            return Ok(BTreeSet::new());
         }
+        let me = self.parts.rpc.me();
         let facts = self.roster.facts_of_present().await?;
-        let mut holders = stored.iter().flat_map(|(.., at)| facts.holders(at)).collect();
-        let survey =
-            self.planner.quick_survey(&mut holders, &Vec::from_iter(stored.iter().map(|(_, cid, _)| *cid))).await;
+        let mut holders = placed.values().flat_map(|at| facts.holders(at)).collect();
+        let survey = self.planner.quick_survey(&mut holders, &Vec::from_iter(placed.keys().copied())).await;
         let is_confirmed = |cid: &Cid, at: &Placement| match at.is_everywhere() {
             // Not all members answer, for example to a follower.
             true => survey.is_pinned_at(cid, &me) && survey.of(cid).all(|(peer, _)| survey.is_pinned_at(cid, peer)),
             false => !facts.is_short(at) && at.peers.iter().all(|peer| survey.is_pinned_at(cid, peer)),
         };
-        Ok(stored.into_iter().filter(|(_, cid, at)| !is_confirmed(cid, at)).map(|(root, ..)| root).collect())
+        Ok(placed.iter().filter(|(cid, at)| !is_confirmed(cid, at)).map(|(cid, _)| *cid).collect())
     }
 
     /// Whether the pinset is the one from before a loss, and complete. A pin from before that time shows the former: a

@@ -35,6 +35,7 @@ impl Component for MainCluster {
             tasks.spawn_until_stopped("cluster-expire", Arc::clone(&self).keep_expiring(record));
             self.start_sweep(tasks);
             self.start_following(tasks);
+            self.start_ending_replacements(tasks);
         }
         self.start_recovery(tasks);
         self.planner.start_repairs(tasks);

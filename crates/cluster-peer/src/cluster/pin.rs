@@ -4,12 +4,13 @@
 use super::MainCluster;
 use super::sharded::Root;
 use crate::pinlog::Change;
+use cluster_component::component::Pins;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::sharded::{self, Whole};
 use cluster_core::pinset::{self, Refusal, follow};
 use cluster_types::Edit;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, Timestamp};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, Timestamp, TrackerStatus};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -32,6 +33,7 @@ enum Logged {
 impl MainCluster {
     /// Logs a pin. Returns it as it was logged: with the defaults filled in, and with the peers that were chosen.
     pub(super) async fn log_pin(&self, pin: Pin) -> Result<Pin, ClusterError> {
+        self.note_replacement(&pin, Purpose::Pin).await?;
         let logged = self.pin_log.change(pin.cid, |requests| self.decide_pin(pin.clone(), requests)).await?;
         self.finish_pin(logged).await
     }
@@ -69,10 +71,17 @@ impl MainCluster {
         Ok(pin)
     }
 
+    /// This CID, or if no peer has all of its content yet, the version that it was to replace.
+    pub(super) async fn stored_version(&self, cid: Cid) -> Result<Cid, ClusterError> {
+        let Some(earlier) = self.stored_pin(cid).await?.and_then(|pin| pin.options.pin_update) else { return Ok(cid) };
+        let may_hold = TrackerStatus::PINNED | TrackerStatus::CLUSTER_ERROR;
+        let statuses = self.status(&cid).await?.peer_map;
+        Ok(if statuses.values().any(|at| at.status.intersects(may_hold)) { cid } else { earlier })
+    }
+
     /// Checks a pin, fills in its defaults, and chooses its peers. `existing` is the pin that its CID has now.
     async fn prepared(&self, pin: Pin, existing: Option<Pin>, now: Timestamp) -> Result<Pin, ClusterError> {
         let mut pin = self.checked(&Owner::SHARED, pin, existing.as_ref(), now).await?;
-        pin.options.pin_update = self.still_replaced(existing.as_ref()).await?.or(pin.options.pin_update);
         // A pin that every peer holds has no allocations, so the metrics are not needed.
         if pin.kind != PinType::Meta && pin.allocations.is_empty() && !pin.is_everywhere() {
             pin.allocations = self.allocate(&pin, existing).await?;

@@ -93,6 +93,7 @@ impl MainCluster {
         purpose: Purpose,
         replaces: bool,
     ) -> Result<Requests, ClusterError> {
+        self.note_replacement(&pin, purpose).await?;
         let decide = |before| self.decide_request(owner, pin.clone(), purpose, replaces, before);
         Ok(self.noted(self.pin_log.change(pin.cid, decide).await?))
     }
@@ -154,14 +155,11 @@ impl MainCluster {
         match (purpose, existing) {
             (Purpose::Verbatim, _) => (pin.timestamp, pin.options.pin_update) = (timestamp, update),
             (Purpose::Upload, Some(earlier)) => requests::extend(&mut pin, earlier, can_lower),
+            (Purpose::Successor(old), _) if old != pin.cid => {
+                pin.options.pin_update = Some(self.stored_version(old).await?)
+            }
             _ => {}
         }
-        pin.options.pin_update = match purpose {
-            Purpose::Successor(old) if old != pin.cid => {
-                Some(Box::pin(self.version_to_keep(owner, old, existing)).await?)
-            }
-            _ => self.still_replaced(existing).await?.or(pin.options.pin_update),
-        };
         Ok(pin)
     }
 

@@ -1,58 +1,88 @@
-//! A request that replaces another one names that version in `pin_update`, and garbage collections keep its blocks until
-//! the new content is complete. So no change may drop that name before.
+//! Writes the records of replacements, and removes them when the new content is complete. The rules are in
+//! `cluster_core::pinset::replaced`.
 
 use super::MainCluster;
+use async_trait::async_trait;
+use cluster_component::backoff::Backoff;
 use cluster_component::component::Pins;
 use cluster_component::errors::ClusterError;
-use cluster_types::{Cid, Owner, Pin, TrackerStatus};
+use cluster_component::ports::sleep;
+use cluster_component::tasks::{TaskScope, blocking};
+use cluster_component::worker::{Step, Worker};
+use cluster_core::pinset::replaced::{self, Replacements};
+use cluster_types::{Cid, Pin, PinInfoShort, Purpose, TrackerStatus};
+use std::sync::Arc;
+
+/// The most records in one change of the consensus.
+const REMOVED_AT_ONCE: usize = 256;
 
 impl MainCluster {
-    /// The version whose blocks must stay for this request, if its holders do not all have the new content yet.
-    pub(super) async fn still_replaced(&self, request: Option<&Pin>) -> Result<Option<Cid>, ClusterError> {
-        let Some((cid, old)) = request.and_then(|pin| Some((pin.cid, pin.options.pin_update?))) else {
-            return Ok(None);
+    /// Call this before a request is set.
+    pub(super) async fn note_replacement(&self, pin: &Pin, purpose: Purpose) -> Result<(), ClusterError> {
+        let old = match purpose {
+            Purpose::Successor(old) => Some(old),
+            Purpose::Verbatim => None,
+            _ => pin.options.pin_update,
         };
-        let statuses = Box::pin(self.statuses_of_holders(cid)).await?;
-        Ok(statuses.iter().any(|status| *status != TrackerStatus::PINNED).then_some(old))
+        let Some(old) = old.filter(|old| *old != pin.cid) else { return Ok(()) };
+        // In a box, because it is rare and large.
+        Box::pin(self.log_replaced(pin.cid, old)).await
     }
 
-    /// The version that a request must name when it replaces the owner's request for `old`. `existing` is the owner's
-    /// request for the new CID.
-    pub(super) async fn version_to_keep(
-        &self,
-        owner: &Owner,
-        old: Cid,
-        existing: Option<&Pin>,
-    ) -> Result<Cid, ClusterError> {
-        let version = self.stored_version(owner, old).await?;
-        match self.still_replaced(existing).await? {
-            Some(other) if other != version => Err(ClusterError::Invalid(format!(
-                "the new CID is not pinned completely yet, and already replaces {other}: retry when it is pinned"
-            ))),
-            _ => Ok(version),
-        }
+    async fn log_replaced(&self, new: Cid, old: Cid) -> Result<(), ClusterError> {
+        let old = match self.pinned(&old).await {
+            // Whether that is an error is decided with the request.
+            Err(ClusterError::NotPinned) => return Ok(()),
+            old => old?,
+        };
+        let earlier = Replacements::read(&blocking(|| self.state.records(&replaced::prefix_of(old.cid)))?);
+        let is_whole = |at: &PinInfoShort| at.status == TrackerStatus::PINNED;
+        let is_stored = earlier.before(&old).is_empty() || self.status(&old.cid).await?.peer_map.values().any(is_whole);
+        self.log_records(earlier.replace(&old, is_stored, new, self.parts.clock.now().wall)).await
     }
 
-    /// This CID, or if no peer has all of its content yet, the version that it was to replace.
-    async fn stored_version(&self, owner: &Owner, cid: Cid) -> Result<Cid, ClusterError> {
-        let requests = self.stored_requests(cid).await?;
-        let request = requests.of(owner).or_else(|| requests.pin());
-        let Some(earlier) = request.and_then(|pin| pin.options.pin_update) else { return Ok(cid) };
-        let statuses = self.statuses_of_holders(cid).await?;
-        if statuses.contains(&TrackerStatus::PINNED) {
-            return Ok(cid);
-        }
-        // The earlier version is kept as long as one holder lacks this one. If none answers, it can be gone.
-        match statuses.iter().all(|status| *status == TrackerStatus::CLUSTER_ERROR) {
-            true => Err(ClusterError::NotReady(
-                "no holder of the old pin answers, so it is not known which version must be kept: retry when one is back",
-            )),
-            false => Ok(earlier),
-        }
+    pub(super) fn replacements(&self) -> Result<Replacements, ClusterError> {
+        Ok(Replacements::read(&blocking(|| self.state.records(replaced::PREFIX))?))
     }
 
-    async fn statuses_of_holders(&self, cid: Cid) -> Result<Vec<TrackerStatus>, ClusterError> {
-        let statuses = self.status(&cid).await?.peer_map.into_values().map(|at| at.status);
-        Ok(statuses.filter(|status| *status != TrackerStatus::REMOTE).collect())
+    pub(super) fn start_ending_replacements(self: &Arc<Self>, tasks: &TaskScope) {
+        let retries = Backoff::fixed(self.config.state_sync_interval.get());
+        tasks.spawn_worker("cluster-replaced", &self.parts.clock, retries, Box::new(Ending(Arc::clone(self))));
+    }
+}
+
+struct Ending(Arc<MainCluster>);
+
+#[async_trait]
+impl Worker for Ending {
+    async fn wait(&mut self) {
+        sleep(&*self.0.parts.clock, self.0.config.state_sync_interval.get()).await;
+    }
+
+    async fn step(&mut self) -> Result<Step, ClusterError> {
+        let cluster = &*self.0;
+        let replacements = cluster.replacements()?;
+        if replacements.successors().next().is_none() {
+            return Ok(Step::Done);
+        }
+        // One member does it for all. Without the others, it may lack the pin of a record.
+        let quorum = cluster.roster.quorum().await?;
+        let is_first = quorum.present.first() == Some(&cluster.parts.rpc.me());
+        if !is_first || !quorum.is_reached_by(quorum.present.len()) || cluster.health.report_pinset()?.is_behind {
+            return Ok(Step::Skipped);
+        }
+        let pins = replacements.successors().filter_map(|cid| cluster.state.get(&cid).transpose());
+        let mut pins: Vec<Pin> = blocking(|| pins.collect::<Result<_, _>>())?;
+        let unconfirmed = cluster.unconfirmed(&pins).await?;
+        pins.retain(|pin| unconfirmed.contains(&pin.cid));
+        // They are read again, because a pin can have been replaced meanwhile.
+        for edits in cluster.replacements()?.ended(&pins, cluster.parts.clock.now().wall).chunks(REMOVED_AT_ONCE) {
+            cluster.log_records(edits.to_vec()).await?;
+        }
+        Ok(Step::Done)
+    }
+
+    fn log(&self, error: &ClusterError) {
+        tracing::warn!(%error, "cannot remove the records of finished replacements, retrying");
     }
 }

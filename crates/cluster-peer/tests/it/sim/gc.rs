@@ -48,35 +48,39 @@ fn sim_blocks_stay_until_the_holder_of_their_pin_says_that_it_has_them() {
 }
 
 /// Two embedded peers that hold the files 0 and 1, each for a user of its own. Nobody has the other files.
-struct Replacing(Cluster);
+struct Replacing {
+    cluster: Cluster,
+    /// The peer that is called.
+    at: usize,
+}
 
 impl Replacing {
     fn new() -> Self {
-        let this = Self(Cluster::of(2, &Setup { embeds: true, ..setup(-1, -1) }));
+        let this = Self { cluster: Cluster::of(2, &Setup { embeds: true, ..setup(-1, -1) }), at: 0 };
         for (number, user) in [(0, "ann"), (1, "bob")] {
-            store(&this.0, 0, file(number));
+            store(&this.cluster, 0, file(number));
             this.request(user, number, Purpose::Pin).expect("pinned");
         }
-        this.0.run(30);
+        this.cluster.run(30);
         this
     }
 
     fn request(&self, user: &str, number: u8, purpose: Purpose) -> Result<Pin, ClusterError> {
         let owner = Owner::user(user);
         let pin = Pin::new(root(number), PinOptions::default());
-        self.0.ask(0, move |c| async move { c.request(owner, pin, purpose).await })
+        self.cluster.ask(self.at, move |c| async move { c.request(owner, pin, purpose).await })
     }
 
     fn replace(&self, user: &str, old: u8, new: u8) -> Result<(), ClusterError> {
         self.request(user, new, Purpose::Successor(root(old)))?;
-        self.0.ask(0, move |c| async move { c.unpin(&root(old)).await }).map(drop)
+        self.cluster.ask(self.at, move |c| async move { c.unpin(&root(old)).await }).map(drop)
     }
 
     /// Whether the first peer has the files 0 and 1 after a collection.
     fn kept(&self) -> [bool; 2] {
-        self.0.run(5);
-        collect(&self.0);
-        [0, 1].map(|number| self.0.peers[0].node.as_ref().and_then(|node| node.has(&file(number))) == Some(true))
+        self.cluster.run(5);
+        collect(&self.cluster);
+        [0, 1].map(|number| self.cluster.peers[0].node.as_ref().and_then(|node| node.has(&file(number))) == Some(true))
     }
 }
 
@@ -87,10 +91,14 @@ fn sim_the_versions_that_several_owners_replace_by_one_pin_all_stay() {
     world.replace("bob", 1, 2).expect("replaced");
     assert_eq!(world.kept(), [true, true]);
 
-    store(&world.0, 0, file(2));
-    world.0.run(900);
+    store(&world.cluster, 0, file(2));
+    world.cluster.run(900);
 
     assert_eq!(world.kept(), [false, false]);
+    let records = || world.cluster.peers[1].consensus().state().records("replaced/").expect("read").len();
+    assert_eq!(records(), 2);
+    world.cluster.run(2 * 3_600);
+    assert_eq!(records(), 0);
 }
 
 #[test]
@@ -100,7 +108,7 @@ fn sim_a_repeated_request_keeps_the_version_that_it_replaces() {
 
     world.request("ann", 2, Purpose::Pin).expect("pinned");
     world.request("ann", 2, Purpose::Successor(root(2))).expect("pinned");
-    world.replace("ann", 1, 2).expect_err("the request can keep only one version");
+    world.replace("ann", 1, 2).expect("replaced");
 
     assert_eq!(world.kept(), [true, true]);
 }
@@ -109,9 +117,37 @@ fn sim_a_repeated_request_keeps_the_version_that_it_replaces() {
 fn sim_a_holder_that_is_down_does_not_make_a_version_count_as_complete() {
     let mut world = Replacing::new();
     world.replace("ann", 0, 2).expect("replaced");
-    world.0.crash(1);
+    world.cluster.crash(1);
 
     world.replace("ann", 2, 3).expect("replaced");
 
     assert_eq!(world.kept(), [true, true]);
+}
+
+#[test]
+fn sim_the_versions_that_two_sides_of_a_partition_replace_by_one_pin_stay_for_as_long_as_it_takes() {
+    let mut world = Replacing::new();
+    world.cluster.net.partition(&[&[world.cluster.id(0)], &[world.cluster.id(1)]]);
+    for at in 0..2 {
+        world.at = at;
+        world.replace("ann", at as u8, 2).expect("replaced");
+    }
+
+    world.cluster.net.heal();
+    world.cluster.run(60);
+    world.replace("ann", 2, 3).expect("replaced");
+    world.cluster.run(2 * 3_600);
+
+    assert_eq!(world.kept(), [true, true]);
+}
+
+#[test]
+fn sim_no_version_stays_that_came_before_a_complete_one() {
+    let world = Replacing::new();
+    world.replace("ann", 0, 1).expect("replaced");
+    world.cluster.run(5);
+
+    world.replace("ann", 1, 2).expect("replaced");
+
+    assert_eq!(world.kept(), [false, true]);
 }

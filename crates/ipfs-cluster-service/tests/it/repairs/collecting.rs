@@ -173,3 +173,22 @@ fn proc_a_member_that_has_missed_a_pin_is_no_proof_after_a_cleanup() {
     cluster.restart(1);
     cluster.read_everything();
 }
+
+#[test]
+fn proc_a_replaced_version_stays_after_a_cleanup() {
+    const MISSING: &str = "bafkreicl5s2k7rf3wbyg5og7etrsxcjesjmwd32iukwa4suvzv62cduxuu";
+    let mut cluster = Cluster::empty("crdt", 1);
+    cluster.add(vec![0]);
+    cluster.wait_until_pinned();
+    let old = cluster.files[0].cid.clone();
+    cluster.ctl(0, &["pin", "update", "--no-status", &old, MISSING]);
+    cluster.ctl(0, &["pin", "rm", "--no-status", &old]);
+    until(cluster.peer(0), &["status", "--local"], |all| !all.contains(&old));
+    cluster.stop(0);
+    assert!(state(cluster.folder(0), &["cleanup", "--force"]).status.success());
+    cluster.restart(0);
+
+    cluster.ctl(0, &["ipfs", "gc"]);
+
+    assert!(get(cluster.peer(0), &format!("/ipfs/{old}")) == cluster.files[0].content);
+}

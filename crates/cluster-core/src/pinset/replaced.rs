@@ -1,0 +1,97 @@
+//! Which versions a pin replaces. Their blocks are kept until it is complete. `pin_update` names only one, and is lost
+//! with the next change of its request, so each replacement also has a record.
+//!
+//! ```text
+//! replaced/NEW/OLD    when it was asked for, in Unix seconds, as text. It is written before the request
+//! ```
+
+use cluster_types::account::Records;
+use cluster_types::{Cid, Edit, Pin, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The beginning of the keys.
+pub const PREFIX: &str = "replaced/";
+
+/// No record ends earlier, because it can reach a peer before its pin.
+const AGE_MIN_SECS: i64 = 60 * 60;
+
+/// The beginning of the keys for the versions that this CID replaces.
+#[must_use]
+pub fn prefix_of(new: Cid) -> String {
+    format!("{PREFIX}{new}/")
+}
+
+fn key(new: Cid, old: Cid) -> String {
+    format!("{}{old}", prefix_of(new))
+}
+
+/// For each new CID, the old ones with the times of their records.
+#[derive(Debug, Default)]
+pub struct Replacements(BTreeMap<Cid, BTreeMap<Cid, i64>>);
+
+impl Replacements {
+    /// Reads the records. Other ones are ignored.
+    #[must_use]
+    pub fn read(records: &Records) -> Self {
+        let parse = |(key, value): (&String, &Vec<u8>)| {
+            let (new, old) = key.strip_prefix(PREFIX)?.split_once('/')?;
+            Some((new.parse().ok()?, old.parse().ok()?, str::from_utf8(value).ok()?.parse().ok()?))
+        };
+        let mut all = Self::default();
+        for (new, old, secs) in records.iter().filter_map(parse) {
+            all.0.entry(new).or_default().insert(old, secs);
+        }
+        all
+    }
+
+    /// The CIDs that replace others.
+    pub fn successors(&self) -> impl Iterator<Item = Cid> {
+        self.0.keys().copied()
+    }
+
+    /// The versions that a pin replaces, also through earlier replacements.
+    #[must_use]
+    pub fn before(&self, pin: &Pin) -> BTreeSet<Cid> {
+        self.reached_from(self.replaced_by(pin.cid).chain(pin.options.pin_update).collect())
+    }
+
+    /// The edits before `new` is pinned in place of `old`. If that `is_stored` completely at a peer, the versions before it
+    /// are not needed. Otherwise they are, also if its pin has come without a record, as from an import.
+    #[must_use]
+    pub fn replace(&self, old: &Pin, is_stored: bool, new: Cid, now: Timestamp) -> Vec<Edit> {
+        let record = |new, old| Edit::Record(key(new, old), Some(now.unix_secs().to_string().into()));
+        let mut edits: Vec<Edit> = match is_stored {
+            true => self.replaced_by(old.cid).map(|earlier| Edit::Record(key(old.cid, earlier), None)).collect(),
+            false => old.options.pin_update.iter().map(|earlier| record(old.cid, *earlier)).collect(),
+        };
+        edits.push(record(new, old.cid));
+        edits
+    }
+
+    /// The edits that remove the records which neither one of these incomplete pins needs, nor a recent replacement.
+    #[must_use]
+    pub fn ended(&self, incomplete: &[Pin], now: Timestamp) -> Vec<Edit> {
+        let is_recent = |secs: &i64| now.unix_secs().saturating_sub(*secs) < AGE_MIN_SECS;
+        let recent = self.0.iter().filter(|(_, old)| old.values().any(is_recent));
+        let mut needed: BTreeSet<Cid> = recent.flat_map(|(new, old)| old.keys().chain([new])).copied().collect();
+        let incomplete = incomplete.iter().flat_map(|pin| pin.options.pin_update.into_iter().chain([pin.cid]));
+        needed.extend(self.reached_from(incomplete.collect()));
+        let ended = self.successors().filter(|new| !needed.contains(new));
+        ended.flat_map(|new| self.replaced_by(new).map(move |old| Edit::Record(key(new, old), None))).collect()
+    }
+
+    fn replaced_by(&self, new: Cid) -> impl Iterator<Item = Cid> {
+        self.0.get(&new).into_iter().flat_map(|old| old.keys().copied())
+    }
+
+    /// These CIDs, and all that they replace.
+    fn reached_from(&self, mut open: Vec<Cid>) -> BTreeSet<Cid> {
+        let mut found = BTreeSet::new();
+        while let Some(cid) = open.pop() {
+            if found.insert(cid) {
+                open.extend(self.replaced_by(cid));
+            }
+        }
+        found
+    }
+}
