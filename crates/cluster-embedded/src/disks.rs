@@ -81,18 +81,18 @@ pub(crate) fn open_blocks(
     Blockstore::open_on(folders, Arc::clone(store)).map_err(|error| error.to_string())
 }
 
-/// Fails if a listed disk is not mounted. An index that is built without it would lack its blocks.
-pub(crate) fn check_all_present(config: &EmbeddedConfig, store: &dyn Datastore) -> Result<(), String> {
-    let known = known(store).map_err(|error| error.to_string())?;
-    let is_absent = |path: &str| {
+/// The path of a listed disk that is not mounted. An index that is built without it would lack its blocks.
+pub(crate) fn find_absent<'a>(
+    config: &'a EmbeddedConfig,
+    store: &dyn Datastore,
+) -> Result<Option<&'a str>, StoreError> {
+    let known = known(store)?;
+    let is_absent = |path: &&str| {
         let disk = Path::new(path);
-        !disk.is_dir() || known.contains_key(path) && !disk.join(MARKER).exists() && !has_segments(&disk.join(SEGMENTS))
+        !disk.is_dir()
+            || known.contains_key(*path) && !disk.join(MARKER).exists() && !has_segments(&disk.join(SEGMENTS))
     };
-    let Some(absent) = config.disks.iter().find(|disk| is_absent(&disk.path)) else { return Ok(()) };
-    Err(format!(
-        "nothing was changed, because the disk {} is missing: mount it, or remove it from ipfs_connector.embedded.disks",
-        absent.path
-    ))
+    Ok(config.disks.iter().map(|disk| disk.path.as_str()).find(is_absent))
 }
 
 fn key_of(path: &str) -> Vec<u8> {

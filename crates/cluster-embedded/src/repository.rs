@@ -58,7 +58,12 @@ impl Repository {
     /// When the folder, one of the disks or the datastore cannot be used.
     pub fn rebuild(config: &EmbeddedConfig, folder: &Path, store: Arc<dyn Datastore>) -> Result<Self, StartError> {
         let failed = |reason| StartError { component: "embedded", reason };
-        crate::disks::check_all_present(config, &*store).map_err(failed)?;
+        if let Some(disk) = crate::disks::find_absent(config, &*store).map_err(|error| failed(error.to_string()))? {
+            return Err(failed(format!(
+                "nothing was changed, because the disk {disk} is missing: mount it, or remove it from \
+                 ipfs_connector.embedded.disks"
+            )));
+        }
         marker::forget_folder(&store).map_err(|error| failed(error.to_string()))?;
         Self::open_with(config, folder, store, Accept::AnyBlocks)
     }
