@@ -4,6 +4,7 @@
 //! ```text
 //! peer   "former"            → when the pinset was removed, as JSON
 //!        "former-witnesses"  → who can confirm that it is back, as JSON
+//!        "former-replaced"   → the new and old CIDs of its replacements, as JSON
 //!        "kept"              → since when the peer has its pinset, as JSON. A cleanup removes it
 //!        "former/" sort key  → empty: the daemon has held it
 //!        "former-pin/" sort key  → empty: a pin, or a version that one replaces. Its stored blocks stay
@@ -25,6 +26,7 @@ pub const KEYS: [&[u8]; 2] = [b"former", b"formes"];
 
 const SINCE: StoredValue<Timestamp> = StoredValue::new(Table::Peer, KEYS[0]);
 const WITNESSES: StoredValue<Witnesses> = StoredValue::new(Table::Peer, b"former-witnesses");
+const REPLACED: StoredValue<BTreeSet<(Cid, Cid)>> = StoredValue::new(Table::Peer, b"former-replaced");
 const KEPT: StoredValue<Timestamp> = StoredValue::new(Table::Peer, b"kept");
 
 /// The lists of CIDs.
@@ -90,11 +92,16 @@ pub fn remember(
     }
     let Some(latest) = latest.or(last_pin) else { return Ok(()) };
     // What an earlier cleanup has left is released together with this.
+    REPLACED.set(store, Some(&self::replacements(store)?.into_iter().chain(replacements.pairs()).collect()))?;
     let mut witnesses = witnesses(store)?;
     witnesses.members.extend(stored_members(store)?.iter().map(ToString::to_string));
     witnesses.kept_since = witnesses.kept_since.max(latest);
     WITNESSES.set(store, Some(&witnesses))?;
     if since(store)?.is_none() { SINCE.set(store, Some(&now())) } else { Ok(()) }
+}
+
+pub(crate) fn replacements(store: &dyn Datastore) -> Result<BTreeSet<(Cid, Cid)>, StoreError> {
+    Ok(REPLACED.get(store)?.unwrap_or_default())
 }
 
 pub(crate) fn witnesses(store: &dyn Datastore) -> Result<Witnesses, StoreError> {

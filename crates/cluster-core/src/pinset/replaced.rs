@@ -21,6 +21,12 @@ pub fn prefix_of(new: Cid) -> String {
     format!("{PREFIX}{new}/")
 }
 
+/// The edit that sets the record of one replacement.
+#[must_use]
+pub fn record(new: Cid, old: Cid, now: Timestamp) -> Edit {
+    Edit::Record(key(new, old), Some(now.unix_secs().to_string().into()))
+}
+
 fn key(new: Cid, old: Cid) -> String {
     format!("{}{old}", prefix_of(new))
 }
@@ -44,6 +50,11 @@ impl Replacements {
         all
     }
 
+    /// Each new CID, with one that it replaces.
+    pub fn pairs(&self) -> impl Iterator<Item = (Cid, Cid)> {
+        self.successors().flat_map(|new| self.replaced_by(new).map(move |old| (new, old)))
+    }
+
     /// The CIDs that replace others.
     pub fn successors(&self) -> impl Iterator<Item = Cid> {
         self.0.keys().copied()
@@ -59,12 +70,11 @@ impl Replacements {
     /// are not needed. Otherwise they are, also if its pin has come without a record, as from an import.
     #[must_use]
     pub fn replace(&self, old: &Pin, is_stored: bool, new: Cid, now: Timestamp) -> Vec<Edit> {
-        let record = |new, old| Edit::Record(key(new, old), Some(now.unix_secs().to_string().into()));
         let mut edits: Vec<Edit> = match is_stored {
             true => self.replaced_by(old.cid).map(|earlier| Edit::Record(key(old.cid, earlier), None)).collect(),
-            false => old.options.pin_update.iter().map(|earlier| record(old.cid, *earlier)).collect(),
+            false => old.options.pin_update.iter().map(|earlier| record(old.cid, *earlier, now)).collect(),
         };
-        edits.push(record(new, old.cid));
+        edits.push(record(new, old.cid, now));
         edits
     }
 
@@ -76,8 +86,8 @@ impl Replacements {
         let mut needed: BTreeSet<Cid> = recent.flat_map(|(new, old)| old.keys().chain([new])).copied().collect();
         let incomplete = incomplete.iter().flat_map(|pin| pin.options.pin_update.into_iter().chain([pin.cid]));
         needed.extend(self.reached_from(incomplete.collect()));
-        let ended = self.successors().filter(|new| !needed.contains(new));
-        ended.flat_map(|new| self.replaced_by(new).map(move |old| Edit::Record(key(new, old), None))).collect()
+        let ended = self.pairs().filter(|(new, _)| !needed.contains(new));
+        ended.map(|(new, old)| Edit::Record(key(new, old), None)).collect()
     }
 
     fn replaced_by(&self, new: Cid) -> impl Iterator<Item = Cid> {

@@ -392,10 +392,17 @@ impl MainCluster {
             if allocated > 0 { self.planner.examine(me).await? } else { Obstacles::default() };
         waiting.extend(surplus.waiting);
         waiting.extend(shared.waiting);
+        let mut pins = allocated + surplus.pins + shared.pins;
+        // This reads the whole pinset, so it comes last.
+        if pins == 0 {
+            let successors = self.waiting_successors().await?;
+            pins = successors.iter().map(|waiting| waiting.pins).sum();
+            waiting.extend(successors);
+        }
         waiting.truncate(REASONS_MAX);
         let is_receiving = self.own_drain.uploads.are_going_on(self.parts.clock.now().mono);
         Ok(Measured {
-            left: Left { pins: allocated + surplus.pins + shared.pins, bytes: surplus.bytes },
+            left: Left { pins, bytes: surplus.bytes },
             waiting,
             is_receiving,
             lacks_peers,

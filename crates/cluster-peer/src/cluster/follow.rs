@@ -20,6 +20,9 @@ use std::sync::Arc;
 /// How many names are looked up at a time. One lookup can take a minute.
 const NAMES_AT_ONCE: usize = 16;
 
+/// The most records in one change of the consensus.
+const RECORDS_AT_ONCE: usize = 256;
+
 const STOPPED: &str = "following it was stopped, and it has versions again: run `ipfs-cluster-ctl pin add --follow` or \
                        `pin rm` with the name";
 
@@ -238,14 +241,14 @@ impl MainCluster {
 
     /// A consensus that has no records is no error: the pins alone then say what is followed, or replaced.
     pub(super) async fn log_records(&self, edits: Vec<Edit>) -> Result<(), ClusterError> {
-        if edits.is_empty() {
-            return Ok(());
+        for edits in edits.chunks(RECORDS_AT_ONCE) {
+            self.pin_log.check_writable()?;
+            match self.parts.consensus.log_edits(edits.to_vec()).await {
+                Ok(()) | Err(ConsensusError::Unsupported(_)) => self.parts.consensus.wait_for_sync().await?,
+                Err(error) => return Err(error.into()),
+            }
         }
-        self.pin_log.check_writable()?;
-        match self.parts.consensus.log_edits(edits).await {
-            Ok(()) | Err(ConsensusError::Unsupported(_)) => Ok(self.parts.consensus.wait_for_sync().await?),
-            Err(error) => Err(error.into()),
-        }
+        Ok(())
     }
 
     /// The entry of the version after this one.

@@ -7,7 +7,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::{in_time, sleep};
 use cluster_component::rpc::{Cluster as ClusterRpc, RpcErrorKind, Target};
 use cluster_component::tasks::blocking;
-use cluster_core::pinset::replaced::Replacements;
+use cluster_core::pinset::replaced::{self, Replacements};
 use cluster_types::health::PinsetState;
 use cluster_types::{Cid, GlobalRepoGc, PeerId, Pin, PinType, Placement, RepoGc, Timestamp, TrackerStatus};
 use futures::future::join_all;
@@ -65,6 +65,12 @@ impl MainCluster {
                  that has kept it or by `state import`, and all earlier members have the same one or are removed"
             );
             return Ok(());
+        }
+        // An import brings no records.
+        if !self.config.follower_mode {
+            let now = self.parts.clock.now().wall;
+            let pairs = blocking(|| former::replacements(store))?.into_iter();
+            self.log_records(pairs.map(|(new, old)| replaced::record(new, old, now)).collect()).await?;
         }
         let mut cids = blocking(|| former::page(store, List::Held, None))?;
         while let Some(last) = cids.last().copied() {
@@ -131,15 +137,19 @@ impl MainCluster {
             let unpinned = replacements.before(pin).into_iter().chain(pin.is_remote_to(&me).then_some(pin.cid));
             roots.extend(unpinned.map(|root| (root, pin.cid)));
         }
-        let connector = &self.parts.connector;
-        let if_stored =
-            |(root, cid)| async move { connector.has_block(&root).await.unwrap_or(true).then_some((root, cid)) };
-        let stored: Vec<_> =
-            stream::iter(roots).map(if_stored).buffered(LOOKUPS_AT_ONCE).filter_map(ready).collect().await;
+        let stored = self.with_stored_root(roots).await;
         let asked: BTreeSet<Cid> = stored.iter().map(|(_, cid)| *cid).collect();
         pins.retain(|pin| asked.contains(&pin.cid));
         let unconfirmed = self.unconfirmed(&pins).await?;
         Ok(stored.into_iter().filter(|(_, cid)| unconfirmed.contains(cid)).map(|(root, _)| root).collect())
+    }
+
+    /// Of these roots, each with the CID of a pin, those that the daemon can have.
+    pub(super) async fn with_stored_root(&self, roots: Vec<(Cid, Cid)>) -> Vec<(Cid, Cid)> {
+        let connector = &self.parts.connector;
+        let if_stored =
+            |(root, cid)| async move { connector.has_block(&root).await.unwrap_or(true).then_some((root, cid)) };
+        stream::iter(roots).map(if_stored).buffered(LOOKUPS_AT_ONCE).filter_map(ready).collect().await
     }
 
     /// Those of these pins that have too few holders, or one that does not say that it has all of the content.

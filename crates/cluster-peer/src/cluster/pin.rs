@@ -82,6 +82,9 @@ impl MainCluster {
     /// Checks a pin, fills in its defaults, and chooses its peers. `existing` is the pin that its CID has now.
     async fn prepared(&self, pin: Pin, existing: Option<Pin>, now: Timestamp) -> Result<Pin, ClusterError> {
         let mut pin = self.checked(&Owner::SHARED, pin, existing.as_ref(), now).await?;
+        if pin.options.pin_update.is_none() {
+            pin.options.pin_update = self.still_replaced(existing.as_ref()).await?;
+        }
         // A pin that every peer holds has no allocations, so the metrics are not needed.
         if pin.kind != PinType::Meta && pin.allocations.is_empty() && !pin.is_everywhere() {
             pin.allocations = self.allocate(&pin, existing).await?;

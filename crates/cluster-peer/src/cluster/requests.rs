@@ -160,6 +160,9 @@ impl MainCluster {
             }
             _ => {}
         }
+        if pin.options.pin_update.is_none() {
+            pin.options.pin_update = self.still_replaced(existing).await?;
+        }
         Ok(pin)
     }
 

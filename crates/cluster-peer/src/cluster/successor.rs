@@ -4,17 +4,16 @@
 use super::MainCluster;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
-use cluster_component::component::Pins;
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_core::pinset::replaced::{self, Replacements};
-use cluster_types::{Cid, Pin, PinInfoShort, Purpose, TrackerStatus};
+use cluster_types::drain::count_waiting;
+use cluster_types::{Cid, Pin, Purpose, Waiting};
+use futures::TryStreamExt;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// The most records in one change of the consensus.
-const REMOVED_AT_ONCE: usize = 256;
 
 impl MainCluster {
     /// Call this before a request is set.
@@ -36,9 +35,51 @@ impl MainCluster {
             old => old?,
         };
         let earlier = Replacements::read(&blocking(|| self.state.records(&replaced::prefix_of(old.cid)))?);
-        let is_whole = |at: &PinInfoShort| at.status == TrackerStatus::PINNED;
-        let is_stored = earlier.before(&old).is_empty() || self.status(&old.cid).await?.peer_map.values().any(is_whole);
-        self.log_records(earlier.replace(&old, is_stored, new, self.parts.clock.now().wall)).await
+        let is_stored = earlier.before(&old).is_empty() || self.without_copy(vec![old.cid]).await?.is_empty();
+        let now = self.parts.clock.now().wall;
+        let mut edits = earlier.replace(&old, is_stored, new, now);
+        // The request is about to lose the version that it names, which can have no record yet.
+        if let Some(other) = self.still_replaced(self.stored_pin(new).await?.as_ref()).await? {
+            edits.push(replaced::record(new, other, now));
+        }
+        self.log_records(edits).await
+    }
+
+    /// The version that a request names, while no peer has its new content. A repeated request keeps it, because exports
+    /// and followers have no records.
+    pub(super) async fn still_replaced(&self, request: Option<&Pin>) -> Result<Option<Cid>, ClusterError> {
+        let Some((cid, old)) = request.and_then(|pin| Some((pin.cid, pin.options.pin_update?))) else {
+            return Ok(None);
+        };
+        Ok(Box::pin(self.without_copy(vec![cid])).await?.first().map(|_| old))
+    }
+
+    /// What a drain of this peer must wait for: the pins that no peer has yet, and whose earlier versions are stored here.
+    pub(super) async fn waiting_successors(&self) -> Result<Vec<Waiting>, ClusterError> {
+        const REASON: &str = "no peer has them yet, and this one keeps the versions that they replace: if their \
+                              content is lost, pin the old CIDs again";
+        let replacements = self.replacements()?;
+        let mut waiting = Vec::new();
+        let mut pages = Arc::clone(&self.state).list();
+        while let Some(page) = pages.try_next().await? {
+            let roots = page.iter().flat_map(|pin| replacements.before(pin).into_iter().map(|old| (old, pin.cid)));
+            // A version that is pinned moves like any other.
+            let roots = blocking(|| roots.filter(|(old, _)| self.state.contains(old) != Ok(true)).collect());
+            let stored = self.with_stored_root(roots).await;
+            let successors: BTreeSet<Cid> = stored.into_iter().map(|(_, cid)| cid).collect();
+            for cid in self.without_copy(successors.into_iter().collect()).await? {
+                count_waiting(&mut waiting, REASON, cid);
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(waiting)
+    }
+
+    /// Those of these CIDs of which no peer that answers has a complete copy.
+    async fn without_copy(&self, mut cids: Vec<Cid>) -> Result<Vec<Cid>, ClusterError> {
+        let survey = self.planner.quick_survey(&mut self.roster.present().await?, &cids).await;
+        cids.retain(|cid| survey.holders(cid).next().is_none());
+        Ok(cids)
     }
 
     pub(super) fn replacements(&self) -> Result<Replacements, ClusterError> {
@@ -76,9 +117,7 @@ impl Worker for Ending {
         let unconfirmed = cluster.unconfirmed(&pins).await?;
         pins.retain(|pin| unconfirmed.contains(&pin.cid));
         // They are read again, because a pin can have been replaced meanwhile.
-        for edits in cluster.replacements()?.ended(&pins, cluster.parts.clock.now().wall).chunks(REMOVED_AT_ONCE) {
-            cluster.log_records(edits.to_vec()).await?;
-        }
+        cluster.log_records(cluster.replacements()?.ended(&pins, cluster.parts.clock.now().wall)).await?;
         Ok(Step::Done)
     }
 

@@ -3,11 +3,11 @@
 use super::cluster::Cluster;
 use super::embedded::file;
 use super::peer::{Setup, setup};
-use cluster_component::component::{Copies as _, IpfsConnector, Pins as _};
+use cluster_component::component::{Copies as _, IpfsConnector, Members as _, Pins as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
 use cluster_testkit::disk::DiskFault;
-use cluster_types::{Cid, Owner, Pin, PinOptions, Purpose};
+use cluster_types::{Cid, DrainOrder, DrainState, Edit, Owner, Pin, PinOptions, Purpose};
 use futures::{StreamExt, stream};
 use std::time::Duration;
 
@@ -139,6 +139,39 @@ fn sim_the_versions_that_two_sides_of_a_partition_replace_by_one_pin_stay_for_as
     world.cluster.run(2 * 3_600);
 
     assert_eq!(world.kept(), [true, true]);
+}
+
+#[test]
+fn sim_a_repeated_request_keeps_a_version_that_has_no_record() {
+    let world = Replacing::new();
+    world.replace("ann", 0, 2).expect("replaced");
+    let consensus = world.cluster.peers[0].consensus();
+    let keys = consensus.state().records("replaced/").expect("read").into_keys();
+    let edits = keys.map(|key| Edit::Record(key, None)).collect();
+    world.cluster.ask(0, |_| async move { consensus.log_edits(edits).await }).expect("logged");
+
+    world.request("ann", 2, Purpose::Pin).expect("pinned");
+    assert_eq!(world.kept(), [true, true]);
+
+    world.replace("ann", 1, 2).expect("replaced");
+    assert_eq!(world.kept(), [true, true]);
+}
+
+#[test]
+fn sim_a_drain_waits_while_its_peer_keeps_a_replaced_version() {
+    let world = Replacing::new();
+    world.replace("ann", 0, 2).expect("replaced");
+    let peer = world.cluster.id(0);
+    let state =
+        |order| world.cluster.ask(0, move |c| async move { c.peer_drain(peer, order).await }).expect("asked").state;
+
+    state(Some(DrainOrder::Drain));
+    world.cluster.run(1_200);
+    assert_eq!(state(None), DrainState::Draining);
+
+    world.cluster.ask(0, |c| async move { c.unpin(&root(2)).await }).expect("unpinned");
+    world.cluster.run(60);
+    assert_eq!(state(None), DrainState::Drained);
 }
 
 #[test]
