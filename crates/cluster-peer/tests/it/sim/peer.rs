@@ -62,7 +62,7 @@ pub(super) struct Setup {
     pub(super) leaves: bool,
     /// Whether the peer is in follower mode.
     pub(super) follows: bool,
-    /// A planted fault: the peer unpins CIDs that belong to others now, without asking whether they have them.
+    /// A planted fault: the peer unpins and collects CIDs that belong to others now, without asking whether they have them.
     pub(super) heedless: bool,
     /// A planted fault: the peer takes the status at other peers for a check of their copies.
     pub(super) trusts_books: bool,
@@ -285,7 +285,11 @@ impl Peer {
         let node = self.node.as_mut().map(|node| {
             let (store, spawn) = (Arc::clone(&self.store), ground.scheduler.spawner(group));
             let alone = cluster_embedded::Parts::alone(node.folder(), store, Arc::clone(&clock), spawn);
-            let wanted = Some(Wanted { pinset: consensus.state(), rpc: rpc.clone(), gc_roots: Some(gc_roots.clone()) });
+            let wanted = Some(Wanted {
+                pinset: consensus.state(),
+                rpc: rpc.clone(),
+                gc_roots: (!self.setup.heedless).then(|| gc_roots.clone()),
+            });
             node.open(cluster_embedded::Parts { exchange: Some(Arc::clone(&port) as _), wanted, ..alone })
         });
         let connector: Arc<dyn IpfsConnector> = match &node {
