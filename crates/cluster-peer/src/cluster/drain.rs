@@ -319,12 +319,14 @@ impl MainCluster {
         let begun = self.parts.clock.now().mono;
         let mut pace = Pace::default();
         let mut common = CommonPins::new(self);
+        let mut keeps_blocks = false;
         let mut settled = None;
         loop {
             let now = self.parts.clock.now().mono;
             let is_last = settled.is_some_and(|since| now >= since + SETTLED_AFTER);
             let time_left = limit.map(|limit| (begun + limit).saturating_sub(now) + ANSWER_MAX);
-            let measured = in_time(&*self.parts.clock, time_left, self.measure(&mut common, is_last)).await;
+            let measured =
+                in_time(&*self.parts.clock, time_left, self.measure(&mut common, &mut keeps_blocks, is_last)).await;
             match measured.unwrap_or_else(|| Err(super::late().into())) {
                 Ok(measured) => {
                     record.inspect(|record| record.succeeded());
@@ -377,7 +379,12 @@ impl MainCluster {
     }
 
     /// Finds out what other peers do not hold yet. `is_last`: if nothing is left, the peer is drained.
-    async fn measure(&self, common: &mut CommonPins, is_last: bool) -> Result<Measured, ClusterError> {
+    async fn measure(
+        &self,
+        common: &mut CommonPins,
+        keeps_blocks: &mut bool,
+        is_last: bool,
+    ) -> Result<Measured, ClusterError> {
         let me = self.parts.rpc.me();
         self.parts.consensus.wait_for_sync().await?;
         let allocated = self.allocated_here()?;
@@ -393,11 +400,12 @@ impl MainCluster {
         waiting.extend(surplus.waiting);
         waiting.extend(shared.waiting);
         let mut pins = allocated + surplus.pins + shared.pins;
-        // This reads the whole pinset, so it comes last.
-        if pins == 0 {
-            let successors = self.waiting_successors().await?;
-            pins = successors.iter().map(|waiting| waiting.pins).sum();
-            waiting.extend(successors);
+        // This takes long, so it comes last, and is repeated only while it finds something.
+        if pins == 0 && (is_last || *keeps_blocks) {
+            let kept = self.kept_only_here().await?;
+            pins = kept.iter().map(|waiting| waiting.pins).sum();
+            *keeps_blocks = pins > 0;
+            waiting.extend(kept);
         }
         waiting.truncate(REASONS_MAX);
         let is_receiving = self.own_drain.uploads.are_going_on(self.parts.clock.now().mono);
@@ -406,7 +414,10 @@ impl MainCluster {
             waiting,
             is_receiving,
             lacks_peers,
-            can_go_on: movable + surplus.pins + shared.pins > 0 || is_receiving || shared.is_unfinished,
+            can_go_on: movable + surplus.pins + shared.pins > 0
+                || *keeps_blocks
+                || is_receiving
+                || shared.is_unfinished,
         })
     }
 

@@ -131,21 +131,22 @@ impl MainCluster {
         mut pins: Vec<Pin>,
         replacements: Arc<Replacements>,
     ) -> Result<Vec<Cid>, ClusterError> {
-        let me = self.parts.rpc.me();
-        let mut roots = Vec::new();
-        for pin in pins.iter().filter(|pin| pin.kind != PinType::Meta) {
-            let unpinned = replacements.before(pin).into_iter().chain(pin.is_remote_to(&me).then_some(pin.cid));
-            roots.extend(unpinned.map(|root| (root, pin.cid)));
-        }
-        let stored = self.with_stored_root(roots).await;
+        let stored = self.stored_without_pin(&pins, &replacements).await;
         let asked: BTreeSet<Cid> = stored.iter().map(|(_, cid)| *cid).collect();
         pins.retain(|pin| asked.contains(&pin.cid));
         let unconfirmed = self.unconfirmed(&pins).await?;
         Ok(stored.into_iter().filter(|(_, cid)| unconfirmed.contains(cid)).map(|(root, _)| root).collect())
     }
 
-    /// Of these roots, each with the CID of a pin, those that the daemon can have.
-    pub(super) async fn with_stored_root(&self, roots: Vec<(Cid, Cid)>) -> Vec<(Cid, Cid)> {
+    /// The roots that the daemon can have of the pins of other peers, and of the versions that pins replace. Each comes
+    /// with the CID of its pin.
+    pub(super) async fn stored_without_pin(&self, pins: &[Pin], replacements: &Replacements) -> Vec<(Cid, Cid)> {
+        let me = self.parts.rpc.me();
+        let mut roots = Vec::new();
+        for pin in pins.iter().filter(|pin| pin.kind != PinType::Meta) {
+            let unpinned = replacements.before(pin).into_iter().chain(pin.is_remote_to(&me).then_some(pin.cid));
+            roots.extend(unpinned.map(|root| (root, pin.cid)));
+        }
         let connector = &self.parts.connector;
         let if_stored =
             |(root, cid)| async move { connector.has_block(&root).await.unwrap_or(true).then_some((root, cid)) };

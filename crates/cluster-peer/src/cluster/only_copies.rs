@@ -2,8 +2,10 @@
 
 use super::MainCluster;
 use cluster_component::errors::ClusterError;
-use cluster_types::{Cid, PeerId, Pin, Placement};
+use cluster_types::drain::count_waiting;
+use cluster_types::{Cid, PeerId, Pin, Placement, Waiting};
 use futures::TryStreamExt;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl MainCluster {
@@ -31,5 +33,24 @@ impl MainCluster {
             }
         }
         Ok(count)
+    }
+
+    /// The pins that no peer has completely, and for which this one keeps blocks without a pin: their own, or those of
+    /// the versions that they replace. This reads the whole pinset.
+    pub(super) async fn kept_only_here(&self) -> Result<Vec<Waiting>, ClusterError> {
+        const REASON: &str = "no peer has all of their content yet, and this one has blocks of them or of the versions \
+                              that they replace: if the rest is lost, pin those versions again, and unpin them";
+        let replacements = self.replacements()?;
+        let mut waiting = Vec::new();
+        let mut pages = Arc::clone(&self.state).list();
+        while let Some(page) = pages.try_next().await? {
+            let stored = self.stored_without_pin(&page, &replacements).await;
+            let cids: BTreeSet<Cid> = stored.into_iter().map(|(_, cid)| cid).collect();
+            for cid in self.without_copy(cids.into_iter().collect()).await? {
+                count_waiting(&mut waiting, REASON, cid);
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(waiting)
     }
 }

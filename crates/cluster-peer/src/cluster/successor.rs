@@ -9,10 +9,7 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_core::pinset::replaced::{self, Replacements};
-use cluster_types::drain::count_waiting;
-use cluster_types::{Cid, Pin, Purpose, Waiting};
-use futures::TryStreamExt;
-use std::collections::BTreeSet;
+use cluster_types::{Cid, Pin, Purpose};
 use std::sync::Arc;
 
 impl MainCluster {
@@ -54,29 +51,8 @@ impl MainCluster {
         Ok(Box::pin(self.without_copy(vec![cid])).await?.first().map(|_| old))
     }
 
-    /// What a drain of this peer must wait for: the pins that no peer has yet, and whose earlier versions are stored here.
-    pub(super) async fn waiting_successors(&self) -> Result<Vec<Waiting>, ClusterError> {
-        const REASON: &str = "no peer has them yet, and this one keeps the versions that they replace: if their \
-                              content is lost, pin the old CIDs again";
-        let replacements = self.replacements()?;
-        let mut waiting = Vec::new();
-        let mut pages = Arc::clone(&self.state).list();
-        while let Some(page) = pages.try_next().await? {
-            let roots = page.iter().flat_map(|pin| replacements.before(pin).into_iter().map(|old| (old, pin.cid)));
-            // A version that is pinned moves like any other.
-            let roots = blocking(|| roots.filter(|(old, _)| self.state.contains(old) != Ok(true)).collect());
-            let stored = self.with_stored_root(roots).await;
-            let successors: BTreeSet<Cid> = stored.into_iter().map(|(_, cid)| cid).collect();
-            for cid in self.without_copy(successors.into_iter().collect()).await? {
-                count_waiting(&mut waiting, REASON, cid);
-            }
-            tokio::task::yield_now().await;
-        }
-        Ok(waiting)
-    }
-
     /// Those of these CIDs of which no peer that answers has a complete copy.
-    async fn without_copy(&self, mut cids: Vec<Cid>) -> Result<Vec<Cid>, ClusterError> {
+    pub(super) async fn without_copy(&self, mut cids: Vec<Cid>) -> Result<Vec<Cid>, ClusterError> {
         let survey = self.planner.quick_survey(&mut self.roster.present().await?, &cids).await;
         cids.retain(|cid| survey.holders(cid).next().is_none());
         Ok(cids)

@@ -184,3 +184,22 @@ fn sim_no_version_stays_that_came_before_a_complete_one() {
 
     assert_eq!(world.kept(), [false, true]);
 }
+
+#[test]
+fn sim_a_drain_waits_until_the_holder_of_a_pin_has_fetched_what_only_its_peer_has() {
+    let mut cluster = Cluster::of(3, &Setup { embeds: true, ..setup(1, 1) });
+    store(&cluster, 0, file(0));
+    cluster.change(1, |peer, ground| peer.set_disk(Some(DiskFault::Full), ground));
+    let pin = Pin { allocations: vec![cluster.id(1)], ..Pin::new(root(0), PinOptions::default()) };
+    cluster.ask(0, |c| async move { c.pin(pin).await }).expect("pinned");
+    let state =
+        |cluster: &Cluster, order| cluster.ask(0, move |c| async move { c.drain(order).await }).expect("asked").state;
+
+    state(&cluster, Some(DrainOrder::Drain));
+    cluster.run(60);
+    assert_eq!(state(&cluster, None), DrainState::Draining);
+
+    cluster.change(1, |peer, ground| peer.set_disk(None, ground));
+    cluster.run(300);
+    assert_eq!(state(&cluster, None), DrainState::Drained);
+}
