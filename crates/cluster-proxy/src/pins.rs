@@ -12,7 +12,7 @@ use cluster_http::server::{RequestBody, buffered};
 use cluster_http::spool::Spool;
 use cluster_http::upload::multipart;
 use cluster_types::json::{to_go_json, write_go_json};
-use cluster_types::{Cid, IpfsPath, Owner, Pin, PinMode, PinOptions};
+use cluster_types::{Cid, IpfsPath, Pin, PinMode, PinOptions};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use http::header::TRAILER;
@@ -162,14 +162,20 @@ async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: Strin
         return Ok(vec![from, proxy.rpc.call::<Cluster::PinPath>(Target::Local, (to, options)).await?.cid]);
     }
     let to = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, to).await?;
+    // They are read first: another update can pin this CID again meanwhile, in place of the new one.
+    let mut replaced = proxy.rpc.call::<Cluster::Requests>(Target::Local, from).await?;
     let pinned = proxy.rpc.call::<Cluster::PinSuccessor>(Target::Local, (from, Pin::new(to, options))).await?;
     // If a pin is updated to itself, it must not be removed.
     if pinned.cid != from {
-        let owners = proxy.rpc.call::<Cluster::Requests>(Target::Local, from).await?.by_owner.into_keys();
-        proxy
-            .rpc
-            .call::<Cluster::Withdraw>(Target::Local, (from, owners.filter(Owner::is_replaceable).collect()))
-            .await?;
+        // The old pin was on its way to this peer.
+        if replaced.by_owner.is_empty() {
+            replaced = proxy.rpc.call::<Cluster::Requests>(Target::Local, from).await?;
+        }
+        replaced.by_owner.retain(|owner, _| owner.is_replaceable());
+        match proxy.rpc.call::<Cluster::WithdrawUnchanged>(Target::Local, replaced).await {
+            Err(error) if error.kind != RpcErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
     }
     Ok(vec![from, pinned.cid])
 }

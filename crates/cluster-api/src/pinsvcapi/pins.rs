@@ -48,8 +48,16 @@ async fn taken(rpc: &Rpc, pin: &Pin) -> Answer {
     }
 }
 
-/// Returns the request with this ID, and its owners. If there is none, the error has the text `when_gone`.
-async fn find(rpc: &Rpc, caller: &Owner, id: &str, when_gone: &str) -> Result<(Pin, Vec<Owner>), Answer> {
+/// What a request ID stands for.
+struct Found {
+    pin: Pin,
+    owner: Owner,
+    /// The requests that end with it, as they were read.
+    requests: Requests,
+}
+
+/// Finds the request with this ID. If there is none, the error has the text `when_gone`.
+async fn find(rpc: &Rpc, caller: &Owner, id: &str, when_gone: &str) -> Result<Found, Answer> {
     let id = RequestId::read(id).map_err(answer::bad_request)?;
     let gone = || answer::error(StatusCode::NOT_FOUND, when_gone);
     let read =
@@ -61,12 +69,12 @@ async fn find(rpc: &Rpc, caller: &Owner, id: &str, when_gone: &str) -> Result<(P
     {
         requests = read().await?;
     }
-    choose(&requests, caller, &id).filter(|(pin, _)| pin.kind == PinType::Data).ok_or_else(gone)
+    choose(&requests, caller, &id).filter(|found| found.pin.kind == PinType::Data).ok_or_else(gone)
 }
 
 /// The request that an ID means; the caller's own comes first. The combined pin, which lists show to other users,
 /// stands for the request that names it.
-fn choose(requests: &Requests, caller: &Owner, id: &RequestId) -> Option<(Pin, Vec<Owner>)> {
+fn choose(requests: &Requests, caller: &Owner, id: &RequestId) -> Option<Found> {
     let first = requests.first_owner()?;
     let all = [caller, first]
         .into_iter()
@@ -76,7 +84,9 @@ fn choose(requests: &Requests, caller: &Owner, id: &RequestId) -> Option<(Pin, V
     // When a peer of an earlier version moves copies, it repeats the request as the shared one, with the same ID.
     let is_repeated =
         *owner != Owner::SHARED && requests.of(&Owner::SHARED).is_some_and(|shared| RequestId::of(&pin).means(&shared));
-    Some((pin, [owner.clone()].into_iter().chain(is_repeated.then_some(Owner::SHARED)).collect()))
+    let mut ending = requests.clone();
+    ending.by_owner.retain(|other, _| other == owner || is_repeated && *other == Owner::SHARED);
+    Some(Found { pin, owner: owner.clone(), requests: ending })
 }
 
 /// The error when a client changes a pin that does not exist. The text is that of the reference.
@@ -84,7 +94,7 @@ const NOT_IN_PINSET: &str = "pin is not part of the pinset";
 
 pub(super) async fn get(rpc: &Rpc, caller: &Owner, id: &str) -> Answer {
     let pin = match find(rpc, caller, id, "pin not found").await {
-        Ok((pin, _)) => pin,
+        Ok(found) => found.pin,
         Err(refusal) => return refusal,
     };
     match status(rpc, pin.cid).await {
@@ -99,31 +109,30 @@ pub(super) async fn replace(rpc: &Rpc, caller: &Owner, id: &str, body: RequestBo
         Ok(wanted) => wanted,
         Err(refusal) => return refusal,
     };
-    let (old, owners) = match find(rpc, caller, id, NOT_IN_PINSET).await {
+    let old = match find(rpc, caller, id, NOT_IN_PINSET).await {
         Ok(found) => found,
         Err(refusal) => return refusal,
     };
-    match put_in_place(rpc, caller, &old, owners, &wanted).await {
+    match put_in_place(rpc, caller, old, &wanted).await {
         Ok(pin) => taken(rpc, &pin).await,
         Err(failed) => answer::failure(&failed),
     }
 }
 
-async fn put_in_place(
-    rpc: &Rpc,
-    caller: &Owner,
-    old: &Pin,
-    mut owners: Vec<Owner>,
-    wanted: &Wanted,
-) -> Result<Pin, RpcError> {
+async fn put_in_place(rpc: &Rpc, caller: &Owner, old: Found, wanted: &Wanted) -> Result<Pin, RpcError> {
+    let Found { pin: old, mut owner, mut requests } = old;
     // For the same CID, the request is changed in place.
-    let owner = if wanted.cid == old.cid { owners.remove(0) } else { caller.clone() };
+    if wanted.cid == old.cid {
+        requests.by_owner.remove(&owner);
+    } else {
+        owner = caller.clone();
+    }
     let pin = rpc
-        .call::<Cluster::Request>(Target::Local, (owner, successor(old, wanted), Purpose::Successor(old.cid)))
+        .call::<Cluster::Request>(Target::Local, (owner, successor(&old, wanted), Purpose::Successor(old.cid)))
         .await?;
-    if !owners.is_empty() {
+    if !requests.by_owner.is_empty() {
         // The new pin is safe now. If this fails, both pins exist, and the client gets an error.
-        match rpc.call::<Cluster::Withdraw>(Target::Local, (old.cid, owners)).await {
+        match rpc.call::<Cluster::WithdrawUnchanged>(Target::Local, requests).await {
             Ok(()) => {}
             Err(error) if answer::is_not_found(&error) => {}
             Err(error) => return Err(error),
@@ -150,11 +159,11 @@ pub(super) fn successor(old: &Pin, wanted: &Wanted) -> Pin {
 }
 
 pub(super) async fn remove(rpc: &Rpc, caller: &Owner, id: &str) -> Answer {
-    let (pin, owners) = match find(rpc, caller, id, NOT_IN_PINSET).await {
+    let found = match find(rpc, caller, id, NOT_IN_PINSET).await {
         Ok(found) => found,
         Err(refusal) => return refusal,
     };
-    match rpc.call::<Cluster::Withdraw>(Target::Local, (pin.cid, owners)).await {
+    match rpc.call::<Cluster::WithdrawUnchanged>(Target::Local, found.requests).await {
         Ok(()) => {
             let mut response = answer::bare(StatusCode::ACCEPTED);
             response.headers_mut().insert(CONTENT_TYPE, crate::common::answer::JSON);

@@ -71,6 +71,10 @@ impl Pins for MainCluster {
         self.log_withdrawal(cid, |owner, pin| owners.contains(owner) && can_go(owner, pin)).await.map(drop)
     }
 
+    async fn withdraw_unchanged(&self, read: Requests) -> Result<(), ClusterError> {
+        self.log_unchanged_withdrawal(&read).await.map(drop)
+    }
+
     async fn pin_get(&self, cid: &Cid) -> Result<Pin, ClusterError> {
         self.stored_pin(*cid).await?.ok_or(ClusterError::NotPinned)
     }

@@ -215,6 +215,16 @@ impl MainCluster {
         Ok(before)
     }
 
+    /// Removes those requests that are still the ones that were read, and returns their CID.
+    pub(super) async fn log_unchanged_withdrawal(&self, read: &Requests) -> Result<Cid, ClusterError> {
+        let cid = read.cid().ok_or(ClusterError::NotPinned)?;
+        let goes = |owner: &Owner, pin: &Pin| {
+            !sharded::is_part(pin) && read.by_owner.get(owner).is_some_and(|read| requests::is_same(read, pin))
+        };
+        let before = self.log_withdrawal(cid, goes).await?;
+        before.by_owner.iter().any(|(owner, pin)| goes(owner, pin)).then_some(cid).ok_or(ClusterError::NotPinned)
+    }
+
     /// The change that leaves only these requests, at no more peers than they need.
     pub(super) async fn decide_rest(&self, before: &Requests, mut after: Requests) -> Result<Change<()>, ClusterError> {
         let Some(pin) = before.pin() else { return Ok(Change::none(())) };

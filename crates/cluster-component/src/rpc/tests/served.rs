@@ -237,6 +237,7 @@ component! {
     later unpin(&Cid) -> Answer<Pin>;
     later unpin_path(&str) -> Answer<Pin>;
     later withdraw(Cid, Vec<Owner>) -> Answer<()>;
+    later withdraw_unchanged(Requests) -> Answer<()>;
     later pin_get(&Cid) -> Answer<Pin>;
     later requests(Cid) -> Answer<Requests>;
     later shards(Cid) -> Answer<Vec<Pin>>;

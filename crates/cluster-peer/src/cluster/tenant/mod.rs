@@ -90,6 +90,12 @@ impl Pins for TenantView {
         self.unpin(&cid).await.map(drop)
     }
 
+    async fn withdraw_unchanged(&self, mut read: Requests) -> Result<(), ClusterError> {
+        read.by_owner.retain(|owner, _| *owner == self.owner);
+        let cid = self.cluster.log_unchanged_withdrawal(&read).await?;
+        self.count_now(cid, Size::default()).await
+    }
+
     async fn pin_get(&self, cid: &Cid) -> Result<Pin, ClusterError> {
         self.own(cid).await?.ok_or(ClusterError::NotPinned)
     }

@@ -263,3 +263,23 @@ fn a_dry_run_of_an_unpin_fails_where_the_unpin_does() {
         assert_eq!(dry, cluster.ask(peer, move |c| async move { c.unpin(&cid(item)).await.map(drop) }));
     }
 }
+
+#[test]
+fn a_request_that_was_made_again_is_not_removed_in_place_of_the_one_that_was_read() {
+    for cluster in clusters() {
+        let read = || cluster.ask(0, |c| async move { c.requests(cid(1)).await }).expect("read");
+        let withdraw = |read| cluster.ask(0, |c| async move { c.withdraw_unchanged(read).await });
+        cluster.request(Owner::user("ann"), 1, copies(1)).expect("pinned");
+        cluster.run(2);
+        let first = read();
+        cluster.request(Owner::user("ann"), 1, copies(1)).expect("pinned");
+        cluster.run(2);
+
+        assert_eq!(withdraw(first), Err(ClusterError::NotPinned));
+        assert!(cluster.stored(0, 1).is_some());
+
+        assert_eq!(withdraw(read()), Ok(()));
+        cluster.run(2);
+        assert_eq!(cluster.stored(0, 1), None);
+    }
+}
