@@ -162,22 +162,32 @@ async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: Strin
         return Ok(vec![from, proxy.rpc.call::<Cluster::PinPath>(Target::Local, (to, options)).await?.cid]);
     }
     let to = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, to).await?;
+    let rpc = &proxy.rpc;
     // They are read first: another update can pin this CID again meanwhile, in place of the new one.
-    let mut replaced = proxy.rpc.call::<Cluster::Requests>(Target::Local, from).await?;
-    let pinned = proxy.rpc.call::<Cluster::PinSuccessor>(Target::Local, (from, Pin::new(to, options))).await?;
-    // If a pin is updated to itself, it must not be removed.
-    if pinned.cid != from {
+    let mut replaced = rpc.call::<Cluster::Requests>(Target::Local, from).await?;
+    loop {
+        rpc.call::<Cluster::PinSuccessor>(Target::Local, (from, Pin::new(to, options.clone()))).await?;
+        // If a pin is updated to itself, it must not be removed.
+        if to == from {
+            return Ok(vec![from, to]);
+        }
         // The old pin was on its way to this peer.
         if replaced.by_owner.is_empty() {
-            replaced = proxy.rpc.call::<Cluster::Requests>(Target::Local, from).await?;
+            replaced = rpc.call::<Cluster::Requests>(Target::Local, from).await?;
         }
-        replaced.by_owner.retain(|owner, _| owner.is_replaceable());
-        match proxy.rpc.call::<Cluster::WithdrawUnchanged>(Target::Local, replaced).await {
+        replaced.by_owner.retain(|owner, _| owner.is_replaceable() || rpc.tenant() == Some(owner));
+        match rpc.call::<Cluster::WithdrawUnchanged>(Target::Local, replaced.clone()).await {
             Err(error) if error.kind != RpcErrorKind::NotFound => return Err(error),
             _ => {}
         }
+        // The new pin must get what a client has changed at the old one meanwhile.
+        let mut changed = rpc.call::<Cluster::Requests>(Target::Local, from).await?;
+        changed.retain_changed_since(&replaced);
+        if changed.by_owner.is_empty() {
+            return Ok(vec![from, to]);
+        }
+        replaced = changed;
     }
-    Ok(vec![from, pinned.cid])
 }
 
 /// Refuses the updates that Kubo refuses. Returns the path of the new CID.

@@ -120,25 +120,31 @@ pub(super) async fn replace(rpc: &Rpc, caller: &Owner, id: &str, body: RequestBo
 }
 
 async fn put_in_place(rpc: &Rpc, caller: &Owner, old: Found, wanted: &Wanted) -> Result<Pin, RpcError> {
-    let Found { pin: old, mut owner, mut requests } = old;
+    let Found { pin: mut old, mut owner, mut requests } = old;
     // For the same CID, the request is changed in place.
     if wanted.cid == old.cid {
         requests.by_owner.remove(&owner);
     } else {
         owner = caller.clone();
     }
-    let pin = rpc
-        .call::<Cluster::Request>(Target::Local, (owner, successor(&old, wanted), Purpose::Successor(old.cid)))
-        .await?;
-    if !requests.by_owner.is_empty() {
-        // The new pin is safe now. If this fails, both pins exist, and the client gets an error.
-        match rpc.call::<Cluster::WithdrawUnchanged>(Target::Local, requests).await {
-            Ok(()) => {}
-            Err(error) if answer::is_not_found(&error) => {}
-            Err(error) => return Err(error),
+    loop {
+        let request = (owner.clone(), successor(&old, wanted), Purpose::Successor(old.cid));
+        let pin = rpc.call::<Cluster::Request>(Target::Local, request).await?;
+        if requests.by_owner.is_empty() {
+            return Ok(pin);
         }
+        // The new pin is safe now. If this fails, both pins exist, and the client gets an error.
+        match rpc.call::<Cluster::WithdrawUnchanged>(Target::Local, requests.clone()).await {
+            Err(error) if !answer::is_not_found(&error) => return Err(error),
+            _ => {}
+        }
+        // The new pin must get what a client has changed at the old one meanwhile.
+        let mut changed = rpc.call::<Cluster::Requests>(Target::Local, old.cid).await?;
+        changed.retain_changed_since(&requests);
+        let Some(renewed) = changed.pin() else { return Ok(pin) };
+        old = renewed;
+        requests = changed;
     }
-    Ok(pin)
 }
 
 /// Returns the pin that replaces `old`.
@@ -159,17 +165,24 @@ pub(super) fn successor(old: &Pin, wanted: &Wanted) -> Pin {
 }
 
 pub(super) async fn remove(rpc: &Rpc, caller: &Owner, id: &str) -> Answer {
-    let found = match find(rpc, caller, id, NOT_IN_PINSET).await {
-        Ok(found) => found,
-        Err(refusal) => return refusal,
-    };
-    match rpc.call::<Cluster::WithdrawUnchanged>(Target::Local, found.requests).await {
-        Ok(()) => {
-            let mut response = answer::bare(StatusCode::ACCEPTED);
-            response.headers_mut().insert(CONTENT_TYPE, crate::common::answer::JSON);
-            response
+    let mut refused = None;
+    loop {
+        let found = match find(rpc, caller, id, NOT_IN_PINSET).await {
+            Ok(found) => found,
+            Err(refusal) => return refusal,
+        };
+        match rpc.call::<Cluster::WithdrawUnchanged>(Target::Local, found.requests.clone()).await {
+            Ok(()) => {
+                let mut response = answer::bare(StatusCode::ACCEPTED);
+                response.headers_mut().insert(CONTENT_TYPE, crate::common::answer::JSON);
+                return response;
+            }
+            // The request has changed meanwhile, and can still have this ID.
+            Err(failed) if answer::is_not_found(&failed) && refused.as_ref() != Some(&found.requests) => {
+                refused = Some(found.requests);
+            }
+            Err(failed) => return answer::failure(&failed),
         }
-        Err(failed) => answer::failure(&failed),
     }
 }
 

@@ -44,7 +44,7 @@ pub trait Pins: Send + Sync + 'static {
     /// Removes the requests of these owners. A tenant always removes their own.
     async fn withdraw(&self, cid: Cid, owners: Vec<Owner>) -> Result<(), ClusterError>;
 
-    /// Removes these requests, which a client has read, unless they have been made again since. A tenant removes only
+    /// Removes these requests, which a client has read, unless they have changed since. A tenant removes only
     /// their own. It fails with `NotPinned` if none is left to remove.
     async fn withdraw_unchanged(&self, read: Requests) -> Result<(), ClusterError>;
 

@@ -269,7 +269,7 @@ rpc_table! {
         Closed unary Request ((Owner, PinOf, Purpose)) -> PinOf = for pins |_c, (owner, pin, purpose)| pins.request(owner, pin, purpose);
         /// Removes the requests of some owners.
         Closed unary Withdraw ((CidOf, Vec<Owner>)) -> () = for pins |_c, (cid, owners)| pins.withdraw(cid, owners);
-        /// Removes requests that were read, unless they have been made again since.
+        /// Removes requests that were read, unless they have changed since.
         Closed unary WithdrawUnchanged (RequestsOf) -> () = for pins |_c, read| pins.withdraw_unchanged(read);
         /// The requests for a CID.
         Closed unary Requests (CidOf) -> RequestsOf = for pins |_c, cid| pins.requests(cid);

@@ -46,18 +46,6 @@ pub fn free_time(requests: &Requests, owner: &Owner, now: Timestamp) -> Timestam
         .map_or(now, |secs| Timestamp::from_unix(secs, now.subsec_nanos()))
 }
 
-/// Whether two versions are the same request. Its copies, its life and its known size can change without a new one.
-#[must_use]
-pub fn is_same(one: &Pin, other: &Pin) -> bool {
-    let options = &one.options;
-    let others = &other.options;
-    one.timestamp.unix_secs() == other.timestamp.unix_secs()
-        && options.pin_update == others.pin_update
-        && options.name == others.name
-        && options.metadata == others.metadata
-        && options.origins == others.origins
-}
-
 /// Checks the size of all requests for a CID, and of the pin that they combine to.
 ///
 /// # Errors

@@ -218,9 +218,7 @@ impl MainCluster {
     /// Removes those requests that are still the ones that were read, and returns their CID.
     pub(super) async fn log_unchanged_withdrawal(&self, read: &Requests) -> Result<Cid, ClusterError> {
         let cid = read.cid().ok_or(ClusterError::NotPinned)?;
-        let goes = |owner: &Owner, pin: &Pin| {
-            !sharded::is_part(pin) && read.by_owner.get(owner).is_some_and(|read| requests::is_same(read, pin))
-        };
+        let goes = |owner: &Owner, pin: &Pin| !sharded::is_part(pin) && read.has(owner, pin);
         let before = self.log_withdrawal(cid, goes).await?;
         before.by_owner.iter().any(|(owner, pin)| goes(owner, pin)).then_some(cid).ok_or(ClusterError::NotPinned)
     }

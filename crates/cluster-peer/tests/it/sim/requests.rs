@@ -283,3 +283,27 @@ fn a_request_that_was_made_again_is_not_removed_in_place_of_the_one_that_was_rea
         assert_eq!(cluster.stored(0, 1), None);
     }
 }
+
+#[test]
+fn a_request_that_was_changed_since_it_was_read_stays_and_is_found_again() {
+    for cluster in clusters() {
+        let read = || cluster.ask(0, |c| async move { c.requests(cid(1)).await }).expect("read");
+        cluster.request(Owner::user("ann"), 1, copies(1)).expect("pinned");
+        cluster.run(2);
+        let first = read();
+        let mut change = PinChange::default();
+        change.replication_max = Some(2);
+        cluster.ask(0, |c| async move { c.pin_set(cid(1), change).await }).expect("changed");
+        cluster.run(2);
+
+        let outdated = first.clone();
+        assert_eq!(
+            cluster.ask(0, |c| async move { c.withdraw_unchanged(outdated).await }),
+            Err(ClusterError::NotPinned)
+        );
+
+        let mut changed = read();
+        changed.retain_changed_since(&first);
+        assert_eq!(changed, read());
+    }
+}

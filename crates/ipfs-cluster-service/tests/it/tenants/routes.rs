@@ -193,3 +193,16 @@ fn proc_a_tenant_works_with_the_command_line_of_kubo() {
         assert!(call(member.proxy, &ann, &format!("POST /api/v0/add?{option}"), form(b"x")).status >= 400, "{option}");
     }
 }
+
+#[test]
+fn proc_an_update_at_the_proxy_removes_the_old_request_of_a_tenant() {
+    let [member] = super::cluster("crdt");
+    let [admin, ann, _] = member.add_team();
+    let old = member.upload(&ann, "", b"old");
+    let new = member.upload(&admin, "", b"new");
+
+    let updated = call(member.proxy, &ann, &format!("POST /api/v0/pin/update?arg={old}&arg={new}"), "");
+
+    assert_eq!(updated.one()["Pins"], json!([old, new]));
+    becomes(|| member.cids(&ann), [new]);
+}
