@@ -59,6 +59,9 @@ pub enum ConsensusError {
     /// This consensus can never do this.
     #[error("{0}")]
     Unsupported(String),
+    /// The consensus has no records until all members can read them.
+    #[error("the cluster cannot store records yet: upgrade and start all its members, or remove them")]
+    NoRecordsYet,
     /// The other peer uses a different consensus. The text contains [`TAKES_NO_MESSAGES`] or [`OTHER_CONSENSUS`].
     #[error("{0}")]
     OtherConsensus(String),

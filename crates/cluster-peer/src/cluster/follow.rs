@@ -244,7 +244,7 @@ impl MainCluster {
         for edits in edits.chunks(RECORDS_AT_ONCE) {
             self.pin_log.check_writable()?;
             match self.parts.consensus.log_edits(edits.to_vec()).await {
-                Ok(()) | Err(ConsensusError::Unsupported(_)) => self.parts.consensus.wait_for_sync().await?,
+                Ok(()) | Err(ConsensusError::Unsupported(_) | ConsensusError::NoRecordsYet) => { self.parts.consensus.wait_for_sync().await?; }
                 Err(error) => return Err(error.into()),
             }
         }

@@ -14,8 +14,6 @@ use cluster_types::{Edit, Owner};
 use futures::future::{join_all, try_join_all};
 use std::sync::Arc;
 
-const NO_RECORDS: &str = "the cluster cannot store records yet: upgrade and start all its members, or remove them";
-
 impl RaftConsensus {
     pub(super) async fn propose_edits(&self, running: &Running, mut edits: Vec<Edit>) -> Result<(), ConsensusError> {
         edits.iter().try_for_each(Edit::check).map_err(ConsensusError::Unsupported)?;
@@ -111,7 +109,7 @@ impl RaftConsensus {
     /// The changes in format 1. Each pin that results becomes the shared request.
     fn as_whole_pins(&self, edits: Vec<Edit>) -> Result<Vec<Change>, ConsensusError> {
         if edits.iter().any(|edit| edit.cid().is_none()) {
-            return Err(ConsensusError::Busy(NO_RECORDS.into()));
+            return Err(ConsensusError::NoRecordsYet);
         }
         let all = blocking(|| edited(&*self.parts.state, edits)).map_err(|e| ConsensusError::Busy(e.to_string()))?;
         Ok(all
