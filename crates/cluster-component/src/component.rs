@@ -25,7 +25,7 @@ pub use self::connector::{BlockLease, Blocks, IpfsConnector, PinProgress, Progre
 pub use self::consensus::{Consensus, Leadership, PinsetChange};
 pub use self::decision::{Basis, Decision, Draft, Verdict};
 pub use self::gc_roots::{GcRoots, GcRootsPort};
-pub use self::pins::{Pins, Upload};
+pub use self::pins::{ChooseOwners, ChooseSuccessor, Pins, Replacement, Successor, Upload};
 pub use self::placement::{AllocationRequest, Informer, PeerMonitor, PinAllocator};
 pub use self::state::{State, StateRead, VisitEntry, VisitPin, WantedPlacement, count_placements, edited};
 pub use self::tracker::PinTracker;

@@ -44,6 +44,17 @@ impl<T> Change<T> {
         Self { edits, pin: None, result }
     }
 
+    /// This change, and then another one that removes requests.
+    pub(crate) fn and(mut self, removal: Change<()>) -> Self {
+        self.edits.extend(removal.edits);
+        self
+    }
+
+    /// Whether it takes requests from a CID that it does not pin.
+    fn removes(&self) -> bool {
+        self.edits.iter().any(|edit| edit.cid() != self.pin.as_ref().map(|pin| pin.cid))
+    }
+
     pub(crate) fn map<U>(self, map: impl FnOnce(T) -> U) -> Change<U> {
         Change { edits: self.edits, pin: self.pin, result: map(self.result) }
     }
@@ -124,28 +135,41 @@ impl PinLog {
     where
         F: Future<Output = Result<Change<T>, ClusterError>>,
     {
+        self.change_all([cid], |[requests]| decide(requests)).await
+    }
+
+    /// As [`change`](Self::change), for several CIDs in one step. A CID can be given twice.
+    pub(crate) async fn change_all<T, F, const N: usize>(
+        &self,
+        cids: [Cid; N],
+        decide: impl Fn([Requests; N]) -> F,
+    ) -> Result<T, ClusterError>
+    where
+        F: Future<Output = Result<Change<T>, ClusterError>>,
+    {
         self.check_writable()?;
         let begun = self.clock.now().wall;
-        let turn = self.turns.take(cid).await?;
+        let turns = self.turns.take_all(&cids).await?;
+        let fail = |error: &ConsensusError| turns.iter().for_each(|turn| turn.fail(error));
         let until = self.clock.now().mono + RETRIED_FOR;
         let mut is_synced = false;
         let mut outdated = None;
         while outdated.is_none() || self.clock.now().mono < until {
-            let requests = self.requests(cid).await?;
-            let basis = Basis::of(cid, &requests);
+            let (bases, requests) = self.read_all(cids).await?;
             // Unless this peer has received the change that came in between, the decision would be the same again.
-            if outdated.take() != Some(basis) {
+            if outdated.take().as_ref() != Some(&bases) {
                 match decide(requests).await {
-                    Ok(Change { edits, pin, result }) if !edits.is_empty() => {
-                        if pin.is_none() {
+                    Ok(change) if !change.edits.is_empty() => {
+                        if change.removes() {
                             self.check_removable()?;
                         }
-                        if self.log(basis, edits, pin, begun).await.inspect_err(|error| turn.fail(error))?
+                        let Change { edits, pin, result } = change;
+                        if self.log(cids[0], bases.clone(), edits, pin, begun).await.inspect_err(fail)?
                             == Verdict::Applied
                         {
                             return Ok(result);
                         }
-                        outdated = Some(basis);
+                        outdated = Some(bases);
                         continue;
                     }
                     // The consensus does not check a decision without edits. A change that another peer has
@@ -154,14 +178,27 @@ impl PinLog {
                     decided => return decided.map(|change| change.result),
                 }
             }
-            self.consensus.wait_for_sync().await.inspect_err(|error| turn.fail(error))?;
+            self.consensus.wait_for_sync().await.inspect_err(fail)?;
             is_synced = true;
         }
         let error = ConsensusError::Busy(format!(
-            "cannot change {cid}: other peers keep changing it, or their pinset differs (retry, or check `ipfs-cluster-ctl health`)"
+            "cannot change {}: other peers keep changing it, or their pinset differs (retry, or check `ipfs-cluster-ctl health`)",
+            cids[0]
         ));
-        turn.fail(&error);
+        fail(&error);
         Err(error.into())
+    }
+
+    async fn read_all<const N: usize>(&self, cids: [Cid; N]) -> Result<(Vec<Basis>, [Requests; N]), ClusterError> {
+        let mut all = cids.map(|_| Requests::default());
+        let mut bases = Vec::with_capacity(N);
+        for (cid, requests) in cids.into_iter().zip(&mut all) {
+            *requests = self.requests(cid).await?;
+            bases.push(Basis::of(cid, requests));
+        }
+        // Raft counts the refusals for each basis.
+        bases.dedup();
+        Ok((bases, all))
     }
 
     /// Fails if [`change`](Self::change) would, and writes nothing.
@@ -171,31 +208,31 @@ impl PinLog {
     {
         self.check_writable()?;
         self.consensus.wait_for_sync().await?;
-        let Change { edits, pin, .. } = decide(self.requests(cid).await?).await?;
-        if pin.is_none() && !edits.is_empty() { self.check_removable() } else { Ok(()) }
+        if decide(self.requests(cid).await?).await?.removes() { self.check_removable() } else { Ok(()) }
     }
 
     /// Logs edits in the name of the user for whom this task works, and reports spans about it. The trace ID of a pin
     /// follows from its timestamp, so the span of the whole operation, which began earlier, is created only here.
     async fn log(
         &self,
-        basis: Basis,
+        cid: Cid,
+        bases: Vec<Basis>,
         edits: Vec<Edit>,
         pin: Option<Pin>,
         begun: Timestamp,
     ) -> Result<Verdict, ConsensusError> {
         let actor = Caller::current().map(|caller| caller.actor.clone()).unwrap_or_default();
         let edits = edits.into_iter().map(|edit| edit.by(actor.clone())).collect();
-        let trace = || pin.as_ref().map_or_else(|| TraceId::of_unpin(&basis.cid), TraceId::of_pin);
+        let trace = || pin.as_ref().map_or_else(|| TraceId::of_unpin(&cid), TraceId::of_pin);
         let [outer, inner] =
             if pin.is_some() { ["cluster/Pin", "consensus/LogPin"] } else { ["cluster/Unpin", "consensus/LogUnpin"] };
         let root = self.tracer.root(trace, outer).map(|span| {
-            let span = span.since(begun).with("cid", Value::Text(basis.cid.to_string()));
+            let span = span.since(begun).with("cid", Value::Text(cid.to_string()));
             let Some(pin) = &pin else { return span };
             span.with("allocations", Value::Number(i64::try_from(pin.allocations.len()).unwrap_or(i64::MAX)))
         });
         let span = self.tracer.begin(trace, inner, SpanKind::Internal);
-        let logged = self.consensus.log_decisions(vec![Decision { basis: Some(basis), edits }]).await;
+        let logged = self.consensus.log_decisions(vec![Decision { bases, edits }]).await;
         trace::end(span, &logged);
         if logged.as_deref() == Ok(&[Verdict::Outdated]) {
             return Ok(Verdict::Outdated);

@@ -42,8 +42,20 @@ struct Place<'a> {
 }
 
 impl Turns {
+    /// Takes the turn for each of these CIDs. All callers do so in the same order, so no two wait for each other.
+    pub(crate) async fn take_all(&self, cids: &[Cid]) -> Result<Vec<Turn<'_>>, ConsensusError> {
+        let mut cids = cids.to_vec();
+        cids.sort_unstable();
+        cids.dedup();
+        let mut turns = Vec::with_capacity(cids.len());
+        for cid in cids {
+            turns.push(self.take(cid).await?);
+        }
+        Ok(turns)
+    }
+
     /// Waits for the callers that came earlier for this CID. Fails if one of them has [failed](Turn::fail) meanwhile.
-    pub(crate) async fn take(&self, cid: Cid) -> Result<Turn<'_>, ConsensusError> {
+    async fn take(&self, cid: Cid) -> Result<Turn<'_>, ConsensusError> {
         self.0.lock().entry(cid).or_default().callers += 1;
         let place = Place { turns: self, cid };
         let (turn, number) = place.with_queue(|queue| {

@@ -7,18 +7,21 @@ use super::service::Proxy;
 use super::wording::{NOT_RECURSIVE, Wording};
 use super::{indirect, offline};
 use bytes::Bytes;
+use cluster_component::component::{Replacement, Successor};
+use cluster_component::errors::ClusterError;
 use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, RpcError, RpcErrorKind, Target};
 use cluster_http::server::{RequestBody, buffered};
 use cluster_http::spool::Spool;
 use cluster_http::upload::multipart;
 use cluster_types::json::{to_go_json, write_go_json};
-use cluster_types::{Cid, IpfsPath, Pin, PinMode, PinOptions};
+use cluster_types::{Cid, IpfsPath, Owner, Pin, PinMode, PinOptions, Requests};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use http::header::TRAILER;
 use http::{HeaderValue, StatusCode};
 use serde::Serialize;
 use std::borrow::Cow;
+use std::sync::Arc;
 
 /// The maximum size of a list that is sent as one object.
 const OBJECT_BYTES_MAX: usize = 256 << 20;
@@ -130,11 +133,7 @@ pub(super) async fn remove(proxy: &Proxy, request: &ProxyRequest, body: RequestB
 
 async fn unpin_direct(rpc: &Rpc, path: String) -> Result<Pin, RpcError> {
     let cid = rpc.call::<IPFSConnector::Resolve>(Target::Local, path).await?;
-    let pin = rpc.call::<Cluster::PinGet>(Target::Local, cid).await?;
-    if pin.options.mode == PinMode::Recursive {
-        return Err(RpcError::new(RpcErrorKind::Invalid, format!("{cid} is pinned recursively")));
-    }
-    rpc.call::<Cluster::Unpin>(Target::Local, cid).await
+    rpc.call::<Cluster::UnpinDirect>(Target::Local, cid).await
 }
 
 /// Changes the pinset, and returns the old and the new CID. The error is the response.
@@ -155,55 +154,33 @@ pub(super) async fn update(proxy: &Proxy, request: &ProxyRequest) -> Result<Vec<
 }
 
 async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: String) -> Result<Vec<Cid>, RpcError> {
-    let from = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, from).await?;
-    let to = if proxy.is_like_kubo { checked_update(&proxy.rpc, from, to).await? } else { to };
-    let options = PinOptions { pin_update: Some(from), ..PinOptions::default() };
-    if !request.flag("unpin", true) {
-        return Ok(vec![from, proxy.rpc.call::<Cluster::PinPath>(Target::Local, (to, options)).await?.cid]);
-    }
-    let to = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, to).await?;
-    let rpc = &proxy.rpc;
-    // They are read first: another update can pin this CID again meanwhile, in place of the new one.
-    let mut replaced = rpc.call::<Cluster::Requests>(Target::Local, from).await?;
-    loop {
-        rpc.call::<Cluster::PinSuccessor>(Target::Local, (from, Pin::new(to, options.clone()))).await?;
-        // If a pin is updated to itself, it must not be removed.
-        if to == from {
-            return Ok(vec![from, to]);
+    let old = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, from).await?;
+    let new = proxy.rpc.call::<IPFSConnector::Resolve>(Target::Local, to).await?;
+    // If a pin is updated to itself, it must not be removed.
+    let unpins = request.flag("unpin", true) && new != old;
+    let is_like_kubo = proxy.is_like_kubo;
+    let tenant = proxy.rpc.tenant().cloned();
+    let choose = move |of_old: &Requests, of_new: &Requests| {
+        if is_like_kubo {
+            check_update(of_old, of_new)?;
         }
-        // The old pin was on its way to this peer.
-        if replaced.by_owner.is_empty() {
-            replaced = rpc.call::<Cluster::Requests>(Target::Local, from).await?;
-        }
-        replaced.by_owner.retain(|owner, _| owner.is_replaceable() || rpc.tenant() == Some(owner));
-        match rpc.call::<Cluster::WithdrawUnchanged>(Target::Local, replaced.clone()).await {
-            Err(error) if error.kind != RpcErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        // The new pin must get what a client has changed at the old one meanwhile.
-        let mut changed = rpc.call::<Cluster::Requests>(Target::Local, from).await?;
-        changed.retain_changed_since(&replaced);
-        if changed.by_owner.is_empty() {
-            return Ok(vec![from, to]);
-        }
-        replaced = changed;
-    }
+        let ends = |owner: &&Owner| unpins && (owner.is_replaceable() || tenant.as_ref() == Some(*owner));
+        let pin = Pin::new(new, PinOptions { pin_update: Some(old), ..PinOptions::default() });
+        Ok(Successor { owner: None, pin, ends: of_old.by_owner.keys().filter(ends).cloned().collect() })
+    };
+    proxy.rpc.call::<Cluster::Replace>(Target::Local, Replacement { old, new, choose: Arc::new(choose) }).await?;
+    Ok(vec![old, new])
 }
 
-/// Refuses the updates that Kubo refuses. Returns the path of the new CID.
-async fn checked_update(rpc: &Rpc, from: Cid, to: String) -> Result<String, RpcError> {
-    let mode = async |cid: Cid| match rpc.call::<Cluster::PinGet>(Target::Local, cid).await {
-        Err(error) if error.kind == RpcErrorKind::NotFound => Ok(None),
-        pin => pin.map(|pin| Some(pin.options.mode)),
-    };
-    let to = rpc.call::<IPFSConnector::Resolve>(Target::Local, to).await?;
-    let refusal = match (mode(from).await?, mode(to).await?) {
+/// Refuses the updates that Kubo refuses. The update itself reports a missing pin.
+fn check_update(from: &Requests, to: &Requests) -> Result<(), ClusterError> {
+    let mode = |requests: &Requests| requests.pin().map(|pin| pin.options.mode);
+    let refusal = match (mode(from), mode(to)) {
         (Some(PinMode::Direct), _) => NOT_RECURSIVE,
-        (Some(_), Some(PinMode::Recursive)) if to != from => "'to' cid was already recursively pinned",
-        // The update itself reports a missing pin, after it has waited for an open batch.
-        _ => return Ok(format!("/ipfs/{to}")),
+        (Some(_), Some(PinMode::Recursive)) if to.cid() != from.cid() => "'to' cid was already recursively pinned",
+        _ => return Ok(()),
     };
-    Err(RpcError::new(RpcErrorKind::Invalid, refusal))
+    Err(ClusterError::Invalid(refusal.into()))
 }
 
 fn streams(request: &ProxyRequest) -> bool {

@@ -63,8 +63,8 @@ pub fn check(bytes: &[u8]) {
     again::<Message>(&sealed).as_ref().map(Message::sender);
     again::<Answer>(&sealed);
     again::<Entry<TypeConfig>>(&sealed);
-    if let Some(basis) = crate::judge::read_basis(bytes) {
-        assert_eq!(crate::judge::read_basis(&crate::judge::write_basis(basis)), Some(basis));
+    if let Some(bases) = crate::judge::read_bases(bytes) {
+        assert_eq!(crate::judge::read_bases(&crate::judge::write_bases(&bases)), Some(bases));
     }
     let mut edits = Vec::new();
     Group { from: Member::default(), number: 1, changes: bytes.to_vec().into() }.read(&mut edits);

@@ -22,25 +22,28 @@ const ATTEMPTS_OF_THE_FIRST: u32 = 3;
 /// A member that makes no further attempt within this time has given up.
 const ATTEMPTED_WITHIN: Duration = Duration::from_secs(1);
 
-/// A group, and the basis of each of its changes. Without any, the list is empty.
+/// A group, and the bases of each of its changes. Without any, the list is empty.
 #[derive(Debug, Clone)]
 pub(crate) struct Proposed {
     pub(crate) group: Group,
-    pub(crate) bases: Vec<Option<Basis>>,
+    pub(crate) bases: Vec<Vec<Basis>>,
 }
 
-/// The form of a basis in a message: the digest and the CID, or nothing.
-pub(crate) fn write_basis(basis: Option<Basis>) -> Bytes {
-    basis.map(|basis| [&basis.digest[..], &basis.cid.to_bytes()].concat()).unwrap_or_default().into()
+/// The form of the bases of one change in a message: the digest and the CID of each.
+pub(crate) fn write_bases(bases: &[Basis]) -> Bytes {
+    bases.iter().flat_map(|basis| basis.digest.into_iter().chain(basis.cid.to_bytes())).collect()
 }
 
-/// `None` if it is invalid.
-pub(crate) fn read_basis(bytes: &[u8]) -> Option<Option<Basis>> {
-    if bytes.is_empty() {
-        return Some(None);
+/// `None` if they are invalid.
+pub(crate) fn read_bases(mut bytes: &[u8]) -> Option<Vec<Basis>> {
+    let mut bases = Vec::new();
+    while !bytes.is_empty() {
+        let (digest, rest) = bytes.split_first_chunk()?;
+        let (cid, rest) = Cid::split_from(rest).ok()?;
+        bases.push(Basis { cid, digest: *digest });
+        bytes = rest;
     }
-    let (digest, cid) = bytes.split_first_chunk()?;
-    Some(Some(Basis { cid: Cid::from_bytes(cid).ok()?, digest: *digest }))
+    Some(bases)
 }
 
 /// Remembers which members were refused for a CID, in their order. A follower's basis is always a round trip old, so it
@@ -73,14 +76,14 @@ impl Judge {
         let mut verdicts = Vec::new();
         for Proposed { group, bases } in groups {
             let mut outdated = Vec::new();
-            let bases = bases.iter().copied().chain(std::iter::repeat(None));
-            for ((position, edits), basis) in (0..).zip(group.read_each()).zip(bases) {
-                let first = basis.and_then(|basis| self.first_for(&basis.cid));
-                let is_next = first.is_none_or(|first| first == group.from);
-                let is_current = is_next && draft.add(Decision { basis, edits })? == Verdict::Applied;
+            let bases = bases.iter().map(Vec::as_slice).chain(std::iter::repeat(&[][..]));
+            for ((position, edits), bases) in (0..).zip(group.read_each()).zip(bases) {
+                let is_next =
+                    bases.iter().filter_map(|basis| self.first_for(&basis.cid)).all(|first| first == group.from);
+                let is_current = is_next && draft.add(Decision { bases: bases.to_vec(), edits })? == Verdict::Applied;
                 outdated.extend((!is_current).then_some(position));
-                if let Some(Basis { cid, .. }) = basis {
-                    self.note(cid, group.from, is_current, now);
+                for basis in bases {
+                    self.note(basis.cid, group.from, is_current, now);
                 }
             }
             verdicts.push(outdated);

@@ -7,7 +7,7 @@
 //! for this. It never sends two groups at once: they could arrive in the wrong order, and the one with the lower number
 //! would then be taken for a duplicate, and ignored.
 
-use crate::judge::{Judge, Proposed, write_basis};
+use crate::judge::{Judge, Proposed, write_bases};
 use crate::machine::Machine;
 use crate::runtime::{Instant, in_time, sleep, spawn};
 use crate::types::{Change, Engine, Group, LogId, Member, Proposal};
@@ -41,7 +41,7 @@ type Caller = oneshot::Sender<Result<Verdict, ConsensusError>>;
 /// A request to the proposer.
 pub(crate) enum Order {
     /// A change that was requested at this peer.
-    Own(Change, Option<Basis>, Caller),
+    Own(Change, Vec<Basis>, Caller),
     /// A group from another peer, which takes this one for the leader.
     Forwarded(Proposed, oneshot::Sender<Answer>),
 }
@@ -82,18 +82,18 @@ struct Gathered {
 /// A change that was requested at this peer.
 struct Own {
     encoded: BytesMut,
-    basis: Option<Basis>,
+    bases: Vec<Basis>,
     caller: Caller,
 }
 
 impl Gathered {
     fn take(&mut self, order: Order) {
         match order {
-            Order::Own(change, basis, caller) => {
+            Order::Own(change, bases, caller) => {
                 let mut encoded = BytesMut::new();
                 Group::write(&mut encoded, &change);
                 self.bytes += encoded.len();
-                self.own.push(Own { encoded, basis, caller });
+                self.own.push(Own { encoded, bases, caller });
             }
             Order::Forwarded(proposed, answer) => {
                 self.bytes += proposed.group.changes.len();
@@ -155,8 +155,8 @@ impl Proposer {
         own.first()?;
         self.number = self.number.max(self.machine.last_group(self.me)) + 1;
         let changes = own.iter().map(|own| &own.encoded[..]).collect::<Vec<_>>().concat().into();
-        let has_bases = own.iter().any(|own| own.basis.is_some());
-        let bases = own.iter().filter(|_| has_bases).map(|own| own.basis).collect();
+        let has_bases = own.iter().any(|own| !own.bases.is_empty());
+        let bases = own.iter().filter(|_| has_bases).map(|own| own.bases.clone()).collect();
         Some(Proposed { group: Group { from: self.me, number: self.number, changes }, bases })
     }
 
@@ -300,7 +300,7 @@ impl Proposer {
 
     async fn forward(&self, leader: Member, proposed: &Proposed) -> Result<Judged, Failed> {
         let Group { from, number, changes } = proposed.group.clone();
-        let bases = proposed.bases.iter().copied().map(write_basis).collect();
+        let bases = proposed.bases.iter().map(|bases| write_bases(bases)).collect();
         let message = Message::Propose { from, number, changes, bases, cluster: self.machine.cluster() };
         // Order: an answer goes before a change of leader.
         let answer = tokio::select! {

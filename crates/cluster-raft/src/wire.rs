@@ -91,7 +91,7 @@ pub(crate) enum Message {
         from: Member,
         number: u64,
         changes: Bytes,
-        /// For each change, its [basis](crate::judge::write_basis). Earlier versions ignore them.
+        /// For each change, its [bases](crate::judge::write_bases). Earlier versions ignore them.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         bases: Vec<Bytes>,
         #[serde(default, skip_serializing_if = "Option::is_none")]

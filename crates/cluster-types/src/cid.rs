@@ -31,6 +31,14 @@ impl Cid {
         }
     }
 
+    /// Reads the binary form at the beginning of these bytes, and returns the CID with the bytes after it.
+    ///
+    /// # Errors
+    /// When the bytes do not begin with a CID.
+    pub fn split_from(bytes: &[u8]) -> Result<(Self, &[u8]), CidError> {
+        read(bytes)
+    }
+
     /// The binary form. For version 0 this is the bare multihash.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {

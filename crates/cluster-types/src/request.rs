@@ -3,7 +3,6 @@
 //! A *request* is the wish of one owner, with a name, metadata, copies and an expiry. The *placement* lists the peers
 //! that hold the content. It never creates or changes a request.
 
-use crate::PinOptions;
 use crate::access::Actor;
 use crate::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
 use crate::pin_proto::PinProtoError;
@@ -214,22 +213,6 @@ impl Requests {
     #[must_use]
     pub fn of(&self, owner: &Owner) -> Option<Pin> {
         self.by_owner.get(owner).map(|pin| Pin { allocations: self.allocations.clone(), ..pin.clone() })
-    }
-
-    /// Whether an owner has exactly this request. Its known size does not count, because no client changes that.
-    #[must_use]
-    pub fn has(&self, owner: &Owner, request: &Pin) -> bool {
-        let terms = |pin: &Pin| (pin.timestamp, pin.max_depth, PinOptions { shard_size: 0, ..pin.options.clone() });
-        self.by_owner.get(owner).is_some_and(|own| terms(own) == terms(request))
-    }
-
-    /// Leaves the requests that were changed since these were read, as by `pin set`. One that was made again is another
-    /// request.
-    pub fn retain_changed_since(&mut self, read: &Self) {
-        let origin = |pin: &Pin| (pin.timestamp, pin.options.pin_update);
-        self.by_owner.retain(|owner, pin| {
-            !read.has(owner, pin) && read.by_owner.get(owner).is_some_and(|read| origin(read) == origin(pin))
-        });
     }
 
     /// The owner whose request names the pin: the shared one, or else the oldest. Followed names come last.

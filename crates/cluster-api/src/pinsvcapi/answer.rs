@@ -43,16 +43,11 @@ pub(super) fn bad_request(details: impl Into<String>) -> Answer {
 /// The response for a failed call.
 pub(super) fn failure(failed: &RpcError) -> Answer {
     let status = match failed.kind {
-        _ if is_not_found(failed) => StatusCode::NOT_FOUND,
+        RpcErrorKind::NotFound => StatusCode::NOT_FOUND,
         RpcErrorKind::Invalid | RpcErrorKind::Blocked => StatusCode::BAD_REQUEST,
         RpcErrorKind::Forbidden => StatusCode::FORBIDDEN,
         RpcErrorKind::Quota => StatusCode::CONFLICT,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     error(status, failed.message.clone())
-}
-
-/// Whether the call failed because the pin does not exist.
-pub(super) fn is_not_found(failed: &RpcError) -> bool {
-    failed.kind == RpcErrorKind::NotFound
 }

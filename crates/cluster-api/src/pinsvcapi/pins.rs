@@ -3,6 +3,8 @@
 use super::answer::{self, Answer};
 use super::model::for_caller;
 use super::model::{PinStatus, RequestId, Wanted};
+use cluster_component::component::{ChooseOwners, Replacement, Successor};
+use cluster_component::errors::ClusterError;
 use cluster_component::rpc::Accounts;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
 use cluster_http::server::RequestBody;
@@ -12,6 +14,7 @@ use cluster_types::{Owner, Pin, PinOptions, PinType, Purpose, Requests};
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use http_body_util::{BodyExt, Limited};
+use std::sync::Arc;
 
 /// The maximum size of a body. It has room for all the metadata and origins that are allowed.
 const BODY_MAX: usize = 1 << 20;
@@ -52,12 +55,12 @@ async fn taken(rpc: &Rpc, pin: &Pin) -> Answer {
 struct Found {
     pin: Pin,
     owner: Owner,
-    /// The requests that end with it, as they were read.
-    requests: Requests,
+    /// The owners whose requests end with it.
+    ends: Vec<Owner>,
 }
 
 /// Finds the request with this ID. If there is none, the error has the text `when_gone`.
-async fn find(rpc: &Rpc, caller: &Owner, id: &str, when_gone: &str) -> Result<Found, Answer> {
+async fn find(rpc: &Rpc, caller: &Owner, id: &str, when_gone: &str) -> Result<(RequestId, Pin), Answer> {
     let id = RequestId::read(id).map_err(answer::bad_request)?;
     let gone = || answer::error(StatusCode::NOT_FOUND, when_gone);
     let read =
@@ -69,7 +72,8 @@ async fn find(rpc: &Rpc, caller: &Owner, id: &str, when_gone: &str) -> Result<Fo
     {
         requests = read().await?;
     }
-    choose(&requests, caller, &id).filter(|found| found.pin.kind == PinType::Data).ok_or_else(gone)
+    let found = choose(&requests, caller, &id).ok_or_else(gone)?;
+    Ok((id, found.pin))
 }
 
 /// The request that an ID means; the caller's own comes first. The combined pin, which lists show to other users,
@@ -84,9 +88,8 @@ fn choose(requests: &Requests, caller: &Owner, id: &RequestId) -> Option<Found> 
     // When a peer of an earlier version moves copies, it repeats the request as the shared one, with the same ID.
     let is_repeated =
         *owner != Owner::SHARED && requests.of(&Owner::SHARED).is_some_and(|shared| RequestId::of(&pin).means(&shared));
-    let mut ending = requests.clone();
-    ending.by_owner.retain(|other, _| other == owner || is_repeated && *other == Owner::SHARED);
-    Some(Found { pin, owner: owner.clone(), requests: ending })
+    let ends = [owner.clone()].into_iter().chain(is_repeated.then_some(Owner::SHARED)).collect();
+    (pin.kind == PinType::Data).then(|| Found { pin, owner: owner.clone(), ends })
 }
 
 /// The error when a client changes a pin that does not exist. The text is that of the reference.
@@ -94,7 +97,7 @@ const NOT_IN_PINSET: &str = "pin is not part of the pinset";
 
 pub(super) async fn get(rpc: &Rpc, caller: &Owner, id: &str) -> Answer {
     let pin = match find(rpc, caller, id, "pin not found").await {
-        Ok(found) => found.pin,
+        Ok((_, pin)) => pin,
         Err(refusal) => return refusal,
     };
     match status(rpc, pin.cid).await {
@@ -109,42 +112,26 @@ pub(super) async fn replace(rpc: &Rpc, caller: &Owner, id: &str, body: RequestBo
         Ok(wanted) => wanted,
         Err(refusal) => return refusal,
     };
-    let old = match find(rpc, caller, id, NOT_IN_PINSET).await {
-        Ok(found) => found,
+    let id = match find(rpc, caller, id, NOT_IN_PINSET).await {
+        Ok((id, _)) => id,
         Err(refusal) => return refusal,
     };
-    match put_in_place(rpc, caller, old, &wanted).await {
+    match rpc.call::<Cluster::Replace>(Target::Local, replacement(caller.clone(), id, wanted)).await {
         Ok(pin) => taken(rpc, &pin).await,
         Err(failed) => answer::failure(&failed),
     }
 }
 
-async fn put_in_place(rpc: &Rpc, caller: &Owner, old: Found, wanted: &Wanted) -> Result<Pin, RpcError> {
-    let Found { pin: mut old, mut owner, mut requests } = old;
-    // For the same CID, the request is changed in place.
-    if wanted.cid == old.cid {
-        requests.by_owner.remove(&owner);
-    } else {
-        owner = caller.clone();
-    }
-    loop {
-        let request = (owner.clone(), successor(&old, wanted), Purpose::Successor(old.cid));
-        let pin = rpc.call::<Cluster::Request>(Target::Local, request).await?;
-        if requests.by_owner.is_empty() {
-            return Ok(pin);
-        }
-        // The new pin is safe now. If this fails, both pins exist, and the client gets an error.
-        match rpc.call::<Cluster::WithdrawUnchanged>(Target::Local, requests.clone()).await {
-            Err(error) if !answer::is_not_found(&error) => return Err(error),
-            _ => {}
-        }
-        // The new pin must get what a client has changed at the old one meanwhile.
-        let mut changed = rpc.call::<Cluster::Requests>(Target::Local, old.cid).await?;
-        changed.retain_changed_since(&requests);
-        let Some(renewed) = changed.pin() else { return Ok(pin) };
-        old = renewed;
-        requests = changed;
-    }
+fn replacement(caller: Owner, id: RequestId, wanted: Wanted) -> Replacement {
+    let old = id.cid;
+    let new = wanted.cid;
+    let choose = move |of_old: &Requests, _: &Requests| {
+        let Found { pin, owner, ends } = choose(of_old, &caller, &id).ok_or(ClusterError::NotPinned)?;
+        // For the same CID, the request keeps its owner.
+        let owner = if new == old { owner } else { caller.clone() };
+        Ok(Successor { owner: Some(owner), pin: successor(&pin, &wanted), ends })
+    };
+    Replacement { old, new, choose: Arc::new(choose) }
 }
 
 /// Returns the pin that replaces `old`.
@@ -165,24 +152,20 @@ pub(super) fn successor(old: &Pin, wanted: &Wanted) -> Pin {
 }
 
 pub(super) async fn remove(rpc: &Rpc, caller: &Owner, id: &str) -> Answer {
-    let mut refused = None;
-    loop {
-        let found = match find(rpc, caller, id, NOT_IN_PINSET).await {
-            Ok(found) => found,
-            Err(refusal) => return refusal,
-        };
-        match rpc.call::<Cluster::WithdrawUnchanged>(Target::Local, found.requests.clone()).await {
-            Ok(()) => {
-                let mut response = answer::bare(StatusCode::ACCEPTED);
-                response.headers_mut().insert(CONTENT_TYPE, crate::common::answer::JSON);
-                return response;
-            }
-            // The request has changed meanwhile, and can still have this ID.
-            Err(failed) if answer::is_not_found(&failed) && refused.as_ref() != Some(&found.requests) => {
-                refused = Some(found.requests);
-            }
-            Err(failed) => return answer::failure(&failed),
+    let id = match find(rpc, caller, id, NOT_IN_PINSET).await {
+        Ok((id, _)) => id,
+        Err(refusal) => return refusal,
+    };
+    let cid = id.cid;
+    let caller = caller.clone();
+    let ends: ChooseOwners = Arc::new(move |all| Ok(choose(all, &caller, &id).ok_or(ClusterError::NotPinned)?.ends));
+    match rpc.call::<Cluster::Withdraw>(Target::Local, (cid, ends)).await {
+        Ok(()) => {
+            let mut response = answer::bare(StatusCode::ACCEPTED);
+            response.headers_mut().insert(CONTENT_TYPE, crate::common::answer::JSON);
+            response
         }
+        Err(failed) => answer::failure(&failed),
     }
 }
 

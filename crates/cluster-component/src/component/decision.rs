@@ -1,4 +1,4 @@
-//! Edits that take effect only if their CID is still as it was when they were decided. A peer reads the requests for a
+//! Edits that take effect only if their CIDs are still as they were when they were decided. A peer reads the requests for a
 //! CID, decides, and writes later; without this check, it would undo what was written in between.
 
 use super::{Consensus, StateRead};
@@ -11,9 +11,9 @@ use std::collections::HashSet;
 /// Edits, and what they were decided from.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Decision {
-    /// `None`: the edits take effect in any case.
-    pub basis: Option<Basis>,
-    /// With a basis, they are all of its CID.
+    /// The edits take effect only if all of them are current.
+    pub bases: Vec<Basis>,
+    /// With bases, they are of those CIDs. They take effect together.
     pub edits: Vec<Edit>,
 }
 
@@ -21,7 +21,7 @@ impl Decision {
     /// Edits that do not depend on the pinset.
     #[must_use]
     pub fn unconditional(edits: Vec<Edit>) -> Self {
-        Self { basis: None, edits }
+        Self { bases: Vec::new(), edits }
     }
 }
 
@@ -49,7 +49,7 @@ impl Basis {
 pub enum Verdict {
     /// Its edits have taken effect.
     Applied,
-    /// Its CID has changed, so none of them has. The caller can read it, and decide again.
+    /// One of its CIDs has changed, so none of them has. The caller can read it, and decide again.
     Outdated,
 }
 
@@ -73,8 +73,10 @@ impl<'a, S: StateRead + ?Sized> Draft<'a, S> {
     /// # Errors
     /// When the state cannot be read.
     pub fn add(&mut self, decision: Decision) -> Result<Verdict, StateError> {
-        if !decision.basis.map_or(Ok(true), |basis| self.is_current(basis))? {
-            return Ok(Verdict::Outdated);
+        for basis in decision.bases {
+            if !self.is_current(basis)? {
+                return Ok(Verdict::Outdated);
+            }
         }
         self.changed.extend(decision.edits.iter().filter_map(Edit::cid));
         self.edits.extend(decision.edits);

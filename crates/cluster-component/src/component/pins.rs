@@ -23,8 +23,9 @@ pub trait Pins: Send + Sync + 'static {
     /// Adds or replaces a pin. Returns it with its defaults and its allocations.
     async fn pin(&self, pin: Pin) -> Result<Pin, ClusterError>;
 
-    /// Adds a pin whose caller is about to unpin `old`. The blocks of `old` are kept until the new pin is complete.
-    async fn pin_successor(&self, old: Cid, pin: Pin) -> Result<Pin, ClusterError>;
+    /// Sets a request and removes those that it replaces, as one change. Returns it. The blocks of the old CID are kept
+    /// until the new pin is complete.
+    async fn replace(&self, replacement: Replacement) -> Result<Pin, ClusterError>;
 
     /// Resolves a path, and pins the CID that it resolves to.
     async fn pin_path(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError>;
@@ -41,12 +42,11 @@ pub trait Pins: Send + Sync + 'static {
     /// Resolves a path, and removes the pin of the CID that it resolves to.
     async fn unpin_path(&self, path: &str) -> Result<Pin, ClusterError>;
 
-    /// Removes the requests of these owners. A tenant always removes their own.
-    async fn withdraw(&self, cid: Cid, owners: Vec<Owner>) -> Result<(), ClusterError>;
+    /// As [`unpin`](Self::unpin), and fails if the pin is recursive.
+    async fn unpin_direct(&self, cid: Cid) -> Result<Pin, ClusterError>;
 
-    /// Removes these requests, which a client has read, unless they have changed since. A tenant removes only
-    /// their own. It fails with `NotPinned` if none is left to remove.
-    async fn withdraw_unchanged(&self, read: Requests) -> Result<(), ClusterError>;
+    /// Removes the requests of the owners that are chosen.
+    async fn withdraw(&self, cid: Cid, choose: ChooseOwners) -> Result<(), ClusterError>;
 
     /// A pin as it is stored.
     async fn pin_get(&self, cid: &Cid) -> Result<Pin, ClusterError>;
@@ -111,6 +111,35 @@ pub trait Pins: Send + Sync + 'static {
 
     /// Begins an upload, unless the quota is used up. `None`: uploads in this scope are not counted.
     fn upload(&self) -> Result<Option<Arc<dyn Upload>>, ClusterError>;
+}
+
+/// Chooses owners from the requests for a CID. The peer calls it while it decides, and again if the requests have changed
+/// before it could write. A caller that read them itself would overwrite such a change.
+pub type ChooseOwners = Arc<dyn Fn(&Requests) -> Result<Vec<Owner>, ClusterError> + Send + Sync>;
+
+/// As [`ChooseOwners`], from the requests for the old and for the new CID of a [`Replacement`].
+pub type ChooseSuccessor = Arc<dyn Fn(&Requests, &Requests) -> Result<Successor, ClusterError> + Send + Sync>;
+
+/// A request that takes the place of others.
+#[allow(missing_debug_implementations)] // A function has nothing to show.
+pub struct Replacement {
+    /// The CID whose requests end.
+    pub old: Cid,
+    /// The CID that is requested. It can be the old one.
+    pub new: Cid,
+    /// Decides the rest.
+    pub choose: ChooseSuccessor,
+}
+
+/// What a [`Replacement`] sets and removes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Successor {
+    /// `None`: it replaces the requests for the new CID that [`Pins::pin`] does. A tenant always sets their own.
+    pub owner: Option<Owner>,
+    /// The request, for the new CID. With `pin_update`, which must be the old CID, most options are copied from there.
+    pub pin: Pin,
+    /// The owners whose requests for the old CID end.
+    pub ends: Vec<Owner>,
 }
 
 /// An upload of a tenant. Its bytes count as used from when they arrive.

@@ -18,7 +18,9 @@ use super::method::{Form, Method, MethodInfo, Policy, Shape, StreamMethod, Unary
 use super::server::{self, Run, Served};
 use super::stored;
 use crate::PageStream;
-use crate::component::{self, BackupReports, Leadership, PartsHold, Pins, ShardedOrder, Upload as UploadOf};
+use crate::component::{
+    self, BackupReports, ChooseOwners, Leadership, PartsHold, Pins, Replacement, ShardedOrder, Upload as UploadOf,
+};
 use crate::content::Content as ContentOf;
 use crate::errors::ClusterError;
 use crate::ports::Block;
@@ -245,8 +247,8 @@ rpc_table! {
         Closed unary BandwidthByProtocol (()) -> Traffic = |c, ()| value(c.reports.bandwidth());
         /// Pins a CID, with all fields of the pin given.
         Closed unary Pin (PinOf) -> PinOf = for pins |_c, pin| pins.pin(pin);
-        /// Pins the successor of a pin that is about to be removed.
-        Closed unary PinSuccessor ((CidOf, PinOf)) -> PinOf = for pins |_c, (old, pin)| pins.pin_successor(old, pin);
+        /// Sets a request in place of others.
+        Closed unary Replace (Replacement) -> PinOf = for pins |_c, replacement| pins.replace(replacement);
         /// Begins an upload or a restore of sharded content.
         Closed unary HoldParts (()) -> PartsHold = |c, ()| value(c.copies.hold_parts());
         /// Pins the root of sharded content, and its parts.
@@ -259,6 +261,8 @@ rpc_table! {
         Closed unary PinSet ((CidOf, PinChange)) -> PinOf = for pins |_c, (cid, change)| pins.pin_set(cid, change);
         /// Removes a pin.
         Closed unary Unpin (CidOf) -> PinOf = for pins |_c, cid| pins.unpin(&cid);
+        /// Removes a pin, unless it is recursive.
+        Closed unary UnpinDirect (CidOf) -> PinOf = for pins |_c, cid| pins.unpin_direct(cid);
         /// Resolves a path, and removes the pin of the CID that it resolves to.
         Closed unary UnpinPath (String) -> PinOf = for pins |_c, path| pins.unpin_path(&path);
         /// A pin as it is stored.
@@ -268,9 +272,7 @@ rpc_table! {
         /// Sets the request of one owner.
         Closed unary Request ((Owner, PinOf, Purpose)) -> PinOf = for pins |_c, (owner, pin, purpose)| pins.request(owner, pin, purpose);
         /// Removes the requests of some owners.
-        Closed unary Withdraw ((CidOf, Vec<Owner>)) -> () = for pins |_c, (cid, owners)| pins.withdraw(cid, owners);
-        /// Removes requests that were read, unless they have changed since.
-        Closed unary WithdrawUnchanged (RequestsOf) -> () = for pins |_c, read| pins.withdraw_unchanged(read);
+        Closed unary Withdraw ((CidOf, ChooseOwners)) -> () = for pins |_c, (cid, choose)| pins.withdraw(cid, choose);
         /// The requests for a CID.
         Closed unary Requests (CidOf) -> RequestsOf = for pins |_c, cid| pins.requests(cid);
         /// The CIDs that both this user and another owner have requested.

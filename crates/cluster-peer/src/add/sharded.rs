@@ -7,6 +7,7 @@
 use super::destinations::{Destinations, Outcome};
 use super::ingest::{Origin, allocate, protect};
 use cluster_component::allowance::Allowance;
+use cluster_component::component::ChooseOwners;
 use cluster_component::component::{PartsHold, ShardedOrder};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
@@ -269,7 +270,9 @@ impl Drop for Shards {
         let Some(hold) = self.hold.take().filter(|_| !held.is_empty()) else { return };
         let rpc = self.rpc.clone();
         self.tasks.spawn("add-undo", async move {
-            let withdraw = |cid| rpc.call::<ClusterRpc::Withdraw>(Target::Local, (cid, vec![hold.owner.clone()]));
+            let owner = hold.owner.clone();
+            let own: ChooseOwners = Arc::new(move |_| Ok(vec![owner.clone()]));
+            let withdraw = |cid| rpc.call::<ClusterRpc::Withdraw>(Target::Local, (cid, Arc::clone(&own)));
             let _the_sweep_ends_the_rest = join_all(held.into_iter().map(withdraw)).await;
             drop(hold);
         });

@@ -1,7 +1,7 @@
 //! Changes single options of a pin. Its other options, its time and, if possible, its peers stay.
 
 use super::MainCluster;
-use super::pin::invalid;
+use super::pin::{Check, invalid};
 use super::sharded::Root;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
@@ -11,12 +11,10 @@ use cluster_types::pin_change::PinChange;
 use cluster_types::{Cid, Owner, Pin, PinType, Requests};
 use std::collections::BTreeMap;
 
-/// Refuses a request with its new name and metadata.
-type Check = fn(&Pin) -> Result<(), ClusterError>;
-
 impl MainCluster {
     /// Changes the request of `only` this owner, and returns it. Without an owner, it changes the combined pin: the
-    /// name and the metadata of the request that they are from, and the copies and the expiry of all.
+    /// name and the metadata of the request that they are from, and the copies and the expiry of all. `check` gets
+    /// the request with its new name and metadata.
     pub(super) async fn log_change(
         &self,
         cid: Cid,

@@ -286,7 +286,10 @@ impl MainCluster {
     async fn expire_one(&self, cid: &Cid, now: Timestamp) -> Result<(), ClusterError> {
         let Some(late) = self.overdue(cid, now) else { return Ok(()) };
         tracing::info!(%cid, "a pin has expired");
-        let goes = |_: &_, pin: &Pin| pin.is_expired(now) && now.saturating_since(pin.options.expire_at) >= late;
-        self.log_withdrawal(*cid, goes).await.map(drop)
+        let goes = |pin: &Pin| pin.is_expired(now) && now.saturating_since(pin.options.expire_at) >= late;
+        let ending = |all: &Requests| {
+            Ok(all.by_owner.iter().filter(|(_, pin)| goes(pin)).map(|(owner, _)| owner.clone()).collect())
+        };
+        self.log_withdrawal(*cid, ending).await.map(drop)
     }
 }

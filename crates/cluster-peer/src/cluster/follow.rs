@@ -167,7 +167,7 @@ impl MainCluster {
         let pin = follow::next_version(template, cid, path, next, self.parts.clock.now().wall);
         let made = self.following(path)?.make(self.parts.rpc.me(), Version::of(&pin, &next), &identities(&versions));
         self.log_records(made).await?;
-        self.set_request(&Owner::followed(path), pin, Purpose::Verbatim, false).await?;
+        self.set_request(&Owner::followed(path), pin, Purpose::Verbatim).await?;
         tracing::info!(path, %cid, version = next.version, "a followed name resolves to new content");
         Ok(self.parts.consensus.wait_for_sync().await?)
     }
@@ -244,7 +244,9 @@ impl MainCluster {
         for edits in edits.chunks(RECORDS_AT_ONCE) {
             self.pin_log.check_writable()?;
             match self.parts.consensus.log_edits(edits.to_vec()).await {
-                Ok(()) | Err(ConsensusError::Unsupported(_) | ConsensusError::NoRecordsYet) => { self.parts.consensus.wait_for_sync().await?; }
+                Ok(()) | Err(ConsensusError::Unsupported(_) | ConsensusError::NoRecordsYet) => {
+                    self.parts.consensus.wait_for_sync().await?;
+                }
                 Err(error) => return Err(error.into()),
             }
         }

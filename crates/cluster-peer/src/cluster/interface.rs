@@ -1,11 +1,12 @@
 //! Implements the interfaces of the main component. Read it as a table of contents: most methods only call the one, in
 //! a file next to this one, that does the work.
 
-use super::{MainCluster, VERSION};
+use super::{MainCluster, VERSION, pin};
 use async_trait::async_trait;
 use cluster_component::PageStream;
 use cluster_component::component::{
-    BlockLease, Copies, GcRoots, Leadership, Members, PartsHold, Pins, Reports, ShardedOrder, Upload,
+    BlockLease, ChooseOwners, Copies, GcRoots, Leadership, Members, PartsHold, Pins, Replacement, Reports,
+    ShardedOrder, Upload,
 };
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::PinTracker as TrackerRpc;
@@ -33,8 +34,8 @@ impl Pins for MainCluster {
         self.log_pin(pin).await
     }
 
-    async fn pin_successor(&self, old: Cid, pin: Pin) -> Result<Pin, ClusterError> {
-        self.log_replacement(pin, Purpose::Successor(old)).await
+    async fn replace(&self, replacement: Replacement) -> Result<Pin, ClusterError> {
+        self.log_replacement(replacement).await
     }
 
     async fn pin_path(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
@@ -65,14 +66,20 @@ impl Pins for MainCluster {
         self.resolve_and_unpin(path).await
     }
 
-    async fn withdraw(&self, cid: Cid, owners: Vec<Owner>) -> Result<(), ClusterError> {
-        // Roots can rely on the other requests for a part.
-        let can_go = |owner: &Owner, pin: &Pin| !sharded::is_part(pin) || sharded::holder(owner).is_some();
-        self.log_withdrawal(cid, |owner, pin| owners.contains(owner) && can_go(owner, pin)).await.map(drop)
+    async fn unpin_direct(&self, cid: Cid) -> Result<Pin, ClusterError> {
+        self.log_unpin_if(cid, pin::check_direct).await
     }
 
-    async fn withdraw_unchanged(&self, read: Requests) -> Result<(), ClusterError> {
-        self.log_unchanged_withdrawal(&read).await.map(drop)
+    async fn withdraw(&self, cid: Cid, choose: ChooseOwners) -> Result<(), ClusterError> {
+        let chosen = |requests: &Requests| {
+            let mut owners = choose(requests)?;
+            // Roots can rely on the other requests for a part.
+            owners.retain(|owner| {
+                sharded::holder(owner).is_some() || !requests.by_owner.get(owner).is_some_and(sharded::is_part)
+            });
+            Ok(owners)
+        };
+        self.log_withdrawal(cid, chosen).await.map(drop)
     }
 
     async fn pin_get(&self, cid: &Cid) -> Result<Pin, ClusterError> {

@@ -10,7 +10,7 @@ use cluster_core::pinset::sharded::{self, Whole};
 use cluster_core::pinset::{self, Refusal, follow};
 use cluster_types::Edit;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests, Timestamp, TrackerStatus};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinMode, PinType, Purpose, Requests, Timestamp, TrackerStatus};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -18,6 +18,17 @@ pub(super) fn invalid(refusal: Refusal) -> ClusterError {
     match refusal {
         Refusal::PinnedRecursively => ClusterError::PinnedRecursively(refusal.to_string()),
         Refusal::Invalid(text) => ClusterError::Invalid(text),
+    }
+}
+
+/// Refuses a change because of what a pin is, or would be.
+pub(super) type Check = fn(&Pin) -> Result<(), ClusterError>;
+
+/// The text is Kubo's.
+pub(super) fn check_direct(pin: &Pin) -> Result<(), ClusterError> {
+    match pin.options.mode {
+        PinMode::Direct => Ok(()),
+        PinMode::Recursive => Err(ClusterError::Invalid(format!("{} is pinned recursively", pin.cid))),
     }
 }
 
@@ -154,7 +165,16 @@ impl MainCluster {
     }
 
     pub(super) async fn log_unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {
-        let pin = self.pin_log.change(*cid, |requests| self.decide_unpin(requests)).await?;
+        self.log_unpin_if(*cid, |_| Ok(())).await
+    }
+
+    /// Removes a pin, unless `check` refuses it.
+    pub(super) async fn log_unpin_if(&self, cid: Cid, check: Check) -> Result<Pin, ClusterError> {
+        let decide = |requests: Requests| async move {
+            requests.pin().as_ref().map_or(Ok(()), check)?;
+            self.decide_unpin(requests).await
+        };
+        let pin = self.pin_log.change(cid, decide).await?;
         if let Some(whole) = Whole::of(&pin) {
             Box::pin(self.finish_unpinned(whole)).await;
         }

@@ -50,11 +50,6 @@ impl MainCluster {
         Ok(cids)
     }
 
-    /// Sets the shared request in place of those that it replaces. Returns the combined pin.
-    pub(super) async fn log_replacement(&self, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
-        self.set_request(&Owner::SHARED, pin, purpose, true).await?.pin().ok_or(ClusterError::NotPinned)
-    }
-
     /// Sets the request of one owner, and returns it.
     pub(super) async fn log_request(&self, owner: &Owner, pin: Pin, purpose: Purpose) -> Result<Pin, ClusterError> {
         match pin.kind {
@@ -68,22 +63,27 @@ impl MainCluster {
             if (owner.is_followed() || *owner == Owner::SHARED)
                 && let Some(plain) = Box::pin(self.prepare_restored(&pin)).await?
             {
-                let logged = Box::pin(self.set_request(&Owner::SHARED, plain, Purpose::Upload, false)).await?;
+                let logged = Box::pin(self.set_request(&Owner::SHARED, plain, Purpose::Upload)).await?;
                 return logged.of(&Owner::SHARED).ok_or(ClusterError::NotPinned);
             }
         } else if owner.is_followed() {
             Box::pin(self.resume_following(&pin)).await?;
         }
-        let cid = pin.cid;
-        let logged = self.set_request(owner, pin, purpose, false).await?;
+        let logged = self.set_request(owner, pin, purpose).await?;
+        self.as_logged(owner, logged).await
+    }
+
+    /// The request of an owner among those that were just logged.
+    pub(super) async fn as_logged(&self, owner: &Owner, logged: Requests) -> Result<Pin, ClusterError> {
+        let request = logged.of(owner).ok_or(ClusterError::NotPinned)?;
         // A consensus without requests has stored only the combined pin. The user needs the ID of that.
         if owner.is_user() && logged.by_owner.len() > 1 {
             self.parts.consensus.wait_for_sync().await?;
-            if let StateEntry::Pin(combined) = self.stored_requests(cid).await?.into() {
+            if let StateEntry::Pin(combined) = self.stored_requests(request.cid).await?.into() {
                 return Ok(combined);
             }
         }
-        logged.of(owner).ok_or(ClusterError::NotPinned)
+        Ok(request)
     }
 
     pub(super) async fn set_request(
@@ -91,10 +91,9 @@ impl MainCluster {
         owner: &Owner,
         pin: Pin,
         purpose: Purpose,
-        replaces: bool,
     ) -> Result<Requests, ClusterError> {
         self.note_replacement(&pin, purpose).await?;
-        let decide = |before| self.decide_request(owner, pin.clone(), purpose, replaces, before);
+        let decide = |before| self.decide_request(owner, pin.clone(), purpose, false, before);
         Ok(self.noted(self.pin_log.change(pin.cid, decide).await?))
     }
 
@@ -192,17 +191,19 @@ impl MainCluster {
         Ok(own)
     }
 
-    /// Removes the requests that `goes` chooses, and returns all that the CID had. The parts of sharded content follow
+    /// Removes the requests of the owners that are chosen, and returns all that the CID had. The parts of sharded content follow
     /// their root.
     pub(super) async fn log_withdrawal(
         &self,
         cid: Cid,
-        goes: impl Fn(&Owner, &Pin) -> bool,
+        choose: impl Fn(&Requests) -> Result<Vec<Owner>, ClusterError>,
     ) -> Result<Requests, ClusterError> {
         let decide = |before: Requests| {
-            let mut after = before.clone();
-            after.by_owner.retain(|owner, request| !goes(owner, request));
+            let chosen = choose(&before);
             async move {
+                let chosen = chosen?;
+                let mut after = before.clone();
+                after.by_owner.retain(|owner, _| !chosen.contains(owner));
                 let whole = Whole::of(&before.pin().ok_or(ClusterError::NotPinned)?);
                 let ended = whole.filter(|_| after.pin().as_ref().and_then(Whole::of) != whole);
                 Ok(self.decide_rest(&before, after).await?.map(|()| (before, ended)))
@@ -213,14 +214,6 @@ impl MainCluster {
             Box::pin(self.finish_unpinned(whole)).await;
         }
         Ok(before)
-    }
-
-    /// Removes those requests that are still the ones that were read, and returns their CID.
-    pub(super) async fn log_unchanged_withdrawal(&self, read: &Requests) -> Result<Cid, ClusterError> {
-        let cid = read.cid().ok_or(ClusterError::NotPinned)?;
-        let goes = |owner: &Owner, pin: &Pin| !sharded::is_part(pin) && read.has(owner, pin);
-        let before = self.log_withdrawal(cid, goes).await?;
-        before.by_owner.iter().any(|(owner, pin)| goes(owner, pin)).then_some(cid).ok_or(ClusterError::NotPinned)
     }
 
     /// The change that leaves only these requests, at no more peers than they need.

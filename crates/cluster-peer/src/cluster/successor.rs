@@ -1,18 +1,58 @@
-//! Writes the records of replacements, and removes them when the new content is complete. The rules are in
-//! `cluster_core::pinset::replaced`.
+//! Replaces requests with one for another CID. A record keeps the old content until the new one is complete; its rules
+//! are in `cluster_core::pinset::replaced`.
 
 use super::MainCluster;
+use crate::pinlog::Change;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
+use cluster_component::component::{Replacement, Successor};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_core::pinset::replaced::{self, Replacements};
-use cluster_types::{Cid, Pin, Purpose};
+use cluster_core::pinset::requests;
+use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests};
 use std::sync::Arc;
 
 impl MainCluster {
+    /// Returns the new request.
+    pub(super) async fn log_replacement(&self, replacement: Replacement) -> Result<Pin, ClusterError> {
+        let Replacement { old, new, choose } = replacement;
+        if old != new {
+            self.log_replaced(new, old).await?;
+        }
+        let choose = &choose;
+        let decide = |[of_old, of_new]: [Requests; 2]| async move {
+            self.decide_replacement(old, choose(&of_old, &of_new)?, of_old, of_new).await
+        };
+        let (owner, logged) = self.pin_log.change_all([old, new], decide).await?;
+        self.as_logged(&owner, self.noted(logged)).await
+    }
+
+    /// Returns the owner of the new request, and all requests for its CID.
+    async fn decide_replacement(
+        &self,
+        old: Cid,
+        Successor { owner, pin, ends }: Successor,
+        of_old: Requests,
+        of_new: Requests,
+    ) -> Result<Change<(Owner, Requests)>, ClusterError> {
+        let is_in_place = old == pin.cid;
+        let replaces = owner.is_none();
+        let owner = owner.unwrap_or(Owner::SHARED);
+        let mut rest = of_old.clone();
+        rest.by_owner.retain(|other, request| {
+            !ends.contains(other) || request.kind != PinType::Data || is_in_place && *other == owner
+        });
+        let (removal, before) = match is_in_place {
+            true => (Change::removing(requests::edits(old, &of_old, &rest, None), ()), rest),
+            false => (self.decide_rest(&of_old, rest).await?, of_new),
+        };
+        let request = self.decide_request(&owner, pin, Purpose::Successor(old), replaces, before).await?;
+        Ok(request.and(removal).map(|logged| (owner, logged)))
+    }
+
     /// Call this before a request is set.
     pub(super) async fn note_replacement(&self, pin: &Pin, purpose: Purpose) -> Result<(), ClusterError> {
         let old = match purpose {

@@ -4,7 +4,7 @@ use super::asking::{change_members, read_index_here};
 use super::{RaftConsensus, Running};
 use crate::founding;
 use crate::identity::ClusterId;
-use crate::judge::{Proposed, read_basis};
+use crate::judge::{Proposed, read_bases};
 use crate::members::MemberChange;
 use crate::proposer::{Order, leader};
 use crate::runtime::Instant;
@@ -87,7 +87,7 @@ impl RaftConsensus {
                 if cluster.is_some() && cluster != running.machine.cluster() {
                     return Ok(Answer::NotLeader(None));
                 }
-                let Some(bases) = bases.iter().map(|basis| read_basis(basis)).collect() else {
+                let Some(bases) = bases.iter().map(|bases| read_bases(bases)).collect() else {
                     return Ok(refused(&"the basis of a change is invalid"));
                 };
                 let group = Proposed { group: Group { from, number, changes }, bases };

@@ -42,27 +42,41 @@ impl RaftConsensus {
         if judges_here {
             self.wait_for_sync().await?;
         }
-        let propose = async |Decision { basis, edits }| {
-            let Some(basis) = basis else { return self.propose_edits(running, edits).await.map(|()| Verdict::Applied) };
-            if judges_here && Basis::of(basis.cid, &blocking(|| self.parts.state.requests(&basis.cid))?) != basis {
-                return Ok(Verdict::Outdated);
+        let propose = async |Decision { bases, edits }| {
+            if bases.is_empty() {
+                return self.propose_edits(running, edits).await.map(|()| Verdict::Applied);
             }
-            self.propose(self.as_one_change(running, edits).await?, Some(basis)).await
+            for basis in bases.iter().filter(|_| judges_here) {
+                if Basis::of(basis.cid, &blocking(|| self.parts.state.requests(&basis.cid))?) != *basis {
+                    return Ok(Verdict::Outdated);
+                }
+            }
+            let mut changes = self.as_changes(running, edits).await?.into_iter();
+            let first = changes.next().ok_or_else(|| ConsensusError::Unsupported("a decision needs edits".into()))?;
+            let verdict = self.propose(first, bases).await?;
+            for change in changes.filter(|_| verdict == Verdict::Applied) {
+                self.change(change).await?;
+            }
+            Ok(verdict)
         };
         // They are first polled, and so queued, in their order.
         try_join_all(decisions.into_iter().map(propose)).await
     }
 
-    /// The change for edits of one CID. Plain ones have the same form in each format.
-    async fn as_one_change(&self, running: &Running, edits: Vec<Edit>) -> Result<Change, ConsensusError> {
+    /// The changes for the edits of a decision: one, or in format 1 one for each CID, in their order. Plain edits have
+    /// the same form in each format.
+    async fn as_changes(&self, running: &Running, edits: Vec<Edit>) -> Result<Vec<Change>, ConsensusError> {
         Ok(match &edits[..] {
-            [Edit::Request(owner, pin)] if *owner == Owner::SHARED => Change::Put(pin.to_proto()),
-            [Edit::Unpin(cid)] => Change::Remove(*cid),
-            _ if self.can_log_edits(running).await? => Change::Edits(edits),
-            _ => self
-                .as_whole_pins(edits)?
-                .pop()
-                .ok_or_else(|| ConsensusError::Unsupported("a decision needs edits".into()))?,
+            [Edit::Request(owner, pin)] if *owner == Owner::SHARED => vec![Change::Put(pin.to_proto())],
+            [Edit::Unpin(cid)] => vec![Change::Remove(*cid)],
+            _ if self.can_log_edits(running).await? => vec![Change::Edits(edits)],
+            _ => {
+                let mut changes = Vec::new();
+                for edits in edits.chunk_by(|a, b| a.cid() == b.cid()) {
+                    changes.extend(self.as_whole_pins(edits.to_vec())?);
+                }
+                changes
+            }
         })
     }
 

@@ -77,10 +77,11 @@ pub async fn run_edits(consensus: &dyn Consensus) {
 /// # Panics
 /// When the component violates the contract.
 pub async fn run_decisions(consensus: &dyn Consensus) {
-    let present = || Some(Basis::of(cid(9), &consensus.state().requests(&cid(9)).expect("read")));
+    let basis = |item| Basis::of(cid(item), &consensus.state().requests(&cid(item)).expect("read"));
+    let present = || basis(9);
     let name = || consensus.state().get(&cid(9)).expect("read").map(|pin| pin.options.name);
-    let naming = |basis, name| Decision { basis, edits: vec![Edit::Request(Owner::SHARED, pin(9, name))] };
-    let unpinning = |basis| Decision { basis, edits: vec![Edit::Unpin(cid(9))] };
+    let naming = |basis, name| Decision { bases: vec![basis], edits: vec![Edit::Request(Owner::SHARED, pin(9, name))] };
+    let unpinning = |basis| Decision { bases: vec![basis], edits: vec![Edit::Unpin(cid(9))] };
     let unpinned = present();
 
     let verdicts = consensus.log_decisions(vec![naming(unpinned, "first"), naming(unpinned, "second")]).await;
@@ -93,6 +94,17 @@ pub async fn run_decisions(consensus: &dyn Consensus) {
 
     let verdicts = consensus.log_decisions(vec![naming(first, "late"), unpinning(present())]).await;
     assert_eq!((verdicts, name()), (Ok(vec![Verdict::Outdated, Verdict::Applied]), None));
+
+    let pinned = || [8, 9].map(|item| consensus.state().contains(&cid(item)).expect("read"));
+    let edits = || vec![Edit::Request(Owner::SHARED, pin(9, "moved")), Edit::Unpin(cid(8))];
+    let moving = |bases| consensus.log_decisions(vec![Decision { bases, edits: edits() }]);
+    let absent = basis(8);
+    consensus.log_pin(pin(8, "old")).await.expect("pinned");
+    for bases in [vec![absent, present()], vec![basis(8), first]] {
+        assert_eq!((moving(bases).await, pinned()), (Ok(vec![Verdict::Outdated]), [true, false]));
+    }
+    assert_eq!((moving(vec![basis(8), present()]).await, pinned()), (Ok(vec![Verdict::Applied]), [false, true]));
+    consensus.log_decisions(vec![unpinning(present())]).await.expect("unpinned");
 }
 
 fn trust_can_change(consensus: &dyn Consensus) {

@@ -230,14 +230,14 @@ component! {
         async fn overlaps(self: Arc<Self>, _: Owner) -> Answer<Vec<Cid>> { not_recorded() }
     }
     later pin(Pin) -> Answer<Pin>;
-    later pin_successor(Cid, Pin) -> Answer<Pin>;
+    later replace(component::Replacement) -> Answer<Pin>;
     later pin_path(&str, PinOptions) -> Answer<Pin>;
     later pin_set(Cid, PinChange) -> Answer<Pin>;
     later request(Owner, Pin, Purpose) -> Answer<Pin>;
     later unpin(&Cid) -> Answer<Pin>;
     later unpin_path(&str) -> Answer<Pin>;
-    later withdraw(Cid, Vec<Owner>) -> Answer<()>;
-    later withdraw_unchanged(Requests) -> Answer<()>;
+    later withdraw(Cid, component::ChooseOwners) -> Answer<()>;
+    later unpin_direct(Cid) -> Answer<Pin>;
     later pin_get(&Cid) -> Answer<Pin>;
     later requests(Cid) -> Answer<Requests>;
     later shards(Cid) -> Answer<Vec<Pin>>;

@@ -1,10 +1,10 @@
 //! Sets the requests of a tenant. Room is reserved before a request is logged, and until it is counted, so concurrent
 //! requests at one peer cannot exceed a quota together.
 
-use super::TenantView;
+use super::{TenantView, only_of};
 use crate::usage::{Hold, Ledger, has_quota};
 use async_trait::async_trait;
-use cluster_component::component::Upload;
+use cluster_component::component::{Replacement, Successor, Upload};
 use cluster_component::errors::{ClusterError, StateError};
 use cluster_component::rpc::{Caller, PinTracker};
 use cluster_core::feed::usage::Charge;
@@ -13,6 +13,7 @@ use cluster_types::follow::KEY_PREFIX;
 use cluster_types::{Cid, Owner, Pin, PinMode, PinType, Purpose, Requests, TrackerStatus};
 use futures::FutureExt;
 use futures::channel::oneshot;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
@@ -39,12 +40,48 @@ pub(super) fn check(pin: &Pin) -> Result<(), ClusterError> {
     refused.into_iter().find(|(is, _)| *is).map_or(Ok(()), |(_, what)| Err(ClusterError::NotForTenants(what)))
 }
 
+/// The `shard_size` of a tenant's request.
+fn complete_bytes(size: Size) -> u64 {
+    if size.is_complete { size.bytes } else { 0 }
+}
+
 impl TenantView {
     /// `size` is what the caller knows itself. What a client says of the size is ignored.
     pub(super) async fn admit(&self, mut pin: Pin, purpose: Purpose, size: Size) -> Result<Pin, ClusterError> {
         check(&pin)?;
         self.check_predecessor(&mut pin, purpose).await?;
-        let (cid, requests) = (pin.cid, self.cluster.stored_requests(pin.cid).await?);
+        let (size, hold) = self.reserve(pin.cid, purpose, size).await?;
+        pin.options.shard_size = complete_bytes(size);
+        let this = self.clone();
+        self.log_held(size, hold, Box::pin(async move { this.cluster.log_request(&this.owner, pin, purpose).await }))
+            .await
+    }
+
+    /// The caller decides from the tenant's requests alone.
+    pub(super) async fn admit_replacement(&self, replacement: Replacement) -> Result<Pin, ClusterError> {
+        let Replacement { old, new, choose } = replacement;
+        self.check_own(old).await?;
+        let (size, hold) = self.reserve(new, Purpose::Successor(old), Size::default()).await?;
+        let owner = self.owner.clone();
+        let choose = Arc::new(move |of_old: &Requests, of_new: &Requests| {
+            of_old.by_owner.get(&owner).ok_or(ClusterError::NotPinned)?;
+            let Successor { mut pin, mut ends, .. } = choose(&only_of(&owner, of_old), &only_of(&owner, of_new))?;
+            check(&pin)?;
+            pin.options.shard_size = complete_bytes(size);
+            ends.retain(|other| *other == owner);
+            Ok(Successor { owner: Some(owner.clone()), pin, ends })
+        });
+        let this = self.clone();
+        let log = async move {
+            let logged = this.cluster.log_replacement(Replacement { old, new, choose }).await?;
+            this.count_now(old, Size::default()).await.map(|()| logged)
+        };
+        self.log_held(size, hold, Box::pin(log)).await
+    }
+
+    /// Reserves the room for a request. Returns what is known of the size of its content.
+    async fn reserve(&self, cid: Cid, purpose: Purpose, size: Size) -> Result<(Size, Option<Hold>), ClusterError> {
+        let requests = self.cluster.stored_requests(cid).await?;
         let (rights, known) =
             self.with_ledger(move |ledger, owner| Ok((ledger.rights(owner)?, ledger.size(&cid)?))).await?;
         if rights.is_none() && purpose != Purpose::Verbatim {
@@ -54,7 +91,6 @@ impl TenantView {
         }
         let known = Charge::of(&requests, known).size;
         let size = if known.is_complete { known } else { size.max(known).max(self.size_at_holders(&requests).await?) };
-        pin.options.shard_size = if size.is_complete { size.bytes } else { 0 };
 
         let hold = rights
             .filter(has_quota)
@@ -65,21 +101,29 @@ impl TenantView {
             false => (1, size.bytes),
         };
         hold.iter().try_for_each(|hold| hold.set(pins, bytes))?;
-        self.log_held(pin, purpose, size, hold).await
+        Ok((size, hold))
     }
 
     /// An update copies the options of another pin, which must be the tenant's.
     async fn check_predecessor(&self, pin: &mut Pin, purpose: Purpose) -> Result<(), ClusterError> {
         if let Purpose::Successor(old) = purpose {
-            self.own(&old).await?.ok_or(ClusterError::NotPinned)?;
+            self.check_own(old).await?;
         }
-        if let Some(from) = pin.options.pin_update
-            && self.own(&from).await?.is_none()
-        {
-            pin.options
-                .pin_update
-                .take_if(|_| from == pin.cid || purpose == Purpose::Verbatim)
-                .ok_or(ClusterError::NotPinned)?;
+        let Some(from) = pin.options.pin_update else { return Ok(()) };
+        match self.check_own(from).await {
+            Err(ClusterError::NotPinned) if from == pin.cid || purpose == Purpose::Verbatim => {
+                pin.options.pin_update = None
+            }
+            checked => checked?,
+        }
+        Ok(())
+    }
+
+    /// Fails unless the tenant has requested a CID. That can have been acknowledged a moment ago, at another peer.
+    async fn check_own(&self, cid: Cid) -> Result<(), ClusterError> {
+        if self.own(&cid).await?.is_none() {
+            self.cluster.parts.consensus.wait_for_sync().await?;
+            self.own(&cid).await?.ok_or(ClusterError::NotPinned)?;
         }
         Ok(())
     }
@@ -100,11 +144,16 @@ impl TenantView {
     }
 
     /// It runs in a task of its own: a client that hangs up must not free the room of a request that is still logged.
-    async fn log_held(&self, pin: Pin, purpose: Purpose, size: Size, hold: Option<Hold>) -> Result<Pin, ClusterError> {
+    async fn log_held(
+        &self,
+        size: Size,
+        hold: Option<Hold>,
+        log: BoxFuture<'static, Result<Pin, ClusterError>>,
+    ) -> Result<Pin, ClusterError> {
         let (this, (answer, answered)) = (self.clone(), oneshot::channel());
         let work = async move {
             let _until_it_is_counted = hold;
-            let logged = this.cluster.log_request(&this.owner, pin, purpose).await?;
+            let logged = log.await?;
             this.count_now(logged.cid, size).await.map(|()| logged)
         };
         let work = Caller::current().unwrap_or_default().scope(work).map(|logged| drop(answer.send(logged)));

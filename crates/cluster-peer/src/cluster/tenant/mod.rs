@@ -5,10 +5,11 @@ mod admission;
 mod status;
 
 use super::MainCluster;
+use super::pin::check_direct;
 use super::restore::with_outcome;
 use async_trait::async_trait;
 use cluster_component::PageStream;
-use cluster_component::component::{Pins, Upload};
+use cluster_component::component::{ChooseOwners, Pins, Replacement, Upload};
 use cluster_component::errors::ClusterError;
 use cluster_component::rpc::PinTracker;
 use cluster_types::account::Size;
@@ -34,10 +35,31 @@ impl TenantView {
         Ok(self.cluster.stored_requests(*cid).await?.of(&self.owner))
     }
 
+    /// Removes the tenant's request if it is chosen, and returns it.
+    async fn withdraw_if(
+        &self,
+        cid: Cid,
+        is_chosen: impl Fn(&Requests) -> Result<bool, ClusterError>,
+    ) -> Result<Pin, ClusterError> {
+        let choose = |all: &Requests| match is_chosen(&only_of(&self.owner, all))? {
+            true => Ok(vec![self.owner.clone()]),
+            false => Err(ClusterError::NotPinned),
+        };
+        let before = self.cluster.log_withdrawal(cid, choose).await?;
+        let pin = before.of(&self.owner).ok_or(ClusterError::NotPinned)?;
+        self.count_now(cid, Size::default()).await.map(|()| pin)
+    }
+
     fn limited(&self, mut query: PinQuery) -> PinQuery {
         query.owner = Some(self.owner.clone());
         query
     }
+}
+
+/// What an owner sees of the requests for a CID.
+fn only_of(owner: &Owner, all: &Requests) -> Requests {
+    let Some(own) = all.by_owner.get(owner) else { return Requests::default() };
+    Requests { by_owner: [(owner.clone(), own.clone())].into(), allocations: all.allocations.clone() }
 }
 
 #[async_trait]
@@ -46,8 +68,8 @@ impl Pins for TenantView {
         self.admit(pin, Purpose::Pin, Size::default()).await
     }
 
-    async fn pin_successor(&self, old: Cid, pin: Pin) -> Result<Pin, ClusterError> {
-        self.admit(pin, Purpose::Successor(old), Size::default()).await
+    async fn replace(&self, replacement: Replacement) -> Result<Pin, ClusterError> {
+        self.admit_replacement(replacement).await
     }
 
     async fn pin_path(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
@@ -63,9 +85,7 @@ impl Pins for TenantView {
     }
 
     async fn unpin(&self, cid: &Cid) -> Result<Pin, ClusterError> {
-        let before = self.cluster.log_withdrawal(*cid, |owner, _| *owner == self.owner).await?;
-        let pin = before.of(&self.owner).ok_or(ClusterError::NotPinned)?;
-        self.count_now(*cid, Size::default()).await.map(|()| pin)
+        self.withdraw_if(*cid, |_| Ok(true)).await
     }
 
     async fn check_unpin(&self, cid: Cid) -> Result<(), ClusterError> {
@@ -86,14 +106,12 @@ impl Pins for TenantView {
         self.unpin(&self.cluster.parts.connector.resolve(path).await?).await
     }
 
-    async fn withdraw(&self, cid: Cid, _: Vec<Owner>) -> Result<(), ClusterError> {
-        self.unpin(&cid).await.map(drop)
+    async fn unpin_direct(&self, cid: Cid) -> Result<Pin, ClusterError> {
+        self.withdraw_if(cid, |own| own.by_owner.values().try_for_each(check_direct).map(|()| true)).await
     }
 
-    async fn withdraw_unchanged(&self, mut read: Requests) -> Result<(), ClusterError> {
-        read.by_owner.retain(|owner, _| *owner == self.owner);
-        let cid = self.cluster.log_unchanged_withdrawal(&read).await?;
-        self.count_now(cid, Size::default()).await
+    async fn withdraw(&self, cid: Cid, choose: ChooseOwners) -> Result<(), ClusterError> {
+        self.withdraw_if(cid, |own| Ok(choose(own)?.contains(&self.owner))).await.map(drop)
     }
 
     async fn pin_get(&self, cid: &Cid) -> Result<Pin, ClusterError> {
@@ -101,9 +119,7 @@ impl Pins for TenantView {
     }
 
     async fn requests(&self, cid: Cid) -> Result<Requests, ClusterError> {
-        let mut requests = self.cluster.stored_requests(cid).await?;
-        requests.by_owner.retain(|owner, _| *owner == self.owner);
-        Ok(if requests.by_owner.is_empty() { Requests::default() } else { requests })
+        Ok(only_of(&self.owner, &self.cluster.stored_requests(cid).await?))
     }
 
     /// A tenant cannot shard content.

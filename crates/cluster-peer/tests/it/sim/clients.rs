@@ -1,9 +1,9 @@
 //! Clients that change a few CIDs at the same time, at any peers. Their calls and answers are recorded for the oracle.
 
-use super::oracle::{self, Action, Answer, Call, Copies, Life, Options, Request, Rules, SHARED, UPLOADER};
+use super::oracle::{self, Action, Answer, Call, Copies, Life, Options, Request, Rules, SHARED, UPLOADER, USER};
 use super::peer::Peer;
 use super::uploads::{self, SHARD_SIZES, Uploads};
-use cluster_component::component::{Accounts as _, Adder, Pins as _};
+use cluster_component::component::{Accounts as _, Adder, Pins, Replacement, Successor};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Block, Clock, sleep};
 use cluster_peer::cluster::MainCluster;
@@ -40,7 +40,18 @@ struct Order {
     shard_size: u64,
     /// What is restored.
     removed: Option<Removed>,
+    /// The CID to which a request moves.
+    to: Option<u8>,
 }
+
+impl Order {
+    fn of(item: u8, action: Action) -> Self {
+        Self { item, action, shard_size: 0, removed: None, to: None }
+    }
+}
+
+/// The CID of a call, and its position among those for that CID.
+type Entry = (u8, usize);
 
 pub(super) struct Clients {
     scheduler: Scheduler,
@@ -63,6 +74,43 @@ impl Record {
         self.moments += 1;
         self.moments
     }
+
+    /// A move is a call for each of its two CIDs.
+    fn begin(&mut self, peer: usize, order: &Order) -> Vec<Entry> {
+        let begun = self.moment();
+        let mut actions = vec![(order.item, order.action)];
+        if let (Action::MoveAway(owner, _), Some(to)) = (order.action, order.to) {
+            actions.push((to, Action::MoveHere(owner, None)));
+        }
+        let enter = |(item, action)| {
+            let calls = self.calls.entry(item).or_default();
+            calls.push(Call { peer, action, begun, answer: None });
+            (item, calls.len() - 1)
+        };
+        actions.into_iter().map(enter).collect()
+    }
+
+    fn call(&mut self, (item, position): Entry) -> &mut Call {
+        &mut self.calls.entry(item).or_default()[position]
+    }
+
+    /// Notes the request from which a peer has decided a move. Only its last decision can take effect.
+    fn note_moved(&mut self, entries: &[Entry], request: Request) {
+        for entry in entries {
+            if let Action::MoveAway(_, moved) | Action::MoveHere(_, moved) = &mut self.call(*entry).action {
+                *moved = Some(request);
+            }
+        }
+    }
+
+    fn end(&mut self, entries: &[Entry], answer: Answer) {
+        let moment = self.moment();
+        for entry in entries {
+            let call = self.call(*entry);
+            let is_refused = answer == Answer::NotPinned && matches!(call.action, Action::MoveHere(..));
+            call.answer = Some((moment, if is_refused { Answer::Refused } else { answer }));
+        }
+    }
 }
 
 impl Clients {
@@ -78,14 +126,15 @@ impl Clients {
         for _ in 0..=chance.below(3) {
             let at = if chance.one_in(2) { first } else { chance.place(peers.len()) };
             // Different roots have a shard in common.
-            let slot = if self.shards { chance.place(CIDS_AT_ONCE) } else { first_slot };
+            let slot = if self.shards || chance.one_in(6) { chance.place(CIDS_AT_ONCE) } else { first_slot };
             let peer = &peers[at];
             let now = peer.clock.now().wall;
             let (item, label) = self.take(slot);
             let action = random_action(peer, label, self.shards, chance);
             let shard_size = if self.shards { SHARD_SIZES[usize::from(chance.one_in(5))] } else { 0 };
             let delay = Duration::from_millis(chance.below(2) * chance.below(20));
-            self.call(peer, at, Order { item, action, shard_size, removed: None }, delay);
+            let to = matches!(action, Action::MoveAway(..)).then(|| self.take((slot + 1) % CIDS_AT_ONCE).0);
+            self.call(peer, at, Order { shard_size, to, ..Order::of(item, action) }, delay);
             if let Some(end) = short_end(action).filter(|_| self.in_use[slot].1 < CALLS_OF_A_CID && chance.below(4) > 0)
             {
                 let (_, label) = self.take(slot);
@@ -93,7 +142,7 @@ impl Clients {
                 let renewal =
                     [Action::Set, Action::Pin, Action::UserPin][if self.shards { 0 } else { chance.place(3) }](options);
                 let delay = Timestamp::from_unix(end, 0).saturating_since(now) + Duration::from_millis(chance.below(3));
-                self.call(peer, at, Order { item, action: renewal, shard_size, removed: None }, delay);
+                self.call(peer, at, Order { shard_size, ..Order::of(item, renewal) }, delay);
             }
         }
     }
@@ -109,7 +158,7 @@ impl Clients {
         let request = request_of(&removed.pin.options);
         let owner = owners().iter().position(|owner| *owner == removed.owner).expect("a client");
         if !matches!(request.life, Life::Short(_)) {
-            let order = Order { item, action: Action::Restore(owner, request), shard_size: 0, removed: Some(removed) };
+            let order = Order { removed: Some(removed), ..Order::of(item, Action::Restore(owner, request)) };
             self.call(peer, at, order, Duration::ZERO);
         }
     }
@@ -171,25 +220,22 @@ impl Clients {
         let scheduler = self.scheduler.clone();
         peer.serve(&self.scheduler, async move {
             sleep(&*clock, delay).await;
-            let position = {
-                let mut record = record.lock();
-                let begun = record.moment();
-                let calls = record.calls.entry(item).or_default();
-                calls.push(Call { peer: at, action, begun, answer: None });
-                calls.len() - 1
-            };
+            let entries = record.lock().begin(at, &order);
             scheduler.note(|| format!("peer {at}, CID {item}: {action:?}"));
-            let result = carry_out(cluster, adder, &uploads, order).await;
-            scheduler.note(|| format!("peer {at}, CID {item}, call {position}: {result:?}"));
+            let note_moved = {
+                let record = Arc::clone(&record);
+                let entries = entries.clone();
+                move |request| record.lock().note_moved(&entries, request)
+            };
+            let result = carry_out(cluster, adder, &uploads, order, note_moved).await;
+            scheduler.note(|| format!("peer {at}, CID {item}, call {}: {result:?}", entries[0].1));
             let answer = match result {
                 Ok(answer) => answer,
                 Err(ClusterError::NotPinned) => Answer::NotPinned,
                 Err(ClusterError::Invalid(_) | ClusterError::Allocation(_)) => Answer::Refused,
                 Err(_) => return,
             };
-            let mut record = record.lock();
-            let moment = record.moment();
-            record.calls.entry(item).or_default()[position].answer = Some((moment, answer));
+            record.lock().end(&entries, answer);
         });
     }
 }
@@ -203,7 +249,7 @@ fn random_action(peer: &Peer, label: u8, shards: bool, chance: &Chance) -> Actio
     };
     let copies = [Copies::Between(1, 1), Copies::Between(2, 3)].get(chance.place(8)).copied();
     let options = Options { life, copies, labels: label };
-    match chance.below(20) {
+    match chance.below(if shards { 20 } else { 25 }) {
         0..11 if shards => Action::Upload(SHARED, options),
         2..8 if peer.node.is_some() => Action::Upload(SHARED, options),
         0..4 => Action::Pin(options),
@@ -211,6 +257,8 @@ fn random_action(peer: &Peer, label: u8, shards: bool, chance: &Chance) -> Actio
         8..10 => Action::UserPin(options),
         10 => Action::UserUnpin,
         11..16 => Action::Set(options),
+        20..22 => Action::Relabel([SHARED, USER][chance.place(2)], label),
+        22.. => Action::MoveAway([SHARED, SHARED, USER][chance.place(3)], None),
         // A raft peer answers reads from what it has applied, which can be little after a restart.
         16 if peer.setup.raft.is_none() => Action::Read,
         _ => Action::Unpin,
@@ -235,6 +283,7 @@ async fn carry_out(
     adder: Option<Arc<dyn Adder>>,
     uploads: &Uploads,
     order: Order,
+    note_moved: impl Fn(Request) + Send + Sync + 'static,
 ) -> Result<Answer, ClusterError> {
     let cid = uploads::root(order.item);
     let tenant = Arc::clone(&cluster).tenant(Owner::user(TENANT));
@@ -255,11 +304,33 @@ async fn carry_out(
         }
         Action::UserPin(options) => drop(tenant.pin(pin_with(cid, options)).await?),
         Action::UserUnpin => drop(tenant.unpin(&cid).await?),
+        Action::Relabel(owner, _) | Action::MoveAway(owner, _) => {
+            let scope: Arc<dyn Pins> = if owner == USER { tenant } else { cluster };
+            scope.replace(replacement(&order, owners()[owner].clone(), note_moved)).await?;
+        }
+        Action::MoveHere(..) => unreachable!("it is only recorded"),
         Action::Set(options) => drop(cluster.pin_set(cid, change_of(options)).await?),
         Action::Unpin => drop(cluster.unpin(&cid).await?),
         Action::Read => return Ok(Answer::Read(in_model(&cluster.requests(cid).await?))),
     }
     Ok(Answer::Done)
+}
+
+/// As the Pinning Service API replaces a request.
+fn replacement(order: &Order, owner: Owner, note_moved: impl Fn(Request) + Send + Sync + 'static) -> Replacement {
+    let old = uploads::root(order.item);
+    let new = order.to.map_or(old, uploads::root);
+    let action = order.action;
+    let choose = move |of_old: &Requests, _: &Requests| {
+        let mut pin = Pin { cid: new, ..of_old.of(&owner).ok_or(ClusterError::NotPinned)? };
+        note_moved(request_of(&pin.options));
+        pin.options.pin_update = None;
+        if let Action::Relabel(_, labels) = action {
+            pin.options.metadata = pin_with(new, Options { labels, ..Options::default() }).options.metadata;
+        }
+        Ok(Successor { owner: Some(owner.clone()), pin, ends: vec![owner.clone()] })
+    };
+    Replacement { old, new, choose: Arc::new(choose) }
 }
 
 fn change_of(options: Options) -> PinChange {

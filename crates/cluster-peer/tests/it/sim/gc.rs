@@ -3,6 +3,7 @@
 use super::cluster::Cluster;
 use super::embedded::file;
 use super::peer::{Setup, setup};
+use super::replacements::moving;
 use cluster_component::component::{Copies as _, IpfsConnector, Members as _, Pins as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
@@ -72,8 +73,8 @@ impl Replacing {
     }
 
     fn replace(&self, user: &str, old: u8, new: u8) -> Result<(), ClusterError> {
-        self.request(user, new, Purpose::Successor(root(old)))?;
-        self.cluster.ask(self.at, move |c| async move { c.unpin(&root(old)).await }).map(drop)
+        let replacement = moving(Some(Owner::user(user)), root(old), root(new));
+        self.cluster.ask(self.at, move |c| async move { c.replace(replacement).await }).map(drop)
     }
 
     /// Whether the first peer has the files 0 and 1 after a collection.
@@ -107,7 +108,7 @@ fn sim_a_repeated_request_keeps_the_version_that_it_replaces() {
     world.replace("ann", 0, 2).expect("replaced");
 
     world.request("ann", 2, Purpose::Pin).expect("pinned");
-    world.request("ann", 2, Purpose::Successor(root(2))).expect("pinned");
+    world.replace("ann", 2, 2).expect("replaced");
     world.replace("ann", 1, 2).expect("replaced");
 
     assert_eq!(world.kept(), [true, true]);

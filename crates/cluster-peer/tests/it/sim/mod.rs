@@ -21,6 +21,7 @@ mod oracle;
 mod peer;
 mod placement;
 mod raft;
+mod replacements;
 mod requests;
 mod scenarios;
 mod shards;

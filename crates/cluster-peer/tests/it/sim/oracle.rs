@@ -72,6 +72,12 @@ pub(super) enum Action {
     UserPin(Options),
     /// Its removal.
     UserUnpin,
+    /// A replacement of this owner's request, for the same CID, by one with these labels.
+    Relabel(usize, u8),
+    /// A replacement of this owner's request by one for another CID. It has the request once the peer has decided.
+    MoveAway(usize, Option<Request>),
+    /// The same call, as the other CID sees it.
+    MoveHere(usize, Option<Request>),
     /// `pin set`.
     Set(Options),
     /// `pin rm`.
@@ -121,8 +127,9 @@ pub(super) fn owes_content(calls: &[Call]) -> bool {
         Action::Pin(options) | Action::Upload(_, options) | Action::UserPin(options) | Action::Set(options) => {
             !is_short(options)
         }
-        Action::Unpin => call.answer.is_some_and(|(moment, _)| moment < upload.begun),
-        Action::Restore(..) | Action::UserUnpin | Action::Read => true,
+        Action::MoveHere(_, request) => !request.is_some_and(|request| matches!(request.life, Life::Short(_))),
+        Action::Unpin | Action::MoveAway(SHARED, _) => call.answer.is_some_and(|(moment, _)| moment < upload.begun),
+        Action::Restore(..) | Action::Relabel(..) | Action::MoveAway(..) | Action::UserUnpin | Action::Read => true,
     };
     let is_upload = |call: &&Call| matches!((call.action, call.answer), (Action::Upload(..), Some((_, Answer::Done))));
     calls.iter().filter(is_upload).any(|upload| calls.iter().all(|call| is_safe_from(upload, call)))
@@ -260,9 +267,15 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
         Action::Unpin | Action::Set(_) if before == [None; OWNERS] => {
             return vec![(Answer::NotPinned, writes)];
         }
+        Action::Relabel(owner, _) | Action::MoveAway(owner, _) if before[owner].is_none() => {
+            return vec![(Answer::NotPinned, writes)];
+        }
+        Action::Relabel(owner, labels) => writes[owner] = Some(before[owner].map(|old| Request { labels, ..old })),
+        Action::MoveAway(owner, moved) if before[owner] == moved => writes[owner] = Some(None),
+        Action::MoveAway(..) | Action::MoveHere(_, None) => return Vec::new(),
         Action::Unpin => writes = [Some(None); OWNERS],
         Action::UserUnpin => writes[USER] = Some(None),
-        Action::Restore(owner, request) => writes[owner] = Some(Some(request)),
+        Action::Restore(owner, request) | Action::MoveHere(owner, Some(request)) => writes[owner] = Some(Some(request)),
         Action::UserPin(options) => writes[USER] = Some(Some(new(options))),
         Action::Pin(options) => {
             writes[SHARED] = Some(Some(new(options)));
@@ -371,6 +384,26 @@ mod tests {
 
         assert_eq!([3, 5].map(|begun| can_leave(&calls(begun), None)), [[true; 2]; 2]);
         assert_eq!([3, 5].map(|begun| can_leave(&calls(begun), Some((Life::Forever, 0)))), [[true; 2], [false; 2]]);
+    }
+
+    #[test]
+    fn a_replacement_keeps_a_renewal_that_overlaps_it() {
+        let old = Request { life: Life::Long(9), copies: Copies::Everywhere, labels: 0 };
+        let calls = |replacement| {
+            [
+                call(0, Action::Pin(living(old.life)), 0, 1),
+                call(0, Action::Set(living(Life::Forever)), 2, 5),
+                call(0, replacement, 3, 4),
+            ]
+        };
+
+        assert_eq!(can_leave(&calls(Action::Relabel(SHARED, 1)), Some((Life::Forever, 1))), [true; 2]);
+        assert_eq!(can_leave(&calls(Action::Relabel(SHARED, 1)), Some((old.life, 1))), [false; 2]);
+        assert_eq!(
+            can_leave(&calls(Action::MoveAway(SHARED, Some(Request { life: Life::Forever, ..old }))), None),
+            [true; 2]
+        );
+        assert_eq!(can_leave(&calls(Action::MoveAway(SHARED, Some(old))), None), [false; 2]);
     }
 
     #[test]

@@ -1,0 +1,83 @@
+//! Calls whose effect depends on the requests that they find, at the same moment as others. With crdt they go to one
+//! peer, and with raft to two.
+
+use super::cluster::{Cluster, cid};
+use super::peer::{Setup, setup};
+use super::raft::founded_by;
+use cluster_component::component::{Pins as _, Replacement, Successor};
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::sleep;
+use cluster_peer::cluster::MainCluster;
+use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, Requests};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Replaces all requests for a CID.
+pub(super) fn moving(owner: Option<Owner>, old: Cid, new: Cid) -> Replacement {
+    let choose = move |of_old: &Requests, _: &Requests| {
+        let pin = Pin { cid: new, options: PinOptions::default(), ..of_old.pin().ok_or(ClusterError::NotPinned)? };
+        Ok(Successor { owner: owner.clone(), pin, ends: of_old.by_owner.keys().cloned().collect() })
+    };
+    Replacement { old, new, choose: Arc::new(choose) }
+}
+
+/// Each cluster, with the peer of the second call.
+fn clusters() -> [(Cluster, usize); 2] {
+    [(None, 0), (Some(founded_by(3)), 1)].map(|(raft, other)| (Cluster::of(3, &Setup { raft, ..setup(1, 1) }), other))
+}
+
+/// Begins the second call this many milliseconds after the first.
+fn overlap<A, B>(
+    (cluster, other): &(Cluster, usize),
+    first: impl FnOnce(Arc<MainCluster>) -> A,
+    millis: u8,
+    second: impl FnOnce(Arc<MainCluster>) -> B,
+) -> [bool; 2]
+where
+    A: Future<Output = Result<Pin, ClusterError>> + Send + 'static,
+    B: Future<Output = Result<Pin, ClusterError>> + Send + 'static,
+{
+    let clock = Arc::clone(&cluster.peers[*other].clock);
+    let second = second(cluster.peers[*other].cluster().expect("it runs"));
+    let late = async move {
+        sleep(&*clock, Duration::from_millis(millis.into())).await;
+        second.await
+    };
+    let (first, second) = cluster.ask(0, |c| futures::future::join(first(c), late));
+    cluster.run(2);
+    [first.is_ok(), second.is_ok()]
+}
+
+#[test]
+fn sim_two_replacements_that_exchange_two_cids_leave_one_pinned() {
+    for world in clusters() {
+        for millis in 0..20 {
+            let [a, b] = [2 * millis, 2 * millis + 1];
+            world.0.pin(0, a);
+            world.0.pin(0, b);
+            let replace =
+                |old, new| move |c: Arc<MainCluster>| async move { c.replace(moving(None, cid(old), cid(new))).await };
+
+            assert_eq!(overlap(&world, replace(a, b), millis, replace(b, a)), [true; 2]);
+
+            assert_eq!([a, b].into_iter().filter_map(|item| world.0.stored(2, item)).count(), 1, "after {millis} ms");
+        }
+    }
+}
+
+#[test]
+fn sim_the_removal_of_a_direct_pin_never_takes_a_recursive_one() {
+    for world in clusters() {
+        for millis in 0..20 {
+            let item = cid(millis);
+            let direct = Pin::new(item, PinOptions { mode: PinMode::Direct, ..PinOptions::default() });
+            world.0.ask(0, |c| async move { c.pin(direct).await }).expect("pinned");
+            let pin = |c: Arc<MainCluster>| async move { c.pin(Pin::new(item, PinOptions::default())).await };
+
+            let [is_pinned, _] = overlap(&world, pin, millis, |c| async move { c.unpin_direct(item).await });
+
+            let mode = world.0.stored(2, millis).map(|pin| pin.options.mode);
+            assert_eq!((is_pinned, mode), (true, Some(PinMode::Recursive)), "after {millis} ms");
+        }
+    }
+}
