@@ -4,10 +4,10 @@ use super::forward::{Upstream, answer, pieces};
 use super::outlast;
 use super::request::{Answer, ProxyRequest, error_line};
 use bytes::{Bytes, BytesMut};
-use cluster_component::rpc::{Cluster, IPFSConnector, Rpc, Target};
+use cluster_component::rpc::{Cluster, Consensus, IPFSConnector, Rpc, RpcError, Target};
 use cluster_http::query;
 use cluster_http::server::{RequestBody, ahead_of_client, chunked};
-use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, Purpose};
+use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, PinType, Purpose};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use http::header::{CONNECTION, TE, TRAILER};
@@ -64,24 +64,36 @@ struct ImportedRoot {
 pub(super) async fn pin_imported(rpc: &Rpc, cid: Cid, complete: Result<(), String>) -> Bytes {
     let pin = async {
         complete?;
-        // An existing pin keeps its name and its other options.
-        let known = rpc.call::<Cluster::PinGet>(Target::Local, cid).await;
-        if known.is_ok_and(|pin| pin.options.mode == PinMode::Recursive) {
-            return Ok(());
-        }
-        pin_here(rpc, cid).await
+        keep_pinned(rpc, cid).await.map_err(|error| error.message)
     };
     let root = ImportedRoot { cid: DagLink { cid }, error: pin.await.err().unwrap_or_default() };
     [cluster_types::json::to_go_json(&Imported { root: Some(root) }), vec![b'\n']].concat().into()
 }
 
-/// Pins new content in the cluster. This peer is preferred for the allocation, because no other peer has the blocks.
+/// An existing pin keeps its name and its other options. The request of another owner is not enough: they can remove it.
+async fn keep_pinned(rpc: &Rpc, cid: Cid) -> Result<(), RpcError> {
+    rpc.call::<Consensus::WaitForSync>(Target::Local, ()).await?;
+    let requests = rpc.call::<Cluster::Requests>(Target::Local, cid).await?;
+    let request = match requests.by_owner.get(&Owner::SHARED).filter(|shared| shared.options.mode == PinMode::Recursive)
+    {
+        Some(shared) if shared.kind != PinType::Data => return Ok(()),
+        // It is written again, so that it outlives a removal that this peer has not received yet.
+        Some(shared) => (Owner::SHARED, shared.clone(), Purpose::Missing),
+        None => upload_here(rpc, cid, requests.pin().map(|pin| pin.options.name).unwrap_or_default()),
+    };
+    rpc.call::<Cluster::Request>(Target::Local, request).await.map(drop)
+}
+
+/// Pins new content in the cluster.
 pub(super) async fn pin_here(rpc: &Rpc, cid: Cid) -> Result<(), String> {
-    let options = PinOptions { user_allocations: Some(vec![rpc.me()]), ..PinOptions::default() };
-    rpc.call::<Cluster::Request>(Target::Local, (Owner::SHARED, Pin::new(cid, options), Purpose::Upload))
-        .await
-        .map(drop)
-        .map_err(|error| error.message)
+    let request = upload_here(rpc, cid, String::new());
+    rpc.call::<Cluster::Request>(Target::Local, request).await.map(drop).map_err(|error| error.message)
+}
+
+/// This peer is preferred for the allocation, because no other peer has the blocks.
+fn upload_here(rpc: &Rpc, cid: Cid, name: String) -> (Owner, Pin, Purpose) {
+    let options = PinOptions { name, user_allocations: Some(vec![rpc.me()]), ..PinOptions::default() };
+    (Owner::SHARED, Pin::new(cid, options), Purpose::Upload)
 }
 
 /// Fails unless the daemon can read what it has just stored: it keeps a damaged block in place of a new one, and can

@@ -97,6 +97,16 @@ pub enum Purpose {
     Upload,
     /// It replaces the request of its owner, and keeps its timestamp and its `pin_update`.
     Verbatim,
+    /// The same, unless its owner has a request. That stays as it is.
+    Missing,
+}
+
+impl Purpose {
+    /// Whether the request keeps its timestamp and its `pin_update`.
+    #[must_use]
+    pub fn is_verbatim(self) -> bool {
+        matches!(self, Self::Verbatim | Self::Missing)
+    }
 }
 
 /// A change of the pinset, or of the records of the cluster.

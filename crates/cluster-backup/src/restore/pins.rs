@@ -73,8 +73,13 @@ impl Restorer<'_> {
             outcome = outcome.max(self.restore_requests(held).await?);
         }
         if !self.is_dry_run {
-            let order =
-                ShardedOrder { root, parts: Default::default(), hold: Some(hold.owner.clone()), uploader: None };
+            let order = ShardedOrder {
+                root,
+                parts: Default::default(),
+                hold: Some(hold.owner.clone()),
+                uploader: None,
+                only_adds: true,
+            };
             self.rpc.call::<Cluster::PinSharded>(Target::Local, order).await?;
         }
         Ok(outcome)
@@ -123,7 +128,7 @@ impl Restorer<'_> {
         let outcome = if requests.is_empty() { Outcome::Unchanged } else { Outcome::Restored };
         for (owner, pin) in in_order(requests).into_iter().filter(|_| !self.is_dry_run) {
             let pin = Pin { allocations: allocations.to_vec(), ..pin };
-            self.rpc.call::<Cluster::Request>(Target::Local, (owner, pin, Purpose::Verbatim)).await?;
+            self.rpc.call::<Cluster::Request>(Target::Local, (owner, pin, Purpose::Missing)).await?;
         }
         Ok(outcome)
     }

@@ -69,8 +69,9 @@ pub trait Ingest: Send + Sync {
     /// The error among the blocks, or that no peer has stored all of them.
     async fn send(&mut self, blocks: Blocks) -> Result<(), ClusterError>;
 
-    /// Logs requests for a CID verbatim and in order, allocated to the peers that have stored the blocks. If the blocks
-    /// were complete, one of these peers then protects them from garbage collection, until its tracker pins them.
+    /// Logs requests for a CID verbatim and in order, allocated to the peers that have stored the blocks. A request
+    /// that its owner has by then stays as it is. If the blocks were complete, one of these peers then protects them
+    /// from garbage collection, until its tracker pins them.
     ///
     /// # Errors
     /// When no blocks were sent, a request is refused, or no peer has protected the blocks.

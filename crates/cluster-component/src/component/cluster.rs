@@ -73,6 +73,8 @@ pub struct ShardedOrder {
     pub hold: Option<Owner>,
     /// Who has uploaded it. An upload extends the pin that the root has, and can cut it into other shards.
     pub uploader: Option<Owner>,
+    /// Whether a root that is pinned keeps its options.
+    pub only_adds: bool,
 }
 
 /// The copies of content: where they go, and their checks and repairs.

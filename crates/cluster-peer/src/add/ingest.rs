@@ -124,7 +124,7 @@ impl Ingest for BlockIngest {
             return Err(ClusterError::Invalid(format!("cannot pin {cid}: no peer has stored its blocks")));
         }
         for (owner, pin) in requests {
-            self.log(owner, Pin { allocations: self.stored.clone(), ..pin }, Purpose::Verbatim).await?;
+            self.log(owner, Pin { allocations: self.stored.clone(), ..pin }, Purpose::Missing).await?;
         }
         if !is_complete {
             return Ok(());

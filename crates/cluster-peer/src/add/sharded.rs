@@ -163,7 +163,13 @@ impl Shards {
         self.held.clear();
         let parts: Arc<BTreeMap<Cid, Pin>> = Arc::new(self.done.drain(..).map(|part| (part.cid, part)).collect());
         let uploader = Some(self.owner.clone());
-        let order = ShardedOrder { root, parts: Arc::clone(&parts), hold: Some(hold.owner.clone()), uploader };
+        let order = ShardedOrder {
+            root,
+            parts: Arc::clone(&parts),
+            hold: Some(hold.owner.clone()),
+            uploader,
+            only_adds: false,
+        };
         // The reference and earlier versions unpin a shard with all its requests, so a hold can have been lost.
         for logged in self.rpc.call::<ClusterRpc::PinSharded>(Target::Local, order).await? {
             if let Some(sent) = parts.get(&logged.cid) {

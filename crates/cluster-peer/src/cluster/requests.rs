@@ -59,7 +59,7 @@ impl MainCluster {
             }
             _ => return Box::pin(self.log_pin(pin)).await,
         }
-        if purpose == Purpose::Verbatim {
+        if purpose.is_verbatim() {
             if (owner.is_followed() || *owner == Owner::SHARED)
                 && let Some(plain) = Box::pin(self.prepare_restored(&pin)).await?
             {
@@ -117,13 +117,17 @@ impl MainCluster {
         let names_copies = names_copies(&pin);
         let mut after = before.clone();
         follow::separate(&mut after);
+        let pin = match after.of(owner).filter(|_| purpose == Purpose::Missing) {
+            Some(own) => Pin { allocations: pin.allocations, ..own },
+            None => pin,
+        };
         let existing =
             before.pin().filter(|existing| replaces || existing.kind != PinType::Data).or_else(|| after.of(owner));
         let mut pin = self.completed(owner, pin, purpose, existing.as_ref()).await?;
         if replaces {
             requests::replace(&mut after, &pin, names_copies);
         }
-        if purpose != Purpose::Verbatim {
+        if !purpose.is_verbatim() {
             pin.timestamp = requests::free_time(&after, owner, now);
         }
         after.by_owner.insert(owner.clone(), Pin { allocations: Vec::new(), ..pin.clone() });
@@ -145,14 +149,14 @@ impl MainCluster {
         existing: Option<&Pin>,
     ) -> Result<Pin, ClusterError> {
         let (timestamp, can_lower, size) = (pin.timestamp, names_copies(&pin), pin.options.shard_size);
-        let update = pin.options.pin_update.take_if(|_| purpose == Purpose::Verbatim);
+        let update = pin.options.pin_update.take_if(|_| purpose.is_verbatim());
         let mut pin = self.checked(owner, pin, existing, self.parts.clock.now().wall).await?;
         if owner.is_user() {
             // It is the size of the content, which an update must not copy from another CID.
             pin.options.shard_size = size;
         }
         match (purpose, existing) {
-            (Purpose::Verbatim, _) => (pin.timestamp, pin.options.pin_update) = (timestamp, update),
+            _ if purpose.is_verbatim() => (pin.timestamp, pin.options.pin_update) = (timestamp, update),
             (Purpose::Upload, Some(earlier)) => requests::extend(&mut pin, earlier, can_lower),
             (Purpose::Successor(old), _) if old != pin.cid => {
                 pin.options.pin_update = Some(self.stored_version(old).await?)

@@ -19,7 +19,8 @@ impl MainCluster {
         let logged = match pin.kind {
             _ if is_dry_run => self.pin_log.check_writable(),
             PinType::Meta => {
-                let order = ShardedOrder { root: pin, parts: Arc::new(shards), hold: None, uploader: None };
+                let order =
+                    ShardedOrder { root: pin, parts: Arc::new(shards), hold: None, uploader: None, only_adds: false };
                 self.log_sharded(order).await.map(drop)
             }
             _ => self.log_request(&restored.owner, pin, Purpose::Verbatim).await.map(drop),

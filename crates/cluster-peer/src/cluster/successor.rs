@@ -57,7 +57,7 @@ impl MainCluster {
     pub(super) async fn note_replacement(&self, pin: &Pin, purpose: Purpose) -> Result<(), ClusterError> {
         let old = match purpose {
             Purpose::Successor(old) => Some(old),
-            Purpose::Verbatim => None,
+            _ if purpose.is_verbatim() => None,
             _ => pin.options.pin_update,
         };
         let Some(old) = old.filter(|old| *old != pin.cid) else { return Ok(()) };

@@ -55,6 +55,21 @@ async fn blocks_are_pinned_at_the_peers_that_stored_them_and_protected_if_they_a
 }
 
 #[tokio::test]
+async fn a_request_that_was_made_while_the_blocks_were_sent_keeps_its_options() {
+    let world = World::new();
+    let mut ingest = begin(&world, &[world.rpc.me()]).await;
+    ingest.send(blocks([Ok(block())])).await.expect("sent");
+    let named = Pin::new(block().cid, PinOptions { name: "new".into(), ..PinOptions::default() });
+    world.rpc.call::<Cluster::Pin>(Target::Local, named).await.expect("pinned");
+    let read = || world.rpc.call::<Cluster::PinGet>(Target::Local, block().cid);
+    let before = read().await.expect("pinned");
+
+    ingest.pin(block().cid, vec![(Owner::SHARED, pin())], true).await.expect("pinned");
+
+    assert_eq!(read().await, Ok(before));
+}
+
+#[tokio::test]
 async fn nothing_is_pinned_after_the_blocks_or_all_peers_have_failed() {
     let broken = ClusterError::Body("broken".into());
     for (room, last, reason) in [(None, Err(broken), "broken"), (Some(0), Ok(block()), "no room is left")] {

@@ -413,6 +413,35 @@ fn proc_the_cluster_pins_imported_roots_if_their_dags_are_complete() {
 }
 
 #[test]
+fn proc_an_imported_root_does_not_rely_on_the_request_of_a_user() {
+    let home = tempfile::tempdir().expect("home");
+    let (peer, port) = start(home.path());
+    let ctl = |args: &[&str]| {
+        let run = peer.ctl(args);
+        assert_eq!(run.code, 0, "{run:?}");
+        run.stdout
+    };
+    form(port, "add?pin=false", &"\0".repeat(300_000));
+    let car = post(port, &format!("dag/export?arg={ZEROS}")).bytes;
+    let pin = json!({ "cid": ZEROS, "name": "hers", "expire_at": "2100-01-01T00:00:00Z" });
+    let file = home.path().join("pins.json");
+    let line = json!({ "cid": ZEROS, "requests": [{ "owner": "user:ann", "pin": pin }] });
+    std::fs::write(&file, line.to_string()).expect("written");
+    ctl(&["pin", "add", "-f", file.to_str().expect("a path")]);
+    let imported = || {
+        assert_eq!(send(with_file(port, "dag/import", "", &car)).status, 200);
+        serde_json::from_str::<Value>(&ctl(&["--enc", "json", "pin", "ls", ZEROS])).expect("JSON")
+    };
+
+    let pin = imported();
+    assert_eq!([&pin["name"], &pin["expire_at"]], ["hers", "0001-01-01T00:00:00Z"]);
+
+    ctl(&["pin", "set", ZEROS, "--name", "ours", "--expire-in", "1h"]);
+    let before = ctl(&["--enc", "json", "pin", "ls", ZEROS]);
+    assert_eq!(imported(), serde_json::from_str::<Value>(&before).expect("JSON"));
+}
+
+#[test]
 fn proc_paths_lead_into_blocks_and_files_keep_their_modes_and_times() {
     let home = tempfile::tempdir().expect("home");
     let (_peer, port) = start(home.path());

@@ -127,7 +127,7 @@ pub(super) async fn restore_sharded(rpc: &Rpc, pins: Vec<Pin>) -> Outcomes {
     let (roots, parts): (Vec<Pin>, Vec<Pin>) = pins.into_iter().partition(|pin| pin.kind == PinType::Meta);
     let parts = &Arc::new(parts.into_iter().map(|pin| (pin.cid, pin)).collect());
     let restore = |root: Pin| async move {
-        let order = ShardedOrder { root, parts: Arc::clone(parts), hold: None, uploader: None };
+        let order = ShardedOrder { root, parts: Arc::clone(parts), hold: None, uploader: None, only_adds: false };
         (order.root.cid, rpc.call::<Cluster::PinSharded>(Target::Local, order).await)
     };
     let mut restored = stream::iter(roots).map(restore).buffered(ROOTS_AT_ONCE);

@@ -44,8 +44,8 @@ impl MainCluster {
         if order.uploader.is_none() && existing.as_ref().is_some_and(|existing| existing.reference != Some(list)) {
             return Err(ClusterError::Invalid("this content is already pinned, as a whole or in other shards".into()));
         }
-        if existing.as_ref() == Some(asked) {
-            return Ok(Change::none(self.checked_root(asked.clone(), None).await?));
+        if let Some(root) = existing.as_ref().filter(|existing| order.only_adds || *existing == asked) {
+            return Ok(Change::none(self.checked_root(root.clone(), None).await?));
         }
         let mut pin = sharded::root(asked.cid, list, &asked.options);
         pin = self.checked(&Owner::SHARED, pin, existing.as_ref(), self.parts.clock.now().wall).await?;

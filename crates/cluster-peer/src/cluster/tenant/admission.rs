@@ -84,7 +84,7 @@ impl TenantView {
         let requests = self.cluster.stored_requests(cid).await?;
         let (rights, known) =
             self.with_ledger(move |ledger, owner| Ok((ledger.rights(owner)?, ledger.size(&cid)?))).await?;
-        if rights.is_none() && purpose != Purpose::Verbatim {
+        if rights.is_none() && !purpose.is_verbatim() {
             return Err(ClusterError::Invalid(
                 "the owner is not a user of the cluster: see `ipfs-cluster-ctl user ls`".into(),
             ));
@@ -111,9 +111,7 @@ impl TenantView {
         }
         let Some(from) = pin.options.pin_update else { return Ok(()) };
         match self.check_own(from).await {
-            Err(ClusterError::NotPinned) if from == pin.cid || purpose == Purpose::Verbatim => {
-                pin.options.pin_update = None
-            }
+            Err(ClusterError::NotPinned) if from == pin.cid || purpose.is_verbatim() => pin.options.pin_update = None,
             checked => checked?,
         }
         Ok(())
