@@ -74,26 +74,29 @@ pub(super) async fn pin_imported(rpc: &Rpc, cid: Cid, complete: Result<(), Strin
 async fn keep_pinned(rpc: &Rpc, cid: Cid) -> Result<(), RpcError> {
     rpc.call::<Consensus::WaitForSync>(Target::Local, ()).await?;
     let requests = rpc.call::<Cluster::Requests>(Target::Local, cid).await?;
-    let request = match requests.by_owner.get(&Owner::SHARED).filter(|shared| shared.options.mode == PinMode::Recursive)
+    let (pin, purpose) = match requests
+        .by_owner
+        .get(&Owner::SHARED)
+        .filter(|shared| shared.options.mode == PinMode::Recursive)
     {
         Some(shared) if shared.kind != PinType::Data => return Ok(()),
-        // It is written again, so that it outlives a removal that this peer has not received yet.
-        Some(shared) => (Owner::SHARED, shared.clone(), Purpose::Missing),
-        None => upload_here(rpc, cid, requests.pin().map(|pin| pin.options.name).unwrap_or_default()),
+        // A client can be removing it at this moment.
+        Some(shared) => (Pin { timestamp: shared.timestamp, ..held_here(rpc, cid, String::new()) }, Purpose::Missing),
+        None => (held_here(rpc, cid, requests.pin().map(|pin| pin.options.name).unwrap_or_default()), Purpose::Upload),
     };
-    rpc.call::<Cluster::Request>(Target::Local, request).await.map(drop)
+    rpc.call::<Cluster::Request>(Target::Local, (Owner::SHARED, pin, purpose)).await.map(drop)
 }
 
 /// Pins new content in the cluster.
 pub(super) async fn pin_here(rpc: &Rpc, cid: Cid) -> Result<(), String> {
-    let request = upload_here(rpc, cid, String::new());
+    let request = (Owner::SHARED, held_here(rpc, cid, String::new()), Purpose::Upload);
     rpc.call::<Cluster::Request>(Target::Local, request).await.map(drop).map_err(|error| error.message)
 }
 
 /// This peer is preferred for the allocation, because no other peer has the blocks.
-fn upload_here(rpc: &Rpc, cid: Cid, name: String) -> (Owner, Pin, Purpose) {
+fn held_here(rpc: &Rpc, cid: Cid, name: String) -> Pin {
     let options = PinOptions { name, user_allocations: Some(vec![rpc.me()]), ..PinOptions::default() };
-    (Owner::SHARED, Pin::new(cid, options), Purpose::Upload)
+    Pin::new(cid, options)
 }
 
 /// Fails unless the daemon can read what it has just stored: it keeps a damaged block in place of a new one, and can
