@@ -97,7 +97,7 @@ pub enum Purpose {
     Upload,
     /// It replaces the request of its owner, and keeps its timestamp and its `pin_update`.
     Verbatim,
-    /// The same, unless its owner has a request. That stays as it is.
+    /// The same, unless its owner has a request that has not expired. That stays as it is.
     Missing,
 }
 

@@ -20,10 +20,10 @@ impl MainCluster {
             _ if is_dry_run => self.pin_log.check_writable(),
             PinType::Meta => {
                 let order =
-                    ShardedOrder { root: pin, parts: Arc::new(shards), hold: None, uploader: None, only_adds: false };
+                    ShardedOrder { root: pin, parts: Arc::new(shards), hold: None, uploader: None, only_adds: true };
                 self.log_sharded(order).await.map(drop)
             }
-            _ => self.log_request(&restored.owner, pin, Purpose::Verbatim).await.map(drop),
+            _ => self.log_request(&restored.owner, pin, Purpose::Missing).await.map(drop),
         };
         Ok(with_outcome(restored, logged))
     }

@@ -201,7 +201,7 @@ impl Pins for TenantView {
         let logged = if is_dry_run {
             self.cluster.pin_log.check_writable()
         } else {
-            self.admit(pin, Purpose::Verbatim, size).await.map(drop)
+            self.admit(pin, Purpose::Missing, size).await.map(drop)
         };
         Ok(with_outcome(restored, logged))
     }

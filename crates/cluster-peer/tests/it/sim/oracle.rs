@@ -66,7 +66,7 @@ pub(super) enum Action {
     Pin(Options),
     /// `add`, for this owner.
     Upload(usize, Options),
-    /// `pin restore`, or a line of an export, for this owner.
+    /// `pin restore`, for this owner.
     Restore(usize, Request),
     /// A pin of the tenant.
     UserPin(Options),
@@ -275,7 +275,8 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
         Action::MoveAway(..) | Action::MoveHere(_, None) => return Vec::new(),
         Action::Unpin => writes = [Some(None); OWNERS],
         Action::UserUnpin => writes[USER] = Some(None),
-        Action::Restore(owner, request) | Action::MoveHere(owner, Some(request)) => writes[owner] = Some(Some(request)),
+        Action::Restore(owner, request) => writes[owner] = Some(before[owner].or(Some(request))),
+        Action::MoveHere(owner, Some(request)) => writes[owner] = Some(Some(request)),
         Action::UserPin(options) => writes[USER] = Some(Some(new(options))),
         Action::Pin(options) => {
             writes[SHARED] = Some(Some(new(options)));
