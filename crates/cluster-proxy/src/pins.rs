@@ -166,7 +166,7 @@ async fn exchange(proxy: &Proxy, request: &ProxyRequest, from: String, to: Strin
         }
         let ends = |owner: &&Owner| unpins && (owner.is_replaceable() || tenant.as_ref() == Some(*owner));
         let pin = Pin::new(new, PinOptions { pin_update: Some(old), ..PinOptions::default() });
-        Ok(Successor { owner: None, pin, ends: of_old.by_owner.keys().filter(ends).cloned().collect() })
+        Ok(Successor { owner: Owner::SHARED, pin, ends: of_old.by_owner.keys().filter(ends).cloned().collect() })
     };
     proxy.rpc.call::<Cluster::Replace>(Target::Local, Replacement { old, new, choose: Arc::new(choose) }).await?;
     Ok(vec![old, new])

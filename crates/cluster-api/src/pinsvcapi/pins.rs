@@ -129,23 +129,13 @@ fn replacement(caller: Owner, id: RequestId, wanted: Wanted) -> Replacement {
         let Found { pin, owner, ends } = choose(of_old, &caller, &id).ok_or(ClusterError::NotPinned)?;
         // For the same CID, the request keeps its owner.
         let owner = if new == old { owner } else { caller.clone() };
-        Ok(Successor { owner: Some(owner), pin: successor(&pin, &wanted), ends })
+        Ok(Successor { owner, pin: successor(&pin, &wanted), ends })
     };
     Replacement { old, new, choose: Arc::new(choose) }
 }
 
 /// Returns the pin that replaces `old`.
 pub(super) fn successor(old: &Pin, wanted: &Wanted) -> Pin {
-    if wanted.cid != old.cid && wanted.origins.is_none() && wanted.meta.is_none() {
-        // With `pin_update`, the daemon does not need to walk the blocks that both pins have in common. Such an update
-        // can set a new name, but no other options.
-        let options = PinOptions {
-            name: wanted.name.clone().unwrap_or_default(),
-            pin_update: Some(old.cid),
-            ..PinOptions::default()
-        };
-        return Pin::new(wanted.cid, options);
-    }
     let mut options = PinOptions { pin_update: None, shard_size: 0, ..old.options.clone() };
     wanted.apply(&mut options);
     Pin { allocations: old.allocations.clone(), ..Pin::new(wanted.cid, options) }

@@ -230,7 +230,7 @@ fn a_replacement_keeps_fields_that_the_body_omits() {
     let old = Pin { allocations: vec![PeerId::random()], ..pin(FIRST, "old") };
 
     let plain = successor(&old, &wanted(&format!(r#"{{"cid":"{SECOND}","name":"new"}}"#)));
-    assert_eq!((plain.options.pin_update, plain.options.name.as_str()), (Some(old.cid), "new"));
+    assert_eq!(plain.options, PinOptions { name: "new".into(), ..old.options.clone() });
 
     let other = successor(&old, &wanted(&format!(r#"{{"cid":"{SECOND}","meta":{{"z":"y"}}}}"#)));
     assert_eq!((other.cid, &other.allocations, other.options.pin_update), (cid(SECOND), &old.allocations, None));

@@ -134,8 +134,8 @@ pub struct Replacement {
 /// What a [`Replacement`] sets and removes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Successor {
-    /// `None`: it replaces the requests for the new CID that [`Pins::pin`] does. A tenant always sets their own.
-    pub owner: Option<Owner>,
+    /// A tenant always sets their own request.
+    pub owner: Owner,
     /// The request, for the new CID. With `pin_update`, which must be the old CID, most options are copied from there.
     pub pin: Pin,
     /// The owners whose requests for the old CID end.

@@ -147,11 +147,17 @@ fn check_type(pin: &Pin) -> Result<(), Refusal> {
 }
 
 /// The pin that `pin update` creates: a copy of the existing pin, with the name and the expiry time of the request if
-/// it has them.
+/// it has them. What it copies does not weaken the pin `at_target` that it replaces.
 ///
 /// # Errors
-/// When pins of this type cannot be updated.
-pub fn update(existing: &Pin, to: Cid, request: &PinOptions, now: Timestamp) -> Result<Pin, Refusal> {
+/// When pins of this type cannot be updated, or a recursive pin would become a direct one.
+pub fn update(
+    existing: &Pin,
+    to: Cid,
+    at_target: Option<&Pin>,
+    request: &PinOptions,
+    now: Timestamp,
+) -> Result<Pin, Refusal> {
     if existing.kind != PinType::Data {
         return refuse("this pin type cannot be updated");
     }
@@ -159,6 +165,10 @@ pub fn update(existing: &Pin, to: Cid, request: &PinOptions, now: Timestamp) -> 
     pin.options.pin_update = Some(existing.cid);
     pin.cid = to;
     pin.timestamp = now;
+    if let Some(replaced) = at_target {
+        check_change(&pin, replaced)?;
+        requests::outlive(&mut pin, replaced);
+    }
     if !request.name.is_empty() {
         pin.options.name.clone_from(&request.name);
     }

@@ -14,15 +14,22 @@ pub fn extend(upload: &mut Pin, earlier: &Pin, can_lower: bool) {
     if !can_lower && sharded::has_fewer_copies(upload, earlier) {
         copy_factors(upload, earlier);
     }
-    let (options, earlier) = (&mut upload.options, &earlier.options);
-    if earlier.expire_at.is_zero() || !options.expire_at.is_zero() && options.expire_at < earlier.expire_at {
-        options.expire_at = earlier.expire_at;
-    }
+    outlive(upload, earlier);
+    let options = &mut upload.options;
+    let earlier = &earlier.options;
     if options.name.is_empty() {
         options.name.clone_from(&earlier.name);
     }
     for (key, value) in earlier.metadata.iter().flatten() {
         options.metadata.get_or_insert_default().entry(key.clone()).or_insert_with(|| value.clone());
+    }
+}
+
+/// Makes a request live at least as long as another one.
+pub fn outlive(request: &mut Pin, other: &Pin) {
+    let end = &mut request.options.expire_at;
+    if other.options.expire_at.is_zero() || !end.is_zero() && *end < other.options.expire_at {
+        *end = other.options.expire_at;
     }
 }
 

@@ -66,17 +66,33 @@ fn an_update_copies_everything_but_name_and_expiry() {
     existing.options.name = "old".into();
     let to: Cid = "QmW3J3czdUzxRaaN31Gtu5T1U5br3t631b8AHdvxHdsHWg".parse().expect("a CID");
 
-    let updated = update(&existing, to, &PinOptions::default(), now()).expect("updated");
+    let updated = update(&existing, to, None, &PinOptions::default(), now()).expect("updated");
     assert_eq!((updated.cid, updated.options.name.as_str()), (to, "old"));
     assert_eq!(updated.options.pin_update, Some(existing.cid));
     assert_eq!(updated.options.replication_factor_max, 3);
 
     existing.kind = PinType::Shard;
     assert_eq!(
-        update(&existing, to, &PinOptions::default(), now()).expect_err("refused").to_string(),
+        update(&existing, to, None, &PinOptions::default(), now()).expect_err("refused").to_string(),
         "this pin type cannot be updated"
     );
     assert!(check_unpin(&existing).is_err());
+}
+
+#[test]
+fn an_update_onto_a_pin_shortens_its_life_only_if_asked_and_never_makes_it_direct() {
+    let later = |secs| Timestamp::from_unix(now().unix_secs() + secs, 0);
+    let target = pin(1, 1);
+    let mut source = pin(1, 1);
+    source.options.expire_at = later(5);
+    let end = |source: &Pin, expire_at| {
+        let request = PinOptions { expire_at, ..PinOptions::default() };
+        update(source, target.cid, Some(&target), &request, now()).map(|pin| pin.options.expire_at)
+    };
+
+    assert_eq!([Timestamp::ZERO, later(9)].map(|asked| end(&source, asked)), [Ok(Timestamp::ZERO), Ok(later(9))]);
+    source.options.mode = PinMode::Direct;
+    assert_eq!(end(&source, Timestamp::ZERO), Err(Refusal::PinnedRecursively));
 }
 
 #[test]
@@ -87,7 +103,7 @@ fn a_pin_above_the_size_limit_is_refused_also_as_an_update() {
 
     large.options.name = "n".repeat(100);
 
-    let refusal = update(&stored, stored.cid, &large.options, now()).expect_err("refused").to_string();
+    let refusal = update(&stored, stored.cid, None, &large.options, now()).expect_err("refused").to_string();
     assert!(refusal.contains("have 524305 bytes, and the limit is 524288"), "{refusal}");
     assert_eq!(refused(large, None), refusal);
 }

@@ -62,7 +62,9 @@ impl MainCluster {
             .await;
         }
         if !requests.is_plain() || existing.iter().any(|pin| Followed::all(&pin.options).next().is_some()) {
-            let change = Box::pin(self.decide_request(&Owner::SHARED, pin, Purpose::Pin, true, requests)).await?;
+            // The options of an update are not the client's choice, so they replace no upload.
+            let replaces = pin.options.pin_update.is_none();
+            let change = Box::pin(self.decide_request(&Owner::SHARED, pin, Purpose::Pin, replaces, requests)).await?;
             return Ok(change.map(Logged::Requests));
         }
         let pin = self.prepared(pin, existing, now).await?;
@@ -114,14 +116,14 @@ impl MainCluster {
     ) -> Result<Pin, ClusterError> {
         self.pin_log.check_writable()?;
         self.parts.connector.check_allowed(&pin.cid)?;
-        // An update is not checked against the existing pin, and must not land on sharded content.
+        // An update must not land on sharded content.
         let is_sharded = existing.is_some_and(|existing| existing.kind != PinType::Data);
         if let Some(from) = pin.options.pin_update.filter(|_| !is_sharded) {
             match self.pinned(&from).await {
                 Ok(combined) => {
                     let own = self.state.requests(&from)?.of(owner).filter(|_| !owner.is_replaceable());
                     let source = follow::unfollowed(own.unwrap_or(combined));
-                    return pinset::update(&source, pin.cid, &pin.options, now).map_err(invalid);
+                    return pinset::update(&source, pin.cid, existing, &pin.options, now).map_err(invalid);
                 }
                 // As in the reference: a CID that is not pinned can be updated to itself. This pins it.
                 Err(ClusterError::NotPinned) if from == pin.cid => {}

@@ -11,7 +11,7 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_core::pinset::replaced::{self, Replacements};
-use cluster_core::pinset::requests;
+use cluster_core::pinset::{follow, requests};
 use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests};
 use std::sync::Arc;
 
@@ -39,8 +39,7 @@ impl MainCluster {
         of_new: Requests,
     ) -> Result<Change<(Owner, Requests)>, ClusterError> {
         let is_in_place = old == pin.cid;
-        let replaces = owner.is_none();
-        let owner = owner.unwrap_or(Owner::SHARED);
+        let pin = if is_in_place { pin } else { follow::unfollowed(pin) };
         let mut rest = of_old.clone();
         rest.by_owner.retain(|other, request| {
             !ends.contains(other) || request.kind != PinType::Data || is_in_place && *other == owner
@@ -49,7 +48,7 @@ impl MainCluster {
             true => (Change::removing(requests::edits(old, &of_old, &rest, None), ()), rest),
             false => (self.decide_rest(&of_old, rest).await?, of_new),
         };
-        let request = self.decide_request(&owner, pin, Purpose::Successor(old), replaces, before).await?;
+        let request = self.decide_request(&owner, pin, Purpose::Successor(old), false, before).await?;
         Ok(request.and(removal).map(|logged| (owner, logged)))
     }
 

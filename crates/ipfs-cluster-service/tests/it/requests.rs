@@ -72,6 +72,21 @@ fn proc_the_request_of_each_user_lives_until_it_is_removed() {
 }
 
 #[test]
+fn proc_a_replacement_has_the_options_of_the_request_that_it_names() {
+    for (place, peer) in peers("pinsvcapi") {
+        request(&place, "ben", "his");
+        assert_eq!(peer.ctl(&["pin", "set", "--expire-in", "1h", &cid(1).to_string()]).code, 0);
+        let hers = request(&place, "ann", "hers");
+
+        let new = ask(&place, "ben", "POST", &hers, &json!({"cid": cid(2).to_string()})).1;
+
+        let pin: Value =
+            serde_json::from_str(&peer.ctl(&["--enc", "json", "pin", "ls", &cid(2).to_string()]).stdout).expect("JSON");
+        assert_eq!([text(&new, "/pin/name"), text(&pin, "/expire_at")], ["hers", "0001-01-01T00:00:00Z"]);
+    }
+}
+
+#[test]
 fn proc_exports_have_the_requests_and_both_ways_of_restoring_keep_them() {
     for (place, mut peer) in peers("pinsvcapi") {
         let (_, his) = (request(&place, "ann", "hers"), request(&place, "ben", "his"));

@@ -69,7 +69,7 @@ impl TenantView {
             check(&pin)?;
             pin.options.shard_size = complete_bytes(size);
             ends.retain(|other| *other == owner);
-            Ok(Successor { owner: Some(owner.clone()), pin, ends })
+            Ok(Successor { owner: owner.clone(), pin, ends })
         });
         let this = self.clone();
         let log = async move {

@@ -328,7 +328,7 @@ fn replacement(order: &Order, owner: Owner, note_moved: impl Fn(Request) + Send 
         if let Action::Relabel(_, labels) = action {
             pin.options.metadata = pin_with(new, Options { labels, ..Options::default() }).options.metadata;
         }
-        Ok(Successor { owner: Some(owner.clone()), pin, ends: vec![owner.clone()] })
+        Ok(Successor { owner: owner.clone(), pin, ends: vec![owner.clone()] })
     };
     Replacement { old, new, choose: Arc::new(choose) }
 }

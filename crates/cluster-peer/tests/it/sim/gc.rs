@@ -73,7 +73,7 @@ impl Replacing {
     }
 
     fn replace(&self, user: &str, old: u8, new: u8) -> Result<(), ClusterError> {
-        let replacement = moving(Some(Owner::user(user)), root(old), root(new));
+        let replacement = moving(Owner::user(user), root(old), root(new));
         self.cluster.ask(self.at, move |c| async move { c.replace(replacement).await }).map(drop)
     }
 

@@ -276,7 +276,10 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
         Action::Unpin => writes = [Some(None); OWNERS],
         Action::UserUnpin => writes[USER] = Some(None),
         Action::Restore(owner, request) => writes[owner] = Some(before[owner].or(Some(request))),
-        Action::MoveHere(owner, Some(request)) => writes[owner] = Some(Some(request)),
+        Action::MoveHere(owner, Some(request)) => {
+            let life = before[owner].map_or(request.life, |earlier| earlier.life.max(request.life));
+            writes[owner] = Some(Some(Request { life, ..request }));
+        }
         Action::UserPin(options) => writes[USER] = Some(Some(new(options))),
         Action::Pin(options) => {
             writes[SHARED] = Some(Some(new(options)));

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Replaces all requests for a CID.
-pub(super) fn moving(owner: Option<Owner>, old: Cid, new: Cid) -> Replacement {
+pub(super) fn moving(owner: Owner, old: Cid, new: Cid) -> Replacement {
     let choose = move |of_old: &Requests, _: &Requests| {
         let pin = Pin { cid: new, options: PinOptions::default(), ..of_old.pin().ok_or(ClusterError::NotPinned)? };
         Ok(Successor { owner: owner.clone(), pin, ends: of_old.by_owner.keys().cloned().collect() })
@@ -55,8 +55,9 @@ fn sim_two_replacements_that_exchange_two_cids_leave_one_pinned() {
             let [a, b] = [2 * millis, 2 * millis + 1];
             world.0.pin(0, a);
             world.0.pin(0, b);
-            let replace =
-                |old, new| move |c: Arc<MainCluster>| async move { c.replace(moving(None, cid(old), cid(new))).await };
+            let replace = |old, new| {
+                move |c: Arc<MainCluster>| async move { c.replace(moving(Owner::SHARED, cid(old), cid(new))).await }
+            };
 
             assert_eq!(overlap(&world, replace(a, b), millis, replace(b, a)), [true; 2]);
 
