@@ -5,19 +5,24 @@ use super::model::for_caller;
 use super::model::{PinStatus, RequestId, Wanted};
 use cluster_component::component::{ChooseOwners, Replacement, Successor};
 use cluster_component::errors::ClusterError;
+use cluster_component::ports::{Clock, sleep};
 use cluster_component::rpc::Accounts;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
 use cluster_http::server::RequestBody;
 use cluster_types::account::Fact;
 use cluster_types::{Cid, GlobalPinInfo};
-use cluster_types::{Owner, Pin, PinOptions, PinType, Purpose, Requests};
+use cluster_types::{Owner, Pin, PinOptions, PinType, Purpose, Requests, Timestamp};
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use http_body_util::{BodyExt, Limited};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The maximum size of a body. It has room for all the metadata and origins that are allowed.
 const BODY_MAX: usize = 1 << 20;
+
+/// The longest wait in [`retire_id`]. A wrong clock, or an import, can have given a request a time far in the future.
+const RETIRED_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) async fn add(rpc: &Rpc, caller: &Owner, body: RequestBody) -> Answer {
     let wanted = match read(body).await {
@@ -107,15 +112,18 @@ pub(super) async fn get(rpc: &Rpc, caller: &Owner, id: &str) -> Answer {
 }
 
 /// Replaces a pin with another. Fields that the body omits are copied from the old pin.
-pub(super) async fn replace(rpc: &Rpc, caller: &Owner, id: &str, body: RequestBody) -> Answer {
+pub(super) async fn replace(rpc: &Rpc, clock: &dyn Clock, caller: &Owner, id: &str, body: RequestBody) -> Answer {
     let wanted = match read(body).await {
         Ok(wanted) => wanted,
         Err(refusal) => return refusal,
     };
-    let id = match find(rpc, caller, id, NOT_IN_PINSET).await {
-        Ok((id, _)) => id,
+    let (id, old) = match find(rpc, caller, id, NOT_IN_PINSET).await {
+        Ok(found) => found,
         Err(refusal) => return refusal,
     };
+    if wanted.cid != old.cid {
+        retire_id(clock, &old).await;
+    }
     match rpc.call::<Cluster::Replace>(Target::Local, replacement(caller.clone(), id, wanted)).await {
         Ok(pin) => taken(rpc, &pin).await,
         Err(failed) => answer::failure(&failed),
@@ -141,15 +149,15 @@ pub(super) fn successor(old: &Pin, wanted: &Wanted) -> Pin {
     Pin { allocations: old.allocations.clone(), ..Pin::new(wanted.cid, options) }
 }
 
-pub(super) async fn remove(rpc: &Rpc, caller: &Owner, id: &str) -> Answer {
-    let id = match find(rpc, caller, id, NOT_IN_PINSET).await {
-        Ok((id, _)) => id,
+pub(super) async fn remove(rpc: &Rpc, clock: &dyn Clock, caller: &Owner, id: &str) -> Answer {
+    let (id, old) = match find(rpc, caller, id, NOT_IN_PINSET).await {
+        Ok(found) => found,
         Err(refusal) => return refusal,
     };
-    let cid = id.cid;
+    retire_id(clock, &old).await;
     let caller = caller.clone();
     let ends: ChooseOwners = Arc::new(move |all| Ok(choose(all, &caller, &id).ok_or(ClusterError::NotPinned)?.ends));
-    match rpc.call::<Cluster::Withdraw>(Target::Local, (cid, ends)).await {
+    match rpc.call::<Cluster::Withdraw>(Target::Local, (old.cid, ends)).await {
         Ok(()) => {
             let mut response = answer::bare(StatusCode::ACCEPTED);
             response.headers_mut().insert(CONTENT_TYPE, crate::common::answer::JSON);
@@ -157,6 +165,13 @@ pub(super) async fn remove(rpc: &Rpc, caller: &Owner, id: &str) -> Answer {
         }
         Err(failed) => answer::failure(&failed),
     }
+}
+
+/// Waits until the second of a request is over. Call this before it is removed. An equal request of that second would get
+/// the same ID, and a client that repeats its call would then remove that one.
+async fn retire_id(clock: &dyn Clock, request: &Pin) {
+    let over = Timestamp::from_unix(request.timestamp.unix_secs().saturating_add(1), 0);
+    sleep(clock, over.saturating_since(clock.now().wall).min(RETIRED_WITHIN)).await;
 }
 
 pub(super) async fn status(rpc: &Rpc, cid: Cid) -> Result<GlobalPinInfo, RpcError> {

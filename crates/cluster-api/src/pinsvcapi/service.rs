@@ -11,6 +11,8 @@ use crate::common::table::{
 use crate::common::token_routes;
 use async_trait::async_trait;
 use cluster_component::errors::StartError;
+use cluster_component::ports::Clock;
+use std::sync::Arc;
 
 use cluster_http::access::{Need, Refused};
 use cluster_http::server::RequestBody;
@@ -33,7 +35,9 @@ table::routes! {
     Health: GET [Is("health")] ANYONE,
 }
 
-struct PinningService;
+struct PinningService {
+    clock: Arc<dyn Clock>,
+}
 
 /// All routes: the method, the path with `{id}` for its variable part, and what it requires of a user.
 pub fn routes() -> impl Iterator<Item = (Method, String, Option<Need>)> {
@@ -47,7 +51,7 @@ pub fn routes() -> impl Iterator<Item = (Method, String, Option<Need>)> {
 /// When it cannot listen on an address, when a header in the configuration is invalid, or when the access log cannot be
 /// written.
 pub async fn bind(config: &PinSvcApiConfig, folder: &Path, parts: Parts) -> Result<HttpApi, StartError> {
-    HttpApi::bind(config, folder, PinningService, parts).await
+    HttpApi::bind(config, folder, PinningService { clock: Arc::clone(&parts.clock) }, parts).await
 }
 
 #[async_trait]
@@ -77,8 +81,8 @@ impl Routes for PinningService {
             Route::ListPins => list::list(&rpc, &caller, &request.query).await,
             Route::AddPin => pins::add(&rpc, &caller, body).await,
             Route::GetPin => pins::get(&rpc, &caller, id).await,
-            Route::ReplacePin => pins::replace(&rpc, &caller, id, body).await,
-            Route::RemovePin => pins::remove(&rpc, &caller, id).await,
+            Route::ReplacePin => pins::replace(&rpc, &*self.clock, &caller, id, body).await,
+            Route::RemovePin => pins::remove(&rpc, &*self.clock, &caller, id).await,
             Route::Token => token_routes::sign(access, &request).await.unwrap_or_else(refuse),
             Route::TokenCreate => token_routes::create(access, &request).await.unwrap_or_else(refuse),
             Route::Tokens => token_routes::list(access, &request).await.unwrap_or_else(refuse),

@@ -87,6 +87,18 @@ fn proc_a_replacement_has_the_options_of_the_request_that_it_names() {
 }
 
 #[test]
+fn proc_a_repeated_removal_does_not_take_an_equal_request_that_was_made_since() {
+    for (place, _peer) in peers("pinsvcapi") {
+        let status = |user, method, id: &str| ask(&place, user, method, id, &Value::Null).0;
+        let his = request(&place, "ben", "site");
+        assert_eq!(status("ben", "DELETE", &his), 202);
+        let hers = request(&place, "ann", "site");
+
+        assert_eq!([status("ben", "DELETE", &his), status("ann", "GET", &hers)], [404, 200]);
+    }
+}
+
+#[test]
 fn proc_exports_have_the_requests_and_both_ways_of_restoring_keep_them() {
     for (place, mut peer) in peers("pinsvcapi") {
         let (_, his) = (request(&place, "ann", "hers"), request(&place, "ben", "his"));
