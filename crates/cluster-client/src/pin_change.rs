@@ -14,7 +14,13 @@ impl Client {
     /// See [`ClientError`].
     pub async fn pin_set(&self, cid: &Cid, change: &PinChange) -> Result<Pin, ClientError> {
         let target = format!("/allocations/{cid}/options?{}", query(&parameters(change)));
-        self.object(Ask::post(target).needing(Feature::Accounts)).await
+        let mut ask = Ask::post(target).needing(Feature::Accounts);
+        // Earlier versions ignore a body, and would refuse an unknown parameter.
+        if let Some(expected) = &change.expected {
+            ask.content_type = Some("application/json".into());
+            ask.body = serde_json::json!({ "expected": expected }).to_string().into();
+        }
+        self.object(ask).await
     }
 
     /// Fails if [`pin_set`](Self::pin_set) would, and changes nothing. Returns the pin as it is.

@@ -1,6 +1,7 @@
 //! A change of some options of an existing pin.
 
-use crate::{PinOptions, Timestamp, pin_query};
+use crate::{Pin, PinOptions, Timestamp, pin_query};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The options to change. All others stay.
@@ -17,6 +18,31 @@ pub struct PinChange {
     pub expire_at: Option<Timestamp>,
     /// Keys of the metadata to set, or with `None` to remove.
     pub metadata: BTreeMap<String, Option<String>>,
+    /// The change is refused unless the pin still has these.
+    pub expected: Option<Traits>,
+}
+
+/// What a search can have chosen a pin by, and clients can change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Traits {
+    name: String,
+    metadata: BTreeMap<String, String>,
+    expire_at: Timestamp,
+    timestamp: Timestamp,
+}
+
+impl Traits {
+    /// Those of a pin. Times are in whole seconds, as they are stored.
+    #[must_use]
+    pub fn of(pin: &Pin) -> Self {
+        let stored = |time: Timestamp| Timestamp::from_unix(time.unix_secs(), 0);
+        Self {
+            name: pin.options.name.clone(),
+            metadata: pin.options.metadata.clone().unwrap_or_default(),
+            expire_at: stored(pin.options.expire_at),
+            timestamp: stored(pin.timestamp),
+        }
+    }
 }
 
 impl PinChange {

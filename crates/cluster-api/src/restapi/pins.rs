@@ -10,13 +10,20 @@ use super::search;
 use super::service::{ApiRequest, RestApi};
 use cluster_component::PageStream;
 use cluster_component::rpc::{Accounts, Cluster, IPFSConnector, PinTracker, Rpc, RpcError, RpcErrorKind, Target};
+use cluster_http::server::RequestBody;
 use cluster_types::integrity::{CheckedExplanation, CopyCheck};
-use cluster_types::pin_change::PinChange;
+use cluster_types::pin_change::{PinChange, Traits};
 use cluster_types::{Cid, GlobalPinInfo, IpfsPath, Pin, PinInfo, PinOptions, StateEntry, TrackerStatus, pin_query};
 use futures::StreamExt;
 use futures::future::join_all;
 use http::HeaderValue;
 use http::header::WARNING;
+use http_body_util::{BodyExt, Limited};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+/// It has room for the name and the metadata of the largest pin, with each byte escaped.
+const EXPECTED_BYTES_MAX: usize = 4 << 20;
 
 /// For how many CIDs in `cids=` the status is requested at a time.
 const STATUS_AT_ONCE: usize = 32;
@@ -241,11 +248,25 @@ fn change(api: &RestApi, hash: &str, request: &ApiRequest) -> Result<(Cid, PinCh
     Ok((query::cid(hash)?, PinChange::from_pairs(&request.query, api.clock.now().wall).map_err(bad_request)?))
 }
 
-pub(super) async fn set(api: &RestApi, hash: &str, request: &ApiRequest) -> Answer {
-    match change(api, hash, request) {
+pub(super) async fn set(api: &RestApi, hash: &str, request: &ApiRequest, body: RequestBody) -> Answer {
+    let order = async {
+        let (cid, mut change) = change(api, hash, request)?;
+        change.expected = expected(body).await?;
+        Ok((cid, change))
+    };
+    match order.await {
         Ok(order) => answer::written(api.rpc.call::<Cluster::PinSet>(Target::Local, order).await, write_pin),
         Err(refusal) => refusal,
     }
+}
+
+/// Reads the field `expected` of a body. Any other body has no meaning here.
+async fn expected(body: RequestBody) -> Result<Option<Traits>, Answer> {
+    let wrong = |error: &dyn std::fmt::Display| bad_request(format!("error decoding request body: {error}"));
+    let body = Limited::new(body, EXPECTED_BYTES_MAX).collect().await.map_err(|error| wrong(&error))?.to_bytes();
+    let fields: Option<BTreeMap<String, Box<RawValue>>> = serde_json::from_slice(&body).ok();
+    let expected = fields.and_then(|mut fields| fields.remove("expected"));
+    expected.map_or(Ok(None), |json| serde_json::from_str(json.get()).map_err(|error| wrong(&error)))
 }
 
 /// The checks have routes of their own, which an earlier version cannot take for the change.

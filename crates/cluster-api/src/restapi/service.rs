@@ -150,7 +150,7 @@ impl RestApi {
             Route::Space => peers::space(self).await,
             Route::Trash => trash::list(self, &request).await,
             Route::Restore => trash::restore(self, &request).await,
-            Route::PinSet => pins::set(self, argument, &request).await,
+            Route::PinSet => pins::set(self, argument, &request, body).await,
             Route::CheckPinSet => pins::check_set(self, argument, &request).await,
             Route::CheckUnpin => pins::check_unpin(self, argument).await,
             Route::Id => peers::id(self).await,

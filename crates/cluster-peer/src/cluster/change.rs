@@ -7,7 +7,7 @@ use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
 use cluster_core::pinset::{self, requests};
 use cluster_types::follow::KEY_PREFIX;
-use cluster_types::pin_change::PinChange;
+use cluster_types::pin_change::{PinChange, Traits};
 use cluster_types::{Cid, Owner, Pin, PinType, Requests};
 use std::collections::BTreeMap;
 
@@ -40,6 +40,10 @@ impl MainCluster {
     ) -> Result<Change<(Requests, Option<Root>)>, ClusterError> {
         let named = only.or(before.first_owner());
         let mut labelled = named.and_then(|owner| before.of(owner)).ok_or(ClusterError::NotPinned)?;
+        let shown = if only.is_some() { Some(labelled.clone()) } else { before.pin() };
+        if change.expected.is_some() && change.expected != shown.as_ref().map(Traits::of) {
+            return Err(ClusterError::Invalid("the pin has changed since it was found: search again".into()));
+        }
         change.apply_labels(&mut labelled.options);
         check(&labelled)?;
         if change.metadata.keys().any(|key| key.starts_with(KEY_PREFIX)) {

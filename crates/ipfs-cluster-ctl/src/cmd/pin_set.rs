@@ -6,10 +6,10 @@ use crate::failure::{Doing, Failure};
 use crate::format::{human, json};
 use cluster_cli::terminal::harmless;
 use cluster_client::ClientError;
-use cluster_types::pin_change::PinChange;
+use cluster_types::pin_change::{PinChange, Traits};
 use cluster_types::{Cid, GoDuration, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// Concurrent changes share a sync at the peer.
 const CHANGES_AT_ONCE: usize = 16;
@@ -20,11 +20,15 @@ pub(super) async fn run(context: &Context, args: PinSet) -> Result<(), Failure> 
     let (client, change) = (&context.client, change(&args)?);
     let cids = match args.cids.is_empty() {
         true => find(context, *args.conditions, args.all).await?,
-        false => args.cids.into_iter().collect(),
+        false => args.cids.into_iter().map(|cid| (cid, None)).collect(),
     };
-    let apply = async |cid| match args.dry_run {
-        true => (cid, dry_run::or_read(client, &cid, client.check_pin_set(&cid, &change).await).await),
-        false => (cid, client.pin_set(&cid, &change).await),
+    let apply = async |(cid, expected)| {
+        let mut change = change.clone();
+        change.expected = expected;
+        match args.dry_run {
+            true => (cid, dry_run::or_read(client, &cid, client.check_pin_set(&cid, &change).await).await),
+            false => (cid, client.pin_set(&cid, &change).await),
+        }
     };
     let mut results = stream::iter(cids).map(apply).buffered(CHANGES_AT_ONCE);
     let (verb, outcome) = if args.dry_run { ("would change", "would be changed") } else { ("changed", "changed") };
@@ -70,8 +74,9 @@ fn expiry(text: &str) -> Result<Timestamp, Failure> {
     }
 }
 
-/// The search ends before the first change, which could move a pin within its results.
-async fn find(context: &Context, conditions: Where, is_all: bool) -> Result<BTreeSet<Cid>, Failure> {
+/// The search ends before the first change, which could move a pin within its results. Each pin comes with what it
+/// was chosen by, so that the peer refuses the change if it is another pin by then.
+async fn find(context: &Context, conditions: Where, is_all: bool) -> Result<BTreeMap<Cid, Option<Traits>>, Failure> {
     let flags = Search {
         name: conditions.name,
         how: conditions.how,
@@ -91,7 +96,9 @@ async fn find(context: &Context, conditions: Where, is_all: bool) -> Result<BTre
     if parameters.is_empty() && !is_all {
         return Err(Failure::local("choosing the pins", "give CIDs, a search such as --where-name NAME, or --all"));
     }
+    let is_chosen = !parameters.is_empty();
     // Shards change with their root. Without a limit, there is one page.
     parameters.push(("filter".into(), "pin,meta-pin".into()));
-    Ok(context.client.search(&parameters).await?.results.map_ok(|pin| pin.cid).try_collect().await?)
+    let found = context.client.search(&parameters).await?.results;
+    Ok(found.map_ok(|pin| (pin.cid, is_chosen.then(|| Traits::of(&pin)))).try_collect().await?)
 }

@@ -212,6 +212,21 @@ fn operation(route: Route, path: &str) -> Value {
         Route::UserAdd | Route::UserSet | Route::Password => {
             operation["requestBody"] = json!({"content": content("application/json", schema("UserChange"))});
         }
+        Route::PinSet => {
+            let expected = json!({
+                "type": "object",
+                "description": "The change is refused unless the pin still has these fields",
+                "required": ["name", "metadata", "expire_at", "timestamp"],
+                "properties": {
+                    "name": {"type": "string"},
+                    "metadata": {"type": "object", "additionalProperties": {"type": "string"}},
+                    "expire_at": {"type": "string", "format": "date-time"},
+                    "timestamp": {"type": "string", "format": "date-time"},
+                },
+            });
+            let body = json!({"type": "object", "properties": {"expected": expected}});
+            operation["requestBody"] = json!({"required": false, "content": content("application/json", body)});
+        }
         Route::PeerAdd => {
             let body =
                 json!({"type": "object", "required": ["peer_id"], "properties": {"peer_id": {"type": "string"}}});

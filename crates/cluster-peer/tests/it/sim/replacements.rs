@@ -8,7 +8,8 @@ use cluster_component::component::{Pins as _, Replacement, Successor};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_peer::cluster::MainCluster;
-use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, Requests};
+use cluster_types::pin_change::{PinChange, Traits};
+use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, Requests, Timestamp};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,6 +64,23 @@ fn sim_two_replacements_that_exchange_two_cids_leave_one_pinned() {
 
             assert_eq!([a, b].into_iter().filter_map(|item| world.0.stored(2, item)).count(), 1, "after {millis} ms");
         }
+    }
+}
+
+#[test]
+fn sim_a_change_of_a_pin_that_was_found_leaves_one_that_was_made_since() {
+    for (cluster, _) in clusters() {
+        let expiring = |found: &Pin| {
+            let mut change = PinChange::default();
+            change.expire_at = Some(Timestamp::from_unix(4_102_444_800, 0));
+            change.expected = Some(Traits::of(found));
+            cluster.ask(0, |c| async move { c.pin_set(cid(1), change).await }).is_ok()
+        };
+        let found = cluster.pin(0, 1);
+        let release = Pin::new(cid(1), PinOptions { name: "release".into(), ..PinOptions::default() });
+        let release = cluster.ask(0, |c| async move { c.pin(release).await }).expect("pinned");
+
+        assert_eq!([expiring(&found), expiring(&release)], [false, true]);
     }
 }
 
