@@ -84,13 +84,18 @@ pub(crate) fn forget_folder(store: &Arc<dyn Datastore>) -> Result<(), StoreError
     set_row(&**store, None)
 }
 
+/// An ID for a folder or a disk, as text.
+pub(crate) fn random_id() -> io::Result<String> {
+    let mut random = [0; 16];
+    aws_lc_rs::rand::fill(&mut random).map_err(|_| io::Error::other("no random numbers"))?;
+    Ok(data_encoding::HEXLOWER.encode(&random))
+}
+
 /// The file is durable before the row is written: a file without a row is accepted, but not the reverse.
 fn make(folder: &Path, file: Option<Vec<u8>>, store: &dyn Datastore) -> Result<(), MarkerError> {
     let path = folder.join(MARKER);
     let write = || {
-        let mut random = [0; 16];
-        aws_lc_rs::rand::fill(&mut random).map_err(|_| io::Error::other("no random numbers"))?;
-        let id = format!("{}\n", data_encoding::HEXLOWER.encode(&random)).into_bytes();
+        let id = format!("{}\n", random_id()?).into_bytes();
         file::replace(&path, &id, PRIVATE).map(|()| id)
     };
     // An earlier start can have ended before it synced the folder.

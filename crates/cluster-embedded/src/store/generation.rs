@@ -33,9 +33,7 @@ impl Generation {
     }
 
     fn first() -> io::Result<Self> {
-        let mut random = [0; 16];
-        aws_lc_rs::rand::fill(&mut random).map_err(|_| io::Error::other("no random numbers"))?;
-        Ok(Self { id: data_encoding::HEXLOWER.encode(&random), number: 0 })
+        Ok(Self { id: crate::marker::random_id()?, number: 0 })
     }
 
     fn is_behind(&self, index: &Index) -> Result<bool, BlockError> {
