@@ -12,6 +12,12 @@ pub const OFFLINE: &str = "block was not found locally (offline): ";
 /// Kubo's words for a block that it has read, and that does not match its CID.
 pub const WRONG_HASH: &str = "block in storage has different hash than requested";
 
+/// In the lines of Kubo's `repo/verify`: a block that it could not read, or that does not match its CID.
+pub const SCAN_FINDING: &str = "was corrupt";
+
+/// In such a line: it has tried to remove the block. A Kubo that is too old ignores the option `drop`.
+pub const SCAN_REMOVAL: &str = "remove";
+
 /// Parts of Kubo's messages, and what they mean. The first that matches counts.
 const MESSAGES: [(&[&str], RefusalCause); 5] = [
     (&[MISSING_BLOCK, "block was not found locally", "block not found"], RefusalCause::MissingBlock),

@@ -10,7 +10,7 @@ use super::shards::is_shard;
 use super::verify::{Stored, walk};
 use cluster_component::errors::ConnectorError;
 use cluster_component::ports::in_time;
-use cluster_component::refusal::RefusalCause;
+use cluster_component::refusal::{RefusalCause, SCAN_FINDING, SCAN_REMOVAL};
 use cluster_types::{Cid, Pin};
 use dag::links::short;
 use parking_lot::Mutex;
@@ -147,7 +147,7 @@ impl IpfsHttp {
             return Ok(None);
         }
         let mut is_ignored = false;
-        self.scan("repo/verify?drop=true", |finding| is_ignored |= !finding.contains("remove")).await?;
+        self.scan("repo/verify?drop=true", |finding| is_ignored |= !finding.contains(SCAN_REMOVAL)).await?;
         Ok(is_ignored.then_some(Obstacle::TooOld))
     }
 
@@ -156,7 +156,7 @@ impl IpfsHttp {
         let mut lines = self.daemon.lines(call, self.timeout()).await?;
         loop {
             match self.unless_halted(lines.next::<ScanRow>()).await? {
-                Ok(Some(row)) if row.message.contains("was corrupt") => found(&row.message),
+                Ok(Some(row)) if row.message.contains(SCAN_FINDING) => found(&row.message),
                 Ok(Some(_)) => {}
                 Ok(None) => return Ok(()),
                 // The daemon ends with an error if corrupt blocks remain.
