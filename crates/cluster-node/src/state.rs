@@ -351,10 +351,9 @@ impl Offline {
 
     /// Removes what follows from the pinset, before that is removed or replaced.
     fn forget_pinset(&self) -> Result<(), StoreError> {
-        // A damaged store can still be cleaned up.
         let pinset = match &self.raft {
             None => Pinset::stored(Arc::new(ReplicaState::new(self.store()))),
-            Some(raft) => self.pinset().unwrap_or_else(|_| Pinset::stored(Arc::clone(&raft.state) as _)),
+            Some(raft) => self.readable_pinset(raft),
         };
         let records = pinset.records().unwrap_or_default().into_iter().filter_map(|entry| match entry {
             StateEntry::Record(key, value) => Some((key, value)),
@@ -377,16 +376,19 @@ impl Offline {
         Ok(former::since(&*self.store)?.is_some())
     }
 
-    /// Makes as complete a backup as possible. A damaged pinset can still be removed, because the user asked for it. If
-    /// the raft log cannot be read, the backup contains the pins that are known without it.
+    /// A damaged pinset can still be removed, because the user asked for it.
     fn back_up_best_effort(&self, raft: &RaftState) {
-        let pinset = self.pinset().unwrap_or_else(|error| {
-            tracing::warn!(%error, "the backup is missing changes that are only in the raft log");
-            Pinset::stored(Arc::clone(&raft.state) as _)
-        });
-        if let Err(error) = raft.back_up(&pinset) {
+        if let Err(error) = raft.back_up(&self.readable_pinset(raft)) {
             tracing::warn!(%error, "the Raft state is removed without a backup");
         }
+    }
+
+    /// The pinset, or if the raft log cannot be read, the pins that are known without it.
+    fn readable_pinset(&self, raft: &RaftState) -> Pinset {
+        self.pinset().unwrap_or_else(|error| {
+            tracing::warn!(%error, "changes that are only in the raft log cannot be read, and are left out");
+            Pinset::stored(Arc::clone(&raft.state) as _)
+        })
     }
 }
 
