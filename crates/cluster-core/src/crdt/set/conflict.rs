@@ -2,8 +2,8 @@
 //! reading, so that every version of this program and the reference show the same pin.
 //!
 //! None of these changes can bring a request back: they remove additions, or add ones that go with the last request.
-//! What they add follows from the other additions of the row, and is removed when it no longer does. So peers agree even
-//! if nobody fetches what one of them has added.
+//! A combined version is computed from the other additions of its row, and is removed when those give another result. So
+//! peers agree even if nobody fetches the combined version that one of them has written.
 
 use super::step::Changes;
 use super::{Addition, Row, Space, Step, value_of};
