@@ -329,7 +329,12 @@ impl TrackerShell {
         let work = async move {
             // A panic fails this pin only. Its row would stop the peer again after each start, and at every holder.
             let work = AssertUnwindSafe(this.work(kind, &cid)).catch_unwind();
-            let Some(ended) = token.run_until_cancelled(work).await else { return };
+            // Order: a pin that took one more step after its abort could end after the unpin that has followed.
+            let ended = tokio::select! {
+                biased;
+                () = token.cancelled() => return,
+                ended = work => ended,
+            };
             let result = ended
                 .unwrap_or_else(|payload| Err(failure(format!("internal error: {}", panic_message(&*payload))).into()));
             this.aborts.lock().remove(&op);
