@@ -10,8 +10,10 @@ use cluster_component::rpc::Accounts;
 use cluster_component::rpc::{Cluster, Rpc, RpcError, Target};
 use cluster_http::server::RequestBody;
 use cluster_types::account::Fact;
+use cluster_types::trash::TrashQuery;
 use cluster_types::{Cid, GlobalPinInfo};
 use cluster_types::{Owner, Pin, PinOptions, PinType, Purpose, Requests, Timestamp};
+use futures::TryStreamExt;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use http_body_util::{BodyExt, Limited};
@@ -56,45 +58,56 @@ async fn taken(rpc: &Rpc, pin: &Pin) -> Answer {
     }
 }
 
-/// What a request ID stands for.
-struct Found {
-    pin: Pin,
-    owner: Owner,
-    /// The owners whose requests end with it.
-    ends: Vec<Owner>,
-}
-
 /// Finds the request with this ID. If there is none, the error has the text `when_gone`.
-async fn find(rpc: &Rpc, caller: &Owner, id: &str, when_gone: &str) -> Result<(RequestId, Pin), Answer> {
-    let id = RequestId::read(id).map_err(answer::bad_request)?;
-    let gone = || answer::error(StatusCode::NOT_FOUND, when_gone);
-    let read =
-        async || rpc.call::<Cluster::Requests>(Target::Local, id.cid).await.map_err(|failed| answer::failure(&failed));
-    let mut requests = read().await?;
+async fn find(rpc: &Rpc, caller: &Owner, id: &str, when_gone: &str) -> Result<(Named, Pin), Answer> {
+    let mut named =
+        Named { id: RequestId::read(id).map_err(answer::bad_request)?, caller: caller.clone(), is_own: false };
+    let cid = named.id.cid;
+    let failure = |failed: RpcError| answer::failure(&failed);
+    let read = async || rpc.call::<Cluster::Requests>(Target::Local, cid).await.map_err(failure);
+    let mut found = named.among(&read().await?);
     // Behind a load balancer, a client asks here for what it has requested at another peer a moment ago.
-    if choose(&requests, caller, &id).is_none()
-        && rpc.call::<Accounts::WaitFor>(Target::Local, Fact::Request(id.cid, caller.clone())).await.is_ok()
+    if found.is_none() && rpc.call::<Accounts::WaitFor>(Target::Local, Fact::Request(cid, caller.clone())).await.is_ok()
     {
-        requests = read().await?;
+        found = named.among(&read().await?);
     }
-    let found = choose(&requests, caller, &id).ok_or_else(gone)?;
-    Ok((id, found.pin))
+    let gone = || answer::error(StatusCode::NOT_FOUND, when_gone);
+    let (owner, pin) = found.ok_or_else(gone)?;
+    named.is_own = owner == *caller;
+    if !named.is_own && named.was_own(rpc).await.map_err(failure)? {
+        return Err(gone());
+    }
+    Ok((named, pin))
 }
 
-/// The request that an ID means; the caller's own comes first. The combined pin, which lists show to other users,
-/// stands for the request that names it.
-fn choose(requests: &Requests, caller: &Owner, id: &RequestId) -> Option<Found> {
-    let first = requests.first_owner()?;
-    let all = [caller, first]
-        .into_iter()
-        .chain(requests.by_owner.keys())
-        .filter_map(|owner| Some((owner, requests.of(owner)?)));
-    let (owner, pin) = all.chain(requests.pin().map(|pin| (first, pin))).find(|(_, pin)| id.means(pin))?;
-    // When a peer of an earlier version moves copies, it repeats the request as the shared one, with the same ID.
-    let is_repeated =
-        *owner != Owner::SHARED && requests.of(&Owner::SHARED).is_some_and(|shared| RequestId::of(&pin).means(&shared));
-    let ends = [owner.clone()].into_iter().chain(is_repeated.then_some(Owner::SHARED)).collect();
-    (pin.kind == PinType::Data).then(|| Found { pin, owner: owner.clone(), ends })
+/// A request ID, as a caller means it. Equal requests that two crdt peers take in one second have the same ID, so one
+/// that the caller has had never means the request of another owner.
+struct Named {
+    id: RequestId,
+    caller: Owner,
+    is_own: bool,
+}
+
+impl Named {
+    /// The request and its owner; the caller's own comes first. The combined pin, which lists show to other users,
+    /// stands for the request that names it.
+    fn among(&self, requests: &Requests) -> Option<(Owner, Pin)> {
+        let first = requests.first_owner()?;
+        let owners = [&self.caller, first].into_iter().chain(requests.by_owner.keys());
+        let all =
+            owners.filter_map(|owner| Some((owner, requests.of(owner)?))).chain(requests.pin().map(|pin| (first, pin)));
+        let mut meant = all.filter(|(owner, pin)| self.id.means(pin) && (!self.is_own || **owner == self.caller));
+        meant.next().filter(|(_, pin)| pin.kind == PinType::Data).map(|(owner, pin)| (owner.clone(), pin))
+    }
+
+    /// Whether the trash has a request of the caller with this ID.
+    async fn was_own(&self, rpc: &Rpc) -> Result<bool, RpcError> {
+        let mut query = TrashQuery::default();
+        query.cid = Some(self.id.cid);
+        query.owner = Some(self.caller.clone());
+        let removed = rpc.stream::<Accounts::Trash>(Target::Local, query).try_concat().await?;
+        Ok(removed.iter().any(|removed| self.id == RequestId::of(&removed.pin)))
+    }
 }
 
 /// The error when a client changes a pin that does not exist. The text is that of the reference.
@@ -117,26 +130,27 @@ pub(super) async fn replace(rpc: &Rpc, clock: &dyn Clock, caller: &Owner, id: &s
         Ok(wanted) => wanted,
         Err(refusal) => return refusal,
     };
-    let (id, old) = match find(rpc, caller, id, NOT_IN_PINSET).await {
+    let (named, old) = match find(rpc, caller, id, NOT_IN_PINSET).await {
         Ok(found) => found,
         Err(refusal) => return refusal,
     };
     if wanted.cid != old.cid {
         retire_id(clock, &old).await;
     }
-    match rpc.call::<Cluster::Replace>(Target::Local, replacement(caller.clone(), id, wanted)).await {
+    match rpc.call::<Cluster::Replace>(Target::Local, replacement(named, wanted)).await {
         Ok(pin) => taken(rpc, &pin).await,
         Err(failed) => answer::failure(&failed),
     }
 }
 
-fn replacement(caller: Owner, id: RequestId, wanted: Wanted) -> Replacement {
-    let old = id.cid;
+fn replacement(named: Named, wanted: Wanted) -> Replacement {
+    let old = named.id.cid;
     let new = wanted.cid;
     let choose = move |of_old: &Requests, _: &Requests| {
-        let Found { pin, owner, ends } = choose(of_old, &caller, &id).ok_or(ClusterError::NotPinned)?;
+        let (owner, pin) = named.among(of_old).ok_or(ClusterError::NotPinned)?;
+        let ends = vec![owner.clone()];
         // For the same CID, the request keeps its owner.
-        let owner = if new == old { owner } else { caller.clone() };
+        let owner = if new == old { owner } else { named.caller.clone() };
         Ok(Successor { owner, pin: successor(&pin, &wanted), ends })
     };
     Replacement { old, new, choose: Arc::new(choose) }
@@ -150,13 +164,12 @@ pub(super) fn successor(old: &Pin, wanted: &Wanted) -> Pin {
 }
 
 pub(super) async fn remove(rpc: &Rpc, clock: &dyn Clock, caller: &Owner, id: &str) -> Answer {
-    let (id, old) = match find(rpc, caller, id, NOT_IN_PINSET).await {
+    let (named, old) = match find(rpc, caller, id, NOT_IN_PINSET).await {
         Ok(found) => found,
         Err(refusal) => return refusal,
     };
     retire_id(clock, &old).await;
-    let caller = caller.clone();
-    let ends: ChooseOwners = Arc::new(move |all| Ok(choose(all, &caller, &id).ok_or(ClusterError::NotPinned)?.ends));
+    let ends: ChooseOwners = Arc::new(move |all| Ok(vec![named.among(all).ok_or(ClusterError::NotPinned)?.0]));
     match rpc.call::<Cluster::Withdraw>(Target::Local, (old.cid, ends)).await {
         Ok(()) => {
             let mut response = answer::bare(StatusCode::ACCEPTED);

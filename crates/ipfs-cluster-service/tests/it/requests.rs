@@ -99,6 +99,25 @@ fn proc_a_repeated_removal_does_not_take_an_equal_request_that_was_made_since() 
 }
 
 #[test]
+fn proc_an_id_that_several_requests_have_removes_only_that_of_the_caller() {
+    for (place, peer) in peers("pinsvcapi") {
+        let pin = json!({"cid": cid(1).to_string(), "name": "site", "timestamp": "2026-01-01T00:00:00Z"});
+        let requests = ["", "user:ann", "user:ben"].map(|owner| json!({"owner": owner, "pin": pin}));
+        let file = place.path().join("pins.json");
+        std::fs::write(&file, json!({"cid": cid(1).to_string(), "requests": requests}).to_string()).expect("written");
+        assert_eq!(peer.ctl(&["pin", "add", "-f", file.to_str().expect("a path")]).code, 0);
+        let id = format!("/{}", text(&ask(&place, "ben", "GET", "", &Value::Null).1, "/results/0/requestid"));
+
+        assert_eq!([(); 2].map(|()| ask(&place, "ben", "DELETE", &id, &Value::Null).0), [202, 404]);
+
+        let left: Value = serde_json::from_str(&state(&place, &["export", "--running"])).expect("one line");
+        let owners: Vec<_> =
+            left["requests"].as_array().expect("requests").iter().map(|it| text(it, "/owner")).collect();
+        assert_eq!(owners, ["", "user:ann"]);
+    }
+}
+
+#[test]
 fn proc_exports_have_the_requests_and_both_ways_of_restoring_keep_them() {
     for (place, mut peer) in peers("pinsvcapi") {
         let (_, his) = (request(&place, "ann", "hers"), request(&place, "ben", "his"));
