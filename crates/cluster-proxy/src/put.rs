@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use cluster_component::rpc::{Cluster, Consensus, IPFSConnector, Rpc, RpcError, Target};
 use cluster_http::query;
 use cluster_http::server::{RequestBody, ahead_of_client, chunked};
-use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, PinType, Purpose};
+use cluster_types::{Cid, Owner, Pin, PinMode, PinOptions, Purpose};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use http::header::{CONNECTION, TE, TRAILER};
@@ -79,7 +79,6 @@ async fn keep_pinned(rpc: &Rpc, cid: Cid) -> Result<(), RpcError> {
         .get(&Owner::SHARED)
         .filter(|shared| shared.options.mode == PinMode::Recursive)
     {
-        Some(shared) if shared.kind != PinType::Data => return Ok(()),
         // A client can be removing it at this moment.
         Some(shared) => (Pin { timestamp: shared.timestamp, ..held_here(rpc, cid, String::new()) }, Purpose::Missing),
         None => (held_here(rpc, cid, requests.pin().map(|pin| pin.options.name).unwrap_or_default()), Purpose::Upload),
