@@ -69,7 +69,10 @@ impl FollowedNames {
         if versions.is_empty() {
             names.remove(path);
         }
-        versions.sort_by_key(|(pin, followed)| Reverse((followed.version, pin.timestamp)));
+        // Of two versions that were made at once, a client's is the later one: it has the new options. A lookup's is an update.
+        versions.sort_by_key(|(pin, followed)| {
+            Reverse((followed.version, pin.options.pin_update.is_none(), pin.timestamp))
+        });
         Ok(versions)
     }
 }

@@ -2,6 +2,7 @@
 //! rules are in `cluster_core::pinset::follow`, and the records in `following` next to it.
 
 use super::MainCluster;
+use crate::pinlog::Change;
 use async_trait::async_trait;
 use cluster_component::backoff::Backoff;
 use cluster_component::component::Pins;
@@ -167,8 +168,21 @@ impl MainCluster {
         let pin = follow::next_version(template, cid, path, next, self.parts.clock.now().wall);
         let made = self.following(path)?.make(self.parts.rpc.me(), Version::of(&pin, &next), &identities(&versions));
         self.log_records(made).await?;
-        self.set_request(&Owner::followed(path), pin, Purpose::Verbatim).await?;
-        tracing::info!(path, %cid, version = next.version, "a followed name resolves to new content");
+        let owner = Owner::followed(path);
+        let is_as_read = |cid: Cid, requests: &Requests| {
+            follow::version(requests, path).as_ref() == versions.iter().find(|(pin, _)| pin.cid == cid)
+        };
+        let decide = async |[of_new, of_template]: [Requests; 2]| {
+            if !is_as_read(cid, &of_new) || !is_as_read(template.cid, &of_template) {
+                // A client has changed the name meanwhile. The next lookup starts from there.
+                return Ok(Change::none(None));
+            }
+            Ok(self.decide_request(&owner, pin.clone(), Purpose::Verbatim, false, of_new).await?.map(Some))
+        };
+        if let Some(logged) = self.pin_log.change_all([cid, template.cid], decide).await? {
+            self.noted(logged);
+            tracing::info!(path, %cid, version = next.version, "a followed name resolves to new content");
+        }
         Ok(self.parts.consensus.wait_for_sync().await?)
     }
 

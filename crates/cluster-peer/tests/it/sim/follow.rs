@@ -1,11 +1,13 @@
 //! A followed name in a cluster whose peers fail, or disagree about where it leads.
 
 use super::cluster::{Cluster, cid};
-use super::peer::setup;
+use super::peer::{Setup, setup};
+use super::raft::founded_by;
 use cluster_component::component::{Pins as _, Reports as _};
 use cluster_types::follow::Followed;
 use cluster_types::{Condition, Owner, Pin, PinOptions, Purpose};
 use futures::TryStreamExt;
+use std::time::Duration;
 
 const PATH: &str = "/ipns/example.test";
 
@@ -171,4 +173,37 @@ fn removing_a_name_again_leaves_the_pins_of_others() {
 
     cluster.ask(0, |c| async move { c.pin_path(PATH, PinOptions::default()).await }).expect("pinned");
     assert!(unpin() && pinned(&cluster).is_empty());
+}
+
+#[test]
+fn a_lookup_does_not_undo_the_options_with_which_a_client_follows_the_name_again() {
+    // The client's peer can still resolve the name to the old version.
+    for (raft, at, resolved) in [(false, 0, 2), (true, 1, 2), (true, 1, 1)] {
+        for millis in [0, 2, 8] {
+            let cluster = Cluster::of(3, &Setup { raft: raft.then(|| founded_by(3)), ..setup(2, 2) });
+            let follow = |at: usize, name: &str| {
+                let mut options = PinOptions { name: name.into(), ..PinOptions::default() };
+                Followed { keep: 1, ..Followed::default() }.set(&mut options, PATH);
+                cluster.ask(at, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+            };
+            point(&cluster, &[0, 1, 2], 1);
+            follow(0, "old");
+            cluster.run(5);
+            point(&cluster, &[0], 2);
+            point(&cluster, &[at], resolved);
+            let lookups =
+                || cluster.peers[0].daemon.world().calls.iter().filter(|call| call.starts_with("resolve")).count();
+            let before = lookups();
+            while lookups() == before {
+                cluster.scheduler.run_for(Duration::from_millis(1));
+            }
+            cluster.scheduler.run_for(Duration::from_millis(millis));
+
+            follow(at, "new");
+
+            point(&cluster, &[0, 1, 2], 2);
+            assert_eq!(pinned(&cluster), [2]);
+            assert_eq!(cluster.stored(1, 2).expect("pinned").options.name, "new", "{raft} {resolved} {millis}");
+        }
+    }
 }
