@@ -89,6 +89,12 @@ impl PinChange {
         }
     }
 
+    /// Whether it names the copies or the expiry.
+    #[must_use]
+    pub fn has_terms(&self) -> bool {
+        self.replication_min.is_some() || self.replication_max.is_some() || self.expire_at.is_some()
+    }
+
     /// Changes the copies and the expiry. A factor that is not named follows the other if it would contradict it.
     pub fn apply_terms(&self, options: &mut PinOptions) {
         let min = self.replication_min.unwrap_or(options.replication_factor_min);

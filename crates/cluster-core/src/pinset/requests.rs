@@ -72,12 +72,12 @@ pub fn check_size(requests: &Requests) -> Result<(), Refusal> {
     ))
 }
 
-/// The edits that lead from one state of a CID to another. The request of `renewed` is written even if it is the same,
-/// so that it outlives a concurrent removal.
+/// The edits that lead from one state of a CID to another. The requests of the `renewed` owners are written even if they
+/// are the same, so that they count against a concurrent change or removal.
 #[must_use]
-pub fn edits(cid: Cid, before: &Requests, after: &Requests, renewed: Option<&Owner>) -> Vec<Edit> {
+pub fn edits(cid: Cid, before: &Requests, after: &Requests, renewed: &[Owner]) -> Vec<Edit> {
     let new =
-        after.by_owner.iter().filter(|(owner, pin)| Some(*owner) == renewed || before.by_owner.get(owner) != Some(pin));
+        after.by_owner.iter().filter(|(owner, pin)| renewed.contains(owner) || before.by_owner.get(owner) != Some(pin));
     let mut edits: Vec<Edit> =
         new.filter_map(|(owner, _)| Some(Edit::Request(owner.clone(), after.of(owner)?))).collect();
     let moves = edits.is_empty() && !after.by_owner.is_empty() && after.allocations != before.allocations;

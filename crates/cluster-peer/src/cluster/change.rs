@@ -53,7 +53,11 @@ impl MainCluster {
         }
         let now = self.parts.clock.now().wall;
         let mut after = before.clone();
-        for (owner, request) in after.by_owner.iter_mut().filter(|(owner, _)| only.is_none() || Some(*owner) == named) {
+        let is_for_all = only.is_none() && change.has_terms();
+        // Another peer can be giving a request other options at this moment, so it is written even if it has these.
+        let mut renewed = Vec::new();
+        for (owner, request) in after.by_owner.iter_mut().filter(|(owner, _)| is_for_all || Some(*owner) == named) {
+            renewed.push(owner.clone());
             let mut changed = request.clone();
             change.apply_terms(&mut changed.options);
             if Some(owner) == named {
@@ -74,7 +78,7 @@ impl MainCluster {
             _ => return Err(ClusterError::Invalid("this pin is a part of sharded content: change its root".into())),
         }
         new.allocations.clone_from(&after.allocations);
-        let edits = requests::edits(new.cid, &before, &after, None);
+        let edits = requests::edits(new.cid, &before, &after, &renewed);
         let root = match new.kind {
             PinType::Meta => Some(Box::pin(self.checked_root(new.clone(), None)).await?),
             _ => None,

@@ -137,7 +137,7 @@ impl MainCluster {
         if before.is_plain() && after.is_plain() {
             return Ok(Change::shared(combined, after));
         }
-        Ok(Change::pinning(combined, requests::edits(cid, &before, &after, Some(owner)), after))
+        Ok(Change::pinning(combined, requests::edits(cid, &before, &after, std::slice::from_ref(owner)), after))
     }
 
     /// Checks a request, and completes it for its purpose.
@@ -228,7 +228,7 @@ impl MainCluster {
         if let Some(rest) = after.pin().filter(|rest| rest.kind != PinType::Meta && copies(rest) != copies(&pin)) {
             after.allocations = self.allocate_rest(&rest, pin).await?;
         }
-        Ok(Change::removing(requests::edits(cid, before, &after, None), ()))
+        Ok(Change::removing(requests::edits(cid, before, &after, &[]), ()))
     }
 
     /// The allocations for the requests that are left. If too few peers are up, the holders stay.

@@ -45,7 +45,7 @@ impl MainCluster {
             !ends.contains(other) || request.kind != PinType::Data || is_in_place && *other == owner
         });
         let (removal, before) = match is_in_place {
-            true => (Change::removing(requests::edits(old, &of_old, &rest, None), ()), rest),
+            true => (Change::removing(requests::edits(old, &of_old, &rest, &[]), ()), rest),
             false => (self.decide_rest(&of_old, rest).await?, of_new),
         };
         let request = self.decide_request(&owner, pin, Purpose::Successor(old), false, before).await?;

@@ -143,7 +143,7 @@ impl MainCluster {
             false => self.allocate_with(request, &before, &after).await?,
         };
         let pin = after.pin().ok_or(ClusterError::NotPinned)?;
-        Ok(Change::pinning(pin.clone(), requests::edits(pin.cid, &before, &after, Some(owner)), pin))
+        Ok(Change::pinning(pin.clone(), requests::edits(pin.cid, &before, &after, std::slice::from_ref(owner)), pin))
     }
 }
 

@@ -284,7 +284,8 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
         Action::Pin(options) => {
             writes[SHARED] = Some(Some(new(options)));
             writes[UPLOADER] = before[UPLOADER].map(|_| None);
-            writes[USER] = changed(before[USER], Options { copies: options.copies, ..Options::default() });
+            let user = before[USER].map(|user| changed(user, Options { copies: options.copies, ..Options::default() }));
+            writes[USER] = user.filter(|_| user != before[USER]).map(Some);
         }
         Action::Upload(owner, options) => {
             let asked = new(options);
@@ -300,8 +301,12 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
             let can_be_named =
                 |owner: &usize| before[*owner].is_some() && (*owner == SHARED || before[SHARED].is_none());
             let set = |named: usize| {
-                let options_of = |owner| Options { labels: if owner == named { options.labels } else { 0 }, ..options };
-                (Answer::Done, std::array::from_fn(|owner| changed(before[owner], options_of(owner))))
+                let write = |owner: usize| match before[owner]? {
+                    request if owner == named => Some(Some(changed(request, options))),
+                    _ if options.life.is_none() && options.copies.is_none() => None,
+                    request => Some(Some(changed(request, Options { labels: 0, ..options }))),
+                };
+                (Answer::Done, std::array::from_fn(write))
             };
             return (0..OWNERS).filter(can_be_named).map(set).collect();
         }
@@ -309,15 +314,12 @@ fn effects(action: Action, before: Requests, default_copies: Copies) -> Vec<(Ans
     vec![(Answer::Done, writes)]
 }
 
-/// The new version of a request, if these options change it.
-fn changed(request: Option<Request>, options: Options) -> Option<Option<Request>> {
-    let request = request?;
-    let new = Request {
+fn changed(request: Request, options: Options) -> Request {
+    Request {
         life: options.life.unwrap_or(request.life),
         copies: options.copies.unwrap_or(request.copies),
         labels: request.labels | options.labels,
-    };
-    (new != request).then_some(Some(new))
+    }
 }
 
 #[cfg(test)]

@@ -85,6 +85,25 @@ fn sim_a_change_of_a_pin_that_was_found_leaves_one_that_was_made_since() {
 }
 
 #[test]
+fn sim_a_life_that_a_client_confirms_counts_against_a_concurrent_expiry() {
+    let cluster = Cluster::of(2, &setup(-1, -1));
+    cluster.pin(0, 1);
+    cluster.run(5);
+    let set = |at: usize, end| {
+        let mut change = PinChange::default();
+        change.expire_at = Some(end);
+        let peer = cluster.peers[at].cluster().expect("it runs");
+        async move { peer.pin_set(cid(1), change).await }
+    };
+
+    let both = futures::future::try_join(set(0, Timestamp::from_unix(4_102_444_800, 0)), set(1, Timestamp::ZERO));
+    cluster.ask(0, |_| both).expect("changed");
+    cluster.run(30);
+
+    assert_eq!(cluster.stored(0, 1).map(|pin| pin.options.expire_at), Some(Timestamp::ZERO));
+}
+
+#[test]
 fn sim_the_removal_of_a_direct_pin_never_takes_a_recursive_one() {
     for world in clusters() {
         for millis in 0..20 {
