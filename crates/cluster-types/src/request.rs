@@ -7,7 +7,7 @@ use crate::access::Actor;
 use crate::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
 use crate::pin_proto::PinProtoError;
 use crate::protobuf::{Reader, Value, Writer};
-use crate::{Cid, PeerId, Pin, PinMode, Timestamp};
+use crate::{Cid, PeerId, Pin, PinMode, PinType, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -223,6 +223,17 @@ impl Requests {
     #[must_use]
     pub fn of(&self, owner: &Owner) -> Option<Pin> {
         self.by_owner.get(owner).map(|pin| Pin { allocations: self.allocations.clone(), ..pin.clone() })
+    }
+
+    /// What to report after a sharded root was restored from these requests. Another crdt peer can have taken requests for
+    /// it as a whole at the time of its upload, and no peer adds those to a root. `None` if there are none.
+    #[must_use]
+    pub fn lost_with_shards(&self) -> Option<String> {
+        let whole = self.by_owner.iter().filter(|(_, request)| request.kind == PinType::Data);
+        let owners: Vec<&str> = whole.map(|(owner, _)| owner.as_str()).collect();
+        let advice = "to have those, unpin it and pin it without shards";
+        (!owners.is_empty())
+            .then(|| format!("it is pinned in shards, but without the requests of {owners:?} ({advice})"))
     }
 
     /// The owner whose request names the pin: the shared one, or else the oldest. Followed names come last.

@@ -36,7 +36,12 @@ impl Restorer<'_> {
     pub(super) async fn restore(&self, saved: Requests) -> Result<()> {
         let Some(pin) = saved.pin() else { return Ok(()) };
         let outcome = match pin.reference.filter(|_| pin.kind == PinType::Meta) {
-            Some(list) => self.restore_sharded(pin.clone(), list).await,
+            Some(list) => {
+                self.restore_sharded(pin.clone(), list).await.and_then(|outcome| match saved.lost_with_shards() {
+                    Some(lost) if outcome == Outcome::Restored => Err(failure(lost)),
+                    _ => Ok(outcome),
+                })
+            }
             None => self.restore_requests(saved).await,
         };
         match outcome {

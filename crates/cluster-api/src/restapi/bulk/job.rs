@@ -99,7 +99,9 @@ impl Job {
         let pin = self.defaults.pin(cid, pairs)?;
         if pin.kind != PinType::Data {
             let error = self.sharded.get(&cid).map_or(WITHOUT_ROOT, String::as_str);
-            return if error.is_empty() { Ok(()) } else { Err(error.to_owned()) };
+            let error =
+                if error.is_empty() { requests.and_then(|it| it.lost_with_shards()) } else { Some(error.to_owned()) };
+            return error.map_or(Ok(()), Err);
         }
         match requests {
             Some(requests) => Box::pin(restore(&self.rpc, &pin, requests)).await,
