@@ -231,14 +231,19 @@ impl MainCluster {
         Ok(Change::removing(requests::edits(cid, before, &after, &[]), ()))
     }
 
-    /// The allocations for the requests that are left. If too few peers are up, the holders stay.
+    /// The allocations for the requests that are left. If too few peers are up, the holders stay, up to the maximum.
     async fn allocate_rest(&self, rest: &Pin, before: Pin) -> Result<Vec<PeerId>, ClusterError> {
         match self.allocate(rest, Some(before.clone())).await {
-            Err(ClusterError::Allocation(_)) if before.is_everywhere() => {
-                let (present, missing) = (self.roster.present().await?, self.roster.missing().await?);
-                Ok(present.into_iter().chain(missing).take(copies(rest).1).collect())
+            Err(ClusterError::Allocation(_)) => {
+                let present = self.roster.present().await?;
+                let mut holders = match before.is_everywhere() {
+                    true => present.iter().copied().chain(self.roster.missing().await?).collect(),
+                    false => before.allocations,
+                };
+                holders.sort_by_key(|peer| !present.contains(peer));
+                holders.truncate(copies(rest).1);
+                Ok(holders)
             }
-            Err(ClusterError::Allocation(_)) => Ok(before.allocations),
             chosen => chosen,
         }
     }

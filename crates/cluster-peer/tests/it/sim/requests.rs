@@ -253,6 +253,23 @@ fn sim_raft_members_take_turns_at_a_cid_that_all_keep_changing() {
 }
 
 #[test]
+fn a_pin_has_no_more_peers_than_its_remaining_requests_allow_also_while_too_few_are_up() {
+    let mut cluster = Cluster::of(3, &Setup { repins: false, ..setup(1, 1) });
+    cluster.request(Owner::user("ann"), 1, copies(2)).expect("pinned");
+    cluster.request(Owner::user("bob"), 1, copies(3)).expect("pinned");
+    cluster.crash(1);
+    cluster.crash(2);
+    cluster.run(120);
+
+    cluster
+        .ask(0, |c| async move { c.withdraw(cid(1), Arc::new(|_| Ok(vec![Owner::user("bob")]))).await })
+        .expect("removed");
+
+    let allocations = cluster.stored(0, 1).expect("pinned").allocations;
+    assert_eq!((allocations.len(), allocations.contains(&cluster.id(0))), (2, true));
+}
+
+#[test]
 fn a_dry_run_of_an_unpin_fails_where_the_unpin_does() {
     let cluster = Cluster::with(vec![setup(-1, -1), Setup { follows: true, ..setup(-1, -1) }]);
     cluster.pin(0, 1);
