@@ -17,6 +17,7 @@ use cluster_embedded::connector::Wanted;
 use cluster_peer::add::BlockAdder;
 use cluster_peer::allocator::balanced::{BalancedAllocator, BalancedConfig};
 use cluster_peer::cluster::{ClusterConfig, MainCluster};
+use cluster_peer::former;
 use cluster_peer::informer::disk::{DiskConfig, DiskInformer};
 use cluster_peer::informer::tags::{TagsConfig, TagsInformer};
 use cluster_peer::monitor::pubsubmon::{self, PubsubMonitor, PubsubmonConfig};
@@ -234,7 +235,11 @@ impl Peer {
     }
 
     /// Replaces the pinset of a crdt peer that is stopped, as `state import` does.
-    pub(super) fn import(&self, export: &[Requests], ground: &Ground<'_>) {
+    pub(super) fn import(&self, export: &[Requests], earlier: &[Requests], ground: &Ground<'_>) {
+        let mut earlier = earlier.iter().filter_map(Requests::pin);
+        let now = || self.clock.now().wall;
+        former::remember(&*self.store, &mut earlier, &Default::default(), now).expect("the disk works");
+        former::note_import(&*self.store).expect("the disk works");
         for table in [Table::Status, Table::Failed, Table::Attention] {
             self.store.remove_range(table, Bound::Unbounded, Bound::Unbounded).expect("the disk works");
         }

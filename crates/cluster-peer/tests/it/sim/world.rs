@@ -57,6 +57,9 @@ pub(super) struct World {
     name: Name,
     /// An export from some moment, which is imported at the end.
     export: Option<Vec<Requests>>,
+    /// What the daemon of the first peer held when that imported. It stays until a garbage collection at which all earlier
+    /// members have the same pinset.
+    held_at_import: Option<Vec<Cid>>,
     embeds: bool,
     kind: Kind,
     repins: bool,
@@ -115,6 +118,7 @@ impl World {
             clients,
             name,
             export: None,
+            held_at_import: None,
             embeds,
             kind,
             repins,
@@ -251,6 +255,9 @@ impl World {
         let until = self.scheduler.now() + HEALING_MAX;
         loop {
             self.run_for(HEALING_STEP)?;
+            if self.held_at_import.is_some() {
+                self.collect_garbage(0);
+            }
             let view = self.view();
             self.check_safety(&view).map_err(|what| self.with_history(&what))?;
             let pins = &view.peers.values().next().expect("at most one is lost").pins;
@@ -267,7 +274,8 @@ impl World {
         let before = self.peers[0].export();
         self.scheduler.note(|| format!("peer 0 imports {} pins", export.len()));
         self.stop(0);
-        self.change(0, |peer, ground| peer.import(&export, ground));
+        self.held_at_import = Some(self.peers[0].daemon.world().pins.keys().copied().collect());
+        self.change(0, |peer, ground| peer.import(&export, &before, ground));
         self.start(0);
         self.wait_until(|world, _| {
             let state = world.peers[0].consensus().state();
@@ -444,11 +452,17 @@ impl World {
     }
 
     fn view(&self) -> WorldView {
-        WorldView {
-            peers: self.peers.iter().filter_map(|peer| Some((peer.id, peer.view(&self.directory)?))).collect(),
-            repins: self.repins,
-            one_is_lost: self.lost.is_some(),
+        let mut peers: BTreeMap<_, _> =
+            self.peers.iter().filter_map(|peer| Some((peer.id, peer.view(&self.directory)?))).collect();
+        let first = self.peers[0].id;
+        // A lost member never confirms the pinset.
+        if let Some((kept, view)) =
+            self.held_at_import.as_ref().filter(|_| self.lost.is_some()).zip(peers.get_mut(&first))
+        {
+            let is_allocated = |cid: &Cid| view.pins.get(cid).is_some_and(|pin| !pin.is_remote_to(&first));
+            view.held.retain(|cid, _| is_allocated(cid) || !kept.contains(cid));
         }
+        WorldView { peers, repins: self.repins, one_is_lost: self.lost.is_some() }
     }
 }
 
