@@ -124,14 +124,25 @@ impl Following {
         known.map(|version| Edit::Record(self.key_of(*version), None)).collect()
     }
 
+    /// The edits after the version with this entry was removed from a CID, by a client or by its expiry.
+    #[must_use]
+    pub fn forget_entry(&self, cid: Cid, followed: &Followed) -> Vec<Edit> {
+        let prefix = self.prefix_of(cid, followed.version, followed.by);
+        self.records.keys().filter(|key| key.starts_with(&prefix)).map(|key| Edit::Record(key.clone(), None)).collect()
+    }
+
     fn origins(&self, key: &str) -> Option<Vec<Origin>> {
         let text = String::from_utf8_lossy(self.records.get(&self.key(key))?);
         Some(text.lines().filter_map(Origin::parse).collect())
     }
 
     fn key_of(&self, Version { cid, number, by, made_secs }: Version) -> String {
+        format!("{}{made_secs}", self.prefix_of(cid, number, by))
+    }
+
+    fn prefix_of(&self, cid: Cid, number: u64, by: Option<PeerId>) -> String {
         let by = by.map(|peer| peer.to_string()).unwrap_or_default();
-        self.key(&format!("made/{number}/{cid}/{by}/{made_secs}"))
+        self.key(&format!("made/{number}/{cid}/{by}/"))
     }
 
     fn key(&self, rest: &str) -> String {

@@ -57,8 +57,17 @@ impl MainCluster {
         Ok(())
     }
 
+    /// Call this after a request was removed. If it was a version, one that an import brings back must not count as late.
+    pub(super) async fn forget_versions(&self, removed: &Pin) -> Result<(), ClusterError> {
+        for (path, followed) in Followed::all(&removed.options) {
+            self.log_records(self.following(path)?.forget_entry(removed.cid, &followed)).await?;
+        }
+        Ok(())
+    }
+
     /// Call this after a client has unpinned a CID. Without its last version, a name is not followed any more.
     pub(super) async fn stop_if_last(&self, removed: &Pin) -> Result<(), ClusterError> {
+        self.forget_versions(removed).await?;
         for (path, followed) in Followed::all(&removed.options) {
             self.parts.consensus.wait_for_sync().await?;
             if self.followed.versions(path)?.is_empty() && self.find_versions(path).await?.is_none() {

@@ -211,12 +211,15 @@ impl MainCluster {
                 after.by_owner.retain(|owner, _| !chosen.contains(owner));
                 let whole = Whole::of(&before.pin().ok_or(ClusterError::NotPinned)?);
                 let ended = whole.filter(|_| after.pin().as_ref().and_then(Whole::of) != whole);
-                Ok(self.decide_rest(&before, after).await?.map(|()| (before, ended)))
+                Ok(self.decide_rest(&before, after).await?.map(|()| (before, chosen, ended)))
             }
         };
-        let (before, ended) = self.pin_log.change(cid, decide).await?;
+        let (before, chosen, ended) = self.pin_log.change(cid, decide).await?;
         if let Some(whole) = ended {
             Box::pin(self.finish_unpinned(whole)).await;
+        }
+        for removed in chosen.iter().filter_map(|owner| before.by_owner.get(owner)) {
+            Box::pin(self.forget_versions(removed)).await?;
         }
         Ok(before)
     }

@@ -5,7 +5,7 @@ use super::peer::{Setup, setup};
 use super::raft::founded_by;
 use cluster_component::component::{Pins as _, Reports as _};
 use cluster_types::follow::Followed;
-use cluster_types::{Condition, Owner, Pin, PinOptions, Purpose};
+use cluster_types::{Condition, Edit, Owner, Pin, PinOptions, Purpose};
 use futures::TryStreamExt;
 use std::time::Duration;
 
@@ -206,4 +206,21 @@ fn a_lookup_does_not_undo_the_options_with_which_a_client_follows_the_name_again
             assert_eq!(cluster.stored(1, 2).expect("pinned").options.name, "new", "{raft} {resolved} {millis}");
         }
     }
+}
+
+#[test]
+fn a_version_that_was_removed_by_its_cid_stays_when_an_import_brings_it_back() {
+    let cluster = following();
+    point(&cluster, &[0, 1, 2], 2);
+    assert_eq!(pinned(&cluster), [2]);
+    let exported = cluster.ask(0, |c| async move { c.requests(cid(2)).await }).expect("read");
+    cluster.ask(1, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
+    cluster.run(5);
+
+    let consensus = cluster.peers[0].consensus();
+    let owner = Owner::followed(PATH);
+    let edit = Edit::Request(owner.clone(), exported.of(&owner).expect("a version"));
+    cluster.ask(0, |_| async move { consensus.log_edits(vec![edit]).await }).expect("logged");
+
+    assert_eq!(pinned(&cluster), [2]);
 }
