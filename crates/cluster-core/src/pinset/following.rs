@@ -4,7 +4,7 @@
 //! ```text
 //! follow/HASH/on                 a client has asked to follow the name: the origin of its version
 //! follow/HASH/off                a client has stopped it: the origins of the versions that its peer had, one per line
-//! follow/HASH/plain              since then, a client has pinned the path without following it
+//! follow/HASH/plain              a client has also pinned the path without following it
 //! follow/HASH/made/VERSION       the peer that has made this version by itself. It is written before the version
 //! ```
 //!
@@ -71,16 +71,16 @@ impl Following {
         self.origins("on").is_none_or(|on| on.iter().any(|on| seen.iter().any(|seen| seen.is_same_or_after(on))))
     }
 
-    /// Whether an unpin of the path would only repeat the stop. It must not remove the pin of somebody else.
+    /// Whether the path stands for its versions alone. Without any, its unpin must not remove the pin of somebody else.
     #[must_use]
-    pub fn is_removed(&self) -> bool {
-        self.is_stopped() && !self.records.contains_key(&self.key("plain"))
+    pub fn is_only_followed(&self) -> bool {
+        !self.is_inherited() && !self.records.contains_key(&self.key("plain"))
     }
 
     /// The edits by which a client pins the path without following it.
     #[must_use]
     pub fn pin_plainly(&self) -> Vec<Edit> {
-        Vec::from_iter(self.is_removed().then(|| Edit::Record(self.key("plain"), Some(vec![1]))))
+        Vec::from_iter(self.is_only_followed().then(|| Edit::Record(self.key("plain"), Some(vec![1]))))
     }
 
     /// Whether a peer has made this version by itself, and no client has removed it since.

@@ -107,20 +107,21 @@ impl MainCluster {
     /// Unpins the content of a path. A followed name is not followed any more, and all its versions are unpinned.
     pub(super) async fn resolve_and_unpin(&self, path: &str) -> Result<Pin, ClusterError> {
         self.pin_log.check_writable()?;
-        if let Some(path) = followed_path(path) {
-            if let Some(latest) = self.find_versions(&path).await? {
-                // The versions are read after the record is written, and a lookup reads the record after its version.
-                // So one of the two removes a version that this peer makes meanwhile.
-                let seen = identities(&self.followed.versions(&path)?);
-                self.log_records(self.following(&path)?.stop(&seen)).await?;
-                self.remove_versions(&path, &identities(&self.followed.versions(&path)?)).await?;
-                return Ok(latest);
-            }
-            if self.following(&path)?.is_removed() {
-                return Err(ClusterError::NotPinned);
-            }
+        let Some(name) = followed_path(path) else {
+            return self.log_unpin(&self.parts.connector.resolve(path).await?).await;
+        };
+        if let Some(latest) = self.find_versions(&name).await? {
+            // The versions are read after the record is written, and a lookup reads the record after its version.
+            // So one of the two removes a version that this peer makes meanwhile.
+            let seen = identities(&self.followed.versions(&name)?);
+            self.log_records(self.following(&name)?.stop(&seen)).await?;
+            self.remove_versions(&name, &identities(&self.followed.versions(&name)?)).await?;
+            return Ok(latest);
         }
-        self.log_unpin(&self.parts.connector.resolve(path).await?).await
+        if self.following(&name)?.is_only_followed() {
+            return Err(ClusterError::NotPinned);
+        }
+        self.log_unpin_if(self.parts.connector.resolve(path).await?, refuse_version).await
     }
 
     /// Reads the pinset for the versions of a name, and returns the latest. What is remembered can lag behind.
@@ -281,6 +282,15 @@ impl MainCluster {
         let version = latest.map_or(0, |latest| latest.version).saturating_add(1);
         Followed { keep, version, by: Some(self.parts.rpc.me()) }
     }
+}
+
+/// Another name, or another spelling, can lead to the same content.
+fn refuse_version(pin: &Pin) -> Result<(), ClusterError> {
+    let Some((name, _)) = Followed::all(&pin.options).next() else { return Ok(()) };
+    Err(ClusterError::Invalid(format!(
+        "this name is not followed, and resolves to a version of {name}: unpin that name, or the CID {}",
+        pin.cid
+    )))
 }
 
 fn identities(versions: &[(Pin, Followed)]) -> Vec<Version> {

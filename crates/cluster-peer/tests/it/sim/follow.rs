@@ -4,8 +4,10 @@ use super::cluster::{Cluster, cid};
 use super::peer::{Setup, setup};
 use super::raft::founded_by;
 use cluster_component::component::{Pins as _, Reports as _};
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::Clock as _;
 use cluster_types::follow::Followed;
-use cluster_types::{Condition, Edit, Owner, Pin, PinOptions, Purpose};
+use cluster_types::{Condition, Edit, Owner, Pin, PinOptions, Purpose, Timestamp};
 use futures::TryStreamExt;
 use std::time::Duration;
 
@@ -223,4 +225,26 @@ fn a_version_that_was_removed_by_its_cid_stays_when_an_import_brings_it_back() {
     cluster.ask(0, |_| async move { consensus.log_edits(vec![edit]).await }).expect("logged");
 
     assert_eq!(pinned(&cluster), [2]);
+}
+
+#[test]
+fn removing_a_name_without_versions_leaves_the_content_of_others() {
+    const OTHER: &str = "/ipns/Example.test";
+    let cluster = following();
+    cluster.peers[0].daemon.world().paths.insert(OTHER.into(), cid(1));
+    let unpin = || cluster.ask(0, |c| async move { c.unpin_path(OTHER).await }).map(drop);
+    assert!(matches!(unpin(), Err(ClusterError::Invalid(text)) if text.contains(PATH)));
+
+    cluster.peers[0].daemon.world().paths.insert(OTHER.into(), cid(2));
+    cluster.pin(0, 2);
+    let mut options = PinOptions { expire_at: in_a_minute(&cluster), ..PinOptions::default() };
+    Followed { keep: 1, ..Followed::default() }.set(&mut options, OTHER);
+    cluster.ask(0, |c| async move { c.pin_path(OTHER, options).await }).expect("pinned");
+    cluster.run(900);
+
+    assert_eq!((unpin(), pinned(&cluster)), (Err(ClusterError::NotPinned), vec![1, 2]));
+}
+
+fn in_a_minute(cluster: &Cluster) -> Timestamp {
+    cluster.peers[0].clock.now().wall.saturating_add(Duration::from_secs(60))
 }
