@@ -43,7 +43,11 @@ enum Logged {
 
 impl MainCluster {
     /// Logs a pin. Returns it as it was logged: with the defaults filled in, and with the peers that were chosen.
-    pub(super) async fn log_pin(&self, pin: Pin) -> Result<Pin, ClusterError> {
+    pub(super) async fn log_pin(&self, mut pin: Pin) -> Result<Pin, ClusterError> {
+        // A list of pins has the versions of followed names without their owners.
+        if Followed::all(&pin.options).next().is_some() {
+            pin = Box::pin(self.prepare_restored(&pin)).await?.unwrap_or(pin);
+        }
         self.note_replacement(&pin, Purpose::Pin).await?;
         let logged = self.pin_log.change(pin.cid, |requests| self.decide_pin(pin.clone(), requests)).await?;
         self.finish_pin(logged).await

@@ -248,3 +248,15 @@ fn removing_a_name_without_versions_leaves_the_content_of_others() {
 fn in_a_minute(cluster: &Cluster) -> Timestamp {
     cluster.peers[0].clock.now().wall.saturating_add(Duration::from_secs(60))
 }
+
+#[test]
+fn an_outdated_version_from_a_list_of_pins_stays() {
+    let cluster = following();
+    let listed = cluster.stored(0, 1).expect("pinned");
+    point(&cluster, &[0, 1, 2], 2);
+    assert_eq!(pinned(&cluster), [2]);
+
+    cluster.ask(0, |c| async move { c.pin(Pin::new(listed.cid, listed.options)).await }).expect("pinned");
+
+    assert_eq!(pinned(&cluster), [1, 2]);
+}
