@@ -45,7 +45,23 @@ impl MainCluster {
         self.version_after(latest, asked.keep).set(&mut pin.options, &path);
         // An update would copy all metadata from another pin, and so lose the name.
         pin.options.pin_update = None;
-        self.log_request(&Owner::followed(&path), pin, Purpose::Pin).await
+        let logged = self.log_request(&Owner::followed(&path), pin, Purpose::Pin).await?;
+        self.extend_versions(&path, &logged).await.map(|()| logged)
+    }
+
+    /// Lets the versions of a name live as long as the one that a client has just asked for.
+    async fn extend_versions(&self, path: &str, latest: &Pin) -> Result<(), ClusterError> {
+        let owner = Owner::followed(path);
+        for (version, _) in self.followed.versions(path)?.iter().filter(|(pin, _)| pin.cid != latest.cid) {
+            let decide = async |before: Requests| {
+                let mut after = before.clone();
+                after.by_owner.get_mut(&owner).into_iter().for_each(|request| requests::outlive(request, latest));
+                let edits = requests::edits(version.cid, &before, &after, &[]);
+                Ok(after.pin().map_or(Change::none(()), |pin| Change::pinning(pin, edits, ())))
+            };
+            self.pin_log.change(version.cid, decide).await?;
+        }
+        Ok(())
     }
 
     /// Call this before a client sets the request of a followed name.

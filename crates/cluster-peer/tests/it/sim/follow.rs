@@ -260,3 +260,17 @@ fn an_outdated_version_from_a_list_of_pins_stays() {
 
     assert_eq!(pinned(&cluster), [1, 2]);
 }
+
+#[test]
+fn following_a_name_for_longer_also_keeps_its_earlier_versions() {
+    let cluster = Cluster::of(3, &setup(2, 2));
+    for (item, expire_at) in [(1, in_a_minute(&cluster)), (2, Timestamp::ZERO)] {
+        point(&cluster, &[0, 1, 2], item);
+        let mut options = PinOptions { expire_at, ..PinOptions::default() };
+        Followed { keep: 3, ..Followed::default() }.set(&mut options, PATH);
+        cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+    }
+    cluster.run(900);
+
+    assert_eq!(pinned(&cluster), [1, 2]);
+}
