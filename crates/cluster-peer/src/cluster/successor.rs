@@ -24,9 +24,15 @@ impl MainCluster {
         }
         let choose = &choose;
         let decide = |[of_old, of_new]: [Requests; 2]| async move {
-            self.decide_replacement(old, choose(&of_old, &of_new)?, of_old, of_new).await
+            let successor = choose(&of_old, &of_new)?;
+            let ended: Vec<Pin> =
+                successor.ends.iter().filter(|_| old != new).filter_map(|owner| of_old.of(owner)).collect();
+            Ok(self.decide_replacement(old, successor, of_old, of_new).await?.map(|logged| (logged, ended)))
         };
-        let (owner, logged) = self.pin_log.change_all([old, new], decide).await?;
+        let ((owner, logged), ended) = self.pin_log.change_all([old, new], decide).await?;
+        for request in &ended {
+            self.forget_versions(request).await?;
+        }
         self.as_logged(&owner, self.noted(logged)).await
     }
 
