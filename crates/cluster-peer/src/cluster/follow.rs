@@ -55,6 +55,7 @@ impl MainCluster {
         for (version, _) in self.followed.versions(path)?.iter().filter(|(pin, _)| pin.cid != latest.cid) {
             let decide = async |before: Requests| {
                 let mut after = before.clone();
+                follow::separate(&mut after);
                 after.by_owner.get_mut(&owner).into_iter().for_each(|request| requests::outlive(request, latest));
                 let edits = requests::edits(version.cid, &before, &after, &[]);
                 Ok(after.pin().map_or(Change::none(()), |pin| Change::pinning(pin, edits, ())))

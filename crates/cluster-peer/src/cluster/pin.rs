@@ -43,14 +43,29 @@ enum Logged {
 
 impl MainCluster {
     /// Logs a pin. Returns it as it was logged: with the defaults filled in, and with the peers that were chosen.
-    pub(super) async fn log_pin(&self, mut pin: Pin) -> Result<Pin, ClusterError> {
-        // A list of pins has the versions of followed names without their owners.
-        if Followed::all(&pin.options).next().is_some() {
-            pin = Box::pin(self.prepare_restored(&pin)).await?.unwrap_or(pin);
+    pub(super) async fn log_pin(&self, pin: Pin) -> Result<Pin, ClusterError> {
+        if pin.kind == PinType::Data && Followed::all(&pin.options).next().is_some() {
+            return Box::pin(self.log_listed_version(pin)).await;
         }
         self.note_replacement(&pin, Purpose::Pin).await?;
         let logged = self.pin_log.change(pin.cid, |requests| self.decide_pin(pin.clone(), requests)).await?;
         self.finish_pin(logged).await
+    }
+
+    /// A list of pins has the versions of followed names without their owners. Each name gets its own request, as from
+    /// an export, and the shared one changes only if the list says that there was one.
+    async fn log_listed_version(&self, pin: Pin) -> Result<Pin, ClusterError> {
+        let cid = pin.cid;
+        let mut listed = Requests::shared(Pin { timestamp: self.parts.clock.now().wall, ..pin });
+        follow::separate(&mut listed);
+        for (owner, request) in listed.by_owner {
+            match owner.is_followed() {
+                true => self.log_request(&owner, request, Purpose::Verbatim).await?,
+                false => Box::pin(self.log_pin(request)).await?,
+            };
+        }
+        self.parts.consensus.wait_for_sync().await?;
+        self.pinned(&cid).await
     }
 
     async fn decide_pin(&self, pin: Pin, requests: Requests) -> Result<Change<Logged>, ClusterError> {

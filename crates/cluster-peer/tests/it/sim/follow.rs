@@ -263,14 +263,35 @@ fn an_outdated_version_from_a_list_of_pins_stays() {
 
 #[test]
 fn following_a_name_for_longer_also_keeps_its_earlier_versions() {
-    let cluster = Cluster::of(3, &setup(2, 2));
-    for (item, expire_at) in [(1, in_a_minute(&cluster)), (2, Timestamp::ZERO)] {
-        point(&cluster, &[0, 1, 2], item);
-        let mut options = PinOptions { expire_at, ..PinOptions::default() };
-        Followed { keep: 3, ..Followed::default() }.set(&mut options, PATH);
-        cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
-    }
-    cluster.run(900);
+    // Peers that know no requests keep versions in the shared one.
+    for owner in [Owner::followed(PATH), Owner::SHARED] {
+        let cluster = Cluster::of(3, &setup(-1, -1));
+        let mut options =
+            PinOptions { replication_factor_min: -1, replication_factor_max: -1, ..PinOptions::default() };
+        Followed { keep: 3, version: 1, by: None }.set(&mut options, PATH);
+        let earlier = Pin::new(cid(1), PinOptions { expire_at: in_a_minute(&cluster), ..options.clone() });
+        let consensus = cluster.peers[0].consensus();
+        cluster
+            .ask(0, |_| async move { consensus.log_edits(vec![Edit::Request(owner, earlier)]).await })
+            .expect("logged");
+        cluster.run(5);
 
+        point(&cluster, &[0, 1, 2], 2);
+        cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+        cluster.run(900);
+
+        assert_eq!(pinned(&cluster), [1, 2]);
+    }
+}
+
+#[test]
+fn a_current_version_from_a_list_of_pins_leaves_the_pin_of_a_client() {
+    let cluster = following();
+    let listed = cluster.stored(0, 1).expect("pinned");
+    cluster.pin(0, 1);
+
+    cluster.ask(0, |c| async move { c.pin(Pin::new(listed.cid, listed.options)).await }).expect("pinned");
+
+    point(&cluster, &[0, 1, 2], 2);
     assert_eq!(pinned(&cluster), [1, 2]);
 }
