@@ -2,7 +2,7 @@
 
 use super::following::Version;
 use cluster_types::follow::{Followed, KEY_PINNED_BEFORE, KEY_PREFIX};
-use cluster_types::{Cid, Owner, Pin, Requests, Timestamp};
+use cluster_types::{Cid, Owner, Pin, Purpose, Requests, Timestamp};
 
 /// A version that nobody has fetched is given up when it has this many successors.
 const UNFETCHED_MAX: usize = 3;
@@ -61,6 +61,20 @@ pub fn separate(requests: &mut Requests) {
         rest = rest.and_then(|rest| released(rest, path));
     }
     requests.by_owner.extend(rest.map(|rest| (Owner::SHARED, rest)));
+}
+
+/// Keeps the requests of names and of clients apart. `own` is the request that the owner has.
+///
+/// A lookup or an import never shortens the life of a version: a client can have chosen that. And a client's request
+/// stands for no name, even if it has copied the metadata of a version, because a lookup would remove it.
+#[must_use]
+pub fn as_request(owner: &Owner, mut pin: Pin, purpose: Purpose, own: Option<&Pin>) -> Pin {
+    match (owner.is_followed(), purpose.is_verbatim()) {
+        (true, true) => own.into_iter().for_each(|own| super::requests::outlive(&mut pin, own)),
+        (false, false) => pin = unfollowed(pin),
+        _ => {}
+    }
+    pin
 }
 
 /// A pin without its metadata about followed names.

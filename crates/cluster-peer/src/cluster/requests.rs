@@ -123,6 +123,7 @@ impl MainCluster {
         };
         let existing =
             before.pin().filter(|existing| replaces || existing.kind != PinType::Data).or_else(|| after.of(owner));
+        let pin = follow::as_request(owner, pin, purpose, after.by_owner.get(owner));
         let mut pin = self.completed(owner, pin, purpose, existing.as_ref()).await?;
         if replaces {
             requests::replace(&mut after, &pin, names_copies);

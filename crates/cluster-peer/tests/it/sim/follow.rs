@@ -7,6 +7,7 @@ use cluster_component::component::{Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Clock as _;
 use cluster_types::follow::Followed;
+use cluster_types::pin_change::PinChange;
 use cluster_types::{Condition, Edit, Owner, Pin, PinOptions, Purpose, Timestamp};
 use futures::TryStreamExt;
 use std::time::Duration;
@@ -294,4 +295,47 @@ fn a_current_version_from_a_list_of_pins_leaves_the_pin_of_a_client() {
 
     point(&cluster, &[0, 1, 2], 2);
     assert_eq!(pinned(&cluster), [1, 2]);
+}
+
+/// Follows the name when it resolves to this content.
+fn follow_at(cluster: &Cluster, item: u8, keep: u32, expire_at: Timestamp) {
+    point(cluster, &[0, 1, 2], item);
+    let mut options = PinOptions { expire_at, ..PinOptions::default() };
+    Followed { keep, ..Followed::default() }.set(&mut options, PATH);
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+}
+
+#[test]
+fn neither_a_lookup_nor_a_list_shortens_the_life_that_a_client_has_given_a_version() {
+    for is_listed in [false, true] {
+        let cluster = Cluster::of(3, &setup(2, 2));
+        let end = in_a_minute(&cluster).saturating_add(Duration::from_secs(600));
+        follow_at(&cluster, 1, 3, end);
+        let listed = cluster.stored(0, 1).expect("pinned");
+        follow_at(&cluster, 2, 3, end);
+        let mut change = PinChange::default();
+        change.expire_at = Some(Timestamp::ZERO);
+        cluster.ask(0, |c| async move { c.pin_set(cid(1), change).await }).expect("changed");
+
+        match is_listed {
+            true => drop(cluster.ask(0, |c| async move { c.pin(listed).await }).expect("pinned")),
+            false => point(&cluster, &[0, 1, 2], 1),
+        }
+        cluster.run(180);
+
+        assert_eq!(cluster.stored(0, 1).expect("pinned").options.expire_at, Timestamp::ZERO);
+    }
+}
+
+#[test]
+fn a_request_with_the_metadata_of_a_version_outlives_that_version() {
+    for owner in [Owner::SHARED, Owner::user("ann")] {
+        let cluster = following();
+        let copy = Pin::new(cid(1), cluster.stored(0, 1).expect("pinned").options);
+        cluster.ask(0, |c| async move { c.request(owner, copy, Purpose::Pin).await }).expect("pinned");
+
+        point(&cluster, &[0, 1, 2], 2);
+
+        assert_eq!(pinned(&cluster), [1, 2]);
+    }
 }
