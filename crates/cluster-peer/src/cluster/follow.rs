@@ -46,17 +46,22 @@ impl MainCluster {
         // An update would copy all metadata from another pin, and so lose the name.
         pin.options.pin_update = None;
         let logged = self.log_request(&Owner::followed(&path), pin, Purpose::Pin).await?;
-        self.extend_versions(&path, &logged).await.map(|()| logged)
+        self.extend_versions(&path, &logged, asked.keep).await.map(|()| logged)
     }
 
-    /// Lets the versions of a name live as long as the one that a client has just asked for.
-    async fn extend_versions(&self, path: &str, latest: &Pin) -> Result<(), ClusterError> {
+    /// Lets the versions of a name live as long as the one that a client has just asked for. They also get its
+    /// `keep`, because each becomes the latest when those after it are removed.
+    async fn extend_versions(&self, path: &str, latest: &Pin, keep: u32) -> Result<(), ClusterError> {
         let owner = Owner::followed(path);
         for (version, _) in self.followed.versions(path)?.iter().filter(|(pin, _)| pin.cid != latest.cid) {
             let decide = async |before: Requests| {
                 let mut after = before.clone();
                 follow::separate(&mut after);
-                after.by_owner.get_mut(&owner).into_iter().for_each(|request| requests::outlive(request, latest));
+                if let Some(request) = after.by_owner.get_mut(&owner) {
+                    requests::outlive(request, latest);
+                    let entry = Followed::of(&request.options, path);
+                    entry.into_iter().for_each(|entry| Followed { keep, ..entry }.set(&mut request.options, path));
+                }
                 let edits = requests::edits(version.cid, &before, &after, &[]);
                 Ok(after.pin().map_or(Change::none(()), |pin| Change::pinning(pin, edits, ())))
             };

@@ -339,3 +339,14 @@ fn a_request_with_the_metadata_of_a_version_outlives_that_version() {
         assert_eq!(pinned(&cluster), [1, 2]);
     }
 }
+
+#[test]
+fn the_number_of_kept_versions_outlives_the_version_with_which_it_was_set() {
+    let cluster = following();
+    follow_at(&cluster, 2, 5, Timestamp::ZERO);
+
+    point(&cluster, &[0, 1, 2], 3);
+    cluster.ask(0, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
+
+    assert_eq!(pinned(&cluster), [1, 3]);
+}
