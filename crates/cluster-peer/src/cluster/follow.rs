@@ -27,6 +27,15 @@ const RECORDS_AT_ONCE: usize = 256;
 const STOPPED: &str = "following it was stopped, and it has versions again: run `ipfs-cluster-ctl pin add --follow` or \
                        `pin rm` with the name";
 
+/// Where a restored request comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    /// An export or a backup. It can bring a name that this cluster has never followed, version by version.
+    Outside,
+    /// The trash. This cluster has followed its names, also those without records.
+    Trash,
+}
+
 impl MainCluster {
     pub(super) async fn resolve_and_pin(&self, path: &str, options: PinOptions) -> Result<Pin, ClusterError> {
         self.pin_log.refuse_if_follower()?;
@@ -101,14 +110,14 @@ impl MainCluster {
 
     /// Call this before a request is restored. A version must not meet those of a later following: the next
     /// lookup would remove it again, or take its options. Then this returns the shared request that takes its place.
-    pub(super) async fn prepare_restored(&self, restored: &Pin) -> Result<Option<Pin>, ClusterError> {
+    pub(super) async fn prepare_restored(&self, restored: &Pin, source: Source) -> Result<Option<Pin>, ClusterError> {
         for (path, followed) in Followed::all(&restored.options) {
             self.parts.consensus.wait_for_sync().await?;
             let (versions, following) = (self.followed.versions(path)?, self.following(path)?);
             let is_present = versions.iter().any(|(pin, entry)| (pin.cid, *entry) == (restored.cid, followed));
             let later = versions.iter().filter(|(_, entry)| entry.version > followed.version).count();
             let is_superseded = versions.first().is_some_and(|(_, latest)| later >= latest.keep.max(1) as usize);
-            if is_present || following.is_inherited() && !is_superseded {
+            if is_present || source == Source::Outside && following.is_inherited() && !is_superseded {
                 continue;
             }
             if versions.is_empty() && self.parts.connector.resolve(path).await.is_ok_and(|cid| cid == restored.cid) {

@@ -2,6 +2,7 @@
 //! rules are in `cluster_core::pinset::requests`.
 
 use super::MainCluster;
+use super::follow::Source;
 use super::pin::invalid;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
@@ -61,7 +62,7 @@ impl MainCluster {
         }
         if purpose.is_verbatim() {
             if (owner.is_followed() || *owner == Owner::SHARED)
-                && let Some(plain) = Box::pin(self.prepare_restored(&pin)).await?
+                && let Some(plain) = Box::pin(self.prepare_restored(&pin, Source::Outside)).await?
             {
                 let logged = Box::pin(self.set_request(&Owner::SHARED, plain, Purpose::Upload)).await?;
                 return logged.of(&Owner::SHARED).ok_or(ClusterError::NotPinned);

@@ -3,6 +3,7 @@
 //! A garbage collection removes all blocks that nothing needs. So a peer that has the root has what it had before.
 
 use super::MainCluster;
+use super::follow::Source;
 use cluster_component::component::ShardedOrder;
 use cluster_component::errors::ClusterError;
 use cluster_core::feed::trash;
@@ -23,9 +24,18 @@ impl MainCluster {
                     ShardedOrder { root: pin, parts: Arc::new(shards), hold: None, uploader: None, only_adds: true };
                 self.log_sharded(order).await.map(drop)
             }
-            _ => self.log_request(&restored.owner, pin, Purpose::Missing).await.map(drop),
+            _ => self.restore_request(&restored.owner, pin).await,
         };
         Ok(with_outcome(restored, logged))
+    }
+
+    async fn restore_request(&self, owner: &Owner, pin: Pin) -> Result<(), ClusterError> {
+        if (owner.is_followed() || *owner == Owner::SHARED)
+            && let Some(plain) = self.prepare_restored(&pin, Source::Trash).await?
+        {
+            return self.set_request(&Owner::SHARED, plain, Purpose::Upload).await.map(drop);
+        }
+        self.log_request(owner, pin, Purpose::Missing).await.map(drop)
     }
 
     /// Returns the request to log, the pins of its shards, and what is left of its content.

@@ -350,3 +350,20 @@ fn the_number_of_kept_versions_outlives_the_version_with_which_it_was_set() {
 
     assert_eq!(pinned(&cluster), [1, 3]);
 }
+
+#[test]
+fn a_restored_version_stays_also_if_its_name_has_no_records() {
+    let cluster = Cluster::of(3, &setup(2, 2));
+    point(&cluster, &[0, 1, 2], 1);
+    let mut pin = Pin::new(cid(1), PinOptions { expire_at: in_a_minute(&cluster), ..PinOptions::default() });
+    Followed { keep: 1, version: 1, by: None }.set(&mut pin.options, PATH);
+    cluster
+        .ask(0, |c| async move { c.request(Owner::followed(PATH), pin, Purpose::Verbatim).await })
+        .expect("restored");
+    cluster.run(900);
+    point(&cluster, &[0, 1, 2], 2);
+
+    restore(&cluster, 1);
+
+    assert_eq!(pinned(&cluster), [1]);
+}
