@@ -150,7 +150,7 @@ fn check_type(pin: &Pin) -> Result<(), Refusal> {
 /// it has them. What it copies does not weaken the pin `at_target` that it replaces.
 ///
 /// # Errors
-/// When pins of this type cannot be updated, or a recursive pin would become a direct one.
+/// When pins of this type cannot be updated.
 pub fn update(
     existing: &Pin,
     to: Cid,
@@ -166,7 +166,10 @@ pub fn update(
     pin.cid = to;
     pin.timestamp = now;
     if let Some(replaced) = at_target {
-        check_change(&pin, replaced)?;
+        if replaced.options.mode == PinMode::Recursive && pin.options.mode == PinMode::Direct {
+            pin.options.mode = PinMode::Recursive;
+            pin.max_depth = replaced.max_depth;
+        }
         requests::outlive(&mut pin, replaced);
     }
     if !request.name.is_empty() {

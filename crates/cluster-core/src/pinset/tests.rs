@@ -92,7 +92,9 @@ fn an_update_onto_a_pin_shortens_its_life_only_if_asked_and_never_makes_it_direc
 
     assert_eq!([Timestamp::ZERO, later(9)].map(|asked| end(&source, asked)), [Ok(Timestamp::ZERO), Ok(later(9))]);
     source.options.mode = PinMode::Direct;
-    assert_eq!(end(&source, Timestamp::ZERO), Err(Refusal::PinnedRecursively));
+    source.max_depth = 0;
+    let updated = update(&source, target.cid, Some(&target), &PinOptions::default(), now()).expect("updated");
+    assert_eq!((updated.options.mode, updated.max_depth), (PinMode::Recursive, -1));
 }
 
 #[test]
