@@ -1,31 +1,23 @@
-//! Follows names: pins the content that a name resolves to now, and unpins earlier versions once that is complete. The
-//! rules are in `cluster_core::pinset::follow`, and the records in `following` next to it.
+//! What clients do with followed names: follow them, stop them, and restore their versions. The rules are in
+//! `cluster_core::pinset::follow`, and the records in `following` next to it.
+
+mod lookups;
 
 use super::MainCluster;
 use crate::pinlog::Change;
-use async_trait::async_trait;
-use cluster_component::backoff::Backoff;
 use cluster_component::component::Pins;
 use cluster_component::errors::{ClusterError, ConsensusError};
-use cluster_component::ports::sleep;
-use cluster_component::tasks::{TaskScope, blocking};
-use cluster_component::worker::{Step, Worker};
+use cluster_component::tasks::blocking;
 use cluster_core::pinset::follow::{self, Copies};
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::requests;
 use cluster_types::follow::{Followed, followed_path};
-use cluster_types::{Cid, Edit, Owner, Pin, PinOptions, PinType, Purpose, Requests, TrackerStatus};
+use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose, Requests, TrackerStatus};
 use futures::StreamExt;
 use std::sync::Arc;
 
-/// How many names are looked up at a time. One lookup can take a minute.
-const NAMES_AT_ONCE: usize = 16;
-
 /// The most records in one change of the consensus.
 const RECORDS_AT_ONCE: usize = 256;
-
-const STOPPED: &str = "following it was stopped, and it has versions again: run `ipfs-cluster-ctl pin add --follow` or \
-                       `pin rm` with the name";
 
 /// Where a restored request comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -166,103 +158,6 @@ impl MainCluster {
         Ok(self.followed.versions(path)?.into_iter().next().map(|(latest, _)| latest))
     }
 
-    /// Starts to look the names up at regular intervals.
-    pub(super) fn start_following(self: &Arc<Self>, tasks: &TaskScope) {
-        let retries = Backoff::fixed(self.config.follow_interval.get());
-        tasks.spawn_worker("cluster-follow", &self.parts.clock, retries, Box::new(Lookups(Arc::clone(self))));
-    }
-
-    async fn follow(&self, path: &str) -> Result<(), ClusterError> {
-        let Some((_, latest)) = self.followed.versions(path)?.into_iter().next() else { return Ok(()) };
-        let present = self.roster.present().await?;
-        // Peers can get different answers while a change spreads. So only one of them looks, as long as it is there.
-        let is_left_to_other = latest.by.is_some_and(|by| by != self.parts.rpc.me() && present.contains(&by));
-        if self.parts.consensus.is_catching_up() {
-            return Ok(());
-        }
-        if self.following(path)?.is_stopped() {
-            let has_others = self.remove_late(path).await?;
-            return if has_others && !is_left_to_other { Err(ClusterError::Invalid(STOPPED.into())) } else { Ok(()) };
-        }
-        if is_left_to_other {
-            return Ok(());
-        }
-        let resolved = self.parts.connector.resolve(path).await;
-        if let Ok(cid) = resolved {
-            self.pin_version(path, cid).await?;
-        }
-        if self.following(path)?.is_stopped() {
-            return self.remove_late(path).await.map(drop);
-        }
-        self.remove_superseded(path).await?;
-        Ok(resolved.map(drop)?)
-    }
-
-    async fn pin_version(&self, path: &str, cid: Cid) -> Result<(), ClusterError> {
-        let versions = self.followed.versions(path)?;
-        let Some((latest, followed)) = versions.first().filter(|(latest, _)| latest.cid != cid) else { return Ok(()) };
-        let template = versions.iter().map(|(pin, _)| pin).find(|pin| follow::is_exclusive(pin)).unwrap_or(latest);
-        if self.state.get(&cid)?.is_some_and(|existing| existing.kind != PinType::Data) {
-            return Err(ClusterError::Invalid(format!("it resolves to {cid}, which is pinned in shards")));
-        }
-        let next = self.version_after(Some(*followed), followed.keep);
-        let pin = follow::next_version(template, cid, path, next, self.parts.clock.now().wall);
-        let made = self.following(path)?.make(self.parts.rpc.me(), Version::of(&pin, &next), &identities(&versions));
-        self.log_records(made).await?;
-        let owner = Owner::followed(path);
-        let is_as_read = |cid: Cid, requests: &Requests| {
-            follow::version(requests, path).as_ref() == versions.iter().find(|(pin, _)| pin.cid == cid)
-        };
-        let decide = async |[of_new, of_template]: [Requests; 2]| {
-            if !is_as_read(cid, &of_new) || !is_as_read(template.cid, &of_template) {
-                // A client has changed the name meanwhile. The next lookup starts from there.
-                return Ok(Change::none(None));
-            }
-            Ok(self.decide_request(&owner, pin.clone(), Purpose::Verbatim, false, of_new).await?.map(Some))
-        };
-        if let Some(logged) = self.pin_log.change_all([cid, template.cid], decide).await? {
-            self.noted(logged);
-            tracing::info!(path, %cid, version = next.version, "a followed name resolves to new content");
-        }
-        Ok(self.parts.consensus.wait_for_sync().await?)
-    }
-
-    /// Removes the versions of a stopped name that peers have made before they knew it. Returns whether it has others.
-    async fn remove_late(&self, path: &str) -> Result<bool, ClusterError> {
-        let versions = identities(&self.followed.versions(path)?);
-        let following = self.following(path)?;
-        let (mut late, others): (Vec<Version>, _) = versions.into_iter().partition(|it| following.was_made(*it));
-        let confirmed = self.planner.confirmed(&Vec::from_iter(late.iter().map(|version| version.cid))).await?;
-        late.retain(|version| confirmed.contains(&version.cid));
-        if self.following(path)?.is_stopped() {
-            self.remove_versions(path, &late).await?;
-        }
-        Ok(!others.is_empty())
-    }
-
-    async fn remove_superseded(&self, path: &str) -> Result<(), ClusterError> {
-        let versions = self.followed.versions(path)?;
-        let keep = versions.first().map_or(usize::MAX, |(_, latest)| latest.keep as usize);
-        if versions.len() <= keep {
-            return Ok(());
-        }
-        let mut copies = Vec::new();
-        for (pin, _) in &versions {
-            copies.push(self.copies_of(pin).await?);
-        }
-        let superseded = identities(&versions).into_iter().zip(follow::superseded(&copies, keep));
-        let superseded: Vec<Version> = superseded.filter(|(_, goes)| *goes).map(|(version, _)| version).collect();
-        if superseded.is_empty() {
-            return Ok(());
-        }
-        let cids: Vec<Cid> = versions.iter().map(|(pin, _)| pin.cid).collect();
-        // A user or another peer can have changed the versions while the holders were asked.
-        if self.planner.confirmed(&cids).await? == cids && self.followed.versions(path)? == versions {
-            self.remove_versions(path, &superseded).await?;
-        }
-        Ok(())
-    }
-
     pub(super) async fn copies_of(&self, pin: &Pin) -> Result<Copies, ClusterError> {
         let holders = self.status(&pin.cid).await?.peer_map;
         let count =
@@ -326,28 +221,4 @@ fn refuse_version(pin: &Pin) -> Result<(), ClusterError> {
 
 fn identities(versions: &[(Pin, Followed)]) -> Vec<Version> {
     versions.iter().map(|(pin, followed)| Version::of(pin, followed)).collect()
-}
-
-struct Lookups(Arc<MainCluster>);
-
-#[async_trait]
-impl Worker for Lookups {
-    async fn wait(&mut self) {
-        sleep(&*self.0.parts.clock, self.0.config.follow_interval.get()).await;
-    }
-
-    /// The error of a name is kept with it, and does not affect the others.
-    async fn step(&mut self) -> Result<Step, ClusterError> {
-        let cluster = &*self.0;
-        let follow = |path: String| async move {
-            let error = cluster.follow(&path).await.err();
-            cluster.followed.set_error(&path, error.map(|error| error.to_string()));
-        };
-        futures::stream::iter(cluster.followed.paths()).for_each_concurrent(NAMES_AT_ONCE, follow).await;
-        Ok(Step::Done)
-    }
-
-    fn log(&self, error: &ClusterError) {
-        tracing::warn!(%error, "cannot follow the names, retrying");
-    }
 }
