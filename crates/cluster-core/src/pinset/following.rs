@@ -5,7 +5,10 @@
 //! follow/HASH/on                 a client has asked to follow the name: the origin of its version
 //! follow/HASH/off                a client has stopped it: the origins of the versions that its peer had, one per line
 //! follow/HASH/plain              a client has also pinned the path without following it
-//! follow/HASH/made/VERSION       the peer that has made this version by itself. It is written before the version
+//! follow/HASH/terms              the terms with which a client has followed it. It is written after their version
+//! follow/HASH/adopted            in their absence: the terms of the latest version, when a peer first looked the name up
+//! follow/HASH/made/VERSION       the peer that has made this version by itself, and then the terms that the name had.
+//!                                It is written before the version
 //! ```
 //!
 //! `on` wins against a concurrent `off`, unless that has seen the client's version or a later one of the same peer:
@@ -15,6 +18,7 @@
 //! No version is removed for the lack of a record.
 
 use super::digest::short_hash;
+use super::terms::Terms;
 use cluster_types::account::Records;
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Edit, PeerId, Pin, Timestamp};
@@ -89,6 +93,39 @@ impl Following {
         self.records.contains_key(&self.key_of(version))
     }
 
+    /// The terms of the name, if it has any yet.
+    #[must_use]
+    pub fn terms(&self) -> Option<Terms> {
+        ["terms", "adopted"].iter().find_map(|key| Terms::parse(self.records.get(&self.key(key))?))
+    }
+
+    /// The edits by which a client sets the terms.
+    #[must_use]
+    pub fn set_terms(&self, terms: Terms) -> Vec<Edit> {
+        vec![Edit::Record(self.key("terms"), Some(terms.text().into())), Edit::Record(self.key("adopted"), None)]
+    }
+
+    /// The edits by which a peer gives terms to a name that has none. Those of a client always come first.
+    #[must_use]
+    pub fn adopt(&self, terms: Terms) -> Vec<Edit> {
+        vec![Edit::Record(self.key("adopted"), Some(terms.text().into()))]
+    }
+
+    /// Whether a peer has made this version while it knew other terms of the name.
+    #[must_use]
+    pub fn has_other_terms(&self, version: Version, terms: Terms) -> bool {
+        let maker = version.by.map(PeerId::to_bytes).unwrap_or_default();
+        let made = self.records.get(&self.key_of(version)).and_then(|made| made.strip_prefix(&maker[..]));
+        made.and_then(Terms::parse).is_some_and(|known| known != terms)
+    }
+
+    /// The edits after these versions have got the terms. What a client changes in them later stays.
+    #[must_use]
+    pub fn raised(&self, versions: &[Version], terms: Terms) -> Vec<Edit> {
+        let changed = versions.iter().filter(|version| self.has_other_terms(**version, terms));
+        changed.map(|version| self.made(*version, terms)).collect()
+    }
+
     /// The edits by which a client follows the name, before it sets this version.
     #[must_use]
     pub fn start(&self, version: Version, now: Timestamp) -> Vec<Edit> {
@@ -103,18 +140,18 @@ impl Following {
     #[must_use]
     pub fn stop(&self, seen: &[Version]) -> Vec<Edit> {
         let origins: String = seen.iter().take(ORIGINS_MAX).map(|version| Origin::of(*version).line()).collect();
-        let remove = |key| Edit::Record(self.key(key), None);
-        vec![Edit::Record(self.key("off"), Some(origins.into())), remove("on"), remove("plain")]
+        let removed = ["on", "plain", "terms", "adopted"].map(|key| Edit::Record(self.key(key), None));
+        [Edit::Record(self.key("off"), Some(origins.into()))].into_iter().chain(removed).collect()
     }
 
     /// The edits before a peer makes a version. They also remove its records for CIDs that no `current` version has.
     #[must_use]
-    pub fn make(&self, me: PeerId, new: Version, current: &[Version]) -> Vec<Edit> {
+    pub fn make(&self, me: PeerId, new: Version, terms: Terms, current: &[Version]) -> Vec<Edit> {
         let me = me.to_bytes();
         let is_kept = |key: &str| current.iter().any(|version| key.contains(&format!("/{}/", version.cid)));
-        let gone = self.records.iter().filter(|(key, maker)| **maker == me && !is_kept(key));
+        let gone = self.records.iter().filter(|(key, made)| made.starts_with(&me) && !is_kept(key));
         let gone = gone.map(|(key, _)| Edit::Record(key.clone(), None));
-        gone.chain([Edit::Record(self.key_of(new), Some(me.clone()))]).collect()
+        gone.chain([self.made(new, terms)]).collect()
     }
 
     /// The edits after these versions were removed.
@@ -129,6 +166,11 @@ impl Following {
     pub fn forget_entry(&self, cid: Cid, followed: &Followed) -> Vec<Edit> {
         let prefix = self.prefix_of(cid, followed.version, followed.by);
         self.records.keys().filter(|key| key.starts_with(&prefix)).map(|key| Edit::Record(key.clone(), None)).collect()
+    }
+
+    fn made(&self, version: Version, terms: Terms) -> Edit {
+        let maker = version.by.map(PeerId::to_bytes).unwrap_or_default();
+        Edit::Record(self.key_of(version), Some([maker, terms.text().into()].concat()))
     }
 
     fn origins(&self, key: &str) -> Option<Vec<Origin>> {

@@ -15,6 +15,7 @@ pub mod replaced;
 pub mod requests;
 pub mod sharded;
 pub mod share;
+pub mod terms;
 pub mod totals;
 
 use cluster_types::{Cid, Pin, PinMode, PinOptions, PinType, Timestamp};

@@ -12,7 +12,9 @@ use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
 use cluster_core::pinset::follow;
 use cluster_core::pinset::following::Version;
-use cluster_types::{Cid, Owner, PinType, Purpose, Requests};
+use cluster_core::pinset::terms::Terms;
+use cluster_types::follow::Followed;
+use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests};
 use futures::StreamExt;
 use std::sync::Arc;
 
@@ -45,6 +47,7 @@ impl MainCluster {
             return Ok(());
         }
         let resolved = self.parts.connector.resolve(path).await;
+        self.raise_late(path).await?;
         if let Ok(cid) = resolved {
             self.pin_version(path, cid).await?;
         }
@@ -55,6 +58,27 @@ impl MainCluster {
         Ok(resolved.map(drop)?)
     }
 
+    /// The terms of a name. One that comes from an export, a backup or an earlier build gets those of its `latest` version.
+    async fn terms(&self, path: &str, (latest, followed): &(Pin, Followed)) -> Result<Terms, ClusterError> {
+        let following = self.following(path)?;
+        if let Some(terms) = following.terms() {
+            return Ok(terms);
+        }
+        let terms = Terms::of(latest, followed);
+        self.log_records(following.adopt(terms)).await.map(|()| terms)
+    }
+
+    /// Gives the terms of a name to the versions that peers have made before they knew them.
+    async fn raise_late(&self, path: &str) -> Result<(), ClusterError> {
+        let versions = self.followed.versions(path)?;
+        let Some(latest) = versions.first() else { return Ok(()) };
+        let terms = self.terms(path, latest).await?;
+        let following = self.following(path)?;
+        let mut late = identities(&versions);
+        late.retain(|version| following.has_other_terms(*version, terms));
+        self.raise_versions(path, &late, terms, None).await
+    }
+
     async fn pin_version(&self, path: &str, cid: Cid) -> Result<(), ClusterError> {
         let versions = self.followed.versions(path)?;
         let Some((latest, followed)) = versions.first().filter(|(latest, _)| latest.cid != cid) else { return Ok(()) };
@@ -63,9 +87,12 @@ impl MainCluster {
             return Err(ClusterError::Invalid(format!("it resolves to {cid}, which is pinned in shards")));
         }
         let next = self.version_after(Some(*followed), followed.keep);
-        let pin = follow::next_version(template, cid, path, next, self.parts.clock.now().wall);
-        let made = self.following(path)?.make(self.parts.rpc.me(), Version::of(&pin, &next), &identities(&versions));
-        self.log_records(made).await?;
+        let mut pin = follow::next_version(template, cid, path, next, self.parts.clock.now().wall);
+        let terms = self.terms(path, &versions[0]).await?;
+        terms.raise(&mut pin, path);
+        let version = Version::of(&pin, &next);
+        self.log_records(self.following(path)?.make(self.parts.rpc.me(), version, terms, &identities(&versions)))
+            .await?;
         let owner = Owner::followed(path);
         let is_as_read = |cid: Cid, requests: &Requests| {
             follow::version(requests, path).as_ref() == versions.iter().find(|(pin, _)| pin.cid == cid)

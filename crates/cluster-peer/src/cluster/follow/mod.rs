@@ -4,6 +4,7 @@
 mod lookups;
 
 use super::MainCluster;
+use super::requests::copies;
 use crate::pinlog::Change;
 use cluster_component::component::Pins;
 use cluster_component::errors::{ClusterError, ConsensusError};
@@ -11,6 +12,7 @@ use cluster_component::tasks::blocking;
 use cluster_core::pinset::follow::{self, Copies};
 use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::requests;
+use cluster_core::pinset::terms::Terms;
 use cluster_types::follow::{Followed, followed_path};
 use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose, Requests, TrackerStatus};
 use futures::StreamExt;
@@ -47,28 +49,46 @@ impl MainCluster {
         // An update would copy all metadata from another pin, and so lose the name.
         pin.options.pin_update = None;
         let logged = self.log_request(&Owner::followed(&path), pin, Purpose::Pin).await?;
-        self.extend_versions(&path, &logged, asked.keep).await.map(|()| logged)
+        self.set_terms(&path, &logged, Terms::of(&logged, &asked)).await.map(|()| logged)
     }
 
-    /// Lets the versions of a name live as long as the one that a client has just asked for. They also get its
-    /// `keep`, because each becomes the latest when those after it are removed.
-    async fn extend_versions(&self, path: &str, latest: &Pin, keep: u32) -> Result<(), ClusterError> {
+    /// Records the terms of the version that a client has just asked for, and gives them to the earlier ones. These can
+    /// also get a lower `keep`, because each becomes the latest when those after it are removed.
+    async fn set_terms(&self, path: &str, latest: &Pin, terms: Terms) -> Result<(), ClusterError> {
+        self.log_records(self.following(path)?.set_terms(terms)).await?;
+        let mut earlier = identities(&self.followed.versions(path)?);
+        earlier.retain(|version| version.cid != latest.cid);
+        self.raise_versions(path, &earlier, terms, Some(terms.keep)).await
+    }
+
+    /// Gives versions at least these terms, and exactly this `keep`, if there is one.
+    async fn raise_versions(
+        &self,
+        path: &str,
+        versions: &[Version],
+        terms: Terms,
+        keep: Option<u32>,
+    ) -> Result<(), ClusterError> {
         let owner = Owner::followed(path);
-        for (version, _) in self.followed.versions(path)?.iter().filter(|(pin, _)| pin.cid != latest.cid) {
+        for version in versions {
             let decide = async |before: Requests| {
                 let mut after = before.clone();
                 follow::separate(&mut after);
-                if let Some(request) = after.by_owner.get_mut(&owner) {
-                    requests::outlive(request, latest);
-                    let entry = Followed::of(&request.options, path);
-                    entry.into_iter().for_each(|entry| Followed { keep, ..entry }.set(&mut request.options, path));
+                let Some(request) = after.by_owner.get_mut(&owner) else { return Ok(Change::none(())) };
+                terms.raise(request, path);
+                if let Some((entry, keep)) = Followed::of(&request.options, path).zip(keep) {
+                    Followed { keep, ..entry }.set(&mut request.options, path);
+                }
+                let request = Pin { allocations: before.allocations.clone(), ..request.clone() };
+                if after.pin().as_ref().map(copies) != before.pin().as_ref().map(copies) {
+                    after.allocations = self.allocate_with(&request, &before, &after).await?;
                 }
                 let edits = requests::edits(version.cid, &before, &after, &[]);
                 Ok(after.pin().map_or(Change::none(()), |pin| Change::pinning(pin, edits, ())))
             };
             self.pin_log.change(version.cid, decide).await?;
         }
-        Ok(())
+        self.log_records(self.following(path)?.raised(versions, terms)).await
     }
 
     /// Call this before a client sets the request of a followed name.

@@ -367,3 +367,66 @@ fn a_restored_version_stays_also_if_its_name_has_no_records() {
 
     assert_eq!(pinned(&cluster), [1]);
 }
+
+#[test]
+fn the_expiry_of_one_version_does_not_pass_to_later_ones() {
+    // The name is followed by a client, or comes from a backup. The version with the expiry is the latest, or becomes it.
+    for (is_restored, shortened) in [(false, 1), (false, 2), (true, 1)] {
+        let cluster = Cluster::of(3, &setup(2, 2));
+        if is_restored {
+            point(&cluster, &[0, 1, 2], 1);
+            let mut pin = Pin::new(cid(1), PinOptions::default());
+            Followed { keep: 3, version: 1, by: None }.set(&mut pin.options, PATH);
+            let restored =
+                cluster.ask(0, |c| async move { c.request(Owner::followed(PATH), pin, Purpose::Verbatim).await });
+            restored.expect("restored");
+        } else {
+            follow_at(&cluster, 1, 3, Timestamp::ZERO);
+        }
+        point(&cluster, &[0, 1, 2], 2);
+        assert_eq!(pinned(&cluster), [1, 2]);
+        let mut change = PinChange::default();
+        change.expire_at = Some(in_a_minute(&cluster).saturating_add(Duration::from_secs(600)));
+        cluster.ask(1, |c| async move { c.pin_set(cid(shortened), change).await }).expect("changed");
+
+        point(&cluster, &[0, 1, 2], 3);
+        if shortened == 1 {
+            cluster.ask(1, |c| async move { c.unpin(&cid(2)).await }).expect("unpinned");
+        }
+        cluster.run(900);
+
+        assert_eq!(pinned(&cluster), if shortened == 1 { vec![3] } else { vec![1, 3] });
+    }
+}
+
+#[test]
+fn versions_that_a_peer_has_made_while_it_was_cut_off_get_the_new_options_of_the_name() {
+    let cluster = Cluster::of(3, &setup(1, 1));
+    follow_at(&cluster, 1, 1, in_a_minute(&cluster).saturating_add(Duration::from_secs(1_800)));
+    cluster.run(5);
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    follow_at(&cluster, 1, 3, Timestamp::ZERO);
+    for item in [2, 3] {
+        point(&cluster, &[2], item);
+        cluster.run(180);
+    }
+
+    point(&cluster, &[0, 1], 3);
+    cluster.net.heal();
+    cluster.run(3_600);
+
+    assert_eq!(pinned(&cluster), [1, 2, 3]);
+}
+
+#[test]
+fn following_a_name_again_can_lower_its_options() {
+    let cluster = Cluster::of(3, &setup(2, 2));
+    follow_at(&cluster, 1, 3, Timestamp::ZERO);
+    let end = in_a_minute(&cluster).saturating_add(Duration::from_secs(600));
+    follow_at(&cluster, 2, 1, end);
+
+    point(&cluster, &[0, 1, 2], 3);
+
+    assert_eq!(pinned(&cluster), [3]);
+    assert_eq!(cluster.stored(1, 3).expect("pinned").options.expire_at.unix_secs(), end.unix_secs());
+}

@@ -5,53 +5,106 @@ use super::cluster::cid;
 use super::oracle::Rules;
 use super::peer::Peer;
 use cluster_component::component::Pins as _;
+use cluster_component::ports::Clock as _;
 use cluster_testkit::{Chance, Scheduler};
 use cluster_types::follow::Followed;
+use cluster_types::pin_change::PinChange;
 use cluster_types::{Cid, Pin, PinOptions};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 const PATH: &str = "/ipns/example.test";
 
 /// The name resolves to one of a few CIDs, so it also returns to earlier ones.
-const VERSIONS: u64 = 4;
+const VERSIONS: u8 = 4;
+
+/// A life that is not for good, and does not end within a run.
+const YEAR: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 #[derive(Default)]
 pub(super) struct Name {
     target: u8,
+    /// What it resolved to before it got its last content.
+    previous: Option<u8>,
     calls: Arc<Mutex<Vec<Call>>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Action {
+    /// Follows the name for good, and keeps two versions.
+    FollowForGood,
+    /// Follows it for a year, and keeps one.
+    FollowForYear,
+    Stop,
+    /// Lets this version expire in a year.
+    Shorten(u8),
+    /// Unpins this version. If it is the last one, that stops the name.
+    Remove(u8),
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Call {
     peer: usize,
-    follows: bool,
+    action: Action,
     /// How many calls had begun when it was acknowledged.
     done_before: Option<usize>,
 }
 
 impl Name {
     pub(super) fn point(&mut self, peers: &[Peer], chance: &Chance) {
-        self.target = chance.below(VERSIONS) as u8;
+        self.point_to(chance.below(VERSIONS.into()) as u8, peers);
+    }
+
+    pub(super) fn was_called(&self) -> bool {
+        !self.calls.lock().is_empty()
+    }
+
+    /// Gives the name content that it has never had, so that its version shows the options of the name.
+    pub(super) fn point_to_last(&mut self, peers: &[Peer]) {
+        self.previous = Some(self.target);
+        self.point_to(VERSIONS, peers);
+    }
+
+    fn point_to(&mut self, target: u8, peers: &[Peer]) {
+        self.target = target;
         for peer in peers {
-            peer.daemon.world().paths.insert(PATH.into(), cid(self.target));
+            peer.daemon.world().paths.insert(PATH.into(), cid(target));
         }
     }
 
-    /// A client follows the name, or stops that.
+    /// A client follows the name, stops that, or changes one of its versions.
     pub(super) fn call(&self, scheduler: &Scheduler, peers: &[Peer], at: usize, chance: &Chance) {
         let Some(cluster) = peers[at].cluster() else { return };
         let calls = Arc::clone(&self.calls);
         let position = calls.lock().len();
-        let follows = position == 0 || chance.one_in(3);
-        calls.lock().push(Call { peer: at, follows, done_before: None });
-        let mut options = PinOptions::default();
-        Followed { keep: 1, ..Followed::default() }.set(&mut options, PATH);
+        let version = if chance.one_in(2) { self.target } else { chance.below(VERSIONS.into()) as u8 };
+        let action = match chance.below(if position == 0 { 3 } else { 9 }) {
+            0 | 1 => Action::FollowForGood,
+            2 => Action::FollowForYear,
+            3 | 4 => Action::Stop,
+            5..8 => Action::Shorten(version),
+            _ => Action::Remove(version),
+        };
+        calls.lock().push(Call { peer: at, action, done_before: None });
+        let in_a_year = peers[at].clock.now().wall.saturating_add(YEAR);
         let log = scheduler.clone();
         peers[at].serve(scheduler, async move {
-            log.note(|| format!("peer {at} follows the name: {follows}"));
-            let result = if follows { cluster.pin_path(PATH, options).await } else { cluster.unpin_path(PATH).await };
+            log.note(|| format!("peer {at}, call {position} for the name: {action:?}"));
+            let follow = |keep, mut options| {
+                Followed { keep, ..Followed::default() }.set(&mut options, PATH);
+                cluster.pin_path(PATH, options)
+            };
+            let mut change = PinChange::default();
+            change.expire_at = Some(in_a_year);
+            let result = match action {
+                Action::FollowForGood => follow(2, PinOptions::default()).await,
+                Action::FollowForYear => follow(1, PinOptions { expire_at: in_a_year, ..PinOptions::default() }).await,
+                Action::Stop => cluster.unpin_path(PATH).await,
+                Action::Shorten(version) => cluster.pin_set(cid(version), change).await,
+                Action::Remove(version) => cluster.unpin(&cid(version)).await,
+            };
             log.note(|| format!("peer {at}, call {position} for the name: {:?}", result.as_ref().map(|pin| pin.cid)));
             let mut calls = calls.lock();
             calls[position].done_before = result.is_ok().then_some(calls.len());
@@ -60,22 +113,41 @@ impl Name {
 
     /// Checks the versions in a cluster that has had time to look the name up.
     pub(super) fn check(&self, rules: Rules, pins: &BTreeMap<Cid, Pin>) -> Result<(), String> {
-        let versions = pins.values().filter(|pin| Followed::of(&pin.options, PATH).is_some());
-        let versions: Vec<Cid> = versions.map(|pin| pin.cid).collect();
+        use Action::{FollowForGood, FollowForYear, Remove, Shorten, Stop};
+        let version = |item: u8| pins.get(&cid(item)).filter(|pin| Followed::of(&pin.options, PATH).is_some());
+        let versions: Vec<u8> = (0..=VERSIONS).filter(|item| version(*item).is_some()).collect();
+        let follows = |action| matches!(action, FollowForGood | FollowForYear);
+        let is_followed = self.is_decided(rules, follows, |action| matches!(action, Stop | Remove(_)));
+        let is_stopped = self.is_decided(rules, |action| action == Stop, follows);
+        let is_for_good = self.is_decided(rules, |it| it == FollowForGood, |it| matches!(it, Stop | FollowForYear));
         let calls = self.calls.lock();
-        // With crdt, a stop need not affect what a client of another peer has asked.
-        let overrides = |(position, call): (usize, &Call), other: &Call| {
-            let has_seen = call.follows || rules.kind == Kind::Raft || call.peer == other.peer;
-            call.follows == other.follows || has_seen && other.done_before.is_some_and(|next| next <= position)
+        let was_called = |action| calls.iter().any(|call| call.action == action);
+        let is_lasting = |pin: &Pin| pin.options.expire_at.is_zero() || was_called(Shorten(self.target));
+        let has_previous = self.previous.is_none_or(|previous| versions.contains(&previous));
+        let fault = match version(self.target) {
+            None if is_followed => "lacks its current version",
+            _ if is_stopped && !versions.is_empty() => "was stopped",
+            _ if is_followed && versions.len() > 1 + usize::from(was_called(FollowForGood)) => "keeps too much",
+            Some(current) if is_for_good && !is_lasting(current) => "expires",
+            Some(_) if is_for_good && !has_previous => "keeps too little",
+            _ => return Ok(()),
         };
-        let mut durable =
-            calls.iter().enumerate().filter(|(_, call)| call.done_before.is_some() && rules.lost != Some(call.peer));
-        let decisive = durable.find(|call| calls.iter().all(|other| overrides(*call, other)));
-        let is_right = match decisive.map(|(_, call)| call.follows) {
-            Some(true) => versions == [cid(self.target)],
-            Some(false) => versions.is_empty(),
-            None => true,
+        Err(format!("the name {fault}: it has the versions {versions:?} after {calls:?}"))
+    }
+
+    /// Whether an acknowledged call that is `chosen` overrides all that are `contrary` to it.
+    fn is_decided(&self, rules: Rules, chosen: impl Fn(Action) -> bool, contrary: impl Fn(Action) -> bool) -> bool {
+        let calls = self.calls.lock();
+        let overrides = |position: usize, call: &Call, other: &Call| {
+            // With crdt, a call need not affect what a client of another peer has asked, but following wins against a stop.
+            let wins = matches!(other.action, Action::Stop | Action::Remove(_));
+            let has_seen = wins || rules.kind == Kind::Raft || call.peer == other.peer;
+            has_seen && other.done_before.is_some_and(|next| next <= position)
         };
-        if is_right { Ok(()) } else { Err(format!("the name has the versions {versions:?} after {calls:?}")) }
+        let is_durable = |call: &Call| call.done_before.is_some() && rules.lost != Some(call.peer);
+        let mut candidates = calls.iter().enumerate().filter(|(_, call)| chosen(call.action) && is_durable(call));
+        candidates.any(|(position, call)| {
+            calls.iter().filter(|other| contrary(other.action)).all(|other| overrides(position, call, other))
+        })
     }
 }

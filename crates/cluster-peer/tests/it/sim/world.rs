@@ -61,6 +61,8 @@ pub(super) struct World {
     /// members have the same pinset.
     held_at_import: Option<Vec<Cid>>,
     embeds: bool,
+    /// In some worlds, much happens to the name.
+    uses_per_step: usize,
     kind: Kind,
     repins: bool,
     planted: Planted,
@@ -120,6 +122,7 @@ impl World {
             export: None,
             held_at_import: None,
             embeds,
+            uses_per_step: if !embeds && seed % 3 == 1 { 4 } else { 1 },
             kind,
             repins,
             planted,
@@ -179,7 +182,7 @@ impl World {
         self.add_tenant();
         for _ in 0..steps {
             self.befall();
-            self.use_content();
+            (0..self.uses_per_step).for_each(|_| self.use_content());
             let span = Duration::from_millis(50 + self.chance.below(6_000));
             self.run_for(span)?;
             self.check_safety(&self.view()).map_err(|what| self.with_history(&what))?;
@@ -318,6 +321,10 @@ impl World {
         }
         self.wait_until(|world, pins| world.name.check(world.rules(), pins))?;
         self.check_calls().map_err(|what| self.with_history(&what))?;
+        if self.name.was_called() {
+            self.name.point_to_last(&self.peers);
+            self.wait_until(|world, pins| world.name.check(world.rules(), pins))?;
+        }
         if self.embeds && self.lost.is_none() {
             (0..self.peers.len()).for_each(|number| self.collect_garbage(number));
             self.run_for(HEALING_STEP)?;

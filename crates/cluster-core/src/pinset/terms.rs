@@ -1,0 +1,113 @@
+//! The terms on which a name is followed: how long its versions live, with how many copies, and how many are kept. They
+//! are a record of the name, because a client can change or remove each single version.
+
+use cluster_types::follow::{Followed, KEEP_MAX};
+use cluster_types::{Owner, Pin, PinMode, PinOptions, Requests, Timestamp};
+
+/// What a client has asked for all versions of a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Terms {
+    /// How many complete versions stay pinned.
+    pub keep: u32,
+    /// In Unix seconds. `None`: never.
+    expires: Option<i64>,
+    copies_min: i32,
+    copies_max: i32,
+    max_depth: i32,
+}
+
+impl Terms {
+    /// The terms of a version.
+    #[must_use]
+    pub fn of(request: &Pin, followed: &Followed) -> Self {
+        let options = &request.options;
+        Self {
+            keep: followed.keep,
+            expires: (!options.expire_at.is_zero()).then(|| options.expire_at.unix_secs()),
+            copies_min: options.replication_factor_min,
+            copies_max: options.replication_factor_max,
+            max_depth: request.max_depth,
+        }
+    }
+
+    /// Gives a version of the name at least these terms. It keeps what it has beyond them.
+    pub fn raise(&self, request: &mut Pin, path: &str) {
+        let options = PinOptions {
+            expire_at: self.expires.map_or(Timestamp::ZERO, |secs| Timestamp::from_unix(secs, 0)),
+            replication_factor_min: self.copies_min,
+            replication_factor_max: self.copies_max,
+            mode: PinMode::from_max_depth(self.max_depth),
+            ..PinOptions::default()
+        };
+        let entry = Followed::of(&request.options, path).unwrap_or_default();
+        let mut asked = Pin { max_depth: self.max_depth, ..Pin::new(request.cid, options) };
+        entry.set(&mut asked.options, path);
+        let mut both = Requests::shared(request.clone());
+        both.by_owner.insert(Owner::followed(path), asked);
+        *request = both.pin().expect("there are requests");
+        Followed { keep: entry.keep.max(self.keep), ..entry }.set(&mut request.options, path);
+    }
+
+    /// The stored form, such as `keep=3 min=2 max=3 depth=-1 expires=1800000000`.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let expires = self.expires.map(|secs| format!(" expires={secs}")).unwrap_or_default();
+        format!("keep={} min={} max={} depth={}{expires}", self.keep, self.copies_min, self.copies_max, self.max_depth)
+    }
+
+    /// Reads the stored form. Unknown words are ignored.
+    #[must_use]
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
+        let text = str::from_utf8(bytes).ok()?;
+        let word = |name: &str| text.split(' ').find_map(|word| word.strip_prefix(name));
+        let terms = Self {
+            keep: word("keep=")?.parse::<u32>().ok()?.clamp(1, KEEP_MAX),
+            expires: word("expires=").map(str::parse).transpose().ok()?,
+            copies_min: word("min=")?.parse().ok()?,
+            copies_max: word("max=")?.parse().ok()?,
+            max_depth: word("depth=")?.parse().ok()?,
+        };
+        super::check_factors(terms.copies_min, terms.copies_max).is_ok().then_some(terms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster_testkit::contract::pin;
+    use proptest::prelude::*;
+
+    const PATH: &str = "/ipns/name";
+
+    fn terms(text: &str) -> Terms {
+        Terms::parse(text.as_bytes()).expect("terms")
+    }
+
+    #[test]
+    fn a_version_gets_the_most_of_its_own_terms_and_those_of_its_name() {
+        let mut version = Pin { max_depth: 0, ..pin(1, "site") };
+        version.options.expire_at = Timestamp::from_unix(50, 0);
+        (version.options.replication_factor_min, version.options.replication_factor_max) = (1, 4);
+        Followed { keep: 1, version: 7, by: None }.set(&mut version.options, PATH);
+
+        terms("keep=3 min=2 max=3 depth=-1 expires=100").raise(&mut version, PATH);
+        terms("keep=2 min=1 max=1 depth=0 expires=70").raise(&mut version, PATH);
+
+        let entry = Followed::of(&version.options, PATH).expect("a version");
+        assert_eq!(Terms::of(&version, &entry).text(), "keep=3 min=2 max=4 depth=-1 expires=100");
+        assert_eq!((version.options.name.as_str(), entry.version), ("site", 7));
+        assert!(super::super::follow::is_exclusive(&version));
+    }
+
+    proptest! {
+        #[test]
+        fn any_terms_that_can_be_read_are_read_back_unchanged(
+            text in "(keep=-?[0-9]{1,3} min=-?[0-2] max=-?[1-3] depth=-?[01])?( (expires=)?-?[0-9]{0,20})?.{0,3}",
+        ) {
+            if let Some(terms) = Terms::parse(text.as_bytes()) {
+                terms.raise(&mut pin(1, "site"), PATH);
+                prop_assert_eq!(Terms::parse(terms.text().as_bytes()), Some(terms));
+            }
+        }
+    }
+}
