@@ -427,7 +427,11 @@ impl IpfsConnector for FakeConnector {
     }
 
     async fn pin_stored(&self, pin: &Pin) -> Result<(), ConnectorError> {
-        self.world().calls.push(format!("pin_stored {}", pin.cid));
+        let mut world = self.world();
+        world.calls.push(format!("pin_stored {}", pin.cid));
+        if pin.max_depth != 0 && world.has_whole(&pin.cid) {
+            world.pins.insert(pin.cid, IpfsPinStatus::Recursive);
+        }
         Ok(())
     }
 

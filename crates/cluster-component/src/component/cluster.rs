@@ -107,6 +107,14 @@ pub trait Copies: Send + Sync + 'static {
     /// Collects garbage at this peer.
     async fn repo_gc_local(&self) -> Result<RepoGc, ClusterError>;
 
+    /// Learns that the daemon protects an upload, whose pin may never arrive here. By default it does nothing.
+    ///
+    /// # Errors
+    /// When the store fails.
+    fn note_upload(&self, _cid: &Cid) -> Result<(), ClusterError> {
+        Ok(())
+    }
+
     /// Whether this peer has had its pinset since before this time. By default that is not known.
     async fn has_kept_pinset(&self, _before: Timestamp) -> Result<bool, ClusterError> {
         Ok(false)

@@ -402,7 +402,13 @@ rpc_table! {
         /// Fails unless the blocks that an add has stored are all that a pin needs. The reference does not have it.
         Trusted unary CheckStored (PinOf) -> () = |c, pin| c.connector.check_stored(&pin);
         /// Protects the blocks that an add has stored from garbage collection. The reference does not have it.
-        Trusted unary PinStored (PinOf) -> () = |c, pin| c.connector.pin_stored(&pin);
+        Trusted unary PinStored (PinOf) -> () = |c, pin| async move {
+            c.copies.note_upload(&pin.cid)?;
+            let protected = c.connector.pin_stored(&pin).await;
+            // The tracker can have unpinned it before the daemon has pinned it.
+            c.copies.note_upload(&pin.cid)?;
+            protected.map_err(ClusterError::from)
+        };
         /// When a pinned root was announced in the DHT. The reference does not have it.
         Trusted unary Announcement (CidOf) -> AnnouncementOf = |c, cid| c.connector.announcement(&cid);
         /// What needs the operator's attention. The reference does not have it.

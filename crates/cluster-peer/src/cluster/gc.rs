@@ -49,6 +49,8 @@ impl MainCluster {
     pub(super) async fn gc_here(&self) -> Result<RepoGc, ClusterError> {
         self.check_collectable().await?;
         self.release_former().await?;
+        let _errors_only_leave_garbage =
+            in_time(&*self.parts.clock, UNPINNED_WITHIN, self.settle_early_uploads()).await;
         let _errors_only_leave_garbage = in_time(&*self.parts.clock, UNPINNED_WITHIN, self.wait_for_unpins()).await;
         let keys = self.parts.connector.repo_gc().await?;
         let (peer, peername) = (self.parts.rpc.me(), self.config.peername.clone());

@@ -244,6 +244,10 @@ impl Copies for MainCluster {
         self.gc_here().await
     }
 
+    fn note_upload(&self, cid: &Cid) -> Result<(), ClusterError> {
+        self.note_early_upload(cid)
+    }
+
     async fn has_kept_pinset(&self, before: Timestamp) -> Result<bool, ClusterError> {
         self.has_kept(before)
     }

@@ -38,6 +38,7 @@ impl Component for MainCluster {
             self.start_ending_replacements(tasks);
         }
         self.start_recovery(tasks);
+        self.start_settling_uploads(tasks);
         self.planner.start_repairs(tasks);
         self.start_watching_members(tasks);
         let record = tasks.workers().add("cluster-drain", &self.parts.clock);

@@ -16,6 +16,7 @@ mod change;
 mod common;
 pub mod config;
 mod drain;
+mod early_uploads;
 mod expiry;
 mod explain;
 mod follow;

@@ -7,6 +7,7 @@ use super::replacements::moving;
 use cluster_component::component::{Copies as _, IpfsConnector, Members as _, Pins as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Block;
+use cluster_component::rpc::{IPFSConnector, Target};
 use cluster_testkit::disk::DiskFault;
 use cluster_types::{Cid, DrainOrder, DrainState, Edit, Owner, Pin, PinOptions, Purpose};
 use futures::{StreamExt, stream};
@@ -203,4 +204,37 @@ fn sim_a_drain_waits_until_the_holder_of_a_pin_has_fetched_what_only_its_peer_ha
     cluster.change(1, |peer, ground| peer.set_disk(None, ground));
     cluster.run(300);
     assert_eq!(state(&cluster, None), DrainState::Drained);
+}
+
+#[test]
+fn sim_an_upload_whose_pin_never_arrives_stays_until_all_members_say_that_it_was_removed() {
+    for embeds in [false, true] {
+        let cluster = Cluster::of(3, &Setup { embeds, ..setup(1, 1) });
+        let blocks = file(0);
+        let pin = Pin { allocations: vec![cluster.id(0)], ..Pin::new(root(0), PinOptions::default()) };
+        let is_kept = || {
+            cluster.run(900);
+            collect(&cluster);
+            let in_node = cluster.peers[0].node.as_ref().and_then(|node| node.has(&blocks));
+            in_node.unwrap_or_else(|| cluster.peers[0].daemon.world().pins.contains_key(&root(0)))
+        };
+        // Only the peer that took the upload has its pin.
+        cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+        let logged = pin.clone();
+        cluster.ask(2, |c| async move { c.pin(logged).await }).expect("pinned");
+        match embeds {
+            true => store(&cluster, 0, blocks.clone()),
+            false => cluster.peers[0].daemon.world().blocks.extend(blocks.iter().map(|it| (it.cid, it.data.clone()))),
+        }
+        let rpc = cluster.peers[0].rpc().expect("it runs");
+        cluster
+            .ask(0, |_| async move { rpc.call::<IPFSConnector::PinStored>(Target::Local, pin).await })
+            .expect("kept");
+        assert!(is_kept());
+
+        cluster.ask(2, |c| async move { c.unpin(&root(0)).await }).expect("unpinned");
+        cluster.net.heal();
+
+        assert!(!is_kept());
+    }
 }
