@@ -87,15 +87,21 @@ pub fn edits(cid: Cid, before: &Requests, after: &Requests, renewed: &[Owner]) -
     edits
 }
 
-/// When the next request expires; zero if none does. Sharded content expires as a whole, with its meta pin.
+/// The requests that expire, each with its time. The root of sharded content stays as long as any request for it, and
+/// its parts as long as the root.
+pub fn expiries(requests: &Requests) -> impl Iterator<Item = (&Owner, Timestamp)> {
+    let end = |request: &Pin| match request.kind {
+        PinType::Data => Some(request.options.expire_at),
+        PinType::Meta => requests.pin().map(|combined| combined.options.expire_at),
+        _ => None,
+    };
+    requests.by_owner.iter().filter_map(move |(owner, request)| Some((owner, end(request).filter(|at| !at.is_zero())?)))
+}
+
+/// When the next request expires; zero if none does.
 #[must_use]
 pub fn next_expiry(requests: &Requests) -> Timestamp {
-    let all = requests.by_owner.values();
-    let next = match all.clone().all(|pin| pin.kind == PinType::Data) {
-        true => all.map(|pin| pin.options.expire_at).filter(|at| !at.is_zero()).min(),
-        false => requests.pin().filter(|pin| pin.kind == PinType::Meta).map(|pin| pin.options.expire_at),
-    };
-    next.unwrap_or(Timestamp::ZERO)
+    expiries(requests).map(|(_, at)| at).min().unwrap_or(Timestamp::ZERO)
 }
 
 fn copy_factors(pin: &mut Pin, from: &Pin) {

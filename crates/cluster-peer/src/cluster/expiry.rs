@@ -8,7 +8,7 @@ use cluster_component::tasks::blocking;
 use cluster_component::worker::{Step, WorkerRecord};
 use cluster_core::allocate::closest::is_closest;
 use cluster_core::pinset::expiry::Expiries;
-use cluster_core::pinset::requests::next_expiry;
+use cluster_core::pinset::requests::{self, next_expiry};
 use cluster_types::{Cid, PeerId, Pin, PinType, Requests, StateEntry, Timestamp};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -286,9 +286,9 @@ impl MainCluster {
     async fn expire_one(&self, cid: &Cid, now: Timestamp) -> Result<(), ClusterError> {
         let Some(late) = self.overdue(cid, now) else { return Ok(()) };
         tracing::info!(%cid, "a pin has expired");
-        let goes = |pin: &Pin| pin.is_expired(now) && now.saturating_since(pin.options.expire_at) >= late;
         let ending = |all: &Requests| {
-            Ok(all.by_owner.iter().filter(|(_, pin)| goes(pin)).map(|(owner, _)| owner.clone()).collect())
+            let due = requests::expiries(all).filter(|(_, at)| *at < now && now.saturating_since(*at) >= late);
+            Ok(due.map(|(owner, _)| owner.clone()).collect())
         };
         self.log_withdrawal(*cid, ending).await.map(drop)
     }

@@ -4,6 +4,7 @@ use super::cluster::Cluster;
 use super::peer::{Peer, setup};
 use super::uploads::{SHARD_SIZES, Uploads, root};
 use cluster_component::component::{Copies as _, Pins as _, Reports as _};
+use cluster_component::ports::Clock as _;
 use cluster_types::integrity::CheckResult;
 use cluster_types::{Cid, Condition, Edit, Owner, Pin, PinOptions, PinType, TrackerStatus};
 use futures::TryStreamExt;
@@ -204,4 +205,30 @@ fn leftovers_are_reported_and_only_they_can_be_removed() {
     let removed = parts.filter(|part| world.unpin(part.cid)).count();
 
     assert_eq!((removed, world.is_in_order(), world.health()), (3, true, Condition::Ok));
+}
+
+#[test]
+fn the_requests_of_users_for_a_root_expire_one_by_one_and_its_shards_with_the_last() {
+    let world = Sharded::with(&[1]);
+    let now = world.cluster.peers[0].clock.now().wall;
+    let expiring = |owner, mut pin: Pin, minutes: u64| {
+        pin.options.expire_at = now.saturating_add(Duration::from_secs(minutes * 60));
+        Edit::Request(owner, pin)
+    };
+    let meta = world.pins()[&root(1)].clone();
+    let whole = Pin::new(root(1), meta.options.clone());
+    // Another crdt peer has taken those of the users at the time of the upload.
+    world.edit(vec![
+        expiring(Owner::SHARED, meta, 5),
+        expiring(Owner::user("ann"), whole.clone(), 10),
+        expiring(Owner::user("bob"), whole, 20),
+    ]);
+
+    world.cluster.run(15 * 60);
+    let left = world.cluster.ask(1, |c| async move { c.requests(root(1)).await }).expect("read");
+    assert_eq!(Vec::from_iter(left.by_owner.into_keys()), [Owner::SHARED, Owner::user("bob")]);
+    assert!(world.is_in_order());
+
+    world.cluster.run(15 * 60);
+    assert_eq!(world.pins(), BTreeMap::new());
 }
