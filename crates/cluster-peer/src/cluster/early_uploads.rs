@@ -25,7 +25,7 @@ fn key(cid: &Cid) -> Vec<u8> {
 }
 
 impl MainCluster {
-    /// Remembers an upload, unless the tracker takes care of it.
+    /// Remembers an upload durably, unless the tracker takes care of it.
     pub(super) fn note_early_upload(&self, cid: &Cid) -> Result<(), ClusterError> {
         blocking(|| {
             if self.is_allocated_here(cid)? {
@@ -33,7 +33,8 @@ impl MainCluster {
             }
             let mut batch = Batch::new();
             batch.put(Table::Peer, key(cid), self.parts.clock.now().wall.unix_nanos().to_be_bytes().to_vec());
-            Ok(self.parts.store.write(batch)?)
+            self.parts.store.write(batch)?;
+            Ok(self.parts.store.sync()?)
         })
     }
 

@@ -469,6 +469,13 @@ impl World {
             let is_allocated = |cid: &Cid| view.pins.get(cid).is_some_and(|pin| !pin.is_remote_to(&first));
             view.held.retain(|cid, _| is_allocated(cid) || !kept.contains(cid));
         }
+        // Nor does it say that it lacks the pin of an upload.
+        for peer in self.peers.iter().filter(|_| self.lost.is_some()) {
+            let Some(view) = peers.get_mut(&peer.id) else { continue };
+            let world = peer.daemon.world();
+            let is_allocated = |cid: &Cid| view.pins.get(cid).is_some_and(|pin| !pin.is_remote_to(&peer.id));
+            view.held.retain(|cid, _| is_allocated(cid) || !world.calls.contains(&format!("pin_stored {cid}")));
+        }
         WorldView { peers, repins: self.repins, one_is_lost: self.lost.is_some() }
     }
 }
