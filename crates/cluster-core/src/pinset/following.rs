@@ -2,7 +2,8 @@
 //! a peer makes at the same time. The records say that it belongs to a name which is not followed any more.
 //!
 //! ```text
-//! follow/HASH/on                 a client has asked to follow the name: the origin of its version
+//! follow/HASH/on/PEER            a client of this peer has asked to follow the name: the origin of its version. It can
+//!                                also be stored without the peer
 //! follow/HASH/off                a client has stopped it: the origins of the versions that its peer had, one per line
 //! follow/HASH/plain              a client has also pinned the path without following it
 //! follow/HASH/terms              the terms with which a client has followed it. It is written after their version
@@ -65,14 +66,15 @@ impl Following {
     /// earlier build.
     #[must_use]
     pub fn is_inherited(&self) -> bool {
-        ["on", "off"].iter().all(|key| !self.records.contains_key(&self.key(key)))
+        self.starts().next().is_none() && !self.records.contains_key(&self.key("off"))
     }
 
     /// Whether a client has stopped the name.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        let Some(seen) = self.origins("off") else { return false };
-        self.origins("on").is_none_or(|on| on.iter().any(|on| seen.iter().any(|seen| seen.is_same_or_after(on))))
+        let Some(off) = self.records.get(&self.key("off")) else { return false };
+        let seen = origins(off);
+        self.starts().flat_map(|(_, on)| origins(on)).all(|on| seen.iter().any(|seen| seen.is_same_or_after(&on)))
     }
 
     /// Whether the path stands for its versions alone. Without any, its unpin must not remove the pin of somebody else.
@@ -130,17 +132,22 @@ impl Following {
     #[must_use]
     pub fn start(&self, version: Version, now: Timestamp) -> Vec<Edit> {
         // A start in the same second as the last one must not be taken for it.
-        let earlier = self.origins("on").unwrap_or_default();
-        let secs = earlier.iter().map(|on| on.secs.saturating_add(1)).fold(now.unix_secs(), i64::max);
+        let earlier = self.starts().flat_map(|(_, on)| origins(on));
+        let secs = earlier.map(|on| on.secs.saturating_add(1)).fold(now.unix_secs(), i64::max);
         let origin = Origin { secs, ..Origin::of(version) };
-        vec![Edit::Record(self.key("on"), Some(origin.line().into())), Edit::Record(self.key("off"), None)]
+        let own = self.key(&format!("on/{}", origin.peer));
+        let others = self.starts().map(|(key, _)| key.clone()).filter(|key| *key != own);
+        let removed = Vec::from_iter(others.chain([self.key("off")]).map(|key| Edit::Record(key, None)));
+        [vec![Edit::Record(own, Some(origin.line().into()))], removed].concat()
     }
 
     /// The edits by which a client stops it, at a peer that has these versions.
     #[must_use]
     pub fn stop(&self, seen: &[Version]) -> Vec<Edit> {
         let origins: String = seen.iter().take(ORIGINS_MAX).map(|version| Origin::of(*version).line()).collect();
-        let removed = ["on", "plain", "terms", "adopted"].map(|key| Edit::Record(self.key(key), None));
+        let keys =
+            self.starts().map(|(key, _)| key.clone()).chain(["plain", "terms", "adopted"].map(|key| self.key(key)));
+        let removed = keys.map(|key| Edit::Record(key, None));
         [Edit::Record(self.key("off"), Some(origins.into()))].into_iter().chain(removed).collect()
     }
 
@@ -173,9 +180,10 @@ impl Following {
         Edit::Record(self.key_of(version), Some([maker, terms.text().into()].concat()))
     }
 
-    fn origins(&self, key: &str) -> Option<Vec<Origin>> {
-        let text = String::from_utf8_lossy(self.records.get(&self.key(key))?);
-        Some(text.lines().filter_map(Origin::parse).collect())
+    /// Peers that start at the same time have a record each: a stop can have seen only one of them.
+    fn starts(&self) -> impl Iterator<Item = (&String, &Vec<u8>)> {
+        let on = self.key("on");
+        self.records.iter().filter(move |(key, _)| key.starts_with(&on))
     }
 
     fn key_of(&self, Version { cid, number, by, made_secs }: Version) -> String {
@@ -190,6 +198,10 @@ impl Following {
     fn key(&self, rest: &str) -> String {
         format!("{}{rest}", self.prefix)
     }
+}
+
+fn origins(record: &[u8]) -> Vec<Origin> {
+    String::from_utf8_lossy(record).lines().filter_map(Origin::parse).collect()
 }
 
 /// When a peer has made a version, or has started to follow a name. It is stored as `NUMBER SECONDS PEER`.
@@ -256,6 +268,11 @@ mod tests {
 
     #[test]
     fn a_start_that_a_stop_has_not_seen_wins() {
+        let [seen, unseen] = [(); 2].map(|()| Version { by: Some(PeerId::random()), ..version(1, 100) });
+        assert!(
+            !is_stopped(&[unseen, seen], &[Version { made_secs: 160, ..seen }]),
+            "two peers have started it at once"
+        );
         assert!(!is_stopped(&[version(2, 100)], &[version(1, 100)]));
         assert!(!is_stopped(&[version(1, 160)], &[version(3, 100)]), "the name is followed again");
         assert!(!is_stopped(&[version(1, 100)], &[]));

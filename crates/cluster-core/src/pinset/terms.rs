@@ -1,7 +1,7 @@
 //! The terms on which a name is followed: how long its versions live, with how many copies, and how many are kept. They
 //! are a record of the name, because a client can change or remove each single version.
 
-use cluster_types::follow::{Followed, KEEP_MAX};
+use cluster_types::follow::{Followed, KEEP_MAX, KEY_PREFIX};
 use cluster_types::{Owner, Pin, PinMode, PinOptions, Requests, Timestamp};
 
 /// What a client has asked for all versions of a name.
@@ -30,6 +30,25 @@ impl Terms {
         }
     }
 
+    /// The terms that the name has given a version, whatever a client has changed since.
+    #[must_use]
+    pub fn given_to(request: &Pin, path: &str, followed: &Followed) -> Self {
+        let entry = request.options.metadata.as_ref().and_then(|all| all.get(&format!("{KEY_PREFIX}{path}")));
+        entry.and_then(|entry| Self::parse(entry.as_bytes())).unwrap_or_else(|| Self::of(request, followed))
+    }
+
+    /// Call this before a client changes the terms of a request. If that is a version, its entry keeps the present ones:
+    /// exports and backups have no records.
+    pub fn remember(request: &mut Pin) {
+        let entries = Vec::from_iter(Followed::all(&request.options).map(|(path, entry)| (path.to_owned(), entry)));
+        for (path, followed) in entries {
+            let terms = Self::given_to(request, &path, &followed);
+            followed.set(&mut request.options, &path);
+            let entry = request.options.metadata.get_or_insert_default().entry(format!("{KEY_PREFIX}{path}"));
+            entry.or_default().push_str(&terms.words());
+        }
+    }
+
     /// Gives a version of the name at least these terms. It keeps what it has beyond them.
     pub fn raise(&self, request: &mut Pin, path: &str) {
         let options = PinOptions {
@@ -51,8 +70,13 @@ impl Terms {
     /// The stored form, such as `keep=3 min=2 max=3 depth=-1 expires=1800000000`.
     #[must_use]
     pub fn text(&self) -> String {
+        format!("keep={}{}", self.keep, self.words())
+    }
+
+    /// The words that the entry of a version lacks, each after a space.
+    fn words(&self) -> String {
         let expires = self.expires.map(|secs| format!(" expires={secs}")).unwrap_or_default();
-        format!("keep={} min={} max={} depth={}{expires}", self.keep, self.copies_min, self.copies_max, self.max_depth)
+        format!(" min={} max={} depth={}{expires}", self.copies_min, self.copies_max, self.max_depth)
     }
 
     /// Reads the stored form. Unknown words are ignored.

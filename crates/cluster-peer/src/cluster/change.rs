@@ -5,6 +5,7 @@ use super::pin::{Check, invalid};
 use super::sharded::Root;
 use crate::pinlog::Change;
 use cluster_component::errors::ClusterError;
+use cluster_core::pinset::terms::Terms;
 use cluster_core::pinset::{self, requests};
 use cluster_types::follow::KEY_PREFIX;
 use cluster_types::pin_change::{PinChange, Traits};
@@ -59,6 +60,9 @@ impl MainCluster {
         for (owner, request) in after.by_owner.iter_mut().filter(|(owner, _)| is_for_all || Some(*owner) == named) {
             renewed.push(owner.clone());
             let mut changed = request.clone();
+            if change.has_terms() && owner.is_followed() {
+                Terms::remember(&mut changed);
+            }
             change.apply_terms(&mut changed.options);
             if Some(owner) == named {
                 change.apply_labels(&mut changed.options);

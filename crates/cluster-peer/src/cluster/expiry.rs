@@ -9,6 +9,7 @@ use cluster_component::worker::{Step, WorkerRecord};
 use cluster_core::allocate::closest::is_closest;
 use cluster_core::pinset::expiry::Expiries;
 use cluster_core::pinset::requests::{self, next_expiry};
+use cluster_types::follow::Followed;
 use cluster_types::{Cid, PeerId, Pin, PinType, Requests, StateEntry, Timestamp};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -284,6 +285,11 @@ impl MainCluster {
 
     /// Removes the request that has expired first: the clocks of other peers may not confirm the next one yet.
     async fn expire_one(&self, cid: &Cid, now: Timestamp) -> Result<(), ClusterError> {
+        let pin = self.stored_pin(*cid).await?;
+        for (path, _) in pin.iter().flat_map(|pin| Followed::all(&pin.options)) {
+            // The name can have a longer life than the peer knew that has made this version.
+            Box::pin(self.raise_late(path)).await?;
+        }
         let Some(late) = self.overdue(cid, now) else { return Ok(()) };
         tracing::info!(%cid, "a pin has expired");
         let ending = |all: &Requests| {

@@ -64,16 +64,16 @@ impl MainCluster {
         if let Some(terms) = following.terms() {
             return Ok(terms);
         }
-        let terms = Terms::of(latest, followed);
+        let terms = Terms::given_to(latest, path, followed);
         self.log_records(following.adopt(terms)).await.map(|()| terms)
     }
 
     /// Gives the terms of a name to the versions that peers have made before they knew them.
-    async fn raise_late(&self, path: &str) -> Result<(), ClusterError> {
+    pub(in crate::cluster) async fn raise_late(&self, path: &str) -> Result<(), ClusterError> {
         let versions = self.followed.versions(path)?;
-        let Some(latest) = versions.first() else { return Ok(()) };
-        let terms = self.terms(path, latest).await?;
         let following = self.following(path)?;
+        let Some(latest) = versions.first().filter(|_| !following.is_stopped()) else { return Ok(()) };
+        let terms = self.terms(path, latest).await?;
         let mut late = identities(&versions);
         late.retain(|version| following.has_other_terms(*version, terms));
         self.raise_versions(path, &late, terms, None).await

@@ -1,7 +1,7 @@
 //! A followed name in a cluster whose peers fail, or disagree about where it leads.
 
 use super::cluster::{Cluster, cid};
-use super::peer::{Setup, setup};
+use super::peer::{Peer, Setup, setup};
 use super::raft::founded_by;
 use cluster_component::component::{Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
@@ -429,4 +429,42 @@ fn following_a_name_again_can_lower_its_options() {
 
     assert_eq!(pinned(&cluster), [3]);
     assert_eq!(cluster.stored(1, 3).expect("pinned").options.expire_at.unix_secs(), end.unix_secs());
+}
+
+#[test]
+fn the_expiry_of_one_version_does_not_become_that_of_its_name_in_a_new_cluster() {
+    let old = following();
+    let mut change = PinChange::default();
+    change.expire_at = Some(in_a_minute(&old).saturating_add(Duration::from_secs(600)));
+    old.ask(0, |c| async move { c.pin_set(cid(1), change).await }).expect("changed");
+    let owner = Owner::followed(PATH);
+    let exported = old.peers[0].export()[0].of(&owner).expect("a version");
+    let new = Cluster::of(3, &setup(2, 2));
+    new.ask(0, |c| async move { c.request(owner, exported, Purpose::Verbatim).await }).expect("restored");
+
+    point(&new, &[0, 1, 2], 2);
+    new.run(900);
+
+    assert_eq!(pinned(&new), [2]);
+}
+
+#[test]
+fn a_version_that_arrives_after_its_expiry_gets_the_new_life_of_its_name() {
+    let mut cluster = Cluster::of(3, &setup(1, 1));
+    follow_at(&cluster, 1, 5, in_a_minute(&cluster).saturating_add(Duration::from_secs(240)));
+    cluster.run(5);
+    cluster.net.partition(&[&[cluster.id(0), cluster.id(1)], &[cluster.id(2)]]);
+    point(&cluster, &[2], 2);
+    cluster.run(180);
+    assert!(cluster.stored(2, 2).is_some());
+    cluster.crash(2);
+    for item in [1, 3] {
+        follow_at(&cluster, item, 5, Timestamp::ZERO);
+    }
+    cluster.run(600);
+
+    cluster.net.heal();
+    cluster.change(2, Peer::start);
+
+    assert_eq!(pinned(&cluster), [1, 2, 3]);
 }

@@ -117,19 +117,24 @@ impl Name {
         let version = |item: u8| pins.get(&cid(item)).filter(|pin| Followed::of(&pin.options, PATH).is_some());
         let versions: Vec<u8> = (0..=VERSIONS).filter(|item| version(*item).is_some()).collect();
         let follows = |action| matches!(action, FollowForGood | FollowForYear);
+        // With crdt, a change of a version wins against its concurrent removal.
+        let renews = |action| matches!(action, Shorten(_)) && rules.kind == Kind::Crdt;
         let is_followed = self.is_decided(rules, follows, |action| matches!(action, Stop | Remove(_)));
-        let is_stopped = self.is_decided(rules, |action| action == Stop, follows);
+        let is_stopped = self.is_decided(rules, |action| action == Stop, |action| follows(action) || renews(action));
         let is_for_good = self.is_decided(rules, |it| it == FollowForGood, |it| matches!(it, Stop | FollowForYear));
         let calls = self.calls.lock();
         let was_called = |action| calls.iter().any(|call| call.action == action);
         let is_lasting = |pin: &Pin| pin.options.expire_at.is_zero() || was_called(Shorten(self.target));
         let has_previous = self.previous.is_none_or(|previous| versions.contains(&previous));
+        let number = |item: &u8| version(*item).and_then(|pin| Followed::of(&pin.options, PATH)).map(|it| it.version);
+        let is_latest = versions.iter().all(|other| number(other) <= number(&self.target));
         let fault = match version(self.target) {
             None if is_followed => "lacks its current version",
+            Some(_) if is_followed && !is_latest => "has not returned to an earlier version",
             _ if is_stopped && !versions.is_empty() => "was stopped",
             _ if is_followed && versions.len() > 1 + usize::from(was_called(FollowForGood)) => "keeps too much",
             Some(current) if is_for_good && !is_lasting(current) => "expires",
-            Some(_) if is_for_good && !has_previous => "keeps too little",
+            Some(_) if is_followed && is_for_good && !has_previous => "keeps too little",
             _ => return Ok(()),
         };
         Err(format!("the name {fault}: it has the versions {versions:?} after {calls:?}"))
