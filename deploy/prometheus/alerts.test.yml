@@ -2,6 +2,100 @@
 # Each test compares all alerts that fire, so it also shows that the others stay silent. Peer `b` is always healthy.
 rule_files: [alerts.yml]
 tests:
+  - name: content without a copy raises one alert for all peers
+    interval: 1m
+    input_series:
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="a", kind="no_copy", condition="critical"}', values: 0 2x6 0}
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="c", kind="no_copy", condition="critical"}', values: 0 2x6 0}
+    promql_expr_test:
+      - {eval_time: 5m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+      - eval_time: 6m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="ClusterContentUnavailable", alertstate="firing", severity="critical", job="ipfs-cluster"}', value: 1}
+      - {eval_time: 8m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+  - name: another critical problem
+    interval: 1m
+    input_series:
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="a", kind="missing_shards", condition="critical"}', values: 0 2x6 0}
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="c", kind="missing_shards", condition="critical"}', values: 0 2x6 0}
+    promql_expr_test:
+      - {eval_time: 5m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+      - eval_time: 6m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="ClusterCritical", alertstate="firing", severity="critical", job="ipfs-cluster", kind="missing_shards"}', value: 1}
+      - {eval_time: 8m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+  - name: copies are not replaced in time
+    interval: 1m
+    input_series:
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="a", kind="too_few_copies", condition="degraded"}', values: 0 2x31 0}
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="c", kind="too_few_copies", condition="degraded"}', values: 0 2x31 0}
+    promql_expr_test:
+      - {eval_time: 30m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+      - eval_time: 31m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="ClusterCopiesMissing", alertstate="firing", severity="warning", job="ipfs-cluster"}', value: 1}
+      - {eval_time: 33m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+  - name: pins fail for an hour
+    interval: 1m
+    input_series:
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="a", kind="pin_errors", condition="degraded"}', values: 0 2x61 0}
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="c", kind="pin_errors", condition="degraded"}', values: 0 2x61 0}
+    promql_expr_test:
+      - {eval_time: 60m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+      - eval_time: 61m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="ClusterPinsFail", alertstate="firing", severity="warning", job="ipfs-cluster"}', value: 1}
+      - {eval_time: 63m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+  - name: a peer stays behind
+    interval: 1m
+    input_series:
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="a", kind="pinset_behind", condition="degraded"}', values: 0 2x16 0}
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="c", kind="pinset_behind", condition="degraded"}', values: 0 2x16 0}
+    promql_expr_test:
+      - {eval_time: 15m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+      - eval_time: 16m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="ClusterPeerBehind", alertstate="firing", severity="warning", job="ipfs-cluster"}', value: 1}
+      - {eval_time: 18m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+  - name: the pinsets stay different
+    interval: 1m
+    input_series:
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="a", kind="pinset_differs", condition="degraded"}', values: 0 2x16 0}
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="c", kind="pinset_differs", condition="degraded"}', values: 0 2x16 0}
+    promql_expr_test:
+      - {eval_time: 15m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+      - eval_time: 16m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="ClusterPinsetsDiffer", alertstate="firing", severity="warning", job="ipfs-cluster"}', value: 1}
+      - {eval_time: 18m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+  - name: any other problem, such as backups that fail
+    interval: 1m
+    input_series:
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="a", kind="backups", condition="degraded"}', values: 0 2x16 0}
+      - {series: 'ipfscluster_health_problems{job="ipfs-cluster", instance="c", kind="backups", condition="degraded"}', values: 0 2x16 0}
+    promql_expr_test:
+      - {eval_time: 15m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+      - eval_time: 16m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="ClusterDegraded", alertstate="firing", severity="warning", job="ipfs-cluster", kind="backups"}', value: 1}
+      - {eval_time: 18m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+  - name: all peers are down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="ipfs-cluster", instance="a"}', values: 1 0x10}
+    promql_expr_test:
+      - eval_time: 6m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - {labels: 'ALERTS{alertname="ClusterDown", alertstate="firing", severity="critical", job="ipfs-cluster"}', value: 1}
+          - {labels: 'ALERTS{alertname="ClusterPeerDown", alertstate="firing", severity="warning", job="ipfs-cluster", instance="a"}', value: 1}
   - name: a peer is down for five minutes
     interval: 1m
     input_series:
@@ -12,30 +106,7 @@ tests:
       - eval_time: 6m
         expr: ALERTS{alertstate="firing"}
         exp_samples:
-          - {labels: 'ALERTS{alertname="ClusterPeerDown", alertstate="firing", severity="critical", job="ipfs-cluster", instance="a"}', value: 1}
-  - name: content without a copy raises one alert for all peers
-    interval: 1m
-    input_series:
-      - {series: 'ipfscluster_pins_without_copy{job="ipfs-cluster", instance="a"}', values: 0 2x9 0}
-      - {series: 'ipfscluster_pins_without_copy{job="ipfs-cluster", instance="c"}', values: 0 2x9 0}
-    promql_expr_test:
-      - {eval_time: 5m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
-      - eval_time: 6m
-        expr: ALERTS{alertstate="firing"}
-        exp_samples:
-          - {labels: 'ALERTS{alertname="ClusterContentUnavailable", alertstate="firing", severity="critical", job="ipfs-cluster"}', value: 1}
-      - {eval_time: 11m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
-  - name: copies that are replaced in time raise no alert, others do
-    interval: 1m
-    input_series:
-      - {series: 'ipfscluster_pins_below_minimum{job="ipfs-cluster", instance="a"}', values: 3x19 0 3x40}
-    promql_expr_test:
-      - {eval_time: 19m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
-      - {eval_time: 50m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
-      - eval_time: 51m
-        expr: ALERTS{alertstate="firing"}
-        exp_samples:
-          - {labels: 'ALERTS{alertname="ClusterCopiesMissing", alertstate="firing", severity="warning", job="ipfs-cluster"}', value: 1}
+          - {labels: 'ALERTS{alertname="ClusterPeerDown", alertstate="firing", severity="warning", job="ipfs-cluster", instance="a"}', value: 1}
   - name: a damaged copy is not repaired
     interval: 1m
     input_series:
@@ -46,7 +117,7 @@ tests:
       - eval_time: 15m
         expr: ALERTS{alertstate="firing"}
         exp_samples:
-          - {labels: 'ALERTS{alertname="ClusterCopyDamaged", alertstate="firing", severity="critical", job="ipfs-cluster", instance="a"}', value: 1}
+          - {labels: 'ALERTS{alertname="ClusterCopyDamaged", alertstate="firing", severity="warning", job="ipfs-cluster", instance="a"}', value: 1}
   - name: a webhook skips events, which a restart does not look like
     interval: 1m
     input_series:
@@ -59,17 +130,6 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="ClusterWebhookEventsLost", alertstate="firing", severity="warning", job="ipfs-cluster", instance="a"}', value: 1}
       - {eval_time: 70m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
-  - name: pins fail for an hour
-    interval: 1m
-    input_series:
-      - {series: 'ipfscluster_pins_pin_error{job="ipfs-cluster", instance="a"}', values: 1x70}
-      - {series: 'ipfscluster_pins_pin_error{job="ipfs-cluster", instance="b"}', values: 0x70}
-    promql_expr_test:
-      - {eval_time: 59m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
-      - eval_time: 60m
-        expr: ALERTS{alertstate="firing"}
-        exp_samples:
-          - {labels: 'ALERTS{alertname="ClusterPinsFail", alertstate="firing", severity="warning", job="ipfs-cluster", instance="a"}', value: 1}
   - name: a pin stays in the queue
     interval: 1m
     input_series:
@@ -81,42 +141,6 @@ tests:
         expr: ALERTS{alertstate="firing"}
         exp_samples:
           - {labels: 'ALERTS{alertname="ClusterQueueStuck", alertstate="firing", severity="warning", job="ipfs-cluster", instance="a"}', value: 1}
-  - name: a peer stays behind
-    interval: 1m
-    input_series:
-      - {series: 'ipfscluster_crdt_lag_seconds{job="ipfs-cluster", instance="a"}', values: 0+60x20}
-      - {series: 'ipfscluster_crdt_lag_seconds{job="ipfs-cluster", instance="b"}', values: 0x20}
-    promql_expr_test:
-      - {eval_time: 15m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
-      - eval_time: 16m
-        expr: ALERTS{alertstate="firing"}
-        exp_samples:
-          - {labels: 'ALERTS{alertname="ClusterPeerBehind", alertstate="firing", severity="warning", job="ipfs-cluster", instance="a"}', value: 1}
-  - name: one pinset stops changing
-    interval: 1m
-    input_series:
-      - {series: 'ipfscluster_pinset_digest{job="ipfs-cluster", instance="a"}', values: 1+1x4 5x30}
-      - {series: 'ipfscluster_pinset_digest{job="ipfs-cluster", instance="b"}', values: 1+1x35}
-    promql_expr_test:
-      - {eval_time: 12m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
-      - eval_time: 20m
-        expr: ALERTS{alertstate="firing"}
-        exp_samples:
-          - {labels: 'ALERTS{alertname="ClusterPinsetsDiffer", alertstate="firing", severity="warning", job="ipfs-cluster", instance="a"}', value: 1}
-  - name: pinsets that differ while both change raise no alert
-    interval: 1m
-    input_series:
-      - {series: 'ipfscluster_pinset_digest{job="ipfs-cluster", instance="a"}', values: 1+2x30}
-      - {series: 'ipfscluster_pinset_digest{job="ipfs-cluster", instance="b"}', values: 2+2x30}
-    promql_expr_test:
-      - {eval_time: 30m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
-  - name: equal pinsets that rest raise no alert
-    interval: 1m
-    input_series:
-      - {series: 'ipfscluster_pinset_digest{job="ipfs-cluster", instance="a"}', values: 5x30}
-      - {series: 'ipfscluster_pinset_digest{job="ipfs-cluster", instance="b"}', values: 5x30}
-    promql_expr_test:
-      - {eval_time: 30m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
   - name: syncs are slow
     interval: 1m
     input_series:
@@ -166,4 +190,4 @@ tests:
         expr: ALERTS{alertstate="firing"}
         exp_samples:
           - {labels: 'ALERTS{alertname="ClusterDiskFull", alertstate="firing", severity="warning", job="ipfs-cluster", instance="a"}', value: 1}
-          - {labels: 'ALERTS{alertname="ClusterPeerDown", alertstate="firing", severity="critical", job="ipfs-cluster", instance="c"}', value: 1}
+          - {labels: 'ALERTS{alertname="ClusterPeerDown", alertstate="firing", severity="warning", job="ipfs-cluster", instance="c"}', value: 1}

@@ -1,35 +1,83 @@
 # Alert rules for peers whose section observations.metrics has enable_stats: true.
 groups:
-  - name: ipfs-cluster
+  # Every problem that ipfs-cluster-ctl health reports raises exactly one of these, if it lasts. Each peer reports the whole
+  # cluster, so there is one alert for all.
+  - name: ipfs-cluster-health
     rules:
-      - alert: ClusterPeerDown
-        expr: up{job="ipfs-cluster"} == 0
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: "Its copies are unavailable. Check the peer's log and its IPFS daemon."
       - alert: ClusterContentUnavailable
-        # Each peer reports the whole cluster, so this is one alert instead of one for each peer.
-        expr: max by (job) (ipfscluster_pins_without_copy) > 0
+        expr: max by (job) (ipfscluster_health_problems{kind="no_copy"}) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} pins have no copy at any present peer"
           description: "Start the peers that ipfs-cluster-ctl health lists as missing, or restore their content from a backup."
+      - alert: ClusterCritical
+        expr: max by (job, kind) (ipfscluster_health_problems{condition="critical", kind!="no_copy"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster is critical: {{ $labels.kind }}"
+          description: "ipfs-cluster-ctl health says what to do. A peer that is not ready is critical only in its own report."
       - alert: ClusterCopiesMissing
         # New copies are begun after cluster.repinning_delay, 5 minutes by default.
-        expr: max by (job) (ipfscluster_pins_below_minimum) > 0
+        expr: max by (job) (ipfscluster_health_problems{kind="too_few_copies"}) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} pins have fewer copies than their minimum"
           description: "ipfs-cluster-ctl health says why. Start the missing peers, or add one with free space, and check that cluster.disable_repinning is false."
+      - alert: ClusterPinsFail
+        expr: max by (job) (ipfscluster_health_problems{kind="pin_errors"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} pins have an error"
+          description: "ipfs-cluster-ctl status --filter error lists them with the reason. The peer retries them."
+      - alert: ClusterPeerBehind
+        expr: max by (job) (ipfscluster_health_problems{kind="pinset_behind"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A peer lacks changes of the pinset"
+          description: "ipfs-cluster-ctl health names it. Are the peers that made the latest changes up and connected to it?"
+      - alert: ClusterPinsetsDiffer
+        expr: max by (job) (ipfscluster_health_problems{kind="pinset_differs"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The pinsets of the peers differ"
+          description: "Compare ipfs-cluster-ctl state digest at each peer. Are all of them connected (ipfs-cluster-ctl peers ls), and do they trust the same peers?"
+      - alert: ClusterDegraded
+        expr: >-
+          max by (job, kind)
+          (ipfscluster_health_problems{condition="degraded", kind!~"too_few_copies|pin_errors|pinset_behind|pinset_differs"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster is degraded: {{ $labels.kind }}"
+          description: "ipfs-cluster-ctl health says what to do."
+  # What only Prometheus can see, and warnings about single peers. These are critical only if no peer can report.
+  - name: ipfs-cluster
+    rules:
+      - alert: ClusterDown
+        expr: max by (job) (up{job="ipfs-cluster"}) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "No peer answers"
+          description: "Nothing reports the health of the cluster. Check the peers' logs."
+      - alert: ClusterPeerDown
+        expr: up{job="ipfs-cluster"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          description: "Its copies are unavailable. Check the peer's log and its IPFS daemon."
       - alert: ClusterCopyDamaged
         # A copy is repaired within seconds if any peer has the damaged blocks.
         expr: ipfscluster_copies_unrepaired > 0
         for: 15m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: "{{ $value }} damaged copies on {{ $labels.instance }} cannot be repaired"
           description: "No present peer may have the damaged blocks. Start the missing peers, or add the content again. ipfs-cluster-ctl verify --all lists the pins."
@@ -39,13 +87,6 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has skipped events of a webhook"
           description: "The receiver will never get them, which can include reports of lost copies. The log says why: repair the receiver, or raise its retry_for or cluster.feed_events."
-      - alert: ClusterPinsFail
-        expr: ipfscluster_pins_pin_error > 0
-        for: 1h
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $value }} pins cannot be pinned on {{ $labels.instance }}"
-          description: "ipfs-cluster-ctl status --filter error lists them with the reason. The peer retries them."
       - alert: ClusterQueueStuck
         expr: ipfscluster_pin_queue_oldest_seconds > 3600
         for: 15m
@@ -53,23 +94,6 @@ groups:
         annotations:
           summary: "A pin has been queued for {{ $value | humanizeDuration }} on {{ $labels.instance }}"
           description: "Raise pin_tracker.stateless.concurrent_pins, or check whether the IPFS daemon finds providers."
-      - alert: ClusterPeerBehind
-        expr: ipfscluster_crdt_lag_seconds > 600
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} has been behind the pinset for {{ $value | humanizeDuration }}"
-          description: "It cannot fetch a block of the pinset's history. Are the peers that made the latest changes up and connected to it?"
-      - alert: ClusterPinsetsDiffer
-        # While pins are added all the time, healthy peers differ at any moment, too. So this looks for a peer whose pinset has stopped changing.
-        expr: >-
-          changes(ipfscluster_pinset_digest[10m]) == 0
-          and on (job) max by (job) (ipfscluster_pinset_digest) != min by (job) (ipfscluster_pinset_digest)
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "The pinset of {{ $labels.instance }} differs from that of other peers"
-          description: "Compare ipfs-cluster-ctl state digest at each peer. Are all of them connected (ipfs-cluster-ctl peers ls), and do they trust the same peers?"
       - alert: ClusterDiskSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(ipfscluster_datastore_sync_duration_seconds_bucket[10m]))) > 1
         for: 15m

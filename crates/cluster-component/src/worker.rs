@@ -6,11 +6,18 @@ use crate::errors::ClusterError;
 use crate::ports::{Clock, sleep};
 use crate::tasks::TaskScope;
 use async_trait::async_trait;
-use cluster_types::Timestamp;
+use cluster_types::{Time, Timestamp};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// A worker keeps failing if its steps have failed for this long. Shorter trouble passes by itself.
+const FAILING_AFTER: Duration = Duration::from_secs(60);
+
+/// It does not any more if it has not tried for this long: then there is nothing left to do.
+const FAILING_UNTIL: Duration = Duration::from_secs(30 * 60);
 
 /// Work that a component repeats for as long as it runs.
 #[async_trait]
@@ -48,9 +55,17 @@ pub struct WorkerStatus {
     pub failures: u64,
 }
 
+#[derive(Debug, Default)]
+struct Entry {
+    status: WorkerStatus,
+    /// When the first and the last of the failed steps in a row have ended, by the steady clock.
+    failing: Option<(Duration, Duration)>,
+    has_stopped: bool,
+}
+
 /// The statuses of a peer's workers, by name. The code and the configuration fix their number.
 #[derive(Debug, Clone, Default)]
-pub struct Workers(Arc<Mutex<BTreeMap<Arc<str>, WorkerStatus>>>);
+pub struct Workers(Arc<Mutex<BTreeMap<Arc<str>, Entry>>>);
 
 impl Workers {
     /// Adds a worker, and returns the means to record its steps.
@@ -64,7 +79,17 @@ impl Workers {
     /// The present statuses.
     #[must_use]
     pub fn statuses(&self) -> BTreeMap<Arc<str>, WorkerStatus> {
-        self.0.lock().clone()
+        self.0.lock().iter().map(|(name, entry)| (Arc::clone(name), entry.status.clone())).collect()
+    }
+
+    /// The workers that keep failing or have stopped, with their last errors. `now` is from the steady clock.
+    #[must_use]
+    pub fn failing(&self, now: Duration) -> Vec<(Arc<str>, String)> {
+        let is_lasting =
+            |(first, last): (Duration, Duration)| last >= first + FAILING_AFTER && now < last + FAILING_UNTIL;
+        let workers = self.0.lock();
+        let failing = workers.iter().filter(|(_, entry)| entry.has_stopped || entry.failing.is_some_and(is_lasting));
+        failing.filter_map(|(name, entry)| Some((Arc::clone(name), entry.status.last_error.clone()?.1))).collect()
     }
 }
 
@@ -79,23 +104,35 @@ pub struct WorkerRecord {
 impl WorkerRecord {
     /// Records a success.
     pub fn succeeded(&self) {
-        self.change(|status, now| {
-            status.last_success = Some(now);
-            status.failures = 0;
+        self.change(|entry, now| {
+            entry.status.last_success = Some(now.wall);
+            entry.status.failures = 0;
+            entry.failing = None;
         });
+    }
+
+    /// Records a [skipped](Step::Skipped) step.
+    pub fn skipped(&self) {
+        self.change(|entry, _| entry.failing = None);
     }
 
     /// Records an error.
     pub fn failed(&self, error: &dyn fmt::Display) {
         let error = error.to_string();
-        self.change(|status, now| {
-            status.last_error = Some((now, error));
-            status.failures += 1;
+        self.change(|entry, now| {
+            entry.status.last_error = Some((now.wall, error));
+            entry.status.failures += 1;
+            entry.failing = Some((entry.failing.map_or(now.mono, |(first, _)| first), now.mono));
         });
     }
 
-    fn change(&self, change: impl FnOnce(&mut WorkerStatus, Timestamp)) {
-        let now = self.clock.now().wall;
+    /// Records that the worker makes no further step after its last error.
+    pub fn stopped(&self) {
+        self.change(|entry, _| entry.has_stopped = true);
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Entry, Time)) {
+        let now = self.clock.now();
         change(self.workers.0.lock().entry(Arc::clone(&self.name)).or_default(), now);
     }
 }
@@ -119,7 +156,7 @@ async fn run(mut worker: Box<dyn Worker>, mut retries: Backoff, record: WorkerRe
         loop {
             match worker.step().await {
                 Ok(Step::Done) => break record.succeeded(),
-                Ok(Step::Skipped) => break,
+                Ok(Step::Skipped) => break record.skipped(),
                 Err(error) => {
                     worker.log(&error);
                     record.failed(&error);

@@ -41,6 +41,7 @@ mod pin_json;
 pub mod pin_proto;
 pub mod pin_query;
 pub mod placement;
+pub mod problem;
 pub mod protobuf;
 pub mod rebalance;
 pub mod request;

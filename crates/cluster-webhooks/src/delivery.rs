@@ -137,6 +137,7 @@ impl Delivery {
             if failure.is_gone {
                 let advice = "remove it from notifications.webhooks, or restart the peer to continue";
                 tracing::error!("webhook at {}: stopped, because it answered 410 Gone: {advice}", self.receiver.host());
+                self.record.stopped();
                 return std::future::pending().await;
             }
             let left = event.timestamp.saturating_add(self.retry_for).saturating_since(clock.now().wall);

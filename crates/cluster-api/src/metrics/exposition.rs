@@ -22,9 +22,20 @@ impl Page {
         help: &str,
         values: impl Iterator<Item = (&'a str, u64)>,
     ) {
+        self.with_labels([label], name, help, values.map(|(of, value)| ([of.to_owned()], value)));
+    }
+
+    /// The same with several labels.
+    pub(super) fn with_labels<const N: usize>(
+        &mut self,
+        labels: [&str; N],
+        name: &str,
+        help: &str,
+        values: impl Iterator<Item = ([String; N], u64)>,
+    ) {
         let gauges =
-            prometheus::GaugeVec::new(prometheus::Opts::new(name, help), &[label]).expect("names are constants");
-        values.for_each(|(of, value)| gauges.with_label_values(&[of]).set(value as f64));
+            prometheus::GaugeVec::new(prometheus::Opts::new(name, help), &labels).expect("names are constants");
+        values.for_each(|(of, value)| gauges.with_label_values(&of).set(value as f64));
         self.0.extend(gauges.collect().into_iter().filter(|family| !family.get_metric().is_empty()));
     }
 

@@ -1,10 +1,11 @@
 //! Metrics for Prometheus: those of the reference, under the same names, and our own.
 //!
 //! All values are read at the time of the request. Reading order: [`config`], this file (values that no component
-//! counts), `exposition` (the text format), `process` (metrics of the process itself).
+//! counts), `health` (the verdict), `exposition` (the text format), `process` (metrics of the process itself).
 
 pub mod config;
 mod exposition;
+mod health;
 mod process;
 
 use async_trait::async_trait;
@@ -22,6 +23,7 @@ use cluster_types::{Multiaddr, PinInfo, Timestamp, TrackerStatus};
 pub use config::MetricsConfig;
 use exposition::Page;
 use futures::StreamExt;
+use health::LastReport;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use std::fmt;
@@ -61,7 +63,13 @@ impl fmt::Debug for Sources {
 #[derive(Debug)]
 pub struct MetricsApi {
     listeners: Listeners,
-    sources: Arc<Sources>,
+    pages: Arc<Pages>,
+}
+
+#[derive(Debug)]
+struct Pages {
+    sources: Sources,
+    health: Arc<LastReport>,
 }
 
 impl MetricsApi {
@@ -73,17 +81,19 @@ impl MetricsApi {
         let failed = |reason: String| StartError { component: "metrics", reason };
         let address = config.endpoint().map_err(|e| failed(e.message))?;
         let listeners = Listeners::bind(&[address]).await.map_err(|e| failed(e.to_string()))?;
-        Ok(Self { listeners, sources: Arc::new(sources) })
+        Ok(Self { listeners, pages: Arc::new(Pages { sources, health: Arc::default() }) })
     }
 }
 
 #[async_trait]
 impl Component for MetricsApi {
     async fn start(self: Arc<Self>, tasks: &TaskScope) -> Result<(), StartError> {
+        let Pages { sources, health } = &*self.pages;
+        health.start(sources.rpc.clone(), &sources.clock, tasks);
         for listener in self.listeners.take() {
             tracing::info!(target: "observations", "stats collection enabled on {}", listener.address());
             let limits = Limits { connections: CONNECTIONS_MAX, ..Limits::default() };
-            server::serve(listener, limits, Arc::clone(&self.sources) as _, tasks);
+            server::serve(listener, limits, Arc::clone(&self.pages) as _, tasks);
         }
         Ok(())
     }
@@ -99,7 +109,7 @@ impl Api for MetricsApi {
     }
 }
 
-impl Handler for Sources {
+impl Handler for Pages {
     const ANSWERS_HALF_CLOSED: bool = true;
 
     async fn handle(self: Arc<Self>, _from: Arc<str>, request: Request<RequestBody>) -> Response<ResponseBody> {
@@ -108,7 +118,7 @@ impl Handler for Sources {
             *response.status_mut() = StatusCode::NOT_FOUND;
             return response;
         }
-        let mut response = Response::new(server::buffered(self.page().await));
+        let mut response = Response::new(server::buffered(self.sources.page(&self.health).await));
         let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
         response.headers_mut().insert(CONTENT_TYPE, kind);
         response
@@ -164,8 +174,9 @@ impl Sources {
         }
     }
 
-    async fn page(&self) -> String {
+    async fn page(&self, health: &LastReport) -> String {
         let mut page = Page(self.metrics.registry.gather());
+        health.write(&mut page, self.clock.now().mono);
         self.pins(&mut page).await;
         self.disk(&mut page).await;
         self.users(&mut page).await;

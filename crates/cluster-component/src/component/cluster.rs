@@ -6,6 +6,7 @@ use crate::errors::ClusterError;
 use async_trait::async_trait;
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::CopyCheck;
+use cluster_types::problem::{Diagnosis, Problem};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::IndexProgress;
 use cluster_types::{
@@ -131,7 +132,15 @@ pub trait Reports: Send + Sync + 'static {
     fn check_ready(&self) -> Result<(), ClusterError>;
 
     /// The state of the whole cluster.
-    async fn health(self: Arc<Self>) -> Result<ClusterHealth, ClusterError>;
+    async fn health(self: Arc<Self>) -> Result<ClusterHealth, ClusterError> {
+        Ok(self.diagnosis().await?.health)
+    }
+
+    /// The same, with the kinds of its problems.
+    async fn diagnosis(self: Arc<Self>) -> Result<Diagnosis, ClusterError>;
+
+    /// The problems that only this peer can know of.
+    async fn own_problems(&self) -> Result<Vec<Problem>, ClusterError>;
 
     /// How many pins are allocated to fewer present peers than their minimum. Cheaper than [`health`](Self::health).
     async fn copies(&self) -> Result<BelowMinimum, ClusterError>;

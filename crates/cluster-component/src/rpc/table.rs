@@ -31,6 +31,7 @@ use cluster_types::explain::Announcement as AnnouncementOf;
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck as LastCheckOf, ScrubProgress};
 use cluster_types::pin_change::PinChange;
+use cluster_types::problem::{Diagnosis as DiagnosisOf, Problem};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::trash::{Removed, Restored, TrashQuery};
@@ -235,6 +236,10 @@ rpc_table! {
         Trusted unary RequestDigests (Vec<CidOf>) -> Vec<bytes::Bytes> = |c, cids| async move { request_digests(&*c.consensus, &cids) };
         /// The state of the whole cluster.
         Closed unary Health (()) -> ClusterHealth = |c, ()| Arc::clone(&c.reports).health();
+        /// The same, with the kinds of its problems.
+        Closed unary Diagnosis (()) -> DiagnosisOf = |c, ()| Arc::clone(&c.reports).diagnosis();
+        /// The problems that only this peer can know of. The reference does not have it.
+        Trusted unary OwnProblems (()) -> Vec<Problem> = |c, ()| c.reports.own_problems();
         /// Moves copies to peers with more free space, or only reports the plan.
         Closed unary Rebalance (RebalanceOrder) -> Rebalance = |c, order| Arc::clone(&c.copies).rebalance(order);
         /// How many pins are allocated to fewer present peers than their minimum.

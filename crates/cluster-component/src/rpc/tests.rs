@@ -93,6 +93,7 @@ fn method_policies_match_the_reference() {
         "IPFSConnector.StoredBlocks",
         "Cluster.RequestDigests",
         "Cluster.HasKeptPinset",
+        "Cluster.OwnProblems",
     ];
     for method in METHODS {
         let expected = match method.name {

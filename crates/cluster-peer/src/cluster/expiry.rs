@@ -130,7 +130,7 @@ impl MainCluster {
                 }
                 (_, Err(error)) => record.failed(error),
                 (Ok(Step::Done), Ok(())) => record.succeeded(),
-                (Ok(Step::Skipped), Ok(())) => {}
+                (Ok(Step::Skipped), Ok(())) => record.skipped(),
             }
             has_failed = expired.is_err();
             let left = !matches!(expired, Ok(Step::Done));

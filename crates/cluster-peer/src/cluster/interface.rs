@@ -15,14 +15,15 @@ use cluster_types::event::{FeedRequest, UserEvent};
 use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::CopyCheck;
 use cluster_types::pin_change::PinChange;
+use cluster_types::problem::{Diagnosis, Problem};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::trash::{Removed, Restored, TrashQuery};
 use cluster_types::user::Usage;
 use cluster_types::{
-    Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress, Explanation,
-    GlobalPinInfo, GlobalRepoGc, Multiaddr, Owner, PeerId, PeerInfo, Pin, PinInfo, PinOptions, Purpose, RepoGc,
-    Requests, StateEntry, Timestamp, TrackerStatus,
+    Alert, BandwidthByProtocol, Cid, ConnectGraph, DrainOrder, DrainProgress, Explanation, GlobalPinInfo, GlobalRepoGc,
+    Multiaddr, Owner, PeerId, PeerInfo, Pin, PinInfo, PinOptions, Purpose, RepoGc, Requests, StateEntry, Timestamp,
+    TrackerStatus,
 };
 use futures::{StreamExt, TryStreamExt};
 use std::sync::Arc;
@@ -277,9 +278,14 @@ impl Reports for MainCluster {
         Ok(())
     }
 
-    async fn health(self: Arc<Self>) -> Result<ClusterHealth, ClusterError> {
+    async fn diagnosis(self: Arc<Self>) -> Result<Diagnosis, ClusterError> {
         self.wait_for_metrics().await?;
         self.health.report().await
+    }
+
+    async fn own_problems(&self) -> Result<Vec<Problem>, ClusterError> {
+        let workers = self.tasks.get().map(|tasks| tasks.workers().clone()).unwrap_or_default();
+        Ok(self.health.own_problems(self.check_ready(), &workers).await)
     }
 
     async fn copies(&self) -> Result<BelowMinimum, ClusterError> {

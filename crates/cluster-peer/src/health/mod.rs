@@ -1,8 +1,9 @@
 //! The state of the whole cluster, as this peer sees it: which members are present, which pins have too few copies
-//! (`copies`), whether all have the same pinset, and what is wrong (`problems`). It reads the same facts as the
-//! planner.
+//! (`copies`), whether all have the same pinset, what each says about itself (`evidence`), and what is wrong (`problems`).
+//! It reads the same facts as the planner.
 
 mod copies;
+mod evidence;
 mod problems;
 
 use crate::cluster::{ClusterConfig, Parts};
@@ -12,9 +13,10 @@ use crate::sharding::Sharding;
 use cluster_component::component::{Consensus, PeerMonitor, StateRead};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, in_time, sleep};
-use cluster_component::rpc::{Cluster as ClusterRpc, Rpc, Target};
+use cluster_component::rpc::{Cluster as ClusterRpc, IPFSConnector, Rpc, RpcErrorKind, Target};
 use cluster_core::pinset::handover::{Left, Pace};
 use cluster_types::health::{Copying, MemberHealth, PinsetState, Presence};
+use cluster_types::problem::Diagnosis;
 use cluster_types::store::Datastore;
 use cluster_types::{ClusterHealth, PeerId, PinsetReport};
 use futures::future::join_all;
@@ -35,6 +37,7 @@ const COMPARED_EVERY: Duration = Duration::from_millis(500);
 /// Examines the cluster on request.
 pub(crate) struct Health {
     is_repinning_disabled: bool,
+    is_follower: bool,
     rpc: Rpc,
     roster: Arc<Roster>,
     planner: Arc<Planner>,
@@ -46,6 +49,8 @@ pub(crate) struct Health {
     monitor: Arc<dyn PeerMonitor>,
     clock: Arc<dyn Clock>,
     repairs: Mutex<Repairs>,
+    /// Held while the datastore is tried.
+    probing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The pace at which missing copies are made.
@@ -66,6 +71,7 @@ impl Health {
     ) -> Self {
         Self {
             is_repinning_disabled: config.disable_repinning,
+            is_follower: config.follower_mode,
             rpc: parts.rpc.clone(),
             roster,
             planner,
@@ -77,16 +83,18 @@ impl Health {
             monitor: Arc::clone(&parts.monitor),
             clock: Arc::clone(&parts.clock),
             repairs: Mutex::default(),
+            probing: Arc::default(),
         }
     }
 
-    pub(crate) async fn report(&self) -> Result<ClusterHealth, ClusterError> {
+    pub(crate) async fn report(&self) -> Result<Diagnosis, ClusterError> {
         let (present, facts) = (self.roster.present().await?, self.roster.facts().await?);
-        let (peers, warnings) = futures::join!(self.member_healths(&present), self.warnings(&facts));
+        let (peers, evidence) = futures::join!(self.member_healths(&present), self.evidence(&facts));
+        let (peers, uncompared) = peers?;
         let copies = self.examine_copies(&facts).await?;
         let mut health = ClusterHealth {
             pins: self.state.len()?,
-            peers: peers?,
+            peers,
             below_minimum: copies.below.clone(),
             errors: copies.errors.clone(),
             copying: Copying { seconds_left: self.measure_repairs(copies.copying), ..copies.copying },
@@ -96,15 +104,12 @@ impl Health {
             health.drains.extend(self.rpc.call::<ClusterRpc::PeerDrain>(Target::Local, (peer, None)).await.ok());
         }
         let problems = [
-            self.member_problems(&health.peers, &facts).await?,
+            self.member_problems(&health.peers, &uncompared, &facts).await?,
             self.pin_problems(&copies, &facts)?,
             self.sharding.problems(),
-            warnings,
+            evidence,
         ];
-        let problems = problems.concat();
-        health.status = problems.iter().map(|(condition, _)| *condition).max().unwrap_or_default();
-        health.problems = problems.into_iter().map(|(_, text)| text).collect();
-        Ok(health)
+        Ok(Diagnosis::new(health, problems.concat()))
     }
 
     /// The time that the missing copies will take, from the pace since there were none.
@@ -118,12 +123,17 @@ impl Health {
         repairs.pace.seconds_left(now.saturating_sub(repairs.since))
     }
 
-    async fn member_healths(&self, present: &BTreeSet<PeerId>) -> Result<Vec<MemberHealth>, ClusterError> {
+    /// Also returns the members whose pinsets could not be compared, although they can report them.
+    async fn member_healths(
+        &self,
+        present: &BTreeSet<PeerId>,
+    ) -> Result<(Vec<MemberHealth>, BTreeSet<PeerId>), ClusterError> {
         let draining = self.roster.draining();
         let mut peers: BTreeSet<PeerId> = self.consensus.peers().await?;
         peers.extend(self.roster.missing().await?);
-        let pinsets = join_all(present.iter().map(|peer| self.compare_pinset(*peer))).await;
-        let pinsets: BTreeMap<PeerId, PinsetState> = present.iter().copied().zip(pinsets).collect();
+        let pinsets = join_all(present.iter().map(|peer| self.examine_pinset(*peer))).await;
+        let pinsets: BTreeMap<PeerId, Option<PinsetState>> = present.iter().copied().zip(pinsets).collect();
+        let uncompared = present.iter().copied().filter(|peer| pinsets[peer] == Some(PinsetState::Unknown)).collect();
         let health = |peer: PeerId| {
             let is_present = present.contains(&peer);
             // A full peer stops reporting its space.
@@ -139,16 +149,34 @@ impl Health {
                     false => Presence::Missing,
                 },
                 free_bytes: space.filter(|_| is_present).and_then(|space| space.value.parse().ok()),
-                pinset: pinsets.get(&peer).copied().unwrap_or_default(),
+                pinset: pinsets.get(&peer).copied().flatten().unwrap_or_default(),
                 last_seen: heard.filter(|heard| !is_present && !heard.is_zero()),
             }
         };
-        Ok(peers.into_iter().map(health).collect())
+        Ok((peers.into_iter().map(health).collect(), uncompared))
+    }
+
+    /// Two peers that both take changes never rest for a comparison. They differ if one ignores those of the other.
+    async fn examine_pinset(&self, peer: PeerId) -> Option<PinsetState> {
+        let state = self.compare_digests(peer).await?;
+        if state != PinsetState::Behind || self.is_follower {
+            return Some(state);
+        }
+        // Every version has this call, and answers it only to the peers that it trusts.
+        let asking = self.rpc.call::<IPFSConnector::RepoStat>(Target::Peer(peer), ());
+        let answer = in_time(&*self.clock, REPORT_TIMEOUT, asking).await;
+        let is_ignored = answer.is_some_and(|answer| answer.is_err_and(|it| it.kind == RpcErrorKind::Unauthorized));
+        Some(if is_ignored { PinsetState::Differs } else { state })
     }
 
     pub(crate) async fn compare_pinset(&self, peer: PeerId) -> PinsetState {
+        self.compare_digests(peer).await.unwrap_or_default()
+    }
+
+    /// `None`: the peer is of a kind that cannot report its pinset.
+    async fn compare_digests(&self, peer: PeerId) -> Option<PinsetState> {
         if peer == self.rpc.me() {
-            return PinsetState::Same;
+            return Some(PinsetState::Same);
         }
         let mut earlier = None;
         for number in 0..COMPARED_MAX {
@@ -157,20 +185,22 @@ impl Health {
             }
             let before = self.report_pinset();
             let asked = self.rpc.call::<ClusterRpc::PinsetReport>(Target::Peer(peer), ());
-            let (Ok(before), Some(Ok(theirs))) = (before, in_time(&*self.clock, REPORT_TIMEOUT, asked).await) else {
-                return PinsetState::Unknown;
+            let answer = in_time(&*self.clock, REPORT_TIMEOUT, asked).await;
+            let (before, theirs, after) = match (before, answer, self.report_pinset()) {
+                (Ok(before), Some(Ok(theirs)), Ok(after)) => (before, theirs, after),
+                (_, Some(Err(error)), _) if error.is_unknown_call() => return None,
+                _ => return Some(PinsetState::Unknown),
             };
-            let Ok(after) = self.report_pinset() else { return PinsetState::Unknown };
             if theirs.digest == before.digest || theirs.digest == after.digest {
-                return PinsetState::Same;
+                return Some(PinsetState::Same);
             }
             // A peer that gets none of this one's changes is not behind, however many there are.
             let is_changing = earlier.replace(theirs.digest).is_some_and(|earlier| earlier != theirs.digest);
             if theirs.is_behind || after.is_behind || is_changing {
-                return PinsetState::Behind;
+                return Some(PinsetState::Behind);
             }
         }
-        PinsetState::Differs
+        Some(PinsetState::Differs)
     }
 
     pub(crate) fn report_pinset(&self) -> Result<PinsetReport, ClusterError> {

@@ -13,7 +13,7 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::{Clock, in_time};
 use cluster_component::tasks::blocking;
 use cluster_core::pinset::sharded::{self, Whole};
-use cluster_types::Condition::{self, Critical, Degraded};
+use cluster_types::problem::{Problem, ProblemKind};
 use cluster_types::{Cid, PeerId, Pin, PinType, Requests};
 use holds::Holds;
 use parking_lot::Mutex;
@@ -163,12 +163,13 @@ impl Sharding {
     }
 
     /// What the last audit has found, as far as it still holds.
-    pub(crate) fn problems(&self) -> Vec<(Condition, String)> {
+    pub(crate) fn problems(&self) -> Vec<Problem> {
         let findings = Arc::clone(&self.findings.lock());
         let damaged = self.damaged();
         let damage = damaged.keys().next().map(|root| {
             let advice = "the cluster pins them again. If their blocks are gone, add the content again";
-            (Critical, format!("sharded pins that lack shards: {}, such as {root}; {advice}", damaged.len()))
+            let text = format!("sharded pins that lack shards: {}, such as {root}; {advice}", damaged.len());
+            Problem::new(ProblemKind::MissingShards, text).of_pins(damaged.len() as u64)
         });
         let left: Vec<&Cid> =
             blocking(|| findings.leftovers.iter().filter(|part| self.state.contains(part) == Ok(true)).collect());
@@ -176,7 +177,8 @@ impl Sharding {
             let advice = "unless a Go peer or an earlier build is adding them, remove them with `ipfs-cluster-ctl --enc \
                           json pin ls --filter shard-pin,clusterdag-pin | ipfs-cluster-ctl pin rm -f -`, which refuses \
                           those that are in use";
-            (Degraded, format!("leftover shards that no root uses: {}, such as {part}; {advice}", left.len()))
+            let text = format!("leftover shards that no root uses: {}, such as {part}; {advice}", left.len());
+Problem::new(ProblemKind::LeftoverShards, text).of_pins(left.len() as u64)
         });
         damage.into_iter().chain(leftovers).collect()
     }

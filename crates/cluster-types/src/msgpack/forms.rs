@@ -8,6 +8,7 @@ use crate::backup::BackupHealth;
 use crate::explain::Announcement;
 use crate::integrity::{ConfirmRequest, Confirmation, CopyCheck, LastCheck, ScrubProgress};
 use crate::metric::nanos;
+use crate::problem::Problem;
 use crate::{
     Block, Cid, DrainProgress, DrainRequest, Holding, Metric, Multiaddr, PeerId, PeerInfo, PeerIpfs, Pin, PinInfo,
     PinInfoShort, PinMode, PinOptions, PinType, PinsetReport, RepoGc, RepoGcKey, RepoStat, Timestamp, TrackerStatus,
@@ -167,6 +168,7 @@ as_json! {
     DrainProgress, "drain progress";
     Holding, "pin status";
     PinsetReport, "pinset report";
+    Problem, "problem";
     Fact, "question";
     Size, "size";
     Timestamp, "time";

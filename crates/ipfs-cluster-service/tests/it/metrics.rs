@@ -128,7 +128,7 @@ fn proc_metrics_have_the_names_of_the_reference_and_count_what_happens() {
     assert!(get(free, "/other").starts_with("HTTP/1.1 404"));
 }
 
-/// The metrics that the shipped alert rules and the dashboard use. Each must report lost copies and lost events.
+/// The metrics that the shipped alert rules and the dashboard use. Each must report the problems of `health`, and lost events.
 fn shipped_metrics() -> BTreeSet<&'static str> {
     let files = [
         include_str!("../../../../deploy/prometheus/alerts.yml"),
@@ -137,7 +137,7 @@ fn shipped_metrics() -> BTreeSet<&'static str> {
     let used_by = |file: &'static str| {
         let words = file.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let used: BTreeSet<_> = words.filter_map(|word| word.strip_prefix("ipfscluster_")).collect();
-        assert!(used.is_superset(&["pins_without_copy", "pins_below_minimum", "webhook_events_skipped"].into()));
+        assert!(used.is_superset(&["health_problems", "webhook_events_skipped"].into()));
         used
     };
     files.into_iter().flat_map(used_by).collect()

@@ -16,15 +16,15 @@ use cluster_types::health::BelowMinimum;
 use cluster_types::integrity::CopyCheck;
 use cluster_types::msgpack::Unpack;
 use cluster_types::pin_change::PinChange;
+use cluster_types::problem::{Diagnosis, Problem};
 use cluster_types::rebalance::{Rebalance, RebalanceOrder};
 use cluster_types::search::{IndexProgress, PinQuery};
 use cluster_types::trash::{Removed, Restored, TrashQuery};
 use cluster_types::user::Usage;
 use cluster_types::{
-    Alert, BandwidthByProtocol, Cid, ClusterHealth, ConnectGraph, DrainOrder, DrainProgress, Explanation,
-    GlobalPinInfo, GlobalRepoGc, IpfsId, IpfsPin, IpfsPinStatus, Metric, MetricName, Multiaddr, Owner, PeerId,
-    PeerInfo, Pin, PinInfo, PinOptions, Purpose, RepoGc, RepoGcKey, RepoStat, Requests, StateEntry, TrackerStatus,
-    Version,
+    Alert, BandwidthByProtocol, Cid, ConnectGraph, DrainOrder, DrainProgress, Explanation, GlobalPinInfo, GlobalRepoGc,
+    IpfsId, IpfsPin, IpfsPinStatus, Metric, MetricName, Multiaddr, Owner, PeerId, PeerInfo, Pin, PinInfo, PinOptions,
+    Purpose, RepoGc, RepoGcKey, RepoStat, Requests, StateEntry, TrackerStatus, Version,
 };
 use futures::executor::block_on;
 use futures::io::Cursor;
@@ -203,8 +203,9 @@ component! {
 
 component! {
     Reports {
-        async fn health(self: Arc<Self>) -> Answer<ClusterHealth> { not_recorded() }
+        async fn diagnosis(self: Arc<Self>) -> Answer<Diagnosis> { not_recorded() }
     }
+    later own_problems() -> Answer<Vec<Problem>>;
     later copies() -> Answer<BelowMinimum>;
     later connect_graph() -> Answer<ConnectGraph>;
     now check_ready() -> Answer<()>;

@@ -3,9 +3,14 @@
 use super::cluster::{Cluster, cid};
 use super::peer::{Peer, Setup, name_of, setup};
 use cluster_component::component::{Members as _, Pins as _, Reports as _};
+use cluster_component::ports::sleep;
 use cluster_testkit::disk::DiskFault;
+use cluster_types::problem::ProblemKind;
 use cluster_types::{Condition, DrainOrder, Pin, PinOptions, TrackerStatus};
 use futures::TryStreamExt;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// The condition, the pins below their minimum, and those without a copy.
 fn health(cluster: &Cluster) -> (Condition, u64, u64) {
@@ -139,4 +144,68 @@ fn a_new_holder_that_has_not_heard_of_the_change_is_not_remote() {
     cluster.ask(0, |c| async move { c.pin(Pin::new(cid(1), everywhere)).await }).expect("pinned");
 
     assert_eq!(cluster.status(0, 1).peer_map[&cluster.id(2)].status, TrackerStatus::PIN_QUEUED);
+}
+
+/// The kinds of the problems that the first peer reports.
+fn kinds(cluster: &Cluster) -> Vec<ProblemKind> {
+    let problems = cluster.ask(0, |c| c.diagnosis()).expect("a report").problems;
+    BTreeSet::from_iter(problems.iter().map(|problem| problem.kind)).into_iter().collect()
+}
+
+#[test]
+fn a_peer_that_cannot_store_changes_is_a_problem_before_anybody_makes_one() {
+    for fault in [DiskFault::Full, DiskFault::FailingSyncs] {
+        for (number, kind) in [(0, ProblemKind::NotReady), (1, ProblemKind::MemberNotReady)] {
+            let mut cluster = with_one_copy();
+
+            let found = [Some(fault), None].map(|fault| {
+                cluster.change(number, |peer, ground| peer.set_disk(fault, ground));
+                cluster.run(10);
+                kinds(&cluster)
+            });
+
+            assert_eq!(found, [vec![kind], vec![]], "{fault:?}");
+        }
+    }
+}
+
+#[test]
+fn a_daemon_that_hangs_is_a_problem_while_its_peer_still_counts_as_up() {
+    let cluster = Cluster::of(2, &setup(1, 1));
+
+    cluster.peers[1].daemon.set_halted(true);
+
+    assert!(kinds(&cluster).contains(&ProblemKind::NoEvidence));
+}
+
+#[test]
+fn a_worker_that_keeps_failing_at_another_member_is_a_problem_until_it_succeeds() {
+    let cluster = Cluster::of(2, &setup(1, 1));
+    let record = cluster.peers[1].workers().add("tried", &(Arc::clone(&cluster.peers[1].clock) as _));
+
+    record.failed(&"no");
+    cluster.run(100);
+    assert_eq!(kinds(&cluster), []);
+    record.failed(&"no");
+    assert_eq!(kinds(&cluster), [ProblemKind::WorkerFails]);
+    record.succeeded();
+    assert_eq!(kinds(&cluster), []);
+}
+
+#[test]
+fn a_member_that_ignores_this_peer_differs_also_while_it_takes_changes_of_its_own() {
+    let loner = Setup { trusted: vec![name_of(1).to_string()], ..setup(-1, -1) };
+    let cluster = Cluster::with(vec![setup(-1, -1), loner]);
+    cluster.pin(0, 0);
+    let clock = Arc::clone(&cluster.peers[1].clock);
+    let other = cluster.peers[1].cluster().expect("it runs");
+    cluster.peers[1].serve(&cluster.scheduler, async move {
+        for item in 1..200 {
+            other.pin(Pin::new(cid(item), PinOptions::default())).await.expect("pinned");
+            sleep(&*clock, Duration::from_millis(200)).await;
+        }
+    });
+    cluster.run(2);
+
+    assert!(kinds(&cluster).contains(&ProblemKind::PinsetDiffers));
 }

@@ -9,6 +9,7 @@ use cluster_component::ports::{BlockExchange, Clock, LocalBlocks, Network, PubSu
 use cluster_component::rpc::{MethodInfo, Others, Rpc, RpcError, RpcErrorKind};
 use cluster_component::tasks::TaskScope;
 use cluster_component::trace::Tracer;
+use cluster_component::worker::Workers;
 use cluster_core::pinset::leaving::Report;
 use cluster_core::tracker::row::{Class, Row, read_attention_key};
 use cluster_crdt::{CrdtConfig, CrdtConsensus, ReplicaBlocks, offline};
@@ -258,7 +259,11 @@ impl Peer {
 
     /// How many steps of a worker have failed since its last success.
     pub(super) fn failures_of(&self, worker: &str) -> u64 {
-        self.running.as_ref().expect("it runs").tasks.workers().statuses()[worker].failures
+        self.workers().statuses()[worker].failures
+    }
+
+    pub(super) fn workers(&self) -> &Workers {
+        self.running.as_ref().expect("it runs").tasks.workers()
     }
 
     /// Runs the request of a client, which ends with this peer.

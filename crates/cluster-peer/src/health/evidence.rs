@@ -1,0 +1,160 @@
+//! Asks each member what only it can know. A question without an answer is a problem too, unless the member is of a
+//! kind that cannot answer it.
+
+use super::{Health, REPORT_TIMEOUT};
+use cluster_component::errors::ClusterError;
+use cluster_component::ports::in_time;
+use cluster_component::rpc::{Backups, Cluster, IPFSConnector, PinTracker, RpcError, Target};
+use cluster_component::tasks::SharedBlocking;
+use cluster_component::worker::Workers;
+use cluster_core::allocate::facts::Facts;
+use cluster_types::problem::{Problem, ProblemKind};
+use cluster_types::store::{Batch, Table};
+use cluster_types::{Condition, PeerId, RepoStat, ScrubProgress};
+use futures::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// From this part of its space on, in percent, a peer is nearly full.
+const NEARLY_FULL: u128 = 90;
+
+/// How many problems of one answer are reported, and how much of each. Followers are run by strangers.
+const PROBLEMS_MAX: usize = 64;
+const PROBLEM_CHARS_MAX: usize = 1_000;
+
+/// For how long a peer can lack changes that it has heard of. Normally they take less than a second.
+const BEHIND_MAX: Duration = Duration::from_secs(60);
+
+/// How long the datastore can take for a write. The peer that asks must still get the answer.
+const WRITTEN_WITHIN: Duration = Duration::from_secs(4);
+
+/// The row of the table `peer` that is removed to try the datastore. It never exists.
+const PROBE: &[u8] = b"probe";
+
+impl Health {
+    /// The problems of this peer that others cannot see.
+    pub(crate) async fn own_problems(&self, readiness: Result<(), ClusterError>, workers: &Workers) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut add = |kind, text: String| problems.push(Problem::new(kind, text));
+        if let Err(error) = readiness {
+            add(ProblemKind::NotReady, format!("this peer is not ready: {error}"));
+        } else if let Err(error) = self.try_datastore().await {
+            add(
+                ProblemKind::NotReady,
+                format!("this peer cannot store changes: {error} (check the disk of its folder)"),
+            );
+        }
+        let behind = self.consensus.behind();
+        if behind > BEHIND_MAX {
+            let advice = "check that the peers that made them are up, and connected to it";
+            let text = format!("this peer has lacked changes of the pinset for {} s: {advice}", behind.as_secs());
+            add(ProblemKind::PinsetBehind, text);
+        }
+        if let Some((path, error)) = self.followed.failing() {
+            add(ProblemKind::NameFails, format!("cannot follow {path}, so its pins can be out of date: {error}"));
+        }
+        for (worker, error) in workers.failing(self.clock.now().mono) {
+            add(ProblemKind::WorkerFails, format!("the worker {worker} does not get its work done: {error}"));
+        }
+        problems
+    }
+
+    /// Makes a durable write. A disk that hangs holds one thread, however often this is called.
+    async fn try_datastore(&self) -> Result<(), String> {
+        let store = Arc::clone(&self.store);
+        let probe = async {
+            let turn = Arc::clone(&self.probing).lock_owned().await;
+            let write = move || {
+                let _turn = turn;
+                let mut batch = Batch::new();
+                batch.delete(Table::Peer, PROBE);
+                store.write(batch).and_then(|()| store.sync())
+            };
+            SharedBlocking::default().run(write).await
+        };
+        let written = in_time(&*self.clock, WRITTEN_WITHIN, probe).await.flatten();
+        written.ok_or_else(|| format!("a write takes more than {WRITTEN_WITHIN:?}"))?.map_err(|error| error.to_string())
+    }
+
+    /// What this peer, and the others that are up, say about themselves. One that is known to be silent is not asked.
+    pub(super) async fn evidence(&self, facts: &Facts) -> Vec<Problem> {
+        let me = self.rpc.me();
+        let up = Vec::from_iter(
+            facts.up().copied().filter(|peer| !self.rpc.is_silent(peer) && self.matters(peer).unwrap_or(true)),
+        );
+        let others = up.iter().copied().filter(|peer| *peer != me);
+        let (of_peers, of_stores) = futures::join!(
+            join_all([me].into_iter().chain(others).map(|peer| self.of_peer(peer))),
+            join_all(up.iter().map(|peer| self.of_stores(*peer)))
+        );
+        of_peers.into_iter().chain(of_stores).flatten().collect()
+    }
+
+    async fn of_peer(&self, peer: PeerId) -> Vec<Problem> {
+        let of_other = |problem: Problem| {
+            // This peer still takes changes.
+            let kind = if problem.kind.condition() == Condition::Critical {
+                ProblemKind::MemberNotReady
+            } else {
+                problem.kind
+            };
+            Problem::new(kind, format!("{} reports: {:.PROBLEM_CHARS_MAX$}", self.title(&peer), problem.text))
+        };
+        let judge = |problems: Vec<Problem>| match peer == self.rpc.me() {
+            true => problems,
+            false => problems.into_iter().take(PROBLEMS_MAX).map(of_other).collect(),
+        };
+        self.ask(peer, "own state", self.rpc.call::<Cluster::OwnProblems>(Target::Peer(peer), ()), judge).await
+    }
+
+    async fn of_stores(&self, peer: PeerId) -> Vec<Problem> {
+        let at = Target::Peer(peer);
+        let name = self.title(&peer);
+        let reported = |kind, texts: Vec<String>| {
+            let problem = |text| Problem::new(kind, format!("at {name}, {text:.PROBLEM_CHARS_MAX$}"));
+            texts.into_iter().take(PROBLEMS_MAX).map(problem).collect()
+        };
+        let answers = futures::join!(
+            self.ask(peer, "free space", self.rpc.call::<IPFSConnector::RepoStat>(at, ()), |it| fullness(&name, it)),
+            self.ask(peer, "scrub", self.rpc.call::<PinTracker::Scrub>(at, ()), |it| late_scrub(&name, &it)),
+            self.ask(peer, "disks", self.rpc.call::<IPFSConnector::Warnings>(at, ()), |warnings| {
+                reported(ProblemKind::DaemonWarning, warnings)
+            }),
+            self.ask(peer, "backups", self.rpc.call::<Backups::Health>(at, ()), |backups| {
+                reported(ProblemKind::Backups, backups.problems)
+            }),
+        );
+        <[_; 4]>::from(answers).concat()
+    }
+
+    /// Judges the answer of a peer about a `subject`.
+    async fn ask<T>(
+        &self,
+        peer: PeerId,
+        subject: &str,
+        question: impl Future<Output = Result<T, RpcError>>,
+        judge: impl FnOnce(T) -> Vec<Problem>,
+    ) -> Vec<Problem> {
+        let reason = match in_time(&*self.clock, REPORT_TIMEOUT, question).await {
+            Some(Ok(answer)) => return judge(answer),
+            Some(Err(error)) if error.is_unknown_call() => return Vec::new(),
+            Some(Err(error)) => error.to_string(),
+            None => format!("no answer within {REPORT_TIMEOUT:?}; a disk can hang"),
+        };
+        let text = format!("{} does not report its {subject}: {reason:.PROBLEM_CHARS_MAX$}", self.title(&peer));
+        vec![Problem::new(ProblemKind::NoEvidence, text)]
+    }
+}
+
+fn fullness(name: &str, stat: RepoStat) -> Vec<Problem> {
+    let percent = (u128::from(stat.repo_size) * 100).checked_div(u128::from(stat.storage_max));
+    let advice = "give it more space, or add a peer and run `ipfs-cluster-ctl peers rebalance`";
+    let problem = |percent| Problem::new(ProblemKind::NearlyFull, format!("{name} is {percent}% full: {advice}"));
+    Vec::from_iter(percent.filter(|percent| *percent >= NEARLY_FULL).map(problem))
+}
+
+fn late_scrub(name: &str, scrub: &ScrubProgress) -> Vec<Problem> {
+    let advice = "see its log, or raise cluster.scrub_interval if its disk is too slow";
+    let problem = || Problem::new(ProblemKind::ScrubOverdue, format!("the scrub of {name} is overdue: {advice}"));
+    Vec::from_iter(scrub.is_overdue.then(problem))
+}
