@@ -6,16 +6,20 @@ use cluster_component::errors::ClusterError;
 use cluster_core::pinset::follow;
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Pin};
+use futures::StreamExt;
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The names that pins follow.
 pub(crate) struct FollowedNames {
     state: Arc<dyn StateRead>,
     /// By their paths.
     names: Mutex<BTreeMap<String, Name>>,
+    /// Whether the whole pinset was read, and no change was missed since.
+    is_complete: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -28,7 +32,26 @@ struct Name {
 
 impl FollowedNames {
     pub(crate) fn new(state: Arc<dyn StateRead>) -> Self {
-        Self { state, names: Mutex::default() }
+        Self { state, names: Mutex::default(), is_complete: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn set_complete(&self, is_complete: bool) {
+        self.is_complete.store(is_complete, Ordering::Release);
+    }
+
+    /// Remembers the names of all pins, unless they are known.
+    pub(crate) async fn complete(&self) -> Result<(), ClusterError> {
+        if self.is_complete.load(Ordering::Acquire) { Ok(()) } else { self.read_all().await }
+    }
+
+    /// Remembers the names of all pins. What is known can lag behind.
+    pub(crate) async fn read_all(&self) -> Result<(), ClusterError> {
+        let mut pages = Arc::clone(&self.state).list();
+        while let Some(page) = pages.next().await {
+            page?.iter().for_each(|pin| self.note(pin));
+            tokio::task::yield_now().await;
+        }
+        Ok(())
     }
 
     /// A name that this peer cannot follow, with the reason.

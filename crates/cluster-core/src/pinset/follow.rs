@@ -56,7 +56,10 @@ pub fn separate(requests: &mut Requests) {
     for (path, followed) in Followed::all(&shared.options) {
         let own = requests.by_owner.entry(Owner::followed(path)).or_insert_with(|| unfollowed(shared.clone()));
         if Followed::of(&own.options, path).is_none_or(|known| known.version < followed.version) {
-            followed.set(&mut own.options, path);
+            // With all its words: they can be the terms of the name.
+            let key = format!("{KEY_PREFIX}{path}");
+            let entry = shared.options.metadata.iter().flat_map(|all| all.get(&key)).cloned();
+            own.options.metadata.get_or_insert_default().extend(entry.map(|entry| (key.clone(), entry)));
         }
         rest = rest.and_then(|rest| released(rest, path));
     }

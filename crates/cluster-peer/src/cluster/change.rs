@@ -60,7 +60,7 @@ impl MainCluster {
         for (owner, request) in after.by_owner.iter_mut().filter(|(owner, _)| is_for_all || Some(*owner) == named) {
             renewed.push(owner.clone());
             let mut changed = request.clone();
-            if change.has_terms() && owner.is_followed() {
+            if change.has_terms() {
                 Terms::remember(&mut changed);
             }
             change.apply_terms(&mut changed.options);

@@ -161,6 +161,7 @@ impl MainCluster {
                     }
                     PinsetChange::Resync => {
                         self.overlaps.lock().doubt();
+                        self.followed.set_complete(false);
                         read_next = read_next.min(now() + READ_AFTER_MISSED);
                     }
                 }
@@ -200,6 +201,7 @@ impl MainCluster {
             tokio::task::yield_now().await;
         }
         self.overlaps.lock().end_reading();
+        self.followed.set_complete(true);
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use cluster_core::pinset::follow;
 use cluster_core::pinset::following::Version;
 use cluster_core::pinset::terms::Terms;
 use cluster_types::follow::Followed;
-use cluster_types::{Cid, Owner, Pin, PinType, Purpose, Requests};
+use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
 use futures::StreamExt;
 use std::sync::Arc;
 
@@ -35,7 +35,8 @@ impl MainCluster {
         let Some((_, latest)) = self.followed.versions(path)?.into_iter().next() else { return Ok(()) };
         let present = self.roster.present().await?;
         // Peers can get different answers while a change spreads. So only one of them looks, as long as it is there.
-        let is_left_to_other = latest.by.is_some_and(|by| by != self.parts.rpc.me() && present.contains(&by));
+        let looks = |by: PeerId| by != self.parts.rpc.me() && present.contains(&by) && self.roster.is_voter(&by);
+        let is_left_to_other = latest.by.is_some_and(looks);
         if self.parts.consensus.is_catching_up() {
             return Ok(());
         }
@@ -159,6 +160,7 @@ impl Worker for Lookups {
     /// The error of a name is kept with it, and does not affect the others.
     async fn step(&mut self) -> Result<Step, ClusterError> {
         let cluster = &*self.0;
+        cluster.followed.complete().await?;
         let follow = |path: String| async move {
             let error = cluster.follow(&path).await.err();
             cluster.followed.set_error(&path, error.map(|error| error.to_string()));

@@ -15,8 +15,6 @@ use cluster_core::pinset::requests;
 use cluster_core::pinset::terms::Terms;
 use cluster_types::follow::{Followed, followed_path};
 use cluster_types::{Edit, Owner, Pin, PinOptions, Purpose, Requests, TrackerStatus};
-use futures::StreamExt;
-use std::sync::Arc;
 
 /// The most records in one change of the consensus.
 const RECORDS_AT_ONCE: usize = 256;
@@ -44,6 +42,8 @@ impl MainCluster {
         if pin.options.name.is_empty() {
             pin.options.name = self.state.get(&pin.cid)?.map_or_else(|| path.clone(), |existing| existing.options.name);
         }
+        self.parts.consensus.wait_for_sync().await?;
+        self.followed.complete().await?;
         let latest = self.followed.versions(&path)?.first().map(|(_, latest)| *latest);
         self.version_after(latest, asked.keep).set(&mut pin.options, &path);
         // An update would copy all metadata from another pin, and so lose the name.
@@ -167,14 +167,10 @@ impl MainCluster {
         self.log_unpin_if(self.parts.connector.resolve(path).await?, refuse_version).await
     }
 
-    /// Reads the pinset for the versions of a name, and returns the latest. What is remembered can lag behind.
+    /// Reads the pinset for the versions of a name, and returns the latest.
     async fn find_versions(&self, path: &str) -> Result<Option<Pin>, ClusterError> {
         self.parts.consensus.wait_for_sync().await?;
-        let mut pages = Arc::clone(&self.state).list();
-        while let Some(page) = pages.next().await {
-            page?.iter().for_each(|pin| self.followed.note(pin));
-            tokio::task::yield_now().await;
-        }
+        self.followed.read_all().await?;
         Ok(self.followed.versions(path)?.into_iter().next().map(|(latest, _)| latest))
     }
 

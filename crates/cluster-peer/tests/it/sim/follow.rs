@@ -1,14 +1,14 @@
 //! A followed name in a cluster whose peers fail, or disagree about where it leads.
 
 use super::cluster::{Cluster, cid};
-use super::peer::{Peer, Setup, setup};
+use super::peer::{Peer, Setup, name_of, setup};
 use super::raft::founded_by;
 use cluster_component::component::{Pins as _, Reports as _};
 use cluster_component::errors::ClusterError;
 use cluster_component::ports::Clock as _;
 use cluster_types::follow::Followed;
 use cluster_types::pin_change::PinChange;
-use cluster_types::{Condition, Edit, Owner, Pin, PinOptions, Purpose, Timestamp};
+use cluster_types::{Cid, Condition, Edit, Owner, Pin, PinOptions, Purpose, Timestamp};
 use futures::TryStreamExt;
 use std::time::Duration;
 
@@ -431,21 +431,72 @@ fn following_a_name_again_can_lower_its_options() {
     assert_eq!(cluster.stored(1, 3).expect("pinned").options.expire_at.unix_secs(), end.unix_secs());
 }
 
+/// The first version of a name with three kept versions, as another program has written it for this owner.
+fn log_version(cluster: &Cluster, owner: Owner, expire_at: Timestamp) {
+    let mut options = PinOptions { replication_factor_min: -1, replication_factor_max: -1, ..PinOptions::default() };
+    options.expire_at = expire_at;
+    Followed { keep: 3, version: 1, by: None }.set(&mut options, PATH);
+    let edit = Edit::Request(owner, Pin::new(cid(1), options));
+    let consensus = cluster.peers[0].consensus();
+    cluster.ask(0, |_| async move { consensus.log_edits(vec![edit]).await }).expect("logged");
+    cluster.run(5);
+}
+
 #[test]
 fn the_expiry_of_one_version_does_not_become_that_of_its_name_in_a_new_cluster() {
-    let old = following();
-    let mut change = PinChange::default();
-    change.expire_at = Some(in_a_minute(&old).saturating_add(Duration::from_secs(600)));
-    old.ask(0, |c| async move { c.pin_set(cid(1), change).await }).expect("changed");
-    let owner = Owner::followed(PATH);
-    let exported = old.peers[0].export()[0].of(&owner).expect("a version");
-    let new = Cluster::of(3, &setup(2, 2));
-    new.ask(0, |c| async move { c.request(owner, exported, Purpose::Verbatim).await }).expect("restored");
+    for owner in [Owner::followed(PATH), Owner::SHARED] {
+        let old = Cluster::of(3, &setup(2, 2));
+        log_version(&old, owner.clone(), Timestamp::ZERO);
+        let mut change = PinChange::default();
+        change.expire_at = Some(in_a_minute(&old).saturating_add(Duration::from_secs(600)));
+        old.ask(0, |c| async move { c.pin_set(cid(1), change).await }).expect("changed");
+        let exported = old.peers[0].export()[0].of(&owner).expect("a version");
+        let new = Cluster::of(3, &setup(2, 2));
+        new.ask(0, |c| async move { c.pin(exported).await }).expect("restored");
 
-    point(&new, &[0, 1, 2], 2);
-    new.run(900);
+        point(&new, &[0, 1, 2], 2);
+        new.run(900);
 
-    assert_eq!(pinned(&new), [2]);
+        assert_eq!(pinned(&new), [2], "{owner:?}");
+    }
+}
+
+#[test]
+fn following_a_name_again_right_after_a_start_finds_its_earlier_versions() {
+    let mut cluster = Cluster::of(1, &setup(-1, -1));
+    log_version(&cluster, Owner::followed(PATH), in_a_minute(&cluster).saturating_add(Duration::from_secs(600)));
+    // The peer reads these first.
+    let other = |number: u16| Cid::from_bytes(&[&[1, 0x55, 0, 2], &number.to_be_bytes()[..]].concat()).expect("a CID");
+    let options = PinOptions { replication_factor_min: 1, replication_factor_max: 1, ..PinOptions::default() };
+    let remote = |cid| Pin { allocations: vec![name_of(9)], ..Pin::new(cid, options.clone()) };
+    let edits = Vec::from_iter((0..20_000).map(|number| Edit::Request(Owner::SHARED, remote(other(number)))));
+    for edits in edits.chunks(500).map(<[Edit]>::to_vec) {
+        let consensus = cluster.peers[0].consensus();
+        cluster.ask(0, |_| async move { consensus.log_edits(edits).await }).expect("logged");
+    }
+    cluster.change(0, Peer::stop);
+    cluster.change(0, Peer::start);
+
+    point(&cluster, &[0], 2);
+    let mut options = PinOptions::default();
+    Followed { keep: 3, ..Followed::default() }.set(&mut options, PATH);
+    cluster.ask(0, |c| async move { c.pin_path(PATH, options).await }).expect("pinned");
+
+    assert_eq!(cluster.stored(0, 1).expect("pinned").options.expire_at, Timestamp::ZERO);
+}
+
+#[test]
+fn other_peers_follow_the_name_when_the_first_becomes_a_follower() {
+    let mut cluster = following();
+    cluster.run(5);
+    cluster.change(0, Peer::stop);
+    cluster.peers[0].setup.follows = true;
+    cluster.change(0, Peer::start);
+
+    point(&cluster, &[0, 1, 2], 3);
+    cluster.run(60);
+
+    assert_eq!(pinned(&cluster), [3]);
 }
 
 #[test]
