@@ -409,10 +409,7 @@ rpc_table! {
         /// Protects the blocks that an add has stored from garbage collection. The reference does not have it.
         Trusted unary PinStored (PinOf) -> () = |c, pin| async move {
             c.copies.note_upload(&pin.cid)?;
-            let protected = c.connector.pin_stored(&pin).await;
-            // The tracker can have unpinned it before the daemon has pinned it.
-            c.copies.note_upload(&pin.cid)?;
-            protected.map_err(ClusterError::from)
+            c.connector.pin_stored(&pin).await.map_err(ClusterError::from)
         };
         /// When a pinned root was announced in the DHT. The reference does not have it.
         Trusted unary Announcement (CidOf) -> AnnouncementOf = |c, cid| c.connector.announcement(&cid);

@@ -1,4 +1,4 @@
-//! Uploads that the daemon protects before their pin has arrived at this peer. If the pin is removed first, the tracker
+//! Uploads that the daemon protects before the tracker has recorded their pins. If such a pin is removed first, the tracker
 //! never learns of it. So each has a row, until this peer has the pin or knows that no member has.
 //!
 //! ```text
@@ -14,23 +14,26 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_types::Cid;
+use cluster_types::health::PinsetState;
 use cluster_types::store::{Batch, DatastoreReadExt, Table};
+use futures::future::join_all;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 const PREFIX: &[u8] = b"upload/";
+
+/// By then the daemon has ended its work on an upload, and the tracker has recorded a pin that this peer has.
+const TRACKED_WITHIN: Duration = Duration::from_secs(600);
 
 fn key(cid: &Cid) -> Vec<u8> {
     [PREFIX, &cid.sort_key()].concat()
 }
 
 impl MainCluster {
-    /// Remembers an upload durably, unless the tracker takes care of it.
+    /// Remembers an upload durably. Even a pin that this peer has can be removed while it is down.
     pub(super) fn note_early_upload(&self, cid: &Cid) -> Result<(), ClusterError> {
         blocking(|| {
-            if self.is_allocated_here(cid)? {
-                return Ok(());
-            }
             let mut batch = Batch::new();
             batch.put(Table::Peer, key(cid), self.parts.clock.now().wall.unix_nanos().to_be_bytes().to_vec());
             self.parts.store.write(batch)?;
@@ -42,9 +45,19 @@ impl MainCluster {
         Ok(self.state.get(cid)?.is_some_and(|pin| !pin.is_remote_to(&self.parts.rpc.me())))
     }
 
+    /// Any member can be the only one that has a pin.
+    async fn is_pinset_same_at_all(&self) -> Result<bool, ClusterError> {
+        let states =
+            join_all(self.roster.voters().await?.into_iter().map(|peer| self.health.compare_pinset(peer))).await;
+        Ok(states.iter().all(|state| *state == PinsetState::Same))
+    }
+
     /// Hands the uploads to the tracker, which unpins those that this peer need not hold.
     pub(super) async fn settle_early_uploads(&self) -> Result<(), ClusterError> {
         let store = &*self.parts.store;
+        let now = self.parts.clock.now().wall.unix_nanos();
+        let age = |at: &[u8]| Duration::from_nanos(now.abs_diff(at.try_into().map_or(0, i64::from_be_bytes)));
+        let is_old = |at: &[u8]| age(at) > TRACKED_WITHIN;
         let mut after = PREFIX.to_vec();
         loop {
             let page = blocking(|| store.page(Table::Peer, Bound::Excluded(&after), PAGE_MAX))?;
@@ -53,14 +66,15 @@ impl MainCluster {
             let rows = Vec::from_iter(rows);
             let Some((last, _)) = rows.last() else { return Ok(()) };
             after = key(last);
-            // Any member can be the only one that has the pin.
-            let agreed = self.planner.unanimous(&Vec::from_iter(rows.iter().map(|(cid, _)| *cid))).await?;
+            let has_absent = blocking(|| rows.iter().any(|(cid, _)| self.is_allocated_here(cid) != Ok(true)));
+            let is_agreed = has_absent && self.is_pinset_same_at_all().await?;
             let mut settled = Vec::new();
             let mut batch = Batch::new();
             blocking(|| {
                 for (cid, at) in rows {
                     let is_repeated = store.get(Table::Peer, &key(&cid))?.as_deref() != Some(&at[..]);
-                    if !is_repeated && (agreed.contains(&cid) || self.is_allocated_here(&cid)?) {
+                    let is_settled = if self.is_allocated_here(&cid)? { is_old(at) } else { is_agreed };
+                    if is_settled && !is_repeated {
                         settled.push(cid);
                         batch.delete(Table::Peer, key(&cid));
                     }

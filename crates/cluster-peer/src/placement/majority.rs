@@ -8,9 +8,7 @@ use cluster_component::ports::in_time;
 use cluster_component::rpc::{Cluster, Target};
 use cluster_types::{Cid, PeerId};
 use futures::StreamExt;
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use std::collections::BTreeSet;
 
 impl Planner {
     /// Whether more than half of the members answer. Pings stay valid for a while after a partition, so they are
@@ -64,17 +62,5 @@ impl Planner {
             return Err(ClusterError::NotReady("most members do not answer, so this peer removes no pins by itself"));
         }
         Ok(cids.iter().zip(votes).filter(|(_, votes)| quorum.is_reached_by(*votes)).map(|(cid, _)| *cid).collect())
-    }
-
-    /// Those of these CIDs for which every member that can change the pinset says that it has the same requests.
-    pub(crate) async fn unanimous(&self, cids: &[Cid]) -> Result<BTreeSet<Cid>, ClusterError> {
-        let own = self.rpc.call::<Cluster::RequestDigests>(Target::Local, cids.to_vec()).await?;
-        let ask = |peer: PeerId| async move {
-            let asking = self.rpc.call::<Cluster::RequestDigests>(Target::Peer(peer), cids.to_vec());
-            in_time(&*self.clock, CALL_TIMEOUT, asking).await.and_then(Result::ok).unwrap_or_default()
-        };
-        let answers = join_all(self.roster.voters().await?.into_iter().map(ask)).await;
-        let is_same = |at: usize| answers.iter().all(|theirs| theirs.get(at) == own.get(at));
-        Ok(cids.iter().enumerate().filter(|(at, _)| is_same(*at)).map(|(_, cid)| *cid).collect())
     }
 }

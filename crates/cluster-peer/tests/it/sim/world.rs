@@ -469,7 +469,7 @@ impl World {
             let is_allocated = |cid: &Cid| view.pins.get(cid).is_some_and(|pin| !pin.is_remote_to(&first));
             view.held.retain(|cid, _| is_allocated(cid) || !kept.contains(cid));
         }
-        // Nor does it say that it lacks the pin of an upload.
+        // So an upload stays too, if its pin has not arrived.
         for peer in self.peers.iter().filter(|_| self.lost.is_some()) {
             let Some(view) = peers.get_mut(&peer.id) else { continue };
             let world = peer.daemon.world();
