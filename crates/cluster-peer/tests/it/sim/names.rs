@@ -26,7 +26,7 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 3_600);
 #[derive(Default)]
 pub(super) struct Name {
     target: u8,
-    /// What it resolved to before it got its last content.
+    /// The version that it had before it got its last content.
     previous: Option<u8>,
     calls: Arc<Mutex<Vec<Call>>>,
 }
@@ -62,8 +62,9 @@ impl Name {
     }
 
     /// Gives the name content that it has never had, so that its version shows the options of the name.
-    pub(super) fn point_to_last(&mut self, peers: &[Peer]) {
-        self.previous = Some(self.target);
+    pub(super) fn point_to_last(&mut self, rules: Rules, peers: &[Peer]) {
+        // A call that still runs can have resolved the name before it got its present content.
+        self.previous = self.is_followed(rules).then_some(self.target);
         self.point_to(VERSIONS, peers);
     }
 
@@ -113,13 +114,13 @@ impl Name {
 
     /// Checks the versions in a cluster that has had time to look the name up.
     pub(super) fn check(&self, rules: Rules, pins: &BTreeMap<Cid, Pin>) -> Result<(), String> {
-        use Action::{FollowForGood, FollowForYear, Remove, Shorten, Stop};
+        use Action::{FollowForGood, FollowForYear, Shorten, Stop};
         let version = |item: u8| pins.get(&cid(item)).filter(|pin| Followed::of(&pin.options, PATH).is_some());
         let versions: Vec<u8> = (0..=VERSIONS).filter(|item| version(*item).is_some()).collect();
         let follows = |action| matches!(action, FollowForGood | FollowForYear);
         // With crdt, a change of a version wins against its concurrent removal.
         let renews = |action| matches!(action, Shorten(_)) && rules.kind == Kind::Crdt;
-        let is_followed = self.is_decided(rules, follows, |action| matches!(action, Stop | Remove(_)));
+        let is_followed = self.is_followed(rules);
         let is_stopped = self.is_decided(rules, |action| action == Stop, |action| follows(action) || renews(action));
         let is_for_good = self.is_decided(rules, |it| it == FollowForGood, |it| matches!(it, Stop | FollowForYear));
         let calls = self.calls.lock();
@@ -138,6 +139,11 @@ impl Name {
             _ => return Ok(()),
         };
         Err(format!("the name {fault}: it has the versions {versions:?} after {calls:?}"))
+    }
+
+    fn is_followed(&self, rules: Rules) -> bool {
+        let follows = |action| matches!(action, Action::FollowForGood | Action::FollowForYear);
+        self.is_decided(rules, follows, |action| matches!(action, Action::Stop | Action::Remove(_)))
     }
 
     /// Whether an acknowledged call that is `chosen` overrides all that are `contrary` to it.

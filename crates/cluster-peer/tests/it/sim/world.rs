@@ -322,7 +322,7 @@ impl World {
         self.wait_until(|world, pins| world.name.check(world.rules(), pins))?;
         self.check_calls().map_err(|what| self.with_history(&what))?;
         if self.name.was_called() {
-            self.name.point_to_last(&self.peers);
+            self.name.point_to_last(self.rules(), &self.peers);
             self.wait_until(|world, pins| world.name.check(world.rules(), pins))?;
         }
         if self.embeds && self.lost.is_none() {
