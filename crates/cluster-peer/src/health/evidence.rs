@@ -60,7 +60,7 @@ impl Health {
     }
 
     /// Makes a durable write. A disk that hangs holds one thread, however often this is called.
-    async fn try_datastore(&self) -> Result<(), String> {
+    async fn try_datastore(&self) -> Result<(), ClusterError> {
         let store = Arc::clone(&self.store);
         let probe = async {
             let turn = Arc::clone(&self.probing).lock_owned().await;
@@ -73,7 +73,7 @@ impl Health {
             SharedBlocking::default().run(write).await
         };
         let written = in_time(&*self.clock, WRITTEN_WITHIN, probe).await.flatten();
-        written.ok_or_else(|| format!("a write takes more than {WRITTEN_WITHIN:?}"))?.map_err(|error| error.to_string())
+        Ok(written.ok_or(ClusterError::NotReady("its datastore does not finish a write in time"))??)
     }
 
     /// What this peer, and the others that are up, say about themselves. One that is known to be silent is not asked.
