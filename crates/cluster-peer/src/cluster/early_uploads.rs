@@ -45,8 +45,9 @@ impl MainCluster {
         Ok(self.state.get(cid)?.is_some_and(|pin| !pin.is_remote_to(&self.parts.rpc.me())))
     }
 
-    /// Any member can be the only one that has a pin.
+    /// Any member can be the only one that has a pin. With raft, all can lack the end of the log until there is a leader.
     async fn is_pinset_same_at_all(&self) -> Result<bool, ClusterError> {
+        self.parts.consensus.wait_for_sync().await?;
         let states =
             join_all(self.roster.voters().await?.into_iter().map(|peer| self.health.compare_pinset(peer))).await;
         Ok(states.iter().all(|state| *state == PinsetState::Same))
