@@ -427,13 +427,14 @@ impl IpfsConnector for Embedded {
 
     async fn block_put(&self, blocks: Blocks) -> Result<(), ConnectorError> {
         let lease = self.node.store.lease();
-        let Some(last) = Writing::new(Arc::clone(&self.node)).all(blocks).await? else {
+        let Some(written) = Writing::new(Arc::clone(&self.node)).all(blocks).await? else {
             return Err(ConnectorError::Invalid("BlockStream: no blocks to peek in blocks channel".into()));
         };
         let lease = self.node.blocking(move |node| node.store.commit(&lease).map(|()| lease)).await?;
         // Callers in this process have a lease of their own.
-        if !last.is_verified {
-            self.delivered.keep(last.cid, lease, self.node.clock.now().mono);
+        if let Some(blocks) = written.from_peer {
+            let lease = self.node.store.narrow(lease, blocks);
+            self.delivered.keep(written.last, lease, self.node.clock.now().mono);
         }
         Ok(())
     }

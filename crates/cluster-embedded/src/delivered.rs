@@ -15,7 +15,7 @@ const KEPT: Duration = Duration::from_secs(5 * 60);
 /// How often old leases are dropped.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
-/// How many uploads are protected at the same time. A lease takes some 200 bytes.
+/// How many uploads are protected at the same time. A lease takes some 200 bytes, and 8 for each block.
 const UPLOADS_MAX: usize = 65_536;
 
 /// The leases of finished uploads, by the last block of each, which is the root. Each has the time when it ends.

@@ -3,6 +3,7 @@
 
 use crate::deny::Denied;
 use crate::node::Node;
+use crate::store::NamedBlocks;
 use bytes::Bytes;
 use cluster_component::component::Blocks;
 use cluster_component::errors::ConnectorError;
@@ -31,11 +32,11 @@ pub(crate) struct Writing {
     unsynced: usize,
 }
 
-/// What is known of the last block of a stream.
-pub(crate) struct Last {
-    pub(crate) cid: cid::Cid,
-    /// Whether this process has made or hashed it itself. Other blocks are from another peer.
-    pub(crate) is_verified: bool,
+/// What a stream has brought.
+pub(crate) struct Written {
+    pub(crate) last: cid::Cid,
+    /// The blocks from another peer. `None` if this process has made or hashed all of them itself.
+    pub(crate) from_peer: Option<NamedBlocks>,
 }
 
 type Work = BoxFuture<'static, Result<(), ConnectorError>>;
@@ -46,16 +47,20 @@ impl Writing {
     }
 
     /// Writes blocks while they arrive. All blocks that arrive during one write are written together by the next one.
-    /// Returns the last block; `None` if there were none.
-    pub(crate) async fn all(&mut self, mut blocks: Blocks) -> Result<Option<Last>, ConnectorError> {
+    /// `None` if there were none.
+    pub(crate) async fn all(&mut self, mut blocks: Blocks) -> Result<Option<Written>, ConnectorError> {
         let (mut batch, mut last, mut ended) = (Batch::default(), None, false);
+        let mut from_peer: Option<NamedBlocks> = None;
         while !ended || !batch.is_empty() {
             // Order: all blocks that have arrived are collected before the next write begins.
             tokio::select! {
                 biased;
                 block = blocks.next(), if !ended && batch.bytes < WRITE_BYTES => match block {
                     Some(Ok(block)) => {
-                        last = Some(Last { cid: *block.cid, is_verified: block.is_verified() });
+                        last = Some(*block.cid);
+                        if !block.is_verified() {
+                            from_peer.get_or_insert_default().push(&block.cid);
+                        }
                         batch.push(block);
                     }
                     Some(Err(error)) => {
@@ -71,7 +76,7 @@ impl Writing {
             }
         }
         self.finish_batch().await?;
-        Ok(last)
+        Ok(last.map(|last| Written { last, from_peer }))
     }
 
     fn begin_batch(&mut self, batch: Batch) {

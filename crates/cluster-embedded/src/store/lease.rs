@@ -40,6 +40,8 @@ pub(super) struct Touched {
     active: BTreeMap<u64, Held>,
     /// The roots whose DAGs are protected, as far as they are stored, and by how many leases.
     roots: BTreeMap<Cid, usize>,
+    /// The blocks that leases name one by one, by the number of the lease.
+    named: BTreeMap<u64, NamedBlocks>,
     /// The blocks that were looked up, by one half of their short names, and when. If two blocks have the same key, the
     /// only effect is that both are kept.
     blocks: HashMap<u64, u64>,
@@ -47,6 +49,16 @@ pub(super) struct Touched {
     prune_at: usize,
     /// The number of syncs that have failed.
     failures: u64,
+}
+
+/// Blocks for a lease that protects no others. Each takes 8 bytes.
+#[derive(Debug, Default)]
+pub(crate) struct NamedBlocks(Vec<u64>);
+
+impl NamedBlocks {
+    pub(crate) fn push(&mut self, cid: &Cid) {
+        self.0.push(half(cid.hash()));
+    }
 }
 
 /// The leases with one number.
@@ -75,6 +87,8 @@ enum Of {
     Touched(u64),
     /// Everything below this root.
     Below(Cid),
+    /// The blocks that are named under this number.
+    Named(u64),
 }
 
 impl Lease {
@@ -106,16 +120,25 @@ impl Leases {
         Lease { leases: self.clone(), of: Of::Below(root), failures: touched.failures }
     }
 
+    /// Begins a lease for these blocks only. It takes effect with the next collection, so another lease must have
+    /// protected them until now.
+    pub(super) fn begin_named(&self, blocks: NamedBlocks) -> Lease {
+        let mut touched = self.lock();
+        let number = touched.next;
+        touched.next += 1;
+        touched.named.insert(number, blocks);
+        Lease { leases: self.clone(), of: Of::Named(number), failures: touched.failures }
+    }
+
     /// Begins a lease that also protects everything that the present leases protect, even after those are dropped. A
     /// collection needs this, because it only knows what was pinned when it began.
     pub(super) fn begin_with_all(&self, end: Position) -> Lease {
         let mut touched = self.lock();
-        let Some(mut oldest) = touched.active.first_entry() else {
-            drop(touched);
-            return self.begin(end);
-        };
-        oldest.get_mut().count += 1;
-        let number = *oldest.key();
+        let Touched { next, active, named, blocks, .. } = &mut *touched;
+        let number = active.keys().next().copied().unwrap_or(*next);
+        active.entry(number).or_insert(Held { count: 0, from: end }).count += 1;
+        *next += 1;
+        blocks.extend(named.values().flat_map(|named| &named.0).map(|block| (*block, *next)));
         Lease { leases: self.clone(), of: Of::Touched(number), failures: touched.failures }
     }
 }
@@ -174,6 +197,7 @@ impl Drop for Lease {
                     }
                 }
             }
+            Of::Named(number) => drop(touched.named.remove(&number)),
             Of::Below(root) => {
                 if let Some(count) = touched.roots.get_mut(&root) {
                     *count -= 1;
@@ -217,6 +241,20 @@ mod tests {
         drop(second);
         assert_eq!(covered(), [false, false, false]);
         assert!(leases.lock().blocks.is_empty());
+    }
+
+    #[test]
+    fn a_collection_protects_the_blocks_that_were_named_when_it_began() {
+        let leases = Leases::default();
+        let named = leases.begin_named(NamedBlocks(vec![half(&key(b"named"))]));
+        let covered = || [&b"named"[..], b"other"].map(|data| leases.lock().covers(&key(data), OLD));
+
+        let collection = leases.begin_with_all(END);
+        drop(named);
+        assert_eq!(covered(), [true, false]);
+        drop(collection);
+        let _next_collection = leases.begin_with_all(END);
+        assert_eq!(covered(), [false, false]);
     }
 
     #[test]

@@ -27,6 +27,7 @@ pub(crate) use disks::{Folder, Marker};
 pub(crate) use emptying::DiskState;
 pub use error::BlockError;
 pub use lease::Lease;
+pub(crate) use lease::NamedBlocks;
 pub(crate) use lease::Position;
 pub(crate) use open::has_segments;
 pub use room::{Limits, Size};
@@ -123,6 +124,11 @@ impl Blockstore {
     #[must_use]
     pub fn lease_below(&self, root: Cid) -> Lease {
         self.leases.begin_below(root)
+    }
+
+    /// Exchanges a lease for one that protects only these of its blocks.
+    pub(crate) fn narrow(&self, _wide: Lease, blocks: NamedBlocks) -> Lease {
+        self.leases.begin_named(blocks)
     }
 
     /// Returns a number that changes whenever blocks were stored.

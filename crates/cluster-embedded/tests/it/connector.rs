@@ -626,6 +626,20 @@ async fn an_upload_whose_pin_has_not_arrived_outlives_a_crash_and_a_collection_u
     assert!(made.node.pin_stored(&recursive(root)).await.is_err(), "an upload whose blocks were collected fails");
 }
 
+#[tokio::test]
+async fn blocks_from_another_peer_wait_for_their_pin_and_protect_no_others() {
+    let made = node_with(EmbeddedConfig::default(), None, None);
+    let [(root, sent), (_, later)] = [32, 33].map(|seed| file(&bytes(seed, 600_000)));
+    put(&made.node, &sent[..1]).await;
+    made.node.block_put(stream_of(&sent)).await.expect("stored");
+    put(&made.node, &later).await;
+
+    assert_eq!(made.node.repo_gc().await.expect("collected").len(), later.len());
+    assert_eq!(read(&made.node, root).await, bytes(32, 600_000));
+    made.node.unpin(&root).await.expect("unpinned");
+    assert_eq!(made.node.repo_gc().await.expect("collected").len(), sent.len());
+}
+
 async fn hours_until_empty(
     node: &cluster_embedded::Embedded,
     clock: &cluster_testkit::ManualClock,
