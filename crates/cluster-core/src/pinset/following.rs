@@ -153,10 +153,10 @@ impl Following {
 
     /// The edits before a peer makes a version. They also remove its records for CIDs that no `current` version has.
     #[must_use]
-    pub fn make(&self, me: PeerId, new: Version, terms: Terms, current: &[Version]) -> Vec<Edit> {
-        let me = me.to_bytes();
+    pub fn make(&self, new: Version, terms: Terms, current: &[Version]) -> Vec<Edit> {
+        let is_own = |made: &[u8]| new.by.is_some_and(|maker| made.starts_with(&maker.to_bytes()));
         let is_kept = |key: &str| current.iter().any(|version| key.contains(&format!("/{}/", version.cid)));
-        let gone = self.records.iter().filter(|(key, made)| made.starts_with(&me) && !is_kept(key));
+        let gone = self.records.iter().filter(|(key, made)| is_own(made) && !is_kept(key));
         let gone = gone.map(|(key, _)| Edit::Record(key.clone(), None));
         gone.chain([self.made(new, terms)]).collect()
     }

@@ -173,6 +173,12 @@ impl Health {
         self.compare_digests(peer).await.unwrap_or_default()
     }
 
+    /// Whether a peer answers as one of the reference.
+    pub(crate) async fn is_reference(&self, peer: PeerId) -> bool {
+        let asked = self.rpc.call::<ClusterRpc::PinsetReport>(Target::Peer(peer), ());
+        matches!(in_time(&*self.clock, REPORT_TIMEOUT, asked).await, Some(Err(error)) if error.is_unknown_call())
+    }
+
     /// `None`: the peer is of a kind that cannot report its pinset.
     async fn compare_digests(&self, peer: PeerId) -> Option<PinsetState> {
         if peer == self.rpc.me() {
@@ -201,6 +207,12 @@ impl Health {
             }
         }
         Some(PinsetState::Differs)
+    }
+
+    /// Whether all these peers have the pinset of this one.
+    pub(crate) async fn is_pinset_same_at(&self, peers: impl IntoIterator<Item = PeerId>) -> bool {
+        let states = join_all(peers.into_iter().map(|peer| self.compare_pinset(peer))).await;
+        states.iter().all(|state| *state == PinsetState::Same)
     }
 
     pub(crate) fn report_pinset(&self) -> Result<PinsetReport, ClusterError> {

@@ -10,12 +10,15 @@ use cluster_component::errors::ClusterError;
 use cluster_component::ports::sleep;
 use cluster_component::tasks::TaskScope;
 use cluster_component::worker::{Step, Worker};
+use cluster_core::allocate::facts::Reach;
 use cluster_core::pinset::follow;
-use cluster_core::pinset::following::Version;
+use cluster_core::pinset::following::{Following, Version};
 use cluster_core::pinset::terms::Terms;
 use cluster_types::follow::Followed;
 use cluster_types::{Cid, Owner, PeerId, Pin, PinType, Purpose, Requests};
 use futures::StreamExt;
+use futures::future::join_all;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// How many names are looked up at a time. One lookup can take a minute.
@@ -31,12 +34,27 @@ impl MainCluster {
         tasks.spawn_worker("cluster-follow", &self.parts.clock, retries, Box::new(Lookups(Arc::clone(self))));
     }
 
-    async fn follow(&self, path: &str) -> Result<(), ClusterError> {
+    /// The peers that names leave their lookups to, and that cannot do them: their daemon is down, or they run the
+    /// reference now.
+    async fn unable_to_look(&self) -> Result<BTreeSet<PeerId>, ClusterError> {
+        let mut named = BTreeSet::new();
+        for path in self.followed.paths() {
+            named.extend(self.followed.versions(&path)?.first().and_then(|(_, latest)| latest.by));
+        }
+        let members = self.roster.facts_of_present().await?.members;
+        let is_unable = async |by: PeerId| {
+            let is_down = members.get(&by)?.reach == Reach::Down;
+            (is_down || self.health.is_reference(by).await).then_some(by)
+        };
+        Ok(join_all(named.into_iter().map(is_unable)).await.into_iter().flatten().collect())
+    }
+
+    async fn follow(&self, path: &str, unable: &BTreeSet<PeerId>) -> Result<(), ClusterError> {
         let Some((_, latest)) = self.followed.versions(path)?.into_iter().next() else { return Ok(()) };
         let present = self.roster.present().await?;
-        // Peers can get different answers while a change spreads. So only one of them looks, as long as it is there.
+        // Peers can get different answers while a change spreads. So only one of them looks, as long as it can.
         let looks = |by: PeerId| by != self.parts.rpc.me() && present.contains(&by) && self.roster.is_voter(&by);
-        let is_left_to_other = latest.by.is_some_and(looks);
+        let is_left_to_other = latest.by.filter(|by| !unable.contains(by)).is_some_and(looks);
         if self.parts.consensus.is_catching_up() {
             return Ok(());
         }
@@ -60,8 +78,12 @@ impl MainCluster {
     }
 
     /// The terms of a name. One that comes from an export, a backup or an earlier build gets those of its `latest` version.
-    async fn terms(&self, path: &str, (latest, followed): &(Pin, Followed)) -> Result<Terms, ClusterError> {
-        let following = self.following(path)?;
+    async fn terms(
+        &self,
+        path: &str,
+        following: &Following,
+        (latest, followed): &(Pin, Followed),
+    ) -> Result<Terms, ClusterError> {
         if let Some(terms) = following.terms() {
             return Ok(terms);
         }
@@ -74,7 +96,7 @@ impl MainCluster {
         let versions = self.followed.versions(path)?;
         let following = self.following(path)?;
         let Some(latest) = versions.first().filter(|_| !following.is_stopped()) else { return Ok(()) };
-        let terms = self.terms(path, latest).await?;
+        let terms = self.terms(path, &following, latest).await?;
         let mut late = identities(&versions);
         late.retain(|version| following.has_other_terms(*version, terms));
         self.raise_versions(path, &late, terms, None).await
@@ -89,11 +111,10 @@ impl MainCluster {
         }
         let next = self.version_after(Some(*followed), followed.keep);
         let mut pin = follow::next_version(template, cid, path, next, self.parts.clock.now().wall);
-        let terms = self.terms(path, &versions[0]).await?;
+        let terms = self.terms(path, &self.following(path)?, &versions[0]).await?;
         terms.raise(&mut pin, path);
         let version = Version::of(&pin, &next);
-        self.log_records(self.following(path)?.make(self.parts.rpc.me(), version, terms, &identities(&versions)))
-            .await?;
+        self.log_records(self.following(path)?.make(version, terms, &identities(&versions))).await?;
         let owner = Owner::followed(path);
         let is_as_read = |cid: Cid, requests: &Requests| {
             follow::version(requests, path).as_ref() == versions.iter().find(|(pin, _)| pin.cid == cid)
@@ -161,8 +182,9 @@ impl Worker for Lookups {
     async fn step(&mut self) -> Result<Step, ClusterError> {
         let cluster = &*self.0;
         cluster.followed.complete().await?;
+        let unable = &cluster.unable_to_look().await?;
         let follow = |path: String| async move {
-            let error = cluster.follow(&path).await.err();
+            let error = cluster.follow(&path, unable).await.err();
             cluster.followed.set_error(&path, error.map(|error| error.to_string()));
         };
         futures::stream::iter(cluster.followed.paths()).for_each_concurrent(NAMES_AT_ONCE, follow).await;

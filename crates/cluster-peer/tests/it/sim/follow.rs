@@ -519,3 +519,15 @@ fn a_version_that_arrives_after_its_expiry_gets_the_new_life_of_its_name() {
 
     assert_eq!(pinned(&cluster), [1, 2, 3]);
 }
+
+#[test]
+fn other_peers_follow_the_name_while_the_daemon_of_the_first_is_down() {
+    let cluster = following();
+    cluster.run(5);
+    cluster.peers[0].daemon.set_down(true);
+
+    point(&cluster, &[1, 2], 3);
+    cluster.run(120);
+
+    assert_eq!(pinned(&cluster), [3]);
+}
