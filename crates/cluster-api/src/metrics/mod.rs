@@ -1,7 +1,7 @@
 //! Metrics for Prometheus: those of the reference, under the same names, and our own.
 //!
-//! All values are read at the time of the request. Reading order: [`config`], this file (values that no component
-//! counts), `health` (the verdict), `exposition` (the text format), `process` (metrics of the process itself).
+//! Values are read at the time of the request, except the verdict. Reading order: [`config`], this file (values that no
+//! component counts), `health` (the verdict), `exposition` (the text format), `process` (metrics of the process itself).
 
 pub mod config;
 mod exposition;

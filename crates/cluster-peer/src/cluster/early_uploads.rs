@@ -14,9 +14,7 @@ use cluster_component::ports::sleep;
 use cluster_component::tasks::{TaskScope, blocking};
 use cluster_component::worker::{Step, Worker};
 use cluster_types::Cid;
-use cluster_types::health::PinsetState;
 use cluster_types::store::{Batch, DatastoreReadExt, Table};
-use futures::future::join_all;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,9 +46,7 @@ impl MainCluster {
     /// Any member can be the only one that has a pin. With raft, all can lack the end of the log until there is a leader.
     async fn is_pinset_same_at_all(&self) -> Result<bool, ClusterError> {
         self.parts.consensus.wait_for_sync().await?;
-        let states =
-            join_all(self.roster.voters().await?.into_iter().map(|peer| self.health.compare_pinset(peer))).await;
-        Ok(states.iter().all(|state| *state == PinsetState::Same))
+        Ok(self.health.is_pinset_same_at(self.roster.voters().await?).await)
     }
 
     /// Hands the uploads to the tracker, which unpins those that this peer need not hold.

@@ -199,8 +199,7 @@ impl MainCluster {
         for peer in witnesses.members.iter().filter_map(|id| id.parse::<PeerId>().ok()) {
             members.extend((!self.roster.has_left(&peer).await?).then_some(peer));
         }
-        let states = join_all(members.iter().map(|peer| self.health.compare_pinset(*peer))).await;
-        if states.iter().any(|state| *state != PinsetState::Same) || !self.is_pinset_back(lost_at).await? {
+        if !self.health.is_pinset_same_at(members.clone()).await || !self.is_pinset_back(lost_at).await? {
             return Ok(false);
         }
         let ask = |peer| self.parts.rpc.call::<ClusterRpc::HasKeptPinset>(Target::Peer(peer), witnesses.kept_since);
